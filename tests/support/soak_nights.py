@@ -3,6 +3,7 @@
 To be quick, a journal has one reading a minute, as in a long soak's summaries.
 """
 
+import json
 import math
 from dataclasses import replace
 from pathlib import Path
@@ -21,16 +22,17 @@ from stressor.stats.latency import count_by_bucket
 from stressor.workloads.soak import events_model as polls
 from stressor.workloads.soak import trends
 from tests.support.journals import HEADER, build_effect_item, build_event_item
+from tests.support.paths import ROOT
 from tests.support.soak_parts import ImitatedSoak, _end_run, _write_journal
 
-# Each process or host draws its values from these ranges. "Recorded" is from the lab's three-minute soak in
-# tests/compat/633d3315 (r6aba5d), which shows nothing of what happens over hours.
+# "Recorded" is from a real soak of two hours on the lab (r538529, the `long-soak` experiment). Each process replays one
+# of its servers' memory curves, which have a value a minute. The invented effects below are added to that.
+RECORDED_MIB = json.loads((ROOT / "tests/fixtures/soak-memory-mib.json").read_text())
+RECORDED_WARM_UP_MINUTES = 20
 HEALTHY = {
-    "apiserver_mib": (289, 360),  # recorded
-    "etcd_mib": (68, 85),  # recorded
-    "write_s": (0.026, 0.030),  # recorded
-    "fsync_s": (0.0033, 0.0040),  # recorded
-    "gc_swing": (0.02, 0.5),  # recorded: 0.02 to 0.16; the rest is invented
+    "write_s": (0.010, 0.030),  # recorded: 0.011, and 0.028 on a slower machine
+    "fsync_s": (0.0023, 0.0036),  # recorded
+    "gc_swing": (0.02, 0.5),  # invented
     "gc_period_s": (120, 1200),  # invented
     "memory_scale": (1, 8),  # invented: larger clusters
     "memory_noise": (0.0, 0.03),  # invented: a standard deviation that lasts about 20 minutes
@@ -123,16 +125,26 @@ def _draw_memory_facts(rng, has_leak):
         yield _build_fact(START_S + (index + 1) * NIGHT_S / MAX_MEMORY_RECORDS, trends.RESIDENT_BYTES_TOPIC, fact)
 
 
+def _replay_night(curve):
+    """Return a value a minute. What follows the warm-up repeats, with etcd's drop and refill after an hour."""
+    minutes = list(curve)
+    while len(minutes) < NIGHT_S // 60:
+        minutes += curve[RECORDED_WARM_UP_MINUTES:]
+    return minutes
+
+
 def _draw_memory(rng, program, has_leak):
     """Yield the minimum of each record's time. A leak just doubles the warm size by the end, at a constant rate."""
-    cold_bytes = _draw(rng, f"{program}_mib") * _draw(rng, "memory_scale") * 2**20
-    cache_bytes, full_s = cold_bytes * _draw(rng, "cache_growth"), 3600 * _draw(rng, "cache_full_after_h")
+    curve, scale = rng.choice(RECORDED_MIB[program]), _draw(rng, "memory_scale") * 2**20
+    minutes, settled_bytes = _replay_night(curve), curve[-1] * scale
+    cache_bytes, full_s = settled_bytes * _draw(rng, "cache_growth"), 3600 * _draw(rng, "cache_full_after_h")
     swing, period_s, deviation = _draw(rng, "gc_swing"), _draw(rng, "gc_period_s"), _draw(rng, "memory_noise")
     leak_from_s, record_s, noise = rng.uniform(0, LATEST_LEAK_S), NIGHT_S // MAX_MEMORY_RECORDS, 0.0
     for from_s in range(0, NIGHT_S, record_s):
-        live_bytes = cold_bytes + cache_bytes * (1 - math.exp(-3 * from_s / full_s))
+        recorded_bytes = scale * min(minutes[from_s // 60 : (from_s + record_s) // 60])
+        live_bytes = recorded_bytes + cache_bytes * (1 - math.exp(-3 * from_s / full_s))
         if has_leak and from_s > leak_from_s:
-            live_bytes += (cold_bytes + cache_bytes) * (from_s - leak_from_s) / (NIGHT_S - leak_from_s)
+            live_bytes += (settled_bytes + cache_bytes) * (from_s - leak_from_s) / (NIGHT_S - leak_from_s)
         garbage = swing * min(at_s / period_s % 1 for at_s in range(from_s, from_s + record_s, 15))
         noise = 0.8 * noise + 0.6 * rng.gauss(0, deviation)
         yield live_bytes * (1 + garbage + noise)
