@@ -67,6 +67,7 @@ class RecordKind(StrEnum):
     FACT = "note.Fact"
     VERDICT = "note.Verdict"
     CLEANUP_REPEATED = "note.CleanupRepeated"
+    HOST_UPTIME = "note.HostUptime"
     RECOVERY_BEGUN = "note.RecoveryBegun"
     RECOVERY_MESSAGE = "note.RecoveryTold"
     RECOVERY_ENDED = "note.RecoveryEnded"

@@ -148,10 +148,10 @@ class ProofFact:
         return self.state in PROVEN
 
 
-@wire.names()
+@wire.names(optional=["has_rebooted"])
 @dataclass(frozen=True, slots=True)
 class GuardFact:
-    """One host's guard."""
+    """One host's guard. `has_rebooted`: a later uptime proves that the host rebooted after the guard was armed."""
 
     host: str
     armed_s: float | None = None
@@ -160,6 +160,7 @@ class GuardFact:
     refused: str | None = None
     lost: str | None = None
     tripped: str | None = None
+    has_rebooted: bool = False
 
 
 @wire.names()

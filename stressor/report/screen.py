@@ -218,6 +218,9 @@ def _list_scope_rows(report: RunReport, phases: Sequence[PhaseResult]) -> Iterat
     light_names = [phase.phase for phase in phases if has_light_load(phase)]
     if light_names and (len(phases) > 1 or report.stop is not None):
         yield format_row("SCOPE", f"light load in {format_name_list(light_names)}")
+    if rebooted := [guard.host for guard in report.guards if guard.has_rebooted]:
+        advice = "look for a crash with `journalctl -k -b -1`"
+        yield format_row("REBOOT", f"{format_name_list(rebooted)} rebooted after the run began: {advice}")
     if report.plan is not None and report.plan.workers_only:
         yield format_row("ETCD", describe_unwatched_etcd(report.plan.omitted_gates))
     if exclusions := describe_exclusions(report):

@@ -36,6 +36,8 @@ from stressor.report.search_progress import SearchTracker
 from stressor.report.verdict import RunVerdict, evaluate_run, prefer_recorded, read_verdict
 
 _AFTER_STOP = frozenset({"cleaning", "ended"})
+MAX_UPTIME_DELAY_S = 60.0
+"""An uptime may arrive late. A scan over a new connection is given up after 45 s."""
 
 
 def summarize_run(
@@ -234,10 +236,25 @@ class _ReportBuilder:
 
     def on_proven(self, record: JournalRecord) -> None:
         proof = self.proofs.record_proof(record)
+        self._check_uptime(proof.host, records.get_mapping(record.data, "proof"), record.t)
         if self.stop is not None and proof.proven:
             self.proven_s.setdefault(proof.host, record.t)
         elif proof.state is HostState.SURVIVORS:
             self.proven_s.pop(proof.host, None)
+
+    def on_uptime(self, record: JournalRecord) -> None:
+        read_s = records.get_number(record.data, "read_s") or record.t
+        self._check_uptime(records.get_text(record.data, "host"), record.data, read_s)
+
+    def _check_uptime(self, host: str, data: Mapping[str, object], read_s: float) -> None:
+        guard, uptime_s = self.guards.get(host), records.get_number(data, "uptime_s")
+        if guard is None or guard.armed_s is None or uptime_s is None:
+            return
+        elapsed_s = read_s - guard.armed_s
+        lowest_s = _parse_armed_uptime_s(guard) + max(0.0, elapsed_s - MAX_UPTIME_DELAY_S)
+        # An uptime from before the guard was armed is no reboot, however the two clocks have drifted.
+        if uptime_s < min(lowest_s, elapsed_s):
+            self.guards[host] = replace(guard, has_rebooted=True)
 
     def on_fallback_kill(self, record: JournalRecord) -> None:
         self.proofs.record_fallback_kill(record)
@@ -298,6 +315,7 @@ _HANDLERS: Mapping[str, Callable[[_ReportBuilder, JournalRecord], None]] = {
     RecordKind.WARN_OPERATOR: _ReportBuilder.on_warning,
     RecordKind.STOP_LOAD: _ReportBuilder.on_stop,
     RecordKind.HOST_PROVEN: _ReportBuilder.on_proven,
+    RecordKind.HOST_UPTIME: _ReportBuilder.on_uptime,
     RecordKind.KILL_OVER_SSH: _ReportBuilder.on_fallback_kill,
     RecordKind.CLEAN_UP: _ReportBuilder.on_cleaning,
     RecordKind.CLEANUP_DONE: _ReportBuilder.on_cleaned,
@@ -329,6 +347,15 @@ _IGNORED_KINDS = frozenset(
         RecordKind.DISARM,
     }
 )
+
+
+def _parse_armed_uptime_s(guard: GuardFact) -> float:
+    """Return the host's uptime when it was armed. If that is unknown, 0 is its lower bound."""
+    for fact in guard.facts:
+        name, _, value = fact.partition("=")
+        if name == "boot" and value.replace(".", "", 1).isdecimal():
+            return float(value)
+    return 0.0
 
 
 def _finish_report(

@@ -218,6 +218,8 @@ def _describe_guard(guard: GuardFact) -> Iterator[str]:
         yield f"armed with {', '.join(guard.facts)}"
     if guard.armed_s is None:
         yield "was never armed"
+    if guard.has_rebooted:
+        yield "rebooted after the run began"
     for label, reason in (("refused", guard.refused), ("lost", guard.lost), ("tripped", guard.tripped)):
         if reason is not None:
             yield f"{label}: {reason}"

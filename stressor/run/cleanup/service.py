@@ -13,7 +13,7 @@ from stressor.abort.kill import SshKiller
 from stressor.cluster.connect import open_run_cluster
 from stressor.common.log import Logger
 from stressor.common.text import format_name_list
-from stressor.errors import ConfigError, ExitCode, KubeError
+from stressor.errors import ConfigError, ExitCode, JournalError, KubeError
 from stressor.guard.cleanup import clean_up_host
 from stressor.model import PROVEN, Host
 from stressor.run.same_cluster import verify_same_cluster
@@ -62,6 +62,13 @@ class CleanupResult:
         return f"stressor {command} {self.run}"
 
 
+@dataclass(frozen=True, slots=True)
+class _HostResult:
+    host: str
+    problem: str | None
+    boot_unix_s: float | None
+
+
 def list_api_objects(entry: RunEntry, timeout_s: float) -> list[str]:
     """List what a cleanup would delete. API errors propagate, because an empty list would read as clean."""
     resources = open_run_cluster(entry).list_leftovers(entry.run, deadline_s=timeout_s)
@@ -91,7 +98,7 @@ def clean_up_run(cluster: str, entry: RunEntry, timeout_s: float, log: Logger, *
     if may_load_start:
         # A pending pod can start until its Job is deleted, so only a later scan proves the host clean (I12).
         proven = tuple(name for name, problem in host_problems.items() if problem is None)
-        host_problems |= _clean_up_hosts(hosts, replace(entry, hosts=proven), log, remove_files=True)
+        host_problems |= _clean_up_hosts(hosts, replace(entry, hosts=proven), log, remove_files=True, record_boots=True)
     # As in `unlock`, keep the lock while load may be alive. It expires on its own.
     keep_lock = keep_lock or any(host_problems.values())
     if not keep_lock and deleted is not None:
@@ -111,31 +118,45 @@ def clean_up_run(cluster: str, entry: RunEntry, timeout_s: float, log: Logger, *
 
 
 def _clean_up_hosts(
-    stored_hosts: Sequence[Host], entry: RunEntry, log: Logger, *, remove_files: bool
+    stored_hosts: Sequence[Host], entry: RunEntry, log: Logger, *, remove_files: bool, record_boots: bool = False
 ) -> dict[str, str | None]:
     """Return each host's problem, or None if it was proven clean and, with `remove_files`, its files were removed."""
     hosts = tuple(host for host in stored_hosts if host.name in entry.hosts)
     unrouted = sorted(set(entry.hosts) - {host.name for host in hosts})
     killer = create_ssh_killer()  # Shared, so that it limits the handshakes on a jump host.
     with ThreadPoolExecutor(max_workers=max(1, min(len(hosts), 32))) as pool:
-        problems = tuple(pool.map(lambda host: _clean_up_host(killer, host, entry.run, log, remove_files), hosts))
-    by_host = {host.name: text for host, text in zip(hosts, problems, strict=True)}
+        results = tuple(pool.map(lambda host: _clean_up_host(killer, host, entry.run, log, remove_files), hosts))
+    if record_boots:
+        _record_boots(entry, results, log)
+    by_host = {result.host: result.problem for result in results}
     return by_host | {name: f"{name}: no route in the lifeline file; not cleaned up" for name in unrouted}
 
 
-def _clean_up_host(killer: SshKiller, host: Host, run: str, log: Logger, remove_files: bool) -> str | None:
+def _record_boots(entry: RunEntry, results: Sequence[_HostResult], log: Logger) -> None:
+    # Imported late to keep `cleanup --suspend`, which abort calls, fast.
+    from stressor.run.cleanup.reboots import record_uptimes
+
+    boots_unix_s = {result.host: result.boot_unix_s for result in results if result.boot_unix_s is not None}
+    try:
+        record_uptimes(Path(entry.journal_path), boots_unix_s)
+    except (JournalError, OSError) as error:
+        log.info("uptimes not recorded", detail=str(error))
+
+
+def _clean_up_host(killer: SshKiller, host: Host, run: str, log: Logger, remove_files: bool) -> _HostResult:
     host_log = log.bind(node=host.name)
     # Only this run: a colleague's run may have load on the same host.
     proof = killer.kill(host, run, "cleanup", 0.0)
     host_log.info("host scanned", state=proof.state, stopped=proof.stopped, took_s=proof.took_s)
+    boot_unix_s = None if proof.uptime_s is None else time.time() - proof.uptime_s
     if proof.state not in PROVEN:
-        return f"{host.name} {proof.state}: {proof.detail}; not cleaned up"
+        return _HostResult(host.name, f"{host.name} {proof.state}: {proof.detail}; not cleaned up", boot_unix_s)
     if not remove_files:
-        return None
+        return _HostResult(host.name, None, boot_unix_s)
     with closing(connect(host)) as remote:
         problem = clean_up_host(remote, host, run)
     host_log.info("host cleaned up" if problem is None else "host not cleaned up", detail=problem or "")
-    return problem
+    return _HostResult(host.name, problem, boot_unix_s)
 
 
 def _release_stale_lease(entry: RunEntry) -> tuple[str, ...]:

@@ -1,0 +1,54 @@
+"""The report names a host that rebooted, whether it returned during the run or only before the cleanup."""
+
+from dataclasses import replace
+
+import pytest
+
+from stressor.controller import events as ev
+from stressor.journal.reader import read_journal
+from stressor.model import HostProof, HostState
+from stressor.report.builder import build_report
+from stressor.report.screen import render_screen_report
+from stressor.run.cleanup.reboots import record_uptimes
+from tests.support import journals
+
+STARTED_UNIX_S = journals.HEADER.anchor_unix_s
+
+
+def list_rebooted(report):
+    return [guard.host for guard in report.guards if guard.has_rebooted]
+
+
+@pytest.mark.parametrize(
+    ("armed_uptime", "uptime_s", "rebooted"),
+    [("900.25", 20.0, ["far1"]), ("900.25", 925.0, []), ("900.25", None, []), ("10.0", 20.0, []), ("-", 20.0, [])],
+)
+def test_uptime_in_a_proof_shows_a_reboot_unless_it_may_only_be_late(armed_uptime, uptime_s, rebooted):
+    armed = ev.GuardArmed(13.0, "far1", (f"boot={armed_uptime}",))
+    proven = ev.HostProven(40.0, HostProof("far1", HostState.CLEAN, uptime_s=uptime_s), True)
+    items = [*journals.build_stopping_run(), *map(journals.build_event_item, (armed, proven))]
+    assert list_rebooted(build_report(journals.build_journal(items))) == rebooted
+
+
+@pytest.mark.parametrize(("boot_s", "rebooted"), [(300, ["far1"]), (-300, [])])
+def test_cleanup_records_a_late_return_and_changes_nothing_else(tmp_path, monkeypatch, boot_s, rebooted):
+    monkeypatch.setattr("time.time", lambda: STARTED_UNIX_S + 3600)
+    path = tmp_path / "journal.jsonl"
+    path.write_bytes(journals.encode_journal(journals.build_unproven_run()))
+    before = build_report(read_journal(path))
+    record_uptimes(path, {"far1": STARTED_UNIX_S + boot_s})
+    after = build_report(read_journal(path))
+    assert list_rebooted(after) == rebooted
+    assert ("far1 rebooted" in render_screen_report(after)) is bool(rebooted)
+    assert replace(after, guards=before.guards) == before
+
+
+@pytest.mark.parametrize(
+    ("build_run", "tail"),
+    [(journals.build_aborted_run, b""), (journals.build_stopping_run, b""), (journals.build_unproven_run, b'{"t":')],
+)
+def test_proven_unfinished_or_truncated_journal_is_left_alone(tmp_path, build_run, tail):
+    path, content = tmp_path / "journal.jsonl", journals.encode_journal(build_run()) + tail
+    path.write_bytes(content)
+    record_uptimes(path, {"far1": STARTED_UNIX_S + 300})
+    assert path.read_bytes() == content
