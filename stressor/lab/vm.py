@@ -249,6 +249,8 @@ class VmSpec:
     files: tuple[CpioEntry, ...] = ()
     exposed_ports: tuple[int, ...] = ()
     allowed_targets: tuple[tuple[str, int], ...] = ()
+    memory_mib: int = MEMORY_MIB
+    qemu_options: tuple[str, ...] = ()
 
 
 def _get_vms_dir(paths: LabPaths) -> Path:
@@ -339,9 +341,10 @@ def _build_qemu_command(machine: VmSpec, image: Path, seed: Path, port: int) -> 
         *("timeout", "--kill-after=5", str(machine.life_s), "setpriv", "--pdeathsig", "KILL"),
         *(QEMU_PROGRAM, "-nodefaults", "-no-user-config", "-display", "none", "-serial", "stdio"),
         *("-accel", f"tcg,thread=multi,tb-size={_TRANSLATED_MIB}", "-cpu", _CPU),
-        *("-smp", str(machine.cpus), "-m", str(MEMORY_MIB), "-kernel", str(image / "loader")),
+        *("-smp", str(machine.cpus), "-m", str(machine.memory_mib), "-kernel", str(image / "loader")),
         *("-drive", f"file={image}/disk,{disk}", "-drive", f"file={seed},{disk}"),
         *("-netdev", _build_netdev(machine, port), "-device", "virtio-net-pci,netdev=lan,romfile="),
+        *machine.qemu_options,
     )
 
 

@@ -7,6 +7,7 @@ import pytest
 from stressor.common.framing import parse_facts
 from stressor.kubelet import limits
 from stressor.kubelet.audit import KubeletConfig
+from tests.support.paths import ROOT
 
 MIB, GIB = 2**20, 2**30
 V2 = {"cgroup.controllers": "cpu memory"}
@@ -93,3 +94,12 @@ def test_active_page_cache_counts_as_used_as_it_does_for_the_kubelet(read_host):
 )
 def test_a_cgroup_limit_and_its_working_set_lower_the_memory(read_host, files, size_bytes):
     assert limits.compute_fillable_bytes(read_host(files), DEFAULT_KUBELET) == size_bytes
+
+
+def test_real_node_with_the_systemd_driver_is_limited_by_its_pods_slice():
+    name, recorded = limits.SCRIPT_NAME, (ROOT / "tests/fixtures/systemd_node/limits.txt").read_text()
+    facts = parse_facts(name, f"stressor-facts {name}\n{recorded}end {name}\n")
+    total_mib, system_mib, used_mib, reserve_mib, threshold_mib = 2480, 700, 1, 512, 100
+    assert limits.compute_cpu_cores(facts) == 2
+    fillable_mib = limits.compute_fillable_bytes(facts, DEFAULT_KUBELET) // MIB
+    assert fillable_mib == total_mib - system_mib - used_mib - reserve_mib - threshold_mib

@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 
 from stressor.psi.status import CadvisorCounts, parse_cadvisor_metrics
 from tests.support.cadvisor_metrics import list_cgroup_labels, render_cadvisor_metrics
+from tests.support.paths import ROOT
 
 
 def test_pod_level_cgroups_are_counted_for_both_runtimes() -> None:
@@ -62,3 +63,8 @@ def test_a_page_is_not_copied() -> None:
 @given(st.lists(st.sampled_from((*render_cadvisor_metrics("crio").split(b" ")[:40], b"\n", b"} ", b"{", b"\xff"))))
 def test_arbitrary_input_raises_nothing(pieces: list[bytes]) -> None:
     assert isinstance(parse_cadvisor_metrics(b" ".join(pieces)), CadvisorCounts | str)
+
+
+def test_page_of_a_real_kubelet_with_the_systemd_driver():
+    page = (ROOT / "tests/fixtures/systemd_node/cadvisor-psi-on.txt").read_bytes()
+    assert parse_cadvisor_metrics(page) == CadvisorCounts(9, pod_level=2, pressure=54, nonzero=29)
