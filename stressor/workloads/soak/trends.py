@@ -269,10 +269,11 @@ class MemoryTrend:
         if not self.has_unattended_rules:
             rises = [later - earlier for earlier, later in pairwise(self.floors)]
             return min(rises) > 0 and rises[-1] >= sum(rises) / len(rises) / 2
+        lasting_floors = self._remove_brief_peaks()
         for span in range(1, round(MAX_SPAN_SHARE * len(self.floors)) + 1):
             first, middle, last = self.floors[-1 - 2 * span :: span]
             # Memory that only returns to an earlier level is in a cycle.
-            earlier_peak = max(self._remove_brief_peaks()[: -2 * span])
+            earlier_peak = max(lasting_floors[: -2 * span])
             if min(middle - first, last - middle, last - earlier_peak) >= MIN_RISE_SHARE * self.growth_bytes:
                 return True
         return False
