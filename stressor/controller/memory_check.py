@@ -1,4 +1,4 @@
-"""A memory ramp goes on only while its nodes are known not to have run out of memory.
+"""A memory phase ends when a node runs out of memory. A ramp also ends if that is unknown.
 
 The load's own result cannot show that: the victim may be another team's pod.
 """
@@ -8,8 +8,8 @@ from dataclasses import dataclass, replace
 from stressor.controller import events as ev
 from stressor.model import RampStop, RampStopReason
 
-MEMORY_CHECK_WAIT_S = 15.0
-"""How long a cool-down waits for the final check: two API lists of 5 s each, and a margin."""
+MEMORY_CHECK_WAIT_S = 20.0
+"""How long a cool-down waits for the final check: a host's 15 s, and a margin."""
 MAX_LISTED_PROBLEMS = 3
 
 
@@ -20,6 +20,7 @@ class MemoryCheck:
     faults: tuple[str, ...] = ()
     unknowns: tuple[str, ...] = ()
     is_final: bool = False
+    has_ended_phase: bool = False
 
     def add_event(self, event: ev.MemoryChecked) -> "MemoryCheck":
         # Later events go first, because the final check names the victims. None withdraws an earlier fault (I11).

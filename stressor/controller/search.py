@@ -19,7 +19,12 @@ from stressor.controller.persistent import MonitorSet
 from stressor.controller.proving import prepare_next_step
 from stressor.controller.ramp import Trial, build_stop, choose_next_level, find_bracket, format_level
 from stressor.controller.schedule import count_steps_per_level
-from stressor.controller.search_evidence import evaluate_step, is_memory_check_due, is_probe_data_due
+from stressor.controller.search_evidence import (
+    evaluate_step,
+    is_memory_check_due,
+    is_probe_data_due,
+    needs_memory_check,
+)
 from stressor.controller.search_state import RECOVERY_LIMIT_S, SearchState
 from stressor.controller.spare_steps import drop_steps, list_spare_steps, set_level
 from stressor.controller.state import RunState, Stage
@@ -62,7 +67,7 @@ def begin_step(state: RunState, at_s: float) -> Decision:
 def watch_load(state: RunState) -> RunState:
     """Start collecting the evidence of the current step, if a decision depends on it."""
     if not state.plan.is_adaptive:
-        return state
+        return replace(state, search=SearchState())
     step, old = state.step, state.search
     is_pending = step.phase in state.plan.ramps or step.is_spare or any(s.is_spare for s in state.upcoming_steps)
     trials = old.trials if step.is_spare else ()
@@ -96,12 +101,14 @@ def advance_idle_period(state: RunState, at_s: float) -> tuple[RunState, tuple[f
 
 
 def _advance_cool_down_or_baseline(state: RunState, at_s: float) -> tuple[RunState, tuple[fx.Effect, ...], bool]:
+    if is_memory_check_due(state, at_s):
+        return state, (), False
+    if needs_memory_check(state) and (stop := state.search.memory.find_ramp_stop()):
+        return *_end_memory_phase(state, stop, at_s), False
     is_fixed = all(step.phase not in state.plan.extensions for step in (state.step, *state.upcoming_steps))
     if is_fixed and not state.search.is_pending:
         return state, (), _has_planned_time_passed(state, at_s)
     if at_s - state.search.checked_s < CHECK_PERIOD_S or is_probe_data_due(state, at_s):
-        return state, (), False
-    if is_memory_check_due(state, at_s):
         return state, (), False
     state, recent = _check_recent_latency(state, at_s)
     effects: tuple[fx.Effect, ...] = ()
@@ -138,8 +145,6 @@ def _check_recent_latency(state: RunState, at_s: float) -> tuple[RunState, Slowd
 def _decide_next_step(state: RunState, recent: Slowdown | None, at_s: float) -> Decision:
     """Evaluate the finished step, and choose the next one once latency is no longer high."""
     ramp = state.plan.ramps.get(state.step.phase)
-    if ramp is not None and ramp.fills_memory and (stop := state.search.memory.find_ramp_stop()):
-        return _end_memory_ramp(state, ramp, stop, at_s)
     if ramp is not None and ramp.rules is not None:
         return capacity_search.decide_next_step(state, ramp, at_s)
     may_wait = at_s - state.stage_since_s < RECOVERY_LIMIT_S
@@ -160,14 +165,18 @@ def _decide_next_step(state: RunState, recent: Slowdown | None, at_s: float) -> 
     return state, (decision, *skipped)
 
 
-def _end_memory_ramp(state: RunState, ramp: Ramp, stop: RampStop, at_s: float) -> Decision:
+def _end_memory_phase(state: RunState, stop: RampStop, at_s: float) -> Decision:
     """Not even a lower level follows, and phases that need this one are skipped. The analysis decides on FAIL."""
-    spare = list_spare_steps(state)
-    text = f"the ramp ends at {format_level(ramp, state.search.level)}: {stop.detail}"
-    decision = fx.RecordDecision(state.step.phase, text, len(spare), stop)
-    search = replace(state.search, is_pending=False, hold=LatencyLog())
-    state = replace(state, search=search, capacity=CapacityState(), verdicts=(*state.verdicts[:-1], Verdict.UNKNOWN))
-    state, skipped = prepare_next_step(drop_steps(state, spare), at_s)
+    phase, ramp = state.step.phase, state.plan.ramps.get(state.step.phase)
+    remaining = tuple(step for step in state.plan.steps[state.next_step_index :] if step.phase == phase)
+    text = "the phase ends" if ramp is None else f"the ramp ends at {format_level(ramp, state.search.level)}"
+    decision = fx.RecordDecision(phase, f"{text}: {stop.detail}", len(remaining), stop)
+    memory = replace(state.search.memory, has_ended_phase=True)
+    search = replace(state.search, is_pending=False, hold=LatencyLog(), memory=memory)
+    verdicts = list(state.verdicts)
+    verdicts[state.step.index] = Verdict.UNKNOWN
+    state = replace(state, search=search, capacity=CapacityState(), verdicts=tuple(verdicts))
+    state, skipped = prepare_next_step(drop_steps(state, remaining), at_s)
     return state, (decision, *skipped)
 
 

@@ -32,7 +32,7 @@ def record_event(state: RunState, event: ev.Event) -> RunState:
             search = _record_probe_windows(state, event)
         case ev.SampleTaken():
             search = _record_sample(state, event.sample)
-        case ev.MemoryChecked() if search.is_pending and event.step == state.step.index:
+        case ev.MemoryChecked() if event.step == state.step.index:
             search = replace(search, memory=search.memory.add_event(event))
         case ev.GuardArmed() if state.stage is Stage.BASELINE and math.isinf(search.idle.from_s):
             search = replace(search, idle=LatencyLog(event.at_s))
@@ -111,12 +111,18 @@ def is_probe_data_due(state: RunState, at_s: float) -> bool:
     return may_wait and any(until_s < end_s for until_s in state.search.probe_until_s.values())
 
 
+def needs_memory_check(state: RunState) -> bool:
+    """A memory ramp needs the final check of every step. Written steps need it after a fault, to name the victims."""
+    ramp, memory = state.plan.ramps.get(state.step.phase), state.search.memory
+    if ramp is None:
+        return bool(memory.faults) and not memory.has_ended_phase
+    return ramp.fills_memory and state.search.is_pending
+
+
 def is_memory_check_due(state: RunState, at_s: float) -> bool:
-    """Return whether the final check of a memory ramp's step may still arrive."""
-    ramp = state.plan.ramps.get(state.step.phase)
-    if ramp is None or not ramp.fills_memory or not state.search.is_pending:
-        return False
-    return not state.search.memory.is_final and at_s - state.stage_since_s < MEMORY_CHECK_WAIT_S
+    """Return whether the final check is needed, and may still arrive."""
+    may_arrive = not state.search.memory.is_final and at_s - state.stage_since_s < MEMORY_CHECK_WAIT_S
+    return may_arrive and needs_memory_check(state)
 
 
 def evaluate_step(state: RunState, limits: Mapping[str, float]) -> Trial:

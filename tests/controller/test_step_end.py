@@ -1,4 +1,4 @@
-"""A memory ramp whose node runs out of memory: its step is ended early, and no level follows."""
+"""A memory phase whose node runs out of memory: its step is ended early, and no level follows."""
 
 from dataclasses import replace
 
@@ -53,6 +53,33 @@ def test_first_fault_ends_the_step_and_the_ramp_and_names_the_victim():
     assert scenario.exit_code == ExitCode.INCONCLUSIVE
 
 
+def start_written_steps():
+    step = make_step(phase="memory", kind="memory", params={"bytes": "1GiB"}, deadline_s=120.0)
+    plan = make_plan(step, replace(step, index=1), make_step(2, phase="next"), deadline_s=700.0)
+    return ControllerScenario(plan).advance_to_starting().report_created().report_load_seen()
+
+
+def list_started_steps(scenario):
+    return [start.step.index for start in list_effects(scenario, fx.StartLoad)]
+
+
+def test_fault_ends_written_steps_but_not_the_next_phase():
+    scenario = report_memory(start_written_steps(), PRESSURE).tick()
+    scenario.report_proofs(*NODES, state=HostState.STOPPED).report_proofs().run_healthy(10.0)
+    report_memory(scenario, VICTIM, is_final=True).run_healthy(5.0)
+    scenario.report_created().report_load_seen().run_healthy(1.0)
+    (decision,) = list_effects(scenario, fx.RecordDecision)
+    assert decision.text == f"the phase ends: {VICTIM}; {PRESSURE}"
+    assert list_effects(scenario, fx.EndStep) == [fx.EndStep(0, NODES, PRESSURE)]
+    assert list_started_steps(scenario) == [0, 2]
+
+
+@pytest.mark.parametrize(("faults", "started"), [((), [0, 1]), ((VICTIM,), [0, 2])])
+def test_fault_that_shows_after_a_written_step_ends_its_phase(faults, started):
+    scenario = start_written_steps().report_finished().report_proofs()
+    assert list_started_steps(report_memory(scenario, *faults, is_final=True).run_healthy(10.0)) == started
+
+
 def test_i5_answers_to_the_end_do_not_replace_the_proofs_of_the_step():
     scenario = end_loaded_step().report_proofs(*NODES, state=HostState.STOPPED)
     assert scenario.report_proofs("cp").is_at(Stage.PROVING)
@@ -95,7 +122,7 @@ def test_i3_breach_or_abort_during_the_end_stops_the_run():
 @pytest.mark.parametrize(
     ("fields", "reason", "detail"),
     [
-        (None, RampStopReason.INVALID_STEP, "did not finish within 15 s"),
+        (None, RampStopReason.INVALID_STEP, "did not finish within 20 s"),
         ({"unknowns": ("no answer from n2",)}, RampStopReason.INVALID_STEP, "no answer from n2"),
         ({"faults": (VICTIM,)}, RampStopReason.OUT_OF_MEMORY, VICTIM),
     ],

@@ -21,7 +21,7 @@ pytestmark = MARKS
 PARAMS = {
     "cpu": {"workers": 1, "load": "20%"},
     "memory": {"bytes": "32MiB", "compare_latency": False},
-    "pods_held": {"held_pods": 2},
+    "pods_held": {"held_pods": 1},
 }
 KILL_GUARD = """
 read -r pid start <"/run/stressor/$1/guard.pid"
@@ -143,9 +143,32 @@ def test_guard_kills_alone_after_sigkill_of_the_controller(operator, node):
 
 @pytest.mark.usefixtures("neighbour")
 @pytest.mark.parametrize(("kind", "warm_up"), [("cpu", "2s"), ("memory", "5s"), ("pods_held", "30s")])
-def test_load_runs(operator, kind, warm_up):
+def test_load_runs(operator, node, kind, warm_up):
     operator.succeed("run", write_suite(operator, kind, "10s", warm_up=warm_up))
     assert {step["verdict"] for step in operator.read_report()["steps"]} == {"pass"}
+    assert "stressor" not in node.run("ls", "/sys/fs/cgroup")
+
+
+def require_no_load_after_boot(node, run):
+    node.wait_until_ready()
+    until_s = time.monotonic() + 30
+    while time.monotonic() < until_s:
+        assert node.list_load(run) == []
+
+
+def test_i2_no_load_runs_after_a_hard_reset_without_a_controller(operator, node):
+    """Nothing suspends the Job here, and the reset erases the guard, its timer and its tombstone."""
+    node.run("sync")
+    with operator.start_load(write_suite(operator, guard={"beat": "30s"})) as (process, run):
+        wait_for_stress(node, run)
+        process.send_signal(signal.SIGSTOP)
+        try:
+            assert node.list_load(run)
+            node.reset()
+        finally:
+            process.kill()
+        require_no_load_after_boot(node, run)
+    operator.succeed("cleanup", run)
 
 
 def test_i3_no_load_runs_after_a_hard_reset(operator, node):
@@ -153,10 +176,7 @@ def test_i3_no_load_runs_after_a_hard_reset(operator, node):
     with operator.start_load(write_suite(operator)) as (process, run):
         wait_for_stress(node, run)
         node.reset()
-        node.wait_until_ready()
-        until_s = time.monotonic() + 30
-        while time.monotonic() < until_s:
-            assert node.list_load(run) == []
+        require_no_load_after_boot(node, run)
         assert process.wait(120) in (98, 99)
     operator.succeed("cleanup", run)
     assert f"{NODE.name} rebooted" in operator.succeed("report")
@@ -175,12 +195,12 @@ def test_size_and_eviction_threshold_are_read(operator, node):
     assert f"100% is {CPUS} cores" in operator.succeed("plan", suite, "--dry-run=server")
 
 
-def test_growth_of_another_pod_ends_a_memory_ramp(operator, node):
+def test_growth_of_another_pod_ends_a_memory_phase(operator, node):
     images = node.run("ctr", "-n", "k8s.io", "images", "list", "-q").split()
     grow = "until [ -e /grow ]; do sleep 1; done; stress-ng --vm 1 --vm-bytes 1900M --vm-populate --oomable -t 60"
     start_pod("grower", next(name for name in images if "stressor-load:" in name), "sh", "-c", grow, "grower")
-    ramp = {"from": "32MiB", "to": "64MiB", "step": "32MiB", "resolution": "32MiB"}
-    suite = write_suite(operator, "memory", "90s", warm_up="5s", params={"compare_latency": False}, ramp=ramp)
+    steps = [{"bytes": "32MiB"}, {"bytes": "64MiB"}]
+    suite = write_suite(operator, "memory", "90s", warm_up="5s", params={"compare_latency": False}, steps=steps)
     try:
         with operator.start_load(suite) as (process, run):
             wait_for_stress(node, run)

@@ -18,8 +18,9 @@ def record_uptimes(journal_path: Path, boots_unix_s: Mapping[str, float]) -> Non
     if journal.header is None or journal.is_truncated or not any(journal.filter_records((RecordKind.FINISH,))):
         return
     report, now_unix_s = summarize_run(journal, (), is_analysed=False), time.time()
+    rebooted = {guard.host for guard in report.guards if guard.has_rebooted}
     for proof in report.proofs:
-        if proof.proven or proof.host not in boots_unix_s:
+        if proof.proven or proof.host in rebooted or proof.host not in boots_unix_s:
             continue
         uptime_s, read_s = now_unix_s - boots_unix_s[proof.host], now_unix_s - journal.header.anchor_unix_s
         data = {"host": proof.host, "uptime_s": uptime_s, "read_s": read_s}

@@ -137,6 +137,8 @@ def _record_boots(entry: RunEntry, results: Sequence[_HostResult], log: Logger) 
     from stressor.run.cleanup.reboots import record_uptimes
 
     boots_unix_s = {result.host: result.boot_unix_s for result in results if result.boot_unix_s is not None}
+    if not boots_unix_s:
+        return
     try:
         record_uptimes(Path(entry.journal_path), boots_unix_s)
     except (JournalError, OSError) as error:

@@ -34,7 +34,8 @@ def add_ramp_stop(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
     if stop is None or stop.reason not in _SUMMARY_AND_ADVICE:
         return result
     summary, advice = _SUMMARY_AND_ADVICE[stop.reason]
-    text, capacity = f"the ramp {summary}: {stop.detail}", result.capacity
+    subject = "the phase" if phase.ramp is None else "the ramp"
+    text, capacity = f"{subject} {summary}: {stop.detail}", result.capacity
     if capacity is not None and capacity.exceeded is None:
         capacity = replace(capacity, limited_by=text)
     settings: tuple[str, ...] = ()

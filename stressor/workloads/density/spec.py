@@ -35,8 +35,8 @@ DEFAULT_STARTUP_LIMIT_S = 5.0
 """The upstream SLO for the 99th percentile of pod startup latency."""
 MIN_PODS, MAX_PODS = 2, 500
 
-_MIN_CPU_CORES, _MIN_MEMORY_BYTES = 0.1, 64 * MIB
-"""The smallest limits within which the runtime can start an idle pod."""
+_MIN_CPU_CORES, _MIN_MEMORY_BYTES = 0.5, 64 * MIB
+"""The smallest limits of a pod. A lower CPU limit would throttle the container's start, which is being measured."""
 _REFUSED = 78
 """The entrypoint's exit code when it refuses to start load."""
 

@@ -67,7 +67,7 @@ def evaluate_memory_phase(phase: PhaseEvidence) -> PhaseResult:
 
 
 def _describe_unexplained_stop(phase: PhaseEvidence, is_exhausted: bool) -> tuple[str, ...]:
-    """Describe a fault that ended the ramp, but that no step's facts show, such as one between two steps."""
+    """Describe a fault that ended the phase, but that no step's facts show, such as one between two steps."""
     stop = phase.ramp_stop
     if stop is None or stop.reason is not RampStopReason.OUT_OF_MEMORY or is_exhausted:
         return ()

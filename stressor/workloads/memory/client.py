@@ -1,11 +1,12 @@
-"""The queries that the memory collector and a ramp's polls share."""
+"""The queries that the memory collector and its polls share."""
 
 from collections.abc import Callable, Iterable, Sequence
 
 from stressor.kube.model import Kube, NodeFacts
 from stressor.ssh.base import Completed, Remote
 
-HOST_DEADLINE_S = 5.0
+HOST_DEADLINE_S = 15.0
+"""What preflight accepts: 7 s for a login, and 8 s for a script."""
 API_DEADLINE_S = 5.0
 
 

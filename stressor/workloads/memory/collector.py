@@ -1,12 +1,11 @@
 """Collect memory facts from the nodes before, during and after a step.
 
 The facts go to the journal for later analysis. Each query has a thread and a deadline, and a failure is recorded as
-such. A stopped step is not queried further. In a ramp, its `RampPoller` also gets what the queries find.
+such. The phase's `MemoryPoller` also gets what the queries find.
 """
 
 import threading
 from collections.abc import Callable, Mapping
-from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -29,8 +28,8 @@ from stressor.workloads.base.workload import Workload
 from stressor.workloads.memory import parse, spec
 from stressor.workloads.memory.client import API_DEADLINE_S, fetch_nodes, run_script
 from stressor.workloads.memory.parse import EVENTS_TOPIC, LOAD_TOPIC, NODE_TOPIC, SETUP_TOPIC, CollectionPoint
-from stressor.workloads.memory.ramp_poller import RampPoller
-from stressor.workloads.memory.ramp_watch import RampWatch
+from stressor.workloads.memory.poller import MemoryPoller
+from stressor.workloads.memory.watch import MemoryWatch
 
 MAX_EVENTS = 50
 """Per step in the journal. More add no information."""
@@ -50,7 +49,9 @@ class MemoryCollector:
     events: ev.EventQueue
     _done: set[tuple[int, CollectionPoint]] = field(default_factory=set, init=False)
     _events: dict[int, Mapping[str, int]] = field(default_factory=dict, init=False)
-    _pollers: dict[str, RampPoller] = field(default_factory=dict, init=False)
+    _pollers: dict[str, MemoryPoller] = field(default_factory=dict, init=False)
+    _prepared_step: int | None = field(default=None, init=False)
+    _remotes: dict[str, Remote] = field(default_factory=dict, init=False)
 
     def wrap_observer(self, watch: RunObserver) -> RunObserver:
         """Wrap `watch` to start the queries that are due. They run in threads, so the controller never blocks."""
@@ -59,15 +60,39 @@ class MemoryCollector:
             if state.stage not in LOAD_STAGES:
                 for poller in self._pollers.values():
                     poller.stop_polls()
+            self._update_logins(state)
             when = self.get_due_point(state, event.at_s)
             if when is not None and (state.step.index, when) not in self._done:
                 self._done.add((state.step.index, when))
-                if when is CollectionPoint.BEFORE and state.step.phase in state.plan.ramps:
-                    self._start_polls(state.step, state.plan.ramps[state.step.phase])
-                self._start_queries(state.step, when)
+                if when is CollectionPoint.BEFORE:
+                    self._start_polls(state.step, state.plan.ramps.get(state.step.phase))
+                self._start_queries(state.step, when, is_stopped=state.stop is not None)
             watch(state, event, effects)
 
         return observe_event
+
+    def _update_logins(self, state: RunState) -> None:
+        """Log in before a step, and stay logged in.
+
+        After a slow login, the first reading would come too late to count. A node without memory may allow no login.
+        """
+        if state.stage is Stage.ENDED or (state.stage is Stage.STARTING and state.step.kind != spec.KIND):
+            while self._remotes:
+                self._remotes.popitem()[1].close()
+        if state.stage not in (Stage.BASELINE, Stage.COOLING):
+            return
+        for step in (state.step,) if state.stage is Stage.BASELINE else state.upcoming_steps:
+            if step.kind == spec.KIND and step.index != self._prepared_step:
+                self._prepared_step = step.index
+                for name in step.nodes:
+                    start_collector(partial(self._log_in, name), "memory-login")
+
+    def _log_in(self, name: str) -> None:
+        run_script(self._get_remote(name), ("true",))
+
+    def _get_remote(self, name: str) -> Remote:
+        """A Remote connects at its first use, so one that loses a race here holds nothing."""
+        return self._remotes.get(name) or self._remotes.setdefault(name, self.connect(self.hosts[name]))
 
     def get_due_point(self, state: RunState, at_s: float) -> CollectionPoint | None:
         """Return the collection point that is due, if any."""
@@ -78,26 +103,30 @@ class MemoryCollector:
             return CollectionPoint.BEFORE
         if state.stage is Stage.PROVING:
             return CollectionPoint.AFTER
+        # A node that runs out of memory may stop the run. Its victims are read only after the kill.
+        if state.stage is Stage.CLEANING and (state.step.index, CollectionPoint.BEFORE) in self._done:
+            return CollectionPoint.AFTER
         half_s = state.step.warm_up_s + state.step.hold_s / 2
         if state.stage is Stage.LOADING and at_s - state.stage_since_s >= half_s:
             return CollectionPoint.HELD
         return None
 
-    def _start_polls(self, step: Step, ramp: Ramp) -> None:
+    def _start_polls(self, step: Step, ramp: Ramp | None) -> None:
         if step.phase not in self._pollers:
-            self._pollers[step.phase] = RampPoller(
+            self._pollers[step.phase] = MemoryPoller(
                 ramp=ramp,
-                watch=RampWatch(step.nodes),
+                watch=MemoryWatch(step.nodes),
                 fetch_nodes=partial(fetch_nodes, self.kube, self.hostname, step.nodes),
-                connect=lambda name: self.connect(self.hosts[name]),
+                get_remote=self._get_remote,
                 clock=self.clock,
                 events=self.events,
             )
         self._pollers[step.phase].start_polls(step)
 
-    def _start_queries(self, step: Step, when: CollectionPoint) -> None:
-        poller = self._pollers.get(step.phase)
-        queries = [partial(self.collect_from_api, step, when)]
+    def _start_queries(self, step: Step, when: CollectionPoint, *, is_stopped: bool) -> None:
+        poller = None if is_stopped else self._pollers.get(step.phase)
+        # After a stop, the API may be overloaded, so it is spared the lists.
+        queries = [] if is_stopped else [partial(self.collect_from_api, step, when)]
         for name in step.nodes:
             queries.append(partial(self.collect_from_host, step, when, self.hosts[name]))
         finished = threading.Semaphore(0)
@@ -154,8 +183,7 @@ class MemoryCollector:
         argv = join_scripts(
             (parse.build_memory_command(), *((kubelet_parse.build_node_config_command(),) if is_first else ()))
         )
-        with closing(self.connect(host)) as remote:
-            text = run_script(remote, argv)
+        text = run_script(self._get_remote(host.name), argv)
         memory = parse.parse_script_output(text)
         if memory is not None and (poller := self._pollers.get(step.phase)):
             poller.watch.add_host_memory(when, host.name, memory)

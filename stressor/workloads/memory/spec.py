@@ -1,7 +1,7 @@
 """The `memory` workload: stress-ng keeps a fixed amount of memory resident on a node.
 
-Pages are rewritten every few seconds, so they stay resident without keeping a core busy. If a worker is OOM-killed,
-stress-ng restarts it and still exits with 0; only `--verbose` shows that.
+Pages are rewritten every few seconds, so they stay resident without keeping a core busy. On cgroup v2, an OOM kill
+ends the whole container. On v1, stress-ng restarts its worker and still exits with 0; only `--verbose` shows that.
 """
 
 from collections.abc import Mapping

@@ -31,7 +31,7 @@ def test_valid_parameters_have_no_errors() -> None:
 def test_pods_use_configured_requests_and_minimum_limits() -> None:
     needs = density_spec.get_requirements({"pods": 7, "cpu_request": "20m", "beyond_ceiling": True})
     assert (needs.pods, needs.cpu_request_cores, needs.may_wait) == (7, 0.02, True)
-    assert needs.cpu_limit_cores == 0.1
+    assert needs.cpu_limit_cores == 0.5
     assert density_spec.get_requirements({"cpu_request": 2}).cpu_limit_cores == 2.0
     assert not density_spec.get_requirements({}).may_wait
 

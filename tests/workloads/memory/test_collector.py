@@ -17,7 +17,7 @@ from stressor.model import Host, Ramp, RampLevel, SearchRules, Verdict
 from stressor.ssh.base import Completed, Remote
 from stressor.workloads.base.analysis import StepFact
 from stressor.workloads.base.collector_threads import wait_for_collectors
-from stressor.workloads.memory import ramp_poller
+from stressor.workloads.memory import poller
 from stressor.workloads.memory.collector import MAX_EVENTS, MemoryCollector
 from stressor.workloads.memory.parse import CollectionPoint
 from stressor.workloads.registry import evaluate_phase, get_workload
@@ -103,7 +103,7 @@ def test_nothing_is_collected_for_other_kinds() -> None:
     assert get_due_point(ControllerScenario(make_plan(make_step(kind="cpu"))).advance_to_starting().state, 3.0) is None
 
 
-def test_nothing_is_collected_after_stop() -> None:
+def test_nothing_is_collected_during_the_kill() -> None:
     story = (
         ControllerScenario(make_plan(STEP)).advance_to_starting().report_created().report_load_seen("n1").request_stop()
     )
@@ -198,7 +198,9 @@ def test_observer_starts_each_query_once_without_blocking(harness: Harness) -> N
     assert len(seen) == 3
     assert connected.get(timeout=10.0) == "n1"
     held.set()
-    assert connected.empty()
+    watch(story.request_stop().state, ev.Tick(story.at_s, 0.0), ())
+    assert wait_for_collectors(10.0)
+    assert len(harness.facts["setup"]) == 1
 
 
 def test_collected_facts_feed_the_phase_analysis(harness: Harness) -> None:
@@ -224,7 +226,7 @@ RAMP = Ramp("bytes", (RampLevel(2.0**30, STEP.params),), 1, 1, fills_memory=True
 
 
 def observe_ramp(harness, stage, observe=None, ramp=RAMP):
-    state = ControllerScenario(make_plan(STEP, ramps={STEP.phase: ramp})).state.enter_stage(stage, 0.0)
+    state = ControllerScenario(make_plan(STEP, ramps={STEP.phase: ramp} if ramp else {})).state.enter_stage(stage, 0.0)
     observe = observe or harness.build_collector().wrap_observer(lambda *_: None)
     observe(state, ev.Tick(0.0, 0.0), ())
     return observe
@@ -234,9 +236,32 @@ def wait_for_first_readings(harness):
     assert eventually(lambda: harness.facts["setup"] and len(harness.facts["node"]) == 3)
 
 
-def test_ramp_reports_an_oom_kill_while_the_load_runs(harness, monkeypatch):
-    monkeypatch.setattr(ramp_poller, "HOST_POLL_PERIOD_S", 0.01)
+def test_one_login_in_the_baseline_serves_the_whole_step(harness):
+    collector, logins = harness.build_collector(), []
+    collector.connect = lambda host: logins.append(host.name) or harness.connect(host)
+    observe = observe_ramp(harness, Stage.BASELINE, collector.wrap_observer(lambda *_: None))
+    assert wait_for_collectors(10.0)
+    assert logins == ["n1"]
+    for stage in (Stage.STARTING, Stage.PROVING):
+        observe_ramp(harness, stage, observe)
+    assert harness.events.get(timeout=10.0).is_final
+    assert logins == ["n1"]
+
+
+def test_victims_of_a_stopped_step_are_read_without_the_api(harness):
     observe = observe_ramp(harness, Stage.STARTING)
+    wait_for_first_readings(harness)
+    harness.machine.commands = {("sh",): build_host_output(4, "[9.1] Out of memory: Killed process 7 (java) x")}
+    story = ControllerScenario(make_plan(STEP)).advance_to_starting().report_created().report_load_seen("n1")
+    observe(story.request_stop().report_proofs().state, ev.Tick(0.0, 0.0), ())
+    assert wait_for_collectors(10.0)
+    assert [fact.get("killed") for fact in harness.facts["node"] if fact["when"] == "after"] == [["node java[7]"]]
+
+
+@pytest.mark.parametrize("ramp", [RAMP, None])
+def test_oom_kill_is_reported_while_the_load_runs(harness, monkeypatch, ramp):
+    monkeypatch.setattr(poller, "HOST_POLL_PERIOD_S", 0.01)
+    observe = observe_ramp(harness, Stage.STARTING, ramp=ramp)
     wait_for_first_readings(harness)
     assert harness.events.empty()
     kill = "[9.1] oom-kill:constraint=CONSTRAINT_NONE,global_oom,task_memcg=/a,task=java,pid=7,uid=0"

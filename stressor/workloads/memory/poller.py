@@ -1,8 +1,8 @@
-"""Poll the nodes of a memory ramp under load, and send the controller what the ramp's watch has found."""
+"""Poll the nodes of a memory phase under load, and send the controller what its watch has found."""
 
 import threading
 from collections.abc import Callable, Mapping
-from contextlib import closing, suppress
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -18,7 +18,7 @@ from stressor.workloads.base.collector_threads import start_collector
 from stressor.workloads.memory import parse, spec
 from stressor.workloads.memory.client import run_script
 from stressor.workloads.memory.parse import CollectionPoint
-from stressor.workloads.memory.ramp_watch import RampWatch
+from stressor.workloads.memory.watch import MemoryWatch
 
 HOST_POLL_PERIOD_S = 5.0
 NODE_POLL_PERIOD_S = 10.0
@@ -29,13 +29,13 @@ MAX_PROBLEMS = 50
 
 
 @dataclass(slots=True)
-class RampPoller:
-    """The polls of one ramp. `fetch_nodes` returns the nodes by host name, and raises KubeError."""
+class MemoryPoller:
+    """The polls of one phase. `fetch_nodes` returns the nodes by host name, and raises KubeError."""
 
-    ramp: Ramp
-    watch: RampWatch
+    ramp: Ramp | None
+    watch: MemoryWatch
     fetch_nodes: Callable[[], Mapping[str, NodeFacts]]
-    connect: Callable[[str], Remote]
+    get_remote: Callable[[str], Remote]
     clock: Clock
     events: ev.EventQueue
     _load_ended: threading.Event = field(default_factory=threading.Event, init=False)
@@ -54,7 +54,7 @@ class RampPoller:
     def _find_next_rise_bytes(self, step: Step) -> float | None:
         """Return the level that a capacity search may try after this step, if it has not held that much before."""
         held_bytes = spec.get_requirements(step.params).held_bytes
-        if self.ramp.rules is None or held_bytes < self._highest_bytes:
+        if self.ramp is None or self.ramp.rules is None or held_bytes < self._highest_bytes:
             return None
         self._highest_bytes = held_bytes
         return next((level.value for level in self.ramp.levels if level.value > held_bytes), None)
@@ -70,13 +70,12 @@ class RampPoller:
         self.watch.add_memory_pressure(when, {name: node.memory_pressure for name, node in nodes.items()})
 
     def _poll_host(self, step: Step, host: str, load_ended: threading.Event) -> None:
-        """All polls share one login, because a login costs the host far more than a poll (I10)."""
-        with closing(self.connect(host)) as remote:
-            while not load_ended.wait(HOST_POLL_PERIOD_S):
-                memory = parse.parse_script_output(run_script(remote, parse.build_memory_command()))
-                if memory is not None:
-                    self.watch.add_host_memory(CollectionPoint.HELD, host, memory)
-                self.report_faults(step)
+        remote = self.get_remote(host)
+        while not load_ended.wait(HOST_POLL_PERIOD_S):
+            memory = parse.parse_script_output(run_script(remote, parse.build_memory_command()))
+            if memory is not None:
+                self.watch.add_host_memory(CollectionPoint.HELD, host, memory)
+            self.report_faults(step)
 
     def report_faults(self, step: Step) -> None:
         if faults := self.watch.list_faults():

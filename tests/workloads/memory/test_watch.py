@@ -4,7 +4,7 @@ import pytest
 
 from stressor.kube.model import EventFacts
 from stressor.workloads.memory.parse import CollectionPoint, HostMemory
-from stressor.workloads.memory.ramp_watch import RampWatch
+from stressor.workloads.memory.watch import MemoryWatch
 
 BEFORE, HELD, AFTER = CollectionPoint
 OLD_KILL = "node postgres[3]"
@@ -48,12 +48,12 @@ def add_kills(count, *victims):
     ],
 )
 def test_readings_after_a_step(readings, faults, unknowns):
-    watch = add_readings(add_readings(RampWatch(("n1",)), BEFORE), AFTER, **readings)
+    watch = add_readings(add_readings(MemoryWatch(("n1",)), BEFORE), AFTER, **readings)
     assert (watch.list_faults(), watch.list_unknowns()) == (faults, unknowns)
 
 
 def test_fault_between_two_steps_is_found():
-    watch = add_readings(add_readings(RampWatch(("n1",)), BEFORE), AFTER)
+    watch = add_readings(add_readings(MemoryWatch(("n1",)), BEFORE), AFTER)
     watch.begin_step()
     assert len(watch.list_unknowns()) == 3
     add_readings(watch, BEFORE, add_kills(1, "node java[7]"), events=[build_eviction("web", "ip-10-0-0-1")])
@@ -61,10 +61,10 @@ def test_fault_between_two_steps_is_found():
 
 
 def test_i4_reading_under_load_is_no_baseline():
-    watch = add_readings(add_readings(RampWatch(("n1",)), HELD), AFTER)
+    watch = add_readings(add_readings(MemoryWatch(("n1",)), HELD), AFTER)
     assert watch.list_unknowns() == ("the OOM kills on n1 could not be read", "the API did not list the evictions")
 
 
 def test_old_kill_is_no_fault_if_the_first_reading_missed_the_log():
-    watch = add_readings(add_readings(RampWatch(("n1",)), BEFORE, HostMemory(oom_kills=1)), AFTER)
+    watch = add_readings(add_readings(MemoryWatch(("n1",)), BEFORE, HostMemory(oom_kills=1)), AFTER)
     assert (watch.list_faults(), watch.list_unknowns()) == ((), ())

@@ -1,6 +1,6 @@
-"""Find OOM kills, evictions and MemoryPressure on the nodes of a memory ramp while it runs.
+"""Find OOM kills, evictions and MemoryPressure on the nodes of a memory phase while it runs.
 
-Readings are compared with those from before the ramp, so a fault between two steps is found too. A kill at a pod's or
+Readings are compared with those from before the phase, so a fault between two steps is found too. A kill at a pod's or
 service's own limit is left out, because the load did not cause it.
 """
 
@@ -17,8 +17,8 @@ from stressor.workloads.memory.parse import CollectionPoint, HostMemory, is_memo
 
 
 @dataclass(slots=True)
-class RampWatch:
-    """The readings of one ramp. Threads add them in any order. `nodes` are the loaded hosts."""
+class MemoryWatch:
+    """The readings of one phase. Threads add them in any order. `nodes` are the loaded hosts."""
 
     nodes: tuple[str, ...]
     _lock: threading.Lock = field(default_factory=threading.Lock, init=False)
