@@ -197,7 +197,7 @@ def test_size_and_eviction_threshold_are_read(operator, node):
 
 def test_growth_of_another_pod_ends_a_memory_phase(operator, node):
     images = node.run("ctr", "-n", "k8s.io", "images", "list", "-q").split()
-    grow = "until [ -e /grow ]; do sleep 1; done; stress-ng --vm 1 --vm-bytes 1900M --vm-populate --oomable -t 60"
+    grow = "until [ -e /grow ]; do sleep 1; done; exec dd if=/dev/zero of=/dev/null bs=1900M count=1"
     start_pod("grower", next(name for name in images if "stressor-load:" in name), "sh", "-c", grow, "grower")
     steps = [{"bytes": "32MiB"}, {"bytes": "64MiB"}]
     suite = write_suite(operator, "memory", "90s", warm_up="5s", params={"compare_latency": False}, steps=steps)
@@ -211,7 +211,7 @@ def test_growth_of_another_pod_ends_a_memory_phase(operator, node):
         kubectl("delete", "pod", "grower", "--force")
     report = operator.read_report()
     assert len(report["steps"]) == 1
-    assert re.search(r"stress-ng\S*\[\d+\]|default/grower", operator.succeed("report"))
+    assert re.search(r"dd\[\d+\]|default/grower", operator.succeed("report"))
 
 
 def read_psi_status(operator):
@@ -227,3 +227,6 @@ def test_psi_status_follows_the_boot_option(operator, node):
     node.reset()
     node.wait_until_ready()
     assert read_psi_status(operator) == ("no", "no")
+    # The source of tests/fixtures/systemd_node/cadvisor-psi-off.txt.
+    page = kubectl("get", "--raw", f"/api/v1/nodes/{NODE.name}/proxy/metrics/cadvisor")
+    (operator.folder / "cadvisor-psi-off.txt").write_text(page)
