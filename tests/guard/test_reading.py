@@ -7,6 +7,7 @@ import pytest
 
 from stressor.guard.script import build_guard_script
 from tests.guard.trees import START_S, eventually, new_run_id, read_cmdline, read_process_state, start_process_tree
+from tests.support.paths import FIXTURE_DIR
 
 pytestmark = pytest.mark.slow
 
@@ -95,3 +96,13 @@ def test_i4_each_result_is_matched_to_its_command(shell: tuple[str, ...], tmp_pa
         "! proof 23 state=STOPPED stopped=4",
         "! proof 24 state=UNVERIFIED stopped=0 scans=0 took_ms=500 detail=answer-cut",
     ]
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("shell", SHELLS, ids=" ".join)
+@pytest.mark.parametrize(("run", "status"), [("raa0dda", "0"), ("all", "0"), ("raa0dd", "1")])
+def test_real_pod_with_the_systemd_driver_is_recognised(shell, run, status):
+    script = 'RUN=$2; mountinfo_marked "$1"; echo $?; read_cgroup_paths "$1"; is_usable_path "$IN_V2" && echo "$IN_V2"'
+    process = FIXTURE_DIR / "systemd_node/load-pod"
+    cgroup = (process / "cgroup").read_text().strip().removeprefix("0::")
+    assert run_guard_functions(script, shell, str(process), run).split() == [status, cgroup]

@@ -294,3 +294,15 @@ def test_search_checks_that_the_next_level_fits_after_an_early_end(harness, rule
     event = harness.events.get(timeout=10.0)
     assert event.is_final
     assert ["only 4.96 GiB to spare" in text for text in event.unknowns] == ([] if fits else [True])
+
+
+def test_real_group_kill_on_cgroup_v2_is_one_known_victim(harness):
+    observe = observe_ramp(harness, Stage.STARTING)
+    wait_for_first_readings(harness)
+    log = (FIXTURE_DIR / "systemd_node/oom-kill.txt").read_text().splitlines()
+    harness.machine.commands = {("sh",): build_host_output(3 + 2, *log)}
+    observe_ramp(harness, Stage.PROVING, observe)
+    event = harness.events.get(timeout=10.0)
+    while not event.is_final:
+        event = harness.events.get(timeout=10.0)
+    assert (event.faults, event.unknowns) == (("n1 ran out of memory, and the kernel killed dd[7058]",), ())
