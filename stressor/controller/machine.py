@@ -12,22 +12,20 @@ from dataclasses import replace
 from typing import assert_never
 
 from stressor.common.verdict import merge_load_result
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
 from stressor.controller import (
-    capacity_trial,
     leader_transfer,
     pod_coverage,
     pod_grants,
     pod_start,
     proving,
     rate_limit,
-    search,
-    search_evidence,
     silence,
     step_end,
     stop,
 )
-from stressor.controller import effects as fx
-from stressor.controller import events as ev
+from stressor.controller.capacity import trial as capacity_trial
 from stressor.controller.dependencies import skip_current_phase
 from stressor.controller.probe_grants import (
     add_probe_baselines,
@@ -35,6 +33,8 @@ from stressor.controller.probe_grants import (
     describe_lost_probe,
     is_waiting_for_probe,
 )
+from stressor.controller.ramps import evidence as search_evidence
+from stressor.controller.ramps import search
 from stressor.controller.schedule import validate_plan
 from stressor.controller.state import STOPPED_STAGES, RunState, Stage
 from stressor.controller.stop import Decision, stop_run

@@ -5,8 +5,8 @@ from itertools import pairwise
 
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
+from stressor.controller.ramps.state import compute_probe_wait_s
 from stressor.controller.rate_limit import GRANT_LIFETIME_S
-from stressor.controller.search_state import compute_probe_wait_s
 from stressor.controller.state import STOPPED_STAGES, RunState, Stage
 from stressor.controller.stop import Decision
 from stressor.model import DEFAULT_OBJECTIVE, SEARCH_PROBE_PER_S, Plan

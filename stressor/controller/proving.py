@@ -130,7 +130,7 @@ def _get_step_deadline_s(state: RunState) -> float:
 
 
 def begin_cooldown(state: RunState, at_s: float) -> Decision:
-    """Enter the cool-down. If the next step depends on this one's latencies, `controller.search` prepares it later."""
+    """Enter the cool-down. If the next step depends on this one's latencies, `ramps.search` prepares it later."""
     state = state.enter_stage(Stage.COOLING, at_s)
     if state.plan.is_adaptive:
         state = replace(state, search=replace(state.search, idle=LatencyLog(at_s)))

@@ -13,15 +13,15 @@ from stressor.common.search_results import TrialPurpose
 from stressor.common.units import format_number
 from stressor.controller import leader_transfer
 from stressor.controller.arms import order_arms
-from stressor.controller.capacity_rule import NextTrial, choose_next_trial
-from stressor.controller.capacity_state import QUIET_LIMIT_S, QUIET_S
+from stressor.controller.capacity.rule import NextTrial, choose_next_trial
+from stressor.controller.capacity.state import QUIET_LIMIT_S, QUIET_S
+from stressor.controller.capacity.trial_limits import TRIES, compute_trial_s
 from stressor.controller.parts import expand_parts
 from stressor.controller.quorum import list_etcd_hosts
-from stressor.controller.ramp import validate_ramp
-from stressor.controller.search_state import PROBE_WAIT_S, RECOVERY_LIMIT_S
+from stressor.controller.ramps.ramp import validate_ramp
+from stressor.controller.ramps.state import PROBE_WAIT_S, RECOVERY_LIMIT_S
 from stressor.controller.stop import ABORT_BUDGET_S
 from stressor.controller.traits import TraitsByKind
-from stressor.controller.trial_limits import TRIES, compute_trial_s
 from stressor.model import (
     API_ENDPOINT_SOURCE,
     Extension,
@@ -140,7 +140,7 @@ def _add_max_extensions(
 def _compute_max_extension_s(
     steps: Sequence[Step], step: Step, ramps: Mapping[str, Ramp], extensions: Mapping[str, Extension]
 ) -> float:
-    """Return the most idle time that `controller.search` can add around a step.
+    """Return the most idle time that `controller.ramps.search` can add around a step.
 
     A phase that ends early takes its last cool-down from the time of the steps that it drops.
     """

@@ -26,7 +26,7 @@ def end_step(state: RunState, at_s: float, reason: str) -> Decision:
 
 
 def drain_step(state: RunState, at_s: float, reason: str) -> Decision:
-    """Withdraw the grants of a fill that missed, so that `run.paced_step` deletes its pods in turn.
+    """Withdraw the grants of a fill that missed, so that `run.pacing.paced_step` deletes its pods in turn.
 
     Killing them together would load the node far more than holding them. The step stays in its stage, where its
     deadline, the margins and the gates still kill it.

@@ -21,7 +21,7 @@ from stressor.history.search_answers import (
     list_caveats,
 )
 from stressor.report.capacity import format_amount
-from stressor.report.search_text import NODE_UNITS
+from stressor.report.search.text import NODE_UNITS
 
 MeasurementKey = tuple[str, str, str]
 """Phase, name and source."""

@@ -36,7 +36,7 @@ from stressor.report.capacity import was_stopped
 from stressor.report.model import RecordData, RunReport
 from stressor.report.operator_stop import classify_operator_stop
 from stressor.report.ramp_records import parse_ramps
-from stressor.report.search_text import get_search
+from stressor.report.search.text import get_search
 from stressor.workloads.registry import WORKLOADS_BY_KIND
 
 _TOLERATION_KEYS = ("tolerations", "control_plane_nodes")

@@ -10,7 +10,7 @@ from stressor.common.units import format_duration
 from stressor.history.model import AnswerRange, SearchConditions, SearchMethod, StoredRun
 from stressor.objective.render import format_objective
 from stressor.report.capacity import format_amount
-from stressor.report.search_text import NODE_UNITS
+from stressor.report.search.text import NODE_UNITS
 from stressor.workloads.base.search_result import SEARCH_SOURCE
 
 REPEAT_SPREAD = 0.2

@@ -5,7 +5,7 @@ from itertools import pairwise
 
 from stressor.common.text import format_name_list, format_row
 from stressor.common.units import format_number
-from stressor.controller.search_time import USUAL_STEP_OVERHEAD_S
+from stressor.controller.capacity.duration import USUAL_STEP_OVERHEAD_S
 from stressor.model import Extension, Phase, Ramp, SearchRules
 from stressor.plan.levels import (
     PERCENT_UNIT,

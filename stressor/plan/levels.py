@@ -9,8 +9,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from types import MappingProxyType
 
-from stressor.controller.capacity_rule import list_rises
-from stressor.controller.search_time import compute_time_budget_s
+from stressor.controller.capacity.duration import compute_time_budget_s
+from stressor.controller.capacity.rule import list_rises
 from stressor.model import DEFAULT_OBJECTIVE, Phase, Ramp, RampLevel, RampRange, SearchRules
 from stressor.plan.ramps import RampGrid, build_grid, count_max_steps
 from stressor.plan.search_ranges import LEVELS_PER_RISE, count_search_steps, get_ceiling, list_search_amounts

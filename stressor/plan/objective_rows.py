@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from stressor.common.text import format_row
 from stressor.common.units import format_duration
-from stressor.controller.search_time import estimate_search_s
+from stressor.controller.capacity.duration import estimate_search_s
 from stressor.model import Inventory, Plan
 from stressor.plan.search_ranges import has_search
 from stressor.probe.planning import list_probe_hosts

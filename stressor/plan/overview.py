@@ -7,10 +7,10 @@ from itertools import groupby
 from stressor.common.excluded_nodes import describe_excluded_nodes
 from stressor.common.search_results import IDLE_LEVEL, TrialPurpose
 from stressor.common.text import WIDTH, escape_to_ascii, format_name_list, format_row
-from stressor.controller.idle_check import is_check_reusable
+from stressor.controller.capacity.duration import USUAL_STEP_OVERHEAD_S, estimate_later_s, estimate_search_s
+from stressor.controller.capacity.idle_check import is_check_reusable
 from stressor.controller.parts import expand_parts
 from stressor.controller.probe_grants import add_probe_baselines
-from stressor.controller.search_time import USUAL_STEP_OVERHEAD_S, estimate_later_s, estimate_search_s
 from stressor.controller.state import sum_planned_s
 from stressor.model import Inventory, Plan, Role, Step, UnmeasuredPhase
 from stressor.plan.objective_rows import render_objectives

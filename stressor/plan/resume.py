@@ -25,8 +25,8 @@ from stressor.report.excluded_nodes import list_excluded_nodes
 from stressor.report.model import RunReport
 from stressor.report.phases import collect_evidence, list_sustained_loads
 from stressor.report.scorecard import list_all_phases
-from stressor.report.search_headline import list_unmeasured
-from stressor.report.soak_parts import list_soak_parts
+from stressor.report.search.headline import list_unmeasured
+from stressor.report.soak.parts import list_soak_parts
 from stressor.state.lookup import find_journal
 from stressor.workloads.registry import SOAK_KINDS
 from stressor.workloads.soak.inherited_levels import apply_sustained_levels

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from stressor.common.units import try_parse_percent
-from stressor.controller.capacity_rule import MAX_EXTRA_HOLDS, RETREAT_SHARES
+from stressor.controller.capacity.rule import MAX_EXTRA_HOLDS, RETREAT_SHARES
 from stressor.model import ParamValue, Phase, Plan, RampRange
 from stressor.workloads.base.scaling import LoadScale, is_relative
 from stressor.workloads.base.search_spec import SearchSpec

@@ -8,7 +8,7 @@ from stressor.common.units import format_duration_literal, parse_duration
 from stressor.controller.parts import expand_parts
 from stressor.errors import ConfigError, Refused
 from stressor.model import Plan, Suite
-from stressor.report.soak_text import describe_tolerated_silence
+from stressor.report.soak.text import describe_tolerated_silence
 from stressor.workloads.registry import get_workload
 
 SILENCE_MIN_S, SILENCE_MAX_S = 3.0, 20.0

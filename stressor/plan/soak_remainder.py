@@ -13,7 +13,7 @@ from stressor.model import Phase, Verdict
 from stressor.plan.drift import detect_suite_drift
 from stressor.plan.service import PlanSource, restrict_to_phases
 from stressor.plan.soak_runs import SoakInputs
-from stressor.report.soak_text import format_loaded_time
+from stressor.report.soak.text import format_loaded_time
 
 MIN_HOLD_S = 60.0
 """A shorter part would have too few requests to judge."""

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 
 from stressor.common.phase_change import PhaseChange
 from stressor.common.units import format_number
-from stressor.controller.trial_limits import count_needed_requests, get_provable_share
+from stressor.controller.capacity.trial_limits import count_needed_requests, get_provable_share
 from stressor.model import DEFAULT_OBJECTIVE, SEARCH_PROBE_PER_S, Phase, Plan, ProbeVerb
 from stressor.plan.levels import UsableByHost, resolve_levels
 from stressor.plan.objective_rows import list_objective_phases

@@ -17,7 +17,7 @@ from stressor.model import Step, Verdict
 from stressor.report import records
 from stressor.report.model import RunReport
 from stressor.report.rerun_command import add_inherited_options, build_rerun_command, get_run_args
-from stressor.report.search_text import get_search
+from stressor.report.search.text import get_search
 from stressor.workloads.base.spec import Params
 from stressor.workloads.disk.fio import is_out_of_space
 from stressor.workloads.registry import SOAK_KINDS, WORKLOADS, get_workload

@@ -10,14 +10,14 @@ from itertools import pairwise
 from stressor.journal.reader import Journal
 from stressor.model import Plan
 from stressor.report.advice import add_advice_commands
-from stressor.report.bottleneck import measure_idle_fsyncs
 from stressor.report.model import (
     RunReport,
 )
 from stressor.report.phases import evaluate_phases
 from stressor.report.scorecard import list_all_phases
-from stressor.report.search_advice import add_search_advice
-from stressor.report.search_headline import is_capacity_run
+from stressor.report.search.advice import add_search_advice
+from stressor.report.search.bottleneck import measure_idle_fsyncs
+from stressor.report.search.headline import is_capacity_run
 from stressor.report.stop_evidence import add_stop_evidence
 from stressor.report.summary import summarize_run
 

@@ -20,7 +20,7 @@ from stressor.report.headline_requests import describe_objectives, describe_phas
 from stressor.report.model import Fix, Headline, LeaderOutcome, Outcome, RunReport, StopFact
 from stressor.report.operator_stop import classify_operator_stop, describe_earlier_problems
 from stressor.report.phase_progress import list_inherited_phases
-from stressor.report.search_headline import add_search_answers, is_capacity_run
+from stressor.report.search.headline import add_search_answers, is_capacity_run
 from stressor.report.signal_text import describe_breach, describe_breached_component
 from stressor.report.stop_evidence import get_breach
 from stressor.workloads.registry import SOAK_KINDS

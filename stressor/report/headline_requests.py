@@ -9,7 +9,7 @@ from stressor.common.soak_results import EventKind, TimelineEvent
 from stressor.common.text import format_name_list
 from stressor.model import Verdict
 from stressor.objective.render import describe_misses, describe_objective, describe_windows, format_time
-from stressor.report.soak_text import describe_soak_parts
+from stressor.report.soak.text import describe_soak_parts
 from stressor.workloads.registry import SOAK_KINDS
 
 MAX_MISS_SENTENCES = 4

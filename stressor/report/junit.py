@@ -15,8 +15,8 @@ from stressor.report.headline_text import format_capacity
 from stressor.report.model import RunReport, UnmeasuredFact
 from stressor.report.operator_stop import classify_operator_stop
 from stressor.report.scorecard import list_all_phases
-from stressor.report.search_headline import NOT_MEASURED, build_resource_line, describe_limit, list_unmeasured
-from stressor.report.search_text import get_search
+from stressor.report.search.headline import NOT_MEASURED, build_resource_line, describe_limit, list_unmeasured
+from stressor.report.search.text import get_search
 
 _JUNIT_ELEMENTS = {Verdict.FAIL: "failure", Verdict.UNKNOWN: "error"}
 _COUNTERS = {"failure": "failures", "error": "errors"}

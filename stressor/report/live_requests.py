@@ -7,7 +7,7 @@ from operator import attrgetter
 
 from stressor.common.request_results import MissPeriod
 from stressor.controller import effects as fx
-from stressor.controller.capacity_trial import find_capacity_ramp
+from stressor.controller.capacity.trial import find_capacity_ramp
 from stressor.journal.records import JournalRecord, RecordKind
 from stressor.model import DEFAULT_OBJECTIVE, Objective, Plan, ProbeWindow
 from stressor.objective.misses import MissTracker, StreamKey, count_misses, get_request_type
@@ -16,7 +16,7 @@ from stressor.objective.windows import Span
 from stressor.report import records
 from stressor.report.probe_windows import parse_probe_record
 from stressor.report.ramp_records import parse_ramps
-from stressor.report.search_misses import is_caused_by_search
+from stressor.report.search.misses import is_caused_by_search
 
 MAX_PERIODS = 20
 """Of the periods that have ended, this many of the worst and of the latest are retained."""

@@ -19,11 +19,11 @@ from stressor.report.model import RunReport, StepFact
 from stressor.report.phase_progress import list_phase_results
 from stressor.report.probe_windows import add_probe_evidence
 from stressor.report.ramp_records import parse_ramp_stop, parse_ramps, parse_trial
-from stressor.report.search_phases import complete_search_results
-from stressor.report.search_text import get_search
-from stressor.report.soak_end import find_early_end
-from stressor.report.soak_parts import evaluate_started_phases
-from stressor.report.soak_text import describe_tolerated_silence
+from stressor.report.search.phases import complete_search_results
+from stressor.report.search.text import get_search
+from stressor.report.soak.end import find_early_end
+from stressor.report.soak.parts import evaluate_started_phases
+from stressor.report.soak.text import describe_tolerated_silence
 from stressor.report.verdict import OBJECTIVE_RULES, UNATTENDED_RULES
 from stressor.workloads.base import analysis
 from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, Silence, StepEvidence, TimeWindow

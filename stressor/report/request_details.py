@@ -10,7 +10,7 @@ from stressor.common.units import format_duration
 from stressor.model import Objective
 from stressor.objective.render import describe_misses, describe_objective, format_time
 from stressor.report.headline_requests import describe_event
-from stressor.report.search_text import describe_trial
+from stressor.report.search.text import describe_trial
 
 
 def render_trials(phase: PhaseResult) -> Iterator[str]:

@@ -44,7 +44,7 @@ from stressor.report.scorecard import (
     summarize_overrides,
     truncate_lines,
 )
-from stressor.report.search_headline import list_advisable_phases
+from stressor.report.search.headline import list_advisable_phases
 from stressor.report.signal_text import describe_breach
 from stressor.report.text import is_summary_needed, render_journal_notes, render_next_step, render_verdict
 

@@ -32,7 +32,7 @@ from stressor.report.model import (
 from stressor.report.phase_progress import is_phase_pending, list_inherited_phases
 from stressor.report.proofs import ProofTracker
 from stressor.report.resume_command import build_resume_command
-from stressor.report.search_progress import SearchTracker
+from stressor.report.search.progress import SearchTracker
 from stressor.report.verdict import RunVerdict, evaluate_run, prefer_recorded, read_verdict
 
 _AFTER_STOP = frozenset({"cleaning", "ended"})

@@ -30,10 +30,10 @@ from stressor.run.factory import RunComponents, RunRequest, build_components, cr
 from stressor.run.latency_probe import LatencyProbe, open_latency_probe
 from stressor.run.loop import install_signal_handlers
 from stressor.run.monitors import start_monitors
+from stressor.run.pacing.slow_cleanup import has_paced_pods, repeat_cleanup
 from stressor.run.post_run import PostRunRecovery, SpaceReclaimer
 from stressor.run.progress import describe_late_load_killers
 from stressor.run.recorder import RunRecorder
-from stressor.run.slow_cleanup import has_paced_pods, repeat_cleanup
 from stressor.ssh.connect import preload_abort_modules
 from stressor.state.lifeline import RunEntry, get_journal_path, get_state_dir, record_run
 from stressor.state.mark_ended import mark_runs_ended

@@ -42,12 +42,12 @@ from stressor.run.loop import EventLoop
 from stressor.run.miss_progress import MissReporter
 from stressor.run.monitors import ServerStatsRecorder
 from stressor.run.notifier import RunNotifier
-from stressor.run.paced_step import PacerContext
-from stressor.run.pod_pacer import PodPacer
+from stressor.run.pacing.paced_step import PacerContext
+from stressor.run.pacing.pod_pacer import PodPacer
+from stressor.run.pacing.slow_cleanup import CleanupObserver
 from stressor.run.post_run import EtcdHealthObserver
 from stressor.run.progress import ProgressPrinter
 from stressor.run.recorder import PrintingRecorder, RunRecorder
-from stressor.run.slow_cleanup import CleanupObserver
 from stressor.run.subcommand import SubcommandResult, run_subcommand
 from stressor.signals.sampler import Sampler
 from stressor.ssh.connect import connect, connect_with_fallback

@@ -136,7 +136,7 @@ class JobWatcher:
         return self._has_pending_work or self.monitor.needs_regular_lists() or self.trigger.is_list_due()
 
     def list_expected_jobs(self) -> dict[str, JobProgress]:
-        """Return the plan's Jobs by name. `run.paced_step` reports on paced ones."""
+        """Return the plan's Jobs by name. `run.pacing.paced_step` reports on paced ones."""
         return {
             build_job_name(self.plan.run, step.index, self.hostname(node), step.part): JobProgress(step, node, pods)
             for step in expand_parts(self.plan.steps)

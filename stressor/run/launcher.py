@@ -3,7 +3,7 @@
 Each start runs in a thread and produces one event: LoadCreated, or StartDropped with the number of Jobs that may exist.
 A stop takes effect before the next batch; Jobs already in flight are handled by late-load killing and cleanup. If the
 load has a server, its Job starts first and the clients wait for its address. A step's parts start before its
-own load. A step with paced pods is only prepared here; `run.pod_pacer` creates its Jobs as they are granted.
+own load. A step with paced pods is only prepared here; `run.pacing.pod_pacer` creates its Jobs as they are granted.
 """
 
 import threading

@@ -10,7 +10,7 @@ from functools import partial
 from stressor import wire
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
-from stressor.controller.capacity_trial import find_capacity_ramp
+from stressor.controller.capacity.trial import find_capacity_ramp
 from stressor.controller.election_timeout import resolve_slow_fsync_s
 from stressor.controller.state import RunState, Stage
 from stressor.kube.apiserver import HealthProbe

@@ -23,8 +23,8 @@ from stressor.controller.parts import expand_parts
 from stressor.controller.state import RunState, Stage
 from stressor.controller.thresholds import GateState, evaluate_gate
 from stressor.model import PROVEN, Breach, Verdict
-from stressor.report.search_progress import SearchTracker
-from stressor.run.slow_cleanup import has_paced_pods
+from stressor.report.search.progress import SearchTracker
+from stressor.run.pacing.slow_cleanup import has_paced_pods
 from stressor.workloads.registry import is_podless_step
 
 STATUS_INTERVAL_S = 5.0

@@ -3,7 +3,7 @@
 import pytest
 
 from stressor.common.search_results import IDLE_LEVEL, SearchTrial, TrialOutcome, TrialPurpose
-from stressor.controller.backlog import compute_max_in_flight, is_backlog_full
+from stressor.controller.capacity.backlog import compute_max_in_flight, is_backlog_full
 from stressor.model import DEFAULT_OBJECTIVE
 
 

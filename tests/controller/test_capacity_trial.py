@@ -8,7 +8,7 @@ import pytest
 from stressor.common.search_results import TrialOutcome
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
-from stressor.controller.capacity_state import QUIET_LIMIT_S, QUIET_S
+from stressor.controller.capacity.state import QUIET_LIMIT_S, QUIET_S
 from stressor.controller.gate_margin import READY_SIGNAL
 from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
 from stressor.controller.state import Stage

@@ -6,8 +6,8 @@ import random
 import pytest
 
 from stressor.controller.gate_margin import build_margin_monitors
-from stressor.controller.search_evidence import record_margins
-from stressor.controller.search_state import SearchState
+from stressor.controller.ramps.evidence import record_margins
+from stressor.controller.ramps.state import SearchState
 from stressor.controller.thresholds import apply_sample, build_monitors, detect_breach
 from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.model import Trip, TripLimit

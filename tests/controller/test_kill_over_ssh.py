@@ -5,8 +5,9 @@ from stressor.controller import events as ev
 from stressor.controller.state import Stage
 from stressor.controller.stop import ABORT_BUDGET_S, CLEANING_LIMIT_S, SSH_KILL_RETRY_S
 from stressor.errors import ExitCode
-from stressor.lab.simulation.scenarios import HOSTS, ControllerScenario, make_plan
+from stressor.lab.simulation.scenarios import HOSTS, make_plan
 from stressor.model import HostProof, HostState
+from tests.support.controller_scenario import ControllerScenario
 
 MANY = (*HOSTS, *(f"w{n}" for n in range(197)))
 

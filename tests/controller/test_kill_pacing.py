@@ -3,8 +3,9 @@
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.stop import MAX_UNHURRIED_SSH_KILLS, PROOF_AFTER_S, SSH_KILL_RETRY_S
-from stressor.lab.simulation.scenarios import HOSTS, NODES, ControllerScenario, make_plan
+from stressor.lab.simulation.scenarios import HOSTS, NODES, make_plan
 from stressor.model import HostProof, HostState, Survivor
+from tests.support.controller_scenario import ControllerScenario
 
 IDLE = tuple(f"idle{number}" for number in range(20))
 

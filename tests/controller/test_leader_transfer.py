@@ -7,8 +7,9 @@ from stressor.controller import events as ev
 from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL, LEADER_SETTLE_S, TRANSFER_TIMEOUT_S
 from stressor.controller.state import Stage
 from stressor.errors import ExitCode
-from stressor.lab.simulation.scenarios import FSYNC_GATE, NODES, ControllerScenario, make_plan, make_step
+from stressor.lab.simulation.scenarios import FSYNC_GATE, NODES, make_plan, make_step
 from stressor.model import Comparison, Gate, HostState, Plan
+from tests.support.controller_scenario import ControllerScenario
 
 CHANGE = Gate(LEADER_CHANGES_SIGNAL, Comparison.ABOVE, 1.0, window_s=300.0)
 MEMBERS = ("cp", "n1", "n2")

@@ -9,8 +9,9 @@ from stressor.controller import events as ev
 from stressor.controller.machine import APPEARING_LIMIT_S
 from stressor.controller.state import Stage
 from stressor.controller.stop import START_BY_S
-from stressor.lab.simulation.scenarios import ControllerScenario, make_plan, make_step
+from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.model import HostState, PendingPod, StopReason
+from tests.support.controller_scenario import ControllerScenario
 
 TAINTED = PendingPod("n2", "Unschedulable", "untolerated taint.", "tolerate it", blocked=True)
 

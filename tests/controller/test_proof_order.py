@@ -11,9 +11,9 @@ from stressor.controller import events as ev
 from stressor.errors import ExitCode
 from stressor.journal.records import JournalRecord
 from stressor.journal.writer import encode_value
-from stressor.lab.simulation.scenarios import ControllerScenario
 from stressor.model import Host, HostProof, HostState, Survivor
 from stressor.report.proofs import ProofTracker
+from tests.support.controller_scenario import ControllerScenario
 
 FIO = Survivor(4711, "fio", "D", "io_schedule", 2.0)
 SURVIVORS = HostProof("n1", HostState.SURVIVORS, 0, (FIO,), took_s=5.0, uptime_s=904.0)

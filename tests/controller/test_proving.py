@@ -5,8 +5,9 @@ import pytest
 from stressor.controller import effects as fx
 from stressor.controller.state import Stage
 from stressor.errors import ExitCode
-from stressor.lab.simulation.scenarios import ControllerScenario, make_plan, make_step
+from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.model import HostState, StopReason
+from tests.support.controller_scenario import ControllerScenario
 
 
 def finish_near_deadline() -> ControllerScenario:

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.controller.latency_log import LatencyLog, Slowdown
-from stressor.controller.ramp import Choice, Trial, choose_next_level
+from stressor.controller.ramps.ramp import Choice, Trial, choose_next_level
 from stressor.controller.schedule import compute_run_deadline_s, validate_plan
 from stressor.lab.simulation.ramps import make_cpu_phase, make_cpu_ramp, make_search_plan
 from stressor.model import Extension, Plan, Ramp, RampLevel, RampStopReason

@@ -10,8 +10,9 @@ from stressor.controller import events as ev
 from stressor.controller.rate_limit import GRANT_LIFETIME_S, build_request_mix
 from stressor.controller.state import Stage
 from stressor.errors import ExitCode
-from stressor.lab.simulation.scenarios import NODES, ControllerScenario, make_plan, make_step
+from stressor.lab.simulation.scenarios import NODES, make_plan, make_step
 from stressor.model import ApiVerb, StopReason, Verdict
+from tests.support.controller_scenario import ControllerScenario
 
 STEP = make_step(kind="api", params={"requests_per_s": 10}, hold_s=6.0)
 

@@ -3,8 +3,9 @@
 from stressor.controller import events as ev
 from stressor.controller.leader_transfer import LEADER_SETTLE_S
 from stressor.controller.state import RemainingTime, estimate_remaining_time
-from stressor.lab.simulation.scenarios import ControllerScenario, make_plan, make_step
+from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.model import Verdict
+from tests.support.controller_scenario import ControllerScenario
 
 PLAN = make_plan(make_step(phase="a"), make_step(1, phase="a"), make_step(2, phase="b"))
 """Each step: no warm-up, 30 s hold, 2 s cool-down; 2 s of baseline before the first."""

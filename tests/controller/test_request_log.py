@@ -5,7 +5,7 @@ import math
 import pytest
 
 from stressor.common.request_results import RequestType
-from stressor.controller.request_log import RequestLog
+from stressor.controller.capacity.request_log import RequestLog
 from stressor.model import Objective, ProbeVerb, ProbeWindow
 from stressor.stats.latency import count_by_bucket
 

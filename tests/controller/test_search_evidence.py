@@ -2,8 +2,8 @@
 
 import pytest
 
-from stressor.controller.search_evidence import evaluate_step
-from stressor.controller.search_state import SearchState
+from stressor.controller.ramps.evidence import evaluate_step
+from stressor.controller.ramps.state import SearchState
 from stressor.controller.state import RunState, Stage
 from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.model import LoadResult, Verdict

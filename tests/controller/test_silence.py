@@ -9,11 +9,12 @@ from stressor.controller import events as ev
 from stressor.controller import silence
 from stressor.controller.state import Stage
 from stressor.errors import ExitCode
-from stressor.lab.simulation.scenarios import FSYNC_GATE, ControllerScenario, make_plan
+from stressor.lab.simulation.scenarios import FSYNC_GATE, make_plan
 from stressor.model import DEFAULT_OBJECTIVE, ProbeVerb, ProbeWindow, Sample, SignalSubject, StopReason
 from stressor.probe.objects import CREATE_LIMIT_S
 from stressor.run.launcher import THROTTLED_LIMIT_S
 from stressor.signals.etcd import ETCD_SIGNALS
+from tests.support.controller_scenario import ControllerScenario
 from tests.support.silent_soak import BYSTANDER, ETCD_HOSTS, MEMBERS, make_soak_plan
 
 

@@ -3,8 +3,8 @@
 import pytest
 
 from stressor.controller.state import Stage
-from stressor.lab.simulation.scenarios import ControllerScenario
 from stressor.model import HostState
+from tests.support.controller_scenario import ControllerScenario
 
 
 def finish_step():

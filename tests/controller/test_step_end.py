@@ -11,8 +11,9 @@ from stressor.controller.proving import PROVING_LIMIT_S, SLOW_PROOF_LIMIT_S
 from stressor.controller.state import Stage
 from stressor.controller.stop import START_BY_S
 from stressor.errors import ExitCode
-from stressor.lab.simulation.scenarios import FSYNC_GATE, NODES, ControllerScenario, make_plan, make_step
+from stressor.lab.simulation.scenarios import FSYNC_GATE, NODES, make_plan, make_step
 from stressor.model import HostState, Ramp, RampLevel, RampStopReason, StopReason
+from tests.support.controller_scenario import ControllerScenario
 
 VICTIM = "pod shop/web-0 was evicted from n1"
 PRESSURE = "n1 is under MemoryPressure"

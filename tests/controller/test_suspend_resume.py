@@ -8,11 +8,12 @@ from stressor.controller.machine import LATENESS_LIMIT_S
 from stressor.errors import ExitCode
 from stressor.lab.simulation.cluster import SimCluster, SimFault
 from stressor.model import StopReason
+from tests.support.seeded_clusters import create_seeded_cluster
 
 
 def simulate_suspend(seed: int) -> SimCluster:
     """Pause the controller during load, for 0.5 to 20 s."""
-    sim = SimCluster.from_seed(seed)
+    sim = create_seeded_cluster(seed)
     sim.faults = {SimFault.DECIDER_PAUSED: 7.0}
     return sim
 

@@ -10,8 +10,9 @@ from stressor.controller.state import Stage
 from stressor.controller.traits import KindTraits, LoadOrigin
 from stressor.errors import ExitCode
 from stressor.lab.simulation.ramps import make_cpu_phase, make_cpu_ramp, make_search_plan
-from stressor.lab.simulation.scenarios import NODES, ControllerScenario, make_plan, make_step
+from stressor.lab.simulation.scenarios import NODES, make_plan, make_step
 from stressor.model import StepPart
+from tests.support.controller_scenario import ControllerScenario
 
 KIND = "made_up"
 PODS = KindTraits(origin=LoadOrigin.PODS, is_repeatable=False)

@@ -3,7 +3,7 @@
 import pytest
 
 from stressor.common.search_results import TrialPurpose
-from stressor.controller.trial_limits import compute_trial_s, count_allowed_misses
+from stressor.controller.capacity.trial_limits import compute_trial_s, count_allowed_misses
 from stressor.model import DEFAULT_OBJECTIVE, Objective
 
 WRITES_PER_S = 5.5

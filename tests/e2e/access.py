@@ -13,12 +13,12 @@ from pathlib import Path
 
 from stressor.lab import faults
 from stressor.lab import host as lab_host
-from stressor.lab.base_image import prepare_builder_environment
 from stressor.lab.fault_names import LabFault
 from stressor.lab.faults import RunningLab
 from stressor.lab.paths import resolve_lab_paths
 from stressor.lab.state import LabState
 from tests.e2e.harness import SCAN, LabHarness, wait_for
+from tests.support.base_image import prepare_builder_environment
 
 CONTROL_PLANE, WORKERS = ["cp-a", "cp-b", "cp-c"], ["worker-a", "worker-b"]
 FROM_CHECKOUT = (sys.executable, "-m", "stressor")

@@ -9,8 +9,8 @@ from collections import Counter
 from dataclasses import dataclass
 
 from stressor.common.search_results import TrialOutcome
-from stressor.controller.request_log import SLOW_SECONDS, SLOW_SHARE
-from stressor.controller.trial_limits import compute_trial_s, count_allowed_misses
+from stressor.controller.capacity.request_log import SLOW_SECONDS, SLOW_SHARE
+from stressor.controller.capacity.trial_limits import compute_trial_s, count_allowed_misses
 from stressor.model import (
     DEFAULT_OBJECTIVE,
     PROBE_WRITE_SHARE,

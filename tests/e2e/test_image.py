@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 import yaml
 
-from stressor.lab.base_image import prepare_builder_environment
 from stressor.lab.paths import CONTROL_ADDRESS, SCRATCH_DIR, resolve_lab_paths
 from tests.e2e.harness import wait_for
 from tests.e2e.misconfigurations import LabSetup
 from tests.e2e.test_controller_host_faults import relocate_state
+from tests.support.base_image import prepare_builder_environment
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600, func_only=True)]
 

@@ -9,13 +9,13 @@ import pytest
 import yaml
 
 from stressor.cluster.api_servers import ApiServers
-from stressor.lab import soak_faults
 from stressor.lab.faults import RunningLab
 from stressor.lab.paths import resolve_lab_paths
 from stressor.lab.state import LabState
 from stressor.plan.suites import resolve_phase_file
 from tests.e2e.access import start_stock_lab
 from tests.e2e.harness import wait_for
+from tests.support import soak_faults
 
 pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.timeout(600, func_only=True)]
 

@@ -12,6 +12,7 @@ import pytest
 from stressor.lab import paths as lab_paths
 from stressor.lab import vm
 from stressor.lab.state import LabProcess, LabRecord, LabState, read_boot_id, read_start_time
+from tests.support import qemu
 
 
 @pytest.mark.skipif(shutil.which("busybox") is None, reason="busybox is not installed")
@@ -20,7 +21,7 @@ def test_cpio_archive_is_readable_by_busybox(tmp_path: Path) -> None:
         [
             vm.CpioEntry("a/b/text", b"five\n"),
             vm.make_executable_entry("a/b/run", b"#!/bin/sh\necho ran\n"),
-            vm.make_private_entry("a/key", b"s"),
+            qemu.make_private_entry("a/key", b"s"),
             vm.make_symlink_entry("a/null", "/dev/null"),
         ]
     )
@@ -43,7 +44,7 @@ def test_vm_is_stopped_only_after_its_owner_exits(tmp_path: Path) -> None:
     paths = lab_paths.resolve_lab_paths({"STRESSOR_STATE": str(tmp_path), "HOME": str(tmp_path)})
     me = LabProcess("owner", os.getpid(), read_start_time(os.getpid()) or 0)
     with subprocess.Popen(["sleep", "30"]) as child:
-        machine = LabProcess(vm.QEMU_PROGRAM, child.pid, read_start_time(child.pid) or 0)
+        machine = LabProcess(qemu.QEMU_PROGRAM, child.pid, read_start_time(child.pid) or 0)
         path = _write_vm_state(paths, me, machine)
         vm.stop_orphaned_vms(paths)
         assert child.poll() is None

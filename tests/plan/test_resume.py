@@ -16,7 +16,7 @@ from stressor.report.builder import build_report
 from stressor.report.junit import render_junit_report
 from stressor.report.model import RunReport, StepFact, UnmeasuredFact
 from stressor.report.records import parse_resumed_run
-from stressor.report.search_headline import list_unmeasured
+from stressor.report.search.headline import list_unmeasured
 from tests.plan.test_cli import make_inventory_without_bystanders
 from tests.plan.test_overview import INVENTORY
 from tests.support.child_process import run_isolated

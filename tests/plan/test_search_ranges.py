@@ -4,7 +4,7 @@ from itertools import pairwise
 
 import pytest
 
-from stressor.controller.capacity_rule import list_rises
+from stressor.controller.capacity.rule import list_rises
 from stressor.controller.schedule import validate_plan
 from stressor.errors import ConfigError
 from stressor.plan.service import PlanOptions, apply_usable_resources, load_plan_source

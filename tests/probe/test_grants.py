@@ -9,8 +9,9 @@ from stressor.controller import events as ev
 from stressor.controller import probe_grants
 from stressor.controller.state import Stage
 from stressor.lab.simulation.cluster import InvariantViolation, SimCluster, SimFault
-from stressor.lab.simulation.scenarios import ControllerScenario, make_plan, make_step
+from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.model import Objective, ProbeVerb, ProbeWindow
+from tests.support.controller_scenario import ControllerScenario
 
 CPU = make_step(phase="cpu", kind="cpu", cool_down_s=2.0)
 DISK = make_step(1, phase="disk", kind="disk", cool_down_s=2.0)

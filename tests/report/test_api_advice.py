@@ -21,9 +21,9 @@ from stressor.lab.simulation.incident import to_journal_records
 from stressor.model import RampStopReason, Verdict
 from stressor.plan.levels import resolve_levels
 from stressor.preflight.admission_collector import check_plan_admission
-from stressor.report.api_advice import find_api_limit
 from stressor.report.builder import build_report
 from stressor.report.screen import render_screen_report
+from stressor.report.search.api_advice import find_api_limit
 from stressor.report.verdict import RULES_VERSION
 from stressor.workloads.api_distributed import spec
 from stressor.workloads.registry import list_unmet_requirements

@@ -15,7 +15,7 @@ from stressor.guard.protocol import parse_guard_line
 from stressor.history.ingest import build_stored_run
 from stressor.history.render import render_run_list
 from stressor.history.store import open_store
-from stressor.lab.simulation.scenarios import ControllerScenario, make_plan
+from stressor.lab.simulation.scenarios import make_plan
 from stressor.model import StopReason, Verdict
 from stressor.nightly.notifications import build_notifications
 from stressor.nightly.render import render_nightly_junit, render_nightly_markdown
@@ -33,6 +33,7 @@ from stressor.report.tui.state import DashboardState
 from stressor.run.evaluation import fetch_stop_headline
 from stressor.run.subcommand import SubcommandResult
 from tests.support import journals
+from tests.support.controller_scenario import ControllerScenario
 
 LABEL = "stopped by the operator"
 CTRL_C = ev.StopRequested(3.0, StopReason.OPERATOR, "Ctrl-C")

@@ -13,9 +13,9 @@ from stressor.model import Verdict
 from stressor.report.headline_text import render_resource
 from stressor.report.markdown import render_markdown_report
 from stressor.report.screen import render_screen_report
-from stressor.report.search_advice import add_search_advice
-from stressor.report.search_headline import build_resource_line
-from stressor.report.search_text import describe_trial
+from stressor.report.search.advice import add_search_advice
+from stressor.report.search.headline import build_resource_line
+from stressor.report.search.text import describe_trial
 from stressor.workloads.base.search_result import FEW_POD_STARTS
 from tests.support.fitting_cluster import FittingCluster
 from tests.support.search_runs import build_search_journal, build_search_report

@@ -6,8 +6,8 @@ import pytest
 
 from stressor.common.search_results import IDLE_LEVEL, SearchTrial, TrialOutcome, TrialPurpose
 from stressor.controller import effects as fx
+from stressor.controller.capacity.duration import estimate_search_s
 from stressor.controller.machine import handle_event, start_run
-from stressor.controller.search_time import estimate_search_s
 from stressor.journal.records import JournalRecord
 from stressor.journal.writer import encode_value
 from stressor.model import RampStop, RampStopReason
@@ -15,7 +15,7 @@ from stressor.report.builder import build_report
 from stressor.report.live_requests import LiveRequests
 from stressor.report.prometheus import MetricFamilies
 from stressor.report.request_metrics import add_live_request_metrics, add_phase_request_metrics
-from stressor.report.search_progress import SearchTracker
+from stressor.report.search.progress import SearchTracker
 from stressor.report.status import render_status_text
 from stressor.report.tui.render import Viewport, render_frame
 from stressor.report.tui.state import DashboardState

@@ -24,8 +24,8 @@ from stressor.report.json import render_json_report
 from stressor.report.junit import render_junit_report
 from stressor.report.markdown import render_markdown_report
 from stressor.report.screen import MAX_LINES, render_screen_report
-from stressor.report.search_advice import add_search_advice
-from stressor.report.search_text import describe_search_end
+from stressor.report.search.advice import add_search_advice
+from stressor.report.search.text import describe_search_end
 from stressor.report.text import render_run_summary, render_text_report
 from stressor.run.notifications import build_end_notification
 from tests.support.search_runs import NO_DISK, build_search_journal, build_search_report, list_records, replace_search

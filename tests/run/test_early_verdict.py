@@ -9,11 +9,12 @@ import pytest
 from stressor.controller import events as ev
 from stressor.controller.state import Stage
 from stressor.journal.reader import read_journal
-from stressor.lab.simulation.scenarios import ControllerScenario, make_plan
+from stressor.lab.simulation.scenarios import make_plan
 from stressor.report.builder import build_report
 from stressor.report.headline import build_headline
 from stressor.run.early_verdict import EarlyVerdict, evaluate_unfinished, open_early_verdict
 from stressor.workloads.base.collector_threads import start_collector
+from tests.support.controller_scenario import ControllerScenario
 from tests.support.journals import build_journal, build_passed_run, encode_journal
 
 UNFINISHED = [item for item in build_passed_run() if item[1] != "effect.Finish"]

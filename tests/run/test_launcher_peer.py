@@ -10,11 +10,12 @@ from stressor.controller import events as ev
 from stressor.controller.state import Stage
 from stressor.controller.stop import START_BY_S
 from stressor.kube.model import PodFacts
-from stressor.lab.simulation.scenarios import NODES, ControllerScenario, make_plan, make_step
+from stressor.lab.simulation.scenarios import NODES, make_plan, make_step
 from stressor.model import ParamValue, Plan, Toleration, Verdict
 from stressor.run.launcher import PEER_LIMIT_S
 from stressor.workloads.network.spec import SERVER_IDLE_TIMEOUT_S
 from tests.run.test_launcher import LauncherHarness
+from tests.support.controller_scenario import ControllerScenario
 from tests.support.fake_clock import ManualClock
 from tests.support.fake_kube import ApiFault, FakeKube
 from tests.support.tolerations import list_posted_tolerations

@@ -12,7 +12,7 @@ from click.testing import CliRunner
 from stressor.controller import events as ev
 from stressor.controller.effects import Finish
 from stressor.errors import ConfigError, NotProvenDead, Refused
-from stressor.lab.simulation.scenarios import ControllerScenario, make_plan
+from stressor.lab.simulation.scenarios import make_plan
 from stressor.nightly.cli import nightly_command
 from stressor.notify import resend, sender
 from stressor.report.model import RecoveryFact
@@ -22,6 +22,7 @@ from stressor.run import notifier as run_notifier
 from stressor.run.detach import rebuild_arguments
 from stressor.run.notifier import RunNotifier
 from stressor.state.lifeline import get_journal_path
+from tests.support.controller_scenario import ControllerScenario
 from tests.support.fake_alertmanager import FakeAlertmanager
 from tests.support.http_recorder import build_response, serve_recorder
 from tests.support.journals import HEADER, build_passed_run, encode_journal

@@ -15,8 +15,8 @@ from stressor.errors import ExitCode
 from stressor.kube.job import has_run_marker
 from stressor.model import RampRange, StopReason, Verdict
 from stressor.run.launcher import LoadLauncher
-from stressor.run.paced_step import PacerContext
-from stressor.run.pod_pacer import PodPacer
+from stressor.run.pacing.paced_step import PacerContext
+from stressor.run.pacing.pod_pacer import PodPacer
 from stressor.ssh.dialer import try_start_thread
 from tests.run.test_launcher import LauncherHarness
 from tests.support.fake_kube import ApiFault, FakeKube, make_quota_conflict

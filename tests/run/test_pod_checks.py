@@ -12,12 +12,13 @@ from stressor.controller.state import Stage
 from stressor.errors import ExitCode, KubeError
 from stressor.journal.writer import get_record_kind
 from stressor.kube.job import build_job_name
-from stressor.lab.simulation.scenarios import ControllerScenario, make_plan, make_step
+from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.model import HostProof, HostState
 from stressor.report.builder import build_report
 from stressor.workloads.registry import TRAITS_BY_KIND, WORKLOADS, is_podless_step
 from tests.run.test_job_watcher import WatcherHarness
 from tests.run.test_pod_monitor import TAINT, unschedulable
+from tests.support.controller_scenario import ControllerScenario
 from tests.support.fake_kube import ApiFault
 from tests.support.journals import build_journal
 

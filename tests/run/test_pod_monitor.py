@@ -8,8 +8,9 @@ from stressor.controller import events as ev
 from stressor.controller.state import Stage
 from stressor.kube.job import build_job_name
 from stressor.kube.job_inspector import JobInspector
-from stressor.lab.simulation.scenarios import ControllerScenario, make_plan, make_step
+from stressor.lab.simulation.scenarios import make_plan, make_step
 from tests.run.test_job_watcher import WatcherHarness
+from tests.support.controller_scenario import ControllerScenario
 from tests.support.fake_kube import ApiFault
 
 JOB = build_job_name("r1", 0, "n2")

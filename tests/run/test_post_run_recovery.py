@@ -18,7 +18,7 @@ from stressor.controller.quorum import HAS_LEADER_SIGNAL, WAL_FSYNC_SIGNAL
 from stressor.etcd.cli.recover import recover as verb
 from stressor.journal.reader import JournalHeader, read_journal
 from stressor.journal.writer import JournalWriter
-from stressor.lab.simulation.scenarios import HOSTS, ControllerScenario, make_plan
+from stressor.lab.simulation.scenarios import HOSTS, make_plan
 from stressor.model import Host, HostState, Inventory, Plan, Role, Route, Sample, StopReason
 from stressor.report.builder import build_report
 from stressor.report.model import RecoveryFact
@@ -29,6 +29,7 @@ from stressor.run.subcommand import SubcommandResult, run_subcommand
 from stressor.state import lifeline
 from stressor.state.lifeline import Lifeline
 from tests.support.child_process import run_isolated
+from tests.support.controller_scenario import ControllerScenario
 
 PLANE = frozenset({Role.CONTROL_PLANE})
 MEMBERS = tuple(Host(name, (Route("127.0.0.1", 1),), PLANE) for name in HOSTS)

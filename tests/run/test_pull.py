@@ -16,10 +16,11 @@ from stressor.errors import KubeError, LockHeld, Refused
 from stressor.image.pull.display import PullDisplay, PullResult
 from stressor.image.pull.service import ImagePuller, pull_under_lock, select_pull_nodes
 from stressor.kube.job import build_job_name
-from stressor.lab.simulation.scenarios import ControllerScenario, make_plan, make_step
+from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.model import Host, Inventory, Role, Route
 from stressor.workloads.density.collector import ImagePullCollector
 from stressor.workloads.density.startup_latency import ImageState, parse_pull_duration_s
+from tests.support.controller_scenario import ControllerScenario
 from tests.support.fake_kube import ApiFault, FakeKube
 from tests.support.tolerations import list_posted_tolerations
 

@@ -9,7 +9,7 @@ import pytest
 from stressor.common.results import Measurement
 from stressor.controller import events as ev
 from stressor.controller.state import Stage
-from stressor.lab.simulation.scenarios import ControllerScenario, make_plan, make_step
+from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.model import Ramp, SearchRules
 from stressor.run.monitors import MAX_MEMORY_RECORDS, ServerStatsRecorder
 from stressor.signals import apiserver_metrics, etcd
@@ -19,6 +19,7 @@ from stressor.workloads.base.analysis import StepFact, TimeWindow
 from stressor.workloads.base.slowest_webhook import SlowestWebhook, list_slowest_webhooks
 from stressor.workloads.registry import evaluate_phase
 from tests.signals.test_apiserver_metrics import FIXTURES, GET, PUT, build_scrape, format_histogram, load_recording
+from tests.support.controller_scenario import ControllerScenario
 from tests.support.phase_evidence import build_phase, build_step
 from tests.workloads.api.test_analysis import build_api_step, evaluate_steps
 from tests.workloads.cpu.test_analysis import build_ramp

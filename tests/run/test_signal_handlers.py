@@ -10,9 +10,9 @@ from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.state import Stage
 from stressor.errors import ExitCode
-from stressor.lab.simulation.scenarios import ControllerScenario
 from stressor.model import StopReason
 from stressor.run.loop import install_signal_handlers
+from tests.support.controller_scenario import ControllerScenario
 from tests.support.fake_clock import ManualClock
 
 

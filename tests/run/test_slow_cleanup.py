@@ -14,7 +14,7 @@ from stressor.run import execution
 from stressor.run.cleanup.cli import cleanup
 from stressor.run.cleanup.render import format_cleanup_json
 from stressor.run.cleanup.service import CleanupResult
-from stressor.run.slow_cleanup import CleanupObserver
+from stressor.run.pacing.slow_cleanup import CleanupObserver
 from stressor.run.subcommand import SubcommandResult
 from tests.support.journals import build_event_item, build_journal, build_passed_run
 

@@ -10,7 +10,7 @@ from stressor.controller import events as ev
 from stressor.journal.reader import read_journal
 from stressor.model import StopReason, Verdict
 from stressor.report.phases import collect_evidence
-from stressor.report.soak_parts import list_soak_parts
+from stressor.report.soak.parts import list_soak_parts
 from stressor.state.lookup import find_journal
 from stressor.workloads.soak.events import MAX_TIMELINE_EVENTS
 from stressor.workloads.soak.join import join_parts

@@ -19,7 +19,7 @@ from stressor.model import ExcludedNode, ExclusionReason, LoadResult, StopReason
 from stressor.plan.resume import resume_run
 from stressor.report.builder import build_report
 from stressor.report.scorecard import get_resume_hint
-from stressor.report.soak_text import describe_soak_parts
+from stressor.report.soak.text import describe_soak_parts
 from stressor.report.text import render_run_summary
 from stressor.run import preparation, soak_resume
 from stressor.run.cleanup.service import CleanupResult

@@ -16,8 +16,10 @@ from scripts.pages.simulated_searches import (
     list_unmet_criteria,
 )
 from stressor.common.search_results import TrialOutcome
-from stressor.controller import capacity_rule, capacity_search, step_end
 from stressor.controller import effects as fx
+from stressor.controller import step_end
+from stressor.controller.capacity import rule as capacity_rule
+from stressor.controller.capacity import search as capacity_search
 from stressor.errors import ExitCode
 from stressor.lab.paths import resolve_lab_paths
 from stressor.lab.simulation.api_models import API_MODELS, ApiModel, Curve

@@ -7,10 +7,11 @@ import pytest
 
 from stressor.controller import effects as fx
 from stressor.errors import ExitCode
-from stressor.lab.simulation.memory_ramp import VICTIM, create_seeded_memory_ramp
+from stressor.lab.simulation.memory_ramp import VICTIM
 from stressor.report.builder import build_report
 from stressor.report.phases import collect_evidence
 from tests.sim.test_search import list_cores, list_items, to_journal
+from tests.support.seeded_clusters import create_seeded_memory_ramp
 
 
 def simulate(out_of_memory_s):

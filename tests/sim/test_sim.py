@@ -19,6 +19,7 @@ from stressor.model import BlockDesign, Host, Inventory, Phase, Role, SignalSpec
 from stressor.report.phases import collect_evidence
 from stressor.workloads.registry import evaluate_phase
 from tests.support.journals import build_journal
+from tests.support.seeded_clusters import create_seeded_cluster
 from tests.support.simulated_abort import simulate_abort
 from tests.support.simulations import restart_run, run_seed
 
@@ -121,19 +122,19 @@ def test_i11_unmarked_pod_ends_the_run_with_98(api) -> None:
 
 
 def test_same_seed_gives_the_same_history() -> None:
-    first, other = SimCluster.from_seed(11), SimCluster.from_seed(11)
+    first, other = create_seeded_cluster(11), create_seeded_cluster(11)
     assert (first.run(), first.history) == (other.run(), other.history)
     assert len(first.history) > 20
 
 
 def test_seeds_reach_every_kind_of_end() -> None:
-    codes = Counter(SimCluster.from_seed(seed).run() for seed in range(150))
+    codes = Counter(create_seeded_cluster(seed).run() for seed in range(150))
     assert {None, 0, 3, 6, 98, 99, 130} <= set(codes)
     assert {simulate_abort(seed) for seed in range(20)} == {0, 4}
 
 
 def test_a_run_without_faults_passes() -> None:
-    sim = SimCluster.from_seed(0)
+    sim = create_seeded_cluster(0)
     sim.faults = {}
     assert sim.run() == ExitCode.PASS
     starts = [e for _, e in sim.history if isinstance(e, fx.StartLoad)]
@@ -143,7 +144,7 @@ def test_a_run_without_faults_passes() -> None:
 @pytest.mark.parametrize("fault", SimFault)
 def test_each_single_fault_under_load_keeps_the_invariants(fault: SimFault) -> None:
     for seed in range(4):
-        sim = SimCluster.from_seed(seed)
+        sim = create_seeded_cluster(seed)
         sim.faults = {fault: 7.0}
         sim.run()
 
@@ -153,13 +154,13 @@ def test_each_single_fault_under_load_keeps_the_invariants(fault: SimFault) -> N
 def test_i5_old_proof_does_not_replace_a_missing_one() -> None:
     """The extra runs of the mutation test, without a mutation."""
     for seed in range(500, 550):
-        sim = SimCluster.from_seed(seed)
+        sim = create_seeded_cluster(seed)
         sim.faults = {SimFault.PROOF_REPEATED: 0.0, SimFault.PROOF_CUT: 22.0}
         sim.run()
 
 
 def test_complaint_13_a_slow_disk_is_stopped_within_two_seconds() -> None:
-    sim = SimCluster.from_seed(1)
+    sim = create_seeded_cluster(1)
     sim.faults = {SimFault.SLOW_FSYNC: 7.0}
     assert sim.run() == ExitCode.BREACH
     at_s = [i for i, (_, e) in enumerate(sim.history) if isinstance(e, fx.StopLoad)]
@@ -169,7 +170,7 @@ def test_complaint_13_a_slow_disk_is_stopped_within_two_seconds() -> None:
 
 @pytest.mark.parametrize("seed", range(8))
 def test_complaint_12_load_is_killed_while_the_api_refuses_everything(seed: int) -> None:
-    sim = SimCluster.from_seed(seed)
+    sim = create_seeded_cluster(seed)
     sim.faults = {SimFault.API_REFUSES: 7.0, SimFault.OPERATOR_STOPS: 9.0}
     assert sim.run() == ExitCode.INTERRUPTED, "130 needs proof of every host"
     cleaned = [e.ok for _, e in sim.history if isinstance(e, ev.CleanupDone)]
@@ -203,7 +204,7 @@ def test_turns_run_as_they_were_planned(fault: SimFault | None) -> None:
 
 
 def test_a_violation_names_its_seed_and_how_to_replay_it() -> None:
-    sim = SimCluster.from_seed(3)
+    sim = create_seeded_cluster(3)
     sim.stop_sent = True
     with pytest.raises(InvariantViolation, match=r"after the stop .*\n.*seed 3(.|\n)*STRESSOR_SIM_SEEDS=3:4"):
         sim.run()

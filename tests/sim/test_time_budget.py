@@ -6,9 +6,9 @@ from dataclasses import replace
 import pytest
 
 from stressor.common.search_results import SearchTrial, TrialOutcome, TrialPurpose
-from stressor.controller import capacity_search
 from stressor.controller import effects as fx
-from stressor.controller.capacity_rule import choose_next_trial
+from stressor.controller.capacity import search as capacity_search
+from stressor.controller.capacity.rule import choose_next_trial
 from stressor.errors import ExitCode
 from stressor.lab.simulation.api_models import ApiModel, Curve
 from stressor.lab.simulation.capacity_cluster import CapacityCluster

@@ -41,9 +41,10 @@ MUTANTS: Mapping[str, tuple[str, str, str]] = {
 }
 """By name: the module in `stressor.controller`, the original text and its replacement."""
 _SEED_SEARCH = """
+from tests.support.seeded_clusters import create_seeded_cluster
 from stressor.lab.simulation.cluster import InvariantViolation, SimCluster, SimFault
 for seed in range(600):
-    sim = SimCluster.from_seed(seed)
+    sim = create_seeded_cluster(seed)
     if seed >= 550:
         # Few seeds pause the controller past the lateness limit without tripping the guards.
         sim.faults = {SimFault.DECIDER_PAUSED: 8.0}

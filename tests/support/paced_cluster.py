@@ -31,8 +31,8 @@ from stressor.plan.levels import resolve_levels
 from stressor.report.phases import evaluate_phases
 from stressor.run.job_watcher import JobWatcher
 from stressor.run.launcher import LoadLauncher
-from stressor.run.paced_step import PacerContext
-from stressor.run.pod_pacer import PodPacer
+from stressor.run.pacing.paced_step import PacerContext
+from stressor.run.pacing.pod_pacer import PodPacer
 from stressor.stats.latency import count_by_bucket
 from stressor.workloads.base.scaling import UsableResources
 from stressor.workloads.pod_startup import PodStartupRecorder

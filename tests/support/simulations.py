@@ -7,16 +7,19 @@ from stressor.controller import events as ev
 from stressor.controller.machine import handle_event, start_run
 from stressor.errors import ExitCode
 from stressor.journal.reader import Journal
-from stressor.lab.simulation.capacity_runs import create_seeded_capacity_run
 from stressor.lab.simulation.cluster import SimCluster
 from stressor.lab.simulation.incident import to_journal_records
-from stressor.lab.simulation.memory_ramp import create_seeded_memory_ramp
-from stressor.lab.simulation.ramps import create_seeded_search
 from stressor.model import Verdict
 from stressor.report.builder import build_report
 from stressor.workloads.registry import TRAITS_BY_KIND
 from tests.etcd.recover.test_simulated_clusters import plan_for_seed
 from tests.support.journals import HEADER
+from tests.support.seeded_clusters import (
+    create_seeded_capacity_run,
+    create_seeded_cluster,
+    create_seeded_memory_ramp,
+    create_seeded_search,
+)
 from tests.support.simulated_abort import simulate_abort
 
 SEARCH_EVERY = 8
@@ -48,7 +51,7 @@ def _create_simulation(seed: int) -> SimCluster:
         return create_seeded_search(seed)
     if seed % CAPACITY_EVERY == 14:
         return create_seeded_capacity_run(seed)
-    return create_seeded_memory_ramp(seed) if seed % MEMORY_RAMP_EVERY == 6 else SimCluster.from_seed(seed)
+    return create_seeded_memory_ramp(seed) if seed % MEMORY_RAMP_EVERY == 6 else create_seeded_cluster(seed)
 
 
 def restart_run(sim: SimCluster) -> SimCluster:

@@ -5,7 +5,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from stressor.lab import paths, vm
+from stressor.lab import paths
+from tests.support import qemu
 from tests.vm.guest import Guest
 
 
@@ -14,7 +15,7 @@ def guest() -> Iterator[Guest]:
     def print_progress(text: str) -> None:
         print(text, file=sys.stderr)
 
-    with vm.run_vm(paths.resolve_lab_paths(), print_progress, vm.VmSpec()) as host:
+    with qemu.run_vm(paths.resolve_lab_paths(), print_progress, qemu.VmSpec()) as host:
         yield Guest(host)
 
 

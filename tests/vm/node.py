@@ -14,6 +14,7 @@ import yaml
 from stressor.lab import host, host_files, kubeadm, paths, vm
 from stressor.lab.access import home
 from tests.e2e.harness import SCAN, LabHarness, wait_for
+from tests.support import qemu
 from tests.vm.workers import LIFE_S, find_lab_program
 
 NODE = paths.LabHost("vm", 33, is_node=True, worker_only=True)
@@ -153,8 +154,8 @@ def join_vm_node(lab, folder):
         *("-serial", f"unix:{folder}/console,server=on,wait=off", "-qmp", f"unix:{folder}/monitor,server=on,wait=off"),
     )
     files = tuple(_list_files(lab))
-    machine = vm.VmSpec(NODE.name, cpus=CPUS, life_s=LIFE_S, files=files, memory_mib=MEMORY_MIB, qemu_options=options)
-    with vm.run_vm(lab.paths, print, machine):
+    machine = qemu.VmSpec(NODE.name, cpus=CPUS, life_s=LIFE_S, files=files, memory_mib=MEMORY_MIB, qemu_options=options)
+    with qemu.run_vm(lab.paths, print, machine):
         # The tap device stays attached to qemu when it moves, and goes when qemu exits.
         switch = paths.SWITCH_NAMESPACE
         subprocess.run(("ip", "link", "set", NODE.port_name, "netns", switch), check=True)

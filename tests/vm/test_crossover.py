@@ -8,8 +8,8 @@ import json
 from collections.abc import Callable
 from pathlib import Path
 
-from stressor.lab import vm
 from tests.e2e.harness import LabHarness
+from tests.support import qemu
 from tests.vm.workers import LIFE_S, MARKS, add_vm_workers, run_drill, start_psi, wait_for_exit
 
 pytestmark = MARKS
@@ -23,7 +23,7 @@ BLOCKS = ("--blocks", "3")
 
 
 def test_evidence_crossover(lab: LabHarness, tmp_path: Path, record: Callable[[object], None]) -> None:
-    machines = [vm.VmSpec(f"vm{on}", psi=bool(on), cpus=1, life_s=LIFE_S) for on in (0, 1)]
+    machines = [qemu.VmSpec(f"vm{on}", psi=bool(on), cpus=1, life_s=LIFE_S) for on in (0, 1)]
     with add_vm_workers(lab, tmp_path, *machines) as bed:
         args = ("crossover", "--for", "grub", *SHORT, "--probe", KNOWN_EFFECT_PROBE, "--seed", "1")
         code, output = wait_for_exit(start_psi(bed, *args, "--confirm", "lab"))

@@ -7,6 +7,7 @@ import tenacity
 import yaml
 
 from stressor.lab import paths, vm
+from tests.support import qemu
 from tests.support.paths import ROOT
 from tests.vm.guest import Guest
 from tests.vm.workers import MARKS
@@ -27,7 +28,7 @@ def test_lab_host_runs_a_container_freezes_and_leaves_nothing():
     lab_paths = paths.resolve_lab_paths()
     # An unbooted copy of the machine's disk serves as the host's root filesystem.
     drive = f"file={vm.get_vm_image_path(lab_paths)}/disk,format=raw,if=virtio,readonly=on"
-    machine = vm.VmSpec("debian", files=tuple(list_files(lab_paths)), memory_mib=2048, qemu_options=("-drive", drive))
-    with vm.run_vm(lab_paths, print, machine) as host:
+    machine = qemu.VmSpec("debian", files=tuple(list_files(lab_paths)), memory_mib=2048, qemu_options=("-drive", drive))
+    with qemu.run_vm(lab_paths, print, machine) as host:
         output = Guest(host).run("mount -o ro /dev/vdc /mnt && modprobe fuse && python3 /opt/lab_host.py", within_s=400)
     assert "nothing is left" in output

@@ -17,6 +17,7 @@ from stressor.inventory.schema import load_inventory
 from stressor.lab import host_files, paths, vm
 from stressor.lab.presets import get_layout, get_profile
 from tests.e2e.harness import LabHarness
+from tests.support import qemu
 
 KUBELET_PORT, METRICS_PORT, EXPORTER_PORT = 20250, 20255, 29100
 LIFE_S = 3000
@@ -64,9 +65,9 @@ def find_lab_program(name: str) -> Path:
     return Path(json.loads((paths.resolve_lab_paths().state / "lab.json").read_text())["facts"]["programs"][name])
 
 
-def define_node_machine(lab: LabHarness, name: str) -> vm.VmSpec:
+def define_node_machine(lab: LabHarness, name: str) -> qemu.VmSpec:
     """Define a machine without PSI whose kubelet joins the lab, and that runs node_exporter."""
-    return vm.VmSpec(
+    return qemu.VmSpec(
         name,
         psi=False,
         life_s=LIFE_S,
@@ -92,11 +93,11 @@ def _list_program_files() -> Iterator[vm.CpioEntry]:
 def _list_config_files(name: str) -> Iterator[vm.CpioEntry]:
     kubeconfig = yaml.safe_load(paths.resolve_lab_paths().kubeconfig.read_text())
     for entry in kubeconfig["clusters"]:
-        entry["cluster"]["server"] = f"https://{vm.GUEST_FORWARD_ADDRESS}:{paths.API_PORT}"
+        entry["cluster"]["server"] = f"https://{qemu.GUEST_FORWARD_ADDRESS}:{paths.API_PORT}"
         entry["cluster"]["tls-server-name"] = "kubernetes"
     authority = kubeconfig["clusters"][0]["cluster"]["certificate-authority-data"]
     yield vm.CpioEntry("ca.crt", base64.b64decode(authority))
-    yield vm.make_private_entry("kubeconfig", json.dumps(kubeconfig).encode())
+    yield qemu.make_private_entry("kubeconfig", json.dumps(kubeconfig).encode())
     yield vm.CpioEntry("kubelet.yaml", json.dumps(_KUBELET).encode())
     host, keys = paths.LabHost(name, 9, is_node=True), host_files.SshIdentity("", "")
     for file in host_files.list_host_files(host, (host,), keys, get_layout("kubeadm"), get_profile("plain")):
@@ -105,13 +106,13 @@ def _list_config_files(name: str) -> Iterator[vm.CpioEntry]:
 
 
 @contextmanager
-def add_vm_workers(lab: LabHarness, folder: Path, *machines: vm.VmSpec) -> Iterator[LabHarness]:
+def add_vm_workers(lab: LabHarness, folder: Path, *machines: qemu.VmSpec) -> Iterator[LabHarness]:
     """Yield the lab with these machines as workers in its inventory, and a separate state directory."""
     inventory = yaml.safe_load(lab.inventory_path.read_text())
     with ExitStack() as stack:
         for machine in machines:
             stack.callback(lab.kubectl, "delete", "node", machine.name, "--ignore-not-found")
-            (route,) = stack.enter_context(vm.run_vm(paths.resolve_lab_paths(), print, machine)).routes
+            (route,) = stack.enter_context(qemu.run_vm(paths.resolve_lab_paths(), print, machine)).routes
             inventory["all"]["children"]["workers"]["hosts"][machine.name] = {
                 "ansible_host": route.address,
                 "ansible_port": route.port,

@@ -1,18 +1,16 @@
 """Plan simulated capacity searches with the real planning code: on each API model, and with seeded faults."""
 
-import math
 import random
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 
 from stressor.controller import schedule
 from stressor.controller.gate_margin import READY_SIGNAL
-from stressor.lab.simulation.api_models import API_MODELS, DRIFT_PERIOD_S, ApiModel
+from stressor.lab.simulation.api_models import DRIFT_PERIOD_S, ApiModel
 from stressor.lab.simulation.capacity_cluster import CapacityCluster
 from stressor.lab.simulation.capacity_invariants import LEADER_CHANGES_SIGNAL
-from stressor.lab.simulation.cluster import READYZ_SIGNAL, SimFault
+from stressor.lab.simulation.cluster import READYZ_SIGNAL
 from stressor.lab.simulation.incident import ELECTION_TIMEOUT_S
-from stressor.lab.simulation.latency import LatencyModel
 from stressor.lab.simulation.ramps import PROBE_RATE_PER_S, make_cpu_phase, make_cpu_ramp
 from stressor.lab.simulation.scenarios import FSYNC_GATE
 from stressor.model import (
@@ -123,38 +121,3 @@ def make_short_plan(*phases: Phase, baseline_s: float = 6.0) -> Plan:
 def make_latency_ramp(name: str, needs: tuple[str, ...] = ()) -> Phase:
     """Build a short ramp by latency, for suites that mix both kinds of ramp."""
     return make_cpu_phase(name, nodes=CONTROL_PLANE[:1], needs=needs, ramp=make_cpu_ramp(1, 2, 1, 2))
-
-
-def create_seeded_capacity_run(seed: int) -> CapacityCluster:
-    """Create a run with short holds. Its phases, its API model and up to two faults are drawn from the seed."""
-    rng = random.Random(seed)
-    plan = make_short_plan(*_draw_phases(rng))
-    if rng.random() < 0.2:
-        plan = replace(plan, probe_write_phases=plan.probe_write_phases[1:])
-
-    def draw_rarely(low: float, high: float) -> float:
-        return rng.uniform(low, high) if rng.random() < 0.15 else math.inf
-
-    faults = {fault: round(rng.uniform(0.0, 150.0), 2) for fault in rng.sample(tuple(SimFault), rng.randint(0, 2))}
-    return CapacityCluster(
-        seed,
-        rng,
-        plan,
-        faults,
-        latency=LatencyModel(probe_until_s=draw_rarely(0.0, 120.0), slow_fsync_cores=draw_rarely(0.5, 8.0)),
-        out_of_memory_s=draw_rarely(0.0, 80.0),
-        api=replace(rng.choice(tuple(API_MODELS.values())), knee=rng.uniform(0.3, 1.1)),
-        leader_change_load=draw_rarely(0.4, 1.0),
-        unhealthy_s=draw_rarely(0.0, 150.0),
-    )
-
-
-def _draw_phases(rng: random.Random) -> list[Phase]:
-    if rng.random() < 0.25:
-        search = make_memory_search(rng.choice(NODE_MEMORY_GIB[:2]), SHORT_HOLD_S)
-    else:
-        search = make_cpu_search(rng.choice(NODE_CORES), SHORT_HOLD_S, start="60%")
-    needs = rng.choice(((), (search.name,)))
-    second_search = replace(make_cpu_search(4, SHORT_HOLD_S, "next", start="100%"), needs=needs)
-    suites = ([search], [search, second_search], [search, make_latency_ramp("next", needs)])
-    return rng.choice((*suites, [make_latency_ramp("first"), search]))

@@ -323,14 +323,6 @@ class SimCluster:
     _faulty_host: str = HOSTS[0]
     _stalled_until_s: float = 0.0
 
-    @classmethod
-    def from_seed(cls, seed: int) -> "SimCluster":
-        """Create a cluster with up to three faults drawn from the seed."""
-        rng = random.Random(seed)
-        chosen = rng.sample(tuple(SimFault), rng.randint(0, 3))
-        faults = {fault: round(rng.uniform(0.0, 40.0), 2) for fault in chosen}
-        return cls(seed, rng, faults=faults)
-
     def run(self) -> int | None:
         """Run until the controller and all load end. Return the exit code, or None if the controller was killed."""
         self._hosts = {name: SimHost(name) for name in self.plan.guarded}

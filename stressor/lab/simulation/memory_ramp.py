@@ -1,14 +1,12 @@
 """A simulated memory ramp in which a node runs out of memory, so that a step is ended early."""
 
 import math
-import random
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import partial
 
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
-from stressor.lab.simulation.cluster import SimCluster, SimFault
-from stressor.lab.simulation.ramps import make_cpu_phase, make_cpu_ramp, make_search_plan
+from stressor.lab.simulation.cluster import SimCluster
 
 VICTIM = "cp ran out of memory, and the kernel killed java[7]"
 
@@ -50,14 +48,3 @@ class MemoryRampCluster(SimCluster):
             self._raise_violation("a memory ramp went on without a clean check of its last step (I4)")
         self._step = effect.step.index if is_ramp else None
         self._may_continue_ramp = not is_ramp
-
-
-def create_seeded_memory_ramp(seed: int) -> MemoryRampCluster:
-    """Create a ramp and a later phase, with the time of the OOM kill and up to two faults drawn from the seed."""
-    rng = random.Random(seed)
-    # The controller knows a memory ramp by this field alone, and the simulated latencies follow CPU levels.
-    ramp = replace(make_cpu_ramp(levels=4, stride=1, max_steps=4), fills_memory=True)
-    plan = make_search_plan(make_cpu_phase(ramp=ramp, hold_s=15.0, deadline_s=30.0), make_cpu_phase("next"))
-    faults = {fault: round(rng.uniform(0.0, 60.0), 2) for fault in rng.sample(tuple(SimFault), rng.randint(0, 2))}
-    unreadable_s = rng.choice((math.inf, math.inf, math.inf, rng.uniform(0.0, 50.0)))
-    return MemoryRampCluster(seed, rng, plan, faults, out_of_memory_s=rng.uniform(0.0, 50.0), unreadable_s=unreadable_s)

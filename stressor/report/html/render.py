@@ -38,8 +38,8 @@ from stressor.report.html.charts import Timeline
 from stressor.report.json import render_json_report
 from stressor.report.live import LiveRunStatus
 from stressor.report.model import RunReport
-from stressor.report.search_text import describe_trial
-from stressor.report.soak_text import format_loaded_time
+from stressor.report.search.text import describe_trial
+from stressor.report.soak.text import format_loaded_time
 from stressor.report.status import UNFINISHED_NOTE
 from stressor.report.tui.render import Viewport, render_frame
 from stressor.report.tui.state import DashboardState

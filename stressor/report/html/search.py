@@ -8,7 +8,7 @@ from stressor.common.text import format_compact
 from stressor.common.units import format_duration, format_number
 from stressor.report.capacity import format_amount
 from stressor.report.html.plots import LineChart, Marker, Point, build_axis
-from stressor.report.search_text import describe_trial, format_answer, get_miss_counts
+from stressor.report.search.text import describe_trial, format_answer, get_miss_counts
 
 _HEADROOM = 1.05
 _ReadValue = Callable[[SearchTrial], float | None]

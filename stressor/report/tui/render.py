@@ -16,7 +16,7 @@ from stressor.controller.thresholds import GateMonitor, GateState, evaluate_gate
 from stressor.journal.reader import JournalHeader
 from stressor.journal.records import RecordKind
 from stressor.model import Comparison, Gate, GateAction
-from stressor.report.search_text import format_answer
+from stressor.report.search.text import format_answer
 from stressor.report.tui.state import SPARKLINE_WINDOW_S, DashboardEvent, DashboardState, format_step_params
 
 # Gate rows, with the last minute as a sparkline.

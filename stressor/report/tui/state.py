@@ -34,7 +34,7 @@ from stressor.report.records import (
     parse_plan,
     parse_step,
 )
-from stressor.report.search_progress import SearchTracker
+from stressor.report.search.progress import SearchTracker
 from stressor.report.status import JOURNAL_SILENCE_S
 
 _GUARD_PROBLEM_LABELS: dict[str, str] = {

@@ -8,7 +8,7 @@ import math
 from collections.abc import Iterator
 from dataclasses import replace
 
-from stressor.controller.trial_limits import TYPICAL_SEARCH_HOLDS
+from stressor.controller.capacity.trial_limits import TYPICAL_SEARCH_HOLDS
 from stressor.model import Phase, Plan, RampRange
 from stressor.workloads.api import spec as api_spec
 from stressor.workloads.api_distributed import spec

@@ -5,8 +5,8 @@ from typing import cast
 
 from stressor.common.results import PhaseResult
 from stressor.common.search_results import SearchLimit, TrialOutcome
-from stressor.controller.capacity_trial import MIN_HELD_SHARE
-from stressor.controller.search_evidence import is_out_of_memory
+from stressor.controller.capacity.trial import MIN_HELD_SHARE
+from stressor.controller.ramps.evidence import is_out_of_memory
 from stressor.model import Comparison, LoadLimit, Objective, Verdict
 from stressor.workloads.api_distributed import budget, parse, spec
 from stressor.workloads.base import api_rate

@@ -4,7 +4,7 @@ import math
 from collections.abc import Mapping
 from urllib.parse import urlsplit
 
-from stressor.controller.backlog import MAX_BACKLOG_S, MAX_IN_FLIGHT
+from stressor.controller.capacity.backlog import MAX_BACKLOG_S, MAX_IN_FLIGHT
 from stressor.kube.job import MIB, LoadRequirements
 from stressor.model import ParamValue
 from stressor.workloads.api_distributed.histogram import format_bucket_bounds

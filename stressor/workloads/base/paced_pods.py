@@ -1,6 +1,6 @@
 """What a kind declares so that its pods are created one after another, and what such kinds share.
 
-`run.pod_pacer` creates, observes and deletes the pods. The kind's pure functions judge them.
+`run.pacing.pod_pacer` creates, observes and deletes the pods. The kind's pure functions judge them.
 """
 
 from collections.abc import Callable, Iterator, Mapping

@@ -35,7 +35,7 @@ class SearchSpec:
     is_rate: bool = False
     """Whether the answer also gives the throughput before and after its confirmation."""
     backlog_metric: str = ""
-    """The metric that gives the load's mean latency, if the load obeys `controller.backlog`."""
+    """The metric that gives the load's mean latency, if the load obeys `controller.capacity.backlog`."""
     margins: tuple[Gate, ...] = ()
     """Safety margins besides those of every search."""
     compute_default_budget: Callable[[Params], float | None] = lambda params: None

@@ -5,8 +5,8 @@ from dataclasses import replace
 
 from stressor.common.search_results import TrialPurpose
 from stressor.common.units import parse_plain_number
+from stressor.controller.capacity.trial_limits import compute_trial_s
 from stressor.controller.pod_schedule import PodSchedule, round_up
-from stressor.controller.trial_limits import compute_trial_s
 from stressor.model import Comparison, Inventory, LoadLimit, Objective, ParamValue, Phase, Plan, Step
 from stressor.storage.isolation import check_bystanders_declared
 from stressor.workloads.base.etcd_space import add_size_margin, compute_usable_bytes

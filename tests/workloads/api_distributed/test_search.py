@@ -7,10 +7,10 @@ import pytest
 
 from stressor.common.search_results import IDLE_LEVEL, SearchLimit, SearchTrial, TrialOutcome, TrialPurpose
 from stressor.controller import schedule
-from stressor.controller.capacity_rule import NextTrial, choose_next_trial
+from stressor.controller.capacity.rule import NextTrial, choose_next_trial
+from stressor.controller.capacity.trial_limits import compute_trial_s
 from stressor.controller.gate_margin import build_margin_monitors, check_margins
 from stressor.controller.persistent import PersistentMap
-from stressor.controller.trial_limits import compute_trial_s
 from stressor.kube.api_reader_role import list_writer_role_permissions
 from stressor.manifests.rbac import ExtraPermissions, RbacProfile, list_permissions
 from stressor.model import (
@@ -31,7 +31,7 @@ from stressor.model import (
 from stressor.plan.overview import render_risks
 from stressor.plan.phase_file import load_suite
 from stressor.plan.service import make_plan
-from stressor.report.search_text import describe_confirmation, describe_search_end
+from stressor.report.search.text import describe_confirmation, describe_search_end
 from stressor.workloads.api import search as api_search
 from stressor.workloads.api.client import ApiReply, ClientStats
 from stressor.workloads.api.driver import build_api_result

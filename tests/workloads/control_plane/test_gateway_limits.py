@@ -4,9 +4,10 @@ import pytest
 
 from stressor.controller import effects as fx
 from stressor.controller.rate_limit import is_apiserver_load
-from stressor.lab.simulation.scenarios import ControllerScenario, make_plan, make_step
+from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.workloads.control_plane.spec import WriteTimings, explain_client_bottleneck
 from stressor.workloads.registry import TRAITS_BY_KIND
+from tests.support.controller_scenario import ControllerScenario
 
 STEP = make_step(kind="control_plane", params={"client": "gateway"}, hold_s=60.0, deadline_s=150.0)
 NEAR, FAR = (0.002,) * 500, (0.45,) * 100

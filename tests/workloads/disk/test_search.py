@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.common.search_results import SearchTrial, TrialOutcome
-from stressor.controller.capacity_rule import NextTrial, choose_next_trial
+from stressor.controller.capacity.rule import NextTrial, choose_next_trial
 from stressor.controller.gate_margin import build_margin_monitors, check_margins
 from stressor.errors import ConfigError
 from stressor.inventory.schema import load_inventory
@@ -19,7 +19,7 @@ from stressor.model import (
     Sample,
     Verdict,
 )
-from stressor.report.search_headline import build_resource_line
+from stressor.report.search.headline import build_resource_line
 from stressor.workloads.base.search_result import find_limit_trial
 from stressor.workloads.disk import fio, search, spec
 from stressor.workloads.registry import evaluate_phase

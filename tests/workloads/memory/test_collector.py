@@ -12,7 +12,7 @@ import pytest
 from stressor.controller import events as ev
 from stressor.controller.state import RunState, Stage
 from stressor.journal.writer import encode_value
-from stressor.lab.simulation.scenarios import ControllerScenario, make_plan, make_step
+from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.model import Host, Ramp, RampLevel, SearchRules, Verdict
 from stressor.ssh.base import Completed, Remote
 from stressor.workloads.base.analysis import StepFact
@@ -22,6 +22,7 @@ from stressor.workloads.memory.collector import MAX_EVENTS, MemoryCollector
 from stressor.workloads.memory.parse import CollectionPoint
 from stressor.workloads.registry import evaluate_phase, get_workload
 from tests.guard.trees import eventually
+from tests.support.controller_scenario import ControllerScenario
 from tests.support.fake_clock import ManualClock
 from tests.support.fake_kube import ApiFault, FakeKube
 from tests.support.fake_ssh import FakeFault, FakeHost, FakeRemote

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.controller.capacity_rule import list_rises
+from stressor.controller.capacity.rule import list_rises
 from stressor.model import RampStop, RampStopReason, Verdict
 from stressor.workloads.base.analysis import StepFact
 from stressor.workloads.memory import spec

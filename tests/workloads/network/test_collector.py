@@ -13,7 +13,7 @@ from stressor.controller import events as ev
 from stressor.journal.writer import encode_value
 from stressor.kube import model as kube_model
 from stressor.kube.job import RUN_LABEL, build_job_name
-from stressor.lab.simulation.scenarios import NODES, ControllerScenario, make_plan, make_step
+from stressor.lab.simulation.scenarios import NODES, make_plan, make_step
 from stressor.model import Host, Route, Step
 from stressor.ssh.base import CommandOutcome, Completed
 from stressor.workloads.base.analysis import StepFact
@@ -21,6 +21,7 @@ from stressor.workloads.network.analysis import read_node_facts as facts_of
 from stressor.workloads.network.collector import NetworkCollector
 from stressor.workloads.network.overlay import FelixSettings
 from tests.support import phase_evidence
+from tests.support.controller_scenario import ControllerScenario
 from tests.support.fake_kube import ApiFault, FakeKube
 from tests.support.fake_ssh import FakeFault, FakeHost, FakeRemote
 from tests.support.paths import FIXTURE_DIR

@@ -12,12 +12,13 @@ from stressor.controller.state import Stage
 from stressor.journal.reader import parse_journal
 from stressor.journal.writer import encode_value
 from stressor.lab.simulation.incident import to_journal_records
-from stressor.lab.simulation.scenarios import ControllerScenario, make_plan, make_step
+from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.model import DEFAULT_OBJECTIVE, LoadResult, Verdict
 from stressor.report import phases
 from stressor.report.builder import build_report
 from stressor.workloads.network import spec
 from stressor.workloads.registry import evaluate_phase
+from tests.support.controller_scenario import ControllerScenario
 from tests.support.journals import HEADER
 from tests.support.probe_windows import add_probe
 from tests.support.search_evidence import change_step

@@ -10,14 +10,14 @@ from click.testing import CliRunner
 from stressor.common.search_results import SearchLimit, TrialOutcome
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
+from stressor.controller.capacity.duration import estimate_trial_s
 from stressor.controller.machine import start_run
-from stressor.controller.search_time import estimate_trial_s
 from stressor.errors import ExitCode
 from stressor.model import RampRange, Verdict
 from stressor.plan.cli import plan as plan_command
 from stressor.report.phases import collect_evidence
-from stressor.report.search_progress import SearchTracker
-from stressor.report.search_text import describe_search_end
+from stressor.report.search.progress import SearchTracker
+from stressor.report.search.text import describe_search_end
 from stressor.run.progress import ProgressPrinter
 from stressor.workloads.base.pod_fill import MAX_PODS_IN_PROGRESS
 from stressor.workloads.pods_held import spec

@@ -13,7 +13,7 @@ from stressor.common.soak_results import EventKind
 from stressor.controller import events as ev
 from stressor.controller.state import Stage
 from stressor.journal.writer import encode_value
-from stressor.lab.simulation.scenarios import ControllerScenario, make_plan, make_step
+from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.model import Host, Role, StepPart, StopReason, Verdict
 from stressor.ssh.base import Completed
 from stressor.workloads.base.analysis import StepFact, TimeWindow
@@ -22,6 +22,7 @@ from stressor.workloads.registry import SOAK_KINDS, evaluate_phase
 from stressor.workloads.soak import events_collector
 from stressor.workloads.soak.events import evaluate_events
 from stressor.workloads.soak.events_hosts import HostPoller
+from tests.support.controller_scenario import ControllerScenario
 from tests.support.fake_kube import FakeKube
 from tests.support.phase_evidence import build_series
 from tests.workloads.soak.test_analysis import build_ready_series, build_soak, replace_step

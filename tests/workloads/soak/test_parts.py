@@ -9,7 +9,7 @@ from stressor.controller import events as ev
 from stressor.controller.parts import expand_parts, list_result_sources
 from stressor.controller.state import Stage
 from stressor.kube.job import build_job_name, has_run_marker
-from stressor.lab.simulation.scenarios import NODES, ControllerScenario, make_plan, make_step
+from stressor.lab.simulation.scenarios import NODES, make_plan, make_step
 from stressor.model import Host, Inventory, LoadResult, Role, Suite, Verdict
 from stressor.plan.drift import PlanInputs, detect_drift
 from stressor.plan.part_rows import render_parts
@@ -22,6 +22,7 @@ from stressor.workloads.soak import parts
 from tests.run.test_job_watcher import WatcherHarness
 from tests.run.test_launcher import FakeHostLoad, LauncherHarness
 from tests.run.test_launcher_peer import ClockAdvancingEvent, SlowPodKube
+from tests.support.controller_scenario import ControllerScenario
 from tests.support.fake_kube import FakeKube
 from tests.workloads.soak.test_analysis import build_soak, replace_step
 

@@ -11,13 +11,6 @@ from stressor.common.units import format_duration, format_number
 from stressor.controller.slow_disk import FASTER_DISK_ADVICE
 from stressor.model import Verdict
 from stressor.objective.render import format_objective
-from stressor.report.bottleneck import (
-    FSYNC_GUIDELINE,
-    describe_cluster_limit,
-    describe_idle_fsyncs,
-    explain_missing_answers,
-    find_cluster_limit,
-)
 from stressor.report.capacity import (
     MAX_FIXES,
     build_capacity_line,
@@ -28,9 +21,16 @@ from stressor.report.capacity import (
 )
 from stressor.report.model import CapacityLine, Fix, Headline, Outcome, RunReport, UnmeasuredFact
 from stressor.report.phase_progress import NOT_RUN, is_phase_pending
-from stressor.report.search_advice import GO_HIGHER_CODES, LOWER_CEILING_CODE, NO_ANSWER_CODE, OBSTACLE_CODE
-from stressor.report.search_phases import get_resource_name
-from stressor.report.search_text import (
+from stressor.report.search.advice import GO_HIGHER_CODES, LOWER_CEILING_CODE, NO_ANSWER_CODE, OBSTACLE_CODE
+from stressor.report.search.bottleneck import (
+    FSYNC_GUIDELINE,
+    describe_cluster_limit,
+    describe_idle_fsyncs,
+    explain_missing_answers,
+    find_cluster_limit,
+)
+from stressor.report.search.phases import get_resource_name
+from stressor.report.search.text import (
     describe_confirmation,
     describe_search_end,
     describe_unconfirmed,

@@ -10,7 +10,7 @@ from stressor.journal.reader import Journal
 from stressor.journal.records import RecordKind
 from stressor.model import Verdict
 from stressor.report import records
-from stressor.report.soak_end import EarlyEnd, find_control_plane_hosts
+from stressor.report.soak.end import EarlyEnd, find_control_plane_hosts
 
 _UNKNOWN_BOOT_ID = "-"
 

@@ -12,8 +12,8 @@ from stressor.model import Verdict
 from stressor.objective.windows import WINDOW_S
 from stressor.report import records
 from stressor.report.model import RecordData
-from stressor.report.soak_end import EarlyEnd, add_late_misses, find_early_end, has_unexplained_misses
-from stressor.report.soak_reboots import find_lost_boot_ids, read_boot_ids, report_reboots
+from stressor.report.soak.end import EarlyEnd, add_late_misses, find_early_end, has_unexplained_misses
+from stressor.report.soak.reboots import find_lost_boot_ids, read_boot_ids, report_reboots
 from stressor.workloads.base.analysis import PhaseEvidence
 from stressor.workloads.registry import SOAK_KINDS, evaluate_phase
 from stressor.workloads.soak.join import join_parts

@@ -9,10 +9,10 @@ from stressor.common.search_results import SearchSummary
 from stressor.journal.reader import Journal
 from stressor.objective.misses import find_miss_periods
 from stressor.objective.windows import select_started_in
-from stressor.report.api_advice import find_api_limit
 from stressor.report.probe_windows import read_probe_windows
-from stressor.report.search_misses import is_caused_by_search
-from stressor.report.search_progress import RECORD_KINDS, SearchProgress, SearchTracker
+from stressor.report.search.api_advice import find_api_limit
+from stressor.report.search.misses import is_caused_by_search
+from stressor.report.search.progress import RECORD_KINDS, SearchProgress, SearchTracker
 from stressor.workloads.base import api_rate
 from stressor.workloads.registry import WORKLOADS_BY_KIND
 

@@ -6,8 +6,8 @@ and holding it takes longer than that, so another try would meet the same stall.
 
 from typing import NamedTuple
 
-from stressor.controller.capacity_state import RunningTrial
-from stressor.controller.request_log import STALL_MISSES, STALL_SPAN_S, RequestLog
+from stressor.controller.capacity.request_log import STALL_MISSES, STALL_SPAN_S, RequestLog
+from stressor.controller.capacity.state import RunningTrial
 from stressor.model import PROBE_WRITE_SHARE, SEARCH_PROBE_PER_S
 
 

@@ -14,7 +14,7 @@ from stressor.kube.model import PodFacts
 from stressor.kube.watch import PodEventDecoder
 from stressor.model import Step
 from stressor.run.load_creation import PacedOrder
-from stressor.run.paced_step import API_DEADLINE_S, PacedStep, PacerContext
+from stressor.run.pacing.paced_step import API_DEADLINE_S, PacedStep, PacerContext
 from stressor.ssh.dialer import NO_THREAD
 from stressor.workloads.base.paced_pods import count_free_slots
 from stressor.workloads.base.pod_ledger import PodLedger

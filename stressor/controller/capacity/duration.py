@@ -1,9 +1,9 @@
 """How long a capacity search usually takes, and how long it may take. Most of its planned steps never run."""
 
 from stressor.common.search_results import IDLE_LEVEL, TrialPurpose
-from stressor.controller.capacity_rule import list_rises
-from stressor.controller.capacity_state import QUIET_S
-from stressor.controller.trial_limits import compute_trial_s
+from stressor.controller.capacity.rule import list_rises
+from stressor.controller.capacity.state import QUIET_S
+from stressor.controller.capacity.trial_limits import compute_trial_s
 from stressor.model import Phase, Ramp, Step
 
 USUAL_STEP_OVERHEAD_S = 4.0

@@ -7,7 +7,7 @@ from stressor.cluster.config_snapshot import ConfigTopic, deserialize_snapshot
 from stressor.common.results import Capacity
 from stressor.common.search_results import ApiLimit, SearchLimit, SearchSummary
 from stressor.common.units import parse_quantity, try_parse_size
-from stressor.controller.trial_limits import compute_trial_s
+from stressor.controller.capacity.trial_limits import compute_trial_s
 from stressor.journal.reader import Journal
 from stressor.journal.records import RecordKind
 from stressor.model import Ramp, RampStopReason, Step

@@ -6,13 +6,13 @@ from dataclasses import replace
 from stressor.common.search_results import IDLE_LEVEL, SearchTrial, TrialOutcome, TrialPurpose
 from stressor.common.units import format_duration
 from stressor.controller import effects as fx
-from stressor.controller.backlog import MAX_IN_FLIGHT, compute_max_in_flight
-from stressor.controller.capacity_rule import NextTrial, choose_next_trial
-from stressor.controller.capacity_state import QUIET_LIMIT_S, QUIET_S, CapacityState
-from stressor.controller.capacity_trial import describe_probe_silence, judge_step, plan_trial
+from stressor.controller.capacity.backlog import MAX_IN_FLIGHT, compute_max_in_flight
+from stressor.controller.capacity.rule import NextTrial, choose_next_trial
+from stressor.controller.capacity.state import QUIET_LIMIT_S, QUIET_S, CapacityState
+from stressor.controller.capacity.trial import describe_probe_silence, judge_step, plan_trial
 from stressor.controller.latency_log import LatencyLog
 from stressor.controller.proving import prepare_next_step
-from stressor.controller.ramp import format_level
+from stressor.controller.ramps.ramp import format_level
 from stressor.controller.spare_steps import drop_steps, list_spare_steps, set_level, set_param, shorten_hold
 from stressor.controller.state import RunState
 from stressor.controller.stop import Decision

@@ -8,8 +8,8 @@ from stressor.common.results import Capacity
 from stressor.common.search_results import IDLE_LEVEL, SearchTrial, TrialPurpose
 from stressor.common.text import format_elapsed
 from stressor.controller import effects as fx
-from stressor.controller.capacity_trial import find_capacity_ramp, get_judged_type
-from stressor.controller.search_time import estimate_later_s, estimate_trial_s
+from stressor.controller.capacity.duration import estimate_later_s, estimate_trial_s
+from stressor.controller.capacity.trial import find_capacity_ramp, get_judged_type
 from stressor.controller.state import RemainingTime, RunState, estimate_remaining_time, sum_planned_s
 from stressor.journal.records import JournalRecord, RecordKind
 from stressor.model import Objective, Plan, Ramp, RampStop, Step, Verdict
@@ -17,7 +17,7 @@ from stressor.report import records
 from stressor.report.capacity import format_amount
 from stressor.report.model import RecordData
 from stressor.report.ramp_records import parse_decision, parse_ramps
-from stressor.report.search_text import describe_confirmation, describe_search_end, format_answer
+from stressor.report.search.text import describe_confirmation, describe_search_end, format_answer
 from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence, StepFact
 from stressor.workloads.base.search_result import evaluate_search
 

@@ -13,18 +13,18 @@ from stressor.journal.reader import Journal
 from stressor.journal.records import RecordKind
 from stressor.model import Ramp, RampStopReason, Verdict
 from stressor.report import records
-from stressor.report.api_advice import (
+from stressor.report.capacity import format_amount, was_stopped
+from stressor.report.model import RecordData, RunReport
+from stressor.report.ramp_records import parse_ramps
+from stressor.report.rerun_command import build_rerun_command, get_run_args, select_phases
+from stressor.report.search.api_advice import (
     MIN_GAIN_FACTOR,
     advise_higher_rate,
     describe_etcd_space,
     find_planned_step,
     read_etcd_space,
 )
-from stressor.report.capacity import format_amount, was_stopped
-from stressor.report.model import RecordData, RunReport
-from stressor.report.ramp_records import parse_ramps
-from stressor.report.rerun_command import build_rerun_command, get_run_args, select_phases
-from stressor.report.search_text import describe_search_end, get_search
+from stressor.report.search.text import describe_search_end, get_search
 from stressor.report.stop_evidence import get_breach
 from stressor.workloads.base.scaling import LoadScale
 from stressor.workloads.registry import WORKLOADS_BY_KIND

@@ -2,30 +2,30 @@
 
 The plan holds the most steps that a phase may run. The controller writes the chosen level into its own copy of the
 plan, so `RunState.step` is always the step as it runs, and drops the steps that it does not need. Decisions are made
-only in the baseline and in cool-downs, when no load exists, and never after a stop (I3). `capacity_search` chooses the
+only in the baseline and in cool-downs, when no load exists, and never after a stop (I3). `capacity.search` chooses the
 levels of a capacity search, and `ramp` those of every other ramp.
 """
 
 import math
 from dataclasses import replace
 
-from stressor.controller import capacity_search
 from stressor.controller import effects as fx
-from stressor.controller.capacity_state import CapacityState
+from stressor.controller.capacity import search as capacity_search
+from stressor.controller.capacity.idle_check import advance_idle_check, is_idle_check_due
+from stressor.controller.capacity.state import CapacityState
 from stressor.controller.gate_margin import build_margin_monitors
-from stressor.controller.idle_check import advance_idle_check, is_idle_check_due
 from stressor.controller.latency_log import LatencyLog, Slowdown, measure_slowdown
 from stressor.controller.persistent import MonitorSet
 from stressor.controller.proving import prepare_next_step
-from stressor.controller.ramp import Trial, build_stop, choose_next_level, find_bracket, format_level
-from stressor.controller.schedule import count_steps_per_level
-from stressor.controller.search_evidence import (
+from stressor.controller.ramps.evidence import (
     evaluate_step,
     is_memory_check_due,
     is_probe_data_due,
     needs_memory_check,
 )
-from stressor.controller.search_state import RECOVERY_LIMIT_S, SearchState
+from stressor.controller.ramps.ramp import Trial, build_stop, choose_next_level, find_bracket, format_level
+from stressor.controller.ramps.state import RECOVERY_LIMIT_S, SearchState
+from stressor.controller.schedule import count_steps_per_level
 from stressor.controller.spare_steps import drop_steps, list_spare_steps, set_level
 from stressor.controller.state import RunState, Stage
 from stressor.controller.stop import Decision

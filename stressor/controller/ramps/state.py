@@ -8,7 +8,7 @@ from stressor.controller.latency_log import MAX_DELAY_S, LatencyLog
 from stressor.controller.memory_check import MemoryCheck
 from stressor.controller.outage_log import OutageLog
 from stressor.controller.persistent import MonitorSet, PersistentMap
-from stressor.controller.ramp import Trial
+from stressor.controller.ramps.ramp import Trial
 from stressor.model import DEFAULT_OBJECTIVE, Plan
 
 PROBE_WAIT_S = MAX_DELAY_S + 2.0

@@ -4,7 +4,7 @@ import math
 from dataclasses import dataclass, field
 
 from stressor.common.search_results import SearchTrial, TrialPurpose
-from stressor.controller.request_log import RequestLog
+from stressor.controller.capacity.request_log import RequestLog
 
 QUIET_S = 10.0
 """No load starts until the API has gone this long without a miss, so that no level is blamed for another's queue."""

@@ -14,8 +14,8 @@ from stressor.controller.gate_margin import check_margins, record_idle_value
 from stressor.controller.latency_log import READYZ_SIGNAL, LatencyLog, measure_slowdown
 from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
 from stressor.controller.memory_check import MEMORY_CHECK_WAIT_S
-from stressor.controller.ramp import Trial
-from stressor.controller.search_state import SearchState, compute_probe_wait_s
+from stressor.controller.ramps.ramp import Trial
+from stressor.controller.ramps.state import SearchState, compute_probe_wait_s
 from stressor.controller.state import RunState, Stage
 from stressor.model import LoadResult, Sample, Verdict
 

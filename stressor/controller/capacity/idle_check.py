@@ -9,9 +9,9 @@ from stressor.common.request_results import RequestType
 from stressor.common.search_results import IDLE_LEVEL, SearchTrial, TrialOutcome, TrialPurpose
 from stressor.controller import effects as fx
 from stressor.controller import proving
-from stressor.controller.capacity_search import describe_counts
-from stressor.controller.capacity_state import QUIET_S, CapacityState, RunningTrial
-from stressor.controller.capacity_trial import (
+from stressor.controller.capacity.search import describe_counts
+from stressor.controller.capacity.state import QUIET_S, CapacityState, RunningTrial
+from stressor.controller.capacity.trial import (
     add_request_counts,
     describe_excess_misses,
     find_capacity_ramp,
@@ -20,13 +20,13 @@ from stressor.controller.capacity_trial import (
     open_request_log,
     plan_trial,
 )
+from stressor.controller.capacity.trial_limits import TRIES
 from stressor.controller.dependencies import skip_current_phase
 from stressor.controller.probe_grants import MAX_BASELINE_DELAY_S
-from stressor.controller.search_state import compute_probe_wait_s
+from stressor.controller.ramps.state import compute_probe_wait_s
 from stressor.controller.spare_steps import take_over_cool_down
 from stressor.controller.state import RunState, Stage
 from stressor.controller.stop import Decision
-from stressor.controller.trial_limits import TRIES
 from stressor.model import Plan, Step, Verdict
 
 _SWITCH_S = 1.0

@@ -17,7 +17,7 @@ from stressor.journal.records import RecordKind
 from stressor.model import Verdict
 from stressor.report import records
 from stressor.report.model import ClusterLimit, IdleFsyncFact, RunReport
-from stressor.report.search_text import get_search
+from stressor.report.search.text import get_search
 from stressor.report.stop_evidence import FSYNC_P99_SIGNAL, get_breach
 from stressor.workloads.base.analysis import FSYNC_MEAN_SIGNAL
 from stressor.workloads.base.spec import FSYNC_P99_LIMIT_S

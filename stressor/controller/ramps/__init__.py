@@ -1,0 +1,1 @@
+"""Steps that the run chooses as it goes: latency ramps, repeated holds and longer idle periods."""

@@ -1,0 +1,1 @@
+"""Report a capacity search: its progress, its answers, what limited them and what to try next."""

@@ -1,0 +1,1 @@
+"""Report a soak, which may consist of several runs."""

@@ -1,0 +1,1 @@
+"""Create and delete the pods of a search at a set rate."""
