@@ -1,11 +1,13 @@
 """Plain-text output: wrapped lines, numbers, and the JSON envelope of every command.
 
-Text is printable ASCII of at most 80 columns. Host and tool output is untrusted and must pass through here: control
-characters could move the cursor, and other characters may not display.
+Text is printable ASCII, wrapped at 80 columns. A longer path or command stays on one line, so that it can be copied.
+Host and tool output is untrusted and must pass through here: control characters could move the cursor, and other
+characters may not display.
 """
 
 import json
 import math
+import re
 import shlex
 import textwrap
 from collections.abc import Iterable, Mapping
@@ -17,6 +19,9 @@ from stressor.common.units import format_duration, format_number
 WIDTH = 80
 RULE = "-" * 62
 _SI_PREFIXES, _SI_PREFIX_THRESHOLD = "kMGT", 99999.5
+_BACKQUOTED = re.compile(r"`[^`]+`")
+_UNBREAKABLE_SPACE = "\0"
+"""Stands for a space while text is wrapped. Printable text cannot contain it."""
 
 
 def escape_to_ascii(text: str) -> str:
@@ -43,7 +48,7 @@ def format_next_step(step: NextStep, label: str = "NEXT") -> list[str]:
     """Format the NEXT row. The command ends the last line and is never wrapped, so that it can be copied."""
     if not step.prerequisite:
         return [escape_to_ascii(f"{label:<9} {step.command}")]
-    return [*format_row(label, f"{step.prerequisite}, then run:"), escape_to_ascii(f"{'':<9} {step.command}")]
+    return [*format_row(label, f"{step.prerequisite}, then run:"), format_command(step.command, indent=10)]
 
 
 def format_name_list(names: Iterable[str], limit: int = 6) -> str:
@@ -63,11 +68,21 @@ def format_item(text: str, indent: int = 2) -> list[str]:
     return _wrap_text(text, " " * indent, " " * (indent + 4))
 
 
+def format_command(command: str, indent: int = 2) -> str:
+    """Format a command as one indented line, however long: pasting a wrapped command would run a part of it."""
+    return " " * indent + escape_to_ascii(command)
+
+
+def wrap_words(text: str, width: int, first_indent: str = "", next_indent: str = "") -> list[str]:
+    """Wrap printable text between words. A long word or a `backquoted command` stays whole, even beyond `width`."""
+    protected = _BACKQUOTED.sub(lambda match: match[0].replace(" ", _UNBREAKABLE_SPACE), text)
+    wrapper = textwrap.TextWrapper(width, first_indent, next_indent, break_long_words=False, break_on_hyphens=False)
+    return [line.replace(_UNBREAKABLE_SPACE, " ") for line in wrapper.wrap(protected)]
+
+
 def _wrap_text(text: str, first_indent: str, next_indent: str) -> list[str]:
-    """Wrap to WIDTH. Blank text gives no lines."""
-    return textwrap.wrap(
-        escape_to_ascii(text), WIDTH, initial_indent=first_indent, subsequent_indent=next_indent, break_on_hyphens=False
-    )
+    """Escape, and wrap to WIDTH. Blank text gives no lines."""
+    return wrap_words(escape_to_ascii(text), WIDTH, first_indent, next_indent)
 
 
 def format_compact(value: float | None) -> str:

@@ -9,7 +9,7 @@ import click
 import yaml
 
 from stressor.common.parameters import Duration
-from stressor.common.text import WIDTH, wrap_command
+from stressor.common.text import WIDTH
 from stressor.common.units import parse_duration
 from stressor.errors import ConfigError
 from stressor.manifests import monitoring, rbac, scheduling
@@ -140,8 +140,8 @@ def print_cronjob(
         _parse_nightly_args(nightly_args),
     )
     files = " ".join(f"--from-file={name}" for name in scheduling.SECRET_FILES)
-    secret = wrap_command(f"kubectl create secret generic stressor --namespace {namespace} {files}")
-    header = "".join(f"#{line}\n" for line in (" The CronJob needs a Secret with these files:", *secret))
+    command = f"kubectl create secret generic stressor --namespace {namespace} {files}"
+    header = f"# The CronJob needs a Secret with these files:\n#  {command}\n"
     click.echo(header + dump_manifests(scheduling.build_cronjob_manifests(options)), nl=False)
 
 

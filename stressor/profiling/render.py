@@ -13,12 +13,12 @@ from stressor.common.text import (
     RULE,
     WIDTH,
     escape_to_ascii,
+    format_command,
     format_item,
     format_row,
     format_seconds,
     format_timestamp,
     render_json_document,
-    wrap_command,
     wrap_hanging,
 )
 from stressor.errors import ExitCode
@@ -158,7 +158,7 @@ def render_diff_text(diff: ProfileDiff, next_command: str | None) -> str:
         lines += [*wrap_hanging(f"NOTE  {_describe_truncation(diff)}", 6), ""]
     lines += format_diff_verdict(diff)
     if next_command is not None:
-        lines += ["next:", *wrap_command(next_command)]
+        lines += ["next:", format_command(next_command)]
     return "\n".join(lines) + "\n"
 
 
@@ -298,7 +298,7 @@ def render_collection_text(collection: ProfileCollection, folder: Path | None, n
         # Not wrapped, so that it can be copied.
         lines.append(f"SAVED IN  {escape_to_ascii(str(folder))}")
     if next_command is not None:
-        lines += ["next:", *wrap_command(next_command)]
+        lines += ["next:", format_command(next_command)]
     return "\n".join(lines) + "\n"
 
 
@@ -364,7 +364,7 @@ def render_comparison_text(
     lines = [*_format_collection_heading("before  ", before), *_format_collection_heading("after   ", after)]
     for comparison in sorted(comparisons, key=lambda comparison: not comparison.is_slower):
         lines += ["", *_format_component(comparison)]
-    return "\n".join((*lines, "", "next:", *wrap_command(next_command))) + "\n"
+    return "\n".join((*lines, "", "next:", format_command(next_command))) + "\n"
 
 
 def _format_collection_heading(label: str, collection: ProfileCollection) -> list[str]:

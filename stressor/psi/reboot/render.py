@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from stressor.common.text import RULE, format_row, render_json_document, wrap_command
+from stressor.common.text import RULE, format_command, format_row, render_json_document
 from stressor.common.verdict import exit_code_to_verdict
 from stressor.errors import ExitCode
 
@@ -34,7 +34,7 @@ class MaintenanceResult:
             lines += (line for message in notes for line in format_row("TO DO", f"{host}: {message}"))
         for message in self.result.splitlines():
             lines += format_row(_RESULT_LABELS.get(self.exit_code, "STOPPED"), message)
-        lines += ("NEXT", *wrap_command(self.next_command)) if self.next_command else ()
+        lines += ("NEXT", format_command(self.next_command)) if self.next_command else ()
         return "\n".join(lines) + "\n"
 
     def render_json(self) -> str:
