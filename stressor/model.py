@@ -1016,15 +1016,26 @@ class Verdict(StrEnum):
     UNKNOWN = "unknown"
 
 
-@wire.names()
+class Termination(StrEnum):
+    """Why a node ended a load pod that it could not carry. If several apply, the first one listed counts."""
+
+    MEMORY_EVICTION = "memory_eviction"
+    OOM_KILL = "oom_kill"
+    """At the pod's own limit or the node's: the API does not say which."""
+    OTHER_EVICTION = "other_eviction"
+
+
+@wire.names(optional=["termination"])
 @dataclass(frozen=True, slots=True)
 class LoadResult:
     """A load tool's result from one node. Metric names include their units.
 
     `verdict` is UNKNOWN if the output is missing, truncated or contradicts the exit code. `problems` explains why.
+    A search never repeats a level whose result has a `termination`.
     """
 
     node: str
     verdict: Verdict
     metrics: Mapping[str, float] = field(default_factory=dict)
     problems: tuple[str, ...] = ()
+    termination: Termination | None = None

@@ -110,6 +110,7 @@ class RunRequest:
     observer: EtcdHealthObserver = field(default_factory=EtcdHealthObserver)
     cleanup: CleanupObserver = field(default_factory=CleanupObserver)
     notifier: RunNotifier = field(default_factory=RunNotifier)
+    verbose: bool = False
 
     def was_stop_requested(self) -> bool:
         """Return whether the finished run got a signal or an abort, even one too late to change its exit code."""

@@ -21,12 +21,13 @@ from stressor.kube.job import build_job_name
 from stressor.kube.job_inspector import JobInspector
 from stressor.kube.model import Kube, KubeThrottled, PodFacts, is_transient_error
 from stressor.kube.throttling import get_poll_delay_s
-from stressor.model import LoadResult, Plan, Step, Verdict
+from stressor.model import LoadResult, Plan, Step, Termination, Verdict
 from stressor.run.pod_list_trigger import PodListTrigger
 from stressor.run.pod_monitor import PodMonitor
 from stressor.run.startup_watcher import StartupWatcher
 from stressor.ssh.dialer import try_start_thread
 from stressor.workloads.base.driver import FactRecorder
+from stressor.workloads.memory.parse import EVICTED, is_memory_eviction
 from stressor.workloads.pod_startup import PodStartupRecorder
 from stressor.workloads.registry import get_workload
 
@@ -47,7 +48,16 @@ def apply_termination_causes(result: LoadResult, pod: PodFacts) -> LoadResult:
     if not reasons:
         return result
     verdict = merge_verdicts((result.verdict, Verdict.UNKNOWN))
-    return replace(result, verdict=verdict, problems=(*reasons, *result.problems))
+    return replace(result, verdict=verdict, problems=(*reasons, *result.problems), termination=classify_termination(pod))
+
+
+def classify_termination(pod: PodFacts) -> Termination | None:
+    pod_reason, _, message = pod.ended_by.partition(": ")
+    if is_memory_eviction(pod_reason, message):
+        return Termination.MEMORY_EVICTION
+    if pod.reason == "OOMKilled":
+        return Termination.OOM_KILL
+    return Termination.OTHER_EVICTION if pod_reason == EVICTED else None
 
 
 def list_termination_causes(pod: PodFacts) -> tuple[str, ...]:
@@ -311,9 +321,11 @@ def merge_pod_results(node: str, pods: int, results: Collection[LoadResult]) -> 
         verdicts.append(Verdict.UNKNOWN)
         problems["deleted before it finished"] = gone
     passed = verdicts.count(Verdict.PASS)
+    terminations = {result.termination for result in results}
     return LoadResult(
         node,
         merge_verdicts(verdicts),
         {"pods_count": float(pods), "pods_passed_count": float(passed)},
         tuple(f"{count} of {pods} pods: {problem}" for problem, count in problems.items()),
+        next((termination for termination in Termination if termination in terminations), None),
     )

@@ -39,6 +39,7 @@ class RunOptions:
     overrides: tuple[str, ...] = ()
     exclude_nodes: tuple[str, ...] = ()
     notify: str | None = None
+    verbose: bool = False
     notifier: RunNotifier = field(default_factory=RunNotifier)
     """Loaded from `notify`, and shared with the follow-up runs."""
     follows: str | None = None

@@ -311,6 +311,7 @@ def _build_request(
         resumed_from=loaded.resumed_from,
         soak_inputs=soak_inputs,
         notifier=options.notifier,
+        verbose=options.verbose,
     )
 
 
