@@ -49,3 +49,5 @@ nav:
       - reference/inventory.md
       - reference/phase-file.md
       - reference/signals.md
+      - reference/soak-rules.md
+      - reference/regression-rules.md

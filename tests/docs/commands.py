@@ -4,6 +4,7 @@ test_typed.py runs the other stressor commands, and tests/e2e runs the tutorial 
 """
 
 import re
+import shlex
 from collections.abc import Iterator
 
 from tests.support.paths import ROOT
@@ -45,6 +46,8 @@ NOT_RUN = {
 }
 ELSEWHERE = re.compile("|".join(RUN_BY))
 """stressor commands that create a cluster, build an image or never exit."""
+TASK_PAGES = ("capacity.md", "upgrade.md", "soak.md", "nightly.md", "ci.md")
+"""tests/e2e/test_quick_start.py runs the first command of each, in the quick start's directory."""
 
 _PROGRAMS = (
     "amtool ansible ansible-playbook apt apt-get awk bash buildah cat cd chmod cp crictl ctr curl"
@@ -54,6 +57,14 @@ _PROGRAMS = (
 )
 _COMMAND = re.compile(rf"({_PROGRAMS.replace(' ', '|')}|\S*/bin/\S+|\./\S+) |\(|\w+=\S+$|done$")
 """Indented blocks also hold output and files. A command is recognised by its program or by `$`."""
+
+
+def read_first_command(page: str) -> tuple[str, ...]:
+    """Return the arguments of the page's first indented line, which must be a stressor command."""
+    lines = re.findall(r"(?m)^ {4}(\S.*)", (ROOT / "docs" / page).read_text())
+    program, *argv = shlex.split(lines[0], comments=True)
+    assert program == "stressor", f"{page} starts with `{lines[0]}`: put its stressor command first"
+    return tuple(argv)
 
 
 def list_documented_commands() -> Iterator[str]:

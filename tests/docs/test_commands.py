@@ -11,7 +11,7 @@ import click
 from scripts.pages import reference, site_hook
 from stressor.main import stressor
 from stressor.shipped import list_manual_pages
-from tests.docs.commands import NOT_RUN, RUN_BY, list_documented_commands
+from tests.docs.commands import NOT_RUN, RUN_BY, TASK_PAGES, list_documented_commands, read_first_command
 from tests.support.paths import ROOT
 
 _SOURCE_SUFFIXES = (".py", ".sh", ".yaml", ".yml", ".j2", ".toml", ".Containerfile")
@@ -45,6 +45,12 @@ def test_every_command_in_the_docs_exists() -> None:
     lines = {(page.name, line) for page in pages for line in _COMMAND.findall(page.read_text())}
     assert len(lines) > 100
     assert sorted(item for item in lines if any(find_unknown_arguments(item[1]))) == []
+
+
+def test_first_command_of_a_task_page_needs_no_file_from_the_clone() -> None:
+    for page in TASK_PAGES:
+        input_files = [argument for argument in read_first_command(page) if argument.endswith(".yaml")]
+        assert input_files == [], page
 
 
 def test_index_of_commands_is_up_to_date() -> None:

@@ -1,4 +1,7 @@
-"""The README's three commands, from a wheel and an empty directory on the lab, with the built-in suite."""
+"""The README's three commands, from a wheel and an empty directory on the lab, with the built-in suite.
+
+The first command of each task page then runs in that directory.
+"""
 
 import shutil
 import subprocess
@@ -12,15 +15,18 @@ from stressor.lab.access import home
 from stressor.lab.presets import get_profile
 from stressor.report.builder import build_report
 from stressor.state.lifeline import get_journal_path, get_runs_dir, get_state_dir
+from tests.docs.commands import TASK_PAGES, read_first_command
 from tests.e2e.access import Operator, start_profile
 from tests.e2e.attempts import OUTPUT_DIR, install_commit, record_attempt, resolve_commit
 from tests.e2e.searches import list_stops
 
 PREPARE_LIMIT_S, RUN_LIMIT_S = 1800.0, 3600.0
 """A run may go on after its target time, so that the attempt shows by how much it missed that."""
+TASK_LIMIT_S = 900.0
+TEST_LIMIT_S = PREPARE_LIMIT_S + RUN_LIMIT_S + TASK_LIMIT_S + 600
 LOG = OUTPUT_DIR / "quick-start.log"
 
-pytestmark = [pytest.mark.evidence, pytest.mark.timeout(PREPARE_LIMIT_S + RUN_LIMIT_S + 600, func_only=True)]
+pytestmark = [pytest.mark.evidence, pytest.mark.timeout(TEST_LIMIT_S, func_only=True)]
 
 
 @pytest.fixture
@@ -134,11 +140,25 @@ def run_capacity(operator, attempt, *options):
     attempt.update(summarize_run(read_journal(journal_path)), **summarize_limits(report))
 
 
+def run_task_pages(operator, attempt):
+    """Run each page's first command, unless the quick start or an earlier page has run exactly that command."""
+    exit_codes = {("run", "capacity"): attempt["exit_code"]}
+    attempt["task_pages"] = {}
+    for page in TASK_PAGES:
+        argv = read_first_command(page)
+        if argv not in exit_codes:
+            exit_codes[argv] = run_with_log(operator, argv, TASK_LIMIT_S)
+        attempt["task_pages"][page] = {"command": " ".join(argv), "exit_code": exit_codes[argv]}
+        # Start no more load after a failure: the last run's load may not be proven dead.
+        assert exit_codes[argv] == 0, f"the first command of {page} exited with {exit_codes[argv]}: see {LOG}"
+
+
 @pytest.mark.lab(profile="stock")
 def test_evidence_quick_start(operator, commit, record):
     with record_attempt(record, "quick-start", commit) as attempt:
         prepare_cluster(operator, attempt, ("--no-bystanders", "the stock lab has no other cluster"))
         run_capacity(operator, attempt)
+        run_task_pages(operator, attempt)
     assert list(list_quick_start_problems(attempt)) == []
 
 

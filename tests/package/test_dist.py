@@ -71,6 +71,18 @@ def test_pipx_installs_it_and_it_works_without_a_network(tmp_path: Path) -> None
     assert "report.html" in run_offline("stressor", "demo", "--simulated")
 
 
+def test_install_from_a_git_url_runs_the_simulated_demo(tmp_path: Path) -> None:
+    """pip clones the last commit, so a file that the demo needs and git lacks fails this."""
+    homes = {f"PIPX_{name}": str(tmp_path / name) for name in ("HOME", "BIN_DIR", "MAN_DIR")}
+    commit = run_checked("git", "rev-parse", "HEAD").strip()
+    run_checked(ROOT / ".venv-tools/bin/pipx", "install", f"git+{ROOT.as_uri()}@{commit}", cwd=tmp_path, **homes)
+    program = tmp_path / "BIN_DIR" / "stressor"
+    assert __version__ in run_checked(program, "--version", cwd=tmp_path).split()
+    run_checked(program, "demo", "--simulated", cwd=tmp_path, STRESSOR_STATE=str(tmp_path / "state"))
+    (report,) = (tmp_path / "state").rglob("report.html")
+    assert "</html>" in report.read_text()
+
+
 def test_the_older_kubernetes_client_keeps_the_contract(tmp_path: Path) -> None:
     run_checked(sys.executable, "-m", "pip", "install", "-q", "--target", tmp_path, "kubernetes==36.*")
     script = "import kubernetes; print(kubernetes.__version__)"

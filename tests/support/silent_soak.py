@@ -18,7 +18,7 @@ from stressor.workloads.registry import TRAITS_BY_KIND
 MEMBERS = ("cp", "cp2", "cp3")
 BYSTANDER = "other"
 ETCD_HOSTS = (*MEMBERS, BYSTANDER)
-# The checker's limits come from docs/soak.md, not from the controller.
+# The checker's limits come from docs/reference/soak-rules.md, not from the controller.
 GAP_S = 1.7
 BEFORE_GAP_S = 3.0
 AFTER_GAP_S = 4.0
