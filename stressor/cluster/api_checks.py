@@ -12,7 +12,7 @@ from stressor.model import API_ENDPOINT_SOURCE
 API_CHECK = "api"
 _CHECK = Check(API_CHECK)
 THROUGH_SSH = "through SSH"
-CREDENTIAL_REMEDY = "run kubectl get nodes, which uses the same credential; log in again or repair the plugin"
+CREDENTIAL_REMEDY = "run `kubectl get nodes`, which uses the same credential; log in again or repair the plugin"
 _KUBECONFIG_REMEDY = "check stressor_kubeconfig and stressor_context"
 _ENDPOINT_REMEDY = (
     "the kubeconfig's server is unreachable, so kubectl would fail too: "
@@ -20,7 +20,7 @@ _ENDPOINT_REMEDY = (
 )
 _ENDPOINT_CA_REMEDY = "download the kubeconfig again: its CA or server name does not match the server's certificate"
 _LOGIN_REMEDY = "the token or certificate is expired or invalid: log in again"
-_SERVER_LOG_REMEDY = "run crictl ps -a | grep kube-apiserver on the host and read the container's log"
+_SERVER_LOG_REMEDY = "run `crictl ps -a | grep kube-apiserver` on the host and read the container's log"
 
 
 class ApiProblem(Enum):
@@ -69,7 +69,7 @@ def _check_api_server(result: ReadyzResult) -> CheckFinding:
         return _CHECK.ok(f"ready in {result.took_s or 0.0:.2f} s, probed {result.way}", host)
     text = f"/readyz: {result.problem}" if result.problem else f"/readyz returned HTTP {result.status}"
     if result.status is not None and result.kind is None:
-        remedy = "run kubectl get --raw '/readyz?verbose'" if is_endpoint else _SERVER_LOG_REMEDY
+        remedy = "run `kubectl get --raw '/readyz?verbose'`" if is_endpoint else _SERVER_LOG_REMEDY
         return _CHECK.fail(text, remedy, host, code="apiserver-not-ready")
     code, remedy = _explain_endpoint_problem(result) if is_endpoint else _explain_server_problem(result.kind)
     return _CHECK.fail_unknown(text, remedy, host, code=code)

@@ -18,7 +18,7 @@ PIN_CHECK = "pin"
 PIN_REMEDY = "check stressor_kubeconfig, stressor_context and the API server address"
 NAME_CONFLICT_REMEDY = (
     "for a second cluster, set another stressor_cluster in its inventory;"
-    " for a rebuilt cluster, run stressor preflight --replace-cluster"
+    " for a rebuilt cluster, run `stressor preflight --replace-cluster`"
 )
 
 
@@ -118,7 +118,7 @@ def _find_hosts_not_in_cluster(
             text = "no node in this cluster has this host's name or address"
             remedy = "move it to the group bystanders (another cluster's host) or etcd (not a node)"
             if host.roles == {Role.WORKER}:
-                remedy = f"if it has left the cluster, run stressor init --refresh; otherwise {remedy}"
+                remedy = f"if it has left the cluster, run `stressor init --refresh`; otherwise {remedy}"
             level = CheckLevel.WARN if host.name in unused_workers else CheckLevel.FAIL
             yield CheckFinding(NODES_CHECK, host.name, level, text, remedy, code="host-not-a-node")
 
@@ -131,7 +131,7 @@ def _find_unusable_nodes(
     for node in nodes:
         is_used = node.control_plane or node.name in used_names
         level = CheckLevel.FAIL if is_used else CheckLevel.WARN
-        remedy = f"kubectl describe node {node.name}"
+        remedy = f"`kubectl describe node {node.name}`"
         if node.is_windows:
             if is_used:
                 text = f"node {node.name} runs Windows, which can run neither a guard nor the load image"

@@ -16,7 +16,7 @@ OPT_OUT_REMEDY = (
     ' for example stressor_pod_labels: {sidecar.istio.io/inject: "false"}'
 )
 WAITING_PODS_REMEDY = f"remove beyond_ceiling and request only the pods that fit; or, {OPT_OUT_REMEDY}"
-REGISTRY_REMEDY = "run stressor image push REGISTRY/NAME:TAG, and set stressor_load_image to that name"
+REGISTRY_REMEDY = "run `stressor image push REGISTRY/NAME:TAG`, and set stressor_load_image to that name"
 
 _Container = Mapping[str, Any]
 

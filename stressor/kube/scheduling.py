@@ -54,11 +54,11 @@ def _describe_problems(
     """Yield the text, remedy and code of each problem."""
     for taint in blocking:
         if taint == taints.CORDON:
-            yield f"node {node.name} is cordoned", f"kubectl uncordon {node.name}", "node-cordoned"
+            yield f"node {node.name} is cordoned", f"`kubectl uncordon {node.name}`", "node-cordoned"
         elif taints.is_node_condition(taint.key):
             yield (
                 f"node {node.name} is unhealthy: it has the taint {taints.format_taint(taint)}",
-                f"fix the node first: kubectl describe node {node.name}",
+                f"fix the node first: `kubectl describe node {node.name}`",
                 "node-unhealthy",
             )
     if tolerable := [taint for taint in blocking if not taints.is_node_condition(taint.key)]:
@@ -69,7 +69,7 @@ def _describe_problems(
             "taint-not-tolerated",
         )
     if not node.hostname:
-        remedy = f"kubectl label node {node.name} kubernetes.io/hostname={node.name}"
+        remedy = f"`kubectl label node {node.name} kubernetes.io/hostname={node.name}`"
         yield f"node {node.name} has no kubernetes.io/hostname label", remedy, "hostname-label-missing"
 
 

@@ -55,9 +55,9 @@ def format_kubelet_fix(
         case Distro.TALOS:
             return f"machine config: {{machine: {{kubelet: {{extraConfig: {{{replaced}}}}}}}}}"
         case Distro.KUBEADM if name not in origin.flags:
-            edit = "kubectl edit -n kube-system configmap kubelet-config"
-            update = "on each node kubeadm upgrade node phase kubelet-config"
-            return f"{edit}: {replaced}; {update}; restart kubelet"
+            edit = "run `kubectl edit -n kube-system configmap kubelet-config`"
+            update = "on each node, run `kubeadm upgrade node phase kubelet-config`"
+            return f"{edit} and set {replaced}; {update} and restart kubelet"
         case _ if name in origin.flags:
             return f'add to the kubelet command line: "--{flag}"; restart kubelet'
         case _:
@@ -66,7 +66,7 @@ def format_kubelet_fix(
 
 def format_sysctl_fix(name: str, value: int) -> str:
     """Return the change that sets a sysctl now and after a reboot."""
-    return f"/etc/sysctl.d/90-kubelet.conf: {name} = {value}; sysctl --system"
+    return f"/etc/sysctl.d/90-kubelet.conf: {name} = {value}; run `sysctl --system`"
 
 
 def _format_yaml_map(values: Mapping[str, str]) -> str:
@@ -155,7 +155,7 @@ def audit_node_config(config: NodeConfig) -> tuple[SettingFinding, ...]:
 def _audit_kubelet(config: NodeConfig) -> Iterator[SettingFinding]:
     kubelet = config.kubelet
     if kubelet is None:
-        fix = "kubectl get --raw /api/v1/nodes/NODE/proxy/configz"
+        fix = "`kubectl get --raw /api/v1/nodes/NODE/proxy/configz`"
         reason = config.problem or "the kubelet's configuration"
         yield SettingFinding(SettingSeverity.UNKNOWN, "kubelet", reason, fix)
         return
@@ -226,7 +226,7 @@ def _audit_reservations(config: NodeConfig, kubelet: KubeletConfig) -> SettingFi
 
 
 def _audit_swap(config: NodeConfig) -> Iterator[SettingFinding]:
-    kubelet, fix = config.kubelet, "swapoff -a, and remove the entry from /etc/fstab"
+    kubelet, fix = config.kubelet, "run `swapoff -a`, and remove the entry from /etc/fstab"
     fail_swap_on = None if kubelet is None else kubelet.fail_swap_on
     if config.swap_kib is None:
         yield SettingFinding(SettingSeverity.UNKNOWN, "swap", "whether swap is enabled", "cat /proc/swaps")

@@ -228,7 +228,7 @@ class HostInspector:
         result = self._try_route(host, 0, HostBudget(self.now_s), lambda session: session.run_jump_host_checks(demand))
         if result.attempt.reason in NO_SHELL_REASONS:
             reason = "the jump host runs no commands; see the results of the hosts behind it"
-            remedy = f"run sshd -T on it and check for MaxStartups {2 * demand.handshakes}:30:{4 * demand.handshakes}"
+            remedy = f"run `sshd -T` on it and check for MaxStartups {2 * demand.handshakes}:30:{4 * demand.handshakes}"
             return self._filter_findings(
                 (Check(ssh.NAME).warn_unknown(reason, remedy, host.name, code="jump-host-config-unknown"),)
             )

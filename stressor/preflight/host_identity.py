@@ -72,7 +72,7 @@ def _compare_host(
     # A missing boot ID is never a match, even if both are missing (I11).
     if not node.boot_id:
         reason = f"node {node.name} reports no boot ID"
-        remedy = f"check its kubelet: kubectl describe node {node.name}"
+        remedy = f"check its kubelet: `kubectl describe node {node.name}`"
         return _CHECK.fail_unknown(reason, remedy, host.name, code="node-boot-id-unknown")
     for index, boot_id in boot_ids.items():
         if boot_id == node.boot_id:

@@ -114,6 +114,6 @@ def _check_pull_secret(inventory: Inventory, image: str, kube: Kube) -> tuple[Ch
     (review,) = kube.review_access((AccessQuery("create", "secrets"),), deadline_s=API_DEADLINE_S)
     if review.allowed is False:
         text = "the credentials may not create the pull secret in the run's namespace"
-        remedy = f"apply stressor manifests rbac --profile run --pull-secret {inventory.pull_secret}"
+        remedy = f"apply `stressor manifests rbac --profile run --pull-secret {inventory.pull_secret}`"
         return (_IMAGES.fail(text, remedy, code="pull-secret-denied"),)
     return (_IMAGES.ok(f"the pull secret {inventory.pull_secret} is readable"),)

@@ -69,7 +69,9 @@ def prepare_cluster(
         checks = format_name_list(dict.fromkeys(finding.check for finding in blockers))
         _announce(echo, f"nothing was done, because these checks must pass first: {checks}")
         if all(finding.check in ACCEPTABLE_CHECKS for finding in blockers):
-            _announce(echo, "to go on with `run --accept` instead, first run stressor drill and stressor image load")
+            _announce(
+                echo, "to go on with `run --accept` instead, first run `stressor drill` and `stressor image load`"
+            )
         return before
     excluded = request.unused_workers & {node.name for node in request.inventory.excluded_nodes}
     skipped = excluded | list_unpreparable_workers(before.findings)
@@ -143,7 +145,7 @@ def _run_drill(
     return tuple(
         _DRILL.fail(
             f"the {test} test failed: {detail}",
-            f"to see every test: stressor drill --host {host}",
+            f"to see every test: `stressor drill --host {host}`",
             host,
             code="drill-failed",
         )

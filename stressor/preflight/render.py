@@ -20,12 +20,12 @@ from stressor.common.text import (
     RULE,
     NextStep,
     escape_to_ascii,
+    format_command,
     format_item,
     format_name_list,
     format_next_step,
     format_row,
     render_json_document,
-    wrap_command,
 )
 from stressor.errors import ExitCode
 from stressor.journal.writer import encode_value
@@ -34,6 +34,7 @@ from stressor.plan.advised_options import render_advised_command
 from stressor.plan.overview import render_unmeasured
 from stressor.preflight.next_step import Invocation, suggest_next_step, suggest_problem_command
 from stressor.preflight.summary import (
+    REJECTION_CODES,
     Area,
     AreaSummary,
     Problem,
@@ -166,7 +167,7 @@ def _render_manual_abort_commands(result: PreflightResult) -> Iterator[str]:
     if commands:
         yield from format_row("BY HAND", "to abort from any machine that has the SSH key:")
     for line in commands:
-        yield from wrap_command(line)
+        yield format_command(line)
 
 
 def render_problem(problem: Problem) -> Iterator[str]:
@@ -180,6 +181,10 @@ def render_problem(problem: Problem) -> Iterator[str]:
     counts = Counter(finding.check for finding in problem.consequences if finding.check != first.check)
     if behind := {f.host: None for f in problem.consequences if f.check == first.check and f.host not in hosts}:
         yield from format_item(f"also affects: {format_name_list(behind)}", 10)
+    if first.code in REJECTION_CODES and problem.consequences:
+        # Another policy may be the cause, so these rejections are counted and not dropped (I12).
+        count = len(problem.consequences)
+        yield from format_item(f"other objects rejected: {count}; add --all to preflight for each reason", 10)
     if counts:
         yield from format_item(f"as a result, these checks cannot pass: {', '.join(counts)}", 10)
 

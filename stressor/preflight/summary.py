@@ -180,6 +180,7 @@ def group_problems(findings: Iterable[CheckFinding], jump_hosts: Mapping[str, Se
     """
     problems = sorted((f for f in findings if f.level in (CheckLevel.FAIL, CheckLevel.WARN)), key=_get_sort_key)
     causes = [f for f in problems if _is_failure_on_its_host(f) and _is_possible_cause(f)]
+    causes += [f for f in problems if f.code in REJECTION_CODES]
     groups: dict[tuple[str, ...], tuple[list[CheckFinding], list[CheckFinding]]] = {}
     for finding in problems:
         root = finding
@@ -193,6 +194,8 @@ def group_problems(findings: Iterable[CheckFinding], jump_hosts: Mapping[str, Se
 
 _LOGIN_CHECK, _PIN_CHECK = "login", "pin"
 PREPARATION_FAILURE_CODES = frozenset({"drill-failed", "image-preparation-failed"})
+REJECTION_CODES = ("admission-rejected", "dry-run-rejected-in-substitute", "object-rejected-in-substitute")
+"""One policy, such as a required label, rejects the namespace, the Jobs and the pods. The earliest code is shown."""
 _NEEDS_LOGIN = frozenset({"drill", "lifeline"})
 
 
@@ -214,6 +217,9 @@ def _is_consequence(finding: CheckFinding, cause: CheckFinding, jump_hosts: Mapp
     if cause.level is CheckLevel.WARN and finding.level is CheckLevel.FAIL:
         # A failure must not disappear under a warning.
         return False
+    if cause.code in REJECTION_CODES:
+        later_codes = REJECTION_CODES[REJECTION_CODES.index(cause.code) + 1 :]
+        return finding.code in later_codes
     if cause.code in PREPARATION_FAILURE_CODES:
         is_same_subject = finding.check == cause.check and cause.host in ("", finding.host)
         return is_same_subject and finding.code not in PREPARATION_FAILURE_CODES

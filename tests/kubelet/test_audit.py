@@ -94,7 +94,10 @@ FLAGGED = frozenset({"eviction-hard"})
 @pytest.mark.parametrize(
     ("origin", "fix_prefix"),
     [
-        (KubeletConfigSource(Distro.KUBEADM), "kubectl edit -n kube-system configmap kubelet-config: evictionHard"),
+        (
+            KubeletConfigSource(Distro.KUBEADM),
+            "run `kubectl edit -n kube-system configmap kubelet-config` and set evic",
+        ),
         (KubeletConfigSource(Distro.KUBEADM, flags=FLAGGED), 'add to the kubelet command line: "--eviction-hard='),
         (KubeletConfigSource(Distro.RKE2), '/etc/rancher/rke2/config.yaml, to kubelet-arg: "eviction-hard='),
         (KubeletConfigSource(Distro.K3S, "/d", FLAGGED), '/etc/rancher/k3s/config.yaml, to kubelet-arg: "evict'),

@@ -195,7 +195,7 @@ def test_server_dry_run_refuses_cordoned_node(workspace_with_api: Workspace, api
     done = workspace_with_api.run_plan("--dry-run=server", "--out", str(workspace_with_api.plan))
     assert done.returncode == 3
     assert "FAIL      n2: placement: node n2 is cordoned" in done.stdout
-    assert "-> kubectl uncordon n2" in done.stdout
+    assert "-> `kubectl uncordon n2`" in done.stdout
     assert not workspace_with_api.plan.exists()
 
 

@@ -88,7 +88,7 @@ def test_cordoned_or_tainted_node_fails_with_remedies() -> None:
     }
     findings = find_problems(kube, inventory=make_pinned_inventory(kube))
     assert [(finding.level, finding.remedy) for finding in findings] == [
-        (CheckLevel.FAIL, "kubectl uncordon w1"),
+        (CheckLevel.FAIL, "`kubectl uncordon w1`"),
         (
             CheckLevel.FAIL,
             "place the load on other nodes, or add --set 'warm.tolerations=["

@@ -117,7 +117,7 @@ def test_without_a_phase_file_a_large_cluster_gets_the_image_on_few_workers(clus
 
 def test_a_blocker_that_a_run_can_accept_names_the_way_on(cluster):
     cluster.findings = (Check("etcd-room").fail("large", "defragment", code="broken"),)
-    assert "stressor drill and stressor image load" in " ".join(run_prepare().stdout.split())
+    assert "`stressor drill` and `stressor image load`" in " ".join(run_prepare().stdout.split())
 
 
 def test_only_undrilled_hosts_and_the_load_nodes_of_a_phase_file_are_prepared(cluster):

@@ -7,6 +7,10 @@ import pytest
 
 from stressor.common.checks import Check, CheckLevel
 from stressor.common.text import NextStep
+from stressor.etcd.model import Distro
+from stressor.kube.model import DryRunResult
+from stressor.kubelet.audit import KubeletConfig, KubeletConfigSource, NodeConfig, check_node_config
+from stressor.preflight.checks.admission import check_admission
 from stressor.preflight.next_step import Invocation
 from stressor.preflight.render import (
     PreflightResult,
@@ -176,3 +180,45 @@ def test_next_step_makes_progress(findings, invocation, expected):
 @pytest.mark.parametrize("findings", [LOGINS, (NO_DRILL,)])
 def test_next_step_on_a_protected_cluster_names_the_protection(findings):
     assert "protected: true" in make_result(*findings, is_protected=True).next_step.prerequisite
+
+
+def reject_objects(kinds, security_level="restricted"):
+    dry_runs = []
+    for kind in kinds:
+        namespace = "" if kind == "Namespace" else "default"
+        dry_runs.append(DryRunResult(kind, namespace, "stressor-r1", False, message="the label owner is required"))
+    return make_result(*check_admission(security_level, dry_runs))
+
+
+@pytest.mark.parametrize(
+    ("kinds", "verdict"),
+    [
+        (("Namespace", "Job", "Pod"), "is not ready: 1 failure\n"),
+        (("Job", "Pod", "ConfigMap"), "is ready: 1 warning\n"),
+    ],
+)
+def test_one_missing_label_is_one_problem_with_one_remedy(kinds, verdict):
+    result = reject_objects(kinds)
+    text = render_preflight_text(result)
+    assert verdict in text
+    assert text.count("-> ") == 1
+    assert f"{kinds[0]} stressor-r1" in text
+    assert "other objects rejected: 2; add --all" in text
+    assert render_preflight_text(result, show_all=True).count("-> ") == 3
+    assert render_preflight_json(result).count("the label owner is required") == 3
+
+
+def test_a_rejection_does_not_hide_other_admission_warnings():
+    problems = reject_objects(("Namespace", "Job"), "privileged").list_problems()
+    assert [problem.first.code for problem in problems] == ["admission-rejected", "privileged-namespace"]
+
+
+@pytest.mark.parametrize("threshold", ["1%", "1000000Ki", "100000000000"])
+def test_commands_in_kubelet_advice_stay_on_one_line(threshold):
+    """The length of the thresholds moves the second command along the line."""
+    thresholds = dict.fromkeys(("memory.available", "imagefs.available", "nodefs.available"), threshold)
+    kubelet = KubeletConfig(thresholds, system_reserved={"memory": "1Gi"})
+    config = NodeConfig(1, kubelet, KubeletConfigSource(Distro.KUBEADM))
+    text = render_preflight_text(make_result(*check_node_config("n1", config)), show_all=True)
+    assert "kubectl edit -n kube-system configmap kubelet-config" in text
+    assert "kubeadm upgrade node phase kubelet-config" in text

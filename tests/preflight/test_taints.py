@@ -131,8 +131,8 @@ def test_node_conditions_are_reported_once_and_without_a_toleration(plan_phase):
     )
     get_spec(kube, "w1")["unschedulable"] = True
     assert [failure.remedy for failure in find_failures(kube, plan_phase("role: worker"))] == [
-        "kubectl uncordon w1",
-        "fix the node first: kubectl describe node w2",
+        "`kubectl uncordon w1`",
+        "fix the node first: `kubectl describe node w2`",
     ]
 
 
@@ -155,7 +155,7 @@ def test_preflight_without_a_phase_file_passes_and_warns_of_a_tainted_worker():
 def test_advice_to_taint_a_worker_says_to_remove_it_from_the_workers_first():
     warnings = run_preflight(make_cluster(cp1=""), None, CP1_IS_WORKER, ("failure-domain",))
     assert warnings[-1].remedy == (
-        f"remove cp1 from the inventory's workers group, then: kubectl taint node cp1 {KUBEADM}"
+        f"remove cp1 from the inventory's workers group, then: `kubectl taint node cp1 {KUBEADM}`"
     )
 
 

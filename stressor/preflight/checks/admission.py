@@ -86,7 +86,7 @@ def _check_security_level(requested: str) -> Iterator[CheckFinding]:
 def _check_dry_run(requested: str, dry_run: DryRunResult) -> Iterator[CheckFinding]:
     subject = f"{dry_run.kind} {dry_run.name}" + (f" in {dry_run.namespace}" if dry_run.namespace else "")
     message = _shorten_message(dry_run.message)
-    test_hint = f"run kubectl create --dry-run=server with a similar {dry_run.kind}"
+    test_hint = f"run `kubectl create --dry-run=server` with a similar {dry_run.kind}"
     if dry_run.accepted is None:
         yield _ADMISSION.warn_unknown(
             f"the dry run of {subject} had no result: {message}", test_hint, code="dry-run-undecided"
@@ -100,7 +100,7 @@ def _check_dry_run(requested: str, dry_run: DryRunResult) -> Iterator[CheckFindi
     elif not dry_run.accepted and dry_run.kind == "Namespace" and _RANCHER_WEBHOOK in dry_run.message:
         remedy = (
             "Rancher allows Pod Security labels only with the verb updatepsa on projects.management.cattle.io: "
-            "see stressor manifests rbac --profile run --rancher"
+            "see `stressor manifests rbac --profile run --rancher`"
         )
         yield _ADMISSION.fail(f"{subject} is rejected: {message}", remedy, code="admission-rejected")
     elif not dry_run.accepted:
@@ -125,7 +125,7 @@ def _check_pod_changes(security_level: str, changes: PodChanges) -> Iterator[Che
         # AlwaysPullImages covers every namespace, but a policy may exempt the run's, which this dry run cannot see.
         remedy = (
             f"{pod_changes.REGISTRY_REMEDY}; if the policy exempts the stressor-* namespaces, run with"
-            f" --accept '{ADMISSION_CHECK}=REASON': the run checks its own namespace before any load"
+            f" `--accept '{ADMISSION_CHECK}=REASON'`: the run checks its own namespace before any load"
         )
         yield _ADMISSION.fail(f"{where}, {problem}", remedy, code="local-image-pulled-always")
     elif changes.is_always_pulled:
@@ -167,7 +167,7 @@ def _check_level_change(requested: str, dry_run: DryRunResult) -> Iterator[Check
 
 def _report_warnings(dry_run: DryRunResult, subject: str) -> Iterator[CheckFinding]:
     for warning in dict.fromkeys(dry_run.warnings):
-        remedy = f"review the cluster's admission policies and kubectl explain {dry_run.kind.lower()}"
+        remedy = f"review the cluster's admission policies and `kubectl explain {dry_run.kind.lower()}`"
         yield _ADMISSION.warn(f"{subject}: {_shorten_message(warning)}", remedy, code="admission-warning")
 
 
@@ -214,4 +214,4 @@ def _suggest_cleanup(leftover: RunNamespace) -> str:
     """The label is untrusted, so it goes into a command only if it is a valid run ID."""
     if RUN_ID_PATTERN.fullmatch(leftover.run):
         return f"stressor cleanup --run {leftover.run}"
-    return f"kubectl get namespace {leftover.name} --output yaml"
+    return f"`kubectl get namespace {leftover.name} --output yaml`"

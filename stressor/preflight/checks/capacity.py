@@ -175,7 +175,7 @@ def _report_violations(name: str, violations: Iterator[_Violation], describe_com
     for violation in violations:
         text = f"{name}: {violation.text}"
         if violation.is_certain:
-            remedy = f"raise it, or lower the load with --set PHASE.params.KEY=VALUE; see {describe_command}"
+            remedy = f"raise it, or lower the load with --set PHASE.params.KEY=VALUE; see `{describe_command}`"
             yield _QUOTA.fail(text, remedy, code="quota-exceeded")
         else:
             yield _QUOTA.warn_unknown(text, describe_command, code="quota-usage-unknown")
@@ -383,14 +383,14 @@ def _check_pod_count(capacity: NodeCapacity, step: StepDemand) -> Iterator[Check
     elif pod_capacity is None or pod_capacity.unknown:
         missing = " and ".join(pod_capacity.unknown) if pod_capacity else "any resource"
         text = f"pod capacity of node {capacity.node}: could not read {missing}"
-        remedy = f"kubectl describe node {capacity.node}"
+        remedy = f"`kubectl describe node {capacity.node}`"
         yield _QUOTA.warn_unknown(text, remedy, capacity.host, code="pod-capacity-unknown")
 
 
 def _check_resource(
     capacity: NodeCapacity, label: str, needed: float, allocatable: float | None, requested: float | None
 ) -> Iterator[CheckFinding]:
-    remedy = f"kubectl describe node {capacity.node}"
+    remedy = f"`kubectl describe node {capacity.node}`"
     if allocatable is None or requested is None:
         text = f"{label} available on node {capacity.node}"
         yield _QUOTA.warn_unknown(text, remedy, capacity.host, code="node-capacity-unknown")

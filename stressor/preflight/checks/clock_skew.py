@@ -31,7 +31,7 @@ def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
     FAIL and PASS must hold despite the uncertainty. Otherwise WARN, as unknown if the round trip was too slow.
     """
     match = _UNIX.fullmatch(reading.facts.get_last("unix") or "")
-    remedy = "synchronise the clock; check with chronyc tracking or timedatectl"
+    remedy = "synchronise the clock; check with `chronyc tracking` or `timedatectl`"
     round_trip_s = reading.received_unix_s - reading.sent_unix_s
     if match is None or round_trip_s < 0:
         reason = "`date` printed no time" if match is None else "the local clock was set back"

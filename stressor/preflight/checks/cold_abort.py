@@ -58,7 +58,7 @@ def check_agent_use(hosts: Iterable[Host], *, is_nightly: bool) -> tuple[CheckFi
         return (Check(AGENT_CHECK).ok(f"{text}, so stressor nightly would need a written reason"),)
     remedy = (
         "set ansible_ssh_private_key_file to a key without a passphrase, add such a route to stressor_routes, "
-        f"or say why the agent stays available: --accept '{AGENT_CHECK}=REASON'"
+        f"or say why the agent stays available: `--accept '{AGENT_CHECK}=REASON'`"
     )
     text = f"{text}, which may be gone when an unattended run must be aborted"
     return (Check(AGENT_CHECK).fail(text, remedy, code="nightly-needs-agent"),)

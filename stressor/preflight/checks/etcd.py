@@ -79,7 +79,7 @@ def _check_limits(host: str, values: dict[str, Sample]) -> Iterator[CheckFinding
         for signal in ("etcd_has_leader", "etcd_wal_fsync_slow_count", "etcd_wal_fsync_p99_s", "etcd_wal_fsync_mean_s")
     )
     if leader < 1:
-        yield _BASELINE.fail("has no leader", "run etcdctl endpoint status --cluster", host, code="etcd-no-leader")
+        yield _BASELINE.fail("has no leader", "run `etcdctl endpoint status --cluster`", host, code="etcd-no-leader")
     if slow > 0:
         text = values["etcd_wal_fsync_slow_count"].detail
         yield _BASELINE.fail(f"without load, {text}", FASTER_DISK_ADVICE, host, code="etcd-slow-fsync")
@@ -111,7 +111,7 @@ def check_etcd_db_size(host: str, usage: DbUsage | None) -> CheckFinding:
         reason = "the size or quota of the etcd database"
         return _DB_SIZE.fail_unknown(reason, "stressor etcd status", host, code="etcd-db-size-unknown")
     if usage.is_nearly_full:
-        remedy = "run stressor etcd compact, then defrag, or raise the quota"
+        remedy = "run `stressor etcd compact`, then defrag, or raise the quota"
         return _DB_SIZE.fail(format_db_usage(usage), remedy, host, code="etcd-db-near-quota")
     if usage.is_fragmented:
         return _DB_SIZE.warn(format_db_usage(usage), "stressor etcd defrag", host, code="etcd-db-fragmented")
@@ -143,7 +143,7 @@ def check_probe_rate(
     if means_s and not unmeasured:
         return tuple(filter(None, findings))
     reason = f"no mean fsync latency from etcd on {unmeasured}" if unmeasured else "no host has an etcd_metrics_url"
-    remedy = f"stressor preflight --only etcd-baseline; or {_ACCEPT_HINT}"
+    remedy = f"`stressor preflight --only etcd-baseline`; or {_ACCEPT_HINT}"
     too_fast = (finding for finding in findings if finding is not None and finding.level is level)
     return (
         *too_fast,

@@ -37,11 +37,11 @@ def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
     if not has_all_processes or search is None or search.unread:
         unread = ", ".join(search.unread) if search is not None and search.unread else "etcd's processes or files"
         reason = f"whether etcd has --{FORCE_NEW_CLUSTER}: could not read {unread}"
-        remedy = f"log in as root or set ansible_become, then: stressor preflight --only {NAME}"
+        remedy = f"log in as root or set ansible_become, then: `stressor preflight --only {NAME}`"
         if search is not None and search.unread and search.has_timed_out:
             reason += f" within {COMMAND_LIMITS_S[0]} s"
             remedy = (
-                f"check the host's load and disk, and that systemctl answers, then: stressor preflight --only {NAME}"
+                f"check the host's load and disk, and that systemctl answers, then: `stressor preflight --only {NAME}`"
             )
         return (_CHECK.fail_unknown(reason, remedy, host, code="etcd-flags-unknown"),)
     return (_CHECK.ok(f"no etcd has --{FORCE_NEW_CLUSTER}", host),)

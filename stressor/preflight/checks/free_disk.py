@@ -45,7 +45,7 @@ def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
     if not paths:
         return (
             _CHECK.fail_unknown(
-                "df printed nothing", "run df -P /run on the host", reading.host, code="disk-usage-unknown"
+                "df printed nothing", "run `df -P /run` on the host", reading.host, code="disk-usage-unknown"
             ),
         )
     return tuple(_check_path(reading, path) for path in paths)
@@ -56,7 +56,7 @@ def _check_path(reading: HostReading, path: str) -> CheckFinding:
     inodes = _parse_inode_usage(reading.facts.get_all(f"i:{path}"))
     if space is None or inodes is None:
         reason = f"df printed nothing for {path[-30:]}"
-        return _CHECK.fail_unknown(reason, "run df -P on that path as root", reading.host, code="disk-usage-unknown")
+        return _CHECK.fail_unknown(reason, "run `df -P` on that path as root", reading.host, code="disk-usage-unknown")
     used, free_bytes = space[0], space[1] * 1024
     text = f"{path[-24:]}: {used} % used, {free_bytes / 2**20:.0f} MiB free"
     if inodes >= WARN_INODES_PERCENT and inodes > used:
@@ -64,7 +64,7 @@ def _check_path(reading: HostReading, path: str) -> CheckFinding:
     level = _classify_usage(used, inodes, free_bytes, path)
     if level is CheckLevel.PASS:
         return _CHECK.ok(text, reading.host)
-    remedy = "free up space, for example with crictl rmi --prune or journalctl --vacuum-size"
+    remedy = "free up space, for example with `crictl rmi --prune` or `journalctl --vacuum-size`"
     return _CHECK.report(level, text, remedy, reading.host, code="disk-space-low")
 
 

@@ -15,7 +15,7 @@ _GUARD = Check(GUARD_CHECK)
 SLOW_START_S = 2.0
 """Startup takes about 0.1 s in the lab, plus a few tenths to query etcd; arming waits 20 s. Whatever makes it slower
 than this will also slow down an abort."""
-_GUARD_REMEDY = "check that sh is a POSIX shell; for details run stressor drill --host NAME"
+_GUARD_REMEDY = "check that sh is a POSIX shell; for details run `stressor drill --host NAME`"
 _LIMIT_PROBLEMS = MappingProxyType(
     {
         "no-psi": ("no PSI", "boot with psi=1 (kernel: CONFIG_PSI=y)"),

@@ -16,7 +16,7 @@ OLDEST_TESTED = {"fio": "3.33", "stress-ng": "0.15.06", "iperf3": "3.12", "veget
 """The oldest versions whose output the parsers are tested with. The first three are Debian 12's."""
 _IMAGES = Check(IMAGES_CHECK)
 _VERSION = re.compile(r"\d{1,9}(?:\.\d{1,9})+")
-_REBUILD = "use an image from stressor image build"
+_REBUILD = "use an image from `stressor image build`"
 
 
 def summarize_versions(lines: Mapping[str, str]) -> dict[str, str]:
@@ -40,14 +40,14 @@ def list_hosts_using_tool(plan: Plan | None, tool: str) -> set[str]:
 
 
 def report_unknown_versions(reason: str) -> CheckFinding:
-    remedy = "check the node's container runtime; stressor pull tests whether the image starts"
+    remedy = "check the node's container runtime; `stressor pull` tests whether the image starts"
     return _IMAGES.warn_unknown(f"the image's tool versions: {reason}", remedy, code="image-tools-unknown")
 
 
 def _find_problems(versions: Mapping[str, str], plan: Plan | None) -> Iterator[CheckFinding]:
     steps = () if plan is None else tuple(step for step in expand_parts(plan.steps) if not is_podless_step(step))
     for tool in TOOLS if plan is None else OLDEST_TESTED:
-        remedy = f"{_REBUILD} --with-vegeta" if tool == OPTIONAL_TOOL else _REBUILD
+        remedy = "use an image from `stressor image build --with-vegeta`" if tool == OPTIONAL_TOOL else _REBUILD
         if plan is not None and not any(_uses_tool(step, tool) for step in steps):
             continue
         if tool not in versions:

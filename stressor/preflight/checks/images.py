@@ -35,7 +35,7 @@ def check_images(
         text = f"{image!r} is not a valid image name"
         return (_IMAGES.fail(text, "set stressor_load_image: REGISTRY/NAME:TAG", code="image-name-invalid"),)
     if not nodes:
-        remedy = "check status.images in kubectl get nodes --output yaml"
+        remedy = "check status.images in `kubectl get nodes --output yaml`"
         return (_IMAGES.fail_unknown("no load node reports its images", remedy, code="node-images-unknown"),)
     answers = in_runtime or {}
     return tuple(_check_node_image(image, pull_policy, host, node, answers.get(host)) for host, node in nodes.items())
@@ -45,7 +45,7 @@ def mark_missing_on_spare_node(finding: CheckFinding) -> CheckFinding:
     """Turn a missing image into advice, for a node that `--prepare` left out because no planned load needs it."""
     if finding.code != "image-missing":
         return finding
-    remedy = "before a suite loads this node, run stressor preflight --prepare PHASEFILE"
+    remedy = "before a suite loads this node, run `stressor preflight --prepare PHASEFILE`"
     return _IMAGES.warn("the load image has not been imported here", remedy, finding.host, code="image-not-imported")
 
 
@@ -59,23 +59,21 @@ def _check_node_image(image: str, policy: str, host: str, node: NodeImages, in_r
         return _IMAGES.warn(text, "use imagePullPolicy: IfNotPresent", host, code="image-pulled-always")
     if in_runtime is None and (node.listed == 0 or node.listed >= MAX_LISTED_IMAGES):
         reason = f"{image} is not among the {node.listed} images that the node lists, but the list may be incomplete"
-        return _IMAGES.warn_unknown(reason, "run crictl images on the node", host, code="image-presence-unknown")
+        return _IMAGES.warn_unknown(reason, "run `crictl images` on the node", host, code="image-presence-unknown")
     return _report_missing_image(image, policy, host, next(_find_pull_obstacles(reference, policy), ""))
 
 
 def _report_missing_image(image: str, policy: str, host: str, obstacle: str) -> CheckFinding:
     if is_local_image(image):
         text = f"{image} is missing and cannot be pulled: localhost/ refers to the node, not to a registry"
-        remedy = "stressor image load, or set stressor_load_image to an image in a registry"
+        remedy = "`stressor image load`, or set stressor_load_image to an image in a registry"
         return _IMAGES.fail(text, remedy, host, code="image-missing")
     if obstacle:
         text = f"{image} is missing and cannot be pulled: {obstacle}"
-        remedy = (
-            "push it and set stressor_load_image: REGISTRY/NAME:TAG; or import it on the node with stressor image load"
-        )
+        remedy = "push it and set stressor_load_image: REGISTRY/NAME:TAG; or import it with `stressor image load`"
         return _IMAGES.fail(text, remedy, host, code="image-missing")
     text = f"{image} is missing and would be pulled ({policy}) when the load starts"
-    remedy = f"stressor pull --host {host}, or on the node: crictl pull {image}"
+    remedy = f"`stressor pull --host {host}`, or on the node: `crictl pull {image}`"
     return _IMAGES.warn(text, remedy, host, code="image-needs-pull")
 
 

@@ -208,7 +208,7 @@ def _suggest_role(resource: str, verbs: Sequence[str], results: Sequence[AccessR
     name = resource.strip("/").replace("/", "-").split(".")[0]
     flag = "non-resource-url" if resource.startswith("/") else "resource"
     command = f"kubectl create clusterrole stressor-{name} --verb={','.join(verbs)} --{flag}={resource}"
-    return f"{command}, and bind it to this user"
+    return f"`{command}`, and bind it to this user"
 
 
 def _report_unknown(results: Sequence[AccessResult]) -> Iterator[CheckFinding]:
@@ -241,6 +241,6 @@ def _format_scope(permission: AccessQuery) -> str:
 
 def _build_can_i_command(permission: AccessQuery) -> str:
     if permission.resource.startswith("/"):
-        return f"kubectl auth can-i {permission.verb} {permission.resource}"
+        return f"`kubectl auth can-i {permission.verb} {permission.resource}`"
     scope = f" --namespace {permission.namespace}" if permission.namespace else " --all-namespaces"
-    return f"kubectl auth can-i {permission.verb} {_format_resource(permission)}{scope}"
+    return f"`kubectl auth can-i {permission.verb} {_format_resource(permission)}{scope}`"

@@ -417,7 +417,7 @@ def check_api_access_path(server_url: str) -> tuple[CheckFinding, ...]:
         host, port = None, None
     if not host:
         reason = "the server's address in the kubeconfig"
-        remedy = "kubectl config view --minify --output jsonpath={.clusters[0].cluster.server}"
+        remedy = "`kubectl config view --minify --output jsonpath={.clusters[0].cluster.server}`"
         return (_ACCESS_PATH.fail_unknown(reason, remedy, code="api-server-url-invalid"),)
     findings = (*_check_for_proxy(server), *_check_for_dns_name(host))
     address = f"{host}:{port}" if port else host

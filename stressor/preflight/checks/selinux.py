@@ -75,5 +75,5 @@ def _check_label(host: str, path: str, label: str, level: CheckLevel) -> CheckFi
     if fields[2] in _WRITABLE_TYPES and fields[3:] in ([], [_SHARED_LEVEL]):
         return _CHECK.ok(f"{path} has the SELinux type {fields[2]}", host)
     text = f"SELinux is enforcing and {path} is labelled {label}: confined pods cannot write there"
-    remedy = f"if only stressor uses this directory, run chcon -t container_file_t -l s0 {shlex.quote(path)}"
+    remedy = f"if only stressor uses this directory, run `chcon -t container_file_t -l s0 {shlex.quote(path)}`"
     return _CHECK.report(level, text, remedy, host, code="selinux-label-wrong")

@@ -38,7 +38,7 @@ _LOGIN_FAILURES = {
     ),
     AGENT_PROMPT: (
         "the SSH agent signs only after a touch or a confirmation, which an abort cannot wait for",
-        "add the key without ssh-add -c, or use a hardware key made with -O no-touch-required",
+        "add the key without `ssh-add -c`, or use a hardware key made with `-O no-touch-required`",
     ),
     "refused": ("nothing listens on the port", "check that sshd is running and that the port is correct"),
     "no_route": ("no route to the address", "check the address and VPN; for a jump host, set stressor_jumps"),
@@ -80,7 +80,7 @@ def suggest_remedy(reason: str | None, route: Route) -> str:
     if reason == "key_unknown" and (is_named or route.jumps or route.proxy_command):
         return "log in once with ssh and verify the fingerprint, or set stressor_host_key or stressor_known_hosts"
     if reason == "auth" and any(hop.agent_socket for hop in hops):
-        return "check the user, and that ssh-add -l lists a key or an unexpired certificate that the host accepts"
+        return "check the user, and that `ssh-add -l` lists a key or an unexpired certificate that the host accepts"
     if reason == "auth" and not route.key_path:
         return (
             "no key was offered: set ansible_ssh_private_key_file, or load a key with ssh-add "
@@ -100,7 +100,7 @@ def check_login(attempt: LoginAttempt) -> tuple[CheckFinding, ...]:
     times = (attempt.login_s, attempt.command_s, *((attempt.sudo_s,) if attempt.become else ()))
     missing = [time_s for time_s in times if time_s is None]
     if missing:
-        return (_report_unknown(attempt, "a step timed out", "try the login with ssh -v"),)
+        return (_report_unknown(attempt, "a step timed out", "try the login with `ssh -v`"),)
     return tuple(_find_login_problems(attempt)) or (_report_success(attempt),)
 
 
@@ -146,7 +146,7 @@ def _report_success(attempt: LoginAttempt) -> CheckFinding:
 
 def _report_failure(attempt: LoginAttempt, reason: str) -> CheckFinding:
     if reason not in _LOGIN_FAILURES:
-        return _report_unknown(attempt, f"failed with {reason[:20]}", "try the login with ssh -v")
+        return _report_unknown(attempt, f"failed with {reason[:20]}", "try the login with `ssh -v`")
     text, remedy = _LOGIN_FAILURES[reason]
     return _LOGIN.fail(
         f"{attempt.route}: {text}", attempt.remedy or remedy, attempt.host, code=f"login-{reason.replace('_', '-')}"
@@ -200,7 +200,7 @@ def evaluate_output(output: ScriptOutput, demand: SshdDemand) -> tuple[CheckFind
     """Evaluate the script's output. Missing output is only a warning, because the login check measures the effects."""
     reading = parse_reading(NAME, output)
     if isinstance(reading, str):
-        return (_SSHD.warn_unknown(reading, "run sshd -T as root", output.host, code="sshd-config-unknown"),)
+        return (_SSHD.warn_unknown(reading, "run `sshd -T` as root", output.host, code="sshd-config-unknown"),)
     return evaluate_reading(reading, demand)
 
 
@@ -211,7 +211,7 @@ def evaluate_reading(reading: HostReading, demand: SshdDemand) -> tuple[CheckFin
         reason = "sshd -T printed nothing"
         return (
             _SSHD.warn_unknown(
-                reason, "run sshd -T as root and read its error", reading.host, code="sshd-config-unknown"
+                reason, "run `sshd -T` as root and read its error", reading.host, code="sshd-config-unknown"
             ),
         )
     findings = tuple(replace(finding, host=reading.host) for finding in _find_sshd_problems(settings, demand))

@@ -88,7 +88,7 @@ def _check_requested_class(name: str | None, classes: Sequence[StorageClassFacts
 def _find_class_problems(storage_class: StorageClassFacts) -> Iterator[CheckFinding]:
     if storage_class.provisioner == NO_PROVISIONER:
         text = f"{storage_class.name} has no provisioner: each pod needs an existing, unclaimed volume"
-        remedy = f"kubectl get persistentvolumes | grep {storage_class.name}; or use a class with a provisioner"
+        remedy = f"`kubectl get persistentvolumes | grep {storage_class.name}`; or use a class with a provisioner"
         yield _STORAGE_CLASS.warn(text, remedy, code="storage-class-static")
     if storage_class.provisioner in NODE_LOCAL_PROVISIONERS:
         text = f"{storage_class.name} ({storage_class.provisioner}) uses the node's local disk, with no size limit"
@@ -99,13 +99,13 @@ def _find_class_problems(storage_class: StorageClassFacts) -> Iterator[CheckFind
         remedy = "use a class with volumeBindingMode: WaitForFirstConsumer"
         yield _STORAGE_CLASS.warn(text, remedy, code="storage-class-immediate-binding")
     elif not storage_class.binding:
-        remedy = f"kubectl get storageclass {storage_class.name} --output yaml"
+        remedy = f"`kubectl get storageclass {storage_class.name} --output yaml`"
         yield _STORAGE_CLASS.warn_unknown(
             f"the volumeBindingMode of {storage_class.name}", remedy, code="storage-class-binding-unknown"
         )
     if storage_class.reclaim == "Retain":
         text = f"{storage_class.name} keeps its volumes after the run (reclaimPolicy: Retain)"
-        remedy = f"kubectl get persistentvolumes | grep {storage_class.name} after the run, and delete them"
+        remedy = f"`kubectl get persistentvolumes | grep {storage_class.name}` after the run, and delete them"
         yield _STORAGE_CLASS.warn(text, remedy, code="storage-class-retains-volumes")
 
 
@@ -231,7 +231,7 @@ def _is_quorum_lost(lost: int, total: int) -> bool:
 def check_control_plane_taints(nodes: Sequence[ControlPlaneNode]) -> tuple[CheckFinding, ...]:
     """WARN for each control-plane node that accepts workloads, which compete with etcd."""
     if not nodes:
-        remedy = "kubectl get nodes --selector node-role.kubernetes.io/control-plane"
+        remedy = "`kubectl get nodes --selector node-role.kubernetes.io/control-plane`"
         return (
             _FAILURE_DOMAIN.warn_unknown(
                 "the API lists no control-plane node", remedy, code="control-plane-nodes-unknown"
@@ -249,7 +249,7 @@ def check_control_plane_taints(nodes: Sequence[ControlPlaneNode]) -> tuple[Check
 
 def _suggest_taint(node: ControlPlaneNode) -> str:
     """The taint alone would block the `role: worker` phases that select the node."""
-    command = f"kubectl taint node {node.name} {_CONTROL_PLANE_TAINT}"
+    command = f"`kubectl taint node {node.name} {_CONTROL_PLANE_TAINT}`"
     if not node.worker:
         return command
     return f"remove {node.worker} from the inventory's workers group, then: {command}"

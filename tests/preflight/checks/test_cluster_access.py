@@ -142,7 +142,7 @@ def test_untainted_node_is_named_with_the_taint_command() -> None:
     untainted = ControlPlaneNode("cp-2", (), unschedulable=False)
     (finding,) = storage.check_control_plane_taints([TAINTED, untainted])
     assert finding.text == "control-plane node cp-2 accepts workloads"
-    assert finding.remedy == ("kubectl taint node cp-2 node-role.kubernetes.io/control-plane:NoSchedule")
+    assert finding.remedy == ("`kubectl taint node cp-2 node-role.kubernetes.io/control-plane:NoSchedule`")
 
 
 def test_i4_no_control_plane_nodes_is_unknown() -> None:
@@ -196,7 +196,7 @@ def test_a_terminating_namespace_with_live_jobs_is_a_failure() -> None:
 @pytest.mark.parametrize("run", ["", "r1; reboot", "R1", "-x", "x" * 41])
 def test_invalid_run_label_is_not_put_into_a_command(run: str) -> None:
     (finding,) = admission.check_leftover_runs([RunNamespace("n", run, "Active", 0)])
-    assert finding.remedy == "kubectl get namespace n --output yaml"
+    assert finding.remedy == "`kubectl get namespace n --output yaml`"
 
 
 def test_i4_failed_namespace_list_is_unknown() -> None:

@@ -354,7 +354,7 @@ def test_storage_load_requires_a_recent_snapshot(
 @pytest.mark.parametrize(
     ("usage", "level", "remedy"),
     [
-        (DbUsage(96, 90, 100), FAIL, "run stressor etcd compact, then defrag, or raise the quota"),
+        (DbUsage(96, 90, 100), FAIL, "run `stressor etcd compact`, then defrag, or raise the quota"),
         (DbUsage(3 * 2**28, 2**28, 2**31), WARN, "stressor etcd defrag"),
         (DbUsage(2**20, 2**19, 2**31), PASS, ""),
         (DbUsage(2**20, 2**19, -1), PASS, ""),

@@ -293,7 +293,7 @@ def test_remedy_is_a_kubectl_command() -> None:
     (finding,) = check_permissions(tuple(make_results(("create", "jobs"), ("delete", "jobs"))))
     assert finding.text == "not allowed to create, delete jobs.batch in namespace stressor-r1"
     assert finding.remedy.startswith(
-        "kubectl create clusterrole stressor-jobs --verb=create,delete --resource=jobs.batch"
+        "`kubectl create clusterrole stressor-jobs --verb=create,delete --resource=jobs.batch`"
     )
 
 
@@ -307,10 +307,10 @@ def test_missing_metrics_permission_warns() -> None:
     (finding,) = check_permissions(tuple(make_results(("get", "/metrics"))))
     assert (finding.level, finding.text) == (CheckLevel.WARN, "not allowed to get /metrics")
     assert finding.remedy.startswith(
-        "kubectl create clusterrole stressor-metrics --verb=get --non-resource-url=/metrics,"
+        "`kubectl create clusterrole stressor-metrics --verb=get --non-resource-url=/metrics`,"
     )
     (finding,) = check_permissions(tuple(make_results(("get", "/metrics"), allowed=None)))
-    assert (finding.level, finding.remedy) == (CheckLevel.WARN, "kubectl auth can-i get /metrics")
+    assert (finding.level, finding.remedy) == (CheckLevel.WARN, "`kubectl auth can-i get /metrics`")
 
 
 def test_missing_optional_permission_warns() -> None:
@@ -323,7 +323,7 @@ def test_i4_unknown_permission_fails() -> None:
     (finding,) = check_permissions(tuple(make_results(*gaps, allowed=None, reason="webhook: refused")))
     assert (finding.level, finding.unknown) == (CheckLevel.FAIL, True)
     assert finding.text == "unknown: permission to list nodes and 1 more: webhook: refused"
-    assert finding.remedy == "kubectl auth can-i list nodes --all-namespaces"
+    assert finding.remedy == "`kubectl auth can-i list nodes --all-namespaces`"
 
 
 def test_i4_no_results_fails() -> None:

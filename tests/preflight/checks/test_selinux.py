@@ -43,7 +43,7 @@ def test_script_reads_the_label_on_an_enforcing_host(tmp_path: Path) -> None:
     script = script.replace("/sys/fs/selinux", str(tmp_path))
     argv = (shell, option, f"stat() {{ echo u:r:var_t:s0; }}\n{script}", *arguments)
     finding = evaluate_output(subprocess.check_output(argv, text=True, timeout=10))
-    assert finding.remedy.endswith("chcon -t container_file_t -l s0 '/srv/a b'")
+    assert finding.remedy.endswith("`chcon -t container_file_t -l s0 '/srv/a b'`")
 
 
 def test_only_plans_with_a_host_path_are_checked() -> None:
