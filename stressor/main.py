@@ -25,7 +25,7 @@ COMMAND_GROUPS: Mapping[str, Mapping[str, tuple[str, str]]] = {
         "preflight": ("stressor.preflight.cli:preflight", "Check that load can be started and stopped safely"),
         "drill": ("stressor.drill.cli:drill", "Test every abort mechanism with harmless processes"),
         "plan": ("stressor.plan.cli:plan", "Show what a phase file would do, without running it"),
-        "run": ("stressor.run.cli:run", "Run a load test, stopping it if a limit is breached"),
+        "run": ("stressor.run.cli:run", "Run a suite of load tests, such as smoke, capacity or soak"),
         "watch": ("stressor.run.watch.cli:watch", "Follow a run live in the terminal or a browser"),
         "status": ("stressor.report.cli:status_command", "Show the progress of a run"),
         "report": ("stressor.report.cli:report_command", "Show the results of a run"),
@@ -184,7 +184,13 @@ def _require_supported_system(ctx: click.Context, args: Sequence[str]) -> None:
 def stressor(
     ctx: click.Context, config: str | None, verbose: int, quiet: bool, log_file: str | None, debug: bool
 ) -> None:
-    """Load-test a Kubernetes cluster and stop the load before etcd or the API servers fail.
+    """Find how much load a Kubernetes cluster can carry, and stop the load before etcd or the API servers fail.
+
+    \b
+    Start with:
+      stressor init                 # describe the cluster in an inventory
+      stressor preflight --prepare  # check it, test the abort, load the image
+      stressor run capacity         # find the limit of each resource
 
     In an emergency, run `stressor abort` from any terminal. It does not need the Kubernetes API.
     """

@@ -14,6 +14,9 @@ from click.testing import CliRunner
 from stressor.common.parameters import Duration, run_argument
 from stressor.main import COMMAND_GROUPS, COMMANDS, stressor
 from stressor.manual import walk_commands
+from stressor.plan.suites import list_builtin_suites
+from stressor.run import detach, service
+from stressor.run.options import RunOptions
 from tests.support.child_process import run_isolated
 
 NUMBERS_WITHOUT_TIME = {
@@ -151,14 +154,67 @@ def test_every_command_with_a_run_option_takes_a_run_argument() -> None:
         ("--run r1", 0, "got r1"),
         ("r1 --run r1", 0, "got r1"),
         ("r1 --run r2", 2, "r1 and --run r2"),
-        ("", 2, "Missing argument"),
+        ("", 0, "got None"),
     ],
 )
 def test_run_is_given_as_argument_or_option(args: str, exit_code: int, output: str) -> None:
     @click.command()
-    @run_argument("The run.", required=True)
-    def command(run: str) -> None:
+    @run_argument("The run.")
+    def command(run: str | None) -> None:
         click.echo(f"got {run}")
 
     result = CliRunner().invoke(command, args)
     assert (result.exit_code, output in result.output) == (exit_code, True)
+
+
+def read_help(command: str = "") -> str:
+    return CliRunner().invoke(stressor, [*command.split(), "--help"]).output
+
+
+def test_top_help_starts_with_the_three_first_commands() -> None:
+    introduction = read_help().partition("Test a cluster:")[0]
+    commands = re.findall(r"^ +stressor (.*?) +#", introduction, re.M)
+    assert commands == ["init", "preflight --prepare", "run capacity"]
+
+
+@pytest.mark.parametrize("args", ["run --help", "plan capcity"])
+def test_suites_are_listed_with_time_and_question_except_those_for_demos_and_experiments(args: str) -> None:
+    hidden = ["demo", "demo-cpu", "demo-disk", "psi-containers", "report-003", "storage-bound"]
+    rows = re.findall(r"^ +\S+ +\d+ min  .*\?$", CliRunner().invoke(stressor, args).output, re.M)
+    listed = [row.split()[0] for row in rows]
+    assert listed[:4] == ["smoke", "capacity", "soak", "nightly"]
+    assert sorted(listed + hidden) == list(list_builtin_suites())
+    assert max(map(len, rows)) <= 80
+
+
+@pytest.mark.parametrize(("command", "option"), [("preflight", "--script"), ("diagnose", "--command=q")])
+def test_playbook_options_are_hidden_and_still_parse(command: str, option: str) -> None:
+    assert re.findall(r"--(?:script|command|answers)\b", read_help(command)) == []
+    parse_command_line([command, option, "--answers=-"])
+
+
+def test_ssh_login_options_have_their_own_heading() -> None:
+    commands = [name.removesuffix(" --proxy-command") for name, _ in walk_parameters() if "--proxy-command" in name]
+    assert {"stressor abort", "stressor etcd restore"} <= set(commands)
+    for command in commands:
+        general, _, login = read_help(command.removeprefix("stressor")).partition("\nSSH login options:")
+        assert len(re.findall(r"^  --", login, re.M)) == 8, command
+        assert "\n  --host " in general
+        assert "\n  --user " not in general
+
+
+@pytest.mark.parametrize("detach_option", ["", "--detach"])
+@pytest.mark.parametrize(("args", "is_verbose"), [("run", False), ("run -v", True), ("-v run", True)])
+def test_either_verbose_option_reaches_the_run(
+    args: str, is_verbose: bool, detach_option: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    received: list[RunOptions] = []
+
+    def start_in_process(argv: list[str], _stdout: object) -> detach.DetachResult:
+        child_args = argv[argv.index("stressor") + 1 :]
+        return detach.DetachResult(None, CliRunner().invoke(stressor, child_args).exit_code)
+
+    monkeypatch.setattr(service, "run_suite", received.append)
+    monkeypatch.setattr(detach, "start_detached", start_in_process)
+    assert CliRunner().invoke(stressor, f"{args} smoke {detach_option}").exit_code == 0
+    assert [options.verbose for options in received] == [is_verbose]

@@ -5,7 +5,7 @@
 
 import re
 from collections.abc import Callable
-from functools import wraps
+from functools import partial, wraps
 from typing import Any, cast
 
 import click
@@ -62,21 +62,41 @@ def combine_options(
     return apply_options
 
 
+class SshLoginOption(click.Option):
+    """An option that `SshCommand` lists under the SSH heading."""
+
+
+class SshCommand(click.Command):
+    """A command whose help lists `ssh_login_options` apart, because an operator with a lifeline file needs none."""
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        sections: dict[str, list[tuple[str, str]]] = {"Options": []}
+        for param in self.get_params(ctx):
+            record = param.get_help_record(ctx)
+            if record is not None and isinstance(param, click.Option):
+                title = "SSH login options" if isinstance(param, SshLoginOption) else "Options"
+                sections.setdefault(title, []).append(record)
+        for title, records in sections.items():
+            with formatter.section(title):
+                formatter.write_dl(records)
+
+
+_login_option = partial(click.option, cls=SshLoginOption)
 ssh_login_options = combine_options(
-    click.option("--user", default="root", show_default=True, help="SSH user (with --host)."),
-    click.option("--port", default=22, type=click.IntRange(1, 65535), help="SSH port (with --host)."),
-    click.option("--key", help="SSH private key file (with --host). Default: the SSH agent and ~/.ssh/id_*."),
-    click.option(
+    _login_option("--user", default="root", show_default=True, help="SSH user (with --host)."),
+    _login_option("--port", default=22, type=click.IntRange(1, 65535), help="SSH port (with --host)."),
+    _login_option("--key", help="SSH private key file (with --host). Default: the SSH agent and ~/.ssh/id_*."),
+    _login_option(
         "--host-key",
         "host_keys",
         multiple=True,
         metavar="SHA256:...",
         help="Accepted SSH host key fingerprint (with --host). Repeatable. Default: known_hosts.",
     ),
-    click.option("--sudo", is_flag=True, help="Run commands with sudo -n (with --host)."),
-    click.option("--jump", "jumps", multiple=True, metavar="USER@IP:PORT", help="SSH jump host (with --host)."),
-    click.option("--jump-key", help="Private key for the jump hosts (with --jump). Default: the same as --key."),
-    click.option(
+    _login_option("--sudo", is_flag=True, help="Run commands with sudo -n (with --host)."),
+    _login_option("--jump", "jumps", multiple=True, metavar="USER@IP:PORT", help="SSH jump host (with --host)."),
+    _login_option("--jump-key", help="Private key for the jump hosts (with --jump). Default: the same as --key."),
+    _login_option(
         "--proxy-command",
         metavar="COMMAND",
         help="SSH ProxyCommand to the host or first jump host (with --host). Expands %h, %p and %r; uses no shell.",
@@ -85,7 +105,7 @@ ssh_login_options = combine_options(
 """How the emergency commands log in to the hosts given with `--host`."""
 
 
-def run_argument(help_text: str, *, required: bool = False) -> Callable[[CommandFunction], CommandFunction]:
+def run_argument(help_text: str) -> Callable[[CommandFunction], CommandFunction]:
     """Accept a run as the argument RUN or as `--run RUN`. The command receives it as `run`."""
 
     def merge_run_parameters(command: CommandFunction) -> CommandFunction:
@@ -95,14 +115,12 @@ def run_argument(help_text: str, *, required: bool = False) -> Callable[[Command
                 run = run_option
             elif run_option not in (None, run):
                 raise click.UsageError(f"two runs given, {run} and --run {run_option}. Give only one.")
-            if required and run is None:
-                raise click.UsageError("Missing argument 'RUN'.")
             command(*args, run=run, **kwargs)
 
         return run_command
 
     return combine_options(
-        click.argument("run", required=False, metavar="RUN" if required else None, help=help_text),
+        click.argument("run", required=False, help=help_text),
         click.option("--run", "run_option", metavar="RUN", help="The same as the argument RUN."),
         merge_run_parameters,
     )

@@ -25,6 +25,8 @@ from stressor.inventory.schema import ROLES
 from stressor.model import Role
 
 _TOKEN = re.compile(r"""(?:[^\s"']|"[^"]*"|'[^']*')+""")
+_ADDRESS_RANGE = re.compile(r"(\d+\.){3}\d+-[\d.]+")
+"""Such as 192.0.2.7-192.0.2.9 or 192.0.2.7-9, which would otherwise pass for a DNS name."""
 _GROUP_KEY = "group"
 _MAX_NAME_LENGTH = 253
 """The DNS limit (RFC 1035). YAML keys are limited to 1024."""
@@ -134,6 +136,10 @@ def _parse_host_line(tokens: tuple[str, ...], origin: str) -> HostEntry:
         raise MultipleValueErrors([f"begins with `{tokens[0]}`: write `name address` first"])
     errors: list[str] = []
     name, endpoint, rest = _parse_name_and_endpoint(positional, errors)
+    if not is_ip_address(endpoint.address):
+        for word in dict.fromkeys((name, endpoint.address)):
+            if _ADDRESS_RANGE.fullmatch(word):
+                errors.append(f"`{word}` is a range: list one host per line")
     variables = _parse_variables([token for token in tokens if "=" in token], errors)
     roles = variables.pop(_GROUP_KEY, frozenset())
     user, port = _parse_user_and_port(rest, endpoint, errors)

@@ -22,7 +22,7 @@ from stressor.plan.suites import PHASE_FILE
 
 @click.command()
 @click.argument(
-    "phasefile", type=PHASE_FILE, help="Phase file, saved plan, or the name of a built-in suite such as smoke or cpu."
+    "phasefile", type=PHASE_FILE, help="A suite such as capacity (see run --help), a phase file, or a saved plan."
 )
 @click.option("--inventory", help="Ansible inventory (YAML). Default: $STRESSOR_INVENTORY or stressor.yaml.")
 @click.option("--image", help="Load image. Default: stressor_load_image in the inventory.")

@@ -11,6 +11,42 @@ from stressor.config.yaml_loader import did_you_mean
 
 _SUFFIX = ".yaml"
 
+# This is not in the phase files, because `--help` must not wait for them to be parsed.
+SUITE_GROUPS = {
+    "Main suites": (
+        ("smoke", 2, "Does load start and stop on this cluster?"),
+        ("capacity", 40, "How much load can each resource carry?"),
+        ("soak", 6, "Does the cluster stay healthy under steady load?"),
+        ("nightly", 20, "How does each resource do at a fixed, light load?"),
+    ),
+    "Specialised suites": (
+        ("cpu", 3, "At what CPU load does API latency start to rise?"),
+        ("cpu-placement", 3, "Does CPU load on the etcd leader slow writes?"),
+        ("memory", 6, "Does memory load cause evictions or OOM kills?"),
+        ("api", 3, "At what rate does one API server slow down?"),
+        ("api-distributed", 3, "How many reads can all API servers answer?"),
+        ("control-plane", 6, "Do the API servers and etcd carry a fixed load?"),
+        ("density", 2, "How many pods can a worker start at once?"),
+        ("disk", 3, "Is a worker's disk fast enough for etcd and pods?"),
+        ("isolation", 5, "Does disk load on a worker slow any etcd?"),
+        ("network", 4, "Is the pod network slower than the node network?"),
+        ("soak-full", 7, "Does a soak pass with all kinds of load at once?"),
+        ("staging-full", 45, "Does each resource pass its test, then a soak?"),
+    ),
+}
+"""The name, usual minutes and question of each suite. Those for demos and experiments are left out, but still run."""
+
+
+def format_suite_tables() -> list[str]:
+    """Format one paragraph for each group of suites."""
+    tables = []
+    for title, suites in SUITE_GROUPS.items():
+        lines = [f"{title}, with their usual time:"]
+        for name, minutes, question in suites:
+            lines.append(f"  {name:<15} {minutes:>2} min  {question}")
+        tables.append("\n".join(lines))
+    return tables
+
 
 def list_builtin_suites() -> tuple[str, ...]:
     """The names of the phase files that ship with stressor, sorted."""
@@ -39,7 +75,7 @@ def format_phase_file_argument(path: Path) -> str:
 
 
 class PhaseFileType(click.Path):
-    """Converts to the path of an existing file, or fails with the names of the built-in suites."""
+    """Converts to the path of an existing file, or fails with a list of the built-in suites."""
 
     def __init__(self) -> None:
         super().__init__(exists=True, dir_okay=False, path_type=Path)
@@ -48,14 +84,9 @@ class PhaseFileType(click.Path):
         name = os.fspath(value)
         path = resolve_phase_file(name)
         if not os.path.lexists(path):
-            suites = list_builtin_suites()
-            hint = did_you_mean(path.stem, suites)
-            self.fail(
-                f"File {name!r} does not exist, and is not a built-in suite{hint}. "
-                f"Built-in suites: {', '.join(suites)}.",
-                param,
-                ctx,
-            )
+            hint = did_you_mean(path.stem, list_builtin_suites())
+            problem = f"File {name!r} does not exist, and is not a built-in suite{hint}."
+            self.fail("\n\n".join((problem, *format_suite_tables())), param, ctx)
         return super().convert(path, param, ctx)
 
 

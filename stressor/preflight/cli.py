@@ -41,7 +41,7 @@ _print_note = partial(click.echo, err=True)
     "phasefile",
     required=False,
     type=PHASE_FILE,
-    help="Phase file, saved plan, or the name of a built-in suite such as smoke or cpu.",
+    help="A suite such as capacity (see run --help), a phase file, or a saved plan.",
 )
 @click.option("--prepare", is_flag=True, help="Run the abort drill, load the image and create the scratch directory.")
 @click.option(
@@ -70,8 +70,8 @@ _print_note = partial(click.echo, err=True)
     type=Duration(),
     help=f"etcd election timeout, in seconds or like 500ms. Default: {ELECTION_TIMEOUT_S:g}s.",
 )
-@click.option("--script", is_flag=True, help="Print the commands for playbooks/host-audit.yml and exit.")
-@click.option("--answers", metavar="FILE", help="Evaluate that playbook's output (- for stdin).")
+@click.option("--script", is_flag=True, hidden=True, help="Print the commands for playbooks/host-audit.yml and exit.")
+@click.option("--answers", metavar="FILE", hidden=True, help="Evaluate that playbook's output (- for stdin).")
 @output_option_with("junit")
 def preflight(
     phasefile: Path | None,

@@ -17,13 +17,29 @@ from stressor.common.parameters import Duration
 from stressor.common.startup import announce_startup
 from stressor.config.settings import ELECTION_TIMEOUT_S
 from stressor.notify.options import notify_option
-from stressor.plan.suites import PHASE_FILE
+from stressor.plan.suites import PHASE_FILE, format_suite_tables
+
+# click does not wrap a paragraph that begins with \b.
+_SUITE_TABLES = "\n\n".join(f"\b\n{table}" for table in format_suite_tables())
+_HELP = f"""\
+Run a load test, and stop it over SSH if a limit is breached.
+
+\b
+Example:
+  stressor run capacity
+  stressor run capacity --phases cpu --reason "kernel upgrade"
+  stressor run soak --for 8h
+
+{_SUITE_TABLES}
+
+Guards are armed on the hosts before any Job starts. A saved plan is refused if its inputs have changed.
+
+To stop the load, press Ctrl-C, or run `stressor abort` in any terminal.
+"""
 
 
-@click.command()
-@click.argument(
-    "phasefile", type=PHASE_FILE, help="Phase file, saved plan, or the name of a built-in suite such as smoke or cpu."
-)
+@click.command(help=_HELP)
+@click.argument("phasefile", type=PHASE_FILE, help="A suite from the list above, a phase file, or a saved plan.")
 @click.option("--inventory", help="Ansible inventory file (YAML). Default: $STRESSOR_INVENTORY.")
 @click.option("--image", help="Load image. Default: the inventory's stressor_load_image.")
 @pull_secret_option
@@ -60,27 +76,19 @@ from stressor.plan.suites import PHASE_FILE
 @notify_option
 @click.option("-d", "--detach", is_flag=True, help="Run in the background; return once the guards are armed.")
 @click.option("--plain", is_flag=True, help="Print progress lines instead of the live screen.")
+@click.option("-v", "--verbose", is_flag=True, help="Also show the guards' settings, and routine proofs and results.")
 @output_option
 @click.option(
     "--debug-hang-after", type=Duration(), hidden=True, help="For tests: hang the event loop after this time."
 )
-def run(detach: bool, **params: Any) -> None:
-    """Run a load test, and stop it over SSH if a limit is breached.
-
-    Guards are armed on the hosts before any Job starts. A saved plan is refused if its inputs have changed.
-
-    To stop the load, press Ctrl-C or run `stressor abort` in any terminal.
-
-    \b
-    Example:
-      stressor run cpu --reason "kernel upgrade"
-      stressor run soak --for 8h
-    """
+@click.pass_context
+def run(ctx: click.Context, /, detach: bool, verbose: bool, **params: Any) -> None:
     with announce_startup():
         from stressor.run.detach import run_detached
         from stressor.run.options import RunOptions
         from stressor.run.service import run_suite
 
     if detach:
-        sys.exit(run_detached(click.get_current_context(), as_json=params["output"] == "json"))
-    sys.exit(run_suite(RunOptions(**params)))
+        sys.exit(run_detached(ctx, as_json=params["output"] == "json"))
+    has_global_verbose = bool(ctx.find_root().params["verbose"])
+    sys.exit(run_suite(RunOptions(verbose=verbose or has_global_verbose, **params)))

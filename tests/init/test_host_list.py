@@ -147,3 +147,14 @@ def parse_or_collect_errors(text: str) -> tuple[tuple[HostEntry, ...], tuple[str
         return parse_hosts("h", text), ()
     except ConfigError as error:
         return (), error.problems
+
+
+@pytest.mark.parametrize("line", ["{}", "{} ops", "workers {}", "ops@{}:22"])
+@pytest.mark.parametrize("addresses", ["198.51.100.7-198.51.100.9", "198.51.100.7-9"])
+def test_address_range_is_refused(line: str, addresses: str) -> None:
+    assert collect_errors(line.format(addresses)) == (f"hosts.txt:1: `{addresses}` is a range: list one host per line",)
+
+
+@pytest.mark.parametrize("line", ["192.0.2.7-a.example.com", "ip-192-0-2-7", "192.0.2.7-2222 192.0.2.7 2222"])
+def test_name_that_contains_an_address_is_not_a_range(line: str) -> None:
+    assert parse_line(line).name == line.partition(" ")[0]

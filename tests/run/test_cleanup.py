@@ -1,6 +1,8 @@
 """`stressor cleanup`: its text, JSON and log output."""
 
+import gzip
 import json
+import os
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -9,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from stressor.journal.records import RecordKind
 from stressor.kube.api import ApiKube
 from stressor.kube.job import build_namespace_manifests
 from stressor.model import Host, Route
@@ -24,6 +27,8 @@ from tests.support.fake_kube import FakeKube, MemoryApi
 pytestmark = [pytest.mark.slow, pytest.mark.ci]
 HEAD = ["schema_version", "verdict", "exit_code", "next_command"]
 UNREACHABLE_HOST = Host("node1", (Route("127.0.0.1", 1),))
+ENDED_JOURNAL = Path(__file__).parents[1] / "compat/df6fafe/state/runs/rc4e96a/journal.jsonl.gz"
+UNUSED_PID = 2**22 + 1
 CLEAN = CleanupResult("c", "r1", {"node1": None}, 3, ())
 
 
@@ -52,6 +57,16 @@ class CleanupEnv:
         )
         lifeline.write_lifeline(self.state, Lifeline("c", 1.0, (UNREACHABLE_HOST,), (entry,)))
 
+    def write_journal(self, run: str, *, has_verdict: bool, pid: int, modified_unix_s: int) -> None:
+        header, *records = map(json.loads, gzip.decompress(ENDED_JOURNAL.read_bytes()).splitlines())
+        header["pid"] = pid
+        if not has_verdict:
+            records = [record for record in records if record["kind"] != RecordKind.FINISH]
+        path = lifeline.get_journal_path(self.state, run)
+        path.parent.mkdir(parents=True)
+        path.write_text("".join(json.dumps(line) + "\n" for line in (header, *records)))
+        os.utime(path, (modified_unix_s, modified_unix_s))
+
     def run_stressor(self, *args: str) -> subprocess.CompletedProcess[str]:
         return run_isolated(sys.executable, "-m", "stressor", *args, state=self.state)
 
@@ -77,6 +92,30 @@ def test_clean_run_exits_0_and_is_closed(cleanup_env: CleanupEnv) -> None:
         "CLEAN  nothing of run r1 is left",
     ]
     assert lifeline.read_lifeline(lifeline.get_lifeline_path(cleanup_env.state, "c")).open_runs == ()
+
+
+@pytest.mark.parametrize(
+    ("has_verdict", "pid", "exit_code", "last_words"),
+    [
+        (True, UNUSED_PID, 0, "nothing of run r1 is left"),
+        (False, UNUSED_PID, 2, "clean up: stressor cleanup r1"),
+        (True, 1, 2, "clean up: stressor cleanup r1"),
+    ],
+)
+def test_latest_run_is_the_default_only_if_it_has_ended(
+    cleanup_env: CleanupEnv, has_verdict: bool, pid: int, exit_code: int, last_words: str
+) -> None:
+    cleanup_env.record_run()
+    cleanup_env.write_journal("r2", has_verdict=True, pid=UNUSED_PID, modified_unix_s=1)
+    cleanup_env.write_journal("r1", has_verdict=has_verdict, pid=pid, modified_unix_s=2)
+    kube = FakeKube(cleanup_env.api)
+    manifests = build_namespace_manifests(run="r1", namespace="stressor-r1", jobs=1, host_path=False)
+    kube.apply_namespace(manifests, deadline_s=1.0)
+    done = cleanup_env.run_stressor("cleanup")
+    assert done.returncode == exit_code
+    assert (done.stdout + done.stderr).endswith(f"{last_words}\n")
+    is_removed = not kube.list_leftovers("r1", deadline_s=1.0)
+    assert is_removed is (exit_code == 0)
 
 
 def test_dry_run_lists_objects_without_deleting(cleanup_env: CleanupEnv) -> None:

@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from stressor.common.options import output_option
-from stressor.common.parameters import ssh_login_options
+from stressor.common.parameters import SshCommand, ssh_login_options
 from stressor.errors import ConfigError
 from stressor.etcd.cli.target import (
     cluster_option,
@@ -21,7 +21,7 @@ from stressor.etcd.output import WIDTH, exit_with, print_progress
 from stressor.ssh.options import SshOptions
 
 
-@click.command("diagnose")
+@click.command("diagnose", cls=SshCommand)
 @cluster_option
 @click.option(
     "--host",
@@ -36,8 +36,10 @@ from stressor.ssh.options import SshOptions
     "--data-dir", metavar="DIR", help="Select the etcd by data directory if a host runs several (with --host)."
 )
 @transport_options
-@click.option("--command", metavar="QUESTION", help="For playbooks: print the command for QUESTION, given --answers.")
-@click.option("--answers", metavar="FILE", help="Diagnose from a playbook's output file. Use - for stdin.")
+@click.option(
+    "--command", metavar="QUESTION", hidden=True, help="Print a playbook's command for QUESTION, given --answers."
+)
+@click.option("--answers", metavar="FILE", hidden=True, help="Diagnose from a playbook's output file. Use - for stdin.")
 @output_option
 def diagnose(
     cluster: str | None,

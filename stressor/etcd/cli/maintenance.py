@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from stressor.common.options import output_option
-from stressor.common.parameters import combine_options
+from stressor.common.parameters import SshCommand, combine_options
 from stressor.etcd.cli.restore import restore
 from stressor.etcd.cli.target import (
     cluster_option,
@@ -40,7 +40,7 @@ def etcd() -> None:
 etcd.add_command(restore)
 
 
-@etcd.command()
+@etcd.command(cls=SshCommand)
 @_target_options
 def status(cluster: str | None, output: str, **login: Any) -> None:
     """Show each member's database size, usage, quota, revision and role. Read-only.
@@ -54,7 +54,7 @@ def status(cluster: str | None, output: str, **login: Any) -> None:
     exit_with(service.show_status(target, output == "json"))
 
 
-@etcd.command()
+@etcd.command(cls=SshCommand)
 @click.option(
     "--out", type=click.Path(path_type=Path), help="Snapshot file to create. Default: in the state directory."
 )
@@ -75,7 +75,7 @@ def snapshot(out: Path | None, cluster: str | None, output: str, **login: Any) -
     exit_with(service.save_snapshot(target, out, output == "json"))
 
 
-@etcd.command()
+@etcd.command(cls=SshCommand)
 @confirm_option
 @_target_options
 def compact(confirm: str | None, cluster: str | None, output: str, **login: Any) -> None:
@@ -83,7 +83,7 @@ def compact(confirm: str | None, cluster: str | None, output: str, **login: Any)
     _run_operation("compact", confirm, cluster, output, login)
 
 
-@etcd.command()
+@etcd.command(cls=SshCommand)
 @confirm_option
 @_target_options
 def defrag(confirm: str | None, cluster: str | None, output: str, **login: Any) -> None:

@@ -11,7 +11,7 @@ from typing import Any
 import click
 
 from stressor.common.options import output_option
-from stressor.common.parameters import Duration
+from stressor.common.parameters import Duration, SshCommand
 from stressor.errors import ConfigError
 from stressor.etcd.cli.target import (
     cluster_option,
@@ -30,7 +30,7 @@ from stressor.state.lifeline import get_state_dir
 SNAPSHOT_COMMAND = (sys.executable, "-m", "stressor", "etcd", "snapshot")
 
 
-@click.command()
+@click.command(cls=SshCommand)
 @cluster_option
 @confirm_option
 @click.option(

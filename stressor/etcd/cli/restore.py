@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from stressor.common.options import output_option
+from stressor.common.parameters import SshCommand
 from stressor.errors import ConfigError, ExitCode
 from stressor.etcd.cli.target import (
     cluster_option,
@@ -52,7 +53,7 @@ _ALLOWED_OPTIONS = {
 }
 
 
-@click.command()
+@click.command(cls=SshCommand)
 @click.option("--snapshot", metavar="[HOST:]FILE", help="Restore this snapshot, from this machine or from a host.")
 @click.option("--from-member", metavar="HOST", help="Restore the data of this surviving member.")
 @click.option(

@@ -8,7 +8,7 @@ from stressor.common.startup import announce_startup
 
 
 @click.command()
-@run_argument("ID of the run to clean up.", required=True)
+@run_argument("ID of the run to clean up. Default: the latest run, if it has ended.")
 @click.option("--suspend", is_flag=True, help="Only suspend the run's Jobs; do not connect to hosts.")
 @click.option("--dry-run", is_flag=True, help="List what would be removed. Queries only the API.")
 @click.option("--keep-lock", is_flag=True, hidden=True, help="Keep the cluster lock, which the run still needs.")
@@ -20,7 +20,7 @@ from stressor.common.startup import announce_startup
     help="Time limit for API deletions, in seconds or like 2m.",
 )
 @output_option
-def cleanup(run: str, suspend: bool, dry_run: bool, keep_lock: bool, timeout: float, output: str) -> None:
+def cleanup(run: str | None, suspend: bool, dry_run: bool, keep_lock: bool, timeout: float, output: str) -> None:
     """Remove what a run left in the cluster and on its hosts.
 
     Kills the run's load on each host first, and removes files only from hosts that are proven clean.
@@ -28,6 +28,7 @@ def cleanup(run: str, suspend: bool, dry_run: bool, keep_lock: bool, timeout: fl
 
     \b
     Example:
+      stressor cleanup
       stressor cleanup r4f09c2 --dry-run
     """
     with announce_startup():
@@ -37,6 +38,8 @@ def cleanup(run: str, suspend: bool, dry_run: bool, keep_lock: bool, timeout: fl
 
     if dry_run and suspend:
         raise click.UsageError("--dry-run cannot be combined with --suspend")
+    if run is None:
+        run = service.find_default_run()
     cluster, entry = find_run_entry(run)
     as_json = output == "json"
     if dry_run:

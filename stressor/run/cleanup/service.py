@@ -19,6 +19,7 @@ from stressor.model import PROVEN, Host
 from stressor.run.same_cluster import verify_same_cluster
 from stressor.ssh.connect import connect_with_fallback as connect
 from stressor.state.lifeline import RunEntry, close_run, get_lifeline_path, get_state_dir, read_lifeline
+from stressor.state.lookup import find_journal
 
 API_DEADLINE_S = 5.0
 
@@ -67,6 +68,24 @@ class _HostResult:
     host: str
     problem: str | None
     boot_unix_s: float | None
+
+
+def find_default_run() -> str:
+    """Return the ID of the latest run, which `report` shows too. Raises ConfigError unless that run has ended."""
+    # Imported late to keep `cleanup --suspend`, which abort calls, fast.
+    from stressor.journal.reader import read_journal
+    from stressor.journal.records import RecordKind
+
+    path = find_journal(None)
+    run, journal = path.parent.name, read_journal(path)
+    has_verdict = any(journal.filter_records((RecordKind.FINISH, RecordKind.VERDICT)))
+    has_exited = journal.header is not None and not os.path.exists(f"/proc/{journal.header.pid}")
+    # A cleanup kills load and releases the cluster lock, so the operator must name a run that may be active.
+    # After its verdict, a run may still be recovering etcd under that lock.
+    if not (has_verdict and has_exited):
+        problem = f"the latest run, {run}, may still be running. Nothing was changed."
+        raise ConfigError((problem, f"  To kill its load and clean up: stressor cleanup {run}"))
+    return run
 
 
 def list_api_objects(entry: RunEntry, timeout_s: float) -> list[str]:
