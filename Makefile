@@ -14,6 +14,10 @@ PYTEST = $(VENV)/python -m pytest -q --durations=10 $(PYTEST_ARGS)
 # Limits the tiers after test-fast to one marker: `make test-lab ONLY=ci`.
 ONLY :=
 SELECT = not evidence$(if $(ONLY), and $(ONLY))
+TIER_PYTEST = $(PYTEST)
+ifeq ($(ONLY),ci)
+TIER_PYTEST += --only-ci-files
+endif
 # These tests mostly wait, so there are more workers than cores.
 SYSTEM_WORKERS := 4
 ETCD_WORKERS := 3
@@ -36,7 +40,7 @@ check: ## Linters and fast tests, side by side: no root, no lab; time budget 3 m
 
 # Both run their tiers one after the other, also under -j: the later tiers need the machine to themselves.
 test: ONLY := ci
-test: ## What CI runs: check, then the tests marked `ci` of each tier that can run here; time budget 20 minutes
+test: ## What CI runs: check, then the tests marked `ci` of each tier that can run here; time budget 25 minutes
 	@# Exit code 3: packages cannot be installed here. The last step names the tiers that this rules out.
 	@sh scripts/setup.sh || test $$? -eq 3
 	@$(MAKE) check
@@ -44,7 +48,7 @@ test: ## What CI runs: check, then the tests marked `ci` of each tier that can r
 		if [ -n "$$targets" ]; then exec $(MAKE) -j1 ONLY=$(ONLY) $$targets; fi
 	@$(VENV)/python -m scripts.tiers report $(TIER_SELECTION) $(if $(filter true,$(REQUIRE_ALL_TIERS)),--require-all)
 
-test-all: lint-playbooks setup ## Every test once, except the experiments (root); time budget 75 minutes
+test-all: lint-playbooks setup ## Every test once, except the experiments (root); time budget 150 minutes
 	@$(MAKE) check
 	@$(MAKE) -j1 $(if $(ONLY),,--keep-going) ONLY=$(ONLY) test-system test-serial test-etcd test-lab
 
@@ -64,19 +68,19 @@ test-fast: venv ## Tier 1: tests without a marker, on all cores
 	$(PYTEST) -n auto --dist worksteal -m "not (lab or ssh or slow or serial or evidence)"
 
 test-system: ## Tier 2: slow tests and those with a real sshd, in parallel (root)
-	$(PYTEST) --tx '$(SYSTEM_WORKERS)*$(ISOLATED_WORKER)' --dist worksteal \
+	$(TIER_PYTEST) --tx '$(SYSTEM_WORKERS)*$(ISOLATED_WORKER)' --dist worksteal \
 		-m "(ssh or slow) and not lab and not serial and $(SELECT)"
 
 test-serial: lab-build ## Tier 3: tests of tiers 2 and 4 that need the machine to themselves (root)
-	$(PYTEST) -m "serial and (no_cluster or not lab) and $(SELECT)"
+	$(TIER_PYTEST) -m "serial and (no_cluster or not lab) and $(SELECT)"
 
 test-etcd: lab-build ## Tier 4: tests with the lab's etcd and kubectl binaries but no cluster, in parallel (root)
-	$(PYTEST) --tx '$(ETCD_WORKERS)*$(ISOLATED_WORKER)' --dist worksteal \
+	$(TIER_PYTEST) --tx '$(ETCD_WORKERS)*$(ISOLATED_WORKER)' --dist worksteal \
 		-m "lab and no_cluster and not serial and $(SELECT)"
 
 test-lab: lab-build ## Tier 5: tests on the lab's Kubernetes; takes the lab down, also after a failure (root)
 	trap 'exit 130' INT TERM HUP; trap '$(VENV)/stressor lab down || exit 1' EXIT; \
-		$(PYTEST) --durations=40 -m "lab and not no_cluster and $(SELECT)"
+		$(TIER_PYTEST) --durations=40 -m "lab and not no_cluster and $(SELECT)"
 
 demo: setup ## The main job on the lab: load, breach, abort, proof, report
 	$(VENV)/stressor demo

@@ -16,9 +16,9 @@ from stressor.state.lifeline import Lifeline
 from tests.e2e.harness import LabHarness
 from tests.support.paths import ROOT
 from tests.support.provenance import collect_provenance
-from tests.support.tiers import DEFAULT_PROFILE, mark_compat_tests, rank_by_lab_profile
+from tests.support.tiers import DEFAULT_PROFILE, check_ci_files, is_ci_file, mark_compat_tests, rank_by_lab_profile
 
-pytest_plugins = ["pytester"]
+pytest_plugins = ["pytester", "tests.support.time_limits"]
 
 DEFAULT_SPINDLE_MS = "1"
 # No deadline: an example's duration depends on machine load. Examples are deterministic, so that an unrelated change
@@ -35,9 +35,20 @@ def pytest_configure():
             signal.signal(number, signal.default_int_handler if number == signal.SIGINT else lambda *_: None)
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--only-ci-files", action="store_true", help="Save time: skip the files without a `ci` test.")
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    if config.getoption("--only-ci-files") and collection_path.match("test_*.py") and not is_ci_file(collection_path):
+        return True
+    return None
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None]:
     mark_compat_tests(items)  # Before `-m` selects.
+    check_ci_files(items)
     yield
     items.sort(key=rank_by_lab_profile)
 

@@ -89,3 +89,53 @@ def test_lab_tests_are_grouped_by_profile(pytester):
     calls = pytester.inline_run().getcalls("pytest_runtest_call")
     names = [call.item.name.removeprefix("test_") for call in calls]
     assert names == ["etcd", "plain_1", "plain_2", "down", "stock"]
+
+
+def test_only_files_that_name_the_ci_marker_are_collected(pytester):
+    pytester.makeini("[pytest]\nmarkers = ci")
+    pytester.makeconftest("from tests.conftest import pytest_addoption, pytest_ignore_collect")
+    marked = "import pytest\n@pytest.mark.ci\ndef test_it(): ..."
+    pytester.makepyfile(**{"folder/test_marked": marked, "folder/test_unmarked": "def test_it(): ..."})
+    items, _ = pytester.inline_genitems("--only-ci-files")
+    assert [item.path.name for item in items] == ["test_marked.py"]
+    items, _ = pytester.inline_genitems()
+    assert len(items) == 2
+
+
+def test_ci_marker_from_another_file_is_refused(pytester):
+    pytester.makeini("[pytest]\nmarkers = ci")
+    pytester.makeconftest("from tests.conftest import pytest_collection_modifyitems")
+    pytester.makepyfile(
+        marks="import pytest\nfixed = pytest.mark.ci", test_hidden="import marks\n@marks.fixed\ndef test_it(): ..."
+    )
+    assert pytester.inline_run().ret == pytest.ExitCode.USAGE_ERROR
+
+
+@pytest.mark.slow
+def test_tests_above_half_of_their_time_limit_are_listed(pytester, monkeypatch):
+    monkeypatch.setenv("PYTHONPATH", str(ROOT))
+    pytester.makeconftest(
+        """
+        def pytest_runtest_makereport(call):
+            call.duration = 20  # Each of setup, call and teardown.
+        """
+    )
+    pytester.makepyfile(
+        test_a="""
+        from pytest import mark
+
+        def test_default(): ...
+        @mark.timeout(120)
+        def test_half(): ...
+        @mark.timeout(39, func_only=True)
+        def test_long_call(): ...
+        @mark.timeout(40, func_only=True)
+        def test_long_fixture(): ...
+        @mark.timeout(0)
+        def test_unlimited(): ...
+        """
+    )
+    result = pytester.runpytest_subprocess("-p", "tests.support.time_limits", "--timeout=100", "-n1")
+    result.assert_outcomes(passed=5)
+    listed = re.findall(r"NEAR LIMIT test_a.py::(.*):", result.stdout.str())
+    assert listed == ["test_default took 60 s of 100 s", "test_long_call took 20 s of 39 s"]

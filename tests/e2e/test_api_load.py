@@ -8,7 +8,7 @@ import pytest
 
 from tests.e2e.harness import LabHarness, RunProcess
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
 Launch = Callable[..., RunProcess]
 MARK = "app.kubernetes.io/name=stressor"

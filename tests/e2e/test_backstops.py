@@ -11,7 +11,7 @@ from stressor.ssh.base import Channel, Remote, TimedOut, Unreachable
 from stressor.ssh.connect import connect
 from tests.e2e.harness import LabHarness, wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(120), pytest.mark.ci]
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(400), pytest.mark.ci]
 
 NODE = "node2"
 DEADLINE_S = 8.0

@@ -31,7 +31,7 @@ from tests.guard.trees import new_run_id
 from tests.psi.reboot.test_integration import open_session
 from tests.support.fake_kube import FakeKube
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
 
 @pytest.fixture

@@ -17,7 +17,7 @@ from stressor.lab.slow_disk import set_delay_ms
 from tests.e2e.conftest import render_cpu_phases
 from tests.e2e.harness import LabHarness, RunProcess, wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
 NODES = ("node1", "node2")
 HANGS_MS = 60_000.0

@@ -37,7 +37,6 @@ def read_abort_states(lab):
     return {host["host"]: host["state"] for host in result["hosts"]}
 
 
-@pytest.mark.ci
 @pytest.mark.lab
 @pytest.mark.timeout(400, func_only=True)
 def test_abort_alone_kills_and_verifies_on_a_crowded_node(bed, launch):

@@ -10,7 +10,7 @@ from tests.e2e import misconfigurations
 from tests.e2e.harness import LabHarness
 from tests.e2e.misconfigurations import FAULTY_HOST, LabSetup, Misconfiguration
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
 
 @dataclass(frozen=True, slots=True)

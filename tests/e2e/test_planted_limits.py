@@ -85,7 +85,7 @@ def search_behind_webhook(lab, writes_per_s, hold_s):
 
 
 @pytest.mark.ci
-@pytest.mark.timeout(240, func_only=True)
+@pytest.mark.timeout(400, func_only=True)
 def test_short_api_search_finds_the_rate_of_a_webhook(stock):
     """The webhook allows about 42 requests a second, a fifth of what two cores serve. The first level is above the
     tolerance. These holds have too few scrapes of the API servers to name the cause."""

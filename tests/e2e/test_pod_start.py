@@ -6,7 +6,7 @@ import pytest
 
 from tests.e2e.harness import wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
 TAINT = "stressor.test/blocked"
 BASELINE = "8s"

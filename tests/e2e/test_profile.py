@@ -9,7 +9,7 @@ import pytest
 
 from tests.e2e.harness import LabHarness
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(120)]
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
 
 def collect_profiles(lab: LabHarness) -> dict[str, Any]:

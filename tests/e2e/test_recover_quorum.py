@@ -44,7 +44,6 @@ def prepared_lab(bed: LabHarness) -> Iterator[LabHarness]:
     bed.wait_until_ready()
 
 
-@pytest.mark.ci
 def test_a_quorum_of_dead_members_comes_back(prepared_lab: LabHarness) -> None:
     """The other fault is fixed by R2, which the post-run recovery tests cover."""
     measured = measure_recovery(prepared_lab, kill_all_members, recover_with_stressor, "kept")

@@ -102,7 +102,8 @@ def assert_cluster_works(bed, old_version):
 
 
 @pytest.mark.ci
-def test_i3_survivor_keeps_its_writes_and_restored_jobs_are_suspended(cluster):
+def test_i7_restore_keeps_the_survivors_writes_and_old_data_and_suspends_jobs(cluster):
+    """A restored Job could start load again after a stop (I3)."""
     survivor, emptied, damaged = nodes = list_nodes()
     cluster.kubectl("apply", "-f", "-", stdin=json.dumps(JOB))
     old_version, acknowledged = read_resource_version(cluster), []
@@ -124,11 +125,13 @@ def test_i3_survivor_keeps_its_writes_and_restored_jobs_are_suspended(cluster):
     set_aside = destroy_data([emptied])
     writer.join()
     committed = list_keys(survivor, "--consistency=s")
+    damaged_checksum = run_on(damaged, "sha256sum", f"{DATA_DIR}/member/snap/db").split()[0]
 
     output = restore(cluster, "--from-member", survivor.host.name, *set_aside)
 
     assert [list_keys(node) for node in nodes] == [committed] * 3
     assert committed[: len(acknowledged)] == acknowledged
+    assert damaged_checksum in run_on(damaged, "sh", "-c", f"sha256sum {DATA_DIR}/*/old-member/snap/db")
     assert "had not committed may be lost" in output
     assert cluster.kubectl("get", "job", "restored", "-n", "default", "-o", "jsonpath={.spec.suspend}") == "true"
     cluster.kubectl("delete", "job", "restored", "-n", "default")

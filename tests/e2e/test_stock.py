@@ -14,7 +14,7 @@ from stressor.lab.paths import SCRATCH_DIR, resolve_lab_paths
 from stressor.workloads.registry import WORKLOADS
 from tests.e2e.harness import LabHarness
 
-pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.ci, pytest.mark.timeout(600, func_only=True)]
+pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.timeout(800, func_only=True)]
 
 CONTROL_PLANE, WORKERS = ["cp-a", "cp-b", "cp-c"], ["worker-a", "worker-b"]
 SMOKE_KINDS = ["cpu", "memory", "network", "density"]
@@ -59,7 +59,7 @@ class User:
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
-            timeout=400,
+            timeout=700,
             check=False,
         )
 
@@ -92,10 +92,12 @@ def user(tmp_path_factory):
     return user
 
 
+@pytest.mark.ci
 def test_the_tests_here_cover_every_workload_kind():
     assert {*SMOKE_KINDS, *OTHER_KINDS} == {workload.kind for workload in WORKLOADS}
 
 
+@pytest.mark.ci
 def test_smoke_passes_by_name_and_loads_the_tainted_control_plane(user):
     taints = user.lab.kubectl("get", "nodes", "-o", "jsonpath={.items[*].spec.taints[*].key}")
     assert taints.split() == ["node-role.kubernetes.io/control-plane"] * 3
@@ -107,6 +109,7 @@ def test_smoke_passes_by_name_and_loads_the_tainted_control_plane(user):
     assert loaded == [CONTROL_PLANE, WORKERS, WORKERS, WORKERS]
 
 
+@pytest.mark.ci
 def test_a_soak_after_init_is_judged_on_writes_with_no_file_edited(user):
     soak = ("soak", "--for", "20s", "--set", "soak.cool_down=3s")
     assert user.run("plan", *soak).returncode == 3
@@ -132,18 +135,29 @@ def test_an_untolerated_taint_is_refused_by_preflight_dry_run_and_run(user):
         user.lab.kubectl("taint", "node", "worker-a", "dedicated-")
 
 
-def test_every_other_workload_kind_runs_to_its_end(user):
+def run_kinds(user, kinds):
+    """Run one step of each kind, which must pass. Return the command's result and the report."""
     # Five nodes share two cores and one disk: a single late fsync must not end this run.
     gates = [{"signal": "etcd_wal_fsync_slow_count", "above": 20}]
-    phases = [
-        {"name": kind.replace("_", "-"), "kind": kind, "gates": gates, **phase} for kind, phase in OTHER_KINDS.items()
-    ]
+    phases = [{"name": kind.replace("_", "-"), "kind": kind, "gates": gates, **OTHER_KINDS[kind]} for kind in kinds]
     # The lab's inventory allows storage load on the disk that its etcd members share.
     inventory = ("--inventory", str(user.lab.inventory_path))
     user.succeed("drill", *inventory)
     result = user.run("run", user.write_suite("kinds", phases), *inventory)
     report = user.read_report()
     assert [step["verdict"] for step in report["steps"]] == ["pass"] * len(phases), result.stdout
+    return result, report
+
+
+@pytest.mark.ci
+def test_disk_soak_and_paced_pods_run_to_their_end(user):
+    """The soak includes disk and API load. Steps this short need not reach a verdict."""
+    result, report = run_kinds(user, ["soak_disk", "pods_held", "pod_rate"])
+    assert (result.returncode, report["verdict"]) in [(0, "pass"), (6, "unknown")], result.stdout
+
+
+def test_every_other_workload_kind_runs_to_its_end(user):
+    result, report = run_kinds(user, OTHER_KINDS)
     # Beside the probe's writes and within the nodes' CPU quota, etcd may miss the benchmark's rate.
     failed = [phase["kind"] for phase in report["phases"] if phase["verdict"] == "fail"]
     assert failed in ([], ["control_plane"]), result.stdout

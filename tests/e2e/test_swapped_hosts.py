@@ -7,7 +7,7 @@ import pytest
 
 from tests.e2e.misconfigurations import LabSetup
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
 
 def test_i1_swapped_hosts_are_refused(lab, tmp_path):

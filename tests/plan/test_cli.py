@@ -10,7 +10,7 @@ from stressor.workloads.disk import spec as disk_spec
 from tests.support.child_process import run_isolated
 from tests.support.paths import FIXTURE_DIR
 
-pytestmark = [pytest.mark.slow, pytest.mark.ci]
+pytestmark = pytest.mark.slow
 HERE = FIXTURE_DIR / "cli"
 CPU = """\
 suite: s
@@ -88,6 +88,7 @@ def make_inventory_without_bystanders() -> str:
     return f"{head}{NO_BYSTANDERS}  children:{tail}"
 
 
+@pytest.mark.ci
 def test_a_plan_is_complete_and_ends_with_the_next_command(tmp_path: Path) -> None:
     code, output = run_plan(tmp_path, CPU)
     assert code == 0, output
@@ -191,7 +192,7 @@ def test_disk_load_without_configured_bystanders_is_refused(tmp_path: Path, phas
     assert "NEXT      fix the reason for the refusal, then run:\n          stressor plan " in output
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 def test_i11_a_plan_with_an_unwatched_bystander_is_refused(tmp_path):
     bystander = "bystanders: {hosts: {mgmt1: {ansible_host: 198.51.100.11%s}}}\n"
     code, output = run_plan(tmp_path, CPU, inventory=INVENTORY + bystander % "")
@@ -222,6 +223,7 @@ def test_gate_without_a_source_is_refused(tmp_path: Path) -> None:
     assert document["next_command"].startswith("stressor plan ")
 
 
+@pytest.mark.ci
 def test_json_carries_the_verdict_and_the_whole_plan(tmp_path: Path) -> None:
     code, output = run_plan(tmp_path, CPU, "-o", "json")
     document = json.loads(output)

@@ -16,7 +16,7 @@ from stressor.report.text import render_text_report
 from tests.support.suite_clusters import CONTROL_PLANE, LARGE, STORAGE_BOUND
 from tests.support.suite_run import simulate_command
 
-pytestmark = [pytest.mark.slow, pytest.mark.ci, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
 WHOLE_SUITE, API_SEARCH = "stressor run capacity", "stressor run capacity --phases api"
 GIB = 2**30
@@ -73,6 +73,7 @@ def test_storage_bound_cluster_gets_six_answers_and_its_limit(tmp_path):
     assert disk.note in text
 
 
+@pytest.mark.ci
 def test_fast_disk_is_not_named_as_the_limit_of_an_equally_slow_api(tmp_path):
     cluster = replace(STORAGE_BOUND, fsync_mean_s=0.002, server_limit_per_s=STORAGE_BOUND.api_limit_per_s)
     report = simulate_command(cluster, API_SEARCH, tmp_path)

@@ -15,11 +15,13 @@ from tests.support.simulations import run_seed
 
 FIRST, LAST = (int(n) for n in os.environ.get("STRESSOR_SIM_SEEDS", "0:100").split(":"))
 BATCH = 20
+CI_SEEDS = 20
+"""`make test` runs the seeds below this, and `make test-all` runs all."""
+BATCHES = [pytest.param(first, marks=pytest.mark.ci if first < CI_SEEDS else ()) for first in range(FIRST, LAST, BATCH)]
 
 
 @pytest.mark.slow
-@pytest.mark.ci
-@pytest.mark.parametrize("first", range(FIRST, LAST, BATCH))
+@pytest.mark.parametrize("first", BATCHES)
 def test_no_seed_breaks_an_invariant(first: int) -> None:
     for seed in range(first, min(first + BATCH, LAST)):
         run_seed(seed, create_silent_soak(seed))

@@ -25,11 +25,13 @@ from tests.support.simulations import restart_run, run_seed
 
 FIRST, LAST = (int(n) for n in os.environ.get("STRESSOR_SIM_SEEDS", "0:500").split(":"))
 BATCH = 20
+CI_SEEDS = 100
+"""`make test` runs the seeds below this, and `make test-all` runs all."""
+BATCHES = [pytest.param(first, marks=pytest.mark.ci if first < CI_SEEDS else ()) for first in range(FIRST, LAST, BATCH)]
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("first", range(FIRST, LAST, BATCH))
-@pytest.mark.ci
+@pytest.mark.parametrize("first", BATCHES)
 def test_no_seed_breaks_an_invariant(first: int) -> None:
     for seed in range(first, min(first + BATCH, LAST)):
         run_seed(seed)

@@ -1,5 +1,7 @@
 """Which tests are in the fixed set of `make test`, and in what order the lab tests run."""
 
+from pathlib import Path
+
 import pytest
 
 from stressor.lab.presets import ProfileName
@@ -14,6 +16,18 @@ def mark_compat_tests(items: list[pytest.Item]) -> None:
     for item in items:
         if item.path.is_relative_to(COMPAT):
             item.add_marker(pytest.mark.ci)
+
+
+def is_ci_file(path: Path) -> bool:
+    """Return whether a file may hold tests of the fixed set, without the cost of importing it."""
+    return path.is_relative_to(COMPAT) or b"mark.ci" in path.read_bytes()
+
+
+def check_ci_files(items: list[pytest.Item]) -> None:
+    """Refuse a `ci` test that `make test` would silently leave out. `make check` runs this on every file."""
+    for path in {item.path for item in items if item.get_closest_marker("ci")}:
+        if not is_ci_file(path):
+            raise pytest.UsageError(f"make test would not collect {path}: write `pytest.mark.ci` in that file")
 
 
 def rank_by_lab_profile(item: pytest.Item) -> tuple[int, int]:

@@ -93,6 +93,7 @@ def test_a_dead_member_is_started_while_the_others_carry_on(ward: RecoveryCluste
     ]
 
 
+@pytest.mark.ci
 def test_three_dead_members_are_started_at_the_same_time(ward: RecoveryCluster) -> None:
     """A rolling start would block: etcd is ready only with a second member."""
     key_before = read_acknowledged_key(ward.etcds)
