@@ -6,4 +6,4 @@ from scripts.pages.generate import render_result_pages
 for path, text in render_result_pages():
     path.write_text(text)
 reference.PAGE.write_text(reference.render_reference(has_full_help=False))
-findings.PAGE.write_text(findings.render_findings(findings.load_areas(), findings.collect_codes()))
+findings.PAGE.write_text(findings.render_findings(findings.load_table(), findings.collect_codes()))

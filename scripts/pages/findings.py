@@ -3,11 +3,13 @@
 import ast
 import re
 import tomllib
-from collections.abc import Iterator, Mapping, Sequence
+from collections import Counter
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
 from scripts import ROOT
+from stressor.preflight.checks.ssh import _LOGIN_FAILURES
 from stressor.report.markdown import render_markdown_table
 
 PAGE = ROOT / "docs" / "reference" / "findings.md"
@@ -15,8 +17,14 @@ TABLE = Path(__file__).with_name("findings.toml")
 SOURCE = ROOT / "stressor"
 
 _INTRODUCTION = """\
-A refusal or finding has a stable `code` in the [JSON output](cli.md). Match on it, not on the text. The finding
-gives the values and a remedy. Its severity can depend on the run. In this list, `*` stands for a part that varies."""
+A refusal or finding has a stable `code` in the [JSON output](cli.md). In scripts, match on it, not on the text.
+This page explains each code that can refuse a command, fail a run or leave a result unknown.
+
+Read the message too: it has the host, the values and often the exact command. Severity can depend on the run. For
+example, most faults of a worker that gets no load are only warnings. `*` stands for a part that varies."""
+_NEVER_FAILS_INTRODUCTION = """\
+These codes do not refuse or fail a run by themselves. Each is a preflight warning, which comes with its fix, or a note
+on a phase's result."""
 _BUILDS_FINDINGS = re.compile(r"\b(refusal_)?code=|\bFinding\(|\bRestoreRefused\(")
 _CODE_FORMAT = re.compile(r"[a-z*][a-z0-9]*(-[a-z0-9*]+)+")
 _CHECK_NAME_CONSTANT = re.compile(r"NAME|\w*CHECK")
@@ -24,28 +32,62 @@ _NOT_CODES = re.compile(r"utf-8|stress-ng|stressor-.*")
 
 
 @dataclass(frozen=True, slots=True)
+class Explanation:
+    meaning: str
+    action: str
+
+
+@dataclass(frozen=True, slots=True)
 class Area:
-    """One entry of the table, which documents the fields."""
-
     title: str
-    paths: list[str]
     introduction: str
-    explained: dict[str, str]
+    explained: dict[str, Explanation]
 
 
-def load_areas() -> list[Area]:
-    return [Area(**entry) for entry in tomllib.loads(TABLE.read_text())["area"]]
+@dataclass(frozen=True, slots=True)
+class CodeTable:
+    """The content of findings.toml, which documents the fields."""
+
+    areas: list[Area]
+    never_fails: list[str]
+    not_codes: list[str]
 
 
-def collect_codes() -> dict[str, set[str]]:
-    """Return the codes of each module, by its path below stressor/."""
-    other_names = set(tomllib.loads(TABLE.read_text())["not_codes"])
-    codes_by_path = {}
+def parse_table(text: str) -> CodeTable:
+    """Raise ValueError if an entry lacks its meaning or its action."""
+    table = tomllib.loads(text)
+    areas = []
+    for area in table["area"]:
+        explained = {}
+        for code, entry in area["explained"].items():
+            if not entry.get("meaning") or not entry.get("action"):
+                raise ValueError(f"{code} lacks a meaning or an action. Give it both in {TABLE.name}.")
+            explained[code] = Explanation(**entry)
+        areas.append(Area(area["title"], area["introduction"], explained))
+    return CodeTable(areas, table["never_fails"], table["not_codes"])
+
+
+def load_table() -> CodeTable:
+    return parse_table(TABLE.read_text())
+
+
+def read_sources() -> Iterator[str]:
+    """Yield the text of each module that builds findings or refusals."""
     for path in SOURCE.rglob("*.py"):
         source = path.read_text()
         if _BUILDS_FINDINGS.search(source):
-            codes_by_path[path.relative_to(SOURCE).as_posix()] = find_codes(source) - other_names
-    return codes_by_path
+            yield source
+
+
+def collect_codes() -> set[str]:
+    codes = set()
+    for source in read_sources():
+        codes |= find_codes(source)
+    # Each reason for a failed login needs another action.
+    codes.remove("login-*")
+    for reason in _LOGIN_FAILURES:
+        codes.add(f"login-{reason.replace('_', '-')}")
+    return codes
 
 
 def find_codes(source: str) -> set[str]:
@@ -74,26 +116,30 @@ def _list_patterns(expression: ast.expr) -> Iterator[str]:
             yield "".join(part.value if isinstance(part, ast.Constant) else "*" for part in node.values)
 
 
-def render_findings(areas: Sequence[Area], codes_by_path: Mapping[str, set[str]]) -> str:
-    """Raise ValueError if an area explains a code that it does not have."""
-    codes_by_title: dict[str, set[str]] = {area.title: set() for area in areas}
-    for path, codes in codes_by_path.items():
-        area = next(area for area in areas if path.startswith(tuple(area.paths)))
-        codes_by_title[area.title] |= codes
+def render_findings(table: CodeTable, codes: set[str]) -> str:
+    """Raise ValueError unless the table lists each of `codes` once, and no other."""
+    _validate_table(table, codes - set(table.not_codes))
     paragraphs = ["# Finding codes", _INTRODUCTION]
-    for area in areas:
-        paragraphs += _render_area(area, codes_by_title[area.title])
+    for area in table.areas:
+        rows = [(f"`{code}`", entry.meaning, entry.action) for code, entry in area.explained.items()]
+        lines = render_markdown_table(("Code", "Meaning", "Action"), rows, format_cell=str)
+        paragraphs += [f"## {area.title}", area.introduction, "\n".join(lines)]
+    # One line for each code, so that changes to different codes merge without a conflict.
+    names = [f"`{code}`" for code in sorted(table.never_fails)]
+    paragraphs += ["## Other warnings and notes", _NEVER_FAILS_INTRODUCTION, ",\n".join(names) + "."]
     return "\n\n".join(paragraphs) + "\n"
 
 
-def _render_area(area: Area, codes: set[str]) -> Iterator[str]:
-    if removed := sorted(set(area.explained) - codes):
-        raise ValueError(f"{area.title}: the source has no code {', '.join(removed)}. Correct {TABLE.name}.")
-    yield f"## {area.title}"
-    yield area.introduction
-    if area.explained:
-        rows = [(f"`{code}`", meaning) for code, meaning in area.explained.items()]
-        yield "\n".join(render_markdown_table(("Code", "Meaning"), rows, format_cell=str))
-    # One line for each code, so that changes to different codes merge without a conflict.
-    names = [f"`{code}`" for code in sorted(codes - set(area.explained))]
-    yield ("Also: " if area.explained else "") + ",\n".join(names) + "."
+def _validate_table(table: CodeTable, codes: set[str]) -> None:
+    listed = Counter(table.never_fails)
+    for area in table.areas:
+        listed.update(area.explained.keys())
+    # The scan cannot tell a code's severity, so a new code is never assumed to be harmless.
+    if missing := sorted(codes - set(listed)):
+        raise ValueError(
+            f"{TABLE.name} lacks {', '.join(missing)}. Add a meaning and an action, or list a warning in never_fails."
+        )
+    if removed := sorted(set(listed) - codes):
+        raise ValueError(f"The source has no code {', '.join(removed)}. Remove it from {TABLE.name}.")
+    if repeated := [code for code, count in listed.items() if count > 1]:
+        raise ValueError(f"{TABLE.name} repeats {', '.join(repeated)}. Keep one entry for each code.")
