@@ -10,8 +10,9 @@ from stressor.common.search_results import IDLE_LEVEL, SearchTrial, TrialOutcome
 from stressor.controller.capacity.rule import NextTrial, choose_next_trial
 from stressor.controller.capacity.trial_limits import compute_trial_s
 from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
-from stressor.lab.simulation.capacity_runs import make_api_search, make_cpu_search, make_memory_search
+from stressor.lab.simulation.capacity_runs import make_cpu_search, make_memory_search
 from stressor.model import Comparison, Gate, Ramp, RampLevel, RampStopReason, SearchRules
+from tests.support.capacity_plans import make_api_search
 
 HOLD_S = 120.0
 LEVELS = tuple(RampLevel(100 * 1.25 ** (level / 5), {"level": level}) for level in range(31))

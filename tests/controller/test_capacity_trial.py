@@ -13,10 +13,10 @@ from stressor.controller.gate_margin import READY_SIGNAL
 from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
 from stressor.controller.state import Stage
 from stressor.errors import ExitCode
-from stressor.lab.simulation.capacity_runs import make_api_search
 from stressor.lab.simulation.scenarios import FSYNC_GATE
 from stressor.model import Comparison, LoadLimit, LoadResult, RampStopReason, Verdict
 from stressor.workloads.base.driver import RequestGrants
+from tests.support.capacity_plans import make_api_search
 from tests.support.capacity_scenario import HOLD_S, NODE, make_search, start_scenario
 
 

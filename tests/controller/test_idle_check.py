@@ -6,8 +6,8 @@ from stressor.common.search_results import TrialOutcome, TrialPurpose
 from stressor.controller import effects as fx
 from stressor.controller.state import Stage
 from stressor.errors import ExitCode
-from stressor.lab.simulation.capacity_runs import make_latency_ramp
 from stressor.model import Objective
+from tests.support.capacity_plans import make_latency_ramp
 from tests.support.capacity_scenario import make_search, start_scenario
 
 BASELINE_S = 6

@@ -8,10 +8,10 @@ import pytest
 from stressor.controller.latency_log import LatencyLog, Slowdown
 from stressor.controller.ramps.ramp import Choice, Trial, choose_next_level
 from stressor.controller.schedule import compute_run_deadline_s, validate_plan
-from stressor.lab.simulation.ramps import make_cpu_phase, make_cpu_ramp, make_search_plan
 from stressor.model import Extension, Plan, Ramp, RampLevel, RampStopReason
 from stressor.stats.sequential import LatencyDecision
 from stressor.workloads.registry import TRAITS_BY_KIND
+from tests.support.ramp_plans import make_cpu_phase, make_cpu_ramp, make_search_plan
 
 RAMP = make_cpu_ramp(levels=20, stride=5)
 WITHIN, ABOVE, UNDECIDED = LatencyDecision.WITHIN, LatencyDecision.ABOVE, LatencyDecision.UNDECIDED

@@ -9,10 +9,10 @@ from stressor.controller.schedule import validate_plan
 from stressor.controller.state import Stage
 from stressor.controller.traits import KindTraits, LoadOrigin
 from stressor.errors import ExitCode
-from stressor.lab.simulation.ramps import make_cpu_phase, make_cpu_ramp, make_search_plan
 from stressor.lab.simulation.scenarios import NODES, make_plan, make_step
 from stressor.model import StepPart
 from tests.support.controller_scenario import ControllerScenario
+from tests.support.ramp_plans import make_cpu_phase, make_cpu_ramp, make_search_plan
 
 KIND = "made_up"
 PODS = KindTraits(origin=LoadOrigin.PODS, is_repeatable=False)

@@ -5,12 +5,13 @@ from functools import cache
 
 from stressor.lab.simulation.api_models import ApiModel, Curve
 from stressor.lab.simulation.capacity_cluster import CapacityCluster
-from stressor.lab.simulation.capacity_runs import make_cpu_search, make_short_plan
+from stressor.lab.simulation.capacity_runs import make_cpu_search
 from stressor.model import Verdict
 from stressor.report.builder import build_report
 from stressor.report.capacity import was_stopped
 from stressor.report.screen import render_screen_report
 from tests.sim.test_search import to_journal
+from tests.support.capacity_plans import make_short_plan
 
 
 class BreakingCluster(CapacityCluster):

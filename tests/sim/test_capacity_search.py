@@ -25,15 +25,7 @@ from stressor.lab.paths import resolve_lab_paths
 from stressor.lab.simulation.api_models import API_MODELS, ApiModel, Curve
 from stressor.lab.simulation.capacity import KNEE_CORES, create_capacity_search
 from stressor.lab.simulation.capacity_cluster import CapacityCluster, Interruption
-from stressor.lab.simulation.capacity_runs import (
-    CONTROL_PLANE,
-    KNEE_RANGES,
-    SHORT_HOLD_S,
-    create_model_search,
-    make_capacity_plan,
-    make_cpu_search,
-    make_short_plan,
-)
+from stressor.lab.simulation.capacity_runs import CONTROL_PLANE, make_capacity_plan, make_cpu_search
 from stressor.lab.simulation.cluster import InvariantViolation
 from stressor.model import Verdict
 from stressor.report.builder import build_report
@@ -46,6 +38,7 @@ from tests.support.capacity_models import (
     summarize_disturbance,
     summarize_outcomes,
 )
+from tests.support.capacity_plans import KNEE_RANGES, SHORT_HOLD_S, create_model_search, make_short_plan
 from tests.support.checkpoints import load_checkpoint, save_checkpoint
 
 HEALTHY_MODELS = [name for name, model in API_MODELS.items() if model.has_capacity]

@@ -7,11 +7,11 @@ import pytest
 
 from stressor.controller import events as ev
 from stressor.lab.simulation.latency import LatencyModel
-from stressor.lab.simulation.ramps import make_cpu_phase, make_cpu_ramp, make_search_plan
 from stressor.model import LoadResult, ProbeVerb, Verdict
 from stressor.report.phases import collect_evidence
 from stressor.workloads.registry import evaluate_phase
 from tests.sim.test_search import LimitedCluster, list_cores, to_journal
+from tests.support.ramp_plans import make_cpu_phase, make_cpu_ramp, make_search_plan
 
 WRITES, READS = (ProbeVerb.WRITE,), (ProbeVerb.GET, ProbeVerb.LIST)
 

@@ -17,7 +17,6 @@ from stressor.journal.reader import Journal
 from stressor.lab.simulation.cluster import SimCluster
 from stressor.lab.simulation.incident import to_journal_records
 from stressor.lab.simulation.latency import LatencyModel, count_busy_cores
-from stressor.lab.simulation.ramps import make_cpu_phase, make_cpu_ramp, make_search_plan
 from stressor.lab.simulation.scenarios import FSYNC_GATE
 from stressor.model import Extension, LoadResult, Phase, RampStopReason, Verdict
 from stressor.report.builder import build_report
@@ -27,6 +26,7 @@ from stressor.report.tui.state import DashboardState
 from stressor.run.progress import ProgressPrinter
 from stressor.workloads.registry import TRAITS_BY_KIND
 from tests.support.journals import HEADER
+from tests.support.ramp_plans import make_cpu_phase, make_cpu_ramp, make_search_plan
 
 T = TypeVar("T")
 EXTENSION = Extension(20.0, 16.0, 20.0)

@@ -12,10 +12,11 @@ from stressor.controller.capacity.rule import choose_next_trial
 from stressor.errors import ExitCode
 from stressor.lab.simulation.api_models import ApiModel, Curve
 from stressor.lab.simulation.capacity_cluster import CapacityCluster
-from stressor.lab.simulation.capacity_runs import make_api_search, make_cpu_search, make_short_plan
+from stressor.lab.simulation.capacity_runs import make_cpu_search
 from stressor.model import DEFAULT_OBJECTIVE, RampStopReason, Verdict
 from stressor.report.builder import build_report
 from tests.sim.test_search import to_journal
+from tests.support.capacity_plans import make_api_search, make_short_plan
 
 
 def limit_time(phase, budget_s):

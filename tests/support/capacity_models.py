@@ -14,10 +14,11 @@ from stressor.controller.gate_margin import READY_SIGNAL
 from stressor.errors import ExitCode
 from stressor.lab.simulation.api_models import API_MODELS
 from stressor.lab.simulation.capacity_cluster import CapacityCluster, Interruption
-from stressor.lab.simulation.capacity_runs import CONTROL_PLANE, KNEE_RANGES, create_model_search
+from stressor.lab.simulation.capacity_runs import CONTROL_PLANE
 from stressor.model import Sample
 from stressor.signals.etcd import FSYNC_SIGNALS
 from stressor.signals.sampler import EtcdReader
+from tests.support.capacity_plans import KNEE_RANGES, create_model_search
 
 SLOW_FSYNC_LIMIT_S = 0.5
 DISTURBANCE_RANGES_S = {"stall": (1.5, 4.5), "slow fsync": (0.13, SLOW_FSYNC_LIMIT_S)}

@@ -7,23 +7,16 @@ from dataclasses import replace
 
 from stressor.lab.simulation.api_models import API_MODELS
 from stressor.lab.simulation.capacity_cluster import CapacityCluster
-from stressor.lab.simulation.capacity_runs import (
-    NODE_CORES,
-    NODE_MEMORY_GIB,
-    SHORT_HOLD_S,
-    make_cpu_search,
-    make_latency_ramp,
-    make_memory_search,
-    make_short_plan,
-)
+from stressor.lab.simulation.capacity_runs import make_cpu_search, make_memory_search
 from stressor.lab.simulation.cluster import SimCluster, SimFault
 from stressor.lab.simulation.latency import LatencyModel
 from stressor.lab.simulation.memory_ramp import MemoryRampCluster
-from stressor.lab.simulation.ramps import make_cpu_phase, make_cpu_ramp, make_search_plan
 from stressor.model import (
     Extension,
     Phase,
 )
+from tests.support.capacity_plans import NODE_CORES, NODE_MEMORY_GIB, SHORT_HOLD_S, make_latency_ramp, make_short_plan
+from tests.support.ramp_plans import make_cpu_phase, make_cpu_ramp, make_search_plan
 
 
 def create_seeded_search(seed: int) -> SimCluster:

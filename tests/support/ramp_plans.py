@@ -1,8 +1,9 @@
-"""Simulated runs with ramps and extensions, and with seeded faults."""
+"""Plan simulated runs with latency ramps."""
 
 from dataclasses import replace
 
 from stressor.controller import schedule
+from stressor.lab.simulation.capacity_runs import PROBE_RATE_PER_S
 from stressor.lab.simulation.cluster import READYZ_SIGNAL
 from stressor.lab.simulation.scenarios import FSYNC_GATE
 from stressor.model import (
@@ -18,7 +19,6 @@ from stressor.model import (
     Suite,
 )
 
-PROBE_RATE_PER_S = 10.0
 _SIGNALS = (
     SignalSpec(FSYNC_GATE.signal, SignalSubject.ETCD, 1.0, "fsync latency"),
     SignalSpec(READYZ_SIGNAL, SignalSubject.APISERVER, 1.0, "response time of /readyz"),

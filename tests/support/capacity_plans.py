@@ -1,0 +1,77 @@
+"""Plan simulated capacity searches on each API model, and short ones for seeded faults."""
+
+import random
+from collections.abc import Collection, Mapping
+from dataclasses import replace
+
+from stressor.controller.gate_margin import READY_SIGNAL
+from stressor.lab.simulation.api_models import DRIFT_PERIOD_S, ApiModel
+from stressor.lab.simulation.capacity_cluster import CapacityCluster
+from stressor.lab.simulation.capacity_invariants import LEADER_CHANGES_SIGNAL
+from stressor.lab.simulation.capacity_runs import (
+    CONTROL_PLANE,
+    GIB,
+    HOLD_S,
+    make_capacity_plan,
+    make_cpu_search,
+    make_memory_search,
+    make_search_phase,
+)
+from stressor.lab.simulation.cluster import READYZ_SIGNAL
+from stressor.lab.simulation.scenarios import FSYNC_GATE
+from stressor.model import (
+    Phase,
+    Plan,
+    RampRange,
+)
+from stressor.plan.levels import resolve_levels
+from stressor.plan.search_ranges import DEFAULT_GROWTH
+from stressor.workloads.api_distributed.budget import fit_to_etcd_space
+from stressor.workloads.base.etcd_space import remove_size_margin
+from stressor.workloads.base.spec import Params
+from tests.support.ramp_plans import make_cpu_phase, make_cpu_ramp
+
+ETCD_SIZE_BYTES, ETCD_QUOTA_BYTES = GIB // 4, 2 * GIB
+NODE_CORES = (2, 4, 8, 16, 32, 64, 128)
+NODE_MEMORY_GIB = (4, 16, 64, 256, 512)
+SHORT_HOLD_S = 12.0
+"""A hold that keeps a run with faults cheap."""
+KNEE_RANGES: Mapping[str, tuple[float, float]] = {"api": (0.05, 0.6), "cpu": (0.2, 0.6), "memory": (0.3, 0.9)}
+"""By resource, as a share of the ceiling. A memory search has no level below a quarter of it."""
+
+
+def make_api_search(hold_s: float = HOLD_S) -> Phase:
+    """Build a search of the default range, with the built-in suite's share of writes."""
+    phase = replace(make_search_phase("api", "api_distributed", hold_s), ramp_range=RampRange(growth=DEFAULT_GROWTH))
+    params: Params = {"pods": 1, "writes": "30%", "servers": f"https://{CONTROL_PLANE[0]}.invalid"}
+    fitted = fit_to_etcd_space(replace(phase, params=params), ETCD_SIZE_BYTES, ETCD_QUOTA_BYTES)
+    assert fitted is not None
+    assert fitted.ramp_range is not None
+    # The budget of writes applies, but etcd's size is not simulated.
+    return resolve_levels(replace(fitted, ramp_range=remove_size_margin(fitted.ramp_range)), {})
+
+
+def create_model_search(
+    model: ApiModel, resource: str, seed: int, signals: Collection[str] = (READY_SIGNAL,)
+) -> CapacityCluster:
+    """Create a full-length search without faults. The knee and the size of the node are drawn from the seed."""
+    rng = random.Random(seed)
+    api = replace(model, knee=rng.uniform(*KNEE_RANGES[resource]), drift_offset_s=rng.uniform(0.0, DRIFT_PERIOD_S))
+    if resource == "cpu":
+        phase = make_cpu_search(rng.choice(NODE_CORES))
+    elif resource == "memory":
+        phase = make_memory_search(rng.choice(NODE_MEMORY_GIB))
+    else:
+        phase = make_api_search()
+    return CapacityCluster(seed, rng, make_capacity_plan(phase, signals=signals), api=api)
+
+
+def make_short_plan(*phases: Phase, baseline_s: float = 6.0) -> Plan:
+    """Plan `phases` for one server, with the signals that faults, elections and ramps by latency need."""
+    signals = (READY_SIGNAL, READYZ_SIGNAL, LEADER_CHANGES_SIGNAL, FSYNC_GATE.signal)
+    return make_capacity_plan(*phases, signals=signals, servers=CONTROL_PLANE[:1], baseline_s=baseline_s)
+
+
+def make_latency_ramp(name: str, needs: tuple[str, ...] = ()) -> Phase:
+    """Build a short ramp by latency, for suites that mix both kinds of ramp."""
+    return make_cpu_phase(name, nodes=CONTROL_PLANE[:1], needs=needs, ramp=make_cpu_ramp(1, 2, 1, 2))
