@@ -4,14 +4,15 @@ import contextlib
 import json
 import re
 import sys
-import textwrap
 from collections.abc import Iterable
 from typing import NoReturn
 
+from stressor.common.text import WIDTH as WIDTH
+from stressor.common.text import wrap_words
 from stressor.etcd.model import Coverage
 
 SCHEMA_VERSION = 1
-WIDTH = 80
+_CUT_MARK = " ..."
 CLUSTER_COMMAND = re.compile(r"\bstressor (abort|diagnose|recover|etcd restore|etcd snapshot)\b")
 """The commands in a next step that take `--cluster`. `stressor docs` and `stressor preflight` reject it."""
 _FINAL_COMMAND = re.compile(r"""(?P<advice>.*: )?(?P<command>stressor (?:'[^']*'|"'"|[^'"`,;(]|,(?! ))+)""")
@@ -25,9 +26,11 @@ def sanitize_text(line: str) -> str:
 
 def wrap_line(prefix: str, line: str, max_lines: int | None = None) -> list[str]:
     """Sanitize and wrap `line` with a hanging indent after `prefix`. Text beyond `max_lines` is cut."""
-    parts = textwrap.wrap(
-        sanitize_text(line), WIDTH - len(prefix), max_lines=max_lines, placeholder=" ...", break_on_hyphens=False
-    )
+    text, width = sanitize_text(line), WIDTH - len(prefix)
+    parts = wrap_words(text, width)
+    if max_lines is not None and len(parts) > max_lines:
+        parts = wrap_words(text, width - len(_CUT_MARK))[:max_lines]
+        parts[-1] += _CUT_MARK
     return [(prefix if index == 0 else " " * len(prefix)) + part for index, part in enumerate(parts or [""])]
 
 

@@ -45,5 +45,5 @@ def describe_space_shortage(state: RuntimeState, image_bytes: int) -> str:
     return (
         f"the image store has {state.free_bytes / MIB:.0f} MiB free and needs {needed_bytes / MIB:.0f} MiB "
         f"(the image, and {MIN_FREE_RATIO:.0%} of the disk for the kubelet): free up space, "
-        "for example with crictl rmi --prune"
+        "for example with `crictl rmi --prune`"
     )

@@ -173,7 +173,8 @@ def _describe_consequences(added: Sequence[str], departed: Sequence[str]) -> Ite
         yield f"{format_name_list(added)}: no load runs there before an abort drill, which preflight --prepare runs"
     if departed:
         # Absence from the API proves nothing about processes (I5).
-        yield f"{format_name_list(departed)}: not checked for load; stressor abort still covers the hosts of open runs"
+        names = format_name_list(departed)
+        yield f"{names}: not checked for load; `stressor abort` still covers the hosts of open runs"
 
 
 def _make_error(inventory: Inventory, problem: str) -> ConfigError:

@@ -88,8 +88,8 @@ def _describe_unready_worker(surveyed: SurveyedHost) -> str:
     else:
         access = "no login was tried"
     return (
-        f"NotReady, and {access}. Runs pass over such a worker, but stressor abort without a run ID exits 4 if it"
-        " cannot log in there. If the machine is gone, delete its Node and run stressor init --refresh"
+        f"NotReady, and {access}. Runs pass over such a worker, but `stressor abort` without a run ID exits 4 if it"
+        " cannot log in there. If the machine is gone, delete its Node and run `stressor init --refresh`"
     )
 
 
@@ -106,7 +106,7 @@ def _describe_problem(surveyed: SurveyedHost) -> str | None:
         return f"login failed: {login.problem}: {login.remedy}"
     discovery = login.discovery
     if discovery is not None and discovery.problem:
-        return f"etcd's settings are incomplete: {discovery.problem}: see stressor preflight"
+        return f"etcd's settings are incomplete: {discovery.problem}: see `stressor preflight`"
     if discovery is not None and discovery.etcd is EtcdStatus.ABSENT and Role.WORKER not in host.roles:
         return "no etcd runs there: if it runs on other hosts, list them with --hosts FILE"
     return None

@@ -356,7 +356,7 @@ class ApiKube(ReadOnlyKube):
         errors = list(send_writes(partial(self._send_suspension, budget=budget), unsuspended).values())
         if errors:
             done = f"suspended {len(jobs) - len(errors)}, failed {len(errors)}"
-            raise KubeError(f"suspend jobs: {done}: {errors[0]}; run stressor cleanup --run {run}") from errors[0]
+            raise KubeError(f"suspend jobs: {done}: {errors[0]}; run `stressor cleanup --run {run}`") from errors[0]
         return tuple(sorted(job.name for job in jobs))
 
     def delete_pods(self, run: str, *, deadline_s: float) -> tuple[str, ...]:
@@ -366,7 +366,7 @@ class ApiKube(ReadOnlyKube):
         errors = list(send_writes(partial(self._send_deletion, budget=budget), pods).values())
         if errors:
             failed = f"{len(errors)} of {len(pods)} failed"
-            raise KubeError(f"delete pods: {failed}: {errors[0]}; run stressor cleanup --run {run}") from errors[0]
+            raise KubeError(f"delete pods: {failed}: {errors[0]}; run `stressor cleanup --run {run}`") from errors[0]
         return tuple(sorted(pod.name for pod in pods))
 
     def delete_run(self, run: str, *, deadline_s: float) -> DeletionResult:

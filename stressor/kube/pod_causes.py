@@ -38,20 +38,20 @@ NAMESPACE_NOT_READY = re.compile(
 )
 
 _FIX_TAINT = "use another node, or repeat the command: its preflight prints the `tolerations` for the node's taint"
-_FIX_CORDON = "uncordon the node (kubectl uncordon), or use another node"
+_FIX_CORDON = "uncordon the node (`kubectl uncordon`), or use another node"
 _FIX_CAPACITY = "free resources on the node, lower the phase's requests, or use another node"
-_FIX_PLACEMENT = "check the node's labels and conditions (kubectl describe node)"
+_FIX_PLACEMENT = "check the node's labels and conditions (`kubectl describe node`)"
 _FIX_IMAGE = (
     "check the image name (--image or stressor_load_image) and that the node can pull it; test with stressor pull"
 )
-_FIX_LOCAL_IMAGE = "import the image with stressor image load"
+_FIX_LOCAL_IMAGE = "import the image with `stressor image load`"
 _FIX_REGISTRY_LOGIN = "the registry wants a login: set stressor_pull_secret or --pull-secret; test with stressor pull"
 _REGISTRY_LOGIN = re.compile(r"no basic auth credentials|401 Unauthorized|authentication required|authorization failed")
 _FIX_CONTAINER = (
     "check that the image is the stressor load image and that no webhook changes the pod, then read the kubelet's log"
 )
-_FIX_REJECTION = "check the node's conditions (kubectl describe node) and the kubelet's log"
-_FIX_VOLUME = "check the StorageClass and its provisioner (kubectl describe pvc)"
+_FIX_REJECTION = "check the node's conditions (`kubectl describe node`) and the kubelet's log"
+_FIX_VOLUME = "check the StorageClass and its provisioner (`kubectl describe pvc`)"
 _FIX_ADMISSION = {
     "quota": "raise the ResourceQuota, or exempt the stressor-* namespaces from it",
     "PodSecurity": "let the stressor-* namespaces keep the Pod Security level that they request",
@@ -137,7 +137,7 @@ def diagnose_job(node: str, job: JobFacts, *, events_forbidden: bool) -> Pending
     started Job without any therefore had its pods refused. That is relied on only where events are
     forbidden, because they also show whether the refusal is temporary.
     """
-    remedy = f"read the events: kubectl describe job -n {job.namespace} {job.name}"
+    remedy = f"read the events: `kubectl describe job -n {job.namespace} {job.name}`"
     if job.condition == "Failed":
         message = "the Job failed and its pod was deleted"
         return _build_cause(node, job.reason or "Failed", message, remedy)

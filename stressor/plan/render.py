@@ -11,6 +11,7 @@ from stressor.common.checks import CheckFinding, CheckLevel, render_finding, sel
 from stressor.common.text import (
     RULE,
     NextStep,
+    format_command,
     format_compact,
     format_item,
     format_name_list,
@@ -357,9 +358,9 @@ def _render_step(preview: PlanPreview, step: Step, end_s: float) -> Iterator[str
         levels = ", ".join(f"{name} {value}" for name, value in step.params.items())
         yield from format_item(f"not resolved: {levels}; the command and the limits depend on the size of the nodes")
     elif argv := kind.build_command(step.params, step.warm_up_s + step.hold_s):
-        yield from format_item(f"runs: {' '.join(argv)}")
+        yield format_command(f"runs: {' '.join(argv)}")
     if needs.server:
-        yield from format_item(f"{step.nodes[0]} runs the server ({PEER}): {' '.join(needs.server)}")
+        yield format_command(f"{step.nodes[0]} runs the server ({PEER}): {' '.join(needs.server)}")
     yield from format_item(
         f"duration: {format_number(step.warm_up_s)} s warm-up, {format_number(step.hold_s)} s hold, "
         f"{format_number(step.cool_down_s)} s cool-down; deadline {format_number(step.deadline_s)} s"
@@ -393,14 +394,13 @@ def _render_part(part: Step) -> Iterator[str]:
     kind = get_workload(part.kind)
     needs = kind.get_requirements(part.params)
     yield from format_item(f"at the same time: {part.kind} on {', '.join(part.nodes)}")
-    lines = list(kind.describe_step(part))
-    if not needs.on_host:
-        lines.append(f"runs: {' '.join(kind.build_command(part.params, part.hold_s))}")
-        lines.append(f"pods: {needs.pods} on each node, each {_format_limits(needs)}")
-    if needs.server:
-        lines.append(f"{part.nodes[0]} runs the server ({PEER}): {' '.join(needs.server)}")
-    for text in lines:
+    for text in kind.describe_step(part):
         yield from format_item(text, 6)
+    if not needs.on_host:
+        yield format_command(f"runs: {' '.join(kind.build_command(part.params, part.hold_s))}", 6)
+        yield from format_item(f"pods: {needs.pods} on each node, each {_format_limits(needs)}", 6)
+    if needs.server:
+        yield format_command(f"{part.nodes[0]} runs the server ({PEER}): {' '.join(needs.server)}", 6)
 
 
 def _render_tolerations(step: Step) -> Iterator[str]:

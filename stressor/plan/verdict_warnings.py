@@ -67,5 +67,5 @@ def list_verdict_warnings(phases: Sequence[Phase], usable: UsableByHost, plan: P
         for name in list_objective_phases(plan):
             yield (
                 f"{name} cannot judge its objective: the latency probe is off, so failed requests go unseen; "
-                "to turn it on, see stressor docs capacity-method"
+                "to turn it on, see `stressor docs capacity-method`"
             )

@@ -119,7 +119,7 @@ class LatencyProbe:
         except KubeError as error:
             problem = str(error)
         if problem:
-            remedy = f"run stressor cleanup --run {self._plan.run}"
+            remedy = f"run `stressor cleanup --run {self._plan.run}`"
             self._report_problem(f"cannot delete the namespace {self._plan.namespace}: {problem}; {remedy}")
 
     def close(self) -> None:

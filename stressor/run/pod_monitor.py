@@ -122,12 +122,12 @@ class PodChecker:
                 return f"admission changed the node selector of {name}. Check node {pod.node}"
             if pod.node and pod.runtime_class:
                 cause = f"admission gave {name} the runtime class {pod.runtime_class}"
-                return f"{cause}, and the guard never saw it. Check the node with crictl pods"
+                return f"{cause}, and the guard never saw it. Check the node with `crictl pods`"
             if pod.container_state != "running":
                 continue
             if now_s - self._running_since_s.setdefault(pod.uid, now_s) >= limit_s:
                 cause = f"{name} ran for {limit_s:g} s and the guard never saw it"
-                return f"{cause}. Check the node and its container runtime with crictl pods"
+                return f"{cause}. Check the node and its container runtime with `crictl pods`"
         return ""
 
     def _list_jobs_without_pods(self, state: RunState, nodes: dict[str, str]) -> list[str]:

@@ -8,7 +8,6 @@ import pytest
 from syrupy.assertion import SnapshotAssertion
 
 from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
-from stressor.common.text import WIDTH
 from stressor.controller import schedule
 from stressor.kube.job import build_job_name
 from stressor.model import BlockDesign, Host, Inventory, Phase, Plan, Role, Route, Suite, Transport
@@ -16,6 +15,7 @@ from stressor.plan.drift import PlannedCluster
 from stressor.plan.render import PlanPreview, render_plan_json, render_plan_text
 from stressor.signals.registry import SIGNALS
 from stressor.workloads.base.spec import build_safety_gates
+from tests.support.line_width import find_wide_lines
 from tests.support.plan_inputs import NODE
 
 ETCD, API = "http://127.0.0.1:2381/metrics", "https://192.0.2.1:6443"
@@ -86,7 +86,7 @@ def test_text(name: str, snapshot: SnapshotAssertion) -> None:
     assert output == snapshot
     assert output.isascii()
     *lines, last = output.splitlines()
-    assert max(map(len, lines)) <= WIDTH
+    assert find_wide_lines(lines) == []
     assert last.removeprefix("NEXT").lstrip().startswith("stressor ")
 
 

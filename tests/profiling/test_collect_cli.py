@@ -115,7 +115,7 @@ def test_diff_of_two_collections_names_the_slower_function(cluster: FakeCluster)
     assert kubelet.startswith("KUBELET  w-1; v1.36.0; 31.7 % of a core, then ")
     assert "LOOK FIRST at main.mix" in kubelet
     assert "No function grew" in api
-    next_command = shlex.split(result.stdout.partition("next:")[2].replace("\\\n", ""))
+    next_command = shlex.split(result.stdout.partition("next:")[2])
     assert next_command[:3] == ["stressor", "profile", "diff"]
     svg = cluster.folder / "kubelet.svg"
     drawn = cluster.run_profile(*next_command[2:-1], str(svg))

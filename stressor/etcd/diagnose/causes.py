@@ -117,7 +117,7 @@ def _describe_unstarted_voter(
     waiting_count = sum(state is MemberState.NO_LEADER for state in states.values())
     if not has_quorum and started_count < 2 * waiting_count <= len(voters):
         message += ", and took the quorum"
-    step = f"{start}, or remove it: etcdctl member remove {hex_id}"
+    step = f"{start}, or remove it: `etcdctl member remove {hex_id}`"
     step += "" if has_quorum else " (needs a quorum)"
     return Cause(CauseKind.UNSTARTED_VOTER, message, hosts, entry.member_id, step)
 
@@ -136,7 +136,7 @@ def _find_disagreements(facts: Sequence[MemberFacts], matches: Mapping[str, List
         if is_listed_as_voter and member.is_learner:
             messages.append(f"{member.host} is listed as a voter, but reports that it is a learner")
     step = (
-        "let any membership change finish, then: stressor diagnose. If this remains, compare "
+        "let any membership change finish, then run `stressor diagnose`. If this remains, compare "
         "`etcdctl member list` on each member"
     )
     return (Cause(CauseKind.MEMBER_LIST_MISMATCH, message, (), None, step) for message in messages)

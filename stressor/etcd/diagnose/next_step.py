@@ -250,7 +250,7 @@ def _describe_step_without_leader(diagnosis: Diagnosis) -> tuple[str, NextStepCo
     missing = [host for host, state in states.items() if state is MemberState.UNKNOWN]
     if missing or any(c.kind is CauseKind.VOTER_NOT_QUERIED for c in diagnosis.cause_details):
         return (
-            f"bring back {', '.join(missing) or 'the other voters'}, then: stressor diagnose. "
+            f"bring back {', '.join(missing) or 'the other voters'}, then run `stressor diagnose`. "
             "If the majority is permanently lost, see `stressor docs etcd-restore`"
         ), NextStepCode.MANUAL
     return "check the network between the members, then: stressor diagnose", NextStepCode.MANUAL

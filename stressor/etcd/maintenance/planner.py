@@ -124,7 +124,7 @@ def choose_snapshot_source(facts: Sequence[MemberFacts], diagnosis: Diagnosis) -
         lines = [f"{member.host}: {_explain_unusable_source(member)}" for member in view.members]
         if diagnosis.data.set_aside_hosts:
             lines.append("if data was lost, run: stressor diagnose")
-            lines.append("if the cluster was rebuilt on purpose, run: stressor preflight --replace-cluster")
+            lines.append("if the cluster was rebuilt on purpose, run `stressor preflight --replace-cluster`")
         return RecoveryRefusal(tuple(lines), "stressor diagnose", code="no-snapshot-source")
     return min(candidates, key=_rank_snapshot_source).facts
 
@@ -220,7 +220,7 @@ def _plan_compaction(view: ClusterView, member: MemberView, files: ClientFiles) 
     notes = (
         "history before the current revision is dropped; no key is deleted",
         "paginated lists and lagging watches must restart",
-        "compaction does not shrink the db file; for that, run: stressor etcd defrag",
+        "compaction does not shrink the db file; for that, run `stressor etcd defrag`",
     )
     return _build_plan(view, member, (stage,), notes)
 

@@ -16,8 +16,8 @@ _DEFRAG = "stressor etcd defrag"
 def format_db_advice(usage: DbUsage) -> str:
     """Return advice for a nearly full or fragmented database, or an empty string."""
     if usage.is_nearly_full:
-        return f"writes stop at the quota. Run stressor etcd compact and {_DEFRAG}, or raise the quota"
-    return f"more than half of the db file is unused: {_DEFRAG}" if usage.is_fragmented else ""
+        return f"writes stop at the quota. Run `stressor etcd compact` and `{_DEFRAG}`, or raise the quota"
+    return f"more than half of the db file is unused: `{_DEFRAG}`" if usage.is_fragmented else ""
 
 
 def render_status_text(

@@ -135,7 +135,7 @@ def _check_suggested_options(view: ClusterView, refusal: RecoveryRefusal) -> Rec
 def _describe_bring_back_step(hosts: Sequence[str]) -> str:
     exclusions = " ".join(f"--without {host}" for host in hosts)
     return (
-        f"bring back {', '.join(hosts)}: the other members cannot form a quorum. Then: stressor diagnose. "
+        f"bring back {', '.join(hosts)}: the other members cannot form a quorum. Then run `stressor diagnose`. "
         f"Use {exclusions} only for a host that is permanently lost"
     )
 

@@ -1,6 +1,6 @@
 """Render recovery plans as 80-column text. Standard library only (I6).
 
-Commands are never truncated, and use line continuations so that they can be pasted into a shell.
+Each command has one whole line, however long, so that it can be pasted into a shell.
 """
 
 import re
@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 
 from stressor.errors import ExitCode
 from stressor.etcd.model import format_set_aside_args
-from stressor.etcd.output import CLUSTER_COMMAND, WIDTH, wrap_line
+from stressor.etcd.output import CLUSTER_COMMAND, wrap_line
 from stressor.etcd.recover.model import (
     Barrier,
     ManualCommand,
@@ -113,7 +113,7 @@ def _render_stage(number: int, stage: RecoveryStage) -> Iterator[str]:
     yield from wrap_line(f"  {number}. ", stage.name)
     for step in stage.steps:
         yield from wrap_line("     ", f"{step.host or 'this machine'}, {step.limit_s:.0f} s at most:")
-        yield from wrap_command(step.argv)
+        yield f"       {shlex.join(step.argv)}"
     if stage.steps and stage.steps[0].expects:
         yield from wrap_line("     -> ", f"expected: {stage.steps[0].expects}")
     if stage.barrier is not Barrier.ANSWERED:
@@ -128,36 +128,15 @@ def render_manual_steps(steps: Sequence[ManualCommand]) -> Iterator[str]:
         # Every line is a comment: a shell must not run the prose when the block is pasted.
         yield from (f"    # {line[6:]}" for line in wrap_line("    # ", step.where))
         if step.command:
-            yield from _wrap_shell_words(_SHELL_WORD.findall(step.command), "    ")
+            yield from _render_command_chain(step.command)
 
 
-def wrap_command(argv: Sequence[str], indent: str = "       ") -> tuple[str, ...]:
-    """Wrap a command at WIDTH with line continuations. A word longer than a line continues in column 0."""
-    return _wrap_shell_words([shlex.quote(arg) for arg in argv], indent)
-
-
-def _wrap_shell_words(quoted_args: Sequence[str], indent: str) -> tuple[str, ...]:
-    lines, line = list[str](), indent
-    for arg in quoted_args:
-        if line.strip() and (arg == "&&" or len(line) + len(arg) + 3 > WIDTH):
-            lines.append(f"{line}\\")
-            line = indent
-        while len(line) + len(arg) + 3 > WIDTH:
-            start, arg = _split_shell_word(arg, WIDTH - 1 - len(line))
-            lines.append(f"{line}{start}\\")
-            line = ""
-        line += f"{arg} "
-    return (*lines, line.rstrip())
-
-
-def _split_shell_word(word: str, width: int) -> tuple[str, str]:
-    """Return a start that fits in `width`, and the rest. A shell joins them again after a line continuation."""
-    if "'" not in word:
-        return word[:width], word[width:]
-    # A continuation inside quotes would become part of the value, so each part gets its own quotes.
-    (value,) = shlex.split(word)
-    cut = width
-    while len(shlex.quote(value[:cut])) > width:
-        cut -= 1
-    cut = value.rfind(" ", 0, cut) + 1 or cut
-    return shlex.quote(value[:cut]), shlex.quote(value[cut:])
+def _render_command_chain(chain: str) -> Iterator[str]:
+    """Give each command of `a && b` a line. The continuation keeps a shell from running `b` after `a` has failed."""
+    words: list[str] = []
+    for word in _SHELL_WORD.findall(chain):
+        if word == "&&":
+            yield f"    {' '.join(words)} \\"
+            words = []
+        words.append(word)
+    yield f"    {' '.join(words)}"

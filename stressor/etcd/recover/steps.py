@@ -339,7 +339,7 @@ def plan_quota_repair(view: ClusterView, full: Sequence[tuple[MemberView, Client
     )
     notes = (
         "history before the current revision is dropped; no key is deleted",
-        "if the quota fills again, live keys are the cause. List them: etcdctl get / --prefix --keys-only",
+        "if the quota fills again, live keys are the cause. List them: `etcdctl get / --prefix --keys-only`",
     )
     return _build_plan(view, RecoveryLevel.REPAIR, tuple(member for member, _ in ordered), tuple(stages), notes)
 

@@ -270,7 +270,7 @@ class GuardedBenchmarks:
             self.guard_pool.close()
         alive = [f"{item.host} {item.state}" for item in proofs.values() if item.state not in PROVEN]
         if alive:
-            reason = f"load may be alive ({', '.join(alive)}): run stressor abort --run {self.guard_pool.run}"
+            reason = f"load may be alive ({', '.join(alive)}): run `stressor abort --run {self.guard_pool.run}`"
             raise MaintenanceHalted(reason, ExitCode.NOT_PROVEN_DEAD)
 
     def _wait_for_proofs(self, loaded: dict[str, Host]) -> list[Host]:

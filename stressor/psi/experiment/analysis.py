@@ -222,6 +222,6 @@ def _find_problems(rows: Mapping[str, MeanDifference | str]) -> Iterator[str]:
     if isinstance(containers, MeanDifference) and abs(containers.value) > COUNT_TOLERANCE * containers.before:
         yield "the number of containers also changed"
     if isinstance(measuring, MeanDifference) and measuring.value <= COUNT_TOLERANCE * measuring.before:
-        yield "the number of active PSI series did not increase: run stressor psi status"
+        yield "the number of active PSI series did not increase: run `stressor psi status`"
     if isinstance(memory, MeanDifference) and memory.confounders:
         yield f"Prometheus's memory may differ for another reason: {', '.join(memory.confounders)}"

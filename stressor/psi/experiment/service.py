@@ -93,7 +93,7 @@ def run_psi_experiment(
     boots = context.survey_boots(on=True)
     if on := [host for host, psi in map_psi_by_host(boots).items() if psi]:
         raise Refused(
-            f"{', '.join(on)}: PSI is already on, so there is no baseline: run stressor psi disable",
+            f"{', '.join(on)}: PSI is already on, so there is no baseline: run `stressor psi disable`",
             code="psi-already-enabled",
         )
     plan = [
@@ -159,7 +159,7 @@ def _run_load(maintenance: ActiveMaintenance, load: Path) -> str:
     maintenance.permit.release()
     with supervise_run(build_run_command(args), os.environ, maintenance.session.is_stop_requested) as child:
         if child.exit_code != ExitCode.PASS or child.was_signalled:
-            report = f": stressor report {child.run}" if child.run else ""
+            report = f": `stressor report {child.run}`" if child.run else ""
             raise MaintenanceHalted(f"the load run exited with {child.exit_code}{report}", map_run_exit_code(child))
     maintenance.permit.acquire(())
     return child.run

@@ -103,7 +103,7 @@ def find_cluster_problems(cluster: RebootClusterView) -> Iterator[str]:
         if not node.ready and (node.control_plane or node.name in listed):
             yield f"node {node.name} is not Ready"
     if cluster.etcd.cluster is not ClusterState.HEALTHY:
-        yield f"etcd is not healthy ({cluster.etcd.cluster}): run stressor diagnose"
+        yield f"etcd is not healthy ({cluster.etcd.cluster}): run `stressor diagnose`"
         yield from (f"etcd: {cause}" for cause in cluster.etcd.causes)
 
 
@@ -148,7 +148,7 @@ def _check_host_support(boot: BootState, loader: BootLoader) -> Iterator[str]:
     if boot.has_psi is False:
         yield "its kernel was built without PSI"
     elif boot.psi is None:
-        yield "cannot tell whether PSI is enabled: run stressor psi status"
+        yield "cannot tell whether PSI is enabled: run `stressor psi status`"
 
 
 def _check_node_blockers(host: Host, boot: BootState, cluster: RebootClusterView) -> Iterator[str]:

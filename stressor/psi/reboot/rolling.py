@@ -122,7 +122,7 @@ class RollingReboot:
             raise MaintenanceHalted(f"{host.name} rebooted, but could not be uncordoned")
         if new.psi is not on:
             notes.append(f"psi={on:d} was set with {self.loader}, but the kernel ignores it")
-            raise MaintenanceHalted(f"{host.name} rebooted, but without psi={on:d}: run stressor psi status")
+            raise MaintenanceHalted(f"{host.name} rebooted, but without psi={on:d}: run `stressor psi status`")
         self.session.record_note(host.name, f"verified: psi={on:d}, the cluster is healthy")
         return new
 
@@ -202,4 +202,4 @@ class RollingReboot:
 
 
 def _describe_cordon(node: NodeBootStatus) -> str:
-    return f"it is cordoned: kubectl uncordon {node.name}"
+    return f"it is cordoned: `kubectl uncordon {node.name}`"

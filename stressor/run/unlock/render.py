@@ -2,7 +2,15 @@
 
 from collections.abc import Iterator
 
-from stressor.common.text import RULE, escape_to_ascii, format_row, format_timestamp, render_json_document
+from stressor.common.text import (
+    RULE,
+    NextStep,
+    escape_to_ascii,
+    format_next_step,
+    format_row,
+    format_timestamp,
+    render_json_document,
+)
 from stressor.errors import ExitCode
 from stressor.kube.model import Lease
 from stressor.run.unlock.service import HostLocks, UnlockResult
@@ -19,7 +27,7 @@ def format_unlock_text(run: str, host_locks: HostLocks, result: UnlockResult) ->
     if result.code is ExitCode.PASS:
         yield from format_row("scope", "locks and stored proofs only; no host was scanned for load")
     yield from format_row("UNLOCK" if result.code is ExitCode.PASS else "LOCKED", f"{run}: {result.text}")
-    yield from format_row("NEXT", result.next_command)
+    yield from format_next_step(NextStep(result.next_command))
 
 
 def _serialize_lease(lease: Lease) -> dict[str, str]:

@@ -343,7 +343,7 @@ def _report_throttling(phase: PhaseEvidence, api_steps: Sequence[ApiStep]) -> It
     """Queuing is normal flow control, so it is informational. Far from the objective, only rejections get advice."""
     has_wide_margin = has_wide_write_margin(phase)
     for api_step in api_steps:
-        advice = "kubectl get --raw /debug/api_priority_and_fairness/dump_priority_levels"
+        advice = "`kubectl get --raw /debug/api_priority_and_fairness/dump_priority_levels`"
         has_rejections = any(level.rejected for stats in api_step.server_stats for level in stats.levels)
         if has_wide_margin and not has_rejections:
             advice = ""

@@ -224,7 +224,7 @@ def _report_throttling(throttled: Sequence[Measurement]) -> Iterator[Finding]:
     for measurement in throttled:
         if measurement.value:
             text = f"API servers rejected {measurement.value:.0f} requests (429 Too Many Requests)"
-            advice = "to find the clients, run kubectl get --raw /debug/api_priority_and_fairness/dump_requests"
+            advice = "to find the clients, run `kubectl get --raw /debug/api_priority_and_fairness/dump_requests`"
             yield Finding(Verdict.PASS, text, advice, code="apiserver-throttled")
 
 

@@ -87,7 +87,7 @@ def _report_db_growth(phase: PhaseEvidence, growth: DbGrowth) -> Finding:
         return Finding(Verdict.PASS, text, code="etcd-db-defragmented")
     reclaimable = f"about {_format_mib(growth.reclaimable_bytes)} MiB per member can be reclaimed"
     name = _get_name_for_command(phase, "cluster")
-    commands = (f"stressor etcd {command} --cluster {name} --confirm {name}" for command in _RECLAIM_COMMANDS)
+    commands = (f"`stressor etcd {command} --cluster {name} --confirm {name}`" for command in _RECLAIM_COMMANDS)
     text = f"etcd's database grew {size_range} and will not shrink automatically: {reclaimable}"
     return Finding(Verdict.PASS, text, ", then ".join(commands), code="etcd-db-grown")
 

@@ -334,7 +334,9 @@ def _report_instability(phase: PhaseEvidence, drifts: Sequence[_SignalDrift]) ->
             yield Finding(Verdict.FAIL, f"step {step.index}: {reason}", advice, code="node-out-of-memory")
     if servers := find_restarted_servers(phase):
         text = f"API servers were restarted: {', '.join(sorted(servers))}"
-        yield Finding(Verdict.FAIL, text, "to find the cause, run kubectl logs --previous", code="apiserver-restarted")
+        yield Finding(
+            Verdict.FAIL, text, "to find the cause, run `kubectl logs --previous`", code="apiserver-restarted"
+        )
 
 
 def _describe_drift(signal_drift: _SignalDrift) -> str:
@@ -362,7 +364,7 @@ def _collect_notes(phase: PhaseEvidence, drifts: Sequence[_SignalDrift]) -> Iter
     if any(entry.held and entry.held.length_s > EVENT_TTL_S and not has_polls(phase, entry) for entry in phase.steps):
         text = "evictions are known only for the last hour, because older events expire"
         yield Finding(
-            Verdict.UNKNOWN, text, "look for evicted pods with kubectl get pods -A", code="eviction-events-expired"
+            Verdict.UNKNOWN, text, "look for evicted pods with `kubectl get pods -A`", code="eviction-events-expired"
         )
 
 

@@ -27,7 +27,7 @@ _OUT_OF_MEMORY = Finding(
     Verdict.FAIL, "memory ran out", "hold less memory, or give the node more memory", code="node-out-of-memory"
 )
 _OTHER_PRESSURE = Finding(
-    Verdict.FAIL, "disk space or PIDs ran out", "check the node with kubectl describe node", code="node-pressure"
+    Verdict.FAIL, "disk space or PIDs ran out", "check the node with `kubectl describe node`", code="node-pressure"
 )
 _NOT_READY = Finding(
     Verdict.FAIL, "a node lost readiness", "read the kubelet's log for that time", code="node-not-ready"
@@ -38,16 +38,16 @@ _CONTROL_PLANE_KILL = Finding(
 _RESTART = Finding(
     Verdict.FAIL,
     "API servers were restarted",
-    "to find the cause, run kubectl logs --previous",
+    "to find the cause, run `kubectl logs --previous`",
     code="apiserver-restarted",
 )
 _UNIDENTIFIED = Finding(
-    Verdict.UNKNOWN, "OOM kills have an unknown cause", "run journalctl -k on the host", code="soak-events-unknown"
+    Verdict.UNKNOWN, "OOM kills have an unknown cause", "run `journalctl -k` on the host", code="soak-events-unknown"
 )
 _UNLOCATED = Finding(
     Verdict.UNKNOWN,
     "events may have been on a loaded or control-plane node",
-    "find the node with kubectl get pods -A -o wide",
+    "find the node with `kubectl get pods -A -o wide`",
     code="soak-events-unknown",
 )
 _UNLOADED = Finding(Verdict.PASS, "events on unloaded workers and bystanders do not count", code="soak-events-context")

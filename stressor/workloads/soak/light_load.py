@@ -64,7 +64,7 @@ def evaluate_load_size(phase: PhaseEvidence) -> LoadNote:
         return LoadNote()
     if len(measured) < len(steps):
         text = "the nodes' sizes are unknown, so the load may have been a small share of them"
-        advice = "compare it with Allocatable in kubectl describe nodes"
+        advice = "compare it with Allocatable in `kubectl describe nodes`"
         return LoadNote("node sizes unknown", (Finding(Verdict.PASS, text, advice, code="soak-load-unknown"),))
     heaviest = max(measured, key=lambda shares: shares.highest)
     return LoadNote("light load", (_report_light_load(heaviest),))

@@ -48,7 +48,7 @@ def _iter_parts(step: Step, inventory: Inventory) -> Iterator[StepPart]:
         yield StepPart(network_spec.KIND, pair, {"rate_mbps": step.params[NETWORK_MBPS]}, duration_s, reason)
     if REQUESTS_PER_S in step.params:
         servers = _select_api_nodes(step, inventory)
-        reason = "" if servers else "no control-plane host has an `apiserver_url`: run stressor preflight"
+        reason = "" if servers else "no control-plane host has an `apiserver_url`: run `stressor preflight`"
         yield StepPart(api_spec.KIND, servers, {REQUESTS_PER_S: step.params[REQUESTS_PER_S]}, duration_s, reason)
 
 

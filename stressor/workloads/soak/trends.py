@@ -168,7 +168,7 @@ def report_pressure_rises(pressure_rises: Sequence[PressureRise], *, long_enough
     """Other work causes pressure too, so a rise is a failure only in a long soak."""
     for rise in pressure_rises:
         if long_enough and rise.is_significant:
-            advice = "find the growing consumer on that host: kubectl top pods -A, systemd-cgtop"
+            advice = "find the growing consumer on that host: `kubectl top pods -A`, `systemd-cgtop`"
             yield Finding(Verdict.FAIL, f"{rise}, under the same load", advice, code="pressure-rising")
         else:
             yield Finding(Verdict.PASS, str(rise), LONGER_HOLD_ADVICE, code="pressure-rise-unconfirmed")

@@ -18,12 +18,12 @@ from stressor.etcd.maintenance.snapshot import EtcdSnapshot
 from stressor.etcd.model import DatabaseSummary, FilesystemSpace
 from stressor.etcd.recover.executor import PlanResult
 from stressor.etcd.recover.model import NoActionNeeded, RecoveryDecision, RecoveryPlan
-from stressor.etcd.recover.render import WIDTH
 from stressor.etcd.recover.target import EtcdTarget
 from stressor.model import Host
 from tests.support import etcd_clusters
 from tests.support.child_process import run_isolated
 from tests.support.etcd_members import make_counters
+from tests.support.line_width import find_wide_lines
 
 HEAVY = "kubernetes ansible ansible_runner rich pydantic sqlalchemy jinja2"
 HEALTHY = tuple(etcd_clusters.healthy(host, storage=FilesystemSpace(free_bytes=2**30)) for host in etcd_clusters.HOSTS)
@@ -109,7 +109,7 @@ def test_status_shows_db_usage_in_text_and_json() -> None:
     facts = (HEALTHY[0], full, unreachable)
     diagnosis = etcd_clusters.diagnose_facts(*facts)
     output = render_status_text(diagnosis, facts, "prod")
-    assert max(map(len, output.splitlines())) <= WIDTH
+    assert find_wide_lines(output) == []
     assert "n1  healthy  leader\n    db 16.0 MiB, use unknown; 1% of its quota" in output
     assert "    ! writes stop at the quota" in output
     assert "db size unknown" in output
@@ -120,7 +120,7 @@ def test_status_shows_db_usage_in_text_and_json() -> None:
 
 def test_a_plan_for_each_member_fits_a_terminal() -> None:
     lines = list(render_maintenance_plans(PLANS))
-    assert max(map(len, lines)) <= WIDTH
+    assert find_wide_lines(lines) == []
     assert [line[5:] for line in lines if line.startswith("  1. ")] == [
         "defragment n2",
         "defragment n3",

@@ -18,6 +18,7 @@ from stressor.etcd.model import Distro, MemberFacts
 from stressor.etcd.recover import service as recover_service
 from stressor.etcd.recover.executor import PlanResult, RecoveryResult
 from stressor.etcd.recover.model import (
+    ManualCommand,
     NoActionNeeded,
     RecoveryDecision,
     RecoveryLevel,
@@ -27,7 +28,7 @@ from stressor.etcd.recover.model import (
     RecoveryStep,
     StepAction,
 )
-from stressor.etcd.recover.render import WIDTH, format_recovery_next_step, render_decisions, wrap_command
+from stressor.etcd.recover.render import format_recovery_next_step, render_decisions, render_manual_steps
 from stressor.etcd.recover.service import RecoveryRequest
 from stressor.etcd.recover.step_runner import (
     SshStepRunner,
@@ -50,6 +51,7 @@ from stressor.ssh.base import Completed
 from tests.support import etcd_clusters
 from tests.support.child_process import run_isolated
 from tests.support.etcd_members import MEMBER_LIST, make_status
+from tests.support.line_width import find_wide_lines
 
 HEAVY = "kubernetes ansible ansible_runner rich pydantic sqlalchemy jinja2"
 NO_QUORUM = (etcd_clusters.stopped("n1"), etcd_clusters.stopped("n2"), etcd_clusters.leaderless("n3"))
@@ -108,14 +110,14 @@ print(sorted(set(sys.modules) & set({HEAVY!r}.split())))
 
 
 @pytest.mark.parametrize("distro", Distro)
-def test_plans_fit_80_columns_without_truncating_commands(distro: Distro) -> None:
+def test_plans_wrap_prose_and_keep_each_command_on_one_line(distro: Distro) -> None:
     decisions = etcd_clusters.decide(
         *(etcd_clusters.stopped(host, distro) for host in etcd_clusters.HOSTS), majority_gone=True
     )
     output = render_decisions(decisions)
-    assert max(map(len, output.splitlines())) <= WIDTH
+    assert find_wide_lines(output) == []
     for step in (step for decision in decisions if isinstance(decision, RecoveryPlan) for step in decision.steps):
-        assert "\n".join(wrap_command(step.argv)) in output
+        assert f" {shlex.join(step.argv)}\n" in output
 
 
 def test_manual_commands_are_not_truncated() -> None:
@@ -124,17 +126,15 @@ def test_manual_commands_are_not_truncated() -> None:
     (refusal,) = etcd_clusters.decide(*facts, without=lost, confirmed_cluster="prod", majority_gone=True)
     assert isinstance(refusal, RecoveryRefusal)
     output = render_decisions((refusal,))
-    assert max(map(len, output.splitlines())) <= WIDTH
     lines = [line for line in output.replace("\\\n", "").splitlines() if "--mark-compacted" in line]
     (command,) = (step.command for step in refusal.manual_steps if "--mark-compacted" in step.command)
     assert [shlex.split(line) for line in lines] == [shlex.split(command)]
 
 
-def test_wrapped_command_parses_back_to_its_arguments() -> None:
-    args = ("sh", "/x y/z", "a" * 200, "b'c", "d" * 79)
-    lines = wrap_command(args)
-    assert max(map(len, lines)) <= WIDTH
-    assert shlex.split("\n".join(lines).replace("\\\n", "")) == list(args)
+def test_manual_step_is_continued_only_between_its_commands() -> None:
+    first, second = shlex.join(("mv", "/x  y/z", "/" + "a" * 200)), shlex.join(("sh", "-c", "b'c && d"))
+    _, _, *lines = render_manual_steps([ManualCommand("n1", f"{first} && {second}")])
+    assert lines == [f"    {first} \\", f"    && {second}"]
 
 
 def test_next_command_repeats_the_given_options() -> None:
@@ -213,7 +213,7 @@ def test_text_json_and_exit_code_share_one_verdict(
     assert outcome.code is code
     assert (document["exit_code"], document["verdict"]) == (int(code), outcome.verdict)
     assert f"VERDICT  {outcome.verdict}\n" in output
-    assert max(map(len, output.splitlines())) <= WIDTH
+    assert find_wide_lines(output) == []
 
 
 def test_unready_api_server_is_named_with_a_log_command() -> None:

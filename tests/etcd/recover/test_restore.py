@@ -9,12 +9,13 @@ import pytest
 from stressor.etcd.model import Distro, FilesystemSpace
 from stressor.etcd.recover.model import NoActionNeeded, RecoveryLevel
 from stressor.etcd.recover.planner import build_cluster_view
-from stressor.etcd.recover.render import WIDTH, render_decisions
+from stressor.etcd.recover.render import render_decisions
 from stressor.etcd.recover.restore_steps import control_plane
 from stressor.etcd.recover.restore_steps.planner import choose_survivor, plan_restore
 from stressor.kube.job import RUN_LABEL
 from tests.support import etcd_clusters
 from tests.support.etcd_members import make_status
+from tests.support.line_width import find_wide_lines
 
 REQUESTED = {"confirmed_cluster": "prod", "majority_gone": True}
 DESTRUCTIVE = ("restore.sh", "--recover-from", "--cluster-reset", "force-new-cluster", "etcdutl")
@@ -78,7 +79,9 @@ def test_the_restore_needs_both_flags_and_deletes_nothing(distro):
     decisions = etcd_clusters.decide(*facts, **REQUESTED)
     assert is_destructive(decisions)
     assert not any("rm" in command.split() for command in get_commands(*facts))
-    assert max(map(len, render_decisions(decisions).splitlines())) <= WIDTH
+    reasons, _, steps = render_decisions(decisions).partition("before you run it:\n")
+    comments = [line for line in steps.splitlines() if line.startswith("    #")]
+    assert find_wide_lines([*reasons.splitlines(), *comments]) == []
 
 
 @pytest.mark.parametrize("distro", [Distro.OPENSHIFT, Distro.TALOS])

@@ -54,7 +54,7 @@ def test_existing_cordon_is_kept_and_reported() -> None:
     (alone,) = survey_hosts(fake, [W1], BootLoader.GRUB, on=True)
     (rolling := fake.build_rolling_reboot()).switch_psi(alone, on=True)
     assert fake.cordoned == {"w1"}
-    assert rolling.leftovers["w1"] == ["it is cordoned: kubectl uncordon w1"]
+    assert rolling.leftovers["w1"] == ["it is cordoned: `kubectl uncordon w1`"]
 
 
 @pytest.mark.parametrize(

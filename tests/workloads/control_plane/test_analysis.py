@@ -127,7 +127,8 @@ def test_db_growth_is_reported_with_reclaim_commands() -> None:
     assert "from 12 to 39 MiB" in finding.text
     assert "about 29 MiB" in finding.text
     assert finding.advice == (
-        "stressor etcd compact --cluster prod --confirm prod, then stressor etcd defrag --cluster prod --confirm prod"
+        "`stressor etcd compact --cluster prod --confirm prod`, "
+        "then `stressor etcd defrag --cluster prod --confirm prod`"
     )
     assert result.verdict is Verdict.PASS
 
