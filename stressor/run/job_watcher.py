@@ -48,7 +48,8 @@ def apply_termination_causes(result: LoadResult, pod: PodFacts) -> LoadResult:
     if not reasons:
         return result
     verdict = merge_verdicts((result.verdict, Verdict.UNKNOWN))
-    return replace(result, verdict=verdict, problems=(*reasons, *result.problems), termination=classify_termination(pod))
+    problems = (*reasons, *result.problems)
+    return replace(result, verdict=verdict, problems=problems, termination=classify_termination(pod))
 
 
 def classify_termination(pod: PodFacts) -> Termination | None:

@@ -2,23 +2,40 @@
 
 import pytest
 
+from stressor.controller.capacity.trial import _describe_margin, _is_margin_transient
 from stressor.controller.ramps.evidence import evaluate_step
 from stressor.controller.ramps.state import SearchState
 from stressor.controller.state import RunState, Stage
 from stressor.lab.simulation.scenarios import make_plan, make_step
-from stressor.model import LoadResult, Verdict
+from stressor.model import LoadResult, Termination, Verdict
 from stressor.workloads.registry import TRAITS_BY_KIND
 
 
-@pytest.mark.parametrize(("problem", "is_overload"), [("the pod was OOMKilled", True), ("no output", False)])
-def test_leader_change_does_not_hide_an_oom_kill(problem: str, is_overload: bool) -> None:
+@pytest.mark.parametrize("termination", [*Termination, None])
+def test_leader_change_does_not_hide_an_oom_kill_or_eviction(termination: Termination | None) -> None:
+    is_overload = termination is not None
     state = RunState(
         make_plan(make_step(nodes=("n1",))),
         Stage.COOLING,
         0.0,
         TRAITS_BY_KIND,
-        finished=(LoadResult("n1", Verdict.UNKNOWN, problems=(problem,)),),
+        finished=(LoadResult("n1", Verdict.UNKNOWN, termination=termination),),
         search=SearchState(has_leader_changed=True),
     )
     trial = evaluate_step(state, {})
     assert (bool(trial.overload), bool(trial.invalid)) == (is_overload, not is_overload)
+
+
+@pytest.mark.parametrize(
+    ("termination", "cause"),
+    [
+        (Termination.OOM_KILL, "ran out of memory"),
+        (Termination.MEMORY_EVICTION, "ran out of memory"),
+        (Termination.OTHER_EVICTION, "was evicted"),
+    ],
+)
+def test_every_termination_bars_the_level_and_names_its_own_cause(termination: Termination, cause: str) -> None:
+    result = LoadResult("n1", Verdict.UNKNOWN, {}, ("the kubelet's message",), termination)
+    state = RunState(make_plan(make_step(nodes=("n1",))), Stage.COOLING, 0.0, TRAITS_BY_KIND, finished=(result,))
+    assert _describe_margin(state) == f"the load on n1 {cause}: the kubelet's message"
+    assert not _is_margin_transient(state)

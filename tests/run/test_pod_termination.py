@@ -10,8 +10,8 @@ from stressor.kube.job import LoadRequirements, build_job_manifest, build_job_na
 from stressor.kube.model import PodFacts
 from stressor.kube.parse import parse_pod
 from stressor.lab.simulation.scenarios import make_plan, make_step
-from stressor.model import LoadResult, Verdict
-from stressor.run.job_watcher import JobWatcher, apply_termination_causes, list_termination_causes
+from stressor.model import LoadResult, Termination, Verdict
+from stressor.run.job_watcher import JobWatcher, apply_termination_causes, list_termination_causes, merge_pod_results
 from stressor.workloads.cpu import spec as cpu_spec
 from tests.support.fake_clock import ManualClock
 from tests.support.fake_kube import FakeKube
@@ -19,6 +19,7 @@ from tests.support.paths import FIXTURE_DIR
 
 NORMAL = (FIXTURE_DIR / "stress_ng" / "normal.txt").read_text()
 LOW = "The node was low on resource: memory. Threshold quantity: 100Mi, available: 98Mi."
+LOW_DISK = "The node was low on resource: ephemeral-storage."
 DISRUPTED = {
     "type": "DisruptionTarget",
     "status": "True",
@@ -55,6 +56,22 @@ def test_complaint_44_evicted_pod_is_reported_as_evicted(reason: str, also: tupl
     outcome = evaluate_pod(build_pod(137, reason, reason="Evicted", message=LOW))
     assert outcome.verdict is Verdict.UNKNOWN
     assert outcome.problems == (*also, f"Evicted: {LOW}", "exit code 137: killed (SIGKILL)")
+
+
+@pytest.mark.parametrize(
+    ("reason", "status", "termination"),
+    [
+        ("OOMKilled", {}, Termination.OOM_KILL),
+        ("OOMKilled", {"reason": "Evicted", "message": LOW}, Termination.MEMORY_EVICTION),
+        ("Error", {"reason": "Evicted", "message": LOW_DISK}, Termination.OTHER_EVICTION),
+        ("Error", {"reason": "DeadlineExceeded"}, None),
+    ],
+)
+def test_termination_of_one_pod_is_that_of_its_node(
+    reason: str, status: dict[str, str], termination: Termination | None
+) -> None:
+    results = [evaluate_pod(build_pod(0, "Completed")), evaluate_pod(build_pod(137, reason, **status))]
+    assert merge_pod_results("n1", 2, results).termination is termination
 
 
 def test_pod_without_container_reports_its_cause_once() -> None:

@@ -16,7 +16,7 @@ from stressor.controller.capacity.state import CapacityState, RunningTrial
 from stressor.controller.capacity.trial_limits import STEERING_PURPOSES, compute_trial_s, count_allowed_misses
 from stressor.controller.gate_margin import READY_SIGNAL, describe_unanswered_server
 from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
-from stressor.controller.ramps.evidence import is_out_of_memory, list_load_problems
+from stressor.controller.ramps.evidence import list_load_problems
 from stressor.controller.ramps.state import compute_probe_wait_s
 from stressor.controller.state import RunState, Stage
 from stressor.model import (
@@ -28,6 +28,7 @@ from stressor.model import (
     Plan,
     Ramp,
     SearchRules,
+    Termination,
     Verdict,
 )
 from stressor.objective.misses import count_misses
@@ -157,8 +158,9 @@ def _describe_margin(state: RunState) -> str:
         slow = format_duration(SLOW_SHARE * requests.objective.within_s)
         return f"most {requests.judged} to {server} took over {slow} for {SLOW_SECONDS} s"
     for result in state.finished:
-        if is_out_of_memory(result):
-            return f"the load on {result.node} ran out of memory: {'; '.join(result.problems)}"
+        if result.termination is not None:
+            cause = "was evicted" if result.termination is Termination.OTHER_EVICTION else "ran out of memory"
+            return f"the load on {result.node} {cause}: {'; '.join(result.problems)}"
     return state.search.outages.outage
 
 
@@ -236,7 +238,7 @@ def _add_fill_requests(state: RunState, running: RunningTrial, trial: SearchTria
 def _is_margin_transient(state: RunState) -> bool:
     """Return whether one stall or one slow fsync explains every margin that the trial reached."""
     search, requests = state.search, state.capacity.requests
-    has_done_harm = state.capacity.load_margin or any(map(is_out_of_memory, state.finished))
+    has_done_harm = state.capacity.load_margin or any(result.termination for result in state.finished)
     if has_done_harm or search.has_leader_changed or search.outages.outage or requests.has_queue:
         return False
     if requests.find_slow_server() and not requests.has_stall:

@@ -17,11 +17,9 @@ from stressor.controller.memory_check import MEMORY_CHECK_WAIT_S
 from stressor.controller.ramps.ramp import Trial
 from stressor.controller.ramps.state import SearchState, compute_probe_wait_s
 from stressor.controller.state import RunState, Stage
-from stressor.model import LoadResult, Sample, Verdict
+from stressor.model import Sample, Verdict
 
 _IS_LEADER_SIGNAL = "etcd_is_leader"
-_OUT_OF_MEMORY_REASONS = ("OOMKilled", "Evicted")
-"""Kubernetes' reasons for ending a pod that its node cannot carry. Such a level must not be repeated."""
 
 
 def record_event(state: RunState, event: ev.Event) -> RunState:
@@ -133,9 +131,9 @@ def evaluate_step(state: RunState, limits: Mapping[str, float]) -> Trial:
     # An outage may itself change the leader or lose the load's result. It comes first, so it is never repeated.
     if search.outages.outage:
         return replace(trial, overload=search.outages.outage)
-    # An invalid step is repeated, which a level that ran out of memory must never be.
-    has_run_out_of_memory = any(map(is_out_of_memory, state.finished))
-    if search.has_leader_changed and not has_run_out_of_memory:
+    # An invalid step is repeated, which a level that caused an OOM kill or an eviction must never be.
+    was_terminated = any(result.termination for result in state.finished)
+    if search.has_leader_changed and not was_terminated:
         return replace(trial, invalid="etcd's leader changed")
     if overload := next(_list_overloads(state, limits), ""):
         return replace(trial, overload=overload)
@@ -157,12 +155,8 @@ def _list_overloads(state: RunState, limits: Mapping[str, float]) -> Iterator[st
             if (value := result.metrics.get(name)) is not None and value > limit:
                 yield f"{name} on {result.node} is {format_number(value, 3)} (limit {format_number(limit)})"
         problems = "; ".join(result.problems)
-        if result.verdict is Verdict.FAIL or is_out_of_memory(result):
+        if result.verdict is Verdict.FAIL or result.termination is not None:
             yield f"the load on {result.node} failed{': ' if problems else ''}{problems}"
-
-
-def is_out_of_memory(result: LoadResult) -> bool:
-    return any(reason in problem for problem in result.problems for reason in _OUT_OF_MEMORY_REASONS)
 
 
 def list_load_problems(state: RunState) -> Iterator[str]:

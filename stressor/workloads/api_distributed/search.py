@@ -6,7 +6,6 @@ from typing import cast
 from stressor.common.results import PhaseResult
 from stressor.common.search_results import SearchLimit, TrialOutcome
 from stressor.controller.capacity.trial import MIN_HELD_SHARE
-from stressor.controller.ramps.evidence import is_out_of_memory
 from stressor.model import Comparison, LoadLimit, Objective, Verdict
 from stressor.workloads.api_distributed import budget, parse, spec
 from stressor.workloads.base import api_rate
@@ -41,7 +40,7 @@ def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
     if late_start := _describe_late_start(phase):
         return withdraw_answer(result, late_start)
     result = _drop_staggered_throughput(phase, result)
-    if _has_generator_run_out_of_memory(phase):
+    if _is_generator_terminated(phase):
         return _blame_generator(result)
     return result
 
@@ -76,13 +75,16 @@ def _describe_late_start(phase: PhaseEvidence) -> str:
     return ""
 
 
-def _has_generator_run_out_of_memory(phase: PhaseEvidence) -> bool:
-    """Return whether only that ended the search. A generator also grows when the API is slow, but then writes miss."""
+def _is_generator_terminated(phase: PhaseEvidence) -> bool:
+    """Return whether only the generator's OOM kill or eviction ended the search.
+
+    A generator also grows when the API is slow, but then writes miss.
+    """
     trial = find_limit_trial(phase)
     if trial is None or trial.outcome is not TrialOutcome.MARGIN or trial.missed or trial.margin_signal:
         return False
     results = [result for step in phase.steps if step.index == trial.step for result in step.results]
-    return any(is_out_of_memory(result) for result in results)
+    return any(result.termination for result in results)
 
 
 def _blame_generator(result: PhaseResult) -> PhaseResult:

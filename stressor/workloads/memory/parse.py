@@ -6,6 +6,7 @@ from enum import StrEnum
 
 from stressor import wire
 from stressor.common.framing import ScriptFacts, build_script_argv, parse_facts, parse_unsigned_int
+from stressor.model import Termination
 from stressor.workloads.base.analysis import StepEvidence, get_number
 from stressor.workloads.memory import kernel_log
 from stressor.workloads.memory.kernel_log import OomLimit
@@ -113,9 +114,11 @@ def get_requested_bytes(step: StepEvidence) -> float | None:
 
 def describe_memory_exhaustion(step: StepEvidence) -> tuple[str, ...]:
     """Return the evidence, if any, that a node ran out of memory."""
-    problems = (problem for result in step.results for problem in result.problems)
-    evicted = (problem for problem in problems if EVICTED in problem and "memory" in problem)
-    evidence = (*_check_node_states(step), *(text for _, text in _iter_oom_events(step)), *evicted)
+    evidence = [*_check_node_states(step), *(text for _, text in _iter_oom_events(step))]
+    for result in step.results:
+        # An OOM kill of the load may have come from its own limit. The kernel log decides that.
+        if result.termination is Termination.MEMORY_EVICTION:
+            evidence.append(f"the load on {result.node} was evicted because the node was low on memory")
     return tuple(dict.fromkeys(evidence))
 
 

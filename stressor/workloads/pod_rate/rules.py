@@ -39,7 +39,9 @@ def find_fault(ledger: PodLedger, at_s: float) -> StepFault | None:
         return fault
     for job in ledger.open_jobs:
         if miss := _describe_miss(job, at_s, get_start_limit_s(ledger.step.params)):
-            return StepFault(Verdict.FAIL, miss, job)
+            # A search must not repeat a level at which the node evicted or killed a pod.
+            was_terminated = any(pod.facts.reason in ("Evicted", "OOMKilled") for pod in job.pods.values())
+            return StepFault(Verdict.FAIL, miss, job, is_margin=was_terminated)
         for pod in job.pods.values():
             # The entry point's refusal looks like a start, for example on a node whose clock is ahead.
             if pod.facts.exit_code not in (None, 0):

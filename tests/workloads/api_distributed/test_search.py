@@ -26,6 +26,7 @@ from stressor.model import (
     Role,
     Sample,
     Suite,
+    Termination,
     Verdict,
 )
 from stressor.plan.overview import render_risks
@@ -369,7 +370,8 @@ def test_fallback_tells_a_slow_server_from_a_slow_generator(sent, took_s, within
 
 def evaluate_killed_generator(confirmed_level, **trial_changes):
     phase = build_search(spec.KIND, "w1", {"servers": "https://10.0.0.1:6443"})
-    phase = change_step(phase, LIMIT_STEP, results=(LoadResult("w1", Verdict.UNKNOWN, {}, ("OOMKilled",)),))
+    killed = LoadResult("w1", Verdict.UNKNOWN, {}, ("OOMKilled",), Termination.OOM_KILL)
+    phase = change_step(phase, LIMIT_STEP, results=(killed,))
     phase = change_trial(phase, LIMIT_STEP, outcome=TrialOutcome.MARGIN, **trial_changes)
     stop = RampStop(RampStopReason.NEAR_GATE, "the load on w1 ran out of memory", confirmed_level, LIMIT_STEP)
     return evaluate_search(replace(phase, ramp_stop=stop), search.SEARCH)

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.common.results import PhaseResult
-from stressor.model import LoadResult, Ramp, RampLevel, RampStop, RampStopReason, Verdict
+from stressor.model import LoadResult, Ramp, RampLevel, RampStop, RampStopReason, Termination, Verdict
 from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence, StepFact, TimeWindow
 from stressor.workloads.registry import evaluate_phase
 from tests.support.phase_evidence import BASELINE_S, GAP_S, HOLD_S, build_phase, build_series, build_step
@@ -127,7 +127,7 @@ def test_memory_events_on_any_node_fail_phase(reason: str, message: str, verdict
 def test_load_that_was_evicted_fails_the_phase_and_not_only_its_step() -> None:
     problem = "Evicted: The node was low on resource: memory."
     memory_step = build_memory_step()
-    ended = LoadResult("n1", Verdict.UNKNOWN, {}, (problem,))
+    ended = LoadResult("n1", Verdict.UNKNOWN, {}, (problem,), Termination.MEMORY_EVICTION)
     result = evaluate_phase(
         build_phase("memory", [replace(memory_step, results=(ended, memory_step.results[1]))], [build_latency_series()])
     )
@@ -144,7 +144,7 @@ def test_stopped_run_reports_only_the_stop() -> None:
 
 def test_oom_killed_load_is_unknown() -> None:
     memory_step = build_memory_step()
-    killed = LoadResult("n1", Verdict.UNKNOWN, {}, ("OOMKilled",))
+    killed = LoadResult("n1", Verdict.UNKNOWN, {}, ("OOMKilled",), Termination.OOM_KILL)
     result = evaluate_phase(
         build_phase(
             "memory", [replace(memory_step, results=(killed, memory_step.results[1]))], [build_latency_series()]

@@ -145,6 +145,15 @@ def test_pod_that_is_created_late_is_a_miss():
     assert "was not created within 5 s" in run.list_events(ev.LoadMissed)[0].detail
 
 
+@pytest.mark.parametrize(("reason", "is_margin"), [("Evicted", True), ("OutOfpods", False)])
+def test_eviction_of_a_starting_pod_bars_the_level(reason, is_margin):
+    run = PacedRun("pod_rate", ClusterModel(addresses=0))
+    run.run_until(lambda: run.list_objects("Pod"))
+    run.list_objects("Pod")[0]["status"] = {"phase": "Failed", "reason": reason}
+    (miss,) = run.run_to_end().list_events(ev.LoadMissed)
+    assert (miss.detail.endswith(reason), miss.is_margin) == (True, is_margin)
+
+
 def test_missing_image_is_no_miss():
     run = PacedRun("pod_rate", ClusterModel(addresses=0))
     run.run_until(lambda: run.list_objects("Pod"))
