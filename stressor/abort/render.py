@@ -158,7 +158,8 @@ class AbortSummary:
 
     `late_unix_s`: per host, until when late-starting load is killed (in the past if it is not). `fences`: fence
     commands to print. `unknown_run`: the requested run, if neither this machine nor any host knows it; a clean scan
-    then means nothing. `other_hosts`: the hosts of the cluster that are in no known run.
+    then means nothing. `other_hosts`: the hosts of the cluster that are in no known run. `has_stopped_run`: a
+    live run's guards acknowledged this abort's kill.
     """
 
     proofs: Mapping[str, HostProof]
@@ -171,6 +172,7 @@ class AbortSummary:
     unknown_run: str | None = None
     scope: AbortScope = field(default_factory=AbortScope)
     other_hosts: frozenset[str] = frozenset()
+    has_stopped_run: bool = False
 
     @property
     def unproven(self) -> tuple[HostProof, ...]:
@@ -261,7 +263,13 @@ def format_summary(summary: AbortSummary, column: int) -> Iterator[tuple[str, st
         yield from _format_late_killers(summary)
         yield NEXT, summary.retry_command
         return
-    verdict = f"STOPPED  {stopped} processes" if stopped else "CLEAN    nothing to stop"
+    if stopped:
+        verdict = f"STOPPED  {stopped} processes"
+    elif summary.has_stopped_run:
+        # The guards kill before a new connection can count the load.
+        verdict = "CLEAN    guards stopped the run"
+    else:
+        verdict = "CLEAN    nothing to stop"
     yield f"{verdict}; all {len(summary.proofs)} hosts proven clean", ""
     yield from _format_scope(summary)
     yield from _format_earlier_kills(summary)
@@ -382,6 +390,7 @@ class AbortResult:
     late_until_unix_s: float | None = None
     scope: AbortScope = field(default_factory=AbortScope)
     other_hosts: frozenset[str] = frozenset()
+    has_stopped_run: bool = False
 
 
 _OPTIONS_WITHOUT_VALUE = ("--", "--sudo", "--fence", "--fence-quorum")

@@ -74,4 +74,4 @@ def list_coverage_gaps(inventory: Inventory, *, has_preflight: bool = True) -> I
         if not has_preflight and is_assumed_member(host, inventory):
             gap = "the control-plane host may run etcd, and has no etcd_metrics_url"
         if gap:
-            yield f"{host.name}: {gap}; run stressor preflight to discover it, or {suggest_variables(host)}"
+            yield f"{host.name}: {gap}; run `stressor preflight` to discover it, or {suggest_variables(host)}"

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from statistics import median
 
+from stressor.common.signal_titles import SIGNAL_TITLES
 from stressor.common.text import format_signal_value
 from stressor.controller.election_timeout import compute_slow_fsync_s
 from stressor.controller.persistent import MonitorSet, PersistentMap
@@ -182,9 +183,10 @@ def check_margins(
 
 def _describe_margin(margin: MarginMonitor, value: float) -> str:
     gate = margin.monitor.gate
+    title = SIGNAL_TITLES.get(gate.signal, gate.signal)
     consequence = f"{margin.owner} stops the run" if margin.owner else "the search ends a step"
     return (
-        f"{gate.signal} at {margin.monitor.source} reached {format_signal_value(gate.signal, value)}, "
+        f"{title} on {margin.monitor.source} reached {format_signal_value(gate.signal, value)}, "
         f"and {consequence} {gate.comparison} {format_signal_value(gate.signal, margin.limit)}"
     )
 

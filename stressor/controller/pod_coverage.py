@@ -18,7 +18,7 @@ UIDS_LIMIT = 256
 """Pod UIDs per node. They travel as arguments of the kill command."""
 _NOT_LISTED = (
     "the guard never saw its load, and the API did not show whether its pod ran or kept its marks. "
-    "Check the node with crictl pods"
+    "Check the node with `crictl pods`"
 )
 
 

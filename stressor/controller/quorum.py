@@ -71,7 +71,12 @@ def assess_quorum(
         name for name in members if name not in (*lost, *silent) and get_fresh_sample(WAL_FSYNC_SIGNAL, name) is None
     ]
     needed = len(members) // 2 + 1
-    groups = ((lost, "without a leader"), (silent, "not responding"), (idle, "not completing writes"))
+    # A healthy member also writes nothing while its API servers are down.
+    groups = (
+        (lost, "without a leader"),
+        (silent, "not responding"),
+        (idle, "with a leader, but no recent write was seen"),
+    )
     reason = "; ".join(f"{', '.join(names)} {condition}" for names, condition in groups if names)
     if not members:
         return QuorumAssessment(QuorumStatus.UNKNOWN, "no etcd members are known")

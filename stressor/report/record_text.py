@@ -3,12 +3,12 @@
 from collections.abc import Callable, Mapping
 from types import MappingProxyType
 
-from stressor.common.text import format_compact
 from stressor.journal.records import JournalRecord, RecordKind
 from stressor.model import HostState
 from stressor.report.model import RecordData
 from stressor.report.records import get_mapping, get_text, parse_breach, parse_host_proof, parse_load_result, parse_step
 from stressor.report.request_lines import MISSES_TOPIC
+from stressor.report.signal_text import describe_breach
 
 
 def describe_record(record: JournalRecord) -> str | None:
@@ -24,10 +24,7 @@ def _describe_start(data: RecordData) -> str:
 
 def _describe_warning(data: RecordData) -> str:
     breach = parse_breach(get_mapping(data, "breach"))
-    if breach is None:
-        return "WARN"
-    limit = f"{breach.comparison} {format_compact(breach.limit)}"
-    return f"WARN {breach.signal} at {breach.source}: {format_compact(breach.value)} (limit: {limit})"
+    return "WARN" if breach is None else f"WARN {describe_breach(breach)}"
 
 
 def _describe_result(data: RecordData) -> str:

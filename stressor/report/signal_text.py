@@ -1,33 +1,10 @@
 """Signals and breaches in plain words, for readers who do not know the signals' names."""
 
+from stressor.common.signal_titles import SIGNAL_TITLES
 from stressor.common.text import format_compact, format_signal_value
 from stressor.common.units import format_duration
 from stressor.report.model import BreachFact, SlowFsyncFact
 
-SIGNAL_TITLES = {
-    "etcd_wal_fsync_slow_count": "Slow etcd fsyncs",
-    "etcd_wal_fsync_p99_s": "etcd fsync p99",
-    "etcd_wal_fsync_mean_s": "etcd mean fsync time",
-    "etcd_has_leader": "etcd has a leader",
-    "etcd_is_leader": "etcd member is the leader",
-    "etcd_leader_changes_count": "etcd leader changes",
-    "etcd_db_size_bytes": "etcd database size",
-    "apiserver_ready": "API server readiness",
-    "apiserver_readyz_s": "API server /readyz latency",
-    "apiserver_read_p50_s": "API server read p50",
-    "apiserver_read_p99_s": "API server read p99",
-    "apiserver_read_mean_s": "API server mean read time",
-    "apiserver_write_p50_s": "API server write p50",
-    "apiserver_write_p99_s": "API server write p99",
-    "apiserver_write_mean_s": "API server mean write time",
-    "apiserver_queue_wait_p99_s": "API server queue wait p99",
-    "apiserver_throttled_count": "Throttled API requests",
-    "psi_cpu_some_ratio": "CPU pressure (some)",
-    "psi_io_some_ratio": "I/O pressure (some)",
-    "psi_io_full_ratio": "I/O pressure (full)",
-    "psi_memory_some_ratio": "Memory pressure (some)",
-    "psi_memory_full_ratio": "Memory pressure (full)",
-}
 _COMPONENTS = (
     ("etcd_wal_fsync", "etcd's disk writes", "give etcd on {} its own disk and enough CPU, or lower the load"),
     ("etcd_", "etcd", "check etcd's log on {} for slow disk or network before you raise the load again"),

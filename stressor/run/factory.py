@@ -179,7 +179,7 @@ def build_components(
 
 
 def create_printer(request: RunRequest, clock: BootClock) -> ProgressPrinter:
-    return ProgressPrinter(clock.unix_s() - clock.now_s(), sys.stderr.isatty(), request.screen)
+    return ProgressPrinter(clock.unix_s() - clock.now_s(), sys.stderr.isatty(), request.screen, request.verbose)
 
 
 def _build_guard_pool(request: RunRequest, clock: BootClock, killer: SshKiller) -> GuardPool:

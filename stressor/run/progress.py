@@ -15,21 +15,23 @@ from stressor.abort.console import DRAIN_S, start_stream_writer
 from stressor.common.clock import Clock
 from stressor.common.log import TextStream
 from stressor.common.search_results import TrialPurpose
-from stressor.common.text import escape_to_ascii, format_elapsed, wrap_hanging
+from stressor.common.text import escape_to_ascii, format_elapsed, format_name_list, format_signal_value, wrap_hanging
 from stressor.common.units import format_duration, format_number
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.parts import expand_parts
 from stressor.controller.state import RunState, Stage
 from stressor.controller.thresholds import GateState, evaluate_gate
-from stressor.model import PROVEN, Breach, Verdict
+from stressor.controller.trip_reasons import describe_trip_reason
+from stressor.model import PROVEN, Breach, LoadResult, Verdict
+from stressor.report.model import BreachFact
 from stressor.report.search.progress import SearchTracker
+from stressor.report.signal_text import describe_breach, get_signal_title
 from stressor.run.pacing.slow_cleanup import has_paced_pods
 from stressor.workloads.registry import is_podless_step
 
-STATUS_INTERVAL_S = 5.0
+VERBOSE_STATUS_INTERVAL_S = 5.0
 LOG_STATUS_INTERVAL_S = 60.0
-"""Status interval outside a terminal once a stage has lasted this long, so that a soak does not flood a CI log."""
 LONG_STAGE_S, LONG_STATUS_INTERVAL_S = 600.0, 300.0
 """A stage of hours gets twelve lines an hour. Fewer could trip a CI job's timeout for missing output."""
 _FINAL_STAGES = frozenset({Stage.CLEANING, Stage.ENDED})
@@ -57,15 +59,23 @@ class NonBlockingStream:
 
 @dataclass(slots=True)
 class ProgressPrinter:
-    """Prints one line for each notable event or effect. Set `wrap_lines` for a terminal."""
+    """Prints one line for each notable event or effect. Set `wrap_lines` for a terminal.
+
+    `verbose` adds the routine events.
+    """
 
     anchor_unix_s: float
     wrap_lines: bool = False
     screen: TextStream = field(default_factory=lambda: sys.stderr)
+    verbose: bool = False
     muted: bool = False
     _stage: Stage | None = field(default=None, init=False)
     _status_s: float = field(default=0.0, init=False)
-    _printed_trips: set[str] = field(default_factory=set, init=False)
+    _printed_trips: set[tuple[str, str]] = field(default_factory=set, init=False)
+    _unproven_hosts: set[str] = field(default_factory=set, init=False)
+    """The hosts whose last printed proof was not clean."""
+    _last_step: int | None = field(default=None, init=False)
+    _steps_ended_early: set[int] = field(default_factory=set, init=False)
     _searches: SearchTracker = field(default_factory=SearchTracker, init=False)
 
     def print_line(self, at_s: float, text: str) -> None:
@@ -86,37 +96,67 @@ class ProgressPrinter:
 
     def leave_screen(self) -> None:
         """Stop printing. The run and its verification continue."""
-        self.print_line(0.0, "display closed; the abort continues, see stressor status")
+        self.print_line(0.0, "display closed; the abort continues, see `stressor status`")
         self.muted = True
 
     def print_warning(self, breach: Breach) -> None:
-        value = "no valid sample" if breach.value is None else format_number(breach.value, 4)
-        limit = f"{breach.gate.comparison} {format_number(breach.gate.limit)}"
-        self.print_line(breach.at_s, f"WARN   {breach.gate.signal} at {breach.source}: {value} ({limit})")
+        self.print_line(breach.at_s, f"WARN   {_format_breach(breach)}")
 
     def observe_event(self, state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
         """Print what changed with `event`."""
         if self._stage is None:
             self._searches.set_plan(state.plan)
-        text = None if self._is_routine_trial_event(state, event) else _format_event(event)
-        if isinstance(event, ev.CleanupDone) and not event.ok and state.stop is None and has_paced_pods(state.plan):
-            # Only the controller's short wait is over. `repeat_cleanup` waits longer, and prints the result.
-            text = "api    cleanup has not finished yet; a namespace that had many pods can take minutes to delete"
-        if text is not None and not self._is_redundant(state, event, text):
-            self.print_line(event.at_s, text)
+        self._print_event(state, event)
         for effect in effects:
             self._searches.apply_effect(effect, event.at_s)
-            line = _format_effect(effect)
-            if line is not None and not (isinstance(effect, fx.StartLoad) and self._is_later_trial(state)):
-                self.print_line(event.at_s, line)
-            if isinstance(effect, fx.RecordDecision) and effect.phase in self._searches.searches:
-                self._status_s = event.at_s
-                self._print_answer(effect, event.at_s)
+            if isinstance(effect, fx.RecordDecision):
+                self._print_decision(state, effect, event.at_s)
+            else:
+                self._print_effect(state, effect, event.at_s)
         self._print_stage(state, event.at_s)
 
     def observe_fact(self, step: int, topic: str, data: Mapping[str, object], at_s: float) -> None:
         """Keep what a search's answer needs. Any thread may call this."""
         self._searches.add_fact(step, topic, data, at_s)
+
+    def _print_event(self, state: RunState, event: ev.Event) -> None:
+        if not self.verbose and self._is_routine(state, event):
+            return
+        text = _format_event(event, verbose=self.verbose)
+        if isinstance(event, ev.CleanupDone) and not event.ok and state.stop is None and has_paced_pods(state.plan):
+            # Only the controller's short wait is over. `repeat_cleanup` waits longer, and prints the result.
+            text = "api    cleanup has not finished yet; a namespace that had many pods can take minutes to delete"
+        if text is None or self._is_redundant(state, event):
+            return
+        self.print_line(event.at_s, text)
+        if isinstance(event, ev.HostProven):
+            if event.proof.state in PROVEN:
+                self._unproven_hosts.discard(event.proof.host)
+            else:
+                self._unproven_hosts.add(event.proof.host)
+
+    def _print_effect(self, state: RunState, effect: fx.Effect, at_s: float) -> None:
+        if isinstance(effect, fx.EndStep):
+            self._steps_ended_early.add(effect.step)
+        if isinstance(effect, fx.StartLoad):
+            self._last_step = effect.step.index
+            if self._is_later_trial(state):
+                return
+        if line := _format_effect(effect):
+            self.print_line(at_s, line)
+
+    def _print_decision(self, state: RunState, decision: fx.RecordDecision, at_s: float) -> None:
+        phase = decision.phase
+        if phase in state.plan.ramps:
+            self.print_line(at_s, f"search {phase}: {decision.text}")
+        elif decision.stop is None or self._last_step not in self._steps_ended_early:
+            self.print_line(at_s, f"phase  {phase}: {decision.text}")
+        elif decision.dropped_steps:
+            # The END line has named the cause.
+            self.print_line(at_s, f"SKIP   the remaining steps of phase {phase}")
+        if phase in self._searches.searches:
+            self._status_s = at_s
+            self._print_answer(decision, at_s)
 
     def _print_answer(self, decision: fx.RecordDecision, at_s: float) -> None:
         """The answer is provisional: the report also checks the whole phase for gaps and outages."""
@@ -131,14 +171,36 @@ class ProgressPrinter:
         """After its first step, a search gets one line for each trial, which also names the next."""
         return self._is_searching(state) and state.step.is_spare
 
-    def _is_routine_trial_event(self, state: RunState, event: ev.Event) -> bool:
-        if not self._is_searching(state):
-            return False
-        if isinstance(event, ev.LoadFinished):
-            return event.result.verdict is Verdict.PASS or state.capacity.early_end_s is not None
-        return isinstance(event, ev.HostProven) and event.proof.state in PROVEN
+    def _is_routine(self, state: RunState, event: ev.Event) -> bool:
+        match event:
+            case ev.GuardArmed():
+                return True
+            case ev.GuardTripped():
+                # A guard reports the run's own kill as a trip.
+                return state.stop is not None and event.reason == state.stop.reason
+            case ev.HostProven():
+                # After a stop or a failed proof, the operator is waiting to read that the host is clean.
+                is_awaited = state.stop is not None or event.proof.host in self._unproven_hosts
+                return event.proof.state in PROVEN and not is_awaited
+            case ev.LoadFinished():
+                return self._is_routine_result(state, event)
+            case _:
+                return False
 
-    def _is_redundant(self, state: RunState, event: ev.Event, text: str) -> bool:
+    def _is_routine_result(self, state: RunState, event: ev.LoadFinished) -> bool:
+        result = event.result
+        if result.termination is not None:
+            return False
+        if result.verdict is Verdict.PASS:
+            return not result.problems or self._is_searching(state)
+        was_ended_early = event.step in self._steps_ended_early
+        if result.verdict is Verdict.FAIL:
+            # The trial's own line reports this failure.
+            return was_ended_early and self._is_searching(state)
+        # Load that stressor killed cannot give a result.
+        return was_ended_early or state.stop is not None
+
+    def _is_redundant(self, state: RunState, event: ev.Event) -> bool:
         """Whether a line would add nothing. A tripped guard repeats its trip on every heartbeat, and cleanup's extra
         kill trips every guard again after the load was proven dead."""
         # Use the stage in which the event arrived: the last proof of an abort ends that stage.
@@ -150,24 +212,25 @@ class ProgressPrinter:
             return not event.proof.survivors
         if not isinstance(event, ev.GuardTripped):
             return False
-        was_printed = text in self._printed_trips
-        self._printed_trips.add(text)
+        # One cause, such as a lost heartbeat, trips every guard.
+        trip = (event.host if self.verbose else "", event.reason)
+        was_printed = trip in self._printed_trips
+        self._printed_trips.add(trip)
         return was_printed
 
     def _is_status_due(self, state: RunState, at_s: float) -> bool:
-        if self._is_searching(state):
+        if self._is_searching(state) and not self.verbose:
             return at_s - self._status_s > LOG_STATUS_INTERVAL_S
         if at_s - state.stage_since_s > LONG_STAGE_S:
             return at_s - self._status_s > LONG_STATUS_INTERVAL_S
-        is_log = not self.wrap_lines and at_s - state.stage_since_s > LOG_STATUS_INTERVAL_S
-        return at_s - self._status_s > (LOG_STATUS_INTERVAL_S if is_log else STATUS_INTERVAL_S)
+        return at_s - self._status_s > (VERBOSE_STATUS_INTERVAL_S if self.verbose else LOG_STATUS_INTERVAL_S)
 
     def _print_stage(self, state: RunState, at_s: float) -> None:
         if state.stage is not self._stage:
             self._stage = state.stage
             self._status_s = at_s
             if state.stage is Stage.LOADING and not self._is_later_trial(state):
-                running = f"phase {state.step.phase} runs on {', '.join(state.seen)}"
+                running = f"phase {state.step.phase} runs on {format_name_list(sorted(state.seen))}"
                 self.print_line(at_s, f"LOAD   {running}{_format_progress(state, self._searches, at_s)}")
             if state.stage is Stage.ABORTING and state.arrivals_until_s is not None:
                 wait_s = max(0.0, state.arrivals_until_s - at_s)
@@ -220,13 +283,33 @@ def _describe_worst_gate(state: RunState, at_s: float) -> str:
     by_severity = (GateState.STALE, GateState.FIRING, GateState.PENDING)
     for gate_state in by_severity:
         for monitor in state.monitors:
-            if evaluate_gate(monitor, at_s) is gate_state:
-                value = "-" if monitor.value is None else format_number(monitor.value, 4)
-                return f"{monitor.gate.signal} at {monitor.source} {gate_state} ({value})"
-    return f"{len(state.monitors)} gates ok"
+            if evaluate_gate(monitor, at_s) is not gate_state:
+                continue
+            gate = monitor.gate
+            subject = f"{get_signal_title(gate.signal)} on {monitor.source}"
+            if gate_state is GateState.STALE:
+                return f"{subject}: no recent sample"
+            value, limit = format_signal_value(gate.signal, monitor.value), format_signal_value(gate.signal, gate.limit)
+            return f"{subject}: {value}, {gate.comparison} the limit of {limit}"
+    return "all gates ok" if state.monitors else "no active gate"
 
 
-def _format_event(event: ev.Event) -> str | None:
+def _format_breach(breach: Breach) -> str:
+    fact = BreachFact(
+        at_s=breach.at_s,
+        signal=breach.gate.signal,
+        source=breach.source,
+        value=breach.value,
+        comparison=breach.gate.comparison,
+        limit=breach.gate.limit,
+        since_s=breach.since_s,
+        stale=breach.stale,
+        action=breach.gate.action,
+    )
+    return describe_breach(fact)
+
+
+def _format_event(event: ev.Event, *, verbose: bool) -> str | None:
     match event:
         case ev.GuardArmed():
             return f"guard  {event.host} armed: {' '.join(event.facts)}"
@@ -235,20 +318,16 @@ def _format_event(event: ev.Event) -> str | None:
         case ev.GuardLost():
             return f"guard  {event.host} LOST: {event.reason}"
         case ev.GuardTripped():
-            return f"guard  {event.host} TRIPPED: {event.reason}"
+            return f"guard  {event.host} TRIPPED: {describe_trip_reason(event.reason)}"
         case ev.LoadFinished():
-            return f"result {event.result.node}: {event.result.verdict} {_format_metrics(event)}"
+            return _format_result(event.result, verbose=verbose)
         case ev.LeaderMoved():
             if not event.problem:
                 return f"leader {event.current} is etcd leader, confirmed by all members"
             current = f"leader is {event.current or 'unknown'}"
             return f"leader NOT moved to {event.to}: {event.problem}; {current}"
         case ev.HostProven():
-            proof = event.proof
-            took = "" if proof.took_s is None else f" in {format_duration(round(proof.took_s, 3))}"
-            route = " (new connection)" if event.over_new_connection else ""
-            count = f" {proof.stopped} processes" if proof.stopped else ""
-            return f"proof  {proof.host} {proof.state}{count}{took}{route} {proof.detail}".rstrip()
+            return _format_proof(event, verbose=verbose)
         case ev.StartDropped():
             return f"start  dropped: {event.reason}"
         case ev.CleanupDone():
@@ -257,9 +336,24 @@ def _format_event(event: ev.Event) -> str | None:
             return None
 
 
-def _format_metrics(event: ev.LoadFinished) -> str:
-    metrics = [f"{name}={format_number(value, 4)}" for name, value in event.result.metrics.items()]
-    return " ".join([*metrics[:4], *(f"({problem})" for problem in event.result.problems)])
+def _format_proof(event: ev.HostProven, *, verbose: bool) -> str:
+    proof = event.proof
+    took = "" if proof.took_s is None else f" in {format_duration(round(proof.took_s, 3))}"
+    route = " (new connection)" if event.over_new_connection else ""
+    count = f" {proof.stopped} process{'' if proof.stopped == 1 else 'es'}" if proof.stopped else ""
+    line = f"proof  {proof.host} {proof.state}{count}{took}{route}"
+    # A guard's clean proof only describes its scan. A new connection may also report a changed host key.
+    if proof.detail and (verbose or event.over_new_connection or proof.state not in PROVEN):
+        return f"{line}: {proof.detail}"
+    return line
+
+
+def _format_result(result: LoadResult, *, verbose: bool) -> str:
+    parts = [f"result {result.node}: {result.verdict}", *result.problems]
+    if verbose and result.metrics:
+        metrics = [f"{name}={format_number(value, 4)}" for name, value in result.metrics.items()]
+        parts.append(" ".join(metrics[:4]))
+    return "; ".join(parts)
 
 
 def _format_effect(effect: fx.Effect) -> str | None:
@@ -267,7 +361,7 @@ def _format_effect(effect: fx.Effect) -> str | None:
         case fx.StartLoad():
             step = effect.step
             jobs = sum(len(load.nodes) for load in expand_parts((step,)) if not is_podless_step(load))
-            size = f"{jobs} jobs" if jobs else "without pods"
+            size = f"{jobs} Job{'' if jobs == 1 else 's'}" if jobs else "without pods"
             return f"START  phase {step.phase} ({step.kind}), {size}"
         case fx.MoveLeader():
             return f"LEADER transferring etcd leadership to {effect.to}; no load pod is running"
@@ -275,12 +369,11 @@ def _format_effect(effect: fx.Effect) -> str | None:
             action = "killing" if effect.hosts else "draining"
             return f"END    {action} this step's load: {effect.reason}"
         case fx.StopLoad():
-            return f"ABORT  {effect.reason}: {effect.detail}"
+            detail = effect.detail if effect.breach is None else _format_breach(effect.breach)
+            return f"ABORT  {effect.reason}: {detail}"
         case fx.KillOverSsh():
             detail = effect.unseen_load or "no proof yet, killing over a new SSH connection"
             return f"abort  {effect.host}: {detail}"
-        case fx.RecordDecision():
-            return f"search {effect.phase}: {effect.text}"
         case fx.ExtendIdle():
             return f"wait   extending the {effect.period} to at most {effect.limit_s:g} s: {effect.reason}"
         case fx.RecordSilence():

@@ -96,6 +96,11 @@ def test_all_hosts_proven_reports_clean_or_stopped_count() -> None:
     assert make_summary(proofs=dead).code is ExitCode.PASS
 
 
+def test_abort_that_ended_a_live_run_does_not_say_nothing_to_stop() -> None:
+    summary = replace(make_summary("mgmt-1"), has_stopped_run=True)
+    assert "CLEAN    guards stopped the run; all 1 hosts proven clean" in render_lines(summary)
+
+
 def test_i5_unknown_run_is_not_reported_clean() -> None:
     never = replace(STATES["mgmt-1"], other_runs=("ra", "rb"))
     summary = make_summary(proofs={"mgmt-1": never}, unknown_run="rx")

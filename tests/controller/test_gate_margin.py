@@ -53,6 +53,6 @@ def test_election_before_the_step_is_not_blamed_on_it() -> None:
 def test_guard_limits_count_like_gates() -> None:
     limits = (TripLimit(Trip.PSI_MEMORY_FULL, 0.6, 30.0), TripLimit(Trip.ETCD_FSYNC, 0.5, 30.0))
     description = find_near_limit("psi_memory_full_ratio", [], 0.0, [0.4] * 8, limits=limits)
-    assert description == "psi_memory_full_ratio at cp reached 40 %, and the guard stops the run above 60 %"
+    assert description == "Memory pressure (full) on cp reached 40 %, and the guard stops the run above 60 %"
     assert not find_near_limit(FSYNC.signal, [], 0.0, [0.2], limits=limits)
     assert find_near_limit(FSYNC.signal, [], 0.0, [0.2], limits=limits, member_timeouts_s={"cp": 0.5})

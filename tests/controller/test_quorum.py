@@ -60,7 +60,8 @@ def test_i4_stale_samples_do_not_count() -> None:
 def test_quorum_is_unknown_if_writes_do_not_complete() -> None:
     newest = build_samples("n1", writes=False) | build_samples("n2", writes=False) | build_samples("n3")
     assessment = assess_quorum(MEMBERS, newest, PERIODS_S, END_S)
-    assert (assessment.quorum, assessment.reason) == (QuorumStatus.UNKNOWN, "n1, n2 not completing writes")
+    assert assessment.quorum is QuorumStatus.UNKNOWN
+    assert assessment.reason == "n1, n2 with a leader, but no recent write was seen"
 
 
 def test_i4_quorum_without_members_is_unknown() -> None:

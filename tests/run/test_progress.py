@@ -1,5 +1,6 @@
 """A run's progress lines: wrapped on a terminal, whole in a file, and always escaped."""
 
+import io
 import os
 import time
 from dataclasses import replace
@@ -7,17 +8,34 @@ from dataclasses import replace
 import pytest
 
 from stressor.common.text import WIDTH, format_elapsed
+from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.effects import SkipPhase
 from stressor.controller.machine import start_run
-from stressor.controller.state import Stage
-from stressor.model import HostProof, HostState, Survivor
+from stressor.controller.state import Stage, StopCause
+from stressor.lab.simulation.scenarios import make_step
+from stressor.model import (
+    Breach,
+    Comparison,
+    Gate,
+    HostProof,
+    HostState,
+    LoadResult,
+    RampStop,
+    RampStopReason,
+    StopReason,
+    Survivor,
+    Termination,
+    Verdict,
+)
 from stressor.run.progress import NonBlockingStream, ProgressPrinter, describe_late_load_killers
 from stressor.workloads.registry import TRAITS_BY_KIND
 from tests.abort.test_cli import open_blocked_output
 from tests.support.journals import PLAN
 
 FACTS = "cgroup=v1 kill=freezer shell=busybox deadman=read-t timer=ok oom=refused boot=18448.85"
+RUNNING = replace(start_run(PLAN, TRAITS_BY_KIND)[0], stage=Stage.COOLING)
+STOPPED = replace(RUNNING, stage=Stage.ABORTING, stop=StopCause(1.0, StopReason.OPERATOR, "Ctrl-C"))
 
 
 def capture_line(capsys: pytest.CaptureFixture[str], text: str, *, fold: bool) -> list[str]:
@@ -91,7 +109,7 @@ def test_late_load_killers_are_summarised() -> None:
 
 
 def test_status_shows_remaining_phase_and_run_time(capsys: pytest.CaptureFixture[str]) -> None:
-    printer = ProgressPrinter(0.0)
+    printer = ProgressPrinter(0.0, verbose=True)
     loading = replace(
         start_run(PLAN, TRAITS_BY_KIND)[0], stage=Stage.LOADING, stage_since_s=7.0, seen=frozenset({"n1"})
     )
@@ -99,7 +117,7 @@ def test_status_shows_remaining_phase_and_run_time(capsys: pytest.CaptureFixture
         printer.observe_event(loading, ev.Tick(at_s, 0.0), ())
     first, status = capsys.readouterr().err.splitlines()
     assert first.endswith("LOAD   phase disk runs on n1; step 1 of 1, 1:00 left in disk, 1:00 in total")
-    assert status.endswith("loading: 0 gates ok; step 1 of 1, 0:54 left in disk, 0:54 in total")
+    assert status.endswith("loading: no active gate; step 1 of 1, 0:54 left in disk, 0:54 in total")
     assert (format_elapsed(0.4), format_elapsed(59.6), format_elapsed(3787.0)) == ("0:00", "1:00", "1:03:07")
 
 
@@ -123,7 +141,7 @@ def test_final_proof_of_an_abort_is_printed(capsys: pytest.CaptureFixture[str]) 
     printer = ProgressPrinter(0.0)
     for stage, host in ((Stage.ABORTING, "n1"), (Stage.CLEANING, "n2")):
         proven = ev.HostProven(2.0, HostProof(host, HostState.CLEAN))
-        printer.observe_event(replace(start_run(PLAN, TRAITS_BY_KIND)[0], stage=stage), proven, ())
+        printer.observe_event(replace(STOPPED, stage=stage), proven, ())
     assert "proof  n2" in capsys.readouterr().err
 
 
@@ -133,3 +151,79 @@ def test_cleanup_is_reported_as_failed_only_if_no_longer_wait_follows(capsys, ki
     state = replace(start_run(PLAN, TRAITS_BY_KIND)[0], plan=plan, stage=Stage.ENDED)
     ProgressPrinter(0.0).observe_event(state, ev.CleanupDone(1.0, False, "LEFT   Namespace"), ())
     assert expected in capsys.readouterr().err
+
+
+def render_lines(*events, effects=(), state=RUNNING, verbose=False):
+    """Return the lines for `effects` and then for `events`, without their times."""
+    output = io.StringIO()
+    printer = ProgressPrinter(0.0, screen=output, verbose=verbose)
+    printer.observe_event(state, ev.Tick(0.0, 0.0), effects)
+    for event in events:
+        printer.observe_event(state, event, ())
+    return [line.split("s  ", 1)[1] for line in output.getvalue().splitlines()]
+
+
+CLEAN = ev.HostProven(2.0, HostProof("n1", HostState.CLEAN, detail="grep"))
+KILLED = LoadResult("n1", Verdict.UNKNOWN, problems=("exit code 137",))
+START = fx.StartLoad(make_step(kind="memory", phase="load", nodes=("n1",)), 0.0)
+END = fx.EndStep(0, ("n1",), "n1 ran out of memory")
+
+
+@pytest.mark.parametrize(
+    ("event", "line"),
+    [
+        (ev.GuardArmed(1.0, "n1", ("cgroup=v2",)), "guard  n1 armed: cgroup=v2"),
+        (CLEAN, "proof  n1 CLEAN: grep"),
+        (ev.LoadFinished(1.0, 0, LoadResult("n1", Verdict.PASS, {"wall_s": 5.0})), "result n1: pass; wall_s=5"),
+    ],
+)
+def test_routine_event_needs_verbose(event, line):
+    assert render_lines(event) == []
+    assert render_lines(event, verbose=True) == [line]
+
+
+def test_status_is_printed_once_a_minute():
+    assert len(render_lines(*(ev.Tick(float(second), 0.0) for second in range(130)))) == 2
+
+
+def test_clean_proof_is_printed_once_after_a_failed_one():
+    failed = ev.HostProven(1.0, HostProof("n1", HostState.UNVERIFIED, detail="answer-cut"))
+    assert render_lines(failed, CLEAN, CLEAN) == ["proof  n1 UNVERIFIED: answer-cut", "proof  n1 CLEAN"]
+
+
+def test_trips_are_printed_once_per_cause_and_lost_guards_always():
+    trips = [ev.GuardTripped(1.0, host, reason) for reason in ("operator", "beat") for host in ("n1", "n2")]
+    tripped, *lost = render_lines(*trips, ev.GuardLost(2.0, "n1", "eof"), ev.GuardLost(2.0, "n2", "eof"), state=STOPPED)
+    assert tripped.startswith("guard  n1 TRIPPED: beat (")
+    assert lost == ["guard  n1 LOST: eof", "guard  n2 LOST: eof"]
+
+
+def test_missing_result_is_printed_unless_stressor_killed_that_step():
+    finished, line = ev.LoadFinished(1.0, 0, KILLED), "result n1: unknown; exit code 137"
+    assert render_lines(finished, state=STOPPED) == []
+    assert line not in render_lines(finished, effects=(END,))
+    assert line in render_lines(replace(finished, step=1), effects=(END,))
+
+
+@pytest.mark.parametrize("changes", [{"verdict": Verdict.FAIL}, {"termination": Termination.OOM_KILL}])
+def test_i12_failure_or_oom_kill_is_printed_even_after_a_stop(changes):
+    assert len(render_lines(ev.LoadFinished(1.0, 0, replace(KILLED, **changes)), state=STOPPED)) == 1
+
+
+def test_phase_without_a_search_names_the_cause_of_its_end_once():
+    stop = RampStop(RampStopReason.OUT_OF_MEMORY, END.reason)
+    decision = fx.RecordDecision("load", f"the phase ends: {END.reason}", 1, stop)
+    assert render_lines(effects=(START, END, decision)) == [
+        "START  phase load (memory), 1 Job",
+        "END    killing this step's load: n1 ran out of memory",
+        "SKIP   the remaining steps of phase load",
+    ]
+    assert render_lines(effects=(START, decision))[1:] == ["phase  load: the phase ends: n1 ran out of memory"]
+
+
+def test_breach_is_described_in_words_with_its_limit(capsys):
+    breach = Breach(1.0, Gate("etcd_wal_fsync_p99_s", Comparison.ABOVE, 0.128), "cp", 0.246, 0.0)
+    text = "etcd fsync p99 on cp reached 246 ms, above the limit of 128 ms"
+    assert render_lines(effects=(fx.StopLoad(StopReason.THRESHOLD, "", breach),)) == [f"ABORT  threshold: {text}"]
+    ProgressPrinter(0.0).print_warning(breach)
+    assert capsys.readouterr().err.endswith(f"WARN   {text}\n")

@@ -18,7 +18,7 @@ from stressor.lab.simulation.cluster import SimCluster
 from stressor.lab.simulation.incident import to_journal_records
 from stressor.lab.simulation.latency import LatencyModel, count_busy_cores
 from stressor.lab.simulation.scenarios import FSYNC_GATE
-from stressor.model import Extension, LoadResult, Phase, RampStopReason, Verdict
+from stressor.model import Extension, LoadResult, Phase, RampStopReason, Termination, Verdict
 from stressor.report.builder import build_report
 from stressor.report.phases import collect_evidence, evaluate_phases
 from stressor.report.status import render_status_text
@@ -134,7 +134,7 @@ def test_ramp_stops_before_a_gate_and_the_capacity_says_so() -> None:
     result = evaluate_first_phase(sim)
     assert result.capacity is not None
     assert (result.capacity.carried, result.capacity.exceeded) == (2.0, None)
-    assert "stopped before a gate: at 2 cores, fsync_p99_s at cp reached 80 ms" in result.capacity.limited_by
+    assert "stopped before a gate: at 2 cores, fsync_p99_s on cp reached 80 ms" in result.capacity.limited_by
     assert [finding.code for finding in result.findings].count("ramp-stopped-early") == 1
 
 
@@ -147,7 +147,7 @@ def test_i3_nothing_is_refined_after_a_breach() -> None:
     "result",
     [
         LoadResult("cp", Verdict.FAIL),
-        LoadResult("cp", Verdict.UNKNOWN, problems=("OOMKilled",)),
+        LoadResult("cp", Verdict.UNKNOWN, termination=Termination.OOM_KILL),
         LoadResult("cp", Verdict.UNKNOWN, {"pods_not_started_count": 3.0}),
     ],
 )
@@ -217,11 +217,13 @@ def test_only_undecided_written_steps_are_repeated_and_none_without_an_extension
 
 def test_progress_status_and_screen_count_only_the_steps_that_can_still_run() -> None:
     sim = simulate(RAMP_PHASE, make_cpu_phase("later"), limit_cores=2.0, fsync_s=0.08)
-    printer, (state, _) = ProgressPrinter(0.0, screen=(output := io.StringIO())), start_run(sim.plan, TRAITS_BY_KIND)
+    output = io.StringIO()
+    printer = ProgressPrinter(0.0, screen=output, verbose=True)
+    state, _ = start_run(sim.plan, TRAITS_BY_KIND)
     for event in list_items(sim, ev.Event):
         state, effects = handle_event(state, event)
         printer.observe_event(state, event, effects)
-    for text in ("step 2 of at most 11", "cooling: 1 gates ok; step 2 of 3", "step 3 of 3", "rising to 2 cores"):
+    for text in ("step 2 of at most 11", "cooling: all gates ok; step 2 of 3", "step 3 of 3", "rising to 2 cores"):
         assert text in output.getvalue()
     journal, dashboard = to_journal(sim), DashboardState()
     assert "3 of 3 later" in render_status_text(build_report(journal), 0.0)

@@ -55,6 +55,6 @@ def format_preview(cluster: str, entry: RunEntry, objects: Sequence[str], *, as_
 def format_suspension(cluster: str, run: str, jobs: Sequence[str], pods: Sequence[str], *, as_json: bool) -> str:
     """The verdict is unknown, because suspended Jobs do not prove that load has stopped."""
     if not as_json:
-        return f"{len(jobs)} jobs suspended, {len(pods)} pods deleted\n"
+        return f"Jobs suspended: {len(jobs)}; pods deleted: {len(pods)}\n"
     data = {"cluster": cluster, "run": run, "suspended": jobs, "pods_deleted": pods}
     return render_json_document("unknown", ExitCode.PASS, f"stressor abort --cluster {cluster} --run {run}", data)
