@@ -68,6 +68,7 @@ class RecordKind(StrEnum):
     VERDICT = "note.Verdict"
     CLEANUP_REPEATED = "note.CleanupRepeated"
     HOST_UPTIME = "note.HostUptime"
+    HOSTS_VERIFIED = "note.HostsVerified"
     RECOVERY_BEGUN = "note.RecoveryBegun"
     RECOVERY_MESSAGE = "note.RecoveryTold"
     RECOVERY_ENDED = "note.RecoveryEnded"

@@ -85,16 +85,10 @@ def resume_from_report(
     return restrict_to_phases(_apply_soak_levels(source, continued.sustained), selected), continued
 
 
-def build_resume_command(run: str, source: PlanSource, notify: str | None = None) -> str:
-    """Return the command that runs the phases deferred by `run`, or ""."""
+def _build_deferred_plan_command(run: str, source: PlanSource) -> str:
+    """Return the command that plans the phases which a saved plan deferred, or ""."""
     if not source.plan.deferred:
         return ""
-    if not source.is_saved_plan:
-        # --phases stays: the cluster may lack the hosts for the phases that it left out.
-        args = build_plan_args(source)
-        if notify is not None:
-            args += ("--notify", notify)
-        return shlex.join(("stressor", "run", source.path, *args, "--resume", run))
     deferred = tuple(phase.name for phase in source.plan.deferred)
     args = build_plan_args(replace(source, phases=deferred, levels_from=(run,)))
     return shlex.join(("stressor", "plan", source.phasefile, *args))
@@ -116,7 +110,7 @@ def _restrict_to_saved_steps(run: str, source: PlanSource, remaining: tuple[str,
     text = f"{source.path} has no steps for {', '.join(name for name in remaining if name not in saved)}"
     if not saved:
         raise Refused(
-            f"REFUSED: {text}. Nothing was started.\n  -> {build_resume_command(run, source)}",
+            f"REFUSED: {text}. Nothing was started.\n  -> {_build_deferred_plan_command(run, source)}",
             code="resume-needs-new-plan",
         )
     note = f"{text}: plan them afterwards with --phases and --levels-from"

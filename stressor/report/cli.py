@@ -35,9 +35,10 @@ def report_command(ctx: click.Context, run: str | None, output: str, verbose: bo
     from stressor.report.markdown import render_markdown_report
     from stressor.report.screen import render_screen_report
     from stressor.report.text import render_text_report
-    from stressor.state.lookup import find_journal
+    from stressor.state.lookup import find_journal, format_run_argument
 
-    journal = read_journal(find_journal(run))
+    path = find_journal(run)
+    journal = read_journal(path)
     if output == "html":
         # Imported lazily, so that the JSON report at the end of a run starts quickly.
         from stressor.report.html.render import render_html_report
@@ -51,9 +52,9 @@ def report_command(ctx: click.Context, run: str | None, output: str, verbose: bo
     if output in renderers:
         text = renderers[output](report)
     elif has_details:
-        text = render_text_report(report, get_table_width(output))
+        text = render_text_report(report, get_table_width(output), format_run_argument(path))
     else:
-        text = render_screen_report(report)
+        text = render_screen_report(report, format_run_argument(path))
     click.echo(text, nl=False)
 
 

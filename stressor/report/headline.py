@@ -4,11 +4,11 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from stressor.common.results import PhaseResult
-from stressor.common.text import format_name_list
+from stressor.common.text import format_name_list, format_timestamp
 from stressor.common.units import format_duration
 from stressor.common.verdict import exit_code_to_verdict
 from stressor.controller.effects import Finish
-from stressor.errors import COMPLETED_CODES, ExitCode
+from stressor.errors import COMPLETED_CODES, NOT_STARTED_CODES, ExitCode
 from stressor.model import OperatorStop, StopReason, Verdict
 from stressor.report.capacity import (
     build_capacity_lines,
@@ -34,6 +34,7 @@ _TITLES = {
     Outcome.NO_LOAD: "No load was started",
 }
 _OPERATOR_TITLE = "Stopped by the operator"
+_VERIFIED_TITLE = "The run ended without proof that its load was dead"
 _OUTCOMES_BY_REASON: dict[str, Outcome] = {
     **dict.fromkeys((StopReason.OPERATOR, StopReason.TERMINATED, StopReason.ABORTED_ELSEWHERE), Outcome.ABORTED),
     **dict.fromkeys((StopReason.START_FAILED, StopReason.LEFTOVERS, StopReason.INTERNAL), Outcome.ERROR),
@@ -73,9 +74,10 @@ def _build_answers(report: RunReport, phases: Sequence[PhaseResult]) -> Headline
     measured = [phase for phase in phases if _has_result(phase)]
     bottleneck, fixes = _explain_breach(report)
     operator_stop = classify_operator_stop(report)
+    title = _TITLES[outcome] if report.verified_unix_s is None else _VERIFIED_TITLE
     return Headline(
         outcome,
-        _TITLES[outcome] if operator_stop is None else _OPERATOR_TITLE,
+        title if operator_stop is None else _OPERATOR_TITLE,
         tuple(_describe_end(report, outcome)),
         build_capacity_lines(measured),
         bottleneck or (find_first_bottleneck(measured) if measured else ""),
@@ -84,23 +86,23 @@ def _build_answers(report: RunReport, phases: Sequence[PhaseResult]) -> Headline
     )
 
 
-def build_brief_headline(finish: Finish) -> Headline | None:
-    """Say what the run's end alone proves, for when the journal is not read. None if that is nothing."""
-    if finish.exit_code == ExitCode.NOT_PROVEN_DEAD:
-        outcome = Outcome.NOT_PROVEN_DEAD
-        return Headline(outcome, _TITLES[outcome], ("Not every host is proven free of load. Abort it now.",))
-    if finish.by_operator:
-        caveat = "The phases were not evaluated here. The report shows whether one failed before the stop."
+def build_brief_headline(finish: Finish) -> Headline:
+    """Say what the run's end alone proves, for when the journal is not read."""
+    outcomes: dict[int, Outcome] = {
+        **dict.fromkeys(COMPLETED_CODES, Outcome.COMPLETED),
+        **dict.fromkeys(NOT_STARTED_CODES, Outcome.NO_LOAD),
+        ExitCode.NOT_PROVEN_DEAD: Outcome.NOT_PROVEN_DEAD,
+        ExitCode.BREACH: Outcome.STOPPED_SAFELY,
+        ExitCode.INTERRUPTED: Outcome.ABORTED,
+        ExitCode.TERMINATED: Outcome.ABORTED,
+    }
+    outcome = outcomes.get(finish.exit_code, Outcome.ERROR)
+    caveat = (
+        "The phases were not evaluated here. The report shows whether one failed, and whether etcd kept its leader."
+    )
+    if finish.by_operator and outcome is not Outcome.NOT_PROVEN_DEAD:
         return Headline(Outcome.ABORTED, _OPERATOR_TITLE, (caveat,), operator_stop=OperatorStop.STOPPED)
-    if finish.exit_code in (ExitCode.INTERRUPTED, ExitCode.TERMINATED):
-        return Headline(Outcome.ABORTED, _TITLES[Outcome.ABORTED], ("The phases were not evaluated here.",))
-    if finish.exit_code == ExitCode.BREACH:
-        sentences = (
-            "The load was proven dead on every guarded host.",
-            "The report shows whether etcd kept its leader.",
-        )
-        return Headline(Outcome.STOPPED_SAFELY, _TITLES[Outcome.STOPPED_SAFELY], sentences)
-    return None
+    return Headline(outcome, _TITLES.get(outcome, ""), () if outcome is Outcome.NO_LOAD else (caveat,))
 
 
 def get_headline_tone(headline: Headline, exit_code: int | None) -> Verdict:
@@ -111,9 +113,8 @@ def get_headline_tone(headline: Headline, exit_code: int | None) -> Verdict:
 
 
 def _classify_run(report: RunReport) -> Outcome:
-    has_started = any(not step.never_started for step in report.steps)
-    is_proven = bool(report.proofs) and all(proof.proven for proof in report.proofs)
-    if report.exit_code == ExitCode.NOT_PROVEN_DEAD or (has_started and not is_proven):
+    has_started = report.has_started_load
+    if report.has_unproven_load:
         return Outcome.NOT_PROVEN_DEAD
     if report.stop is not None and has_started:
         if report.stop.is_automatic:
@@ -157,17 +158,18 @@ def _explain_breach(report: RunReport) -> tuple[str, tuple[Fix, ...]]:
 
 def _describe_end(report: RunReport, outcome: Outcome) -> Iterator[str]:
     stop = report.stop
-    if outcome is Outcome.NOT_PROVEN_DEAD:
+    if report.verified_unix_s is not None:
+        yield f"{describe_later_proof(report)}."
+    elif outcome is Outcome.NOT_PROVEN_DEAD:
         hosts = format_name_list(proof.host for proof in report.proofs if not proof.proven) or "every host"
         yield f"There is no proof that the load is dead on {hosts}."
     if stop is None:
         if report.exit_code is None:
             yield "The run's process was killed or is still running."
         elif report.summary:
-            yield _to_sentence(report.summary)
+            yield describe_cause(report)
         return
-    breach = get_breach(stop)
-    yield _to_sentence(describe_breach(breach, stop.slow_fsync) if breach else stop.detail or stop.reason)
+    yield describe_cause(report)
     if outcome is Outcome.ABORTED:
         yield from describe_earlier_problems(report)
     if outcome not in (Outcome.NOT_PROVEN_DEAD, Outcome.NO_LOAD, Outcome.UNFINISHED):
@@ -175,16 +177,39 @@ def _describe_end(report: RunReport, outcome: Outcome) -> Iterator[str]:
     if report.recovery is not None:
         result = f" Recovery: {report.recovery.verdict}." if report.recovery.verdict else ""
         yield f"etcd's quorum at the end of the run: {report.recovery.quorum or 'unknown'}.{result}"
+    yield from describe_leader(report, stop)
+
+
+def describe_cause(report: RunReport) -> str:
+    """Say in a sentence why a run ended early."""
+    stop, breach = report.stop, get_breach(report.stop)
+    if stop is None:
+        return _to_sentence(report.summary)
+    return _to_sentence(describe_breach(breach, stop.slow_fsync) if breach else stop.detail or stop.reason)
+
+
+def describe_later_proof(report: RunReport) -> str:
+    return (
+        f"`stressor cleanup` proved this run's load dead on all its hosts at {format_timestamp(report.verified_unix_s)}"
+    )
+
+
+def describe_leader(report: RunReport, stop: StopFact) -> Iterator[str]:
     if report.recovery is None or stop.leader in (LeaderOutcome.LOST, LeaderOutcome.CHANGED):
         yield _LEADER_SENTENCES[stop.leader]
 
 
 def _describe_proof(stop: StopFact, host_count: int) -> str:
     hosts = "its host" if host_count == 1 else f"the run's {host_count} hosts"
-    if stop.last_proven_s is None:
-        return f"The load was proven dead on {hosts}."
+    return f"The load was proven dead on {hosts}{describe_proof_delay(stop)}."
+
+
+def describe_proof_delay(stop: StopFact | None) -> str:
+    """Return how soon the last proof followed the stop, as the end of a sentence; "" if that is unknown."""
+    if stop is None or stop.last_proven_s is None:
+        return ""
     from_s, event = (stop.ordered_s, "the stop") if stop.sample_s is None else (stop.sample_s, "the breach was seen")
-    return f"The load was proven dead on {hosts} {format_duration(stop.last_proven_s - from_s)} after {event}."
+    return f" {format_duration(stop.last_proven_s - from_s)} after {event}"
 
 
 def _to_sentence(text: str) -> str:

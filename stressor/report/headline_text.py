@@ -1,9 +1,8 @@
 """The headline as terminal text."""
 
-import math
 from collections.abc import Iterable, Iterator, Sequence
 
-from stressor.common.text import escape_to_ascii, format_item, format_row, wrap_command, wrap_hanging
+from stressor.common.text import escape_to_ascii, format_command, format_item, format_row, wrap_hanging
 from stressor.model import Verdict
 from stressor.report.model import CapacityLine, Fix, Headline
 from stressor.report.scorecard import MAX_FINDING_LINES, truncate_lines
@@ -11,22 +10,11 @@ from stressor.report.scorecard import MAX_FINDING_LINES, truncate_lines
 _RESOURCE_WIDTH = 11
 
 
-def render_headline(headline: Headline, max_lines: float = math.inf) -> list[str]:
-    """Render the title and its sentences, then the misses, the answers, the bottleneck and the fixes.
-
-    A capacity run's later fixes are left out to fit `max_lines`.
-    """
-    fix_count = len(headline.fixes)
-    while True:
-        lines = list(_render_headline_lines(headline, fix_count))
-        if not headline.is_capacity or len(lines) <= max_lines or fix_count <= 1:
-            return lines
-        fix_count -= 1
-
-
-def _render_headline_lines(headline: Headline, fix_count: int) -> Iterator[str]:
+def render_headline(headline: Headline) -> Iterator[str]:
+    """Render the title and its sentences, then the misses, the answers, the bottleneck and the fixes."""
     yield f"{headline.heading}."
-    yield from render_cluster_limit(headline)
+    if headline.is_capacity:
+        yield from wrap_hanging(headline.bottleneck, 0)
     for sentence in headline.sentences:
         yield from wrap_hanging(sentence, 0)
     yield from render_rows("MISSED", headline.misses)
@@ -38,15 +26,14 @@ def _render_headline_lines(headline: Headline, fix_count: int) -> Iterator[str]:
         else:
             yield from format_row("" if index else "ANSWER", format_capacity(line))
     yield from render_limits(headline.limits)
-    yield from render_search_checks(headline)
+    yield from render_rows("SEARCH", [headline.expected_misses])
+    yield from render_rows("IDLE", [headline.idle])
     yield from render_rows("SAFETY", [headline.safety])
     yield from render_rows("SOAK", headline.soak)
     if headline.bottleneck and not headline.is_soak and not headline.is_capacity:
         yield from format_row("LIMIT", f"first bottleneck: {headline.bottleneck}")
-    for number, fix in enumerate(headline.fixes[:fix_count], 1):
+    for number, fix in enumerate(headline.fixes, 1):
         yield from render_fix(number, fix)
-    if fix_count < len(headline.fixes):
-        yield from format_row("", f"{len(headline.fixes) - fix_count} more to fix in the report")
 
 
 def render_resource(line: CapacityLine) -> list[str]:
@@ -66,20 +53,12 @@ def render_resource(line: CapacityLine) -> list[str]:
     return lines
 
 
-def render_cluster_limit(headline: Headline) -> list[str]:
-    return wrap_hanging(headline.bottleneck, 0) if headline.is_capacity and headline.bottleneck else []
-
-
 def render_limits(texts: Sequence[str]) -> list[str]:
     """Render each limit whole: a message from Kubernetes has its cause at the end."""
     lines: list[str] = []
     for text in texts:
         lines += format_row("" if lines else "LIMIT", text)
     return lines
-
-
-def render_search_checks(headline: Headline) -> list[str]:
-    return [*render_rows("SEARCH", [headline.expected_misses]), *render_rows("IDLE", [headline.idle])]
 
 
 def render_rows(label: str, texts: Iterable[str], max_lines: int = MAX_FINDING_LINES) -> list[str]:
@@ -95,7 +74,7 @@ def render_fix(number: int, fix: Fix) -> Iterator[str]:
     if fix.problem and fix.action:
         yield from truncate_lines(format_item(f"-> {fix.action}", 10))
     if fix.command:
-        yield from wrap_command(fix.command, indent=13)
+        yield format_command(fix.command, indent=13)
 
 
 def format_capacity(line: CapacityLine) -> str:

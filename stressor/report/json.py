@@ -16,6 +16,9 @@ def render_json_report(report: RunReport) -> str:
     """
     fields = encode_value(report)
     assert isinstance(fields, dict)
+    # JSON has these in `next_command` and `summary`.
+    for name in ("next_action", "leader_note"):
+        fields.pop(name, None)
     first = ("verdict", "exit_code", "next_command")
     head = {"schema_version": SCHEMA_VERSION, **{name: fields.pop(name) for name in first}}
     document = {**head, "headline": encode_value(build_headline(report)), **fields}

@@ -5,9 +5,9 @@ not follow a change to today's messages.
 """
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
-from stressor.model import AcceptedFailure
+from stressor.model import AcceptedFailure, Termination
 
 _STORAGE_OVERRIDE = re.compile(r"; (allowed (?:because the inventory says|by the operator:) .*)", re.DOTALL)
 _ACCEPTED_FAILURE = re.compile(r"\S+: (?P<check>\S+): .*?; accepted: (?P<reason>.*)")
@@ -53,3 +53,13 @@ def parse_probe_error(note: str) -> tuple[str, str] | None:
     """Return the server and its `ProbeWindow.first_error`, or None for any other note."""
     match = _PROBE_ERROR.search(note)
     return (match["server"], match["error"]) if match else None
+
+
+def parse_termination(problems: Sequence[str]) -> Termination | None:
+    """Return `LoadResult.termination` from the result's problems."""
+    evictions = [problem for problem in problems if "Evicted" in problem]
+    if any("memory" in problem for problem in evictions):
+        return Termination.MEMORY_EVICTION
+    if any("OOMKilled" in problem for problem in problems):
+        return Termination.OOM_KILL
+    return Termination.OTHER_EVICTION if evictions else None

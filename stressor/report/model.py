@@ -11,6 +11,7 @@ from stressor import wire
 from stressor.common.phase_change import PhaseChange
 from stressor.common.results import PhaseResult
 from stressor.controller.dependencies import ResumedRun
+from stressor.errors import ExitCode
 from stressor.model import PROVEN, AcceptedFailure, ExcludedNode, HostState, OperatorStop, Verdict
 
 RecordData = Mapping[str, object]
@@ -280,9 +281,22 @@ class IdleFsyncFact:
     slow_count: int = 0
 
 
+class NextAction(StrEnum):
+    """What the operator should do after a run."""
+
+    ABORT = "abort"
+    RECOVER = "recover"
+    RESUME = "resume"
+    CLEAN_UP = "clean_up"
+    PLAN_DEFERRED = "plan_deferred"
+    DIAGNOSE = "diagnose"
+    REPEAT_SEARCH = "repeat_search"
+    REPORT = "report"
+
+
 @wire.names(
     renamed={"user": "who", "is_truncated": "cut", "manual_abort_commands": "by_hand"},
-    optional=["search_status", "is_saved_plan", "idle_fsyncs"],
+    optional=["search_status", "is_saved_plan", "idle_fsyncs", "next_action", "leader_note", "verified_unix_s"],
 )
 @dataclass(frozen=True, slots=True)
 class RunReport:
@@ -292,7 +306,8 @@ class RunReport:
     `manual_abort_commands` has, for each route, an abort command that needs no files. `continued` is the run that this
     one resumes. `search_status` has a line for each capacity search that an unfinished run has begun.
     `is_saved_plan`: the run was started from a saved plan, which takes no --set.
-    Only a capacity run has `idle_fsyncs`.
+    Only a capacity run has `idle_fsyncs`. `leader_note` says who leads etcd, if the run moved the leader and not back.
+    `verified_unix_s` is when `stressor cleanup` proved every host free of load, after a run that could not.
     """
 
     run: str
@@ -326,6 +341,19 @@ class RunReport:
     search_status: tuple[str, ...] = ()
     is_saved_plan: bool = False
     idle_fsyncs: tuple[IdleFsyncFact, ...] = ()
+    next_action: NextAction = NextAction.REPORT
+    leader_note: str = ""
+    verified_unix_s: float | None = None
+
+    @property
+    def has_started_load(self) -> bool:
+        return any(not step.never_started for step in self.steps)
+
+    @property
+    def has_unproven_load(self) -> bool:
+        """Whether the run itself lacks the proof that its load is dead (I5)."""
+        is_proven = bool(self.proofs) and all(proof.proven for proof in self.proofs)
+        return self.exit_code == ExitCode.NOT_PROVEN_DEAD or (self.has_started_load and not is_proven)
 
 
 class Outcome(StrEnum):

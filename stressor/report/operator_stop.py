@@ -29,12 +29,16 @@ def format_run_verdict(report: RunReport) -> str:
 
 def describe_earlier_problems(report: RunReport) -> Iterator[str]:
     """Yield a sentence for the failed phases, and one for the gates that fired without stopping the run."""
-    failed_phases = _list_failed_phases(report)
-    if failed_phases:
-        yield f"Phases that failed before the stop: {format_name_list(failed_phases)}."
+    yield from describe_failed_phases(report)
     gates = dict.fromkeys(f"{breach.signal} at {breach.source}" for breach in report.warnings)
     if gates:
         yield f"Warning gates that fired before the stop: {format_name_list(gates)}."
+
+
+def describe_failed_phases(report: RunReport) -> Iterator[str]:
+    failed_phases = _list_failed_phases(report)
+    if failed_phases:
+        yield f"Phases that failed before the stop: {format_name_list(failed_phases)}."
 
 
 def _list_failed_phases(report: RunReport) -> list[str]:

@@ -198,8 +198,9 @@ class _EvidenceBuilder:
         index = records.get_int(record.data, "step")
         if index is None or index not in self.steps:
             return
-        fact = records.parse_load_result(records.get_mapping(record.data, "result"))
-        result = LoadResult(fact.node, fact.verdict, fact.metrics, fact.problems)
+        data = records.get_mapping(record.data, "result")
+        fact = records.parse_load_result(data)
+        result = LoadResult(fact.node, fact.verdict, fact.metrics, fact.problems, records.parse_termination(data))
         if not is_part_source(result.node):
             self._end_step(index, record.t)
         step = self.steps[index]

@@ -39,6 +39,7 @@ from stressor.model import (
     Plan,
     Step,
     StepPart,
+    Termination,
     UnmeasuredPhase,
     Verdict,
 )
@@ -130,6 +131,13 @@ def parse_load_result(data: RecordData) -> ResultFact:
         metrics={name: value for name, value in values.items() if value is not None},
         problems=get_texts(data, "problems"),
     )
+
+
+def parse_termination(result: RecordData) -> Termination | None:
+    value = get_text(result, "termination")
+    if value in tuple(Termination):
+        return Termination(value)
+    return legacy_text.parse_termination(get_texts(result, "problems"))
 
 
 def parse_host_proof(data: RecordData, at_s: float, via_new_connection: bool) -> ProofFact:

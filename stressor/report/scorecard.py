@@ -1,11 +1,11 @@
 """The scorecard: one table of phases, the findings, and the rules that were broken or overridden."""
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 
 from stressor.common.results import Finding, PhaseResult
 from stressor.common.table import render_table
-from stressor.common.text import WIDTH, escape_to_ascii, format_item, format_row, wrap_command
+from stressor.common.text import WIDTH, escape_to_ascii, format_command, format_item, format_row
 from stressor.model import Verdict
 from stressor.report.model import RunReport
 from stressor.report.phase_progress import is_phase_pending, list_inherited_phases
@@ -14,8 +14,6 @@ from stressor.report.resume_command import build_resume_command
 SCORECARD_COLUMNS = ("phase", "measured", "limit", "verdict", "bottleneck", "confidence")
 SEVERITY_LABELS = {Verdict.FAIL: "FAIL", Verdict.UNKNOWN: "UNKNOWN", Verdict.PASS: "note"}
 """The worst first."""
-MAX_SUMMARY_FINDINGS = 3
-"""More would push the verdict off a phone screen."""
 MAX_FINDING_LINES = 4
 """For a finding and for its advice. The phase's details have the full text."""
 
@@ -37,22 +35,6 @@ def render_scorecard(report: RunReport, width: float = WIDTH) -> Iterator[str]:
         yield "RULES BROKEN OR OVERRIDDEN"
     for rule in rules:
         yield from format_item(rule)
-
-
-def render_short_scorecard(phases: Sequence[PhaseResult]) -> Iterator[str]:
-    """Render a line per phase and the worst findings, for the end of a run."""
-    yield from render_phase_lines(phases)
-    failures = [entry for entry in rank_findings(phases) if entry[1].severity is Verdict.FAIL]
-    first = dict(reversed(failures))
-    shown_phases = list(dict.fromkeys(phase for phase, _ in failures))[:MAX_SUMMARY_FINDINGS]
-    for phase in shown_phases:
-        yield from _render_finding(phase, first[phase])
-    if len(failures) > len(shown_phases):
-        yield from format_row("", f"{len(failures) - len(shown_phases)} more FAIL findings are in the report")
-
-
-def render_phase_lines(phases: Iterable[PhaseResult]) -> list[str]:
-    return render_table(("", "", ""), [(p.phase, p.verdict.upper(), p.measured) for p in phases])
 
 
 def list_all_phases(report: RunReport) -> tuple[PhaseResult, ...]:
@@ -155,7 +137,7 @@ def _render_finding(phase: str, finding: Finding) -> Iterator[str]:
     if finding.advice:
         yield from truncate_lines(format_item(f"-> {finding.advice}", 10))
     if finding.command:
-        yield from wrap_command(finding.command, indent=13)
+        yield format_command(finding.command, indent=13)
 
 
 def truncate_lines(lines: list[str], limit: int = MAX_FINDING_LINES) -> list[str]:
@@ -164,4 +146,6 @@ def truncate_lines(lines: list[str], limit: int = MAX_FINDING_LINES) -> list[str
         return lines
     *first_lines, last = lines[:limit]
     shortened = last if len(last) <= WIDTH - 4 else last[: WIDTH - 3].rpartition(" ")[0]
+    if shortened.count("`") % 2:
+        shortened = last  # A part of a command could be pasted and run.
     return [*first_lines, f"{shortened} ..."]

@@ -1,10 +1,11 @@
-"""The default text report, which fits one screen: verdict, answers, what went wrong and when, safety, next step.
+"""The summary of `run`, `watch` and `report`, on one screen: verdict, answers, what went wrong, safety, next step.
 
 Lists are shortened until the report fits, and say how much they leave out. Overrides and unproven hosts are the last
 to be shortened (I12). If that is not enough, the longest rows lose their last lines. No row is dropped.
 Only the causes of a capacity run's limits are never shortened, and may add lines.
 """
 
+import shlex
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
@@ -12,30 +13,30 @@ from functools import partial
 
 from stressor.common.results import PhaseResult
 from stressor.common.text import (
-    escape_to_ascii,
+    NextStep,
     format_name_list,
+    format_next_step,
     format_row,
     format_timestamp,
-    wrap_command,
     wrap_hanging,
 )
+from stressor.common.verdict import format_verdict, merge_verdicts
 from stressor.common.workers_only import describe_unwatched_etcd
+from stressor.errors import COMPLETED_CODES, ExitCode
 from stressor.model import Verdict
 from stressor.objective.render import format_time
 from stressor.report.capacity import rank_fixes
 from stressor.report.excluded_nodes import describe_exclusions
-from stressor.report.headline import build_headline
+from stressor.report.headline import describe_later_proof, describe_proof_delay
 from stressor.report.headline_requests import MAX_MISS_SENTENCES, describe_phase_misses, has_light_load
 from stressor.report.headline_text import (
     format_capacity,
-    render_cluster_limit,
     render_fix,
     render_limits,
     render_resource,
     render_rows,
-    render_search_checks,
 )
-from stressor.report.model import CapacityLine, Headline, RunReport
+from stressor.report.model import BreachFact, CapacityLine, Headline, NextAction, Outcome, RunReport
 from stressor.report.recovery import render_recovery_outcome
 from stressor.report.scorecard import (
     SEVERITY_LABELS,
@@ -44,11 +45,16 @@ from stressor.report.scorecard import (
     summarize_overrides,
     truncate_lines,
 )
+from stressor.report.screen_headline import build_screen_headline
 from stressor.report.search.headline import list_advisable_phases
 from stressor.report.signal_text import describe_breach
-from stressor.report.text import is_summary_needed, render_journal_notes, render_next_step, render_verdict
+from stressor.report.status import UNFINISHED_NOTE
+from stressor.report.stop_evidence import get_breach
 
 MAX_LINES = 40
+PASSED_CAPACITY_LINES = 25
+_STOP_CODES = (ExitCode.BREACH, ExitCode.NOT_PROVEN_DEAD, ExitCode.INTERRUPTED, ExitCode.TERMINATED)
+_SEE_DETAILS = "see `stressor report -v`"
 _FEW_HOSTS = 10
 _FEW_PHASES = 4
 
@@ -61,64 +67,90 @@ class _Section:
     shown: int
 
 
-def render_screen_report(report: RunReport) -> str:
-    headline, phases = build_headline(report), list_all_phases(report)
-    warning_texts = _describe_warnings(report)
-    misses = _Section(partial(_render_misses, phases), MAX_MISS_SENTENCES)
+def render_screen_report(report: RunReport, run_argument: str = "") -> str:
+    """Render the summary of a journal. `run_argument` selects that journal in a command; by default, the run's ID."""
+    resume_command, next_command = get_resume_hint(report)[1], report.next_command
+    if report.next_action in (NextAction.RESUME, NextAction.PLAN_DEFERRED):
+        resume_command = ""
+    elif report.next_action is NextAction.REPORT:
+        # The operator has just read the text, so the next step is the report with charts.
+        page = shlex.quote(f"stressor-{report.run}.html")
+        next_command = f"stressor report {run_argument or report.run} -o html > {page}"
+    headline = replace(build_screen_headline(report), safety=_describe_safety(report))
+    return _render_summary(report, headline, _choose_note(report), _render_commands(resume_command, next_command))
+
+
+def render_brief_report(report: RunReport, headline: Headline, resume_command: str, run_argument: str) -> str:
+    """Render a run whose journal was not read. `report` has no steps, stop or proofs, so its `summary` stands in."""
+    is_report_next = report.next_action is NextAction.REPORT
+    commands = _render_commands(
+        resume_command, f"stressor report {run_argument}" if is_report_next else report.next_command
+    )
+    if report.exit_code in _STOP_CODES:
+        headline = replace(headline, safety="checked only this run's load, on the hosts that it guarded")
+    return _render_summary(report, headline, report.summary, commands)
+
+
+def _render_summary(report: RunReport, headline: Headline, note: str, commands: list[list[str]]) -> str:
+    phases, warning_texts = list_all_phases(report), _describe_warnings(report)
+    misses = _Section(partial(_render_misses, headline, phases), MAX_MISS_SENTENCES)
     answers = _Section(partial(_render_answers, headline, phases), len(headline.capacities))
-    cluster_limit, limits = render_cluster_limit(headline), render_limits(headline.limits)
-    cause_rows = (cluster_limit, limits)
+    limits = _render_limits(headline)
     soak = _Section(partial(_render_first, "SOAK", headline.soak), len(headline.soak))
     warnings = _Section(partial(_render_first, "WARNING", warning_texts), min(3, len(warning_texts)))
-    fixes = _Section(partial(_render_fixes, headline, phases), len(headline.fixes))
+    fixes = _Section(partial(_render_fixes, headline, phases, report.next_command), len(headline.fixes))
     override_texts = summarize_overrides(report)
     overrides = _Section(partial(_render_overrides, override_texts), len(override_texts))
     unproven = _Section(partial(_render_unproven, report), sum(not proof.proven for proof in report.proofs))
-    resume = _Section(partial(_render_resume, report), 1)
+    code = "none" if report.exit_code is None else report.exit_code
     layout: list[_Section | list[str]] = [
-        render_verdict(report),
-        cluster_limit,
-        _render_title(headline),
+        format_row("VERDICT", f"{format_verdict(report.verdict, headline.operator_stop)}  exit code {code}"),
         _render_run(report),
-        misses,
-        render_rows("OBJECTIVE", [headline.objective], max_lines=MAX_LINES),
+        _render_title(headline),
         answers,
-        limits,
-        render_search_checks(headline),
         soak,
+        limits,
+        misses,
+        render_rows("IDLE", [headline.idle]),
         warnings,
+        _render_reboots(report),
         fixes,
+        render_rows("NOTE", [note]),
+        list(_render_journal_notes(report)),
         *_list_scope_rows(report, phases),
         overrides,
-        render_rows("SAFETY", [headline.safety]) or _render_safety(report),
+        render_rows("SAFETY", [headline.safety]),
         unproven,
         _render_recovery(report),
-        list(render_journal_notes(report)),
-        # Only the summary says that a step had no result, or where an interrupted run left etcd's leader.
-        render_rows("summary", [report.summary], max_lines=3) if is_summary_needed(headline, report.verdict) else [],
-        resume,
-        format_row("DETAILS", f"stressor report {report.run} --verbose") if report.run else [],
-        render_next_step(report),
+        *commands,
     ]
-    # Each entry says how far a list may be shortened before the next one is.
-    cuts = [(resume, 0)]
+    cuts = [(warnings, 1), (fixes, 1), (misses, 2)]
     if headline.is_capacity:
-        cuts += [(warnings, 1), (fixes, 1), (misses, 2), (warnings, 0)]
-    cuts += [(warnings, 1), (fixes, 1), (misses, 2), (soak, 2), (answers, 4), (warnings, 0), (soak, 1), (answers, 1)]
+        cuts += [(warnings, 0)]
+    if headline.is_capacity and report.verdict is Verdict.PASS:
+        _shorten_sections(layout, cuts, PASSED_CAPACITY_LINES)
+    cuts += [(soak, 2), (answers, 4), (warnings, 0), (soak, 1), (answers, 1)]
     cuts += [(fixes, 0), (answers, 0), (soak, 0), (misses, 0)]
     cuts += [(unproven, _FEW_HOSTS), (overrides, 1), (unproven, 1), (overrides, 0)]
-    for section, minimum in cuts:
-        other_lines = _render_layout([block for block in layout if block is not section and block not in cause_rows])
-        room = MAX_LINES - len(other_lines)
-        while section.shown > minimum and len(_render_layout([section])) > room:
-            section.shown -= 1
+    causes = limits if headline.is_capacity else []
+    _shorten_sections(layout, cuts, MAX_LINES + len(causes))
     rows = [_render_layout([block]) for block in layout]
-    _fit_rows([row for row in rows if row not in cause_rows])
+    _fit_rows([row for row in rows if row != causes])
     return "\n".join(_render_layout(rows)) + "\n"
 
 
+def _shorten_sections(
+    layout: Sequence[_Section | list[str]], cuts: Sequence[tuple[_Section, int]], max_lines: int
+) -> None:
+    """Each of `cuts` says how far a list may be shortened before the next one is."""
+    for section, minimum in cuts:
+        free_lines = max_lines - len(_render_layout([block for block in layout if block is not section]))
+        while section.shown > minimum and len(_render_layout([section])) > free_lines:
+            section.shown -= 1
+
+
 def _fit_rows(rows: list[list[str]]) -> None:
-    """Shorten the longest row until all fit. A command takes one line by then, so it stays whole."""
+    """Shorten the longest row until all fit. A command takes one line, so it stays whole."""
     while sum(map(len, rows)) > MAX_LINES:
         longest = max(rows, key=len)
         longest[:] = truncate_lines(longest, len(longest) - 1)
@@ -132,15 +164,18 @@ def _render_layout(layout: Sequence[_Section | list[str]]) -> list[str]:
 
 
 def _render_title(headline: Headline) -> list[str]:
-    sentences = [f"{headline.heading}."]
+    """The title of a completed run would only repeat its verdict."""
+    sentences = [] if headline.outcome is Outcome.COMPLETED else [f"{headline.title}."]
     for sentence in headline.sentences:
-        sentences.extend(truncate_lines(wrap_hanging(sentence, 0), 2))
+        sentences.extend(truncate_lines(wrap_hanging(sentence, 0)))
     return wrap_hanging(" ".join(sentences), 0)
 
 
 def _render_run(report: RunReport) -> list[str]:
     names = f"{report.run or '?'}  cluster {report.cluster or '?'}  suite {report.suite or '?'}"
-    details = [names, f"started {format_timestamp(report.started_unix_s)}"]
+    details = [names]
+    if report.started_unix_s is not None:
+        details.append(f"started {format_timestamp(report.started_unix_s)}")
     if report.stop is not None:
         details.append(f"stopped {_format_run_time(report, report.stop.ordered_s)}")
     if report.continued is not None:
@@ -154,12 +189,14 @@ def _format_run_time(report: RunReport, at_s: float | None) -> str:
     return f"at {format_time(report.started_unix_s + at_s)}"
 
 
-def _render_misses(phases: Sequence[PhaseResult], count: int) -> list[str]:
-    return render_rows("MISSED", describe_phase_misses(phases, count))
+def _render_misses(headline: Headline, phases: Sequence[PhaseResult], count: int) -> list[str]:
+    # Misses that were only counted during the run belong to no phase result, and must not be lost (I12).
+    is_complete = count == MAX_MISS_SENTENCES or headline.misses != describe_phase_misses(phases)
+    return render_rows("MISSED", headline.misses if is_complete else describe_phase_misses(phases, count))
 
 
 def _render_first(label: str, texts: Sequence[str], count: int) -> list[str]:
-    rest = [f"{len(texts) - count} more not shown"] if count < len(texts) else []
+    rest = [f"{len(texts) - count} more not shown; {_SEE_DETAILS}"] if count < len(texts) else []
     return render_rows(label, [*texts[:count], *rest], max_lines=3)
 
 
@@ -174,8 +211,10 @@ def _render_resources(headline: Headline, count: int) -> list[str]:
 
 def _render_answers(headline: Headline, phases: Sequence[PhaseResult], count: int) -> list[str]:
     """Keep the order of the run. Passed phases are the first to be left out, and failed ones the last."""
+    objective = f"objective: {headline.objective}" if headline.objective else ""
     if headline.is_capacity:
-        return _render_resources(headline, count)
+        measured = headline.title if headline.outcome is Outcome.COMPLETED else ""
+        return format_row("ANSWER", "; ".join(filter(None, (measured, objective)))) + _render_resources(headline, count)
     worst_first = list(SEVERITY_LABELS)
     ranked = sorted(headline.capacities, key=lambda line: worst_first.index(line.verdict))
     shown_names = {line.phase for line in ranked[:count]}
@@ -187,9 +226,15 @@ def _render_answers(headline: Headline, phases: Sequence[PhaseResult], count: in
     if not headline.capacities and len(phases) <= _FEW_PHASES:
         texts = [", ".join(f"{phase.phase}: {phase.verdict.upper()}" for phase in phases)]
     lines = render_rows("ANSWER", texts, max_lines=3)
-    if headline.bottleneck and count and not headline.is_soak:
-        lines += render_rows("LIMIT", [f"first bottleneck: {headline.bottleneck}"], max_lines=2)
-    return lines
+    return lines + render_rows("", [objective], max_lines=MAX_LINES)
+
+
+def _render_limits(headline: Headline) -> list[str]:
+    if headline.is_capacity:
+        return render_limits([text for text in (headline.bottleneck, *headline.limits) if text])
+    return (
+        render_rows("LIMIT", [f"first bottleneck: {headline.bottleneck}"], max_lines=2) if headline.bottleneck else []
+    )
 
 
 def _format_answer(line: CapacityLine, phases: Sequence[PhaseResult]) -> str:
@@ -201,26 +246,65 @@ def _format_answer(line: CapacityLine, phases: Sequence[PhaseResult]) -> str:
 
 
 def _describe_warnings(report: RunReport) -> list[str]:
-    return [f"{_format_run_time(report, gate.at_s)}: {describe_breach(gate, None)}" for gate in report.warnings]
+    """Describe the first warning of each signal, and count its others."""
+    by_signal: dict[tuple[str, bool], list[BreachFact]] = {}
+    for breach in report.warnings:
+        by_signal.setdefault((breach.signal, breach.stale), []).append(breach)
+    texts = []
+    for first, *others in by_signal.values():
+        text = f"{_format_run_time(report, first.at_s)}: {describe_breach(first, None)}"
+        if others:
+            sources = dict.fromkeys(breach.source for breach in others)
+            text += f"; {len(others)} more on {format_name_list(sources, 3)}"
+        texts.append(text)
+    return texts
 
 
-def _render_fixes(headline: Headline, phases: Sequence[PhaseResult], count: int) -> list[str]:
+def _render_reboots(report: RunReport) -> list[str]:
+    hosts = format_name_list(guard.host for guard in report.guards if guard.has_rebooted)
+    advice = "look for a crash with `journalctl -k -b -1`"
+    return format_row("REBOOT", f"{hosts} rebooted after the run began: {advice}") if hosts else []
+
+
+def _choose_note(report: RunReport) -> str:
+    """Return what no other row says: the reason for an exit code, or where the run left etcd's leader."""
+    if report.exit_code in COMPLETED_CODES:
+        # For example, a step had no result, or this version evaluates a stored run differently.
+        is_explained = report.verdict is merge_verdicts(phase.verdict for phase in list_all_phases(report))
+    else:
+        # An error may follow a stop.
+        is_explained = report.stop is None or report.exit_code in (None, *_STOP_CODES)
+    if not is_explained:
+        return report.summary
+    # The title quotes a stop without a breach, and that text names the leader.
+    is_in_title = report.stop is not None and get_breach(report.stop) is None
+    return "" if is_in_title else report.leader_note
+
+
+def _render_journal_notes(report: RunReport) -> Iterator[str]:
+    """Say what the journal lacks, or has that could not be read."""
+    if report.unknown_kinds:
+        yield from format_row("NOTE", f"records of unknown kinds: {format_name_list(report.unknown_kinds)}")
+    if report.is_truncated:
+        yield from format_row("NOTE", "the journal's last line is incomplete and was ignored")
+    if report.exit_code is None:
+        yield from format_row("CUT OFF", f"{UNFINISHED_NOTE} (stage {report.stage})")
+
+
+def _render_fixes(headline: Headline, phases: Sequence[PhaseResult], next_command: str, count: int) -> list[str]:
     lines: list[str] = []
     for number, fix in enumerate(headline.fixes[:count], 1):
-        lines.extend(render_fix(number, fix))
+        lines.extend(render_fix(number, replace(fix, command="") if fix.command == next_command else fix))
     if hidden := len(rank_fixes(list_advisable_phases(phases), headline.fixes)) - count:
-        lines += format_row("" if count else "FIX", f"{hidden} more to fix not shown")
+        lines += format_row("" if count else "FIX", f"{hidden} more to fix not shown; {_SEE_DETAILS}")
     return lines
 
 
 def _list_scope_rows(report: RunReport, phases: Sequence[PhaseResult]) -> Iterator[list[str]]:
-    # The title or the answer of a single phase already says it.
+    # The SOAK row of a single phase already says it.
     light_names = [phase.phase for phase in phases if has_light_load(phase)]
-    if light_names and (len(phases) > 1 or report.stop is not None):
+    if light_names and len(phases) > 1:
         yield format_row("SCOPE", f"light load in {format_name_list(light_names)}")
-    if rebooted := [guard.host for guard in report.guards if guard.has_rebooted]:
-        advice = "look for a crash with `journalctl -k -b -1`"
-        yield format_row("REBOOT", f"{format_name_list(rebooted)} rebooted after the run began: {advice}")
     if report.plan is not None and report.plan.workers_only:
         yield format_row("ETCD", describe_unwatched_etcd(report.plan.omitted_gates))
     if exclusions := describe_exclusions(report):
@@ -236,14 +320,21 @@ def _render_overrides(texts: Sequence[str], count: int) -> Iterator[str]:
         yield from format_row("ACCEPTED", f"{len(texts) - count} more not shown")
 
 
-def _render_safety(report: RunReport) -> list[str]:
-    proven = [proof.host for proof in report.proofs if proof.proven]
+def _describe_safety(report: RunReport) -> str:
+    if report.verified_unix_s is not None:
+        return describe_later_proof(report)
     clauses = []
     if report.proofs:
-        clauses.append(f"this run's load is proven dead on {len(proven)} of {len(report.proofs)} guarded hosts")
+        if report.exit_code in COMPLETED_CODES and report.stop is None and not report.warnings:
+            clauses.append("no gate fired")
+        proven_count = sum(proof.proven for proof in report.proofs)
+        delay = "" if report.has_unproven_load else describe_proof_delay(report.stop)
+        clauses.append(
+            f"this run's load was proven dead on {proven_count} of {len(report.proofs)} guarded hosts{delay}"
+        )
     if report.cleanup is not None and not report.cleanup.ok:
         clauses.append("cleanup NOT DONE")
-    return render_rows("SAFETY", ["; ".join(clauses)])
+    return "; ".join(clauses)
 
 
 def _render_unproven(report: RunReport, name_count: int) -> Iterator[str]:
@@ -253,7 +344,11 @@ def _render_unproven(report: RunReport, name_count: int) -> Iterator[str]:
         states = Counter(proof.state for proof in report.proofs if not proof.proven)
         totals = ", ".join(f"{count} {state}" for state, count in states.items())
         names = format_name_list(unproven, name_count) if name_count < len(unproven) else _name_hosts(unproven, proven)
-        yield from format_row("UNPROVEN", f"load may still be running ({totals}) on {names}")
+        problem = "no proof" if report.verified_unix_s is None else "when the run ended, no proof"
+        yield from format_row("UNPROVEN", f"{problem} ({totals}) on {names}")
+        answered = [proof for proof in report.proofs if not proof.proven and proof.at_s is not None]
+        reasons = [f"{proof.host}: {proof.detail}" for proof in answered if proof.detail]
+        yield from render_rows("", reasons[:1])
 
 
 def _render_recovery(report: RunReport) -> list[str]:
@@ -270,11 +365,6 @@ def _name_hosts(hosts: Sequence[str], others: Sequence[str]) -> str:
     return f"every guarded host except {', '.join(others)}" if others else "every guarded host"
 
 
-def _render_resume(report: RunReport, count: int) -> list[str]:
-    """With a `count` of 0, the command is not wrapped, and so takes one line however many options it has."""
-    _, command = get_resume_hint(report)
-    if not command or command == report.next_command:
-        return []
-    if not count:
-        return [escape_to_ascii(f"{'RESUME':<9} {command}")]
-    return [*format_row("RESUME", "to run what is left:"), *wrap_command(command, indent=10)]
+def _render_commands(resume_command: str, next_command: str) -> list[list[str]]:
+    resume_row = format_next_step(NextStep(resume_command), "RESUME") if resume_command else []
+    return [resume_row, format_next_step(NextStep(next_command))]

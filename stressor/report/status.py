@@ -3,7 +3,16 @@
 import json
 from collections.abc import Iterator, Sequence
 
-from stressor.common.text import RULE, SCHEMA_VERSION, format_compact, format_item, format_row, format_seconds
+from stressor.common.text import (
+    RULE,
+    SCHEMA_VERSION,
+    NextStep,
+    format_compact,
+    format_item,
+    format_next_step,
+    format_row,
+    format_seconds,
+)
 from stressor.journal.writer import encode_value
 from stressor.report.model import GateFact, RunReport, SignalFact
 from stressor.report.operator_stop import classify_operator_stop, describe_earlier_problems, format_run_verdict
@@ -72,14 +81,14 @@ def _render_status_end(report: RunReport, now_s: float) -> Iterator[str]:
         if report.recovery is not None:
             yield from render_recovery_outcome(report.recovery)
         yield from format_row("VERDICT", f"{format_run_verdict(report)}  exit code {report.exit_code}")
-        yield from format_row("NEXT", report.next_command)
+        yield from format_next_step(NextStep(report.next_command))
     elif is_run_silent(report, now_s):
         ago = None if report.last_s is None else now_s - report.last_s
         yield from format_row("SILENT", f"the process is gone or stopped: last record {format_seconds(ago)} ago")
         yield from format_row("", UNFINISHED_NOTE)
         if report.summary:
             yield from format_row("", report.summary)
-        yield from format_row("NEXT", report.next_command)
+        yield from format_next_step(NextStep(report.next_command))
     else:
         yield from format_row("RUNNING", f"last record {format_seconds(now_s - (report.last_s or 0.0))} ago")
         yield from format_row("NEXT", "stressor abort   (stops it; safe to repeat)")

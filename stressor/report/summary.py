@@ -12,7 +12,7 @@ from stressor.controller.leader_transfer import LeaderState
 from stressor.controller.parts import is_part_source
 from stressor.errors import ExitCode
 from stressor.journal.digest import SignalTotals
-from stressor.journal.reader import Journal, JournalHeader
+from stressor.journal.reader import Journal
 from stressor.journal.records import JournalRecord, RecordKind, is_note
 from stressor.model import HostState, Verdict
 from stressor.report import records
@@ -29,9 +29,9 @@ from stressor.report.model import (
     StepFact,
     StopFact,
 )
-from stressor.report.phase_progress import is_phase_pending, list_inherited_phases
+from stressor.report.next_step import add_next_step
+from stressor.report.phase_progress import list_inherited_phases
 from stressor.report.proofs import ProofTracker
-from stressor.report.resume_command import build_resume_command
 from stressor.report.search.progress import SearchTracker
 from stressor.report.verdict import RunVerdict, evaluate_run, prefer_recorded, read_verdict
 
@@ -82,6 +82,7 @@ class _ReportBuilder:
     continued: ResumedRun | None = None
     ramp_phases: frozenset[str] = frozenset()
     dropped_steps: int = 0
+    verified_unix_s: float | None = None
     searches: SearchTracker = field(default_factory=SearchTracker)
 
     @property
@@ -256,6 +257,12 @@ class _ReportBuilder:
         if uptime_s < min(lowest_s, elapsed_s):
             self.guards[host] = replace(guard, has_rebooted=True)
 
+    def on_verified(self, record: JournalRecord) -> None:
+        hosts = set(records.get_texts(record.data, "hosts"))
+        # The cleanup scans as the run did, so it proves nothing where the run's scans could not see the load (I5).
+        if hosts.issuperset((*self.guarded, *self.proofs.by_host)) and not self.proofs.unseen_load:
+            self.verified_unix_s = records.get_number(record.data, "at_unix_s")
+
     def on_fallback_kill(self, record: JournalRecord) -> None:
         self.proofs.record_fallback_kill(record)
 
@@ -316,6 +323,7 @@ _HANDLERS: Mapping[str, Callable[[_ReportBuilder, JournalRecord], None]] = {
     RecordKind.STOP_LOAD: _ReportBuilder.on_stop,
     RecordKind.HOST_PROVEN: _ReportBuilder.on_proven,
     RecordKind.HOST_UPTIME: _ReportBuilder.on_uptime,
+    RecordKind.HOSTS_VERIFIED: _ReportBuilder.on_verified,
     RecordKind.KILL_OVER_SSH: _ReportBuilder.on_fallback_kill,
     RecordKind.CLEAN_UP: _ReportBuilder.on_cleaning,
     RecordKind.CLEANUP_DONE: _ReportBuilder.on_cleaned,
@@ -380,8 +388,9 @@ def _finish_report(
         computed = None
     end = prefer_recorded(builder.recorded, computed)
     so_far = (*evidence, *(p.verdict for p in (*list_inherited_phases(builder.continued, phases), *phases)))
-    summary = (end.summary if end else "", "" if builder.finish else describe_final_leader(journal))
-    return RunReport(
+    leader_note = describe_final_leader(journal)
+    summary = (end.summary if end else "", "" if builder.finish else leader_note)
+    report = RunReport(
         run=header.run if header else "",
         cluster=header.cluster if header else "",
         suite=header.suite if header else "",
@@ -394,7 +403,7 @@ def _finish_report(
         verdict=end.verdict if end else merge_verdicts((Verdict.UNKNOWN, *so_far)),
         exit_code=end.exit_code if end else None,
         summary="; ".join(filter(None, summary)),
-        next_command=_choose_next_command(header, builder, started, proofs, phases),
+        next_command="",
         is_truncated=journal.is_truncated,
         last_s=journal.digest.last_s,
         plan=builder.plan,
@@ -411,7 +420,11 @@ def _finish_report(
         unknown_kinds=tuple(builder.unknown_kinds),
         continued=builder.continued,
         search_status=() if end else builder.searches.describe_status(journal.digest.last_s or 0.0),
+        leader_note=leader_note,
+        verified_unix_s=builder.verified_unix_s,
     )
+    is_cleaned = builder.cleanup is not None and builder.cleanup.ok and not builder.suspend_only
+    return add_next_step(report, header, is_cleaned=is_cleaned or builder.verified_unix_s is not None)
 
 
 def _evaluate_step(step: StepFact, builder: _ReportBuilder) -> StepFact:
@@ -434,30 +447,6 @@ def _list_evidence(steps: tuple[StepFact, ...], proofs: tuple[ProofFact, ...]) -
     return verdicts
 
 
-def _choose_next_command(
-    header: JournalHeader | None,
-    builder: _ReportBuilder,
-    started: bool,
-    proofs: tuple[ProofFact, ...],
-    phases: tuple[PhaseResult, ...],
-) -> str:
-    proven = bool(proofs) and all(proof.proven for proof in proofs)
-    if header is None or (started and not proven) or builder.exit_code == ExitCode.NOT_PROVEN_DEAD:
-        return "stressor abort"
-    if builder.recovery is not None and builder.recovery.next_command:
-        return builder.recovery.next_command
-    if any(phase.soak is not None and phase.soak.is_resumable for phase in phases):
-        # This command cleans up first.
-        return build_resume_command(header.run, header.suite, header.argv)
-    cleaned = builder.cleanup is not None and builder.cleanup.ok and not builder.suspend_only
-    if started and not cleaned:
-        return f"stressor cleanup --run {header.run}"
-    completed = builder.stop is None and builder.exit_code is not None and started
-    if completed and any(is_phase_pending(phase) for phase in phases):
-        return build_resume_command(header.run, header.suite, header.argv)
-    return f"stressor report {header.run}"
-
-
 def _add_host_timings(builder: _ReportBuilder) -> StopFact | None:
     if builder.stop is None:
         return None
@@ -468,7 +457,7 @@ def _add_host_timings(builder: _ReportBuilder) -> StopFact | None:
 
 
 def describe_final_leader(journal: Journal) -> str:
-    """Describe who leads etcd after an unfinished run; "" if leadership was not moved or was restored."""
+    """Describe who leads etcd after the run; "" if leadership was not moved or was restored."""
     leadership = LeaderState()
     for record in journal.filter_records((RecordKind.MOVE_LEADER, RecordKind.LEADER_MOVED)):
         to = records.get_text(record.data, "to")

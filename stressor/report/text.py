@@ -1,58 +1,43 @@
-"""Terminal output for a run: the full report of `--verbose`, and the final summary.
+"""The full text report of `--verbose`. It ends with the summary, which so stays on screen."""
 
-Both start with the headline. The verdict and next command come last, so that they stay on screen.
-"""
+from collections.abc import Iterator
 
-from collections.abc import Iterator, Sequence
-from dataclasses import replace
-
-from stressor.common.excluded_nodes import describe_excluded_nodes
-from stressor.common.results import Measurement, PhaseResult
+from stressor.common.results import Measurement
 from stressor.common.text import (
     RULE,
     WIDTH,
     NextStep,
-    escape_to_ascii,
+    format_command,
     format_compact,
     format_item,
-    format_name_list,
     format_next_step,
     format_row,
     format_sample_count,
     format_seconds,
     format_timestamp,
-    wrap_command,
 )
-from stressor.common.verdict import exit_code_to_verdict, format_verdict, get_verdict_tone
-from stressor.common.workers_only import ETCD_NOT_WATCHED, describe_unwatched_etcd
-from stressor.controller.effects import Finish
-from stressor.errors import ExitCode
-from stressor.model import ExcludedNode, Verdict
+from stressor.common.workers_only import describe_unwatched_etcd
+from stressor.model import Verdict
 from stressor.report.excluded_nodes import describe_exclusions
-from stressor.report.headline import build_headline, get_headline_tone
-from stressor.report.headline_requests import describe_phase_misses
-from stressor.report.headline_text import render_cluster_limit, render_headline, render_rows
+from stressor.report.headline import build_headline
+from stressor.report.headline_text import render_headline
 from stressor.report.model import (
     BreachFact,
     GuardFact,
-    Headline,
     ProofFact,
-    RecoveryFact,
     RunReport,
     StepFact,
     StopFact,
 )
-from stressor.report.operator_stop import format_run_verdict
-from stressor.report.phase_progress import is_phase_pending
-from stressor.report.recovery import render_recovery_details, render_recovery_outcome
+from stressor.report.recovery import render_recovery_details
 from stressor.report.request_details import render_request_details, render_trials
-from stressor.report.scorecard import list_all_phases, render_phase_lines, render_scorecard, render_short_scorecard
-from stressor.report.status import UNFINISHED_NOTE
+from stressor.report.scorecard import list_all_phases, render_scorecard
+from stressor.report.screen import render_screen_report
 
 
-def render_text_report(report: RunReport, width: float = WIDTH) -> str:
+def render_text_report(report: RunReport, width: float = WIDTH, run_argument: str = "") -> str:
     """Render the full report. `width` applies to its table."""
-    return "\n".join(_render_report_lines(report, width)) + "\n"
+    return "\n".join(_render_report_lines(report, width)) + "\n" + render_screen_report(report, run_argument)
 
 
 def _render_report_lines(report: RunReport, width: float) -> Iterator[str]:
@@ -73,7 +58,6 @@ def _render_report_lines(report: RunReport, width: float) -> Iterator[str]:
     yield from _render_manual_abort(report)
     yield from render_scorecard(report, width)
     yield RULE
-    yield from _render_report_end(report)
 
 
 def _render_header(report: RunReport) -> Iterator[str]:
@@ -86,7 +70,9 @@ def _render_header(report: RunReport) -> Iterator[str]:
     if report.continued is not None:
         yield from format_row("resumes", f"run {report.continued.run}")
     if report.argv:
-        yield from format_row("command", " ".join(report.argv))
+        yield from format_next_step(NextStep(" ".join(report.argv)), "command")
+    if report.summary:
+        yield from format_row("summary", report.summary)
     if report.plan is None:
         yield from format_row("plan", "none in the journal")
         return
@@ -246,146 +232,4 @@ def _render_manual_abort(report: RunReport) -> Iterator[str]:
         yield ""
         yield from format_row("MANUAL", "to abort from any machine, with only the SSH key:")
     for line in report.manual_abort_commands:
-        yield from wrap_command(line)
-
-
-def render_journal_notes(report: RunReport) -> Iterator[str]:
-    """Say what the journal lacks, or has that could not be read."""
-    if report.unknown_kinds:
-        yield from format_row("note", f"records of unknown kinds: {format_name_list(report.unknown_kinds)}")
-    if report.is_truncated:
-        yield from format_row("note", "the journal's last line is incomplete and was ignored")
-    if report.exit_code is None:
-        yield from format_row("CUT OFF", f"{UNFINISHED_NOTE} (stage {report.stage})")
-
-
-def _render_report_end(report: RunReport) -> Iterator[str]:
-    yield from render_journal_notes(report)
-    for proof in report.proofs:
-        if not proof.proven:
-            yield from format_row("UNPROVEN", f"{proof.host}: load may still be running ({proof.state})")
-    if len(report.phases) > 1:  # The findings have scrolled the table off screen.
-        yield from render_phase_lines(report.phases)
-    if report.summary:
-        yield from format_row("summary", report.summary)
-    if report.plan is not None and report.plan.workers_only:
-        yield from format_row("ETCD", ETCD_NOT_WATCHED)
-    if report.recovery is not None:
-        yield from render_recovery_outcome(report.recovery)
-    yield from render_verdict(report)
-    yield from render_next_step(report)
-
-
-def is_summary_needed(headline: Headline, verdict: Verdict) -> bool:
-    """The controller's summary adds nothing to a capacity run that passed."""
-    return not headline.is_capacity or verdict is not Verdict.PASS
-
-
-def render_verdict(report: RunReport) -> list[str]:
-    code = "none" if report.exit_code is None else str(report.exit_code)
-    return format_row("VERDICT", f"{format_run_verdict(report)}  exit code {code}")
-
-
-def render_next_step(report: RunReport) -> list[str]:
-    return format_next_step(NextStep(_suggest_command_after_report(report)))
-
-
-def _suggest_command_after_report(report: RunReport) -> str:
-    """If the run needs no action, the next step is the report with charts, not this one again."""
-    if report.next_command != f"stressor report {report.run}":
-        return report.next_command
-    return f"{report.next_command} -o html > stressor-{report.run}.html"
-
-
-# The final summary does not read the journal, so that a hung disk cannot delay the verdict.
-
-
-_MAX_HEADLINE_LINES = 34
-"""With the rows around it, the summary of a capacity run then has about 40 lines."""
-_ANSI_COLOURS = {Verdict.PASS: 32, Verdict.FAIL: 31, Verdict.UNKNOWN: 33}
-
-
-def _paint(line: str, tone: Verdict) -> str:
-    return f"\x1b[1;{_ANSI_COLOURS[tone]}m{line}\x1b[0m"
-
-
-def render_run_summary(
-    run: str,
-    finish: Finish,
-    recovery: RecoveryFact | None = None,
-    phases: Sequence[PhaseResult] = (),
-    resume_command: str = "",
-    *,
-    soak_resume_command: str = "",
-    workers_only: bool = False,
-    excluded_nodes: Sequence[ExcludedNode] = (),
-    headline: Headline | None = None,
-    live_misses: Sequence[str] = (),
-    colour: bool = False,
-) -> Iterator[str]:
-    """Render the headline, the phases, any etcd recovery, the verdict and the next command.
-
-    A capacity run has its verdict first, and its resources in place of the phases.
-    `resume_command` runs the phases that the plan deferred, and `soak_resume_command` the rest of a stopped soak.
-    `live_misses` were counted during the run. They are shown unless the headline has those of the report (I12).
-    """
-    # After a stop, `phases` has only those of the run that this one followed.
-    misses = (*describe_phase_misses(phases), *live_misses)
-    verdict = exit_code_to_verdict(finish.exit_code)
-    verdict_line = _render_final_verdict(finish, headline, colour=colour)
-    is_capacity = headline is not None and headline.is_capacity
-    yield RULE
-    if headline is not None and is_capacity:
-        yield verdict_line
-        yield from render_cluster_limit(headline)
-        headline = replace(headline, bottleneck="")
-    if headline is None:
-        yield from render_rows("MISSED", misses)
-    else:
-        title, *details = render_headline(replace(headline, misses=headline.misses or misses), _MAX_HEADLINE_LINES)
-        yield _paint(title, get_headline_tone(headline, finish.exit_code)) if colour else title
-        yield from details
-        if finish.exit_code in (ExitCode.BREACH, ExitCode.INTERRUPTED, ExitCode.TERMINATED):
-            yield from format_row("scope", "only this run's load, on the hosts that it guarded")
-        yield RULE
-    if phases and not is_capacity:
-        # A headline already has the worst findings.
-        yield from render_short_scorecard(phases) if headline is None else render_phase_lines(phases)
-        yield RULE
-    if headline is None or is_summary_needed(headline, verdict):
-        yield from format_row("summary", finish.summary)
-    if workers_only:
-        yield from format_row("ETCD", ETCD_NOT_WATCHED)
-    if excluded_nodes:
-        yield from format_row("EXCLUDED", describe_excluded_nodes(excluded_nodes))
-    if recovery is not None:
-        yield from render_recovery_outcome(recovery)
-    if soak_resume_command:
-        yield escape_to_ascii(f"{'RESUME':<9} {soak_resume_command}")
-    if not is_capacity:
-        yield verdict_line
-    has_waiting_phases = any(is_phase_pending(phase) for phase in phases)
-    next_command = _choose_next_command(run, finish, headline, recovery, resume_command if has_waiting_phases else "")
-    # Not wrapped, so that it can be copied.
-    yield escape_to_ascii(f"{'NEXT':<9} {next_command}")
-
-
-def _render_final_verdict(finish: Finish, headline: Headline | None, *, colour: bool) -> str:
-    verdict = exit_code_to_verdict(finish.exit_code)
-    operator_stop = None if headline is None else headline.operator_stop
-    (line,) = format_row("VERDICT", f"{format_verdict(verdict, operator_stop)}  exit code {finish.exit_code}")
-    tone = Verdict.FAIL if finish.exit_code == ExitCode.NOT_PROVEN_DEAD else get_verdict_tone(verdict, operator_stop)
-    return _paint(line, tone) if colour else line
-
-
-def _choose_next_command(
-    run: str, finish: Finish, headline: Headline | None, recovery: RecoveryFact | None, resume_command: str
-) -> str:
-    is_unproven = finish.exit_code == ExitCode.NOT_PROVEN_DEAD
-    if recovery is not None and recovery.next_command and not is_unproven:
-        return recovery.next_command
-    if resume_command:
-        return resume_command
-    if headline is not None and headline.next_command and finish.exit_code in (ExitCode.FAILED, ExitCode.INCONCLUSIVE):
-        return headline.next_command
-    return f"stressor {'abort --run' if is_unproven else 'report'} {run}"
+        yield format_command(line)

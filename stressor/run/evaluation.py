@@ -7,13 +7,11 @@ import contextlib
 import json
 import sys
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
 from stressor import wire
 from stressor.common.concurrency import DeadlineExceeded
-from stressor.common.lenient_json import parse_json_object
 from stressor.common.results import PhaseResult
 from stressor.common.text import render_json_document
 from stressor.common.verdict import exit_code_to_verdict
@@ -21,23 +19,18 @@ from stressor.controller.effects import Finish
 from stressor.errors import COMPLETED_CODES, ExitCode, StressorError
 from stressor.journal.records import RecordKind
 from stressor.report import records
-from stressor.report.headline import build_brief_headline
 from stressor.report.model import Headline
 from stressor.report.verdict import RunVerdict
 from stressor.run.subcommand import SubcommandRunner, run_subcommand
 from stressor.state.mark_ended import run_detached_write
 
 RECORD_LIMIT_S = 5.0
-_REPORT_ERRORS = (StressorError, DeadlineExceeded, OSError, RuntimeError, ValueError, LookupError, TypeError)
+REPORT_ERRORS = (StressorError, DeadlineExceeded, OSError, RuntimeError, ValueError, LookupError, TypeError)
 """Errors that mean that the report is missing or incomplete."""
 REPORT_LIMIT_S = 60.0
 REPORT_LIMIT_SHARE = 0.1
 """The report may take REPORT_LIMIT_S plus this share of the run's length. Extrapolating from ten hosts, a journal of
 200 needs about half of that."""
-
-
-STOP_HEADLINE_LIMIT_S = 10.0
-"""How long the verdict of a stopped run waits for the details of its headline. The load is dead by then."""
 
 
 class RunEvaluation(NamedTuple):
@@ -63,27 +56,11 @@ def evaluate_run(
         summary = records.get_text(report, "summary") or finish.summary
         headline = records.parse_headline(records.get_mapping(report, "headline"))
         return RunEvaluation(replace(finish, exit_code=code, summary=summary), phases, headline)
-    except _REPORT_ERRORS as error:
+    except REPORT_ERRORS as error:
         detail = f"{finish.summary}; not evaluated: {type(error).__name__} {error}"
         failed = finish.exit_code == ExitCode.FAILED
         code = ExitCode.FAILED if failed else ExitCode.INCONCLUSIVE
         return RunEvaluation(replace(finish, exit_code=code, summary=detail))
-
-
-def fetch_stop_headline(run: str, finish: Finish, run_child: SubcommandRunner | None = None) -> Headline | None:
-    """Return the headline of a stopped run, from its report if that is ready in time.
-
-    A breach waits for it, and so does an operator's stop, because a phase may have failed before it (I12). After
-    SIGTERM, or if load may be alive, the verdict is printed at once.
-    """
-    if finish.exit_code == ExitCode.BREACH or finish.by_operator:
-        run_child = run_child or partial(run_subcommand, grace_s=0.0)
-        with contextlib.suppress(*_REPORT_ERRORS):
-            report = parse_json_object(run_child(_build_report_argv(run), STOP_HEADLINE_LIMIT_S, _ignore_line).stdout)
-            headline = records.parse_headline(records.get_mapping(report, "headline"))
-            if headline is not None and report.get("exit_code") == finish.exit_code:
-                return headline
-    return build_brief_headline(finish)
 
 
 def record_verdict(journal: Path, finish: Finish) -> bool:
@@ -101,7 +78,7 @@ def fetch_json_report(
 ) -> bytes:
     """Return the JSON report, or only the verdict if it is unavailable. A child process builds it, so that a hung disk
     or a damaged journal cannot delay the exit code."""
-    with contextlib.suppress(*_REPORT_ERRORS):
+    with contextlib.suppress(*REPORT_ERRORS):
         report = _fetch_report(run, run_child, length_s)
         if json.loads(report)["exit_code"] == finish.exit_code:
             return report
@@ -110,12 +87,13 @@ def fetch_json_report(
     return render_json_document(verdict, finish.exit_code, f"stressor {command} {run}", fields).encode()
 
 
+def compute_report_limit_s(length_s: float) -> float:
+    return REPORT_LIMIT_S + REPORT_LIMIT_SHARE * length_s
+
+
 def _fetch_report(run: str, run_child: SubcommandRunner, length_s: float) -> bytes:
-    return run_child(_build_report_argv(run), REPORT_LIMIT_S + REPORT_LIMIT_SHARE * length_s, _ignore_line).stdout
-
-
-def _build_report_argv(run: str) -> tuple[str, ...]:
-    return (sys.executable, "-m", "stressor", "report", run, "--output", "json")
+    argv = (sys.executable, "-m", "stressor", "report", run, "--output", "json")
+    return run_child(argv, compute_report_limit_s(length_s), _ignore_line).stdout
 
 
 def _ignore_line(_: str) -> None:

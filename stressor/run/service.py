@@ -16,20 +16,18 @@ from stressor.config.settings import resolve_settings
 from stressor.controller.effects import Finish
 from stressor.errors import NOT_STARTED_CODES, LockHeld, StressorError
 from stressor.plan.advised_options import FixableRefusal
-from stressor.plan.resume import build_resume_command
 from stressor.plan.service import (
     PlanSource,
 )
 from stressor.plan.silence import compute_keepalive_count
-from stressor.report.headline import build_headline
 from stressor.report.json import render_json_report
 from stressor.report.model import Headline, RecoveryFact, RunReport
-from stressor.report.scorecard import list_all_phases
-from stressor.report.text import render_run_summary
+from stressor.report.screen import render_screen_report
 from stressor.run import follow_up
-from stressor.run.evaluation import evaluate_run, fetch_json_report, fetch_stop_headline, record_verdict
+from stressor.run.evaluation import RunEvaluation, evaluate_run, fetch_json_report, record_verdict
 from stressor.run.execution import execute_run
 from stressor.run.factory import RunRequest
+from stressor.run.final_summary import EndedRun, render_final_summary
 from stressor.run.fitted_suite import NothingToMeasure, print_nothing_to_measure
 from stressor.run.notifier import open_notifier
 from stressor.run.options import RunOptions, build_invocation
@@ -136,7 +134,9 @@ def _run_follow_ups(outcome: RunOutcome, options: RunOptions, screen: NonBlockin
             # Also under `nightly`: after an abort or a refusal, no rerun may start either.
             follow_up.release_reservation(outcome.request.reservation)
             outcome = replace(outcome, request=replace(outcome.request, reservation=None))
-            summary = f"{outcome.finish.summary}; the follow-up run was not started: {later}"
+            problem = f"the follow-up run was not started: {later}"
+            screen.write(f"NOTE  {escape_to_ascii(problem)}\n")
+            summary = f"{outcome.finish.summary}; {problem}"
             return replace(outcome, finish=replace(outcome.finish, summary=summary))
         outcome = replace(later, phases=follow_up.merge_phase_results(outcome.phases, later.phases))
     return outcome
@@ -170,33 +170,23 @@ def _print_verdict(outcome: RunOutcome, options: RunOptions, screen: NonBlocking
     if options.output == "json":
         with contextlib.suppress(OSError):
             click.echo(fetch_json_report(plan.run, finish, length_s=plan.deadline_s), nl=False)
-    lines = render_run_summary(
-        plan.run,
-        finish,
+    ended = EndedRun(
+        get_journal_path(get_state_dir(os.environ), plan.run),
+        plan,
+        RunEvaluation(finish, outcome.phases, outcome.headline),
         outcome.recovery,
-        outcome.phases,
-        build_resume_command(plan.run, outcome.source, options.notify),
-        soak_resume_command=build_soak_resume_command(plan, finish.exit_code, sys.argv),
-        workers_only=plan.workers_only,
-        excluded_nodes=plan.excluded_nodes,
-        headline=outcome.headline or fetch_stop_headline(plan.run, finish),
-        live_misses=() if outcome.headline else options.notifier.describe_missed_requests(),
-        colour=not options.plain and is_colour_terminal(sys.stderr, os.environ),
+        options.notifier.describe_missed_requests(),
+        build_soak_resume_command(plan, finish.exit_code, sys.argv),
     )
-    screen.write("\n".join((*lines, "")))
+    screen.write(render_final_summary(ended, colour=not options.plain and is_colour_terminal(sys.stderr, os.environ)))
     screen.drain()
 
 
 def _print_completed_chain(report: RunReport, options: RunOptions) -> int:
     """Print the result again, for a script that resumes a suite whose follow-up has already run."""
     assert report.exit_code is not None
-    finish = Finish(report.exit_code, report.summary)
     print_stderr(f"NOTE  nothing to resume: run {report.run} completed the suite. Nothing was started.")
     if options.output == "json":
         click.echo(render_json_report(report), nl=False)
-    print_stderr(
-        "\n".join(
-            render_run_summary(report.run, finish, None, list_all_phases(report), headline=build_headline(report))
-        )
-    )
-    return finish.exit_code
+    print_stderr(render_screen_report(report).rstrip())
+    return report.exit_code

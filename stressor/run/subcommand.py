@@ -46,7 +46,8 @@ def run_subcommand(
     """
     supervisor = _ChildSupervisor(on_line, Deadline.after(limit_s), INTERRUPT_GRACE_S if grace_s is None else grace_s)
     with handle_signals(dict.fromkeys((signal.SIGINT, signal.SIGTERM), lambda *_: supervisor.interrupt_child())):
-        child = TimedCall(partial(start_child, argv), discard=kill_child).wait(Deadline.after(SPAWN_LIMIT_S))
+        spawn_deadline = Deadline.after(min(SPAWN_LIMIT_S, limit_s + supervisor.grace_s))
+        child = TimedCall(partial(start_child, argv), discard=kill_child).wait(spawn_deadline)
         try:
             return supervisor.run(child)
         finally:
@@ -83,13 +84,13 @@ class _ChildSupervisor:
             selector.register(child.stdout, selectors.EVENT_READ, self._out.extend)
             selector.register(child.stderr, selectors.EVENT_READ, self._handle_stderr)
             while selector.get_map() and not self._check_deadline():
-                ready = selector.select(_POLL_S)
+                ready = selector.select(min(_POLL_S, self.deadline.remaining_s()))
                 for key, _ in ready:
                     _read_ready_pipe(selector, key)
                 if not ready and child.poll() is not None:
                     break  # A descendant still holds the pipes.
         with contextlib.suppress(subprocess.TimeoutExpired):
-            child.wait(_POLL_S)
+            child.wait(min(_POLL_S, self.deadline.remaining_s()))
         # A negative code means death by signal.
         code = None if child.returncode is None or child.returncode < 0 else child.returncode
         return SubcommandResult(code, bytes(self._out), self._last_line, self.interrupted)

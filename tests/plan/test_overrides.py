@@ -16,7 +16,6 @@ from stressor.nightly.cli import nightly_command
 from stressor.plan.plan_file import read_plan, write_plan
 from stressor.plan.preview import build_plan_file, preview_plan
 from stressor.plan.render import render_plan_summary, render_plan_text
-from stressor.plan.resume import build_resume_command
 from stressor.plan.service import PlanOptions, build_plan_args, load_plan_source
 from stressor.plan.suites import resolve_phase_file
 from stressor.preflight.cli import preflight
@@ -196,7 +195,6 @@ def test_follow_up_and_resume_command_carry_both_options():
     source = load("staging-full", LOAD, soak_for="8h")
     (plan,) = list_follow_up_plans(source)
     assert (plan.soak_for_s, plan.steps[0].hold_s, plan.steps[0].params["load"]) == (28800, 28800, "50%")
-    assert shlex.join(ARGS) in build_resume_command("r1", source)
 
 
 def test_detached_run_and_its_resume_command_carry_both_options():

@@ -7,13 +7,12 @@ import pytest
 
 from stressor.common.results import Capacity, PhaseResult
 from stressor.controller.dependencies import SustainedLoad
-from stressor.controller.effects import Finish
 from stressor.errors import ConfigError, Refused
 from stressor.model import DeferredPhase, Phase, Plan, Verdict
 from stressor.plan import render as plan_render
 from stressor.plan.plan_file import write_plan
 from stressor.plan.preview import build_plan_file
-from stressor.plan.resume import build_resume_command, resume_from_report
+from stressor.plan.resume import resume_from_report
 from stressor.plan.service import (
     PlanOptions,
     PlanSource,
@@ -23,7 +22,7 @@ from stressor.plan.service import (
 )
 from stressor.report.builder import build_report
 from stressor.report.model import RunReport, StepFact
-from stressor.report.text import render_run_summary
+from stressor.report.screen import render_screen_report
 from stressor.workloads.registry import evaluate_phase
 from stressor.workloads.soak.inherited_levels import apply_sustained_levels
 from tests.plan.test_cli import make_inventory_without_bystanders
@@ -93,11 +92,8 @@ def test_a_run_ends_before_a_soak_that_waits_for_its_phases(tmp_path: Path, key:
     source = load_source(tmp_path, SUITE.replace("stands_on", key))
     assert [step.phase for step in source.plan.steps] == ["ramp", "held"]
     assert "LATER not in this run: soak; continue with --resume once ramp, held can" in render_plan(source)
-    assert build_resume_command("r1", source).endswith("inventory.yaml --resume r1")
-    chosen = restrict_to_phases(source, ("ramp", "soak"))
-    assert build_resume_command("r1", chosen).endswith("--phases ramp,soak --resume r1")
     alone = restrict_to_phases(source, ("soak",))
-    assert (len(alone.plan.steps), alone.plan.deferred, build_resume_command("r1", alone)) == (1, (), "")
+    assert (len(alone.plan.steps), alone.plan.deferred) == (1, ())
 
 
 def test_soak_can_depend_only_on_earlier_phases(tmp_path: Path) -> None:
@@ -205,7 +201,7 @@ def test_run_with_deferred_phase_is_inconclusive_and_suggests_resume() -> None:
     assert (report.exit_code, report.phases[-1].measured) == (6, "not run")
     assert report.summary.endswith("what was measured: pass; still to be run: soak")
     assert report.next_command == "stressor run phases/demo.yaml --resume 7f3a"
-    assert list(render_run_summary("7f3a", Finish(6, ""), None, report.phases, "go on"))[-1].endswith("go on")
+    assert render_screen_report(report).endswith(f"NEXT      {report.next_command}\n")
     stopped = build_level_report(plan, build_aborted_run())
     assert stopped.phases[-1].measured == "skipped: disk failed"
     assert "--resume" not in stopped.next_command

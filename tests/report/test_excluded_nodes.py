@@ -13,10 +13,10 @@ from stressor.model import ExcludedNode, ExclusionReason
 from stressor.nightly.result import NightlyResult, render_nightly_json, render_nightly_text
 from stressor.report.builder import build_report
 from stressor.report.json import render_json_report
-from stressor.report.text import render_run_summary
 from stressor.report.verdict import RULES_VERSION
 from tests.report.test_workers_only import VIEWS
 from tests.support.journals import PLAN, build_journal, build_passed_run
+from tests.support.summaries import render_without_journal
 
 EXCLUDED = (ExcludedNode("w3", ExclusionReason.NOT_READY), ExcludedNode("w4", ExclusionReason.CORDONED))
 TEXT = "no load on w3 (NotReady); w4 (cordoned)"
@@ -36,7 +36,7 @@ def test_i12_report_lists_the_excluded_nodes_of_a_resumed_run():
 
 
 def test_i12_final_summary_and_nightly_list_excluded_nodes():
-    assert f"EXCLUDED  {TEXT}" in render_run_summary("r1", Finish(0, "done"), excluded_nodes=EXCLUDED)
+    assert f"EXCLUDED  {TEXT}" in render_without_journal(Finish(0, "done"), plan=RUN[0][2])
     nightly = NightlyResult(0, 1.0, "r1", report=json.loads(render_json_report(build_report(build_journal(RUN)))))
     assert TEXT in " ".join(render_nightly_text(nightly).split())
     assert json.loads(render_nightly_json(nightly))["excluded_nodes"][0] == {"name": "w3", "reason": "not_ready"}

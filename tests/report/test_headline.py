@@ -10,7 +10,6 @@ from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.dependencies import ResumedRun
 from stressor.controller.trip_reasons import describe_trip_reason
-from stressor.errors import RemoteError
 from stressor.model import Sample, StopReason, Verdict
 from stressor.report.builder import build_report
 from stressor.report.capacity import (
@@ -20,12 +19,12 @@ from stressor.report.capacity import (
     find_first_bottleneck,
     select_fixes,
 )
-from stressor.report.headline import build_brief_headline, build_headline
+from stressor.report.headline import build_headline
 from stressor.report.json import render_json_report
 from stressor.report.markdown import render_markdown_report
 from stressor.report.model import Headline, LeaderOutcome, Outcome
-from stressor.report.text import render_run_summary, render_text_report
-from stressor.run.evaluation import STOP_HEADLINE_LIMIT_S, evaluate_run, fetch_stop_headline
+from stressor.report.text import render_text_report
+from stressor.run.evaluation import evaluate_run
 from stressor.run.subcommand import SubcommandResult
 from tests.support import journals
 
@@ -196,29 +195,3 @@ def test_i4_leader_is_kept_only_if_every_member_shows_it(at_s, has_leader, chang
     stop = build_report(journals.build_journal(add_to_aborted_run(*samples))).stop
     assert stop is not None
     assert stop.leader is expected
-
-
-def test_end_of_a_breached_run_waits_briefly_for_its_headline() -> None:
-    report, finish = build_report(journals.build_journal(journals.build_aborted_run())), fx.Finish(99, "stopped")
-
-    def answer(_argv: object, limit_s: float, _on_line: object) -> SubcommandResult:
-        assert limit_s == STOP_HEADLINE_LIMIT_S
-        return SubcommandResult(0, render_json_report(report).encode())
-
-    def fail(*_: object) -> SubcommandResult:
-        raise RemoteError("no process")
-
-    assert fetch_stop_headline("r1", finish, answer) == build_headline(report)
-    assert fetch_stop_headline("r1", finish, fail) == build_brief_headline(finish)
-
-
-@pytest.mark.parametrize(("code", "title"), [(98, "Load may still be running."), (143, "Aborted on request.")])
-def test_end_of_an_unproven_or_aborted_run_reads_no_journal(code: int, title: str) -> None:
-    finish = fx.Finish(code, "")
-    headline = fetch_stop_headline("r1", finish, lambda *_: pytest.fail("a report was requested"))
-    assert list(render_run_summary("r1", finish, headline=headline))[1] == title
-
-
-def test_verdict_is_coloured_only_on_request() -> None:
-    assert "\x1b[1;32mVERDICT   PASS  exit code 0\x1b[0m" in render_run_summary("r1", fx.Finish(0, ""), colour=True)
-    assert "VERDICT   PASS  exit code 0" in render_run_summary("r1", fx.Finish(0, ""))

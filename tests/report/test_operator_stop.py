@@ -27,13 +27,12 @@ from stressor.report.junit import render_junit_report
 from stressor.report.markdown import render_markdown_report
 from stressor.report.screen import render_screen_report
 from stressor.report.status import render_status_text
-from stressor.report.text import render_run_summary, render_text_report
+from stressor.report.text import render_text_report
 from stressor.report.tui.render import Viewport, render_frame
 from stressor.report.tui.state import DashboardState
-from stressor.run.evaluation import fetch_stop_headline
-from stressor.run.subcommand import SubcommandResult
 from tests.support import journals
 from tests.support.controller_scenario import ControllerScenario
+from tests.support.summaries import render_run_end, render_without_journal
 
 LABEL = "stopped by the operator"
 CTRL_C = ev.StopRequested(3.0, StopReason.OPERATOR, "Ctrl-C")
@@ -63,13 +62,12 @@ def stop_run(*events, earlier=(), is_proven=True):
 def render_outputs(journal, finish):
     report = build_report(journal)
     document = render_json_report(report)
-    headline = fetch_stop_headline("r1", finish, lambda *_: SubcommandResult(0, document.encode()))
     nightly = NightlyResult(finish.exit_code, 1.0, "r1", report=json.loads(document))
     (notification,) = build_notifications(nightly, "", "")
     dashboard = DashboardState()
     dashboard.apply_records(journal.records)
     outputs = {
-        "last lines": " ".join(render_run_summary("r1", finish, headline=headline)),
+        "last lines": render_run_end(report),
         "one screen": render_screen_report(report),
         "text": render_text_report(report),
         "markdown": render_markdown_report(report),
@@ -126,13 +124,14 @@ def test_i12_failed_phase_and_warning_before_an_abort_are_shown(event):
         assert f"{LABEL} after a failed phase" in output.lower(), name
     for name in ("last lines", "text", "html", "status"):
         assert "failed before the stop: net." in outputs[name]
+    for name in ("text", "html", "status"):
         assert "fired before the stop: psi_cpu_some_ratio at node1." in outputs[name]
+    assert "WARNING at 14:13:31 UTC: CPU pressure (some) on node1" in outputs["last lines"]
 
 
 def test_i12_last_lines_without_a_report_say_that_no_phase_was_evaluated():
     _, finish = stop_run(ABORT)
-    headline = fetch_stop_headline("r1", finish, lambda *_: SubcommandResult(1, b""))
-    output = " ".join(render_run_summary("r1", finish, headline=headline))
+    output = render_without_journal(finish)
     assert "The phases were not evaluated" in output
     assert "STOPPED by the operator  exit code 99" in output
 
@@ -140,7 +139,8 @@ def test_i12_last_lines_without_a_report_say_that_no_phase_was_evaluated():
 def test_i12_status_and_last_lines_name_their_scope():
     outputs = render_outputs(*stop_run(ABORT))
     assert "hosts and other runs were not checked" in outputs["status"]
-    assert "only this run's load, on the hosts that it guarded" in outputs["last lines"]
+    assert "only this run's load, on the hosts that it guarded" in render_without_journal(stop_run(ABORT)[1])
+    assert "this run's load was proven dead on 3 of 3 guarded hosts" in outputs["last lines"]
 
 
 @pytest.mark.parametrize(("first_code", "prefix"), [(0, ""), (7, "FAIL; rerun ")])

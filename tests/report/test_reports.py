@@ -1,15 +1,12 @@
 """Reports of sample runs in every format, and the invariants of all reports."""
 
 import json as stdjson
-import shlex
-import subprocess
 from dataclasses import replace
 
 import pytest
 from syrupy.assertion import SnapshotAssertion
 
 from stressor import wire
-from stressor.common.text import wrap_command
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.journal.reader import Journal, parse_journal
@@ -35,6 +32,7 @@ from tests.support.journals import (
     build_unproven_run,
     encode_journal,
 )
+from tests.support.line_width import find_wide_lines
 
 RUNS = {
     "clean": build_journal(build_passed_run()),
@@ -50,9 +48,8 @@ def test_text_report_matches_snapshot(name: str, snapshot: SnapshotAssertion) ->
     output = text.render_text_report(build_report(RUNS[name]))
     assert output == snapshot
     assert output.isascii()
-    assert max(map(len, output.splitlines())) <= 80
-    assert output.splitlines()[-1].startswith("NEXT      stressor ")
-    assert any(line.startswith("VERDICT") for line in output.splitlines()[-2:])
+    assert find_wide_lines(output) == []
+    assert output.endswith(render_screen_report(build_report(RUNS[name])))
 
 
 @pytest.mark.parametrize("name", RUNS)
@@ -75,8 +72,8 @@ def test_status_matches_snapshot(name: str, now_s: float, snapshot: SnapshotAsse
     [
         ("clean", Verdict.PASS, 0, "stressor report 7f3a"),
         ("aborted", Verdict.FAIL, 99, "stressor cleanup --run 7f3a"),
-        ("unproven", Verdict.UNKNOWN, 98, "stressor abort"),
-        ("killed", Verdict.UNKNOWN, None, "stressor abort"),
+        ("unproven", Verdict.UNKNOWN, 98, "stressor abort --run 7f3a"),
+        ("killed", Verdict.UNKNOWN, None, "stressor abort --run 7f3a"),
     ],
 )
 def test_verdict_and_next_command(name: str, verdict: Verdict, exit_code: int | None, next_command: str) -> None:
@@ -141,7 +138,7 @@ def test_i5_no_verdict_is_better_than_its_evidence() -> None:
     report = build_report(drop_record(build_passed_run(), "event.HostProven"))
     assert (report.exit_code, report.verdict) == (6, Verdict.UNKNOWN)
     assert report.proofs[-1].detail == "no proof in the journal"
-    assert report.next_command == "stressor abort"
+    assert report.next_command == "stressor abort --run 7f3a"
     report = build_report(drop_record(build_passed_run(), "event.LoadFinished"))
     assert (report.exit_code, report.verdict) == (6, Verdict.UNKNOWN)
     failed = build_event_item(ev.LoadFinished(67.0, 0, LoadResult("node2", Verdict.FAIL)))
@@ -152,12 +149,12 @@ def test_i5_proof_from_before_a_start_or_a_stop_is_no_proof_after_it() -> None:
     early = [build_proof_item(6.0, host) for host in HOSTS]
     assert (
         build_report(build_journal([*build_armed_run(), *early, *build_loading_run()[5:]])).next_command
-        == "stressor abort"
+        == "stressor abort --run 7f3a"
     )
     late = [*build_loading_run(), *(build_proof_item(9.0, host) for host in HOSTS)]
     stop = build_effect_item(10.0, fx.StopLoad(StopReason.OPERATOR, "Ctrl-C"))
     assert build_report(build_journal(late)).next_command == "stressor cleanup --run 7f3a"
-    assert build_report(build_journal([*late, stop])).next_command == "stressor abort"
+    assert build_report(build_journal([*late, stop])).next_command == "stressor abort --run 7f3a"
 
 
 def test_i5_survivors_replace_a_proof_but_no_answer_does_not() -> None:
@@ -222,7 +219,7 @@ def test_dropped_start_needs_abort_only_if_jobs_were_created() -> None:
         return build_report(build_journal([*build_armed_run(), start, dropped, end])).next_command
 
     assert get_next_command(0) == "stressor report 7f3a"
-    assert get_next_command(1) == "stressor abort"
+    assert get_next_command(1) == "stressor abort --run 7f3a"
 
 
 def test_an_abort_that_suspended_its_jobs_leaves_them_to_be_cleaned_up() -> None:
@@ -291,14 +288,3 @@ def test_record_from_an_earlier_boot_counts_as_silent() -> None:
     assert status.is_run_silent(report, -400.0)
     assert status.is_run_silent(replace(report, last_s=None), 1.0)
     assert not status.is_run_silent(replace(report, exit_code=0), 999.0)
-
-
-def test_wrapped_command_keeps_its_shell_arguments() -> None:
-    args = ["stressor", "abort", "--key", "/a b/'k'", "--host-key", "SHA256:" + "A" * 43, "x" * 30]
-    lines = wrap_command(shlex.join(args))
-    assert len(lines) > 1
-    assert all(len(line) <= 80 for line in lines)
-    argv = ("sh", "-c", 'printf "%s\\n" ' + "\n".join(lines).strip())
-    stdout = subprocess.run(argv, capture_output=True, text=True, timeout=10, check=True).stdout
-    assert stdout.splitlines() == args
-    assert wrap_command("an 'open quote") == ["  an 'open quote"]

@@ -9,7 +9,7 @@ from stressor.report.resume_command import build_resume_command
     ("argv", "args"),
     [
         (
-            ("/bin/stressor", "-v", "run", "my suite.yaml", "--inventory", "i.yaml"),
+            ("/bin/stressor", "run", "my suite.yaml", "--inventory", "i.yaml"),
             "'my suite.yaml' --inventory i.yaml",
         ),
         (("stressor", "run", "--resume", "r1", "soak"), "soak"),
@@ -19,3 +19,8 @@ from stressor.report.resume_command import build_resume_command
 )
 def test_resume_command_repeats_the_arguments_of_the_run(argv, args):
     assert build_resume_command("r2", "staging-full", argv) == f"stressor run {args} --resume r2"
+
+
+def test_resume_command_keeps_the_config_file():
+    argv = ("/bin/stressor", "-c", "staging.yaml", "run", "soak")
+    assert build_resume_command("r2", "soak", argv) == "stressor -c staging.yaml run soak --resume r2"

@@ -7,9 +7,10 @@ import pytest
 from syrupy.assertion import SnapshotAssertion
 
 from stressor.common.results import Finding, Measurement, PhaseResult
+from stressor.common.text import RULE
 from stressor.controller import effects as fx
 from stressor.controller.dependencies import ResumedRun
-from stressor.controller.effects import Finish, SkipPhase
+from stressor.controller.effects import SkipPhase
 from stressor.model import AcceptedFailure, Inventory, StopReason, Verdict
 from stressor.report import json, markdown, text
 from stressor.report.builder import build_report
@@ -17,7 +18,7 @@ from stressor.report.model import RunReport
 from stressor.report.phase_progress import is_phase_pending
 from stressor.report.records import parse_phase_result
 from stressor.report.scorecard import list_overrides, rank_findings, render_scorecard, summarize_overrides
-from stressor.report.text import render_run_summary
+from stressor.report.screen import render_screen_report
 from stressor.storage.isolation import Isolation, IsolationFinding, decide_storage_load
 from tests.support.journals import (
     PLAN,
@@ -81,23 +82,14 @@ def test_markdown_scorecard_matches_snapshot(report: RunReport, snapshot: Snapsh
     assert markdown.render_markdown_report(report) == snapshot
 
 
-def test_run_summary_has_short_scorecard(snapshot: SnapshotAssertion) -> None:
-    output = list(render_run_summary("r1", Finish(7, "all steps ended by themselves"), None, PHASES))
-    assert "\n".join(output) == snapshot
-    assert max(map(len, output)) <= 80
-
-
 def test_the_last_lines_of_a_report_have_each_phase_and_the_verdict(report: RunReport) -> None:
     """However many findings there are, the end must fit a phone screen."""
     many = tuple(replace(phase, findings=(*phase.findings,) * 20) for phase in PHASES)
-    *_, rule, cpu, disk, network, density, _, verdict, _ = text.render_text_report(
-        replace(report, phases=many)
-    ).splitlines()
-    assert set(rule) == {"-"}
-    assert [line.split()[1] for line in (cpu, disk, network, density)] == [
-        "PASS", "FAIL", "UNKNOWN", "UNKNOWN"
-    ]  # fmt: skip
-    assert verdict.startswith("VERDICT")
+    end = text.render_text_report(replace(report, phases=many)).rpartition(f"{RULE}\n")[2]
+    assert len(end.splitlines()) <= 40
+    assert end.startswith("VERDICT")
+    for answer in (f"{PHASES[0].phase}: {PHASES[0].measured}", "disk: FAIL", "network: unknown", "density: unknown"):
+        assert answer in " ".join(end.split())
 
 
 def test_long_finding_is_truncated_only_in_scorecard(report: RunReport) -> None:
@@ -109,14 +101,12 @@ def test_long_finding_is_truncated_only_in_scorecard(report: RunReport) -> None:
     assert " end\n" in text.render_text_report(replace(report, phases=(replace(CPU, findings=(long,)),)))
 
 
-def test_run_summary_shows_worst_findings_and_counts_the_rest() -> None:
-    bad = [Finding(FAIL, f"finding {n}") for n in (1, 2)]
-    phases = [replace(CPU, phase=name, findings=tuple(bad)) for name in "abcd"]
-    output = [line for line in render_run_summary("r1", Finish(7, "x"), None, phases) if "finding" in line]
-    assert output == [
-        *(f"FAIL      {name}: finding 1" for name in "abc"),
-        "          5 more FAIL findings are in the report",
+def test_summary_shows_worst_findings_and_counts_the_rest(report: RunReport) -> None:
+    phases = [
+        replace(CPU, phase=name, findings=(Finding(FAIL, f"{name}1"), Finding(FAIL, f"{name}2"))) for name in "abcd"
     ]
+    output = " ".join(render_screen_report(replace(report, phases=tuple(phases))).split())
+    assert "FIX 1 a: a1 FIX 2 b: b1 FIX 3 c: c1 5 more to fix not shown" in output
 
 
 def test_findings_are_ranked_and_include_invalid_phases() -> None:

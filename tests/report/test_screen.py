@@ -1,6 +1,5 @@
 """The default report fits one screen, and every format shows missed requests near its top."""
 
-import json
 from dataclasses import replace
 
 import pytest
@@ -9,20 +8,18 @@ from click.testing import CliRunner
 from stressor.common.request_results import MissPeriod, ObjectiveWindow, RequestSummary, RequestType
 from stressor.common.results import Finding, PhaseResult
 from stressor.common.soak_results import EventKind, SoakSegment, SoakSummary, TimelineEvent
-from stressor.controller.effects import Finish
 from stressor.main import stressor
 from stressor.model import AcceptedFailure, HostState, Objective, Verdict
 from stressor.report.builder import build_report
-from stressor.report.json import render_json_report
 from stressor.report.junit import render_junit_report
 from stressor.report.markdown import render_markdown_report
 from stressor.report.model import BreachFact, ProofFact
 from stressor.report.phase_progress import NOT_RUN
-from stressor.report.records import parse_headline
 from stressor.report.scorecard import get_resume_hint
 from stressor.report.screen import render_screen_report
-from stressor.report.text import render_run_summary, render_text_report
+from stressor.report.text import render_text_report
 from tests.support import journals
+from tests.support.summaries import render_run_end
 
 RUNS = {
     "passed": journals.build_journal(journals.build_passed_run()),
@@ -130,11 +127,11 @@ def test_failed_phase_is_the_last_to_be_left_out():
 @pytest.mark.parametrize("name", ["passed", "stopped"])
 def test_every_format_has_the_outage_and_the_course_of_the_soak(name):
     report = replace(build_report(RUNS[name]), phases=(SOAK,))
-    headline = parse_headline(json.loads(render_json_report(report))["headline"])
-    run_summary = "\n".join(render_run_summary("r1", Finish(report.exit_code, ""), headline=headline))
     renderers = (render_screen_report, render_text_report, render_markdown_report, render_junit_report)
-    for output in (run_summary, *(render(report) for render in renderers)):
-        assert OUTAGE_TEXT in flatten(" ".join(output.splitlines()[:10]))
+    for output in (render_run_end(report), *(render(report) for render in renderers)):
+        # In the summary, the answers come first.
+        top = 20 if "VERDICT" in output[:80] else 10
+        assert OUTAGE_TEXT in flatten(" ".join(output.splitlines()[:top]))
         for expected in ("1 of 2 windows met the objective", "light load", "1 gap", "99% of writes", "was evicted"):
             assert expected in flatten(output)
         assert "Result:" not in output
@@ -143,7 +140,7 @@ def test_every_format_has_the_outage_and_the_course_of_the_soak(name):
 def test_healthy_soak_reports_no_misses():
     soak = replace(SOAK, verdict=Verdict.PASS, requests=replace(REQUESTS, periods=(), windows=WINDOWS[:1]))
     output = render_screen_report(replace(build_report(RUNS["passed"]), phases=(soak,)))
-    assert "The soak passed under light load." in output
+    assert output.count("light load") == 1
     assert "MISSED" not in output
 
 

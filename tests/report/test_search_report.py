@@ -17,7 +17,6 @@ from stressor.report import records
 from stressor.report.builder import build_report
 from stressor.report.capacity import STOP_FINDING
 from stressor.report.headline import build_headline
-from stressor.report.headline_text import render_headline
 from stressor.report.html.figures import build_phase_charts
 from stressor.report.html.render import render_html_report
 from stressor.report.json import render_json_report
@@ -26,44 +25,29 @@ from stressor.report.markdown import render_markdown_report
 from stressor.report.screen import MAX_LINES, render_screen_report
 from stressor.report.search.advice import add_search_advice
 from stressor.report.search.text import describe_search_end
-from stressor.report.text import render_run_summary, render_text_report
+from stressor.report.text import render_text_report
 from stressor.run.notifications import build_end_notification
 from tests.support.search_runs import NO_DISK, build_search_journal, build_search_report, list_records, replace_search
-
-
-def render_summary(report):
-    """Render as `run` does, which reads the report as JSON from a child process."""
-    document = json.loads(render_json_report(report))
-    phases = tuple(map(records.parse_phase_result, document["phases"]))
-    headline = records.parse_headline(document["headline"])
-    finish = Finish(report.exit_code, report.summary)
-    return "\n".join(render_run_summary(report.run, finish, None, phases, headline=headline))
 
 
 def flatten(text):
     return " ".join(text.split())
 
 
-both_texts = pytest.mark.parametrize("render", [render_screen_report, render_summary])
-
-
-@both_texts
-def test_answer_has_its_limit_and_confirmation_and_no_incident(render):
+def test_answer_has_its_limit_and_confirmation_and_no_incident():
     report = build_search_report("limited")
     cpu = report.phases[0].capacity
-    text = render(report)
+    text = render_screen_report(report)
     rows = [line.split()[0] for line in text.splitlines() if line[0].isalpha()]
     assert 0.75 * 4.8 < cpu.carried <= 4.8 < cpu.exceeded
-    assert [row for row in rows if row not in ("RUN", "DETAILS", "FIX")] == [
-        *("VERDICT", "Result:", "OBJECTIVE", "CPU", "Memory", "LIMIT", "SEARCH", "IDLE", "SAFETY", "NEXT")
-    ]
-    assert rows.count("FIX") == 1
+    assert rows == ["VERDICT", "RUN", "ANSWER", "CPU", "Memory", "LIMIT", "FIX", "SAFETY", "NEXT"]
     assert f"keep pod CPU usage there below {cpu.carried:g} cores" in flatten(text)
     assert f"CPU {cpu.carried:g} cores on " in flatten(text)
-    assert re.search(r"confirmed for 24 s: 0 of \d+ missed, p99 \d+ ms; too few requests", text)
+    assert re.search(r"confirmed for 24 s: 0 of \d+ missed, p99 \d+ ms; too few requests", render_text_report(report))
+    assert "too few requests" in flatten(text)
     assert f"CPU at {cpu.exceeded:g} cores: {cpu.limited_by}" in flatten(text)
     assert "at least" not in text
-    assert "IDLE      met the objective before and after each search" in text
+    assert "IDLE      met the objective before and after each search" in render_text_report(report)
 
 
 @pytest.mark.parametrize(("share", "prefix"), [(1.0, ""), (0.6, "trying to use ")])
@@ -85,12 +69,11 @@ def test_expected_misses_reach_no_notification_or_junit_but_stay_in_the_details(
     assert "exit code 137" not in verbose
 
 
-@both_texts
-def test_i12_outage_during_a_search_is_reported(render):
+def test_i12_outage_during_a_search_is_reported():
     report = build_search_report("outage")
     assert report.exit_code == 7
-    assert "MISSED    14:14" in render(report)
-    assert "NEXT      stressor diagnose" in render(report)
+    assert "MISSED    14:14" in render_screen_report(report)
+    assert "NEXT      stressor diagnose" in render_screen_report(report)
 
 
 def test_i12_miss_while_idle_is_reported_in_a_run_that_passed():
@@ -148,11 +131,10 @@ def test_html_answer_at_a_ceiling_has_the_command_that_raises_it():
     )
     command = "stressor run capacity -i lab.yaml --phases cpu --set cpu.ramp.to=50%"
     assert f"go higher: <code>{command}</code>" in render_html_report(journal)
-    assert f"go higher: {command}" in render_summary(build_report(journal))
+    assert f"go higher: {command}" in render_screen_report(build_report(journal))
 
 
-@both_texts
-def test_seven_resources_with_long_texts_keep_every_cause_whole(render):
+def test_seven_resources_with_long_texts_keep_every_cause_whole():
     report = build_search_report("limited")
     cpu = replace_search(report.phases[0], component="etcd's disk (fsync) on cp-1, cp-2, cp-3")
     phases = []
@@ -160,11 +142,11 @@ def test_seven_resources_with_long_texts_keep_every_cause_whole(render):
         capacity = replace(cpu.capacity, resource=name, scope="on leader control-plane-1, with a request of 50m")
         advice = Finding(Verdict.PASS, "a long finding " * 8, f"advice for {name} " * 6, code="node-eviction-config")
         phases.append(replace(cpu, phase=name.lower(), capacity=capacity, findings=(advice,)))
-    text = render(replace(report, phases=tuple(phases)))
-    without_causes = re.sub(r"(?ms)^In phases.*?(?=^Result)|^LIMIT.*?(?=^SEARCH)", "", text)
+    text = render_screen_report(replace(report, phases=tuple(phases)))
+    without_causes = re.sub(r"(?ms)^LIMIT.*?(?=^FIX)", "", text)
     assert len(without_causes.splitlines()) <= MAX_LINES
     assert flatten(text).count(f"cp-3: {cpu.capacity.limited_by}") == 7
-    assert text.count("confirmed for 24 s") == 7
+    assert flatten(text).count("on leader control-plane-1, with a request of 50m;") == 7
 
 
 def test_long_limit_keeps_its_end_where_there_is_room():
@@ -172,14 +154,12 @@ def test_long_limit_keeps_its_end_where_there_is_room():
     cpu = report.phases[0]
     limited_by = "failed to set up the network: " * 8 + "no IP addresses available"
     phases = (replace(cpu, capacity=replace(cpu.capacity, limited_by=limited_by)),)
-    headline = build_headline(replace(report, phases=phases))
-    assert limited_by in flatten("\n".join(render_headline(headline, MAX_LINES)))
+    assert limited_by in flatten(render_screen_report(replace(report, phases=phases)))
 
 
-@both_texts
-def test_gate_names_the_level_and_a_run_with_a_lower_ceiling(render):
+def test_gate_names_the_level_and_a_run_with_a_lower_ceiling():
     report = build_search_report("gate")
-    text = flatten(render(report))
+    text = flatten(render_screen_report(report))
     assert report.exit_code == 99
     assert (
         "STOPPED at 3.92 cores: The API server on cp-1 was unready for 3 s. 3.12 cores held 8 s, unconfirmed." in text
@@ -203,10 +183,9 @@ def test_no_new_load_is_suggested_while_a_host_is_unproven():
     assert build_headline(unproven).sentences[1].startswith("STOPPED at")
 
 
-@both_texts
-def test_idle_cluster_that_misses_fails_without_load(render):
+def test_idle_cluster_that_misses_fails_without_load():
     report = build_search_report("unhealthy")
-    text = flatten(render(report))
+    text = flatten(render_screen_report(report))
     assert (report.exit_code, report.steps) == (7, ())
     assert "CPU FAIL, no answer the idle cluster missed the objective" in text
     assert "IDLE MISSED the objective before CPU" in text
@@ -214,11 +193,10 @@ def test_idle_cluster_that_misses_fails_without_load(render):
     assert text.endswith("NEXT stressor diagnose")
 
 
-@both_texts
-def test_inconclusive_search_shows_no_answer_and_how_to_repeat_it(render):
+def test_inconclusive_search_shows_no_answer_and_how_to_repeat_it():
     kept = [r for r in list_records("reads") if (r.data.get("trial") or {}).get("purpose") != "idle_after"]
     report = build_report(build_search_journal("reads", records=kept))
-    text = flatten(render(report))
+    text = flatten(render_screen_report(report))
     assert report.exit_code == 6
     assert "CPU no answer: 8 cores held 24 s, unconfirmed" in text
     assert text.endswith("NEXT stressor run capacity -i lab.yaml --phases cpu")
@@ -228,7 +206,7 @@ def test_i12_unmeasured_resource_narrows_the_pass_in_every_format():
     journal = build_search_journal("reads", unmeasured=[NO_DISK])
     report = build_report(journal)
     assert report.verdict is Verdict.PASS
-    texts = (render_screen_report(report), render_summary(report), render_markdown_report(report))
+    texts = (render_screen_report(report), render_markdown_report(report))
     for text in (*texts, render_html_report(journal), render_json_report(report)):
         for words in ("1 of 2 resources measured", "Disk", "not measured", NO_DISK["reason"], NO_DISK["command"]):
             assert words in text

@@ -177,7 +177,7 @@ def test_i5_no_recorded_verdict_hides_load_that_may_be_running():
     assert build_report(journal).exit_code == 98
     crashed = journals.build_journal([*journals.build_loading_run(), (50.0, "note.Verdict", RunVerdict(98, "bug"))])
     result = build_report(crashed)
-    assert (result.exit_code, result.next_command) == (98, "stressor abort")
+    assert (result.exit_code, result.next_command) == (98, "stressor abort --run 7f3a")
 
 
 def test_verdict_is_not_appended_to_an_incomplete_line(path):

@@ -19,11 +19,12 @@ from stressor.report.junit import render_junit_report
 from stressor.report.markdown import render_markdown_report
 from stressor.report.phases import collect_evidence
 from stressor.report.screen import render_screen_report
-from stressor.report.text import render_run_summary, render_text_report
+from stressor.report.text import render_text_report
 from stressor.report.tui.render import Viewport, render_frame
 from stressor.report.tui.state import DashboardState
 from tests.support.journals import HEADER, PLAN, build_journal, build_passed_run, encode_journal
 from tests.support.nightly_runs import make_nightly_evaluator
+from tests.support.summaries import render_without_journal
 
 NOTE = "etcd is not watched"
 MANAGED_PLAN = replace(PLAN, workers_only=True, omitted_gates=("etcd_has_leader",))
@@ -59,7 +60,7 @@ def test_json_report_and_analyses_get_the_mode_from_the_journal():
 
 
 def test_final_summary_has_the_note():
-    assert NOTE in "\n".join(render_run_summary("r1", Finish(0, "done"), workers_only=True))
+    assert NOTE in render_without_journal(Finish(0, "done"), plan=replace(PLAN, workers_only=True))
 
 
 def test_history_and_nightly_keep_the_mode(tmp_path):

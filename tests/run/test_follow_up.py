@@ -88,7 +88,9 @@ class FakeRuns:
         screen = SimpleNamespace(write=self.written.append, drain=lambda: None)
         self.monkeypatch.setattr(service, "_run_once", run_once)
         self.monkeypatch.setattr(service, "NonBlockingStream", lambda _: screen)
-        self.monkeypatch.setattr(service, "fetch_stop_headline", lambda *_: None)
+        self.monkeypatch.setattr(
+            "stressor.run.final_summary.run_subcommand", lambda *_, grace_s: SubcommandResult(1, b"")
+        )
         return CliRunner().invoke(cli.run, ["smoke"])
 
 
@@ -103,8 +105,7 @@ def test_both_runs_end_in_one_verdict(source: PlanSource, runs: FakeRuns) -> Non
     assert [(options.resume, options.follows) for options in runs.started] == [(None, None), ("r1", "r1")]
     output = "".join(runs.written)
     assert output.count("VERDICT") == 1
-    assert "32 MiB held" in output
-    assert "no drift" in output
+    assert f"{MEMORY.phase}: PASS, {SOAK.phase}: PASS" in output
 
 
 @pytest.mark.parametrize("code", [98, 99, 130, 143, 3])
@@ -132,7 +133,7 @@ def test_refused_follow_up_keeps_the_first_verdict(source: PlanSource, runs: Fak
     assert runs.invoke(build_outcome(source, "r1", 6, MEMORY, WAITING), refusal).exit_code == 6
     output = " ".join("".join(runs.written).split())
     assert "the follow-up run was not started: an abort reached node1" in output
-    assert output.endswith("--resume r1")
+    assert "VERDICT UNKNOWN exit code 6 RUN r1" in output
 
 
 def test_max_duration_covers_both_runs(source: PlanSource) -> None:

@@ -6,10 +6,13 @@ import pytest
 
 from stressor.controller import events as ev
 from stressor.journal.reader import read_journal
+from stressor.journal.records import RecordKind
 from stressor.model import HostProof, HostState
 from stressor.report.builder import build_report
+from stressor.report.html.render import render_html_report
 from stressor.report.screen import render_screen_report
-from stressor.run.cleanup.reboots import record_uptimes
+from stressor.report.text import render_text_report
+from stressor.run.cleanup.reboots import record_uptimes, record_verified_hosts
 from tests.support import journals
 
 STARTED_UNIX_S = journals.HEADER.anchor_unix_s
@@ -51,4 +54,29 @@ def test_proven_unfinished_or_truncated_journal_is_left_alone(tmp_path, build_ru
     path, content = tmp_path / "journal.jsonl", journals.encode_journal(build_run()) + tail
     path.write_bytes(content)
     record_uptimes(path, {"far1": STARTED_UNIX_S + 300})
+    record_verified_hosts(path, journals.HOSTS)
     assert path.read_bytes() == content
+
+
+def test_report_shows_the_proof_of_a_later_cleanup_and_keeps_its_verdict(tmp_path):
+    path = tmp_path / "journal.jsonl"
+    path.write_bytes(journals.encode_journal(journals.build_unproven_run()))
+    before = build_report(read_journal(path))
+    record_verified_hosts(path, journals.HOSTS)
+    after = build_report(read_journal(path))
+    assert (after.exit_code, after.verdict, after.proofs) == (98, before.verdict, before.proofs)
+    assert after.next_command == "stressor report 7f3a"
+    for text in (render_screen_report(after), render_text_report(after), render_html_report(read_journal(path))):
+        assert "may still be running" not in text
+        assert "load dead on all its hosts" in text
+
+
+@pytest.mark.parametrize(("hosts", "unseen_load"), [(journals.HOSTS[:2], ""), (journals.HOSTS, "a sandboxed pod")])
+def test_i5_cleanup_proves_nothing_about_a_host_or_load_that_it_did_not_see(tmp_path, hosts, unseen_load):
+    path, (*items, finish) = tmp_path / "journal.jsonl", journals.build_unproven_run()
+    kill = (43.0, RecordKind.KILL_OVER_SSH, {"host": "far1", "unseen_load": unseen_load})
+    path.write_bytes(journals.encode_journal([*items, kill, finish]))
+    record_verified_hosts(path, hosts)
+    text = render_screen_report(build_report(read_journal(path)))
+    assert "Load may still be running" in text
+    assert text.endswith("NEXT      stressor abort --run 7f3a\n")

@@ -46,7 +46,6 @@ def test_log_pipe_always_has_a_writer_until_the_run_ends(tmp_path: Path, monkeyp
 
     monkeypatch.setattr(service, "_start_logging", record_open)
     monkeypatch.setattr(service, "prepare_request", prepare)
-    monkeypatch.setattr(service, "build_resume_command", lambda *_: "")
     monkeypatch.setattr(service, "NonBlockingStream", lambda _: SimpleNamespace(write=len, drain=lambda: None))
     monkeypatch.setattr(service, "execute_run", execute)
     try:

@@ -20,7 +20,6 @@ from stressor.plan.resume import resume_run
 from stressor.report.builder import build_report
 from stressor.report.scorecard import get_resume_hint
 from stressor.report.soak.text import describe_soak_parts
-from stressor.report.text import render_run_summary
 from stressor.run import preparation, soak_resume
 from stressor.run.cleanup.service import CleanupResult
 from stressor.run.options import RunOptions
@@ -28,6 +27,7 @@ from stressor.state.lookup import find_journal
 from stressor.workloads.registry import TRAITS_BY_KIND
 from tests.support.journals import BREACH, HEADER, build_event_item
 from tests.support.soak_parts import CUT, KILLED, REFUSED, ImitatedSoak
+from tests.support.summaries import render_without_journal
 
 OPERATOR = fx.StopLoad(StopReason.OPERATOR, "Ctrl-C")
 THRESHOLD = fx.StopLoad(StopReason.THRESHOLD, "slow fsyncs", BREACH)
@@ -47,7 +47,7 @@ def build_trip(reason, at_s=70):
 
 def test_i8_cut_and_resumed_soak_passes_from_the_last_journal_alone(soak):
     first = soak.run(soak_for="10m", end=CUT, after_s=122)
-    assert (first.phases[0].verdict, first.next_command) == (Verdict.UNKNOWN, "stressor abort")
+    assert (first.phases[0].verdict, first.next_command) == (Verdict.UNKNOWN, "stressor abort --run r1")
     soak.run("r1")
     shutil.rmtree(find_journal("r1").parent)
     report = build_report(read_journal(find_journal("r2")))
@@ -218,8 +218,8 @@ def test_report_and_final_output_of_an_unproven_stop_print_abort_and_resume(soak
     plan = replace(soak.plan(soak_for="3m")[0].plan, run="r1")
     assert soak_resume.build_soak_resume_command(plan, 0, report.argv) == ""
     command = soak_resume.build_soak_resume_command(plan, 98, report.argv)
-    lines = list(render_run_summary("r1", fx.Finish(98, "cut"), soak_resume_command=command))
-    assert (lines[-3], lines[-1]) == ("RESUME    stressor run soak --resume r1", "NEXT      stressor abort --run r1")
+    lines = render_without_journal(fx.Finish(98, "cut"), plan=plan, resume_command=command).splitlines()
+    assert (lines[-2], lines[-1]) == ("RESUME    stressor run soak --resume r1", "NEXT      stressor abort --run r1")
 
 
 def test_run_command_plans_the_remainder_and_cleans_up_before_its_preflight(soak, monkeypatch):

@@ -96,6 +96,17 @@ def test_i12_cleanup_is_not_clean_while_the_run_renews_its_lease(kube):
     assert "LEFT   Lease: renewed by ann@desk:7" in format_cleanup_text(result)
 
 
+@pytest.mark.parametrize(
+    ("problem", "keep_lock", "is_recorded"), [(None, False, True), ("UNREACHABLE", False, False), (None, True, False)]
+)
+def test_i5_cleanup_records_a_proof_only_after_a_clean_second_scan(kube, monkeypatch, problem, keep_lock, is_recorded):
+    record = Mock()
+    monkeypatch.setattr("stressor.run.cleanup.reboots.record_verified_hosts", record)
+    monkeypatch.setattr(cleanup, "_clean_up_hosts", Mock(side_effect=[{"n1": None}, {"n1": problem}]))
+    cleanup.clean_up_run("c", record_run("r1"), 5.0, Mock(), keep_lock=keep_lock)
+    assert record.called is is_recorded
+
+
 @pytest.mark.ssh
 def test_i12_cleanup_kills_load_that_starts_late_and_spares_a_colleagues_run(kube, monkeypatch, tmp_path):
     run, other_run = new_run_id(), new_run_id()

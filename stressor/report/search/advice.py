@@ -8,13 +8,13 @@ from stressor.common.phase_change import PhaseChange
 from stressor.common.results import Finding, PhaseResult
 from stressor.common.search_results import ApiLimit, SearchLimit, SearchSummary, TrialPurpose
 from stressor.common.units import format_number
-from stressor.errors import ExitCode
 from stressor.journal.reader import Journal
 from stressor.journal.records import RecordKind
 from stressor.model import Ramp, RampStopReason, Verdict
 from stressor.report import records
 from stressor.report.capacity import format_amount, was_stopped
 from stressor.report.model import RecordData, RunReport
+from stressor.report.next_step import build_repeat_command, is_refused_before_trials, list_searches
 from stressor.report.ramp_records import parse_ramps
 from stressor.report.rerun_command import build_rerun_command, get_run_args, select_phases
 from stressor.report.search.api_advice import (
@@ -70,23 +70,12 @@ def add_search_advice(report: RunReport, journal: Journal) -> RunReport:
     return replace(report, phases=tuple(phases))
 
 
-def _advise_after_completion(report: RunReport, run_args: Sequence[str]) -> RunReport:
-    searches = [phase for phase in report.phases if get_search(phase)]
-    has_trials = any(search and search.trials for search in map(get_search, searches))
-    if report.exit_code == ExitCode.REFUSED and not has_trials:
-        return report  # No trial ran. The refusal says what to do.
-    unanswered = [phase.phase for phase in searches if phase.verdict is Verdict.UNKNOWN]
-    command = ""
-    if unanswered and run_args:
-        command = build_rerun_command(select_phases(run_args, unanswered), PhaseChange(unanswered[0]))
-    phases = tuple(_advise_retry(phase, command) if phase.phase in unanswered else phase for phase in report.phases)
-    next_command = report.next_command
-    if next_command == f"stressor report {report.run}":
-        if any(phase.verdict is Verdict.FAIL for phase in searches):
-            next_command = "stressor diagnose"
-        elif command:
-            next_command = command
-    return replace(report, phases=phases, next_command=next_command)
+def _advise_after_completion(report: RunReport, run_args: tuple[str, ...]) -> RunReport:
+    if is_refused_before_trials(report):
+        return report
+    unanswered, command = list_searches(report, Verdict.UNKNOWN), build_repeat_command(report, run_args)
+    phases = tuple(_advise_retry(phase, command) if phase in unanswered else phase for phase in report.phases)
+    return replace(report, phases=phases)
 
 
 def _advise_higher_ceilings(

@@ -121,16 +121,8 @@ def _build_answer_line(phase: PhaseResult) -> CapacityLine:
         return _build_line_without_search(phase)
     if phase.verdict is Verdict.PASS:
         detail = "; ".join(filter(None, (capacity.scope, describe_search_end(capacity, search))))
-        amount, evidence = format_answer(capacity), describe_confirmation(capacity, search)
-        # Notes appear only with --verbose, but these weaken the answer itself.
-        codes = {finding.code for finding in phase.findings}
-        if FEW_REQUESTS in codes:
-            evidence += "; too few requests"
-        if FEW_POD_STARTS in codes:
-            evidence += "; too few pod starts to claim 99%"
-        for finding in phase.findings:
-            if finding.code == OBSTACLE_CODE:
-                evidence += f"; {finding.advice}"
+        amount = format_answer(capacity)
+        evidence = "; ".join((describe_confirmation(capacity, search), *list_finding_caveats(phase)))
         command = next((finding.command for finding in phase.findings if finding.code in GO_HIGHER_CODES), "")
         return CapacityLine(phase.phase, capacity.resource, phase.verdict, amount, detail, evidence, command)
     unconfirmed = describe_unconfirmed(capacity, search)
@@ -138,6 +130,15 @@ def _build_answer_line(phase: PhaseResult) -> CapacityLine:
         unconfirmed = f"{format_amount(capacity.carried, capacity.unit)} held {search.confirmed_s:.0f} s"
     detail = "; ".join(filter(None, (_describe_syncs(phase), unconfirmed)))
     return CapacityLine(phase.phase, capacity.resource, phase.verdict, "no answer", detail, _find_reason(phase))
+
+
+def list_finding_caveats(phase: PhaseResult) -> list[str]:
+    """Notes appear only with --verbose, but these weaken the answer itself."""
+    codes = {finding.code for finding in phase.findings}
+    caveats = ["too few requests"] if FEW_REQUESTS in codes else []
+    if FEW_POD_STARTS in codes:
+        caveats.append("too few pod starts to claim 99%")
+    return caveats + [finding.advice for finding in phase.findings if finding.code == OBSTACLE_CODE]
 
 
 def _describe_syncs(phase: PhaseResult) -> str:
@@ -245,6 +246,10 @@ def _describe_idle_checks(phases: Sequence[PhaseResult]) -> str:
     return "; ".join(clauses)
 
 
+def has_idle_problem(phases: Sequence[PhaseResult]) -> bool:
+    return any(_find_idle_problem(search) for _, search in _list_searches(phases) if search.trials)
+
+
 def _find_idle_problem(search: SearchSummary) -> str:
     for purpose, when in ((TrialPurpose.IDLE_BEFORE, "before"), (TrialPurpose.IDLE_AFTER, "after")):
         checks = [trial for trial in search.trials if trial.purpose is purpose]
@@ -297,9 +302,19 @@ def list_advisable_phases(phases: Sequence[PhaseResult]) -> list[PhaseResult]:
 
 def _add_stopped_level(headline: Headline, report: RunReport) -> tuple[str, ...]:
     """Replace the sentence about a breach by one that also has the load at which it happened."""
-    sentences, breach = headline.sentences, get_breach(report.stop)
-    if report.stop is None or breach is None or not report.steps:
+    sentences, stopped = headline.sentences, describe_stopped_level(report)
+    if not stopped:
         return sentences
+    # Where load may be alive, the sentence that says so stays first.
+    position = 1 if headline.outcome is Outcome.NOT_PROVEN_DEAD else 0
+    return (*sentences[:position], stopped, *sentences[position + 1 :])
+
+
+def describe_stopped_level(report: RunReport) -> str:
+    """Describe a breach during a search, with the load at which it happened; "" for any other end."""
+    breach = get_breach(report.stop)
+    if report.stop is None or breach is None or not report.steps:
+        return ""
     for capacity, search in _list_searches([phase for phase in report.phases if was_stopped(phase)]):
         if search.last_load is None or search.ended_by is not None:
             continue
@@ -307,7 +322,5 @@ def _add_stopped_level(headline: Headline, report: RunReport) -> tuple[str, ...]
         stopped = f"STOPPED at {format_amount(search.last_load, capacity.unit)}: {cause}."
         if unconfirmed := describe_unconfirmed(capacity, search):
             stopped += f" {unconfirmed}."
-        # Where load may be alive, the sentence that says so stays first.
-        position = 1 if headline.outcome is Outcome.NOT_PROVEN_DEAD else 0
-        return (*sentences[:position], stopped, *sentences[position + 1 :])
-    return sentences
+        return stopped
+    return ""

@@ -110,12 +110,20 @@ def describe_confirmation(capacity: Capacity, search: SearchSummary) -> str:
     for trial in search.trials:
         if trial.purpose is TrialPurpose.RECHECK and not trial.is_good:
             clauses.append(f"afterwards at {format_amount(trial.value, capacity.unit)}, {trial.detail}")
-    text = "; ".join(filter(None, clauses))
-    if search.is_disturbed:
-        text += "; disturbed"
+    return "; ".join(filter(None, (*clauses, *_list_conditions(search))))
+
+
+def list_answer_caveats(capacity: Capacity, search: SearchSummary) -> list[str]:
+    """Return the parts of the confirmation without which the answer would mislead."""
+    clauses = (_describe_shortfall(capacity), _describe_writes(search), *_list_conditions(search))
+    return list(filter(None, clauses))
+
+
+def _list_conditions(search: SearchSummary) -> list[str]:
+    conditions = ["disturbed"] if search.is_disturbed else []
     if search.judged is RequestType.READS:
-        text += "; judged on reads"
-    return text
+        conditions.append("judged on reads")
+    return conditions
 
 
 def _describe_throughput(search: SearchSummary) -> str:
@@ -126,18 +134,27 @@ def _describe_throughput(search: SearchSummary) -> str:
     return f"reached {' and '.join(amounts)}" if amounts else ""
 
 
-def _list_load_details(capacity: Capacity, search: SearchSummary) -> list[str]:
-    details = []
+def _describe_shortfall(capacity: Capacity) -> str:
     filled = _find_filled_level(capacity)
     if filled is not None and capacity.carried is not None and capacity.carried < _FULL_LOAD_SHARE * filled:
-        details.append(f"the load got {format_amount(capacity.carried, capacity.unit)}")
+        return f"the load got {format_amount(capacity.carried, capacity.unit)}"
+    return ""
+
+
+def _describe_writes(search: SearchSummary) -> str:
+    if search.total_writes_per_s is None:
+        return ""
+    writes = f"{format_number(search.total_writes_per_s, 3)} writes/s"
+    if search.probe_writes_per_s:
+        writes += f", including the probe's {format_number(search.probe_writes_per_s, 2)}"
+    return writes
+
+
+def _list_load_details(capacity: Capacity, search: SearchSummary) -> list[str]:
+    details = [_describe_shortfall(capacity)]
     if search.load_p99_s is not None:
         details.append(f"the load's own p99 {format_duration(search.load_p99_s)}")
-    if search.total_writes_per_s is not None:
-        writes = f"{format_number(search.total_writes_per_s, 3)} writes/s"
-        if search.probe_writes_per_s:
-            writes += f", including the probe's {format_number(search.probe_writes_per_s, 2)}"
-        details.append(writes)
+    details.append(_describe_writes(search))
     if search.pod_starts is not None:
         details.append(f"{search.pod_starts:,} {'pod' if search.pod_starts == 1 else 'pods'} started")
     return details

@@ -132,6 +132,9 @@ def clean_up_run(cluster: str, entry: RunEntry, timeout_s: float, log: Logger, *
     result = CleanupResult(cluster, entry.run, host_problems, deleted, (*leftovers, *keys), other_hosts, has_journal)
     if not result.problems:
         close_run(state_dir, cluster, entry.run, time.time())
+        # Only the second scan is a proof: it came after the last pod that could start was deleted.
+        if may_load_start:
+            _record_proof(entry, log)
     log.info("cleanup ended", exit_code=int(result.exit_code), problems=result.problems)
     return result
 
@@ -162,6 +165,15 @@ def _record_boots(entry: RunEntry, results: Sequence[_HostResult], log: Logger) 
         record_uptimes(Path(entry.journal_path), boots_unix_s)
     except (JournalError, OSError) as error:
         log.info("uptimes not recorded", detail=str(error))
+
+
+def _record_proof(entry: RunEntry, log: Logger) -> None:
+    from stressor.run.cleanup.reboots import record_verified_hosts
+
+    try:
+        record_verified_hosts(Path(entry.journal_path), entry.hosts)
+    except (JournalError, OSError) as error:
+        log.info("proof not recorded", detail=str(error))
 
 
 def _clean_up_host(killer: SshKiller, host: Host, run: str, log: Logger, remove_files: bool) -> _HostResult:

@@ -11,13 +11,13 @@ from dataclasses import dataclass, replace
 
 import click
 
-from stressor.common.text import RULE, escape_to_ascii, format_row
+from stressor.common.text import RULE, NextStep, escape_to_ascii, format_next_step, format_row
 from stressor.errors import ExitCode
 from stressor.journal.records import RecordKind
-from stressor.report.text import render_run_summary
 from stressor.report.tui.render import format_time_of_day, render_progress_line
 from stressor.report.tui.state import DashboardEvent
-from stressor.run.evaluation import evaluate_run, fetch_stop_headline
+from stressor.run.evaluation import evaluate_run
+from stressor.run.final_summary import EndedRun, render_final_summary
 from stressor.run.progress import LOG_STATUS_INTERVAL_S, LONG_STAGE_S, LONG_STATUS_INTERVAL_S
 from stressor.run.watch.follow_up import wait_for_follow_up
 from stressor.run.watch.terminal import (
@@ -57,7 +57,7 @@ def follow_run(run: str | None, options: WatchOptions) -> None:
         follower.poll_journal()
         _print_frame(follower, wide)
         if follower.dashboard.finish is not None:
-            click.echo("\n".join(format_row("NEXT", f"stressor report {format_run_argument(follower.path)}")))
+            click.echo("\n".join(format_next_step(NextStep(f"stressor report {format_run_argument(follower.path)}"))))
         return
     # Yield the CPU to the run, which also evaluates the journal at its end.
     os.nice(10)
@@ -145,26 +145,14 @@ def _print_verdict(follower: RunFollower, *, as_json: bool) -> int:
         code, summary = int(ExitCode.NOT_PROVEN_DEAD), "the run stopped writing its journal without finishing"
         lines = [RULE, *format_row("SILENT", summary), *format_row("NEXT", "stressor abort")]
     else:
-        finish, phases, headline = evaluate_run(str(follower.path), follower.dashboard.finish)
-        code, summary = finish.exit_code, finish.summary
-        run, workers_only = format_run_argument(follower.path), follower.dashboard.plan.workers_only
-        live_misses = (
-            () if headline else follower.dashboard.requests.describe_missed_requests(follower.header.anchor_unix_s)
-        )
-        headline = None if as_json else headline or fetch_stop_headline(str(follower.path), finish)
+        header, dashboard = follower.header, follower.dashboard
+        evaluation = evaluate_run(str(follower.path), follower.dashboard.finish)
+        code, summary = evaluation.finish.exit_code, evaluation.finish.summary
+        plan = replace(dashboard.plan, run=header.run, cluster=header.cluster, suite=header.suite)
+        misses = dashboard.requests.describe_missed_requests(header.anchor_unix_s)
+        ended = EndedRun(follower.path, plan, evaluation, live_misses=misses)
         colour = is_colour_terminal(sys.stdout, os.environ)
-        lines = list(
-            render_run_summary(
-                run,
-                finish,
-                None,
-                phases,
-                workers_only=workers_only,
-                headline=headline,
-                live_misses=live_misses,
-                colour=colour,
-            )
-        )
+        lines = [] if as_json else render_final_summary(ended, colour=colour).splitlines()
     if as_json:
         _print_record("end", follower.now_s, summary, as_json, exit_code=code)
     else:

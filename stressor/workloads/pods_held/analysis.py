@@ -11,13 +11,23 @@ from stressor.common.results import Capacity, Finding, PhaseResult
 from stressor.common.search_results import SearchLimit
 from stressor.common.text import format_name_list
 from stressor.model import Verdict
-from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence
+from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence, find_invalid_reasons
 from stressor.workloads.base.paced_pods import NodeOutcome, evaluate_fixed_levels, list_outcomes, list_step_outcomes
 from stressor.workloads.base.search_result import find_limit_trial, list_confirmations
 
 
 def evaluate_pods_held_phase(phase: PhaseEvidence) -> PhaseResult:
-    return evaluate_fixed_levels(phase, "pods-not-held", _judge_shortfall)
+    result = evaluate_fixed_levels(phase, "pods-not-held", _judge_shortfall)
+    counts = []
+    for step in phase.steps:
+        pods_by_node = {outcome.node: outcome.pods for outcome in list_outcomes(step)}
+        if pods_by_node and pods_by_node.keys() == set(step.nodes) and not find_invalid_reasons(phase, step):
+            counts.append((min(pods_by_node.values()), step.nodes))
+    if not counts:
+        return result
+    pods, nodes = max(counts)
+    noun = "pod" if pods == 1 else "pods"
+    return replace(result, measured=f"{pods} Ready {noun} held per worker ({format_name_list(nodes)})")
 
 
 def _judge_shortfall(step: StepEvidence) -> Iterator[Finding]:

@@ -1,0 +1,62 @@
+"""The headline as the summary shows it, with each fact once. JSON and the long formats keep the whole headline."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from stressor.common.results import PhaseResult
+from stressor.errors import COMPLETED_CODES
+from stressor.model import Verdict
+from stressor.report.headline import build_headline, describe_cause, describe_leader
+from stressor.report.model import CapacityLine, Headline, Outcome, RunReport
+from stressor.report.operator_stop import describe_failed_phases
+from stressor.report.scorecard import list_all_phases
+from stressor.report.search.headline import describe_stopped_level, has_idle_problem, list_finding_caveats
+from stressor.report.search.text import get_search, list_answer_caveats
+
+
+def build_screen_headline(report: RunReport) -> Headline:
+    headline, phases = build_headline(report), list_all_phases(report)
+    headline = replace(headline, sentences=tuple(_describe_end(report, headline.outcome)))
+    if headline.is_capacity:
+        idle = headline.idle if has_idle_problem(phases) else ""
+        return replace(headline, capacities=tuple(_shorten_answers(headline.capacities, phases)), idle=idle)
+    return headline if _is_bottleneck_needed(headline, phases) else replace(headline, bottleneck="")
+
+
+def _describe_end(report: RunReport, outcome: Outcome) -> Iterator[str]:
+    """Say why the run ended early. Proofs, warnings and recovery have rows of their own."""
+    if report.stop is None:
+        if report.exit_code is not None and report.exit_code not in COMPLETED_CODES:
+            yield describe_cause(report)
+        return
+    yield describe_stopped_level(report) or describe_cause(report)
+    if outcome is Outcome.ABORTED:
+        yield from describe_failed_phases(report)
+    yield from describe_leader(report, report.stop)
+
+
+def _is_bottleneck_needed(headline: Headline, phases: Sequence[PhaseResult]) -> bool:
+    """A stop names its cause in the title, and a finding in FIX. A pass below every limit has no bottleneck."""
+    if headline.outcome is not Outcome.COMPLETED or headline.is_soak:
+        return False
+    for phase in phases:
+        if phase.verdict is Verdict.FAIL:
+            return not any(finding.severity is Verdict.FAIL for finding in phase.findings)
+    passed = [phase for phase in phases if phase.verdict is Verdict.PASS]
+    return any(phase.capacity and phase.capacity.exceeded is not None for phase in passed)
+
+
+def _shorten_answers(lines: Sequence[CapacityLine], phases: Sequence[PhaseResult]) -> Iterator[CapacityLine]:
+    """Leave out a confirmation's counts, but nothing that weakens the answer (I12). Say once how to go higher."""
+    passed = {phase.phase: phase for phase in phases if phase.verdict is Verdict.PASS}
+    has_command = False
+    for line in lines:
+        phase = passed.get(line.phase)
+        if phase is None or phase.capacity is None or (search := get_search(phase)) is None:
+            yield line
+            continue
+        clauses = [line.detail, *list_answer_caveats(phase.capacity, search), *list_finding_caveats(phase)]
+        # The advice in a note needs its command.
+        command = "" if has_command and not line.note else line.command
+        has_command = has_command or bool(command)
+        yield replace(line, detail="; ".join(clauses), evidence="", command=command)

@@ -1,0 +1,25 @@
+"""The last lines of `stressor run`, without a child process."""
+
+import os
+
+from stressor.controller.effects import Finish
+from stressor.report.headline import build_headline
+from stressor.run.evaluation import RunEvaluation
+from stressor.run.final_summary import EndedRun, encode_summary, render_final_summary
+from stressor.run.subcommand import SubcommandResult
+from stressor.state.lifeline import get_journal_path, get_state_dir
+from tests.support.journals import PLAN
+
+
+def build_ended_run(finish, plan=PLAN, phases=(), headline=None, **fields):
+    journal = get_journal_path(get_state_dir(os.environ), plan.run)
+    return EndedRun(journal, plan, RunEvaluation(finish, phases, headline), **fields)
+
+
+def render_run_end(report):
+    ended = build_ended_run(Finish(report.exit_code, report.summary), headline=build_headline(report))
+    return render_final_summary(ended, lambda *_: SubcommandResult(0, encode_summary(report, report.run).encode()))
+
+
+def render_without_journal(finish, *, colour=False, **fields):
+    return render_final_summary(build_ended_run(finish, **fields), lambda *_: SubcommandResult(1, b""), colour=colour)
