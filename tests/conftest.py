@@ -1,10 +1,9 @@
 """Fixtures and hooks shared by all tests."""
 
-import json
 import signal
 import subprocess
 import sys
-from collections.abc import Callable, Generator
+from collections.abc import Generator
 from pathlib import Path
 
 import pytest
@@ -14,11 +13,9 @@ from stressor.model import Host, Role, Route
 from stressor.state import lifeline
 from stressor.state.lifeline import Lifeline
 from tests.e2e.harness import LabHarness
-from tests.support.paths import ROOT
-from tests.support.provenance import collect_provenance
 from tests.support.tiers import DEFAULT_PROFILE, check_ci_files, is_ci_file, mark_compat_tests, rank_by_lab_profile
 
-pytest_plugins = ["pytester", "tests.support.time_limits"]
+pytest_plugins = ["pytester", "tests.support.evidence", "tests.support.time_limits"]
 
 DEFAULT_SPINDLE_MS = "1"
 # No deadline: an example's duration depends on machine load. Examples are deterministic, so that an unrelated change
@@ -64,22 +61,6 @@ def lab() -> LabHarness:
         drilled = bed.stressor("drill")
         assert drilled.returncode == 0, drilled.stdout
     return bed
-
-
-@pytest.fixture
-def record(request: pytest.FixtureRequest) -> Callable[[object], None]:
-    """Write an evidence file: docs/evidence/NAME.json, with commit, date and machine."""
-
-    def write_evidence(measurements: object) -> None:
-        name = request.node.name.removeprefix("test_evidence_").replace("_", "-")
-        name = name.replace("[", "-").removesuffix("]")  # Each parameter has its own file.
-        document = {"evidence": name, **collect_provenance(), "figures": measurements}
-        folder = ROOT / "docs" / "evidence"
-        folder.mkdir(parents=True, exist_ok=True)
-        (folder / f"{name}.json").write_text(json.dumps(document, indent=1) + "\n")
-        print(json.dumps(document), file=sys.stderr)
-
-    return write_evidence
 
 
 # Fixtures shared by the command-line tests.

@@ -4,6 +4,7 @@ In half of the cases nothing but the trigger can stop the load. Each case is one
 """
 
 import random
+import re
 import signal
 import threading
 import time
@@ -284,7 +285,9 @@ def _trigger_network_cut(bed: LabHarness, run: RunProcess) -> EndWaiter:
 
     def wait_for_end() -> tuple[int, str]:
         code, verdict = _expect_exit(run, 98)
-        assert CUT_OFF in verdict, verdict
+        summary = " ".join(run.read_output().partition("\nVERDICT ")[2].split())
+        # A run whose report is late prints the second form.
+        assert re.search(rf"(UNPROVEN no proof \([^)]*\)|NOT PROVEN DEAD) on (\w+, )*{CUT_OFF}\b", summary), summary
         bed.heal()
         _expect_clean_abort(bed, run)
         return code, verdict

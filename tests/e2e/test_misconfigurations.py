@@ -102,7 +102,7 @@ CASES = {
         "node3",
         "fail",
         "image-missing",
-        "import it on the node",
+        "stressor image load",
     ),
     "namespace terminating": ExpectedFinding(
         misconfigurations.leave_terminating_namespace,
