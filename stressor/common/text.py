@@ -8,7 +8,6 @@ characters may not display.
 import json
 import math
 import re
-import shlex
 import textwrap
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
@@ -122,21 +121,6 @@ def format_timestamp(unix_s: float | None) -> str:
         return datetime.fromtimestamp(unix_s, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
     except (ValueError, OverflowError, OSError):
         return "?"
-
-
-def wrap_command(line: str, indent: int = 2) -> list[str]:
-    """Wrap a command line with backslashes so that it can be pasted. Invalid shell syntax is wrapped as text."""
-    try:
-        args = shlex.split(escape_to_ascii(line))
-    except ValueError:
-        return format_item(line, indent)
-    lines = [" " * indent]
-    for arg in map(shlex.quote, args):
-        if len(lines[-1]) + len(arg) > WIDTH - 2 and lines[-1].strip():
-            lines[-1] += "\\"
-            lines.append(" " * (indent + 2))
-        lines[-1] += f"{arg} "
-    return [part.rstrip(" ") for part in lines]
 
 
 def format_signal_value(name: str, value: float | None) -> str:
