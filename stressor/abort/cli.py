@@ -22,14 +22,14 @@ from stressor.abort.target import (
     load_abort_target,
     require_usable_hosts,
 )
-from stressor.common.parameters import Duration, run_argument, ssh_login_options
+from stressor.common.parameters import Duration, SshCommand, run_argument, ssh_login_options
 from stressor.errors import ConfigError, StressorError
 from stressor.model import Host
 from stressor.ssh.options import SshOptions
 from stressor.state.lifeline import check_file_permissions, get_state_dir
 
 
-@click.command()
+@click.command(cls=SshCommand)
 @run_argument("Stop only this run. Default: all runs, on all hosts of the cluster.")
 @click.option("--cluster", help="Cluster name. Required only when several clusters are known.")
 @click.option("--inventory", metavar="FILE", help="Use the hosts of this inventory. Needs no lifeline file.")

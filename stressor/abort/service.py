@@ -240,7 +240,18 @@ def _build_summary(
     fences = _format_fence_commands(target, proofs, blockers)
     name = target.run if is_unknown else None
     other_hosts = _list_other_hosts(target, proofs)
-    return render.AbortSummary(proofs, backstops, late_unix_s, now_unix_s, *commands, fences, name, scope, other_hosts)
+    return render.AbortSummary(
+        proofs,
+        backstops,
+        late_unix_s,
+        now_unix_s,
+        *commands,
+        fences,
+        name,
+        scope,
+        other_hosts,
+        has_stopped_run=bool(race.acknowledged),
+    )
 
 
 def _get_reported_run(target: AbortTarget) -> str:
