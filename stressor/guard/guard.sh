@@ -251,8 +251,11 @@ on_guard_exit() {
     say "! proof 0 state=UNVERIFIED stopped=0 scans=0 took_ms=0 detail=guard-exit"
 }
 
-# is_work_finished: true if no job is pending. A worker that cannot be replaced gets 30 s beyond the deadline.
+# is_work_finished: true after the deadline if no job is pending. A worker that cannot be replaced gets 30 s more.
 is_work_finished() {
+    # Like the late-start loop, end once cleanup has removed the directory. No scan can run without it.
+    [ -d "$DIR" ] || return 0
+    [ "$NOW" -ge "$DEADLINE" ] || return 1
     [ -z "$QUEUE$REPORT_AT$NEXT_LATE" ] || [ "$NOW" -ge $((DEADLINE + 3000)) ]
 }
 
@@ -273,7 +276,7 @@ guard_loop() {
         t*) watch_limits ;;
         e*) handle_channel_loss ;;
         esac
-        if [ "$GONE" = yes ] && [ "$NOW" -ge "$DEADLINE" ] && is_work_finished; then
+        if [ "$GONE" = yes ] && is_work_finished; then
             trap - EXIT
             end_children
             clean_up_run

@@ -56,6 +56,19 @@ def test_loop_exits_after_cleanup(state: Path, shell: GuardShell) -> None:
     assert not (state / run).exists()
 
 
+@for_all_shells()
+def test_guard_without_a_controller_exits_after_cleanup(state, shell):
+    run = new_run_id()
+    with start_guard(state, shell) as client:
+        client.arm(run, left_s=90)
+        client.hang_up()
+        assert eventually((state / run / "tombstone").exists)
+        assert not eventually(lambda: client.process.poll() is not None, within_s=2)
+        # A scan may be writing its result, which would make a deletion fail.
+        (state / run).rename(state / "removed")
+        assert eventually(lambda: client.list_pids() == [], within_s=10)
+
+
 def test_loop_uses_deadline_stored_on_host(state: Path, shell: GuardShell) -> None:
     """The caller's file may not know the run, and its clock may have jumped."""
     run = new_run_id()

@@ -68,3 +68,8 @@ def test_arbitrary_input_raises_nothing(pieces: list[bytes]) -> None:
 def test_page_of_a_real_kubelet_with_the_systemd_driver():
     page = (ROOT / "tests/fixtures/systemd_node/cadvisor-psi-on.txt").read_bytes()
     assert parse_cadvisor_metrics(page) == CadvisorCounts(9, pod_level=2, pressure=54, nonzero=29)
+
+
+def test_real_kubelet_exports_zeros_without_psi():
+    page = (ROOT / "tests/fixtures/systemd_node/cadvisor-psi-off.txt").read_bytes()
+    assert parse_cadvisor_metrics(page) == CadvisorCounts(5, pod_level=0, pressure=30, nonzero=0)

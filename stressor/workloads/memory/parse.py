@@ -113,13 +113,13 @@ def get_requested_bytes(step: StepEvidence) -> float | None:
 
 
 def describe_memory_exhaustion(step: StepEvidence) -> tuple[str, ...]:
-    """Return the evidence, if any, that a node ran out of memory."""
-    evidence = [*_check_node_states(step), *(text for _, text in _iter_oom_events(step))]
+    """Return the evidence, if any, that a node ran out of memory. Victims come first: the summary shows one item."""
+    evidence = [*_describe_oom_kills(step), *(text for _, text in _iter_oom_events(step))]
     for result in step.results:
         # An OOM kill of the load may have come from its own limit. The kernel log decides that.
         if result.termination is Termination.MEMORY_EVICTION:
             evidence.append(f"the load on {result.node} was evicted because the node was low on memory")
-    return tuple(dict.fromkeys(evidence))
+    return tuple(dict.fromkeys((*evidence, *_check_node_states(step))))
 
 
 def describe_missing_memory_facts(step: StepEvidence) -> Iterator[str]:
@@ -171,6 +171,10 @@ def _check_node_states(step: StepEvidence) -> Iterator[str]:
         if under_pressure and before.get("memory_pressure") is not True:
             yield f"{name} came under MemoryPressure"
         yield from _check_readiness(name, before, later)
+
+
+def _describe_oom_kills(step: StepEvidence) -> Iterator[str]:
+    for name in dict.fromkeys(str(data.get("node")) for data in step.get_facts(NODE_TOPIC)):
         for victim in list_oom_victims(step, name):
             limit, process = parse_oom_victim(victim)
             if limit is OomLimit.NODE:

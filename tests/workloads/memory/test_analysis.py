@@ -100,6 +100,12 @@ def test_not_ready_node_fails_but_only_old_runs_call_it_memory_exhaustion(is_new
     assert [(entry.code, entry.text) for entry in result.findings] == [(code, "step 0: n1 is no longer ready")]
 
 
+def test_victim_comes_before_the_condition():
+    after = {"memory_pressure": True, "oom_kills": 4, "killed": ["node java[9]"]}
+    result = evaluate_phase(build_memory_phase((*FACTS, *build_node_facts("n1", after))))
+    assert [entry.text.split()[-1] for entry in result.findings] == ["java[9]", "MemoryPressure"]
+
+
 def test_conditions_present_before_load_are_ignored() -> None:
     unhealthy = {"memory_pressure": True, "ready": False}
     facts = (
