@@ -66,6 +66,7 @@ def test_guard_without_a_controller_exits_after_cleanup(state, shell):
         assert not eventually(lambda: client.process.poll() is not None, within_s=2)
         # A scan may be writing its result, which would make a deletion fail.
         (state / run).rename(state / "removed")
+        assert client.process.wait(timeout=10) == 0
         assert eventually(lambda: client.list_pids() == [], within_s=10)
 
 
