@@ -1,4 +1,4 @@
-"""`stressor abort`: the emergency stop. Prints plain lines of at most 64 columns, with the verdict last.
+"""`stressor abort`: the emergency stop. Prints plain lines for 64 columns, with the verdict last.
 
 It needs only the lifeline file or the inventory: no API, DNS, lock, prompt or journal. It is idempotent and never
 starts load. Output and logging never delay the kill.
@@ -14,7 +14,7 @@ from typing import Any
 import click
 
 from stressor.abort.cluster_selection import ClusterSelection, describe_sudo_state
-from stressor.abort.console import DRAIN_S, WIDTH, AbortConsole, AbortLog, get_abort_log_path
+from stressor.abort.console import DRAIN_S, AbortConsole, AbortLog, get_abort_log_path
 from stressor.abort.target import (
     AbortTarget,
     FenceMode,
@@ -132,7 +132,7 @@ def _print_header(console: AbortConsole, selection: ClusterSelection | None, tar
     console.print_line(f"       {count} hosts over SSH, API not used, budget {target.budget_s:.0f} s")
     log = get_abort_log_path(get_state_dir(os.environ), time.time(), os.getpid())
     console.attach_log(AbortLog(log))
-    console.print_line("log    " + _shorten_path(log, WIDTH - 7))
+    console.print_command("log    " + _abbreviate_home(log))
     if target.run == "all" and target.list_runs():
         console.print_wrapped("open   ", ", ".join(f"run {entry.run}" for entry in reversed(target.list_runs())))
     _print_inventory_notes(console, selection)
@@ -151,7 +151,7 @@ def _print_header(console: AbortConsole, selection: ClusterSelection | None, tar
 def _print_inventory_notes(console: AbortConsole, selection: ClusterSelection) -> None:
     if selection.inventory is None:
         return
-    console.print_line("hosts  from " + _shorten_path(Path(selection.inventory.path), WIDTH - 12))
+    console.print_command("hosts  from " + _abbreviate_home(Path(selection.inventory.path)))
     for note in selection.inventory.notes:
         console.print_wrapped("NOTE   ", note)
     sudo_note = describe_sudo_state(os.environ)
@@ -159,8 +159,7 @@ def _print_inventory_notes(console: AbortConsole, selection: ClusterSelection) -
         console.print_wrapped("NOTE   ", sudo_note)
 
 
-def _shorten_path(path: Path, limit: int) -> str:
+def _abbreviate_home(path: Path) -> str:
     home = os.environ.get("HOME", "")
     text = str(path)
-    text = "~" + text.removeprefix(home) if home and text.startswith(home + "/") else text
-    return text if len(text) <= limit else "..." + text[3 - limit :]
+    return "~" + text.removeprefix(home) if home and text.startswith(home + "/") else text

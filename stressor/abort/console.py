@@ -151,7 +151,7 @@ class AbortLog:
 
 @dataclass(slots=True)
 class AbortConsole:
-    """Prints and logs lines of at most WIDTH columns.
+    """Prints and logs lines of at most WIDTH columns, except that paths and commands stay whole.
 
     With `as_json`, lines go to stderr and stdout carries only the JSON result. `column` is the width of the longest
     host name, so that truncation never makes two hosts look alike.
@@ -202,11 +202,12 @@ class AbortConsole:
         if len(head) + len(text) <= WIDTH:
             self.print_line(head + text)
             return
-        self.print_line(head.rstrip())
+        # The head may be a fence command. Cut short, it could power off another machine.
+        self.print_command(head.rstrip())
         import textwrap
 
-        for line in textwrap.wrap(text, WIDTH - 7)[:_DETAIL_LINES]:
-            self.print_line(f"       {line}")
+        for line in textwrap.wrap(text, WIDTH - 7, break_long_words=False, break_on_hyphens=False)[:_DETAIL_LINES]:
+            self.print_command(f"       {line}")
 
     def print_log_error(self) -> None:
         failure = None if self._log is None else self._log.get_error()

@@ -260,7 +260,9 @@ def print_fence_commands(
             names_by_blocker.setdefault(blockers[host.name], []).append(host.name)
     for blocker, names in names_by_blocker.items():
         text = f"FENCE    not fenced: {', '.join(names)}: {blocker}"
-        for line in textwrap.wrap(text, WIDTH, subsequent_indent=" " * 9, break_on_hyphens=False):
+        for line in textwrap.wrap(
+            text, WIDTH, subsequent_indent=" " * 9, break_long_words=False, break_on_hyphens=False
+        ):
             print_line(line)
     if mode is not FenceMode.NO:
         return
@@ -268,8 +270,7 @@ def print_fence_commands(
     if eligible:
         print_line("FENCE    last resort, not run: these commands cut the power")
     for host in eligible:
-        for line in wrap_shell_command(host.fence) or (f"# {host.name[:20]}: too wide; stressor abort --fence",):
-            print_line(line)
+        print_line(shlex.join(host.fence))
     _print_quorum_warning(quorum_hosts, print_line)
 
 
@@ -288,19 +289,3 @@ def _print_quorum_warning(quorum_hosts: frozenset[str], print_line: PrintLine) -
     if quorum_hosts:
         print_line(f"FENCE    {len(quorum_hosts)} etcd hosts skipped: quorum would be lost")
         print_line("         override: stressor abort --fence --fence-quorum")
-
-
-def wrap_shell_command(argv: Sequence[str], width: int = WIDTH) -> tuple[str, ...]:
-    """Wrap a command with backslash continuations. Return () if a quoted argument does not fit `width`."""
-    lines, line = list[str](), ""
-    for arg in (shlex.quote(arg) for arg in argv):
-        if line and len(line) + 1 + len(arg) > width - 2:
-            lines.append(f"{line} \\")
-            line = ""
-        line = f"{line} {arg}" if line else arg
-        while len(line) > width - 2:
-            if line.startswith("'") or "'" in arg:
-                return ()
-            lines.append(f"{line[: width - 2]}\\")
-            line = line[width - 2 :]
-    return (*lines, line)

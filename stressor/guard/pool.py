@@ -94,7 +94,7 @@ class GuardTranslator:
             kind, *holder = refusal.reason.split()
             if kind == "held" and len(holder) == 2:
                 run, user = holder
-                reason = f"locked by run {run} of {user}; stressor abort --run {shlex.quote(run)}"
+                reason = f"locked by run {run} of {user}; `stressor abort --run {shlex.quote(run)}`"
                 return (ev.GuardRefused(at_s, self.host, reason, run),)
             return (ev.GuardRefused(at_s, self.host, refusal.reason),)
         return (ev.GuardTripped(at_s, self.host, refusal.reason.removeprefix("tripped "), self._tombstone_reason),)

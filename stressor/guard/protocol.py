@@ -197,7 +197,7 @@ def find_boot_id_problem(arm_facts: Iterable[str], node_boot_id: str) -> str | N
         problem = f"its boot ID is {boot_id}, but its node reports {node_boot_id}: it rebooted or is another machine"
     else:
         return None
-    return f"{problem}; run stressor preflight --only boot-id"
+    return f"{problem}; run `stressor preflight --only boot-id`"
 
 
 def parse_never_armed(lines: Iterable[str]) -> tuple[str, ...] | None:

@@ -32,6 +32,7 @@ from stressor.workloads.registry import TRAITS_BY_KIND
 from tests.support.child_process import run_as, run_isolated
 from tests.support.fake_clock import ManualClock
 from tests.support.faulty_disks import hanging_program
+from tests.support.line_width import find_wide_lines
 from tests.support.sshd import Sshd, running_sshd
 
 RUN = "t0000000"
@@ -132,7 +133,8 @@ def test_log_path_is_printed_and_log_matches_output(state: Path) -> None:
     assert named.endswith(path.name)
     logged = [line.split(" ", 1)[1] for line in read_log(state).splitlines()]
     assert logged == lines
-    assert all(len(line) <= 64 and line.isascii() for line in lines)
+    assert all(line.isascii() for line in lines)
+    assert find_wide_lines(lines, 64) == []
 
 
 @pytest.mark.slow

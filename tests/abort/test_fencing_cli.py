@@ -12,7 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor.abort.fencing import WIDTH, apply_fencing, find_fence_blocker, print_fence_commands, wrap_shell_command
+from stressor.abort.console import AbortConsole
+from stressor.abort.fencing import WIDTH, apply_fencing, find_fence_blocker, print_fence_commands
 from stressor.abort.target import FenceMode
 from stressor.model import Host, HostProof, HostState, Role, Route
 from stressor.state import lifeline
@@ -26,22 +27,22 @@ WORKER = frozenset({Role.WORKER})
     "argv",
     [
         ("cut",),
+        ("cut", "a b" * 40),
         ("ipmitool", "-H", "192.0.2.201", "-f", "/etc/ipmi/password", "chassis", "power", "off"),
         ("openstack", "server", "stop", "a" * 200),
         ("b" * 62, "c" * 63, "d" * 64, "e" * 65),
         ("cut", "node 1; rm", "$(x)", "it's"),
     ],
 )
-def test_wrapped_command_fits_width_and_parses_back(argv: tuple[str, ...]) -> None:
-    lines = wrap_shell_command(argv)
-    assert lines
-    assert all(len(line) <= WIDTH for line in lines)
-    joined = "\n".join(lines).replace("\\\n", "")
-    assert tuple(shlex.split(joined)) == argv
-
-
-def test_long_quoted_argument_is_not_wrapped() -> None:
-    assert wrap_shell_command(("cut", "a b" * 40)) == ()
+def test_fence_command_is_one_whole_line(argv: tuple[str, ...], capfd: pytest.CaptureFixture[str]) -> None:
+    console, lines = AbortConsole(0.0), list[str]()
+    proofs = {"n1": HostProof("n1", HostState.UNREACHABLE)}
+    print_fence_commands(FenceMode.NO, (make_host("n1", *argv),), proofs, lines.append, {})
+    for line in lines:
+        console.print_wrapped(line, "")
+    console.drain(20.0)
+    _heading, command = capfd.readouterr().out.splitlines()
+    assert tuple(shlex.split(command)) == argv
 
 
 def make_host(name: str, *fence: str, roles: frozenset[Role] = WORKER) -> Host:
@@ -82,8 +83,7 @@ def test_quorum_hosts_are_fenced_only_with_fence_quorum(tmp_path: Path, mode: Fe
     assert all(len(line) <= WIDTH for line in output if not line.startswith("       "))
     ready = list[str]()
     print_fence_commands(FenceMode.NO, hosts, proofs, ready.append, {})
-    typed_lines = "\n".join(ready).replace("\\\n", "").splitlines()
-    assert [line for line in typed_lines if "touch" in line] == [f"touch {tmp_path / 'w1'}"]
+    assert [line for line in ready if "touch" in line] == [f"touch {tmp_path / 'w1'}"]
 
 
 def test_blocked_host_gets_its_reason_instead_of_a_command(tmp_path: Path) -> None:
@@ -93,7 +93,7 @@ def test_blocked_host_gets_its_reason_instead_of_a_command(tmp_path: Path) -> No
     apply_fencing(FenceMode.YES, hosts, proofs, print, blockers)
     assert [path.name for path in tmp_path.iterdir()] == ["n1"]
     print_fence_commands(FenceMode.NO, hosts, proofs, output.append, blockers)
-    reason, _heading, *commands = "\n".join(output).replace("\\\n", "").splitlines()
+    reason, _heading, *commands = output
     assert reason == "FENCE    not fenced: n2: sudo failed"
     assert commands == [f"touch {tmp_path / 'n1'}"]
 

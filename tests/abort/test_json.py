@@ -14,6 +14,7 @@ from stressor.model import Host, HostProof, HostState, Route, Survivor, Transpor
 from stressor.state import lifeline
 from stressor.state.lifeline import Lifeline, RunEntry
 from tests.support.child_process import run_isolated
+from tests.support.line_width import find_wide_lines
 from tests.support.sshd import running_sshd
 
 CLOSED_PORT_HOST = Host("node1", (Route("127.0.0.1", 1),))
@@ -44,7 +45,7 @@ def test_json_goes_to_stdout_and_progress_to_stderr(state: Path) -> None:
     lines = done.stderr.splitlines()
     assert lines[0] == "ABORT  all runs  cluster c"
     assert lines[-1].startswith("exit 4 ")
-    assert max(map(len, lines)) <= 64
+    assert find_wide_lines(lines, 64) == []
 
 
 def test_text_output_goes_to_stdout(state: Path) -> None:

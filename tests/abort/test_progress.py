@@ -147,3 +147,10 @@ def test_jobs_are_suspended_at_end_without_events() -> None:
     api = FakeSuspender()
     api.make_trigger("mgmt-1").fire_once()
     assert api.calls == 1
+
+
+def test_long_path_in_a_detail_stays_whole(capfd: pytest.CaptureFixture[str]) -> None:
+    console, path = ManualClockConsole(0.0), "/long-name" * 9
+    console.print_wrapped("NOTE   ", f"cannot read {path}")
+    console.drain(20.0)
+    assert capfd.readouterr().out.splitlines() == ["NOTE", "       cannot read", f"       {path}"]

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.harness import LabHarness, RunProcess
+from tests.support.line_width import find_wide_lines
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
@@ -50,7 +51,7 @@ def test_abort_alone_kills_load_with_api_kubelet_and_guards_down(bed: LabHarness
         line = next(line for line in first.stdout.splitlines() if f" {host} " in line)
         assert "STOPPED" in line, first.stdout
     assert all(not bed.list_marked_processes(host, run.name) for host in bed.load_hosts)
-    assert all(len(line) <= 64 for line in first.stdout.splitlines())
+    assert find_wide_lines(first.stdout, 64) == []
     again = bed.stressor("abort", "--run", run.name, env=env)
     assert again.returncode == 0
     assert "nothing to stop" in again.stdout, again.stdout

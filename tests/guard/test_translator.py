@@ -18,7 +18,7 @@ def test_arming_is_acknowledged_or_refused() -> None:
         ev.GuardArmed(10.0, "n1", ("cgroup=v1", "timer=ok"))
     ]
     assert translate_lines(("1 err arm held r2 ann@ops:7", ("arm", 9.0))) == [
-        ev.GuardRefused(10.0, "n1", "locked by run r2 of ann@ops:7; stressor abort --run r2", "r2")
+        ev.GuardRefused(10.0, "n1", "locked by run r2 of ann@ops:7; `stressor abort --run r2`", "r2")
     ]
 
 

@@ -18,6 +18,7 @@ from stressor.profiling.render import (
     render_profile_text,
 )
 from tests.support import pprof_builder
+from tests.support.line_width import find_wide_lines
 from tests.support.pprof_fixtures import load_recorded_profile
 
 NEXT = "stressor profile diff a b"
@@ -103,7 +104,8 @@ def test_names_from_a_file_stay_within_their_lines() -> None:
     hostile = "\x1b[2J\r\nLOOK FIRST at init" + "x" * 300
     diff = diff_stacks(BASE, {**BASE, (*LOOP, hostile): 200})
     for text in (render_diff_text(diff, None), render_profile_text(diff.after, diff.scale)):
-        assert all(line.isprintable() and len(line) <= WIDTH for line in text.splitlines())
+        assert all(line.isprintable() for line in text.splitlines())
+        assert find_wide_lines(text) == []
 
 
 def test_absurd_values_do_not_break_the_table() -> None:

@@ -6,11 +6,11 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.common.text import WIDTH
 from stressor.errors import ExitCode
 from stressor.regression import render as regression_render
 from stressor.regression.model import HistoryRun, MetricSeries, RunHistory, evaluate_history
 from stressor.stats.changepoint import DetectionRules, WorseDirection
+from tests.support.line_width import find_wide_lines
 
 FIRST_START_S = 1750316400.0
 RULES = DetectionRules(worse=WorseDirection.HIGHER)
@@ -72,7 +72,7 @@ def test_links_are_unwrapped_and_other_lines_fit() -> None:
     history = replace(history, runs=(*history.runs[:9], hostile, *history.runs[10:]))
     output = render_text(history)
     assert f"      https://ci.example.org/builds/{12:070}\n" in output
-    assert all(len(line) <= WIDTH for line in output.splitlines() if "https" not in line)
+    assert find_wide_lines(output) == []
     assert "\x1b" not in output
     assert output.isascii()
 

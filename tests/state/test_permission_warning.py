@@ -10,6 +10,7 @@ from stressor.model import Host, Route
 from stressor.state import lifeline
 from stressor.state.lifeline import Lifeline
 from tests.support.child_process import run_isolated
+from tests.support.line_width import find_wide_lines
 from tests.support.paths import FIXTURE_DIR
 
 WARNING = "WARNING  lifeline file is open to others: chmod 600 it"
@@ -35,7 +36,7 @@ def test_abort_warns_before_killing_and_continues(tmp_path: Path) -> None:
     lines = done.stdout.splitlines()
     assert lines.count(WARNING) == 1
     assert lines.index(WARNING) < next(n for n, line in enumerate(lines) if "node1" in line)
-    assert max(map(len, lines)) <= 64
+    assert find_wide_lines(lines, 64) == []
 
 
 def test_abort_checks_file_path_not_stored_cluster_name(tmp_path: Path) -> None:

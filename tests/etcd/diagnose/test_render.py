@@ -9,6 +9,7 @@ from stressor.etcd.diagnose.diagnosis import diagnose_cluster
 from stressor.etcd.diagnose.render import get_diagnosis_exit_code, render_diagnosis_json, render_diagnosis_text
 from stressor.etcd.model import Diagnosis, MemberFacts, RequestResult, ThreadState
 from tests.support.etcd_members import NOW_UNIX_S, make_counters, make_member, make_unresponsive_member
+from tests.support.line_width import find_wide_lines
 
 LONG = "\x1b[2Jslow fdatasync: took longer than expected " * 9
 STOPPED = make_unresponsive_member("n2", threads=(ThreadState(812, "T", "do_signal_stop"),))
@@ -34,7 +35,7 @@ def test_the_verdict_and_the_next_command_come_last() -> None:
 def test_long_or_unprintable_host_output_fits_80_columns() -> None:
     facts = make_unresponsive_member("n" * 99, log_tail=(LONG,), problem=LONG)
     lines = render_lines(SLOW, facts, LOST)
-    assert max(map(len, lines)) <= 80
+    assert find_wide_lines(lines) == []
     assert all(line.isprintable() for line in lines)
 
 
