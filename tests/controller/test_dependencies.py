@@ -9,9 +9,9 @@ from stressor.controller import effects as fx
 from stressor.controller.dependencies import describe_unmet_needs, list_remaining_phases, select_runnable_phases
 from stressor.controller.state import Stage
 from stressor.errors import ExitCode
-from stressor.lab.simulation.scenarios import LOAD_GATE, make_plan, make_step
+from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.model import Phase, Plan, Verdict
-from tests.support.controller_scenario import ControllerScenario
+from tests.support.controller_scenario import LOAD_GATE, ControllerScenario
 
 PASS, FAIL, UNKNOWN = Verdict.PASS, Verdict.FAIL, Verdict.UNKNOWN
 

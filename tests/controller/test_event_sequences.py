@@ -10,9 +10,9 @@ from stressor.controller.machine import STARTING_LIMIT_S
 from stressor.controller.state import Stage
 from stressor.controller.stop import ABORT_BUDGET_S, START_BY_S
 from stressor.errors import ExitCode
-from stressor.lab.simulation.scenarios import FSYNC_GATE, LOAD_GATE, NODES, make_plan, make_step
+from stressor.lab.simulation.scenarios import FSYNC_GATE, NODES, make_plan, make_step
 from stressor.model import HostState, Plan, StopReason, Verdict
-from tests.support.controller_scenario import ControllerScenario
+from tests.support.controller_scenario import LOAD_GATE, ControllerScenario
 
 
 def test_unconfirmed_start_times_out() -> None:

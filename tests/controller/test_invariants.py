@@ -15,10 +15,10 @@ from stressor.controller.machine import handle_event
 from stressor.controller.state import STOPPED_STAGES, RunState, Stage
 from stressor.controller.stop import ABORT_BUDGET_S, SSH_KILL_AFTER_S, SSH_KILL_RETRY_S
 from stressor.errors import ExitCode
-from stressor.lab.simulation.scenarios import HOSTS, NODES, WARN_GATE, make_plan, make_step
+from stressor.lab.simulation.scenarios import HOSTS, NODES, make_plan, make_step
 from stressor.model import PROVEN, HostProof, HostState, LoadResult, Plan, Sample, StopReason, Verdict
 from tests.controller.test_step_end import end_loaded_step
-from tests.support.controller_scenario import ControllerScenario
+from tests.support.controller_scenario import WARN_GATE, ControllerScenario
 
 PLAN = make_plan(make_step(deadline_s=20.0), make_step(1, deadline_s=20.0))
 LEADER_PLAN = make_plan(make_step(leader="cp"), make_step(1, leader="n1"), members=("cp", "n1"))

@@ -10,6 +10,9 @@ from stressor.controller.state import RunState, Stage
 from stressor.controller.traits import TraitsByKind
 from stressor.lab.simulation.scenarios import NODES, make_plan
 from stressor.model import (
+    Comparison,
+    Gate,
+    GateAction,
     HostProof,
     HostState,
     LoadResult,
@@ -19,6 +22,9 @@ from stressor.model import (
     Verdict,
 )
 from stressor.workloads.registry import TRAITS_BY_KIND
+
+LOAD_GATE = Gate("load_1m", Comparison.ABOVE, 8.0)
+WARN_GATE = Gate("fsync_p99_s", Comparison.ABOVE, 0.01, action=GateAction.WARN)
 
 
 @dataclass(slots=True)

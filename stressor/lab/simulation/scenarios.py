@@ -5,14 +5,11 @@ from dataclasses import replace
 from stressor.model import (
     Comparison,
     Gate,
-    GateAction,
     Plan,
     Step,
 )
 
 FSYNC_GATE = Gate("fsync_p99_s", Comparison.ABOVE, 0.1)
-LOAD_GATE = Gate("load_1m", Comparison.ABOVE, 8.0)
-WARN_GATE = Gate("fsync_p99_s", Comparison.ABOVE, 0.01, action=GateAction.WARN)
 HOSTS = ("cp", "n1", "n2")
 NODES = ("n1", "n2")
 
