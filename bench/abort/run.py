@@ -60,7 +60,7 @@ def main(argv: list[str]) -> int:
 def _report_results(options: argparse.Namespace) -> int:
     """Print the targets. Only the project's own results file updates the page."""
     document = results.read_results(options.out)
-    other_targets = () if options.parts == "speed" else judge.evaluate_targets(document)
+    other_targets = () if options.parts == "speed" else judge.evaluate_guard_cost(document)
     for target in (*other_targets, *evaluate_speed_targets(document)):
         print(table.format_target(target))
     return results.write_page() if options.out.resolve() == results.PATH else 0

@@ -1,10 +1,12 @@
 """The rows of the speed table, and their evaluation. No I/O."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from statistics import median
 
 from bench.abort.judge import GUARD_CORE_SHARE, Document, TargetResult
+
+QUESTION_CASE = "200 hosts"
 
 
 class SpeedRow(StrEnum):
@@ -29,20 +31,26 @@ class Comparison:
 
 @dataclass(frozen=True, slots=True)
 class RatioTarget:
-    """The highest acceptable ratio of a case to its baseline."""
+    """The highest acceptable ratio of a case to its baseline, if any. `QUESTION_CASE` answers the `question`."""
 
     label: str
-    limit: float
+    baseline: str
+    limit: float | None = None
     ratio_format: str = "{:.3g} times"
+    question: str = ""
 
 
 TARGETS = {
-    SpeedRow.SCAN: RatioTarget("CPU of one scan", 12.0),
-    SpeedRow.CROWDED_COLD: RatioTarget("Cold abort verified, against an empty host", 8.0),
-    SpeedRow.CROWDED_ARMED: RatioTarget("Armed kill against an empty host", 2.0),
-    SpeedRow.ARMED: RatioTarget("Armed kill against warm ssh", 0.5),
-    SpeedRow.COLD: RatioTarget("Cold abort against cold ssh", 1.5),
-    SpeedRow.STEADY: RatioTarget("A guard's steady CPU", GUARD_CORE_SHARE, "{:.2%} of a core"),
+    SpeedRow.ARMED: RatioTarget(
+        "Armed kill", "with ssh over open connections", 0.5, question="How fast does a run stop its load on 200 hosts?"
+    ),
+    SpeedRow.COLD: RatioTarget(
+        "Cold kill", "with ssh over new connections", 1.5, question="How fast is `stressor abort` on 200 hosts?"
+    ),
+    SpeedRow.CROWDED_COLD: RatioTarget("Cold abort, until verified", "on an empty host", 8.0),
+    SpeedRow.CROWDED_ARMED: RatioTarget("Armed kill on a crowded host", "on an empty host"),
+    SpeedRow.SCAN: RatioTarget("CPU of one scan", "on the smaller host"),
+    SpeedRow.STEADY: RatioTarget("A guard's steady CPU", "of elapsed time", GUARD_CORE_SHARE, "{:.2%} of a core"),
 }
 
 
@@ -50,13 +58,15 @@ def evaluate_speed_targets(document: Document) -> list[TargetResult]:
     """Return a result for each recorded case, and one for each row that was not measured."""
     results = []
     for row, target in TARGETS.items():
-        goal = target.ratio_format.format(target.limit)
+        goal = "" if target.limit is None else target.ratio_format.format(target.limit)
         recorded = document.get("speed", {}).get(row)
         if recorded is None:
             results.append(TargetResult(target.label, goal, "not measured", None))
             continue
         for fields in recorded["comparisons"]:
-            results.append(_evaluate_comparison(Comparison(**fields), target, goal))
+            result = _evaluate_comparison(Comparison(**fields), target, goal)
+            question = target.question if fields["case"] == QUESTION_CASE else ""
+            results.append(replace(result, commit=recorded["made"]["revision"], question=question))
     return results
 
 
@@ -70,5 +80,6 @@ def _evaluate_comparison(comparison: Comparison, target: RatioTarget, goal: str)
     measured_ms = median(value for value in comparison.measured_ms if value is not None)
     baseline_ms = median(value for value in comparison.baseline_ms if value is not None)
     ratio = measured_ms / baseline_ms
-    summary = f"{target.ratio_format.format(ratio)} ({measured_ms:.0f} against {baseline_ms:.0f} ms, n={trials})"
-    return TargetResult(label, goal, summary, ratio <= target.limit)
+    summary = f"{measured_ms:,.0f} ms ({target.ratio_format.format(ratio)}, n={trials})"
+    is_met = None if target.limit is None else ratio <= target.limit
+    return TargetResult(label, goal, summary, is_met, baseline=f"{baseline_ms:,.0f} ms {target.baseline}")

@@ -3,12 +3,12 @@
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from bench.abort.judge import COLD_ABORT, TargetResult, compute_worst_ms
+from bench.abort.judge import ARMED, COLD_ABORT, TargetResult, compute_worst_ms
 
 _KIND_ORDER = ("floor", "armed", "warm", "cold")
 _SHOWN_SIZES = ("3", "16", "64", "200")
-_STATUS = {True: "met", False: "missed", None: "not measured"}
-_SCENARIO_LABELS = {"cannot_fork": "No fork", "cpu_weight_64_to_1": "Starved", "throttled_fio": "Throttled"}
+_STATUS = {True: "met", False: "missed", None: ""}
+_SCENARIO_LABELS = {"cpu_weight_64_to_1": "Starved", "throttled_fio": "Throttled"}
 
 Document = Mapping[str, Any]
 Trials = list[Document]
@@ -18,27 +18,36 @@ def render(document: Document) -> str:
     """Render the time until the load is gone, for each client by host count and by fault."""
     columns: dict[str, dict[str, Trials]] = {}
     kinds = {}
+    commits = set()
     for count in _SHOWN_SIZES:
         clients = document["sizes"].get(count, {})
         columns[count] = {name: client["trials"] for name, client in clients.items()}
         kinds |= {name: client["kind"] for name, client in clients.items()}
-    for scenario, label in _SCENARIO_LABELS.items():
-        columns[label] = document["scenarios"].get(scenario, {}).get("clients", {})
+        commits |= {client["made"]["revision"] for client in clients.values()}
+    for name, label in _SCENARIO_LABELS.items():
+        if scenario := document["scenarios"].get(name):
+            columns[label] = scenario.get("clients", {})
+            commits.add(scenario["made"]["revision"])
     # The guard lifts fio's limit, so this is its equal in that scenario.
     kinds["floor, limit lifted"] = "floor"
 
     rows = []
     for name in sorted(kinds, key=lambda name: (_KIND_ORDER.index(kinds[name]), name)):
         label = name if kinds[name] in name else f"{name} ({kinds[name]})"
-        rows.append(_format_client(label, [column.get(name) for column in columns.values()], "emptied"))
+        trials_by_column = [column.get(name) for column in columns.values()]
+        rows.append(_format_client(label, trials_by_column, "emptied"))
+        if name in ARMED:
+            rows.append(_format_client("until acknowledged", trials_by_column, "acked"))
         if name == COLD_ABORT:
-            rows.append(_format_client("until verified", [column.get(name) for column in columns.values()], "proven"))
-    return _format_table(("Client, by hosts", *columns), rows) + "\n"
+            rows.append(_format_client("until verified", trials_by_column, "proven"))
+    table = _format_table(("Client, by hosts", *columns), rows)
+    commit_list = ", ".join(f"`{commit}`" for commit in sorted(commits))
+    return f"{table}\n\nCommit: {commit_list}.\n"
 
 
 def format_target(target: TargetResult) -> str:
     """Format one target as a Markdown table row."""
-    return _format_row((target.label, target.goal, target.measured, _STATUS[target.met]))
+    return _format_row((target.label, target.goal, target.format_comparison(), _STATUS[target.met]))
 
 
 def _format_client(label: str, trials_by_column: Sequence[Trials | None], clock: str) -> str:

@@ -47,4 +47,13 @@ def render(data: Mapping[str, Any]) -> Iterator[str]:
         yield f"- `{case['case']}`: {first_line[:300]}"
 
 
-CASES = (Case("abort", "Abort while Kubernetes is down", "stopping-load-on-the-lab", "all pass", evaluate_abort),)
+CASES = (
+    Case(
+        "abort",
+        "Does the load stop while Kubernetes is down?",
+        "stopping-load-on-the-lab",
+        "all pass",
+        evaluate_abort,
+        describe_peer=lambda _: "no other tool was measured",
+    ),
+)

@@ -1,9 +1,9 @@
-"""The rows of `make bench-abort` and `make bench-changepoint` in the table of docs/benchmarks.md."""
+"""The rows of `make bench-abort` and `make bench-changepoint` in the tables of docs/benchmarks.md."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from bench.abort.judge import TargetResult, evaluate_targets
+from bench.abort.judge import ARMED, TargetResult, compute_worst_ms, evaluate_guard_cost
 from bench.abort.speed_targets import evaluate_speed_targets
 from bench.changepoint.reading import MAX_RATIO, compute_ratios
 from scripts.pages.summary import Row, Status, choose_status, format_range
@@ -15,54 +15,79 @@ Document = Mapping[str, Any]
 
 
 def list_abort_rows(document: Document) -> Iterator[Row]:
-    """Yield each speed target. Of the other targets, those that were met are only counted."""
-    for target in evaluate_speed_targets(document):
-        yield _build_abort_row(target.label, target.measured, target)
+    results = [*evaluate_speed_targets(document), *evaluate_guard_cost(document)]
+    for name, describe in (("cannot_fork", _describe_cannot_fork), ("two_frozen_hosts", _describe_frozen_hosts)):
+        scenario = document["scenarios"].get(name, {})
+        if "clients" in scenario:
+            results.append(describe(scenario))
+    if cost := document.get("cost"):
+        results += _describe_client_costs(cost)
 
-    targets = evaluate_targets(document)
-    groups: dict[tuple[str, str, bool | None], list[TargetResult]] = {}
-    for target in targets:
-        if not target.met:
-            groups.setdefault((target.topic, target.goal, target.met), []).append(target)
-    for group in groups.values():
-        yield _build_abort_row(group[0].topic, _describe_group(group), group[0])
-    if met_count := sum(target.met is True for target in targets):
-        title = f"[Further SSH targets](#{_ABORT_ANCHOR})"
-        result = f"{met_count} of {len(targets)}; the others are above"
-        yield Row(title, result, "see `python -m bench.abort table`", Status.MET)
-
-
-def _build_abort_row(title: str, result: str, target: TargetResult) -> Row:
-    return Row(f"[{title}](#{_ABORT_ANCHOR})", result, target.goal, choose_status([target.met]))
+    for result in results:
+        title, text, peer = result.label, result.format_comparison(), ""
+        if result.question:
+            title, text, peer = result.question, result.measured, result.baseline or "no result"
+        yield Row(
+            title, _ABORT_ANCHOR, text, result.goal, choose_status([result.met], result.goal), [result.commit], peer
+        )
 
 
-def _describe_group(group: Sequence[TargetResult]) -> str:
-    """Give the range over transports and host counts."""
-    values = [target.value for target in group if target.value is not None]
-    if len(group) > 1 and len(values) == len(group):
-        text = f"{format_range(values, '.3g')}{group[0].unit}"
-    else:
-        text = "; ".join(dict.fromkeys(target.measured for target in group))
-    if counts := sorted({target.hosts for target in group if target.hosts}):
-        text += f" on {' and '.join(map(str, counts))} hosts"
-    return text
+def _describe_cannot_fork(scenario: Document) -> TargetResult:
+    times_ms, peers_by_result = [], {}
+    for name, trials in scenario["clients"].items():
+        time_ms = compute_worst_ms(trials, "emptied")
+        if name in ARMED:
+            times_ms.append(time_ms)
+        else:
+            peers_by_result.setdefault(_format_times([time_ms]), []).append(name)
+    baseline = ". ".join(f"{result}: {'; '.join(names)}" for result, names in peers_by_result.items())
+    question = "How fast does a run stop its load on hosts that cannot fork?"
+    commit = scenario["made"]["revision"]
+    return TargetResult(question, "", _format_times(times_ms), None not in times_ms, commit, baseline, question)
+
+
+def _describe_frozen_hosts(scenario: Document) -> TargetResult:
+    frozen_ms, healthy_ms = [], []
+    for trials in scenario["clients"].values():
+        frozen_ms.append(compute_worst_ms(trials["two_frozen"]))
+        healthy_ms.append(compute_worst_ms(trials["all_well"]))
+    label = f"Armed acknowledgement: 2 of {scenario['hosts']} hosts frozen"
+    text = f"{_format_times(frozen_ms)} against {_format_times(healthy_ms)} with none frozen"
+    return TargetResult(label, "", text, None not in frozen_ms, scenario["made"]["revision"])
+
+
+def _describe_client_costs(cost: Document) -> Iterator[TargetResult]:
+    for transport, entry in cost["all"].items():
+        client = entry["client"]
+        text = f"{client['core_share']:.1%} of a core, {client['pss_mib']:.0f} MiB"
+        if client["answered"] < client["sent"]:
+            text += f"; only {client['answered']} of {client['sent']} heartbeats were answered"
+        yield TargetResult(f"Client cost: {cost['hosts']} hosts, {transport}", "", text, None, cost["made"]["revision"])
+
+
+def _format_times(times_ms: Sequence[float | None]) -> str:
+    return "failed" if None in times_ms else f"{format_range(times_ms, '.0f')} ms (p99)"
 
 
 def list_changepoint_rows(document: Document) -> Iterator[Row]:
     cost = document["cost"]
-    title = f"[Evaluating {cost['metrics']} metrics over {cost['runs']:,} runs](#{_CHANGEPOINT_ANCHOR})"
+    title = f"Evaluating {cost['metrics']} metrics over {cost['runs']:,} runs"
+    commits = [document["made"]["revision"]]
     result = f"{cost['anew_s']:.1f} s of CPU"
     if otava := document["otava"]:
         result += f", Otava {otava['anew_s']:.1f} s"
     if night := document.get("night"):
         total_s = night["read_s"] + night["judge_s"] + night["keep_s"]
         result += f"; adding a night {total_s:.1f} s, {night['memory_mib']:.0f} MiB"
-    yield Row(title, result, "", Status.NO_TARGET)
+        commits.append(night["made"]["revision"])
+    yield Row(title, _CHANGEPOINT_ANCHOR, result, "", Status.NO_TARGET, commits)
 
     if reading := document.get("reading"):
         small, large = reading["small"], reading["large"]
         ratios = compute_ratios(reading)
-        title = f"[Reading {large['runs']:,} kube-burner runs of {large['series']} series](#{_CHANGEPOINT_ANCHOR})"
+        title = f"Reading {large['runs']:,} kube-burner runs of {large['series']} series"
         result = f"{large['cpu_s']:.1f} s of CPU, {large['memory_mib']:.0f} MiB: "
         result += f"{format_range(ratios, '.1f')} times {small['runs']} runs"
-        yield Row(title, result, f"{MAX_RATIO} times", choose_status([max(ratios) <= MAX_RATIO]))
+        target = f"{MAX_RATIO} times"
+        status = choose_status([max(ratios) <= MAX_RATIO], target)
+        yield Row(title, _CHANGEPOINT_ANCHOR, result, target, status, [reading["made"]["revision"]])

@@ -1,7 +1,8 @@
 """The results of the load experiments, for docs/benchmarks.md. The limits are those that the experiments assert."""
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from functools import partial
 from statistics import median
 from typing import Any
 
@@ -13,24 +14,31 @@ PROBE_TOLERANCE, PROBE_TOLERANCE_MS = 0.15, 1
 MIN_RATE_SHARE = 0.9
 MAX_KNEE_SPREAD, KNEE_LIMIT_S = 0.1, 300
 UNDECIDABLE_PHASES = ("cpu-ramp", "pulses")
-DISK_SUITES, DISK_PHASES = ("disk", "control-plane"), ("fsync", "etcd-writes")
-"""These judge the lab's disk, which may really be too slow. No other tool checks that, so a failure decides nothing."""
+"""On shared cores, latency may rise too gradually for a knee. Only a storage system such as Ceph can prove that disks
+are separate, and the lab has none."""
+SLOW_LAB_CODES = {"fsync-rate-below-minimum", "fsync-p99-above-limit", "etcd-write-rate-not-sustained"}
+"""The lab may really be too slow for etcd's limits. No other tool checks that, so these failures decide nothing."""
 STARTUP_METRIC = "density/startup_mean_s"
 PLANTED_SOAK_CODES = {"apiserver-restarted", "latency-drift", "memory-leak"}
 
 Data = Mapping[str, Any]
 
 
-def _evaluate_probe(data: Data) -> Evaluation:
-    texts, is_met = [], True
+def _describe_latencies(tool: str, data: Data) -> str:
+    texts = []
     for condition, tools in data["conditions"].items():
+        texts.append(f"{condition} {tools[tool]['p50_ms']:.1f}/{tools[tool]['p99_ms']:.1f} ms")
+    return f"{tool}, p50/p99: {'; '.join(texts)}"
+
+
+def _evaluate_probe(data: Data) -> Evaluation:
+    is_met = True
+    for tools in data["conditions"].values():
         probe, vegeta = tools["probe"], tools["vegeta"]
-        probe_text = f"{probe['p50_ms']:.1f}/{probe['p99_ms']:.1f}"
-        texts.append(f"{condition} {probe_text} against {vegeta['p50_ms']:.1f}/{vegeta['p99_ms']:.1f} ms")
         for key in ("p50_ms", "p99_ms"):
             if abs(probe[key] - vegeta[key]) > max(PROBE_TOLERANCE_MS, PROBE_TOLERANCE * vegeta[key]):
                 is_met = False
-    return "; ".join(texts), is_met
+    return _describe_latencies("probe", data), is_met
 
 
 def _evaluate_pod_growth(data: Data) -> Evaluation:
@@ -60,6 +68,9 @@ def _evaluate_knee(data: Data) -> Evaluation:
         f"{format_range(knees, '.2f')} cores; {higher_knee:.2f} with more quota; {false_count} under light load; "
         f"{len(runs) - failed_count} of {len(runs)} runs pass"
     )
+    for run in runs:
+        if run["exit_code"] != ExitCode.PASS:
+            text += f"; one exits {run['exit_code']} ({_describe_causes(run.get('causes', ()))})"
     is_repeatable = max(knees) - min(knees) <= MAX_KNEE_SPREAD * data["quota_cores"]
     return text, is_repeatable and higher_knee > max(knees) and not false_count and not failed_count
 
@@ -75,31 +86,57 @@ def _evaluate_placement(data: Data) -> Evaluation:
     return f"{saturated_ratios} times a follower; idle {idle_ratios}", is_found and is_absent_at_idle
 
 
-def _evaluate_healthy(data: Data) -> Evaluation:
+def _describe_causes(causes: Sequence[Data]) -> str:
+    texts = [f"`{cause['code']}`" if cause["code"] else cause["text"] for cause in causes]
+    return ", ".join(dict.fromkeys(texts)) or "cause not recorded"
+
+
+def _has_only_slow_lab_failures(causes: Sequence[Data]) -> bool:
+    """A failure without a recorded cause may be a false FAIL, so it is never excused."""
+    codes = {cause["code"] for cause in causes if cause["severity"] == "fail"}
+    return bool(codes) and codes <= SLOW_LAB_CODES
+
+
+def evaluate_healthy(data: Data) -> Evaluation:
     codes = Counter(code for suite in data.values() for code in suite["exit_codes"])
     passed, failed, inconclusive = codes[ExitCode.PASS], codes[ExitCode.FAILED], codes[ExitCode.INCONCLUSIVE]
     stopped = codes.total() - passed - failed - inconclusive
     text = f"{passed} pass, {failed} fail, {inconclusive} inconclusive, {stopped} stopped"
-    failed_suites = [name for name, suite in data.items() if ExitCode.FAILED in suite["exit_codes"]]
-    if failed_suites:
-        text += f"; FAIL: {', '.join(failed_suites)}"
-    if inconclusive > 1 or stopped or set(failed_suites) - set(DISK_SUITES):
+    is_missed = inconclusive > 1 or stopped > 0
+    for name, suite in data.items():
+        exit_codes = [str(code) for code in suite["exit_codes"] if code != ExitCode.PASS]
+        causes = suite.get("causes", ())
+        if exit_codes:
+            text += f"; {name} exits {' and '.join(exit_codes)} ({_describe_causes(causes)})"
+        if ExitCode.FAILED in suite["exit_codes"] and not _has_only_slow_lab_failures(causes):
+            is_missed = True
+    if is_missed:
         return text, False
-    return text, None if failed_suites else True
+    return text, None if failed else True
 
 
-def _evaluate_suite(data: Data) -> Evaluation:
-    phases: dict[str, list[str]] = {"pass": [], "fail": [], "unknown": []}
+def _list_suite_commits(result: Data) -> list[str]:
+    return [suite.get("commit", result["revision"]) for suite in result["figures"].values()]
+
+
+def evaluate_suite(data: Data) -> Evaluation:
+    verdicts = Counter(phase["verdict"] for phase in data["phases"])
+    text = f"{data['took_s'] / 60:.0f} minutes; {verdicts['pass']} phases pass"
+    expected_codes = (ExitCode.FAILED,) if verdicts["fail"] else (ExitCode.PASS, ExitCode.INCONCLUSIVE)
+    is_missed = data["exit_code"] not in expected_codes
+    if is_missed:
+        text += f"; exit {data['exit_code']}"
     for phase in data["phases"]:
-        phases.setdefault(phase["verdict"], []).append(phase["phase"])
-    text = f"{data['took_s'] / 60:.0f} minutes; {len(phases.pop('pass'))} phases pass"
-    for verdict, names in phases.items():
-        if names:
-            text += f"; {verdict.upper()}: {', '.join(names)}"
-    has_finished = data["exit_code"] in (ExitCode.PASS, ExitCode.INCONCLUSIVE, ExitCode.FAILED)
-    if not has_finished or set(phases["unknown"]) - set(UNDECIDABLE_PHASES) or set(phases["fail"]) - set(DISK_PHASES):
+        causes = phase.get("causes", ())
+        if phase["verdict"] == "unknown":
+            text += f"; UNKNOWN: {phase['phase']}"
+            is_missed |= phase["phase"] not in UNDECIDABLE_PHASES
+        elif phase["verdict"] == "fail":
+            text += f"; FAIL: {phase['phase']} ({_describe_causes(causes)})"
+            is_missed |= not _has_only_slow_lab_failures(causes)
+    if is_missed:
         return text, False
-    return text, None if phases["fail"] else True
+    return text, None if verdicts["fail"] else True
 
 
 def _evaluate_soak_faults(data: Data) -> Evaluation:
@@ -139,10 +176,11 @@ _RATE_TARGET = f"at least {MIN_RATE_SHARE:.0%}"
 CASES = (
     Case(
         "probe",
-        "Probe against vegeta, p50/p99",
+        "Is the reported API latency right?",
         "api-load",
         f"within {PROBE_TOLERANCE:.0%} or {PROBE_TOLERANCE_MS} ms",
         _evaluate_probe,
+        describe_peer=partial(_describe_latencies, "vegeta"),
     ),
     Case("api-distributed", "Paced API load from pods", "api-load", _RATE_TARGET, _evaluate_pod_growth),
     Case(
@@ -154,9 +192,16 @@ CASES = (
     ),
     Case("knee", "CPU knee", "the-cpu-knee", f"spread {MAX_KNEE_SPREAD:.0%} of quota, all pass", _evaluate_knee),
     Case("placement", "Load beside the etcd leader", "the-cpu-knee", "above 1 only under load", _evaluate_placement),
-    Case("healthy", "Healthy runs", "whole-runs", "1 inconclusive, none failed or stopped", _evaluate_healthy),
     Case(
-        "suite", "staging-full", "whole-runs", f"no FAIL; only {', '.join(UNDECIDABLE_PHASES)} UNKNOWN", _evaluate_suite
+        "healthy",
+        "Healthy runs",
+        "whole-runs",
+        "1 inconclusive, none failed or stopped",
+        evaluate_healthy,
+        list_commits=_list_suite_commits,
+    ),
+    Case(
+        "suite", "staging-full", "whole-runs", f"no FAIL; only {', '.join(UNDECIDABLE_PHASES)} UNKNOWN", evaluate_suite
     ),
     Case("long-soak", "A soak of two hours", "whole-runs", "PASS, memory +10%, descriptors +0", evaluate_long_soak),
     Case("soak-faults", "Faults during a soak", "whole-runs", "all found", _evaluate_soak_faults),

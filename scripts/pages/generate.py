@@ -10,20 +10,20 @@ from scripts import ROOT
 from scripts.pages import abort, benchmarks, capacity, diagnosis, nightly, recovery, searches, sections, stop_times
 from scripts.pages.machine import render_machine
 from scripts.pages.results import load_benchmark, load_results
-from scripts.pages.summary import build_row, render_summary
+from scripts.pages.summary import build_row, describe_later_failure, render_subject, render_summary
 
 PAGE = ROOT / "docs" / "benchmarks.md"
 CASES = (
     *stop_times.CASES,
     *abort.CASES,
-    *diagnosis.CASES,
-    *recovery.CASES,
     *searches.CASES,
     *capacity.CASES,
+    *diagnosis.CASES,
+    *recovery.CASES,
     *nightly.CASES,
     *sections.CASES,
 )
-"""The experiments' rows in the table of results."""
+"""The experiments' rows in the tables of results."""
 RENDERERS = {"abort": abort.render, **sections.RENDERERS}
 """By experiment. Each takes the recorded `figures` and yields the lines of the section `experiment-NAME`."""
 
@@ -51,6 +51,8 @@ def _render_sections() -> Iterator[tuple[str, str]]:
         *benchmarks.list_changepoint_rows(changepoint_results),
     ]
     yield "summary", _join_lines(render_summary(rows))
+    for anchor in dict.fromkeys(row.anchor for row in rows):
+        yield f"results-{anchor}", _join_lines(render_subject(rows, anchor))
     yield "machine", _join_lines(render_machine(load_results("*"), abort_results, changepoint_results))
     yield "abort", abort_table.render(abort_results)
     yield "changepoint", changepoint_page.render(changepoint_results)
@@ -63,7 +65,10 @@ def _render_experiment(name: str) -> Iterator[str]:
     if not results:
         yield f"`{name}` has no result."
         return
-    yield from RENDERERS[name](results[0]["figures"])
+    (result,) = results
+    yield from RENDERERS[name](result["figures"])
+    failure = f"; **{describe_later_failure(result)}**" if "later_failure" in result else ""
+    yield from ("", f"Commit: `{result['revision']}`{failure}.")
     if name in sections.CHARTS:
         yield ""
         yield f"![Cost curves]({_get_chart_path(name)})"

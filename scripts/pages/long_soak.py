@@ -29,9 +29,8 @@ def list_long_soak_problems(attempt: Mapping[str, Any]) -> Iterator[str]:
 
 def evaluate_long_soak(data: Mapping[str, Any]) -> Evaluation:
     attempt = data["attempts"][-1]
-    label = f"attempt {len(data['attempts'])}"
     if problems := list(list_long_soak_problems(attempt)):
-        return f"{label}: {', '.join(problems)}", False
+        return ", ".join(problems), False
     memory_growth, descriptor_growth = measure_growth(attempt)
     events = f"{len(attempt['gaps_s'])} gaps and {attempt['token_count']} tokens"
-    return f"{label}: PASS with {events}; memory {memory_growth:+.1%}, descriptors {descriptor_growth:+g}", True
+    return f"PASS with {events}; memory {memory_growth:+.1%}, descriptors {descriptor_growth:+g}", True

@@ -26,4 +26,4 @@ def render_machine(results: Sequence[Document], abort: Document, changepoint: Do
 
     for description, names in exceptions.items():
         listed = ", ".join(f"`{name}`" for name in sorted(names))
-        yield f'For {listed}, the record says "{description}".'
+        yield f"The machine of {listed}: {description}."

@@ -13,20 +13,24 @@ _FLAVOUR_LABELS = {"rke2": "RKE2 imitation"}
 
 def evaluate_recovery(fault: str, data: Mapping[str, Any]) -> Evaluation:
     """Give the time to quorum after one fault, on each cluster layout."""
-    runs = [run for run in data["recoveries"] if run["loss"] == fault]
+    runs = [run for run in data["recoveries"] if run["loss"] == fault and run["by"] == "recover"]
     texts, outcomes = [], []
     for flavour in dict.fromkeys(run["flavour"] for run in runs):
-        flavour_runs = [run for run in runs if run["flavour"] == flavour]
-        times_s = [run["quorum_s"] for run in flavour_runs if run["by"] == "recover"]
-        text = f"{_FLAVOUR_LABELS.get(flavour, flavour)} {_describe_times(times_s)}"
-        for run in flavour_runs:
-            if run["by"] != "recover":
-                text += f", rolling restart {_describe_times([run['quorum_s']])}"
-        texts.append(text)
+        times_s = [run["quorum_s"] for run in runs if run["flavour"] == flavour]
+        texts.append(f"{_FLAVOUR_LABELS.get(flavour, flavour)} {_describe_times(times_s)}")
         outcomes.append(None not in times_s and max(times_s) <= QUORUM_S)
     if not texts:
         return "no result", None
     return "; ".join(texts), all(outcomes)
+
+
+def describe_rolling_restart(data: Mapping[str, Any]) -> str:
+    texts = []
+    for run in data["recoveries"]:
+        if run["by"] != "recover":
+            flavour = _FLAVOUR_LABELS.get(run["flavour"], run["flavour"])
+            texts.append(f"{flavour} {_describe_times([run['quorum_s']])}")
+    return f"a rolling restart: {'; '.join(texts)}"
 
 
 def _describe_times(times_s: list[float | None]) -> str:
@@ -46,10 +50,13 @@ def _evaluate_lost_data(data: Mapping[str, Any]) -> Evaluation:
 
 
 def _evaluate_restore(data: Mapping[str, Any]) -> Evaluation:
-    stressor_s, script_s = median(data["times_s"]["stressor"]), median(data["times_s"]["script"])
     size = f"{data['snapshot_bytes'] / 2**20:.1f} MiB"
-    text = f"{data['ratio']:.2f} times a script ({stressor_s:.0f} against {script_s:.0f} s) for {size}"
+    text = f"{median(data['times_s']['stressor']):.0f} s ({data['ratio']:.2f} times) for {size}"
     return text, data["ratio"] <= MAX_RESTORE_RATIO
+
+
+def _describe_restore_script(data: Mapping[str, Any]) -> str:
+    return f"{median(data['times_s']['script']):.0f} s with a script that checks nothing"
 
 
 def evaluate_copy_time(data: Mapping[str, Any]) -> Evaluation:
@@ -76,10 +83,11 @@ def evaluate_copy_memory(data: Mapping[str, Any]) -> Evaluation:
 CASES = (
     Case(
         "recovery",
-        "Quorum after disk overload",
+        "How soon is etcd's quorum back after a disk overload?",
         "etcd-recovery",
         f"{QUORUM_S} s",
         partial(evaluate_recovery, "incident-003"),
+        describe_peer=describe_rolling_restart,
     ),
     Case(
         "recovery",
@@ -96,7 +104,14 @@ CASES = (
         _evaluate_lost_data,
         "lost-data-*",
     ),
-    Case("restore", "Snapshot restore", "etcd-restore", f"{MAX_RESTORE_RATIO} times", _evaluate_restore),
+    Case(
+        "restore",
+        "How long does a restore from a snapshot take?",
+        "etcd-restore",
+        f"{MAX_RESTORE_RATIO} times",
+        _evaluate_restore,
+        describe_peer=_describe_restore_script,
+    ),
     Case("restore-copy", "Snapshot copy over 80 ms", "etcd-restore", f"{MAX_RESTORE_RATIO} times", evaluate_copy_time),
     Case("restore-copy", "Snapshot copy's memory", "etcd-restore", f"{MAX_RESTORE_RATIO} times", evaluate_copy_memory),
 )

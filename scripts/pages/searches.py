@@ -46,8 +46,11 @@ def compute_vegeta_share(attempt: Data) -> float | None:
     """Return the answer as a share of vegeta's highest rate, or None if the attempt did not finish."""
     if "after" not in attempt:
         return None
-    vegeta_per_s = (attempt["before"]["highest_per_s"] + attempt["after"]["highest_per_s"]) / 2
-    return float(attempt["search"]["carried"] / vegeta_per_s)
+    return float(attempt["search"]["carried"] / _compute_vegeta_rate(attempt))
+
+
+def _compute_vegeta_rate(attempt: Data) -> float:
+    return float(attempt["before"]["highest_per_s"] + attempt["after"]["highest_per_s"]) / 2
 
 
 def is_near_vegeta(attempt: Data) -> bool:
@@ -63,10 +66,10 @@ def _list_attempts_of_last_commit(data: Data) -> list[Data]:
 def _evaluate_api_rate(data: Data) -> Evaluation:
     """Only a commit's first tries count, so that more tries cannot turn a miss into a pass."""
     texts = []
-    for attempt in data["attempts"]:
+    for attempt in _list_attempts_of_last_commit(data):
         share = compute_vegeta_share(attempt)
-        result = "did not finish" if share is None else f"{attempt['search']['carried']:g} requests/s, {share:.0%}"
-        texts.append(f"`{attempt['commit']}`: {result}")
+        result = "did not finish" if share is None else f"{attempt['search']['carried']:g} requests/s ({share:.0%})"
+        texts.append(result)
     text = "; ".join(texts)
     outcomes = [is_near_vegeta(attempt) for attempt in _list_attempts_of_last_commit(data)[:API_TRIES]]
     if outcomes.count(True) >= NEEDED_API_TRIES:
@@ -74,6 +77,13 @@ def _evaluate_api_rate(data: Data) -> Evaluation:
     if outcomes.count(False) > API_TRIES - NEEDED_API_TRIES:
         return text, False
     return text, None
+
+
+def _describe_vegeta_rates(data: Data) -> str:
+    texts = []
+    for attempt in _list_attempts_of_last_commit(data):
+        texts.append(f"{_compute_vegeta_rate(attempt):.0f} requests/s" if "after" in attempt else "no result")
+    return f"vegeta alone: {'; '.join(texts)}"
 
 
 def _evaluate_api_limit(data: Data) -> Evaluation:
@@ -98,6 +108,9 @@ def list_quick_start_problems(attempt: Data, minutes: int = QUICK_START_MINUTES,
         yield "stopped"
     if not attempt["is_cleaned_up"]:
         yield "cleanup not finished"
+    for page, result in attempt.get("task_pages", {}).items():
+        if result["exit_code"]:
+            yield f"the first command of {page} exits {result['exit_code']}"
     if missing := QUICK_START_PHASES - set(attempt["answers"]):
         yield f"no answer for {', '.join(sorted(missing))}"
     for phase, answer in attempt["answers"].items():
@@ -130,11 +143,11 @@ def list_storage_bound_problems(attempt: Data) -> Iterator[str]:
 
 def _evaluate_storage_bound(data: Data) -> Evaluation:
     texts = []
-    for attempt in data["attempts"]:
+    for attempt in _list_attempts_of_last_commit(data):
         parts = list(list_storage_bound_problems(attempt)) or ["passed"]
         if pod_starts := attempt.get("answers", {}).get("pod-starts"):
             parts += [f"{attempt['minutes']:.1f} minutes", f"{pod_starts['carried']:g} pod starts a second"]
-        texts.append(f"`{attempt['commit']}`: {', '.join(parts)}")
+        texts.append(", ".join(parts))
     has_failed = any(any(list_storage_bound_problems(attempt)) for attempt in _list_attempts_of_last_commit(data))
     return "; ".join(texts), not has_failed
 
@@ -143,11 +156,11 @@ def _describe_quick_start(attempt: Data) -> str:
     parts = list(list_quick_start_problems(attempt)) or ["passed"]
     if "minutes" in attempt:
         parts.append(f"{attempt['minutes']:.1f} minutes")
-    return f"`{attempt['commit']}`: {', '.join(parts)}, {attempt['steal_ratio']:.0%} steal"
+    return f"{', '.join(parts)}, {attempt['steal_ratio']:.0%} steal"
 
 
 def _evaluate_quick_start(data: Data) -> Evaluation:
-    text = "; ".join(map(_describe_quick_start, data["attempts"]))
+    text = "; ".join(map(_describe_quick_start, _list_attempts_of_last_commit(data)))
     passed_in_a_row = excused = 0
     has_failed = False
     for attempt in _list_attempts_of_last_commit(data):
@@ -163,12 +176,13 @@ def _evaluate_quick_start(data: Data) -> Evaluation:
 
 
 def _evaluate_watch_cost(data: Data) -> Evaluation:
-    text = (
-        f"adds {data['added_ratio']:.2f} times the idle lab's {data['idle_cores']:.2f} cores "
-        f"(release 0.2: {data['released_added_ratio']:.2f}); "
-        f"`stressor run` uses {data['run_cores']:.1%} of a core, {data['run_ratio']:.2f} times that of release 0.2"
-    )
-    return text, data["added_ratio"] <= MAX_ADDED_CPU_RATIO and data["run_ratio"] <= MAX_RUN_CPU_RATIO
+    text = f"adds {data['added_ratio']:.2f} times the idle lab's {data['idle_cores']:.2f} cores"
+    return text, data["added_ratio"] <= MAX_ADDED_CPU_RATIO
+
+
+def _evaluate_run_cost(data: Data) -> Evaluation:
+    text = f"{data['run_cores']:.1%} of a core, {data['run_ratio']:.2f} times that of release 0.2"
+    return text, data["run_ratio"] <= MAX_RUN_CPU_RATIO
 
 
 def _build_planted_case(experiment: str, title: str, evidence: str, tolerance: str) -> Case:
@@ -177,7 +191,15 @@ def _build_planted_case(experiment: str, title: str, evidence: str, tolerance: s
 
 _PEERS, _TOLERANCE = "searches-against-other-tools", f"{MIN_FOUND_SHARE:.0%} to {MAX_FOUND_SHARE:.0%}"
 CASES = (
-    _build_planted_case("planted-writes", "Planted writes/s", "planted-write-rate", _TOLERANCE),
+    Case(
+        "planted-writes",
+        "Does a search find a known limit and its cause?",
+        "planted-limits",
+        f"{_TOLERANCE}, cause named",
+        evaluate_planted_limit,
+        "planted-write-rate",
+        describe_peer=lambda search: f"a webhook that serves {search['truth']:g} writes/s",
+    ),
     _build_planted_case("planted-pods", "Planted pods/s", "planted-pod-rate", _TOLERANCE),
     _build_planted_case("planted-ips", "Planted pod addresses", "planted-addresses", "exact"),
     _build_planted_case("planted-iops", "Planted IOPS", "planted-iops", _TOLERANCE),
@@ -192,10 +214,11 @@ CASES = (
     Case("api-limit", "vegeta's own API limit", _PEERS, "", _evaluate_api_limit, "api-limit-over-time"),
     Case(
         "api-rate",
-        "API rate against vegeta",
+        "Does the search find the highest API rate?",
         _PEERS,
         f"{MIN_VEGETA_SHARE:.0%} to {MAX_FOUND_SHARE:.0%} in {NEEDED_API_TRIES} of {API_TRIES} tries",
         _evaluate_api_rate,
+        describe_peer=_describe_vegeta_rates,
     ),
     Case(
         "capacity-sim",
@@ -206,11 +229,13 @@ CASES = (
     ),
     Case(
         "watch-cost",
-        "CPU in a search's idle check",
+        "How much CPU does watching the cluster cost?",
         "other-costs",
-        f"adds at most {MAX_ADDED_CPU_RATIO:.1f} times; at most {MAX_RUN_CPU_RATIO:.1f} times",
+        f"{MAX_ADDED_CPU_RATIO:.1f} times",
         _evaluate_watch_cost,
+        describe_peer=lambda data: f"release 0.2 adds {data['released_added_ratio']:.2f} times",
     ),
+    Case("watch-cost", "CPU of `stressor run`", "other-costs", f"{MAX_RUN_CPU_RATIO:.1f} times", _evaluate_run_cost),
     Case(
         "quick-start",
         "Quick start",

@@ -9,11 +9,17 @@ from scripts.pages.summary import Case, Evaluation, format_range
 from stressor.report.markdown import render_markdown_table
 
 MAX_REPORT_CPU_RATIO, MAX_REPORT_MEMORY_RATIO, MAX_HELP_RATIO, MAX_SOAK_GROWTH_MIB = 3, 1.5, 2, 4
+SIM_SEEDS = 50_000
 
 
 def _evaluate_sim(data: dict[str, Any]) -> Evaluation:
-    """The experiment records a result only if no invariant was violated."""
-    return f"no violation in {data['seeds']:,} seeds; {len(data['mutants'])} planted bugs caught", True
+    """A violation ends the experiment before it records a result, which `build_row` shows as a miss."""
+    mutants = data["mutants"]
+    caught_count = sum(map(bool, mutants.values()))
+    text = f"no violation in {data['seeds']:,} seeds; {caught_count} of {len(mutants)} planted bugs caught"
+    if caught_count < len(mutants):
+        return text, False
+    return text, True if data["seeds"] >= SIM_SEEDS else None
 
 
 def _evaluate_report(data: dict[str, Any]) -> Evaluation:
@@ -142,7 +148,9 @@ RENDERERS: Mapping[str, Callable[[Any], Iterator[str]]] = {
 _COSTS = "other-costs"
 CASES = (
     Case("access", "Access profiles", "whole-runs", "all exit 0", _evaluate_access),
-    Case("sim", "Fault simulation", "simulation", "no violation", _evaluate_sim),
+    Case(
+        "sim", "Fault simulation", "simulation", f"no violation in {SIM_SEEDS:,} seeds, all bugs caught", _evaluate_sim
+    ),
     Case(
         "report",
         "Report of a day against an hour",

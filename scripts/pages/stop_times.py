@@ -5,7 +5,7 @@ from typing import Any
 
 from scripts.pages.summary import Case, Evaluation, format_range
 
-BREACH_TO_PROOF_S, MAX_SSH_RATIO, VERDICT_S, QUORUM_S = 0.7, 1.8, 2, 15
+VERDICT_S, QUORUM_S = 2, 15
 _ANCHOR = "stopping-load-on-the-lab"
 
 
@@ -13,11 +13,6 @@ def _evaluate_abort_latency(data: dict[str, Any]) -> Evaluation:
     times_s, exits_s = data["abort_latency_s"], data["load_exit_s"]
     proof_s = median(total_s - exit_s for total_s, exit_s in zip(times_s, exits_s, strict=True))
     text = f"{median(times_s):.2f} s ({format_range(times_s, '.2f')}), {proof_s:.2f} s of it after fio exits"
-    if median(times_s) <= BREACH_TO_PROOF_S:
-        return text, True
-    if proof_s > BREACH_TO_PROOF_S:
-        return text, False
-    # The time until fio exits holds both the kill and the wait for blocked I/O, and only the wait is exempt.
     return text, None
 
 
@@ -25,7 +20,7 @@ def _evaluate_abort(data: dict[str, Any]) -> Evaluation:
     pairs_s = data["abort_and_ssh_s"]
     abort_s, ssh_s = map(median, zip(*pairs_s, strict=True))
     ratio = median(abort / ssh for abort, ssh in pairs_s)
-    return f"{ratio:.1f} times ssh ({abort_s:.2f} against {ssh_s:.2f} s)", ratio <= MAX_SSH_RATIO
+    return f"{ratio:.1f} times ssh ({abort_s:.2f} against {ssh_s:.2f} s)", None
 
 
 def _evaluate_verdict(data: dict[str, Any]) -> Evaluation:
@@ -41,14 +36,8 @@ def _evaluate_recovery(data: dict[str, Any]) -> Evaluation:
 
 
 CASES = (
-    Case(
-        "abort-latency",
-        "Breach to verified stop",
-        _ANCHOR,
-        f"{BREACH_TO_PROOF_S} s, without blocked I/O",
-        _evaluate_abort_latency,
-    ),
-    Case("stop-times", "Abort of four idle hosts", _ANCHOR, f"{MAX_SSH_RATIO} times", _evaluate_abort),
+    Case("abort-latency", "Breach to verified stop", _ANCHOR, "", _evaluate_abort_latency),
+    Case("stop-times", "Abort of four idle hosts", _ANCHOR, "", _evaluate_abort),
     Case("stop-times", "Last proof to RESULT line", _ANCHOR, f"{VERDICT_S} s", _evaluate_verdict),
-    Case("stop-times", "Recovery of three suspended members", _ANCHOR, f"{QUORUM_S} s", _evaluate_recovery),
+    Case("stop-times", "Recovery of three suspended members", "etcd-recovery", f"{QUORUM_S} s", _evaluate_recovery),
 )

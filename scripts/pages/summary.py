@@ -1,6 +1,6 @@
-"""The table of results against peers and targets, at the top of docs/benchmarks.md."""
+"""The tables of results against peers and targets in docs/benchmarks.md."""
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any
@@ -13,8 +13,6 @@ Evaluation = tuple[str, bool | None]
 
 
 class Status(StrEnum):
-    """In the order of the table."""
-
     MISSED = "Missed"
     UNDECIDED = "Undecided"
     NOT_MEASURED = "Not measured"
@@ -24,20 +22,35 @@ class Status(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """`title` and `result` are Markdown."""
+    """One result, in Markdown. `anchor` is the heading of its subject, and `target` is empty if it has none.
+
+    A row with a `peer` opens the page, and its title is a question. Any other row stands under its subject.
+    """
 
     title: str
+    anchor: str
     result: str
     target: str
     status: Status
+    commits: Sequence[str]
+    peer: str = ""
+    experiment: str = ""
+
+
+def list_measured_commits(result: Mapping[str, Any]) -> list[str]:
+    """Return the commit of the wheel that an experiment installed, or else that of the checkout."""
+    data = result["figures"]
+    if "attempts" in data:
+        return [data["attempts"][-1]["commit"]]
+    return [data.get("commit", result["revision"])]
 
 
 @dataclass(frozen=True, slots=True)
 class Case:
-    """A row that an experiment measures. `anchor` is the heading of its method, and `target` is empty if it has none.
+    """A `Row` that an experiment measures.
 
-    `evaluate` gets the `figures` of each evidence file. `evidence` is a pattern for their names, by default the
-    experiment's name.
+    `evaluate` and `describe_peer` get the `figures` of each evidence file, and `list_commits` the whole file.
+    `evidence` is a pattern for their names, by default the experiment's name.
     """
 
     experiment: str
@@ -46,41 +59,80 @@ class Case:
     target: str
     evaluate: Callable[[Any], Evaluation]
     evidence: str = ""
+    describe_peer: Callable[[Any], str] | None = None
+    list_commits: Callable[[Any], list[str]] = list_measured_commits
 
 
 def build_row(case: Case) -> Row:
-    title = f"[{case.title}](#{case.anchor}) (`{case.experiment}`)"
-    results = load_results(case.evidence or case.experiment)
-    if not results:
-        return Row(title, "no result", case.target, Status.NOT_MEASURED)
-    texts, outcomes = [], []
-    for result in results:
+    texts, outcomes, commits, peers = [], [], [], []
+    for result in load_results(case.evidence or case.experiment):
         text, is_met = case.evaluate(result["figures"])
+        if "later_failure" in result:
+            text, is_met = f"{text}; {describe_later_failure(result)}", False
         texts.append(text)
         outcomes.append(is_met)
-    status = choose_status(outcomes) if case.target else Status.NO_TARGET
-    return Row(title, "; ".join(texts), case.target, status)
+        commits += case.list_commits(result)
+        if case.describe_peer:
+            peers.append(case.describe_peer(result["figures"]))
+    text = "; ".join(texts) or "no result"
+    status = choose_status(outcomes, case.target)
+    return Row(case.title, case.anchor, text, case.target, status, commits, "; ".join(peers), case.experiment)
 
 
-def choose_status(outcomes: list[bool | None]) -> Status:
+def describe_later_failure(result: Mapping[str, Any]) -> str:
+    return f"the experiment then failed at `{result['later_failure']['revision']}`, without a result"
+
+
+def choose_status(outcomes: list[bool | None], target: str) -> Status:
+    if not outcomes:
+        return Status.NOT_MEASURED
+    # Also without a target: a trial that left load running is more than a slow result.
     if False in outcomes:
         return Status.MISSED
-    if None in outcomes:
-        return Status.UNDECIDED
-    return Status.MET
+    if not target:
+        return Status.NO_TARGET
+    return Status.UNDECIDED if None in outcomes else Status.MET
 
 
 def render_summary(rows: Sequence[Row]) -> Iterator[str]:
-    """Yield one table, with a heading row for each status. A missed result is bold."""
+    """Yield the table of questions, and then a link to each other target that is not met."""
     cells = []
-    for status in Status:
-        group = [row for row in rows if row.status is status]
-        if group:
-            cells.append((f"**{status.upper()}**", "", ""))
-        for row in group:
-            result = f"**{row.result}**" if status is Status.MISSED else row.result
-            cells.append((row.title, result, row.target))
-    yield from render_markdown_table(("Case", "Result", "Target"), cells, format_cell=str)
+    for row in rows:
+        if row.peer:
+            title = _format_link(row) + _format_experiment(row)
+            cells.append((title, row.result, row.peer, _format_target(row), _format_commits(row)))
+    head = ("Question", "stressor", "Compared with", "Target", "Commit")
+    yield from render_markdown_table(head, cells, format_cell=str)
+    for status in (Status.MISSED, Status.UNDECIDED, Status.NOT_MEASURED):
+        links = [f"- {_format_link(row)}" for row in rows if row.status is status and not row.peer]
+        if links:
+            yield from ("", f"**{status}** in the sections below:", "", *links)
+
+
+def render_subject(rows: Sequence[Row], anchor: str) -> Iterator[str]:
+    """Yield the table of one subject, without the questions."""
+    cells = []
+    for row in rows:
+        if row.anchor == anchor and not row.peer:
+            cells.append((row.title + _format_experiment(row), row.result, _format_target(row), _format_commits(row)))
+    yield from render_markdown_table(("Case", "Result", "Target", "Commit"), cells, format_cell=str)
+
+
+def _format_link(row: Row) -> str:
+    return f"[{row.title}](#{row.anchor})"
+
+
+def _format_experiment(row: Row) -> str:
+    return f" (`{row.experiment}`)" if row.experiment else ""
+
+
+def _format_target(row: Row) -> str:
+    status = "**MISSED**" if row.status is Status.MISSED else row.status
+    return f"{status}: {row.target}" if row.target else status
+
+
+def _format_commits(row: Row) -> str:
+    return ", ".join(f"`{commit}`" for commit in dict.fromkeys(row.commits) if commit)
 
 
 def format_range(values: Iterable[float], number_format: str) -> str:

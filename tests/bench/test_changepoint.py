@@ -8,6 +8,7 @@ from bench.changepoint.reading import read_runs, write_runs
 from bench.changepoint.series import generate_stable
 from bench.section import read_section
 from scripts.pages.benchmarks import list_changepoint_rows
+from scripts.pages.summary import Status
 from stressor.stats.changepoint import DetectionRules
 from tests.support.paths import ROOT
 
@@ -23,6 +24,12 @@ def test_page_omits_otava_when_it_was_not_measured() -> None:
     document = json.loads((ROOT / "bench/changepoint/results.json").read_text())
     assert "Otava" not in next(list_changepoint_rows({**document, "otava": None})).result
     assert "| – |\n" in render({**document, "otava": None})
+
+
+def test_slow_reading_misses_its_target() -> None:
+    document = json.loads((ROOT / "bench/changepoint/results.json").read_text())
+    document["reading"]["large"]["cpu_s"] = 13 * document["reading"]["small"]["cpu_s"]
+    assert list(list_changepoint_rows(document))[-1].status is Status.MISSED
 
 
 def test_repeated_change_counts_as_one_alarm_even_if_it_moves() -> None:

@@ -13,16 +13,20 @@ from bench.abort.speed_targets import SpeedRow, evaluate_speed_targets
 @pytest.mark.parametrize(
     ("row", "measured_ms", "baseline_ms", "summary", "met"),
     [
-        ("scan", [1, 120, 900], [10, 10, 10], "12 times (120 against 10 ms, n=3)", True),
-        ("scan", [121], [10], "12.1 times (121 against 10 ms, n=1)", False),
-        ("steady", [660], [60000], "1.10% of a core (660 against 60000 ms, n=1)", False),
+        ("crowded-cold", [1, 80, 900], [10, 10, 10], "80 ms (8 times, n=3)", True),
+        ("crowded-cold", [81], [10], "81 ms (8.1 times, n=1)", False),
+        ("armed", [51], [100], "51 ms (0.51 times, n=1)", False),
+        ("cold", [151], [100], "151 ms (1.51 times, n=1)", False),
+        ("steady", [660], [60000], "660 ms (1.10% of a core, n=1)", False),
+        ("scan", [900], [10], "900 ms (90 times, n=1)", None),
+        ("crowded-armed", [900], [10], "900 ms (90 times, n=1)", None),
         ("cold", [1, 1, None], [10, 10, 10], "1 of 3 trials failed", False),
         ("cold", [1, 1], [10, None], "1 of 2 baseline trials failed", None),
     ],
 )
 def test_target_is_met_only_by_complete_trials_within_the_limit(row, measured_ms, baseline_ms, summary, met):
     comparison = {"case": "planted", "measured_ms": measured_ms, "baseline_ms": baseline_ms}
-    targets = evaluate_speed_targets({"speed": {row: {"comparisons": [comparison]}}})
+    targets = evaluate_speed_targets({"speed": {row: {"comparisons": [comparison], "made": {"revision": "a"}}}})
     assert [(target.measured, target.met) for target in targets if "planted" in target.label] == [(summary, met)]
 
 

@@ -22,6 +22,32 @@ class CompletedRun:
         """Return the first phase's measurement of that name, or None."""
         return next((entry for entry in self.report["phases"][0]["figures"] if entry["name"] == name), None)
 
+    def list_causes(self):
+        """Return why the run did not pass. Its summary names a stop, or a cause outside the phases."""
+        if self.exit_code == 0:
+            return []
+        causes = []
+        for phase in self.report["phases"]:
+            causes += list_phase_causes(phase)
+        verdict = self.report["verdict"]
+        if self.report["stop"] or not any(cause["severity"] == verdict for cause in causes):
+            causes.append({"severity": verdict, "code": "", "text": self.report["summary"]})
+        return [{"run": self.report["run"], **cause} for cause in causes]
+
+
+def list_phase_causes(phase):
+    """Return the findings behind a verdict other than pass. Without any, return the phase's reasons or its result."""
+    verdict = phase["verdict"]
+    if verdict == "pass":
+        return []
+    causes = []
+    for finding in phase["findings"]:
+        if finding["severity"] == verdict:
+            causes.append({"severity": verdict, "code": finding["code"], "text": finding["text"]})
+    if not causes:
+        causes.append({"severity": verdict, "code": "", "text": "; ".join(phase["reasons"]) or phase["measured"]})
+    return causes
+
 
 @contextmanager
 def limit_cpu(lab, nodes, cores, *options):

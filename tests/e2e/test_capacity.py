@@ -22,6 +22,7 @@ def summarize_run(run, measurement):
         "exit_code": run.exit_code,
         "took_s": run.took_s,
         "steal_ratio": run.steal_ratio,
+        "causes": run.list_causes(),
         **{key: entry.get(key) for key in ("value", "low", "high")},
     }
 

@@ -1,12 +1,15 @@
 """On a healthy stock lab, the built-in suites are almost never inconclusive."""
 
+import os
 from statistics import median
 
 import pytest
 
-from scripts.pages.capacity import DISK_SUITES
+from scripts.pages.capacity import evaluate_healthy
+from scripts.pages.results import load_results
 from tests.e2e.access import start_stock_lab
 from tests.e2e.capacity import WORKER_QUOTA_CORES, WORKERS, limit_cpu, run_suite
+from tests.support.provenance import read_commit
 
 pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.evidence, pytest.mark.timeout(7200)]
 
@@ -24,17 +27,48 @@ RUNS_BY_SUITE = {
     "soak-full": 1,
 }
 """Every phase of staging-full but `isolation`, which the lab cannot decide: it has no storage system."""
-PASSED, INCONCLUSIVE, FAILED = 0, 6, 7
+
+
+def select_suites():
+    """Return the suites of STRESSOR_SUITES, or all."""
+    selection = os.environ.get("STRESSOR_SUITES")
+    names = selection.split(",") if selection else list(RUNS_BY_SUITE)
+    for name in names:
+        if name not in RUNS_BY_SUITE:
+            pytest.exit(f"STRESSOR_SUITES names {name!r}. Choose from {','.join(RUNS_BY_SUITE)}.", returncode=2)
+    return names
+
+
+def load_stored_suites():
+    """Return the recorded suites. Each keeps its commit when others are measured again."""
+    suites = {}
+    for result in load_results("healthy"):
+        for name, suite in result["figures"].items():
+            suites[name] = {"commit": result["revision"], **suite}
+    return suites
+
+
+def measure_suite(lab, name):
+    commit, runs, causes = read_commit(), [], []
+    for _ in range(RUNS_BY_SUITE[name]):
+        run = run_suite(lab, name, timeout_s=900.0)
+        runs.append(run)
+        causes += run.list_causes()
+    return {
+        "commit": commit,
+        "exit_codes": [run.exit_code for run in runs],
+        "took_s": median(run.took_s for run in runs),
+        "steal_ratios": [run.steal_ratio for run in runs],
+        "causes": causes,
+    }
 
 
 def test_evidence_healthy(record):
+    names, suites = select_suites(), load_stored_suites()
     lab = start_stock_lab()
     with limit_cpu(lab, WORKERS, WORKER_QUOTA_CORES):
-        runs = {name: [run_suite(lab, name, timeout_s=900.0) for _ in range(n)] for name, n in RUNS_BY_SUITE.items()}
-    codes = {name: [run.exit_code for run in group] for name, group in runs.items()}
-    record({name: {"exit_codes": codes[name], "took_s": median(run.took_s for run in runs[name])} for name in runs})
-    unexpected = []
-    for name, group in codes.items():
-        expected = (PASSED, FAILED) if name in DISK_SUITES else (PASSED,)
-        unexpected += [code for code in group if code not in expected]
-    assert unexpected in ([], [INCONCLUSIVE]), codes
+        for name in names:
+            suites[name] = measure_suite(lab, name)
+    record(suites)
+    text, is_met = evaluate_healthy(suites)
+    assert is_met is not False, text

@@ -47,7 +47,7 @@ def measure_verdict_delays(run):
 
 
 def test_evidence_stop_times(bed, launch, tmp_path, record):
-    delays_s = [measure_verdict_delays(run := launch("cpu", hold="5s", deadline="60s")) for _ in range(REPEATS)]
+    delays_s = [measure_verdict_delays(run := launch("cpu", "-v", hold="5s", deadline="60s")) for _ in range(REPEATS)]
     pairs_s = [[time_abort(bed, run.name), time_plain_ssh(bed, tmp_path / "known_hosts")] for _ in range(PAIRS)]
     recoveries = [measure_recovery(bed, freeze_all_members, recover_with_stressor, str(n)) for n in range(REPEATS)]
     record({"verdict_s": delays_s, "abort_and_ssh_s": pairs_s, "quorum_s": [item.quorum_s for item in recoveries]})

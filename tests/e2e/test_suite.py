@@ -2,19 +2,16 @@
 
 import pytest
 
-from scripts.pages.capacity import DISK_PHASES
+from scripts.pages.capacity import evaluate_suite
 from stressor.plan.phase_file import load_suite
 from stressor.plan.suites import resolve_phase_file
 from tests.e2e.access import start_stock_lab
-from tests.e2e.capacity import WORKER_QUOTA_CORES, WORKERS, limit_cpu, run_suite
+from tests.e2e.capacity import WORKER_QUOTA_CORES, WORKERS, limit_cpu, list_phase_causes, run_suite
 
 pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.evidence]
 
 SUITE = "staging-full"
 LIMIT_S = 4500.0
-UNDECIDABLE = {"pulses", "cpu-ramp"}
-"""Only a storage system such as Ceph can prove that disks are separate, and the lab has none. On shared cores, latency
-may rise too gradually for a knee."""
 
 
 @pytest.mark.timeout(LIMIT_S + 300)
@@ -24,9 +21,13 @@ def test_evidence_suite(record):
         run = run_suite(lab, SUITE, timeout_s=LIMIT_S)
     earlier = (run.report["continued"] or {"phases": []})["phases"]
     by_name = {phase["phase"]: phase for phase in (*earlier, *run.report["phases"])}
-    phases = [{key: phase[key] for key in ("phase", "verdict", "measured", "reasons")} for phase in by_name.values()]
-    record({"exit_code": run.exit_code, "took_s": run.took_s, "steal_ratio": run.steal_ratio, "phases": phases})
+    phases = []
+    for phase in by_name.values():
+        result = {key: phase[key] for key in ("phase", "verdict", "measured", "reasons")}
+        phases.append({**result, "causes": list_phase_causes(phase)})
+    data = {"exit_code": run.exit_code, "took_s": run.took_s, "steal_ratio": run.steal_ratio, "phases": phases}
+    record(data)
     assert list(by_name) == [phase.name for phase in load_suite(resolve_phase_file(SUITE), inventory=None).phases]
-    assert {phase["phase"] for phase in phases if phase["verdict"] == "unknown"} <= UNDECIDABLE
-    assert {phase["phase"] for phase in phases if phase["verdict"] == "fail"} <= set(DISK_PHASES)
+    text, is_met = evaluate_suite(data)
+    assert is_met is not False, text
     assert run.exit_code in (6, 7)

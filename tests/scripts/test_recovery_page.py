@@ -7,8 +7,8 @@ def test_failed_rolling_restart_is_shown_as_no_quorum() -> None:
     ours = {"flavour": "rke2", "loss": "x", "by": "recover", "quorum_s": 9.6, "own_s": 3.0}
     other = {**ours, "by": "playbook", "quorum_s": None, "own_s": None, "rungs": []}
     figures = {"recoveries": [{**ours, "rungs": ["R2"]}, other]}
-    text = "RKE2 imitation 10 s, rolling restart no quorum"
-    assert recovery_page.evaluate_recovery("x", figures) == (text, True)
+    assert recovery_page.evaluate_recovery("x", figures) == ("RKE2 imitation 10 s", True)
+    assert recovery_page.describe_rolling_restart(figures) == "a rolling restart: RKE2 imitation no quorum"
 
 
 def test_recovery_without_quorum_misses_the_target() -> None:

@@ -7,7 +7,7 @@ import pytest
 from scripts.pages import generate, results
 from scripts.pages.benchmarks import list_abort_rows
 from scripts.pages.machine import render_machine
-from scripts.pages.summary import Row, Status, build_row, render_summary
+from scripts.pages.summary import Row, Status, build_row, render_subject, render_summary
 
 PLANTED = {"truth": 1.0, "cause": "the disk", "is_exact": False, "found": None}
 SEARCH = {**PLANTED, "found": 0.9, "component": "the disk on a", "ended_by": "saturated", "bad_full_holds": 0}
@@ -18,6 +18,53 @@ ANSWERS = dict.fromkeys(("cpu", "memory", "api", "pods-held", "pod-starts", "net
 UNFINISHED = {"commit": "a", "steal_ratio": 0.01, "last_command": "run"}
 PASSED = {**UNFINISHED, "exit_code": 0, "minutes": 39, "answers": ANSWERS, "stops": 0, "is_cleaned_up": True}
 STOLEN = {**PASSED, "exit_code": 99, "steal_ratio": 0.11}
+API_RATE = "Does the search find the highest API rate?"
+SLOW_FSYNC = {"severity": "fail", "code": "fsync-p99-above-limit"}
+RESTART = {"severity": "fail", "code": "apiserver-restarted"}
+NO_QUORUM = {"flavour": "kubeadm", "by": "recover", "quorum_s": None}
+
+BAD_VALUES = {
+    "Last proof to RESULT line": ("verdict_s", [[2.1, 9]]),
+    "Recovery of three suspended members": ("quorum_s", [16]),
+    "Does the load stop while Kubernetes is down?": ("cases", 0, "problem", "load survived"),
+    "Does a search find a known limit and its cause?": ("found", 1),
+    "Planted pods/s": ("found", 1),
+    "Planted pod addresses": ("found", 1),
+    "Planted IOPS": ("found", 1),
+    "A bad level's pods are gone": ("stop_s", [4.1]),
+    API_RATE: ("attempts", [FAR, FAR]),
+    "Simulated searches": ("rows", 0, "gates", 1),
+    "How much CPU does watching the cluster cost?": ("added_ratio", 1.01),
+    "CPU of `stressor run`": ("run_ratio", 0.51),
+    "Quick start": ("attempts", [UNFINISHED]),
+    "Quick start on slow, shared storage": ("attempts", [UNFINISHED]),
+    "Is the reported API latency right?": ("conditions", "idle", "probe", "p99_ms", 1000),
+    "Paced API load from pods": ("growth", 0, "offered_per_s", 1),
+    "Saturating API load from pods": ("rounds", [{"pods": 89, "monitored": 100, "alone": 100}]),
+    "CPU knee": ("runs", "light_load", 0, "value", 0.1),
+    "Load beside the etcd leader": ("runs", "idle", 0, "low", 1.1),
+    "Healthy runs": ("smoke", "exit_codes", [99]),
+    "staging-full": ("exit_code", 99),
+    "A soak of two hours": ("attempts", -1, "exit_code", 7),
+    "Faults during a soak": ("control", "verdict", "fail"),
+    "A cluster in use": ("commands", []),
+    "Slower pod starts": ("delayed", 1, "regressions", {}),
+    "Diagnosis under load": ("runs", 0, "accused", ["n1"]),
+    "How soon is etcd's quorum back after a disk overload?": ("recoveries", [NO_QUORUM | {"loss": "incident-003"}]),
+    "Quorum with all members down": ("recoveries", [NO_QUORUM | {"loss": "every etcd dead, units stopped"}]),
+    "Commands from lost data to a working cluster": ("is_recovered", False),
+    "How long does a restore from a snapshot take?": ("ratio", 1.51),
+    "Snapshot copy over 80 ms": ("large", "copies", 0, "time_s", 1000),
+    "Snapshot copy's memory": ("large", "copies", 0, "memory_mib", 1000),
+    "Throttled kubelets": ("nights", []),
+    "Access profiles": ("bastion", 0, "exit_code", 3),
+    "Fault simulation": ("mutants", "a new bug", None),
+    "Report of a day against an hour": ("reports", 0, "day", "cpu_s", 1000),
+    "Slowest `--help`": ("median_s", "run", 10),
+    "Preflight": ("times_s", [10.1]),
+    "Growth in 30 minutes": ("sixths", -1, "memory_bytes", 2**30),
+}
+"""By title: the keys that lead to a recorded value, and then a replacement that must miss the target."""
 
 
 def make_attempts(*attempts):
@@ -28,8 +75,8 @@ def make_third_attempt(**changes):
     return make_attempts(PASSED, PASSED, PASSED | changes)
 
 
-def make_suite(phase, verdict):
-    return [{"exit_code": 6, "took_s": 60, "phases": [{"phase": phase, "verdict": verdict}]}]
+def make_suite(exit_code, phase, verdict, *causes):
+    return [{"exit_code": exit_code, "took_s": 60, "phases": [{"phase": phase, "verdict": verdict, "causes": causes}]}]
 
 
 def make_transcript(*last_exit_codes):
@@ -52,20 +99,27 @@ def make_transcript(*last_exit_codes):
         ("A bad level's pods are gone", [{"stop_s": [2.0]}], Status.MET),
         ("A bad level's pods are gone", [{"stop_s": [2.0, 4.1]}], Status.MISSED),
         ("A bad level's pods are gone", [{"stop_s": []}], Status.UNDECIDED),
-        ("API rate against vegeta", make_attempts(NEAR, FAR, NEAR), Status.MET),
-        ("API rate against vegeta", make_attempts(NEAR, FAR), Status.UNDECIDED),
-        ("API rate against vegeta", make_attempts(UNFINISHED, FAR, NEAR, NEAR), Status.MISSED),
+        (API_RATE, make_attempts(NEAR, FAR, NEAR), Status.MET),
+        (API_RATE, make_attempts(NEAR, FAR), Status.UNDECIDED),
+        (API_RATE, make_attempts(UNFINISHED, FAR, NEAR, NEAR), Status.MISSED),
         ("Healthy runs", [{"soak": {"exit_codes": [0, 6]}}], Status.MET),
         ("Healthy runs", [{"soak": {"exit_codes": [0, 7]}}], Status.MISSED),
-        ("Healthy runs", [{"disk": {"exit_codes": [7]}}], Status.UNDECIDED),
-        ("staging-full", make_suite("pulses", "unknown"), Status.MET),
-        ("staging-full", make_suite("soak", "fail"), Status.MISSED),
-        ("staging-full", make_suite("fsync", "fail"), Status.UNDECIDED),
+        ("Healthy runs", [{"disk": {"exit_codes": [7]}}], Status.MISSED),
+        ("Healthy runs", [{"disk": {"exit_codes": [7], "causes": [SLOW_FSYNC]}}], Status.UNDECIDED),
+        ("Healthy runs", [{"disk": {"exit_codes": [7], "causes": [SLOW_FSYNC, RESTART]}}], Status.MISSED),
+        ("staging-full", make_suite(6, "pulses", "unknown"), Status.MET),
+        ("staging-full", make_suite(7, "pulses", "unknown"), Status.MISSED),
+        ("staging-full", make_suite(6, "soak", "unknown"), Status.MISSED),
+        ("staging-full", make_suite(7, "soak", "fail", RESTART), Status.MISSED),
+        ("staging-full", make_suite(7, "fsync", "fail"), Status.MISSED),
+        ("staging-full", make_suite(7, "fsync", "fail", SLOW_FSYNC), Status.UNDECIDED),
+        ("Fault simulation", [{"seeds": 1000, "mutants": {"a": "seed 0"}}], Status.UNDECIDED),
         ("Quick start", make_attempts(UNFINISHED, PASSED, STOLEN, STOLEN, PASSED, PASSED), Status.MET),
         ("Quick start", make_attempts(PASSED, STOLEN, STOLEN, STOLEN, PASSED, PASSED), Status.MISSED),
         ("Quick start", make_attempts(PASSED, UNFINISHED, PASSED, PASSED), Status.MISSED),
         ("Quick start", make_third_attempt(commit="b"), Status.UNDECIDED),
         ("Quick start", make_third_attempt(minutes=40.1), Status.MISSED),
+        ("Quick start", make_third_attempt(task_pages={"soak.md": {"exit_code": 2}}), Status.MISSED),
         ("Quick start", make_third_attempt(stops=1), Status.MISSED),
         ("Quick start", make_third_attempt(is_cleaned_up=False), Status.MISSED),
         ("Quick start", make_third_attempt(answers={**ANSWERS, "api": {**ANSWER, "kind": "api"}}), Status.MISSED),
@@ -82,23 +136,47 @@ def test_recorded_result_decides_the_status(title, figures, status, tmp_path, mo
     (case,) = [case for case in generate.CASES if case.title == title]
     for number, recorded in enumerate(figures):
         name = (case.evidence or case.experiment).replace("*", f"0.{number}")
-        (tmp_path / f"{name}.json").write_text(json.dumps({"figures": recorded}))
+        (tmp_path / f"{name}.json").write_text(json.dumps({"revision": "a", "figures": recorded}))
     assert build_row(case).status is status
 
 
-def test_missed_targets_come_first_and_are_bold():
-    rows = [Row("a", "1 s", "2 s", Status.MET), Row("b", "3 s", "2 s", Status.MISSED)]
-    assert list(render_summary(rows))[2:] == [
-        "| **MISSED** |  |  |",
-        "| b | **3 s** | 2 s |",
-        "| **MET** |  |  |",
-        "| a | 1 s | 2 s |",
+@pytest.mark.parametrize("case", [case for case in generate.CASES if case.target], ids=lambda case: case.title)
+def test_every_target_is_missed_by_a_bad_value(case):
+    *keys, last_key, value = BAD_VALUES[case.title]
+    data = parent = results.load_results(case.evidence or case.experiment)[0]["figures"]
+    for key in keys:
+        parent = parent[key]
+    parent[last_key] = value
+    assert case.evaluate(data)[1] is False
+
+
+def test_each_result_appears_once_and_the_summary_links_to_misses():
+    rows = [
+        Row("How fast?", "stop", "1 s", "2 s", Status.MET, ["c1"], "4 s with ssh"),
+        Row("Scan", "stop", "3 s", "2 s", Status.MISSED, ["c2", "c2"], experiment="scan"),
+        Row("Help", "costs", "5 s", "", Status.NO_TARGET, ["c3"]),
     ]
+    assert list(render_summary(rows))[2:] == [
+        "| [How fast?](#stop) | 1 s | 4 s with ssh | Met: 2 s | `c1` |",
+        "",
+        "**Missed** in the sections below:",
+        "",
+        "- [Scan](#stop)",
+    ]
+    assert list(render_subject(rows, "stop"))[2:] == ["| Scan (`scan`) | 3 s | **MISSED**: 2 s | `c2` |"]
+
+
+def test_row_shows_only_the_attempts_and_the_commit_of_the_last_wheel(tmp_path, monkeypatch):
+    monkeypatch.setattr(results, "FOLDER", tmp_path)
+    result = {"revision": "checkout", "figures": {"attempts": [FAR, NEAR | {"commit": "b"}]}}
+    (tmp_path / "api-rate.json").write_text(json.dumps(result))
+    (row,) = [build_row(case) for case in generate.CASES if case.title == API_RATE]
+    assert (row.result, row.peer, row.commits) == ("150 requests/s (75%)", "vegeta alone: 200 requests/s", ["b"])
 
 
 def test_benchmark_without_results_meets_no_target():
     rows = list(list_abort_rows({"sizes": {}, "scenarios": {}}))
-    assert {row.status for row in rows} == {Status.UNDECIDED}
+    assert {row.status for row in rows} == {Status.UNDECIDED, Status.NO_TARGET}
 
 
 def test_result_from_another_machine_is_named():
@@ -107,8 +185,8 @@ def test_result_from_another_machine_is_named():
     benchmark = {"machine": {"cores": 4, "cpu": "EPYC", "kernel": "6"}}
     assert list(render_machine(recorded, benchmark, benchmark)) == [
         "The machine: 2 cores, Linux 6.",
-        'For `soak`, the record says "8 cores, Linux 7".',
-        'For `bench-abort`, the record says "4 cores (EPYC), Linux 6".',
+        "The machine of `soak`: 8 cores, Linux 7.",
+        "The machine of `bench-abort`: 4 cores (EPYC), Linux 6.",
     ]
 
 

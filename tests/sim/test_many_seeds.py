@@ -36,5 +36,5 @@ def test_evidence_sim(record: Callable[[object], None], tmp_path: Path) -> None:
             done = {"seeds": done["seeds"] + BATCH, "took_s": took_s, "ends": ends + Counter(done["ends"])}
             save_checkpoint(folder, "sim", {"all": done})
     mutants = {name: find_catching_seed(name, tmp_path / str(n)) for n, name in enumerate(MUTANTS)}
-    assert all(mutants.values()), mutants
     record({**done, "mutants": mutants})
+    assert all(mutants.values()), mutants
