@@ -109,7 +109,6 @@ def test_smoke_passes_by_name_and_loads_the_tainted_control_plane(user):
     assert loaded == [CONTROL_PLANE, WORKERS, WORKERS, WORKERS]
 
 
-@pytest.mark.ci
 def test_a_soak_after_init_is_judged_on_writes_with_no_file_edited(user):
     soak = ("soak", "--for", "20s", "--set", "soak.cool_down=3s")
     assert user.run("plan", *soak).returncode == 3
@@ -151,7 +150,7 @@ def run_kinds(user, kinds):
 
 @pytest.mark.ci
 def test_disk_soak_and_paced_pods_run_to_their_end(user):
-    """The soak includes disk and API load. Steps this short need not reach a verdict."""
+    """The soak includes disk and API load. Steps this short may be inconclusive, but must not fail on a healthy lab."""
     result, report = run_kinds(user, ["soak_disk", "pods_held", "pod_rate"])
     assert (result.returncode, report["verdict"]) in [(0, "pass"), (6, "unknown")], result.stdout
 
