@@ -138,9 +138,11 @@ flush_over() {
 watch_limits() {
     [ -z "$TRIPPED" ] && [ -n "$LIMITS" ] && [ "$NOW" -ge "$NEXT_LIMITS" ] || return 0
     NEXT_LIMITS=$((NOW + 90)) wl_blind=''
-    for wl_limit in $LIMITS; do
-        parse_limit "$wl_limit"
-        OVER=''
+    # shellcheck disable=SC2086
+    set -- $LIMITS
+    while [ "$#" -ge 3 ]; do
+        L_NAME=$1 L_ABOVE=$2 L_WINDOW=$3 OVER=''
+        shift 3
         case $L_NAME in
         psi_*) psi_over || wl_blind=$L_NAME ;;
         flush) flush_over || wl_blind=$L_NAME ;;
@@ -263,6 +265,7 @@ is_etcd_overdue() {
 }
 
 # enable_limits ARG... -> LIMITS, LIMIT_FACTS: enable each limit that is readable now, and take first readings. Forks.
+# LIMITS has three words for each, already parsed: parsing them every second was over a third of the check (I10).
 enable_limits() {
     LIMITS='' LIMIT_FACTS='' FLUSHES='' FLUSH_AT=$NOW NEXT_LIMITS=0 FAILED_READS=0 ETCD_LIMIT=''
     for pr_word in "$@"; do
@@ -281,7 +284,7 @@ enable_limits() {
             ;;
         esac
         if [ -z "$pr_why" ]; then
-            LIMITS="$LIMITS $pr_word"
+            LIMITS="$LIMITS $L_NAME $L_ABOVE $L_WINDOW"
             LIMIT_FACTS="$LIMIT_FACTS limit_$pr_word"
         else
             LIMIT_FACTS="$LIMIT_FACTS limit_$L_NAME=refused:$pr_why"
