@@ -111,9 +111,13 @@ def list_quick_start_problems(attempt: Data, minutes: int = QUICK_START_MINUTES,
     for page, result in attempt.get("task_pages", {}).items():
         if result["exit_code"]:
             yield f"the first command of {page} exits {result['exit_code']}"
-    if missing := QUICK_START_PHASES - set(attempt["answers"]):
+    yield from _list_answer_problems(attempt["answers"])
+
+
+def _list_answer_problems(answers: Data) -> Iterator[str]:
+    if missing := QUICK_START_PHASES - set(answers):
         yield f"no answer for {', '.join(sorted(missing))}"
-    for phase, answer in attempt["answers"].items():
+    for phase, answer in answers.items():
         if answer["judged"] != "writes":
             yield f"{phase} not judged on writes"
         if phase == "api" and answer["kind"] != "api_distributed":
