@@ -149,7 +149,7 @@ def parse_or_collect_errors(text: str) -> tuple[tuple[HostEntry, ...], tuple[str
         return (), error.problems
 
 
-@pytest.mark.parametrize("line", ["{}", "{} ops", "workers {}", "ops@{}:22"])
+@pytest.mark.parametrize("line", ["{}", "{} ops", "pool {}", "ops@{}:22"])
 @pytest.mark.parametrize("addresses", ["198.51.100.7-198.51.100.9", "198.51.100.7-9"])
 def test_address_range_is_refused(line: str, addresses: str) -> None:
     assert collect_errors(line.format(addresses)) == (f"hosts.txt:1: `{addresses}` is a range: list one host per line",)
