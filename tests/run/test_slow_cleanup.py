@@ -55,6 +55,7 @@ class EndedRun:
             run_child=self.run_child,
             was_stop_requested=lambda: was_stop_requested,
             screen=SimpleNamespace(write=self.lines.append, flush=lambda: None),
+            verbose=False,
         )
         journal = SimpleNamespace(append=lambda kind, at_s, data: self.notes.append((at_s, kind, data)))
         clock = SimpleNamespace(now_s=lambda: 200.0, unix_s=lambda: 1e9)
