@@ -67,24 +67,24 @@ def _count_missed(summary: RequestSummary) -> int:
     return sum(period.missed for period in summary.periods)
 
 
-def describe_soaks(phases: Sequence[PhaseResult]) -> tuple[str, ...]:
+def describe_soaks(phases: Sequence[PhaseResult], *, with_load: bool = True) -> tuple[str, ...]:
     """Describe each soak, also one that was stopped: its measured time still counts."""
     soaks = [phase for phase in phases if phase.kind in SOAK_KINDS]
     sentences: list[str] = []
     for phase in soaks:
         prefix = f"{phase.phase}: " if len(soaks) > 1 else ""
-        sentences.extend(prefix + sentence for sentence in _describe_soak(phase))
+        sentences.extend(prefix + sentence for sentence in _describe_soak(phase, with_load))
     return tuple(sentences)
 
 
-def _describe_soak(phase: PhaseResult) -> list[str]:
+def _describe_soak(phase: PhaseResult, with_load: bool) -> list[str]:
     clauses = []
     if phase.requests is not None and phase.requests.windows:
         clauses.append(describe_windows(phase.requests))
         has_bad_window = any(window.verdict is Verdict.FAIL for window in phase.requests.windows)
         if has_bad_window and phase.verdict is not Verdict.FAIL:
             clauses.append("the run keeps its recorded verdict, which did not count failed requests")
-    if has_light_load(phase):
+    if with_load and has_light_load(phase):
         clauses.append("light load")
     sentences = ["; ".join(clauses)] if clauses else []
     if phase.soak is not None:

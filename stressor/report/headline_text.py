@@ -36,7 +36,7 @@ def render_headline(headline: Headline) -> Iterator[str]:
         yield from render_fix(number, fix)
 
 
-def render_resource(line: CapacityLine) -> list[str]:
+def render_resource(line: CapacityLine, max_answer_lines: int | None = None) -> list[str]:
     """Render a resource of a capacity run: its answer, and below that the evidence or a command."""
     answer = f"{'FAIL, ' if line.verdict is Verdict.FAIL else ''}{line.amount}"
     if line.detail:
@@ -44,6 +44,7 @@ def render_resource(line: CapacityLine) -> list[str]:
         answer += f" {line.detail}" if line.verdict is Verdict.PASS else f": {line.detail}"
     indent = _RESOURCE_WIDTH + 1
     lines = wrap_hanging(f"{line.resource:<{_RESOURCE_WIDTH}} {answer}", indent)
+    lines = truncate_lines(lines, max_answer_lines or len(lines))
     for text in filter(None, (line.evidence, line.note)):
         lines += wrap_hanging(" " * indent + text, indent)
     if line.command:

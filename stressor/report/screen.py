@@ -50,6 +50,7 @@ from stressor.report.search.headline import list_advisable_phases
 from stressor.report.signal_text import describe_breach
 from stressor.report.status import UNFINISHED_NOTE
 from stressor.report.stop_evidence import get_breach
+from stressor.workloads.registry import SOAK_KINDS
 
 MAX_LINES = 40
 PASSED_CAPACITY_LINES = 25
@@ -204,7 +205,9 @@ def _render_resources(headline: Headline, count: int) -> list[str]:
     """Every resource keeps a line. Those after the first `count` lose the rest, unless it has etcd's fsyncs."""
     lines: list[str] = []
     for index, resource in enumerate(headline.capacities):
-        rendered = render_resource(resource)
+        # The command that enables a resource covers all its reasons, and the run has listed them at its start.
+        can_be_enabled = resource.verdict is Verdict.UNKNOWN and bool(resource.command)
+        rendered = render_resource(resource, 2 if can_be_enabled else None)
         lines += rendered if index < count or resource.note else truncate_lines(rendered, 1)
     return lines
 
@@ -226,6 +229,8 @@ def _render_answers(headline: Headline, phases: Sequence[PhaseResult], count: in
     if not headline.capacities and len(phases) <= _FEW_PHASES:
         texts = [", ".join(f"{phase.phase}: {phase.verdict.upper()}" for phase in phases)]
     lines = render_rows("ANSWER", texts, max_lines=3)
+    if headline.objective in " ".join(map(str.strip, lines)):
+        return lines  # A soak that passed lists it among its limits.
     return lines + render_rows("", [objective], max_lines=MAX_LINES)
 
 
@@ -242,6 +247,9 @@ def _format_answer(line: CapacityLine, phases: Sequence[PhaseResult]) -> str:
     has_capacity = any(phase.phase == line.phase and phase.capacity for phase in phases)
     if len(phases) > _FEW_PHASES and line.verdict is Verdict.PASS and not has_capacity:
         line = replace(line, detail="")
+    is_soak = any(phase.phase == line.phase and phase.kind in SOAK_KINDS for phase in phases)
+    if is_soak and line.verdict is Verdict.FAIL:
+        line = replace(line, detail="")  # It lists every limit, and FIX names those that were missed.
     return format_capacity(line)
 
 
@@ -301,7 +309,7 @@ def _render_fixes(headline: Headline, phases: Sequence[PhaseResult], next_comman
 
 
 def _list_scope_rows(report: RunReport, phases: Sequence[PhaseResult]) -> Iterator[list[str]]:
-    # The SOAK row of a single phase already says it.
+    # The answer or the SOAK row of a single phase already says it.
     light_names = [phase.phase for phase in phases if has_light_load(phase)]
     if light_names and len(phases) > 1:
         yield format_row("SCOPE", f"light load in {format_name_list(light_names)}")

@@ -7,6 +7,7 @@ from stressor.common.results import PhaseResult
 from stressor.errors import COMPLETED_CODES
 from stressor.model import Verdict
 from stressor.report.headline import build_headline, describe_cause, describe_leader
+from stressor.report.headline_requests import describe_soaks
 from stressor.report.model import CapacityLine, Headline, Outcome, RunReport
 from stressor.report.operator_stop import describe_failed_phases
 from stressor.report.scorecard import list_all_phases
@@ -17,6 +18,9 @@ from stressor.report.search.text import get_search, list_answer_caveats
 def build_screen_headline(report: RunReport) -> Headline:
     headline, phases = build_headline(report), list_all_phases(report)
     headline = replace(headline, sentences=tuple(_describe_end(report, headline.outcome)))
+    if headline.outcome is Outcome.COMPLETED and report.verdict is not Verdict.UNKNOWN:
+        # The answer of a soak with a verdict already says that its load was light.
+        headline = replace(headline, soak=describe_soaks(phases, with_load=False))
     if headline.is_capacity:
         idle = headline.idle if has_idle_problem(phases) else ""
         return replace(headline, capacities=tuple(_shorten_answers(headline.capacities, phases)), idle=idle)

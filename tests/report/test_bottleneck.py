@@ -18,9 +18,10 @@ from stressor.report.markdown import render_markdown_report
 from stressor.report.model import IdleFsyncFact
 from stressor.report.screen import render_screen_report
 from stressor.workloads.registry import evaluate_phase
-from tests.report.test_search_report import flatten, render_summary
+from tests.report.test_search_report import flatten
 from tests.support.search_evidence import LIMIT_STEP, add_series, build_search, change_trial
 from tests.support.search_runs import NO_DISK, build_search_journal, build_search_report, list_records, replace_search
+from tests.support.summaries import render_run_end
 
 FSYNC, MEMBERS = "etcd_wal_fsync_mean_s", ("cp-a", "cp-b", "cp-c")
 SLOW, FAST = (0.043, 0.043, 0.043), (0.003, 0.003, 0.003)
@@ -49,8 +50,8 @@ def test_disk_that_is_always_slow_is_named_under_the_verdict(end, monkeypatch):
     overlay = PhaseResult("network", "network", Verdict.FAIL, "6% of host throughput")
     report = build_run(change_trial(build_api_search(), LIMIT_STEP, **ENDS[end]), pods, overlay)
     sentence = f"etcd's disk limits this cluster's writes (phase api): {FIGURES}"
-    for text in (render_screen_report(report), render_summary(report)):
-        assert f"exit code 0 {sentence} Result:" in flatten(text)
+    for text in (render_screen_report(report), render_run_end(report)):
+        assert f"LIMIT {sentence}" in flatten(text)
         assert text.count("disk limits") == 1
     assert render_markdown_report(report).splitlines()[2] == sentence.replace("<", r"\<")
     limit = json.loads(render_json_report(report))["headline"]["cluster_limit"]
@@ -107,7 +108,7 @@ def test_refused_disk_has_the_members_weighted_idle_fsync_time():
     records = [rules, plan, *(build_sample(*sample) for sample in idle), *others, after_load]
     journal = build_search_journal("reads", unmeasured=[NO_DISK], records=records)
     report = build_report(journal)
-    texts = (render_screen_report(report), render_summary(report), render_markdown_report(report))
+    texts = (render_screen_report(report), render_run_end(report), render_markdown_report(report))
     for text in map(flatten, (*texts, html.render_html_report(journal))):
         assert "idle fsync: mean 43 ms (guideline" in text
         assert "unknown on b" in text

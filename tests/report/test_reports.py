@@ -245,7 +245,7 @@ def test_a_load_with_no_known_host_is_not_proven() -> None:
     bare = build_journal(
         [build_effect_item(6.1, fx.StartLoad(STEP, 6.1)), build_effect_item(7.0, fx.Finish(0, "pass"))]
     )
-    assert build_report(bare).next_command == "stressor abort"
+    assert build_report(bare).next_command == "stressor abort --run 7f3a"
 
 
 def test_aborting_stage_lasts_until_the_end() -> None:

@@ -105,7 +105,7 @@ def test_summary_shows_worst_findings_and_counts_the_rest(report: RunReport) -> 
     phases = [
         replace(CPU, phase=name, findings=(Finding(FAIL, f"{name}1"), Finding(FAIL, f"{name}2"))) for name in "abcd"
     ]
-    output = " ".join(render_screen_report(replace(report, phases=tuple(phases))).split())
+    output = " ".join(render_screen_report(replace(report, phases=tuple(phases), continued=None)).split())
     assert "FIX 1 a: a1 FIX 2 b: b1 FIX 3 c: c1 5 more to fix not shown" in output
 
 

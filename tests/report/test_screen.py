@@ -38,7 +38,7 @@ SOAK = PhaseResult(
     "soak",
     "soak",
     Verdict.FAIL,
-    "missed the objective",
+    "missed the objective, light load",
     findings=(Finding(Verdict.PASS, "2% of the CPU", code="soak-light-load"),),
     requests=REQUESTS,
     events=(TimelineEvent(3700, EventKind.EVICTION, "worker-c", "pod web was evicted", True),),
@@ -147,7 +147,7 @@ def test_healthy_soak_reports_no_misses():
 def test_verbose_report_lists_every_period_window_part_and_event():
     report = build_large_report("passed", 0)
     details = render_text_report(replace(report, phases=report.phases[:1])).partition("\nMISSES")[2]
-    assert details.count("on cp-b:") == 301
+    assert details.partition("\nVERDICT")[0].count("on cp-b:") == 301
     for expected in ("01:05:00 UTC FAIL", "00:05:00 UTC: lost contact", "was evicted (not in the verdict)"):
         assert expected in details
 

@@ -52,7 +52,7 @@ def test_armed_run_without_steps_suggests_abort() -> None:
 def test_a_killed_run_is_silent_and_must_be_aborted() -> None:
     status = _get_status(build_truncated_journal(), 99.0)
     assert (status["state"], status["verdict"], status["exit_code"]) == ("silent", "unknown", None)
-    assert status["next_command"] == "stressor abort"
+    assert status["next_command"] == "stressor abort --run 7f3a"
 
 
 @pytest.mark.parametrize(

@@ -81,7 +81,6 @@ def finish_run(path, monkeypatch):
     )
     monkeypatch.setattr(run_service, "prepare_request", lambda *_: (request, None))
     monkeypatch.setattr(run_service, "_execute_with_display", lambda *_, **__: (fx.Finish(**end.data), None))
-    monkeypatch.setattr(run_service, "build_resume_command", lambda *_: "")
     written = []
     screen = SimpleNamespace(write=written.append, drain=lambda: None)
     monkeypatch.setattr(run_service, "NonBlockingStream", lambda _: screen)

@@ -93,7 +93,7 @@ def test_large_cluster_takes_at_most_45_minutes_and_the_printed_command_finds_it
     api = get_capacities(report)["api"]
     assert (api.carried, api.search.api_limit) == (2000, ApiLimit.CEILING)
 
-    (command,) = re.findall(rf"go higher: ({API_SEARCH} .*)", render_text_report(report))
+    (command,) = set(re.findall(rf"go higher: ({API_SEARCH} .*)", render_text_report(report)))
     higher = simulate_command(cluster, command, tmp_path)
     assert_no_gate_fired(higher)
     assert higher.exit_code == ExitCode.PASS

@@ -248,6 +248,11 @@ def test_i12_too_few_pods_without_a_reason_are_only_a_lower_bound():
     assert (capacity.carried, capacity.exceeded, capacity.search.ended_by) == (3, None, SearchLimit.GENERATOR)
 
 
+def test_fixed_level_answers_with_the_pods_that_it_held():
+    result = PacedRun("pods_held", ClusterModel(), params={"held_pods": 15}).run_to_end().evaluate()
+    assert result.measured.startswith("15 Ready pods held per worker (")
+
+
 @pytest.mark.parametrize("addresses", [0, 2])
 def test_fixed_level_fails_if_pods_cannot_start(addresses):
     run = PacedRun("pods_held", ClusterModel(addresses=addresses), params={"held_pods": 15}).run_to_end()
