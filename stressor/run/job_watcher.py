@@ -17,6 +17,7 @@ from stressor.controller.events import EventQueue
 from stressor.controller.parts import expand_parts, format_result_source
 from stressor.controller.pod_start import describe_blocked_pods
 from stressor.errors import KubeError
+from stressor.kube.evictions import EVICTED, is_memory_eviction
 from stressor.kube.job import build_job_name
 from stressor.kube.job_inspector import JobInspector
 from stressor.kube.model import Kube, KubeThrottled, PodFacts, is_transient_error
@@ -27,7 +28,6 @@ from stressor.run.pod_monitor import PodMonitor
 from stressor.run.startup_watcher import StartupWatcher
 from stressor.ssh.dialer import try_start_thread
 from stressor.workloads.base.driver import FactRecorder
-from stressor.workloads.memory.parse import EVICTED, is_memory_eviction
 from stressor.workloads.pod_startup import PodStartupRecorder
 from stressor.workloads.registry import get_workload
 

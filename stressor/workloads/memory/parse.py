@@ -6,6 +6,7 @@ from enum import StrEnum
 
 from stressor import wire
 from stressor.common.framing import ScriptFacts, build_script_argv, parse_facts, parse_unsigned_int
+from stressor.kube.evictions import EVICTED, is_memory_eviction
 from stressor.model import Termination
 from stressor.workloads.base.analysis import StepEvidence, get_number
 from stressor.workloads.memory import kernel_log
@@ -85,7 +86,6 @@ def parse_oom_victim(victim: str) -> tuple[OomLimit | None, str]:
 NODE_TOPIC, EVENTS_TOPIC, SETUP_TOPIC, LOAD_TOPIC = "node", "events", "setup", "load"
 OOM_EVENT_REASONS = frozenset({"SystemOOM", "OOMKilling"})
 """Node events for an OOM kill, from the kubelet and from node-problem-detector."""
-EVICTED = "Evicted"
 
 
 class CollectionPoint(StrEnum):
@@ -191,11 +191,6 @@ def describe_unready_nodes(step: StepEvidence) -> Iterator[str]:
 def _check_readiness(name: str, before: Mapping[str, object], later: Iterable[Mapping[str, object]]) -> Iterator[str]:
     if any(state.get("ready") is False for state in later) and before.get("ready") is True:
         yield f"{name} is no longer ready"
-
-
-def is_memory_eviction(reason: str, message: str) -> bool:
-    """The kubelet names the resource only in the event's message."""
-    return reason == EVICTED and "memory" in message
 
 
 def _iter_oom_events(step: StepEvidence) -> Iterator[tuple[str, str]]:

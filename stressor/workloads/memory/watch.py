@@ -9,11 +9,12 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
+from stressor.kube.evictions import is_memory_eviction
 from stressor.kube.model import EventFacts
 from stressor.kubelet.limits import compute_memory_reserve_bytes
 from stressor.workloads.memory.kernel_log import OomLimit
 from stressor.workloads.memory.latency import format_size
-from stressor.workloads.memory.parse import CollectionPoint, HostMemory, is_memory_eviction, parse_oom_victim
+from stressor.workloads.memory.parse import CollectionPoint, HostMemory, parse_oom_victim
 
 
 @dataclass(slots=True)

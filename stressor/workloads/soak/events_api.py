@@ -5,8 +5,9 @@ from dataclasses import dataclass, field
 
 from stressor.common.clock import Clock
 from stressor.errors import KubeError
+from stressor.kube.evictions import EVICTED
 from stressor.kube.model import EventFacts, Kube, NodeFacts
-from stressor.workloads.memory.parse import EVICTED, OOM_EVENT_REASONS
+from stressor.workloads.memory.parse import OOM_EVENT_REASONS
 from stressor.workloads.soak.events_model import (
     EVENT_TTL_S,
     Cause,
