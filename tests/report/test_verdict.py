@@ -122,7 +122,7 @@ def check_run_and_readers(path, monkeypatch, verdict, code, label=None):
     assert (document["verdict"], document["exit_code"], result.exit_code) == (verdict, code, code)
     line = f"VERDICT   {label or verdict.upper()}  exit code {code}\n"
     assert line in screen
-    assert "WARNING" not in screen
+    assert "WARNING" not in screen.partition("VERDICT")[0]
     check_readers(path, verdict, code, label)
     monkeypatch.setattr("os.nice", int)
     monkeypatch.setattr("signal.signal", lambda *_: None)

@@ -76,7 +76,7 @@ def test_overrides_precede_verdict_and_embedded_json_matches() -> None:
 def test_i5_unproven_load_is_shown_with_the_verdict(journal: Journal) -> None:
     verdict = render_html_report(journal).partition('id="verdict"')[2].partition("</section>")[0]
     assert "Load may still be running on far1" in verdict
-    assert "<code>stressor abort</code>" in verdict
+    assert "<code>stressor abort --run 7f3a</code>" in verdict
     assert journals.BY_HAND[0] in verdict
 
 

@@ -167,7 +167,7 @@ def test_stored_pass_with_a_failed_window_is_explained():
 @pytest.mark.parametrize("build_run", [journals.build_unproven_run, journals.build_loading_run])
 def test_abort_command_precedes_the_timeline_if_load_may_be_alive(build_run):
     page = render_page(build_soak(), build_run)
-    assert page.index("<code>stressor abort</code>") < page.index("Timeline of phase")
+    assert page.index("<code>stressor abort --run 7f3a</code>") < page.index("Timeline of phase")
 
 
 def test_misses_of_any_phase_are_at_the_top_and_on_the_signal_charts():
