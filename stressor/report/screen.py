@@ -332,7 +332,11 @@ def _describe_safety(report: RunReport) -> str:
     if report.verified_unix_s is not None:
         return describe_later_proof(report)
     clauses = []
-    if report.proofs:
+    is_all_proven = all(proof.proven for proof in report.proofs)
+    if is_all_proven and report.exit_code == ExitCode.NOT_PROVEN_DEAD:
+        # The controller did not accept these proofs, and only its summary names the hosts (I5).
+        clauses.append(report.summary)
+    elif report.proofs:
         if report.exit_code in COMPLETED_CODES and report.stop is None and not report.warnings:
             clauses.append("no gate fired")
         proven_count = sum(proof.proven for proof in report.proofs)
@@ -340,6 +344,9 @@ def _describe_safety(report: RunReport) -> str:
         clauses.append(
             f"this run's load was proven dead on {proven_count} of {len(report.proofs)} guarded hosts{delay}"
         )
+        if is_all_proven and report.exit_code is None:
+            # The next step, or a pod that was still pending, may start after the journal's last line (I12).
+            clauses.append("load may have started since")
     if report.cleanup is not None and not report.cleanup.ok:
         clauses.append("cleanup NOT DONE")
     return "; ".join(clauses)

@@ -124,6 +124,18 @@ def test_i12_stopped_run_says_where_it_left_the_leader():
     assert "NOTE      etcd leader may now be node2" in render_screen_report(report)
 
 
+def test_i5_exit_98_never_claims_a_proof_on_every_host():
+    *items, (at_s, kind, _) = journals.build_aborted_run()
+    text = flatten(render_screen_report(build_report(journals.build_journal([*items, (at_s, kind, UNPROVEN)]))))
+    assert "proven dead on 3 of 3" not in text
+    assert UNPROVEN.summary in text
+
+
+def test_i12_proofs_of_an_unfinished_run_do_not_cover_later_load():
+    report = build_report(journals.build_journal(journals.build_passed_run()[:-1]))
+    assert "3 of 3 guarded hosts; load may have started since" in flatten(render_screen_report(report))
+
+
 def test_warnings_of_one_signal_are_one_warning():
     (warning,) = build_passed_report().warnings
     text = flatten(render_screen_report(build_passed_report(warnings=(warning, replace(warning, source="node2")))))

@@ -78,7 +78,9 @@ class MemoryCollector:
         """
         if state.stage is Stage.ENDED or (state.stage is Stage.STARTING and state.step.kind != spec.KIND):
             while self._remotes:
-                self._remotes.popitem()[1].close()
+                _, remote = self._remotes.popitem()
+                # Closing waits for ssh and removes files. A hung disk must not stall the gates and heartbeats.
+                start_collector(remote.close, "memory-logout")
         if state.stage not in (Stage.BASELINE, Stage.COOLING):
             return
         for step in (state.step,) if state.stage is Stage.BASELINE else state.upcoming_steps:

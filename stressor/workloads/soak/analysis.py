@@ -37,7 +37,6 @@ from stressor.workloads.base.readiness import (
 )
 from stressor.workloads.base.requests import add_requests, summarize_requests
 from stressor.workloads.memory import analysis as memory_analysis
-from stressor.workloads.memory import parse as memory_parse
 from stressor.workloads.soak import part_results, probe_drift, trends
 from stressor.workloads.soak.events import SoakEvents, evaluate_events, has_polls, is_unloaded_worker
 from stressor.workloads.soak.events_model import EVENT_TTL_S
@@ -329,9 +328,7 @@ def _report_instability(phase: PhaseEvidence, drifts: Sequence[_SignalDrift]) ->
                 text += describe_election_times(phase, step)
             advice = "unless it was moved on purpose, members missed its heartbeats: check disk and CPU"
             yield Finding(Verdict.FAIL, text, advice, code="etcd-leader-changed")
-        for reason in memory_parse.describe_memory_exhaustion(step):
-            advice = "hold less memory, or give the node more memory"
-            yield Finding(Verdict.FAIL, f"step {step.index}: {reason}", advice, code="node-out-of-memory")
+    yield from memory_analysis.report_node_failures(phase)
     if servers := find_restarted_servers(phase):
         text = f"API servers were restarted: {', '.join(sorted(servers))}"
         yield Finding(

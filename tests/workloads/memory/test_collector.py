@@ -307,3 +307,14 @@ def test_real_group_kill_on_cgroup_v2_is_one_known_victim(harness):
     while not event.is_final:
         event = harness.events.get(timeout=10.0)
     assert (event.faults, event.unknowns) == (("n1 ran out of memory, and the kernel killed dd[7058]",), ())
+
+
+def test_logout_that_hangs_does_not_block_the_controller(harness, monkeypatch):
+    has_returned, waits = threading.Event(), []
+    monkeypatch.setattr(FakeRemote, "close", lambda _: waits.append(has_returned.wait(5.0)))
+    observe = observe_ramp(harness, Stage.BASELINE)
+    assert wait_for_collectors(10.0)
+    observe_ramp(harness, Stage.ENDED, observe)
+    has_returned.set()
+    assert wait_for_collectors(10.0)
+    assert waits == [True]
