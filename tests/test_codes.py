@@ -37,6 +37,7 @@ def find_calls_without_code(source: str) -> Iterator[int]:
             yield call.lineno
 
 
+@pytest.mark.slow
 def test_every_refusal_and_problem_finding_in_the_source_has_a_code() -> None:
     sources = {path: path.read_text() for path in Path(stressor.__file__).parent.rglob("*.py")}
     relevant = {path: text for path, text in sources.items() if any(f"{name}(" in text for name in CODED_CONSTRUCTORS)}

@@ -120,6 +120,7 @@ ETCD = declare_host("etcd", "rancher")
         ("bench/moving", "rancher/etcd", UNKNOWN, "is being migrated"),
     ],
 )
+@pytest.mark.slow
 def test_cinder_volume_pairs_get_expected_isolation(environment, load, etcd, expected, reason):
     finding, starts = environment.evaluate_isolation(*environment.attach_volumes(load=load, etcd=etcd))
     assert (finding.isolation, starts) == (expected, expected is not SHARED), finding.reason

@@ -67,6 +67,7 @@ class Member:
 
 
 @pytest.mark.parametrize("seed", [2, 3, 4])
+@pytest.mark.slow
 def test_disk_with_a_p99_just_over_a_bucket_edge_reaches_no_margin(seed):
     """The mean is 43 ms and the p99 67 ms. The halfway mark, 96 ms, lies in the same bucket."""
     rng = random.Random(seed)

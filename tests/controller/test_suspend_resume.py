@@ -32,6 +32,7 @@ def test_i3_a_resumed_run_stops_and_starts_nothing_complaint_05(seed: int) -> No
     assert not any(isinstance(e, fx.StartLoad | fx.ArmGuards | fx.SendHeartbeat) for e in after)
 
 
+@pytest.mark.slow
 def test_stop_reason_is_late_tick_unless_a_guard_tripped_first() -> None:
     """After a pause longer than the heartbeat timeout, the guards have already killed the load."""
     reasons = set()

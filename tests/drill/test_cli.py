@@ -81,6 +81,7 @@ def test_unknown_host_is_a_usage_error(tmp_path: Path) -> None:
     assert "not in the inventory: nosuch" in done.stderr
 
 
+@pytest.mark.slow
 def test_unreachable_host_fails_and_gets_no_date(tmp_path: Path) -> None:
     key = make_key(tmp_path / "k")
     path = write_inventory(tmp_path, free_port(), str(tmp_path / "k"), key)
@@ -196,6 +197,7 @@ def test_options_before_the_subcommand_are_rejected(tmp_path: Path) -> None:
     assert "put options after the subcommand: drill abort" in done.stderr
 
 
+@pytest.mark.slow
 def test_drill_abort_runs_the_drill_and_exports_the_script(tmp_path: Path) -> None:
     path = write_inventory(tmp_path, free_port(), str(tmp_path / "k"), make_key(tmp_path / "k"))
     (tmp_path / "usb").mkdir()
@@ -209,6 +211,7 @@ def test_drill_abort_runs_the_drill_and_exports_the_script(tmp_path: Path) -> No
     assert exported.read_bytes() == original.read_bytes()
 
 
+@pytest.mark.slow
 def test_host_only_drill_does_not_import_kubernetes(tmp_path: Path) -> None:
     path = write_inventory(tmp_path, free_port(), str(tmp_path / "k"), make_key(tmp_path / "k"))
     program = (

@@ -43,6 +43,7 @@ def build_run(value, *, is_bound=False, day=0, **conditions):
     )
 
 
+@pytest.mark.slow
 def test_planted_loss_of_capacity_is_shown_from_stored_runs(tmp_path):
     with open_store(str(tmp_path / "history.db")) as store:
         for scenario in ("limited", "slower"):

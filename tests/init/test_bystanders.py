@@ -78,6 +78,7 @@ def test_reason_is_stored_as_typed_and_lets_the_probe_write(reason):
 
 
 @pytest.mark.parametrize("is_existing", [False, True])
+@pytest.mark.slow
 def test_named_bystanders_are_logged_in_to_and_their_etcd_is_discovered(hosts, is_existing):
     options = ("--bystander", "mgmt1", "--bystander", "store=root@198.51.100.12")
     if is_existing:
@@ -91,6 +92,7 @@ def test_named_bystanders_are_logged_in_to_and_their_etcd_is_discovered(hosts, i
     assert "BYSTANDER store: logged in, but no etcd runs there" in result.stdout
 
 
+@pytest.mark.slow
 def test_offline_bystander_gets_no_login_and_no_guessed_etcd(hosts):
     run_init()
     hosts.logins.clear()
@@ -119,6 +121,7 @@ def test_offline_bystander_gets_no_login_and_no_guessed_etcd(hosts):
         (("--bystander", "198.51.100.12"), "login failed"),
     ],
 )
+@pytest.mark.slow
 def test_bad_answer_is_an_error_and_writes_nothing(hosts, options, message):
     hosts.failures["198.51.100.12"] = UnreachableReason.AUTH
     with pytest.raises(ConfigError, match=message):
@@ -127,6 +130,7 @@ def test_bad_answer_is_an_error_and_writes_nothing(hosts, options, message):
     assert "198.51.100.99" not in hosts.logins
 
 
+@pytest.mark.slow
 def test_node_is_recognised_by_the_inventory_while_the_api_is_down(hosts):
     run_init()
     hosts.workspace.silence_api()
@@ -189,6 +193,7 @@ def test_repeated_answer_or_dry_run_changes_nothing(options):
     assert (result.exit_code, INVENTORY.read_text()) == (0, before)
 
 
+@pytest.mark.slow
 def test_offline_bystander_is_recorded_without_dns():
     run_init()
     update_inventory("--offline", "--bystander", "mgmt2.example")
@@ -219,6 +224,7 @@ def test_typed_reason_is_recorded(run_at_terminal):
     assert "no bystanders declared" not in output
 
 
+@pytest.mark.slow
 def test_question_is_repeated_after_a_bad_answer(run_at_terminal):
     output = run_at_terminal("maybe\nyes\nw1\nyes\nmgmt1\n")
     assert output.count("ERROR") == 2

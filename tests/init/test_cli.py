@@ -274,6 +274,7 @@ def test_missing_key_file_is_an_error(workspace: InitWorkspace) -> None:
     assert "ansible_ssh_private_key_file: ~/id\n" in workspace.generate(key="~/id").inventory
 
 
+@pytest.mark.slow
 def test_kubespray_inventory_is_imported_without_secrets(workspace: InitWorkspace) -> None:
     source = workspace.path / "hosts.yaml"
     source.write_text(
@@ -377,6 +378,7 @@ def test_a_source_that_is_missing_is_named(workspace: InitWorkspace) -> None:
         read_host_source(InitOptions(from_ansible=workspace.path / "none.yaml"), workspace.env, None)
 
 
+@pytest.mark.slow
 def test_json_output_lists_written_files(tmp_path: Path) -> None:
     hosts = tmp_path / "hosts.txt"
     hosts.write_text("cp1 192.0.2.1 group=control_plane\n")

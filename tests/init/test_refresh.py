@@ -86,6 +86,7 @@ def test_joined_worker_is_added_and_departed_one_is_commented_out_of_every_group
     assert "no host to add" in refresh().output
 
 
+@pytest.mark.slow
 def test_inventory_that_init_wrote_is_found_through_the_settings(cluster):
     INVENTORY.unlink()
     run_init("--user", "root")

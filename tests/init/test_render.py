@@ -212,6 +212,7 @@ def test_yaml_lookalike_strings_stay_strings(word: str) -> None:
 
 
 @given(st.text(), st.text())
+@pytest.mark.slow
 def test_any_text_round_trips_through_yaml(key: str, value: str) -> None:
     written = f"{format_yaml_value(f'k{key}')}: {{v: [{format_yaml_value(value)}, 1, true]}}"
     assert parse_yaml("t", written).data == {f"k{key}": {"v": [value, 1, True]}}
@@ -239,6 +240,7 @@ texts = st.one_of(st.sampled_from(HOSTILE), st.text(min_size=1)).filter(
     fence=st.lists(texts, min_size=1),
     notes=st.lists(st.text(), max_size=2),
 )
+@pytest.mark.slow
 def test_any_host_list_round_trips(
     hosts: list[str], user: str, context: str, fence: list[str], notes: list[str]
 ) -> None:

@@ -249,6 +249,7 @@ def test_the_port_of_a_rancher_proxy_on_a_node_is_not_the_api_servers(site: Site
     assert "through Rancher" in dict(files.summary)["CLUSTER"]
 
 
+@pytest.mark.slow
 def test_workers_only_needs_an_answer_from_the_api(site: Site) -> None:
     assert "stressor_workers_only" not in site.generate().inventory
     site.get_node("cp1")["metadata"]["labels"] = {"eks.amazonaws.com/nodegroup": "a"}

@@ -130,6 +130,7 @@ def faulty_soak(tmp_path_factory):
     return write_soak(path, SHORT_S, plant_brief_faults, plant_misses, extra=extra, is_stopped=True)
 
 
+@pytest.mark.slow
 def test_summaries_keep_every_brief_fault(faulty_soak, early_summaries):
     report = compare_reports(faulty_soak)
     assert list_failures(report.phases[0]) >= {"api-outage", "apiserver-not-ready", "etcd-leader-changed"}
@@ -146,6 +147,7 @@ def test_drift_curve_has_a_gap_wherever_requests_were_missed(faulty_soak):
     assert [(round(gap.load), gap.missed) for gap in gaps if gap.series == "cp0"] == [(124, 1), (289, 108)]
 
 
+@pytest.mark.slow
 def test_charts_keep_peaks_gaps_and_leader_changes(faulty_soak, early_summaries):
     outlines = []
     for journal in read_both_ways(faulty_soak):

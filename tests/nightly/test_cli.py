@@ -91,6 +91,7 @@ def evaluate_day(tmp_path: Path) -> NightlyEvaluator:
     return make_nightly_evaluator(tmp_path)
 
 
+@pytest.mark.slow
 def test_each_run_is_stored_and_evaluated_against_history(evaluate_day: NightlyEvaluator) -> None:
     codes = [evaluate_day(day, build_journal_with_iops(812.5 + day % 3), 0).exit_code for day in range(11)]
     assert codes == [6] * 9 + [0, 0], "the baseline needs ten runs"

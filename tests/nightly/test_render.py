@@ -64,6 +64,7 @@ def test_a_step_summary_has_the_verdict_first_and_orions_columns() -> None:
     assert "- density/new_s: too new, measured by 3 runs" in output
 
 
+@pytest.mark.slow
 def test_oversized_summary_is_truncated() -> None:
     """GitHub throws the whole summary away when it is too large."""
     nightly = build_nightly_result(SLOWER + 2, extra_metrics=20)

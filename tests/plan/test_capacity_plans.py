@@ -63,12 +63,14 @@ def test_the_short_plan_has_each_ceiling_and_a_realistic_time(cluster):
     assert len(result.stdout.splitlines()) <= 44
 
 
+@pytest.mark.slow
 def test_the_whole_suite_fits_a_credential_of_eight_hours(cluster):
     fitted_plan = cluster.fit().source.plan
     assert len(fitted_plan.ramps) == 6
     assert fitted_plan.deadline_s < 7 * 3600
 
 
+@pytest.mark.slow
 def test_the_whole_suite_fits_a_credential_of_eight_hours_on_large_nodes(cluster):
     source = cluster.fit().unfitted
     large = UsableResources(128, 128, memory_bytes=512 * 2**30, free=FreeResources(128, 512 * 2**30, 250))
@@ -136,6 +138,7 @@ def test_a_saved_plan_keeps_its_nodes_and_what_it_left_out(cluster, saved_plan):
     assert [phase.name for phase in source.plan.unmeasured] == ["disk"]
 
 
+@pytest.mark.slow
 def test_a_saved_budget_falls_with_etcds_space_and_never_rises(cluster, saved_plan):
     def fit_api(db_mib):
         cluster.db_mib["cp1"] = db_mib

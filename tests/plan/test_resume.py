@@ -126,6 +126,7 @@ def test_removed_phase_is_an_error_unless_phases_are_selected(tmp_path: Path) ->
     assert [phase.name for phase in resumed_source.suite.phases] == ["b", "e"]
 
 
+@pytest.mark.slow
 def test_an_unknown_run_touches_nothing(tmp_path: Path) -> None:
     load_source(tmp_path)
     args = ("run", str(tmp_path / "phases.yaml"), "--inventory", str(tmp_path / "inventory.yaml"))

@@ -180,6 +180,7 @@ def test_levels_ignore_other_clusters_and_keep_step_params(source: PlanSource) -
     ]
 
 
+@pytest.mark.slow
 def test_a_plan_file_keeps_its_levels_without_drift(source: PlanSource, tmp_path: Path) -> None:
     suite = apply_levels_from_reports([make_first_report()], source.suite, "c")
     planned_source = restrict_to_phases(replace(source, suite=suite, levels_from=("r1",)), ("soak",))
@@ -253,6 +254,7 @@ def test_levels_are_scaled_to_other_nodes(tmp_path: Path) -> None:
     assert (params["cpu"], params["bytes"], params["rate_iops"], "workers" in params) == ("37%", "40%", 4, False)
 
 
+@pytest.mark.slow
 def test_levels_add_no_part_and_keep_the_disk_rate_of_a_soak_without_parts(tmp_path: Path) -> None:
     suite = FULL_SOAK.replace("NODES", "n1").replace(", idle_pods: 3, network_mbps: 20, requests_per_s: 5", "")
     assert apply_capacities(tmp_path, suite).params == {"workers": 2, "load": "75%", "bytes": "2048MiB", "rate_iops": 5}

@@ -103,6 +103,7 @@ def test_a_healthy_host_answers_every_check(tmp_path: Path) -> None:
     assert not [finding for finding in result if finding["unknown"] and finding["check"] != "clock"]
 
 
+@pytest.mark.slow
 def test_unknown_check_name_is_a_usage_error(tmp_path: Path) -> None:
     path = write_inventory(tmp_path, 22, "/none", make_key(tmp_path / "k"))
     argv = (sys.executable, "-m", "stressor", "preflight", "--inventory", str(path))

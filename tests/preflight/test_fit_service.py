@@ -183,6 +183,7 @@ def test_api_falls_back_with_a_note(cluster, plant, reason):
     assert note.endswith("stressor run capacity --phases api")
 
 
+@pytest.mark.slow
 def test_the_fullest_member_sets_the_budget_and_a_full_one_allows_no_fallback(cluster):
     ample = cluster.fit(phases="api").source.plan.ramps["api"].rules.load_budget
     cluster.db_mib["cp2"] = 1500
@@ -206,6 +207,7 @@ def test_servers_that_the_operator_sets_are_kept(cluster):
     assert get_step(fitted, "api").params["servers"] == "https://192.0.2.3:6443"
 
 
+@pytest.mark.slow
 def test_a_managed_cluster_runs_the_writers_only_with_a_reason(cluster):
     cluster.write_inventory(MANAGED_INVENTORY)
     commands = map_commands(cluster.fit())
@@ -285,6 +287,7 @@ def test_preflight_lists_what_is_left_out_and_fails_only_if_that_is_everything(c
     assert (result.exit_code, "SKIP      disk is not measured" in result.stdout) == (exit_code, True)
 
 
+@pytest.mark.slow
 def test_a_phase_that_preparation_enables_is_no_longer_left_out(cluster):
     cluster.has_scratch = False
     fitted = cluster.fit()

@@ -120,6 +120,7 @@ def test_certificate_without_any_address_falls_back(cluster, certify):
     assert "pods cannot verify the API server on cp1" in fitted.notes[0]
 
 
+@pytest.mark.slow
 def test_operators_addresses_are_kept(cluster, certify):
     certify("10.0.0.1")
     written = "https://192.0.2.1:6443"

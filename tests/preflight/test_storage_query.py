@@ -53,6 +53,7 @@ def check_isolation(hosts: Inventory) -> list[tuple[CheckLevel, str]]:
     return [(finding.level, finding.text) for finding in findings]
 
 
+@pytest.mark.slow
 def test_storage_load_is_allowed_if_ceph_shows_all_etcds_disjoint(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -68,6 +69,7 @@ def test_storage_load_is_allowed_if_ceph_shows_all_etcds_disjoint(
     )
 
 
+@pytest.mark.slow
 def test_bystander_with_unknown_storage_forbids_storage_load(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     install_fake_programs(tmp_path, monkeypatch, ceph=CEPH, **DISKS)
     silent = make_inventory(*HOSTS[:2], replace(HOSTS[2], ceph_pools=()))

@@ -43,6 +43,7 @@ def histories(draw: st.DrawFn) -> list[float | None]:
 
 @settings(max_examples=200)
 @given(values=histories(), count=st.integers(0, 240), change=st.none() | st.integers(0, 239))
+@pytest.mark.slow
 def test_cached_result_equals_full_evaluation(values: list[float | None], count: int, change: int | None) -> None:
     """For any cache position, also after a run was re-imported."""
     history = build_points(values)

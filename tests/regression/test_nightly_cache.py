@@ -20,6 +20,7 @@ def store_path(tmp_path_factory: pytest.TempPathFactory) -> str:
     return str(tmp_path_factory.mktemp("kept") / "history.db")
 
 
+@pytest.mark.slow
 def test_cache_is_used_and_never_changes_the_result(store_path: str) -> None:
     """Replays a regression from the first run until after its fix."""
     used = 0

@@ -52,6 +52,7 @@ def test_rerun_outcome_follows_its_value(
     assert classify_rerun(history, HIGHER, get_suspect(history, HIGHER), second) is expected
 
 
+@pytest.mark.slow
 def test_lasting_change_is_rarely_refuted() -> None:
     """Even though a suspect's first run tends to overstate the change."""
     outcomes: Counter[RerunOutcome] = Counter()

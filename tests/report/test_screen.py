@@ -163,6 +163,7 @@ def test_details_need_an_option(args, tmp_path):
 
 @pytest.mark.parametrize("name", RUNS)
 @pytest.mark.parametrize("objective_count", [2, 3])
+@pytest.mark.slow
 def test_run_with_50_long_phase_names_and_a_long_command_fits(name, objective_count):
     report = build_large_report(name, 100 if name == "unproven" else 0)
     phases, argv = [], ["stressor", "run", "suite.yaml"]

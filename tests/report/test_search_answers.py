@@ -86,6 +86,7 @@ def cluster(tmp_path, monkeypatch):
     return FittingCluster(tmp_path).install(monkeypatch)
 
 
+@pytest.mark.slow
 def test_advised_settings_raise_each_ceiling_until_none_is_advised(cluster):
     overrides = {"cpu": "ramp.to=50%", "pod-starts": "ramp.to=8"}
     previous, advised, raised = None, {}, set()

@@ -78,6 +78,7 @@ def test_i4_unknown_times_are_null() -> None:
     assert (headless["run"], headless["verdict"]) == (None, "unknown")
 
 
+@pytest.mark.slow
 def test_status_needs_only_the_journal(tmp_path: Path) -> None:
     path = get_journal_path(tmp_path, "7f3a")
     path.parent.mkdir(parents=True)

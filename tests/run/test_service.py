@@ -15,6 +15,7 @@ from stressor.run import cli, factory, service
 from tests.support import journals
 
 
+@pytest.mark.slow
 def test_log_pipe_always_has_a_writer_until_the_run_ends(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A reader such as `cat` exits when the last writer closes, and the pipe then cannot be opened again."""
     pipe = tmp_path / "log"

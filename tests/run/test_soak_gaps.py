@@ -146,6 +146,7 @@ def test_soak_that_lost_its_probe_passes_when_resumed(soak):
         pytest.param("first", 4, [build_misses(20, skipped=50)], 6, id="inconclusive window"),
     ],
 )
+@pytest.mark.slow
 def test_unchanged_boot_id_clears_only_the_suspected_crash(soak, monkeypatch, boot_id, rules, extra, exit_code):
     monkeypatch.setattr("tests.support.soak_parts.RULES_VERSION", rules)
     second_server = []

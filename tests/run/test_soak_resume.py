@@ -93,6 +93,7 @@ def test_only_the_interruption_itself_leaves_the_verdict(soak, first_part, exit_
     assert report.phases[0].soak.loaded_s == 180
 
 
+@pytest.mark.slow
 def test_resuming_the_first_of_many_parts_keeps_every_later_one(soak):
     soak.run(soak_for="5m", end=OPERATOR, after_s=12)
     soak.run("r1", end=THRESHOLD, after_s=12)
@@ -235,6 +236,7 @@ def test_run_command_plans_the_remainder_and_cleans_up_before_its_preflight(soak
 
 
 @pytest.mark.parametrize(("after_s", "latency_s", "exit_code"), [(1199, 0.02, 0), (1200, 0.2, 7)])
+@pytest.mark.slow
 def test_forty_minutes_are_joined_from_window_summaries(soak, monkeypatch, after_s, latency_s, exit_code):
     # As for the large journal of a real cluster.
     monkeypatch.setattr("stressor.plan.resume.read_journal", lambda path: read_journal(path, 0))

@@ -96,6 +96,7 @@ def test_i3_pod_that_starts_after_it_was_given_up_is_killed() -> None:
     assert late_starts > 0
 
 
+@pytest.mark.slow
 def test_blocked_pod_stops_the_run_within_15_s_unless_it_recovers() -> None:
     codes = set()
     for seed in range(20):
@@ -129,6 +130,7 @@ def test_same_seed_gives_the_same_history() -> None:
     assert len(first.history) > 20
 
 
+@pytest.mark.slow
 def test_seeds_reach_every_kind_of_end() -> None:
     codes = Counter(create_seeded_cluster(seed).run() for seed in range(150))
     assert {None, 0, 3, 6, 98, 99, 130} <= set(codes)
@@ -180,6 +182,7 @@ def test_complaint_12_load_is_killed_while_the_api_refuses_everything(seed: int)
 
 
 @pytest.mark.parametrize("fault", [None, SimFault.HOST_FROZEN, SimFault.PROOF_LATE])
+@pytest.mark.slow
 def test_turns_run_as_they_were_planned(fault: SimFault | None) -> None:
     """Each host alone and all together: two blocks of eight steps."""
     hosts = tuple(Host(name, (), frozenset({Role.CONTROL_PLANE}), etcd_metrics_url="u") for name in HOSTS)

@@ -28,6 +28,7 @@ def test_gate_that_fires_at_idle_gives_the_fsync_time_and_the_remedy(tmp_path):
     assert build_headline(report).fixes == ()
 
 
+@pytest.mark.slow
 def test_load_is_not_blamed_for_a_disk_that_was_beyond_its_gate_at_idle(tmp_path):
     report = simulate_phases("cpu", tmp_path, fsync_mean_s=0.085)
     assert report.exit_code == ExitCode.INCONCLUSIVE
@@ -42,6 +43,7 @@ def test_load_is_not_blamed_for_a_disk_that_was_beyond_its_gate_at_idle(tmp_path
     assert any("--phases cpu" in fix.command for fix in control.fixes)
 
 
+@pytest.mark.slow
 def test_row_of_a_node_that_is_late_with_a_single_pod_has_the_command_that_gets_its_rate(tmp_path):
     text = render_screen_report(simulate_phases("pod-starts", tmp_path, pod_starts_per_s=0.23))
     row = text.partition("Pod starts ")[2].partition("\nSAFETY")[0]
@@ -54,6 +56,7 @@ def test_network_phase_has_the_probe_rate_of_a_search(tmp_path):
         assert plan.get_probe_rate_per_s("network") == pytest.approx(9.2 / 3, rel=0.01)
 
 
+@pytest.mark.slow
 def test_slow_overlay_counts_as_measured_and_the_refused_disk_asks_for_a_worker(tmp_path):
     headline = build_headline(simulate_phases("network,disk", tmp_path))
     network, disk = headline.capacities

@@ -146,6 +146,7 @@ def test_key_that_is_a_pipe_without_writer_is_refused(tmp_path: Path) -> None:
     assert "is not a regular file" in done.stderr
 
 
+@pytest.mark.slow
 def test_unreachable_hosts_are_named_in_full(tmp_path: Path) -> None:
     """The two addresses differ only in their last character, and both refuse connections."""
     make_key(tmp_path / "k")

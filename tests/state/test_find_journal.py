@@ -6,6 +6,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from stressor.state.lifeline import get_journal_path
 from tests.support.child_process import run_isolated
 from tests.support.journals import build_passed_run, encode_journal
@@ -22,6 +24,7 @@ def _write_journal(state: Path, name: str, written_unix_s: float) -> None:
     os.utime(path, (written_unix_s, written_unix_s))
 
 
+@pytest.mark.slow
 def test_report_uses_named_or_newest_run(tmp_path: Path) -> None:
     _write_journal(tmp_path, "a-new", 2e9)
     _write_journal(tmp_path, "b-old", 1e9)
@@ -32,6 +35,7 @@ def test_report_uses_named_or_newest_run(tmp_path: Path) -> None:
     assert json.loads(named.stdout)["run"] == "b-old", named.stderr
 
 
+@pytest.mark.slow
 def test_unknown_run_error_lists_known_runs(tmp_path: Path) -> None:
     none_yet = _run_report(state=tmp_path)
     assert none_yet.returncode == 2

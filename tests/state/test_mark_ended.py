@@ -5,6 +5,8 @@ import time
 from dataclasses import replace
 from pathlib import Path
 
+import pytest
+
 from stressor.model import Host, Route
 from stressor.state.lifeline import Lifeline, RunEntry, get_lifeline_path, read_lifeline, record_run, write_lifeline
 from stressor.state.mark_ended import mark_runs_ended
@@ -37,6 +39,7 @@ def test_failed_write_returns_false(tmp_path: Path) -> None:
     assert mark_runs_ended(tmp_path / "absent", "lab", "r1") is False
 
 
+@pytest.mark.slow
 def test_locked_file_times_out(tmp_path: Path) -> None:
     """The lock simulates a hung disk: only the child blocks."""
     path = write_open_run(tmp_path)
@@ -48,6 +51,7 @@ def test_locked_file_times_out(tmp_path: Path) -> None:
         assert read_lifeline(path).open_runs != ()
 
 
+@pytest.mark.slow
 def test_hung_interpreter_start_times_out(tmp_path: Path) -> None:
     """`run` calls this last, so a hang would delay its exit code."""
     write_open_run(tmp_path)

@@ -28,6 +28,7 @@ def _run_invalid_phase_file(state: Path) -> subprocess.CompletedProcess[str]:
     return _run_stressor(*args, state=state)
 
 
+@pytest.mark.slow
 def test_abort_warns_before_killing_and_continues(tmp_path: Path) -> None:
     path = lifeline.write_lifeline(tmp_path, Lifeline("c", 1.0, (CLOSED_PORT_HOST,)))
     path.chmod(0o644)

@@ -123,6 +123,7 @@ def test_run_lookup_ignores_other_damaged_files(tmp_path: Path, monkeypatch: pyt
         find_run_entry("rx")
 
 
+@pytest.mark.slow
 def test_abort_warns_about_damaged_cluster(tmp_path: Path) -> None:
     damage_cluster(tmp_path, "a")
     write_cluster(tmp_path, "b", replace(OPEN, deadline_unix_s=time.time() + 600))

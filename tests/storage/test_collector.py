@@ -56,6 +56,7 @@ def test_ceph_is_queried_with_fixed_command_line(tmp_path: Path, monkeypatch: py
     assert len(lines) == 6
 
 
+@pytest.mark.slow
 def test_cinder_volume_resolves_to_its_pool_and_parent_pools(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     install_fake_programs(tmp_path, monkeypatch, ceph=CEPH, rbd=RBD, openstack=OPENSTACK)
     storage = query_storage(build_inventory(NOVA, BENCH), {})
@@ -85,6 +86,7 @@ def test_nova_local_disks_on_one_hypervisor_are_shared(tmp_path: Path, monkeypat
     assert reason == "both on Nova's disks on hypervisor compute1.example.org (cloud staging)"
 
 
+@pytest.mark.slow
 def test_declared_pools_are_used_for_nova_local_disks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     local = build_server_script(tmp_path, image="debian-12 (c3f6c1b8)", volumes_attached=[])
     install_fake_programs(tmp_path, monkeypatch, ceph=CEPH, openstack=local)
@@ -97,12 +99,14 @@ def test_declared_pools_are_used_for_nova_local_disks(tmp_path: Path, monkeypatc
     assert compare_hosts(declared, "w1", "cp1")[0] is Isolation.DISJOINT
 
 
+@pytest.mark.slow
 def test_declared_and_discovered_pools_both_count(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     install_fake_programs(tmp_path, monkeypatch, ceph=CEPH, rbd=RBD, openstack=OPENSTACK)
     declared = query_storage(build_inventory(replace(NOVA, ceph_pools=("bench",))), {}).hosts["cp1"]
     assert declared.pools == {"bench", "volumes", "images", "images-ec"}
 
 
+@pytest.mark.slow
 def test_cinder_pool_counts_when_image_is_unreadable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     failing_parent = f'case "$*" in *--pool=images*) exit 1 ;; esac\n{RBD}'
     for folder, rbd, expected in (("all", "exit 1", {"volumes"}), ("parent", failing_parent, {"volumes", "images"})):
@@ -201,6 +205,7 @@ def test_missing_clients_leave_storage_unknown(tmp_path: Path, monkeypatch: pyte
     assert "`openstack` could not be started" in compare_hosts(storage, "w1", "cp1")[1]
 
 
+@pytest.mark.slow
 def test_storage_class_resolves_only_in_the_queried_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     config = 'case "$*" in *" config dump") cat "$fixtures/ceph/config.json"; exit ;; esac\n'
     install_fake_programs(tmp_path, monkeypatch, ceph=config + CEPH, rbd=RBD)
@@ -235,6 +240,7 @@ def test_i4_failed_config_dump_leaves_new_volumes_unknown(tmp_path: Path, monkey
     assert (backing.query_failed, "config dump" in backing.gap) == (True, True)
 
 
+@pytest.mark.slow
 def test_pool_level_default_data_pool_is_used(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """rbd config pool set bench rbd_default_data_pool rancher"""
     settings = json.loads((FIXTURES / "ceph" / "pool-config.json").read_text())

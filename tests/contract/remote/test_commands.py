@@ -77,6 +77,7 @@ def test_output_above_the_limit_is_cut_and_the_command_still_ends(remote: Remote
     assert len(result.stdout) == OUTPUT_LIMIT_BYTES
 
 
+@pytest.mark.slow
 def test_a_sleeping_command_times_out_at_the_deadline(remote: Remote) -> None:
     start_s = time.monotonic()
     outcome = remote.run(["sh", "-c", "echo begun; sleep 30"], deadline_s=1.5)

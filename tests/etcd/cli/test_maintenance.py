@@ -38,6 +38,7 @@ def run_etcd(state: Path, *args: str) -> tuple[int, str, str]:
     return done.returncode, done.stdout, done.stderr
 
 
+@pytest.mark.slow
 def test_unreachable_cluster_refuses_snapshot_and_defrag(state: Path) -> None:
     code, out, stderr = run_etcd(state, "snapshot")
     assert (code, out) == (3, "")

@@ -31,6 +31,7 @@ def test_contradicting_options_are_rejected(options, text):
     assert text in str(error)
 
 
+@pytest.mark.slow
 def test_wrong_cluster_name_and_unreachable_hosts_change_nothing(state):
     command = (sys.executable, "-m", "stressor", "etcd", "restore", "--from-member", "n1", "--confirm")
     assert run_isolated(*command, "other", state=state).returncode == 2

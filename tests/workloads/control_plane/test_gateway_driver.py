@@ -139,6 +139,7 @@ def wait_until(condition: Callable[[], object]) -> None:
         time.sleep(0.005)
 
 
+@pytest.mark.slow
 def test_granted_writes_match_check_perf_and_are_deleted() -> None:
     harness = Harness().start_and_grant(3)
     result = harness.wait_for_result()
@@ -205,6 +206,7 @@ def test_i4_false_or_malformed_response_is_unknown(path: str, answer: tuple[int,
     assert problem in result.problems[0]
 
 
+@pytest.mark.slow
 def test_etcd_error_counts_as_failed_write() -> None:
     rejection = (429, {"code": 8, "message": "etcdserver: mvcc: database space exceeded"})
     result = Harness(FakeGateway({"/v3/kv/put": rejection})).start_and_grant(3).wait_for_result()

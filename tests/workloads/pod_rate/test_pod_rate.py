@@ -32,6 +32,7 @@ def search(model, start, ceiling=None):
 
 
 @pytest.mark.parametrize("truth", [1.0, 3.0])
+@pytest.mark.slow
 def test_search_finds_the_rate_of_a_slow_network_plugin(truth):
     _, result = search(ClusterModel(setups_per_s=truth / 2), 0.8 * truth)
     capacity = result.capacity
@@ -40,6 +41,7 @@ def test_search_finds_the_rate_of_a_slow_network_plugin(truth):
     assert "network plug-in" in capacity.search.component
 
 
+@pytest.mark.slow
 def test_slow_worker_gets_an_answer_with_its_count_of_starts():
     model = ClusterModel(setups_per_s=0.36, start_s=0.0)
     result = PacedRun("pod_rate", model, nodes=("n1",), **SEARCH).run_to_end().evaluate()
@@ -51,6 +53,7 @@ def test_slow_worker_gets_an_answer_with_its_count_of_starts():
     assert not any(finding.settings for finding in result.findings)
 
 
+@pytest.mark.slow
 def test_node_that_is_late_with_a_single_pod_fails_and_gets_its_rate_with_the_advised_limit():
     model = ClusterModel(setups_per_s=0.36, start_s=2.5)
     first = PacedRun("pod_rate", model, nodes=("n1",), **SEARCH).run_to_end().evaluate()
@@ -61,6 +64,7 @@ def test_node_that_is_late_with_a_single_pod_fails_and_gets_its_rate_with_the_ad
     assert capacity.scope == "per worker (n1), each within 10 s instead of 5 s"
 
 
+@pytest.mark.slow
 def test_299_starts_support_the_claim_of_99_percent():
     _, result = search(ClusterModel(), 1.25, 1.25)
     assert result.capacity.search.pod_starts == 300
@@ -89,6 +93,7 @@ def test_search_goes_only_as_low_as_gives_every_worker_a_pod(monkeypatch, worker
     assert list(spec.validate_plan(plan, INVENTORY)) == []
 
 
+@pytest.mark.slow
 def test_search_that_fails_at_its_lowest_rate_names_the_component():
     run = PacedRun("pod_rate", ClusterModel(setups_per_s=0.1), **SEARCH).run_to_end()
     result = run.evaluate()
@@ -107,11 +112,13 @@ def test_late_pod_does_not_hide_a_leader_change():
         assert text in result.findings[0].advice
 
 
+@pytest.mark.slow
 def test_healthy_cluster_reaches_the_ceiling():
     _, result = search(ClusterModel(), 2.5, 3)
     assert (result.capacity.carried, result.capacity.search.ended_by) == (3, SearchLimit.CEILING)
 
 
+@pytest.mark.slow
 def test_slow_job_controller_gives_at_least_the_rate_at_which_pods_started():
     _, result = search(ClusterModel(creations_per_s=3.0), 3)
     capacity = result.capacity

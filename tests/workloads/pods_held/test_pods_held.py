@@ -85,6 +85,7 @@ def test_answer_is_the_ready_count_if_addresses_run_out(addresses):
 
 @pytest.mark.parametrize("slots", [45, *(pytest.param(slots, marks=pytest.mark.slow) for slots in (95, 250))])
 @pytest.mark.timeout(240)
+@pytest.mark.slow
 def test_slow_node_reaches_its_ceiling_in_one_fill(slots):
     run = fill_one_node(slots=slots, setups_per_s=0.36, start_s=0.0).run_to_end()
     capacity = run.evaluate().capacity
@@ -92,6 +93,7 @@ def test_slow_node_reaches_its_ceiling_in_one_fill(slots):
     assert len(run.api.created_jobs) == capacity.carried
 
 
+@pytest.mark.slow
 def test_slow_node_is_drained_slowly():
     run = fill_one_node(slots=30, setups_per_s=0.36, start_s=0.0).run_to_end()
     assert find_shortest_gap_s(run.api.ends_s) >= 2.0
@@ -118,6 +120,7 @@ def miss_writes(run, counts):
         ((), (6, 1), TrialOutcome.MISSED),
     ],
 )
+@pytest.mark.slow
 def test_compaction_that_stays_within_the_objective_needs_no_second_fill(in_fill, in_hold, outcome):
     run = fill_one_node(120.0, slots=25)
     run._start_plan(replace(run.plan, search_probe_rate_per_s=9.2), run.api.model, ("n1", "n2"))
@@ -131,6 +134,7 @@ def test_compaction_that_stays_within_the_objective_needs_no_second_fill(in_fill
     assert bool(later) is (outcome is TrialOutcome.MISSED)
 
 
+@pytest.mark.slow
 def test_69_pods_are_filled_held_in_full_and_drained_within_five_minutes():
     run = fill_one_node(120.0, slots=87, setups_per_s=1.0, teardown_s=2.0).run_to_end()
     (phase,) = collect_evidence(build_journal(run.items))
@@ -156,6 +160,7 @@ def test_i12_fill_that_outlasts_its_warm_up_is_only_a_lower_bound(monkeypatch):
     assert "within the warm-up of 92 s" in capacity.limited_by
 
 
+@pytest.mark.slow
 def test_miss_drains_the_pods_in_turn_and_reports_the_ready_count():
     run = miss_during_fill()
     jobs, started = len(run.api.created_jobs), len(run.api.starts_s)
