@@ -218,7 +218,7 @@ def _count_problems(problems: Iterable[Problem]) -> str:
 def render_run_notice(result: PreflightResult) -> str:
     """Render what `stressor run` prints about its preflight: the counts, and what an abort depends on."""
     counts = _count_problems(p for p in result.list_problems() if not is_advice(p.first, result.topics))
-    text = f"{counts}; details: {result.invocation.format_preflight()}" if counts else "passed"
+    text = f"{counts}; details: `{result.invocation.format_preflight()}`" if counts else "passed"
     return "\n".join((*format_row("preflight", text), *_render_abort_dependencies(result)))
 
 

@@ -157,7 +157,9 @@ def _rank_fix(phase: PhaseResult, finding: Finding) -> int | None:
     if finding.code == SLOW_LONE_POD:
         return None  # The resource's own line has this advice.
     if finding.severity is Verdict.FAIL:
-        return None if finding.code == STOP_FINDING else 0
+        # A bad setting on a node does not fail its phase, and must not displace what failed the run.
+        rank = 1 if phase.verdict is Verdict.PASS else 0
+        return None if finding.code == STOP_FINDING else rank
     # With these notes a soak proves less by passing, which its reader must know (I12). A failed one needs no more load.
     if finding.code in _SOAK_CAVEATS and phase.verdict is Verdict.PASS:
         return 3

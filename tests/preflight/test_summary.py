@@ -132,7 +132,7 @@ def test_a_run_counts_problems_as_preflight_does_and_names_its_abort_dependencie
         *warnings, NO_CLASS, Check(COLD_ABORT_CHECK).ok("needs the agent"), invocation=Invocation("cpu")
     )
     assert render_run_notice(result).splitlines() == [
-        "preflight 1 warning; details: stressor preflight cpu",
+        "preflight 1 warning; details: `stressor preflight cpu`",
         "NOTE      needs the agent",
     ]
 

@@ -17,6 +17,7 @@ from stressor.report.capacity import (
     build_capacity_lines,
     describe_capacity,
     find_first_bottleneck,
+    rank_fixes,
     select_fixes,
 )
 from stressor.report.headline import build_headline
@@ -195,3 +196,10 @@ def test_i4_leader_is_kept_only_if_every_member_shows_it(at_s, has_leader, chang
     stop = build_report(journals.build_journal(add_to_aborted_run(*samples))).stop
     assert stop is not None
     assert stop.leader is expected
+
+
+def test_what_failed_the_run_comes_before_a_bad_setting_in_a_passed_phase():
+    phases = []
+    for name, verdict in (("memory", Verdict.PASS), ("network", Verdict.FAIL)):
+        phases.append(PhaseResult(name, name, verdict, "", findings=(Finding(Verdict.FAIL, name, code=name),)))
+    assert [fix.phase for fix in rank_fixes(phases)] == ["network", "memory"]

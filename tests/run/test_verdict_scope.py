@@ -2,11 +2,14 @@
 
 import os
 import subprocess
+import time
 from contextlib import ExitStack
+from dataclasses import replace
 from unittest.mock import Mock
 
 import pytest
 
+from stressor.errors import KubeError
 from stressor.guard.cleanup import _SCRIPT
 from stressor.model import Host, Transport
 from stressor.run.cleanup import service as cleanup
@@ -105,6 +108,24 @@ def test_i5_cleanup_records_a_proof_only_after_a_clean_second_scan(kube, monkeyp
     monkeypatch.setattr(cleanup, "_clean_up_hosts", Mock(side_effect=[{"n1": None}, {"n1": problem}]))
     cleanup.clean_up_run("c", record_run("r1"), 5.0, Mock(), keep_lock=keep_lock)
     assert record.called is is_recorded
+
+
+@pytest.mark.parametrize(("is_api_down", "age_s", "is_kept"), [(True, 5, True), (True, 90, False), (False, 5, False)])
+def test_i3_cleanup_keeps_the_late_start_loop_while_a_pod_can_start(
+    kube, monkeypatch, tmp_path, is_api_down, age_s, is_kept
+):
+    journal = tmp_path / "journal.jsonl"
+    journal.touch()
+    os.utime(journal, (0, time.time() - age_s))
+    clean_up_hosts = Mock(side_effect=[{"n1": None}, {"n1": None}])
+    monkeypatch.setattr(cleanup, "_clean_up_hosts", clean_up_hosts)
+    if is_api_down:
+        monkeypatch.setattr(FakeKube, "delete_run", Mock(side_effect=KubeError("no response")))
+    result = cleanup.clean_up_run(
+        "c", replace(record_run("r1"), journal_path=str(journal)), 5.0, Mock(), keep_lock=False
+    )
+    assert [call.kwargs["remove_files"] for call in clean_up_hosts.call_args_list] == [False, not is_kept]
+    assert ("n1: files kept" in format_cleanup_text(result)) is is_kept
 
 
 @pytest.mark.ssh

@@ -117,7 +117,13 @@ def clean_up_run(cluster: str, entry: RunEntry, timeout_s: float, log: Logger, *
     if may_load_start:
         # A pending pod can start until its Job is deleted, so only a later scan proves the host clean (I12).
         proven = tuple(name for name, problem in host_problems.items() if problem is None)
-        host_problems |= _clean_up_hosts(hosts, replace(entry, hosts=proven), log, remove_files=True, record_boots=True)
+        # The files include the timer and the late-start loop, which must outlast a Job that could not be deleted (I3).
+        keep_files = bool(leftovers) and _is_within_start_deadline(entry)
+        host_problems |= _clean_up_hosts(
+            hosts, replace(entry, hosts=proven), log, remove_files=not keep_files, record_boots=True
+        )
+        for name in proven if keep_files else ():
+            host_problems[name] = host_problems[name] or f"{name}: files kept, because a pod can still start"
     # As in `unlock`, keep the lock while load may be alive. It expires on its own.
     keep_lock = keep_lock or any(host_problems.values())
     if not keep_lock and deleted is not None:
@@ -137,6 +143,16 @@ def clean_up_run(cluster: str, entry: RunEntry, timeout_s: float, log: Logger, *
             _record_proof(entry, log)
     log.info("cleanup ended", exit_code=int(result.exit_code), problems=result.problems)
     return result
+
+
+def _is_within_start_deadline(entry: RunEntry) -> bool:
+    """A run writes to its journal while it creates Jobs. If that is unreadable, any Job may be recent (I11)."""
+    from stressor.controller.stop import START_BY_S
+
+    try:
+        return time.time() - os.path.getmtime(entry.journal_path) < START_BY_S
+    except OSError:
+        return time.time() < entry.deadline_unix_s
 
 
 def _clean_up_hosts(

@@ -94,7 +94,7 @@ def test_only_generator_pods_get_a_token_and_a_role():
 
 def test_preflight_names_the_build_option_if_the_image_lacks_vegeta():
     (finding,) = check_tool_versions({}, plan_phase())
-    assert (finding.code, finding.remedy.split()[-1]) == ("image-tool-missing", "--with-vegeta")
+    assert (finding.code, finding.remedy.split()[-1]) == ("image-tool-missing", "--with-vegeta`")
     assert check_tool_versions({"vegeta": "Version: v12.13.0"}, plan_phase())[0].text == "the image has vegeta 12.13.0"
 
 
