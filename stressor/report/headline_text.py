@@ -44,7 +44,9 @@ def render_resource(line: CapacityLine, max_answer_lines: int | None = None) -> 
         answer += f" {line.detail}" if line.verdict is Verdict.PASS else f": {line.detail}"
     indent = _RESOURCE_WIDTH + 1
     lines = wrap_hanging(f"{line.resource:<{_RESOURCE_WIDTH}} {answer}", indent)
-    lines = truncate_lines(lines, max_answer_lines or len(lines))
+    while max_answer_lines and len(lines) > max_answer_lines and "; " in answer:
+        answer = answer.rpartition("; ")[0]
+        lines = wrap_hanging(f"{line.resource:<{_RESOURCE_WIDTH}} {answer}; more in `stressor report -v`", indent)
     for text in filter(None, (line.evidence, line.note)):
         lines += wrap_hanging(" " * indent + text, indent)
     if line.command:

@@ -9,7 +9,6 @@ from bench.abort import results
 from bench.abort.judge import compute_worst_ms
 from bench.abort.table import render
 from bench.section import read_section, replace_section
-from scripts.pages.results import load_results
 
 
 @pytest.fixture
@@ -70,11 +69,3 @@ def test_the_abort_latency_is_quoted_as_recorded():
     record = json.loads((results.ROOT / "docs/evidence/abort-latency.json").read_text())
     median_s = record["figures"]["median_s"]
     assert f"{median_s:.1f} s from a breach" in (results.ROOT / "README.md").read_text()
-
-
-def test_the_readme_shows_the_capacity_answer_as_recorded():
-    readme = (results.ROOT / "README.md").read_text()
-    shown = readme.partition("```text\n")[2].partition("```")[0]
-    recorded = load_results("quick-start")
-    reports = [attempt.get("report") for attempt in recorded[0]["figures"]["attempts"]]
-    assert shown.splitlines() in reports

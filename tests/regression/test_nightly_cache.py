@@ -15,9 +15,9 @@ from tests.support.regression_history import FIXED, SLOWER, build_nightly_run
 RULES = DetectionRules()
 
 
-@pytest.fixture(scope="module")
-def store_path(tmp_path_factory: pytest.TempPathFactory) -> str:
-    return str(tmp_path_factory.mktemp("kept") / "history.db")
+@pytest.fixture
+def store_path(tmp_path):
+    return str(tmp_path / "history.db")
 
 
 @pytest.mark.slow
@@ -43,8 +43,12 @@ def test_cache_is_used_and_never_changes_the_result(store_path: str) -> None:
 
 
 def test_foreign_or_damaged_cache_is_ignored(store_path: str) -> None:
-    run = build_nightly_run(0)
     with open_store(store_path) as store:
+        for run in map(build_nightly_run, range(12)):
+            store.save_run(run)
+        suite_history = sources.read_suite_history(store, run, RULES)
+        status = evaluate_regressions(suite_history.history, ())
+        sources.save_nightly_cache(store, run, sources.NightlyCache(suite_history.column_cache, status.cache))
         data = json.loads(store.load_evaluation_cache(run.cluster, run.suite))
         assert data["judged"]
         other = json.dumps({**data, "method": "another"})

@@ -24,6 +24,7 @@ from stressor.run.factory import RunRequest
 from stressor.run.final_summary import encode_summary, render_final_summary
 from stressor.run.subcommand import SubcommandResult, run_subcommand
 from tests.support import journals
+from tests.support.paths import ROOT
 from tests.support.summaries import build_ended_run, render_without_journal
 
 QUICK_START = Path(__file__).parents[1] / "fixtures" / "cli" / "quick-start.jsonl.xz"
@@ -99,6 +100,8 @@ def test_passing_capacity_summary_has_at_most_25_lines(snapshot):
     assert (report.exit_code, len(report.phases) + len(report.plan.unmeasured)) == (0, 7)
     assert len(summary.splitlines()) <= 25
     assert summary == snapshot
+    for page in ("README.md", "docs/capacity.md"):
+        assert summary in (ROOT / page).read_text(), f"paste this summary into {page}"
 
 
 def test_failed_phase_states_its_cause_once():

@@ -79,5 +79,5 @@ def _is_reported(sim: SimCluster) -> bool:
     report = build_report(Journal(HEADER, tuple(to_journal_records(sim)), is_truncated=False))
     if sim.exit_code == ExitCode.NOT_PROVEN_DEAD:
         all_clean = bool(report.proofs) and all(proof.proven for proof in report.proofs)
-        return not all_clean and (report.exit_code, report.next_command) == (98, "stressor abort")
+        return not all_clean and (report.exit_code, report.next_command) == (98, f"stressor abort --run {HEADER.run}")
     return sim.exit_code == ExitCode.PASS or (report.exit_code == sim.exit_code and report.verdict is not Verdict.PASS)
