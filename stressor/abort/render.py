@@ -390,7 +390,6 @@ class AbortResult:
     late_until_unix_s: float | None = None
     scope: AbortScope = field(default_factory=AbortScope)
     other_hosts: frozenset[str] = frozenset()
-    has_stopped_run: bool = False
 
 
 _OPTIONS_WITHOUT_VALUE = ("--", "--sudo", "--fence", "--fence-quorum")

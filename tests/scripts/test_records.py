@@ -38,6 +38,7 @@ def make_failed_run(verdict, *findings):
 def test_failure_before_recording_is_a_miss_until_the_next_result(pytester):
     store_result("sim", SIM)
     for body, status in (
+        # A skipped experiment measured nothing, so the stored result stands, under its own commit.
         ("pytest.skip()", Status.MET),
         ("assert False", Status.MISSED),
         (f"record({SIM})", Status.MET),

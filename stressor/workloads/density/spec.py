@@ -9,6 +9,7 @@ from stressor.common.units import parse_quantity
 from stressor.kube.capacity import compute_pod_capacity
 from stressor.kube.job import MIB, LoadRequirements
 from stressor.model import LoadResult, ParamValue, Verdict
+from stressor.workloads.base.paced_pods import IDLE_POD
 from stressor.workloads.base.scaling import LoadScale, UsableResources, allow_relative, is_relative
 from stressor.workloads.base.spec import (
     ParamError,
@@ -35,8 +36,6 @@ DEFAULT_STARTUP_LIMIT_S = 5.0
 """The upstream SLO for the 99th percentile of pod startup latency."""
 MIN_PODS, MAX_PODS = 2, 500
 
-_MIN_CPU_CORES, _MIN_MEMORY_BYTES = 0.5, 64 * MIB
-"""The smallest limits of a pod. A lower CPU limit would throttle the container's start, which is being measured."""
 _REFUSED = 78
 """The entrypoint's exit code when it refuses to start load."""
 
@@ -72,9 +71,9 @@ def get_requirements(params: Params) -> LoadRequirements:
     merged = {**DEFAULTS, **params}
     cpu_cores, memory_bytes = _parse_cores(merged["cpu_request"]), parse_size_param(merged["memory_request"])
     return LoadRequirements(
-        cpu_limit_cores=max(cpu_cores, _MIN_CPU_CORES),
+        cpu_limit_cores=max(cpu_cores, IDLE_POD.cpu_limit_cores),
         cpu_request_cores=cpu_cores,
-        memory_limit_bytes=max(memory_bytes, _MIN_MEMORY_BYTES),
+        memory_limit_bytes=max(memory_bytes, IDLE_POD.memory_limit_bytes),
         memory_request_bytes=memory_bytes,
         scratch_bytes=MIB,
         # An unresolved percentage counts as the smallest load in offline checks. No run starts with one.

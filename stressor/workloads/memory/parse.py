@@ -163,8 +163,12 @@ def count_evictions(step: StepEvidence) -> int | None:
     return sum(reason == EVICTED for reason, _ in _iter_oom_events(step))
 
 
+def _list_observed_nodes(step: StepEvidence) -> list[str]:
+    return list(dict.fromkeys(str(data.get("node")) for data in step.get_facts(NODE_TOPIC)))
+
+
 def _check_node_states(step: StepEvidence) -> Iterator[str]:
-    for name in dict.fromkeys(str(data.get("node")) for data in step.get_facts(NODE_TOPIC)):
+    for name in _list_observed_nodes(step):
         before = get_node_state(step, name, CollectionPoint.BEFORE)
         later = [get_node_state(step, name, when) for when in (CollectionPoint.HELD, CollectionPoint.AFTER)]
         under_pressure = any(state.get("memory_pressure") is True for state in later)
@@ -174,7 +178,7 @@ def _check_node_states(step: StepEvidence) -> Iterator[str]:
 
 
 def _describe_oom_kills(step: StepEvidence) -> Iterator[str]:
-    for name in dict.fromkeys(str(data.get("node")) for data in step.get_facts(NODE_TOPIC)):
+    for name in _list_observed_nodes(step):
         for victim in list_oom_victims(step, name):
             limit, process = parse_oom_victim(victim)
             if limit is OomLimit.NODE:
@@ -183,7 +187,7 @@ def _describe_oom_kills(step: StepEvidence) -> Iterator[str]:
 
 def describe_unready_nodes(step: StepEvidence) -> Iterator[str]:
     """Yield the part of `describe_memory_exhaustion` that may have another cause than memory."""
-    for name in dict.fromkeys(str(data.get("node")) for data in step.get_facts(NODE_TOPIC)):
+    for name in _list_observed_nodes(step):
         before, *later = (get_node_state(step, name, when) for when in CollectionPoint)
         yield from _check_readiness(name, before, later)
 
