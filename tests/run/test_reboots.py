@@ -1,5 +1,6 @@
 """The report names a host that rebooted, whether it returned during the run or only before the cleanup."""
 
+import os
 from dataclasses import replace
 
 import pytest
@@ -80,3 +81,12 @@ def test_i5_cleanup_proves_nothing_about_a_host_or_load_that_it_did_not_see(tmp_
     text = render_screen_report(build_report(read_journal(path)))
     assert "Load may still be running" in text
     assert text.endswith("NEXT      stressor abort --run 7f3a\n")
+
+
+def test_cleanup_does_not_make_an_old_run_the_latest(tmp_path):
+    path, content = tmp_path / "journal.jsonl", journals.encode_journal(journals.build_unproven_run())
+    path.write_bytes(content)
+    os.utime(path, (1000, 1000))
+    record_verified_hosts(path, journals.HOSTS)
+    assert path.stat().st_size > len(content)
+    assert path.stat().st_mtime == 1000

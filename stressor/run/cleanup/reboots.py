@@ -47,5 +47,9 @@ def _is_closed(journal: Journal) -> bool:
 
 
 def _append_line(path: Path, line: bytes) -> None:
+    """Keep the modification time: it tells which run is the latest, and whether a run's pod can still start."""
     with open(os.open(path, os.O_WRONLY | os.O_APPEND | os.O_NOFOLLOW), "ab") as file:
+        before = os.fstat(file.fileno())
         file.write(line)
+        file.flush()
+        os.utime(file.fileno(), ns=(before.st_atime_ns, before.st_mtime_ns))
