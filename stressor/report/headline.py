@@ -4,8 +4,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from stressor.common.results import PhaseResult
-from stressor.common.text import format_name_list, format_timestamp
-from stressor.common.units import format_duration
+from stressor.common.text import format_name_list
 from stressor.common.verdict import exit_code_to_verdict
 from stressor.controller.effects import Finish
 from stressor.errors import COMPLETED_CODES, NOT_STARTED_CODES, ExitCode
@@ -20,6 +19,7 @@ from stressor.report.headline_requests import describe_objectives, describe_phas
 from stressor.report.model import Fix, Headline, LeaderOutcome, Outcome, RunReport, StopFact
 from stressor.report.operator_stop import classify_operator_stop, describe_earlier_problems
 from stressor.report.phase_progress import list_inherited_phases
+from stressor.report.safety import describe_later_proof, describe_proof_delay
 from stressor.report.search.headline import add_search_answers, is_capacity_run
 from stressor.report.signal_text import describe_breach, describe_breached_component
 from stressor.report.stop_evidence import get_breach
@@ -188,12 +188,6 @@ def describe_cause(report: RunReport) -> str:
     return _to_sentence(describe_breach(breach, stop.slow_fsync) if breach else stop.detail or stop.reason)
 
 
-def describe_later_proof(report: RunReport) -> str:
-    return (
-        f"`stressor cleanup` proved this run's load dead on all its hosts at {format_timestamp(report.verified_unix_s)}"
-    )
-
-
 def describe_leader(report: RunReport, stop: StopFact) -> Iterator[str]:
     if report.recovery is None or stop.leader in (LeaderOutcome.LOST, LeaderOutcome.CHANGED):
         yield _LEADER_SENTENCES[stop.leader]
@@ -202,14 +196,6 @@ def describe_leader(report: RunReport, stop: StopFact) -> Iterator[str]:
 def _describe_proof(stop: StopFact, host_count: int) -> str:
     hosts = "its host" if host_count == 1 else f"the run's {host_count} hosts"
     return f"The load was proven dead on {hosts}{describe_proof_delay(stop)}."
-
-
-def describe_proof_delay(stop: StopFact | None) -> str:
-    """Return how soon the last proof followed the stop, as the end of a sentence; "" if that is unknown."""
-    if stop is None or stop.last_proven_s is None:
-        return ""
-    from_s, event = (stop.ordered_s, "the stop") if stop.sample_s is None else (stop.sample_s, "the breach was seen")
-    return f" {format_duration(stop.last_proven_s - from_s)} after {event}"
 
 
 def _to_sentence(text: str) -> str:

@@ -16,8 +16,8 @@ def render_json_report(report: RunReport) -> str:
     """
     fields = encode_value(report)
     assert isinstance(fields, dict)
-    # JSON has these in `next_command` and `summary`.
-    for name in ("next_action", "leader_note"):
+    # JSON has these in `next_command`, `summary` and `exit_code`.
+    for name in ("next_action", "leader_note", "has_finished"):
         fields.pop(name, None)
     first = ("verdict", "exit_code", "next_command")
     head = {"schema_version": SCHEMA_VERSION, **{name: fields.pop(name) for name in first}}

@@ -296,7 +296,15 @@ class NextAction(StrEnum):
 
 @wire.names(
     renamed={"user": "who", "is_truncated": "cut", "manual_abort_commands": "by_hand"},
-    optional=["search_status", "is_saved_plan", "idle_fsyncs", "next_action", "leader_note", "verified_unix_s"],
+    optional=[
+        "search_status",
+        "is_saved_plan",
+        "idle_fsyncs",
+        "next_action",
+        "leader_note",
+        "verified_unix_s",
+        "has_finished",
+    ],
 )
 @dataclass(frozen=True, slots=True)
 class RunReport:
@@ -308,6 +316,7 @@ class RunReport:
     `is_saved_plan`: the run was started from a saved plan, which takes no --set.
     Only a capacity run has `idle_fsyncs`. `leader_note` says who leads etcd, if the run moved the leader and not back.
     `verified_unix_s` is when `stressor cleanup` proved every host free of load, after a run that could not.
+    `has_finished`: the controller ended the run. A run that crashed has an exit code, but has not finished.
     """
 
     run: str
@@ -344,6 +353,7 @@ class RunReport:
     next_action: NextAction = NextAction.REPORT
     leader_note: str = ""
     verified_unix_s: float | None = None
+    has_finished: bool = False
 
     @property
     def has_started_load(self) -> bool:

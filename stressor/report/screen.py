@@ -27,7 +27,6 @@ from stressor.model import Verdict
 from stressor.objective.render import format_time
 from stressor.report.capacity import rank_fixes
 from stressor.report.excluded_nodes import describe_exclusions
-from stressor.report.headline import describe_later_proof, describe_proof_delay
 from stressor.report.headline_requests import MAX_MISS_SENTENCES, describe_phase_misses, has_light_load
 from stressor.report.headline_text import (
     format_capacity,
@@ -38,6 +37,7 @@ from stressor.report.headline_text import (
 )
 from stressor.report.model import BreachFact, CapacityLine, Headline, NextAction, Outcome, RunReport
 from stressor.report.recovery import render_recovery_outcome
+from stressor.report.safety import describe_safety
 from stressor.report.scorecard import (
     SEVERITY_LABELS,
     get_resume_hint,
@@ -77,7 +77,7 @@ def render_screen_report(report: RunReport, run_argument: str = "") -> str:
         # The operator has just read the text, so the next step is the report with charts.
         page = shlex.quote(f"stressor-{report.run}.html")
         next_command = f"stressor report {run_argument or report.run} -o html > {page}"
-    headline = replace(build_screen_headline(report), safety=_describe_safety(report))
+    headline = replace(build_screen_headline(report), safety=describe_safety(report))
     return _render_summary(report, headline, _choose_note(report), _render_commands(resume_command, next_command))
 
 
@@ -326,30 +326,6 @@ def _render_overrides(texts: Sequence[str], count: int) -> Iterator[str]:
         yield from format_row("ACCEPTED", text)
     if count < len(texts):
         yield from format_row("ACCEPTED", f"{len(texts) - count} more not shown")
-
-
-def _describe_safety(report: RunReport) -> str:
-    if report.verified_unix_s is not None:
-        return describe_later_proof(report)
-    clauses = []
-    is_all_proven = all(proof.proven for proof in report.proofs)
-    if is_all_proven and report.exit_code == ExitCode.NOT_PROVEN_DEAD:
-        # The controller did not accept these proofs, and only its summary names the hosts (I5).
-        clauses.append(report.summary)
-    elif report.proofs:
-        if report.exit_code in COMPLETED_CODES and report.stop is None and not report.warnings:
-            clauses.append("no gate fired")
-        proven_count = sum(proof.proven for proof in report.proofs)
-        delay = "" if report.has_unproven_load else describe_proof_delay(report.stop)
-        clauses.append(
-            f"this run's load was proven dead on {proven_count} of {len(report.proofs)} guarded hosts{delay}"
-        )
-        if is_all_proven and report.exit_code is None:
-            # The next step, or a pod that was still pending, may start after the journal's last line (I12).
-            clauses.append("load may have started since")
-    if report.cleanup is not None and not report.cleanup.ok:
-        clauses.append("cleanup NOT DONE")
-    return "; ".join(clauses)
 
 
 def _render_unproven(report: RunReport, name_count: int) -> Iterator[str]:

@@ -21,6 +21,8 @@ def build_screen_headline(report: RunReport) -> Headline:
     if headline.outcome is Outcome.COMPLETED and report.verdict is not Verdict.UNKNOWN:
         # The answer of a soak with a verdict already says that its load was light.
         headline = replace(headline, soak=describe_soaks(phases, with_load=False))
+    elif report.stop is not None:
+        headline = replace(headline, soak=describe_soaks([_drop_stop_reason(phase, report.run) for phase in phases]))
     if headline.is_capacity:
         idle = headline.idle if has_idle_problem(phases) else ""
         return replace(headline, capacities=tuple(_shorten_answers(headline.capacities, phases)), idle=idle)
@@ -33,10 +35,21 @@ def _describe_end(report: RunReport, outcome: Outcome) -> Iterator[str]:
         if report.exit_code is not None and report.exit_code not in COMPLETED_CODES:
             yield describe_cause(report)
         return
-    yield describe_stopped_level(report) or describe_cause(report)
+    # The row of the resource has the level that held.
+    yield describe_stopped_level(report, with_unconfirmed=False) or describe_cause(report)
     if outcome is Outcome.ABORTED:
         yield from describe_failed_phases(report)
     yield from describe_leader(report, report.stop)
+
+
+def _drop_stop_reason(phase: PhaseResult, run: str) -> PhaseResult:
+    """The title says why this run was stopped, so its part of a soak does not."""
+    if phase.soak is None or phase.soak.has_required_time:
+        return phase
+    segments = []
+    for segment in phase.soak.segments:
+        segments.append(replace(segment, end_text="stopped") if segment.run == run else segment)
+    return replace(phase, soak=replace(phase.soak, segments=tuple(segments)))
 
 
 def _is_bottleneck_needed(headline: Headline, phases: Sequence[PhaseResult]) -> bool:

@@ -371,7 +371,8 @@ def _finish_report(
 ) -> RunReport:
     header = journal.header
     started = any(not step.never_started for step in builder.steps.values())
-    accepted = builder.exit_code not in (None, ExitCode.NOT_PROVEN_DEAD)
+    # Only the controller accepts proofs. The exit code of a crash says nothing about them (I5).
+    accepted = builder.finish is not None and builder.finish.exit_code != ExitCode.NOT_PROVEN_DEAD
     proofs = builder.proofs.get_final_proofs(builder.guarded, accepted=accepted) if started else ()
     steps = tuple(_evaluate_step(step, builder) for step in builder.steps.values())
     # A level that a ramp could not carry is a result, so only the phase's analysis judges such steps.
@@ -422,6 +423,7 @@ def _finish_report(
         search_status=() if end else builder.searches.describe_status(journal.digest.last_s or 0.0),
         leader_note=leader_note,
         verified_unix_s=builder.verified_unix_s,
+        has_finished=builder.finish is not None,
     )
     is_cleaned = builder.cleanup is not None and builder.cleanup.ok and not builder.suspend_only
     return add_next_step(report, header, is_cleaned=is_cleaned or builder.verified_unix_s is not None)

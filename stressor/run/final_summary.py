@@ -40,7 +40,7 @@ _ANSI_COLOURS = {Verdict.PASS: 32, Verdict.FAIL: 31, Verdict.UNKNOWN: 33}
 
 @dataclass(frozen=True, slots=True)
 class EndedRun:
-    """What a process knows about a run without reading its journal."""
+    """What a process knows about a run without reading its journal. `is_recorded`: the journal took its verdict."""
 
     journal: Path
     plan: Plan
@@ -48,6 +48,7 @@ class EndedRun:
     recovery: RecoveryFact | None = None
     live_misses: Sequence[str] = ()
     resume_command: str = ""
+    is_recorded: bool = True
 
 
 def render_final_summary(run: EndedRun, run_child: SubcommandRunner | None = None, *, colour: bool = False) -> str:
@@ -65,11 +66,15 @@ def _fetch_summary(run: EndedRun, run_child: SubcommandRunner) -> tuple[str, Ope
         return None  # SIGKILL may follow at any moment.
     if finish.exit_code in COMPLETED_CODES and run.evaluation.headline is None:
         return None  # The report has just failed, or used up its time.
+    if not run.is_recorded:
+        return None  # The disk may hang, and the limit for a long run's report is many minutes.
     argv = (sys.executable, "-m", __name__, str(run.journal))
     with contextlib.suppress(*REPORT_ERRORS):
         document = json.loads(run_child(argv, _choose_limit_s(finish, run.plan), lambda _: None).stdout)
         # A journal that lacks its last records would give another verdict than the process exits with.
-        if document["exit_code"] == finish.exit_code:
+        # It could also hide that etcd has lost its quorum (I12).
+        has_recovery = run.recovery is None or document["recovery_verdict"] == run.recovery.verdict
+        if document["exit_code"] == finish.exit_code and has_recovery:
             return document["text"], records.parse_operator_stop(document["operator_stop"])
     return None
 
@@ -113,8 +118,13 @@ def _paint_verdict(text: str, exit_code: int, operator_stop: OperatorStop | None
 
 def encode_summary(report: RunReport, run_argument: str) -> str:
     """Return the output of the child process."""
-    text = render_screen_report(report, run_argument)
-    return json.dumps({"exit_code": report.exit_code, "operator_stop": classify_operator_stop(report), "text": text})
+    document = {
+        "exit_code": report.exit_code,
+        "operator_stop": classify_operator_stop(report),
+        "recovery_verdict": None if report.recovery is None else report.recovery.verdict,
+        "text": render_screen_report(report, run_argument),
+    }
+    return json.dumps(document)
 
 
 if __name__ == "__main__":

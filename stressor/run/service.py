@@ -53,6 +53,7 @@ class RunOutcome:
     recovery: RecoveryFact | None
     phases: tuple[PhaseResult, ...]
     headline: Headline | None
+    is_recorded: bool = True
 
 
 def run_suite(options: RunOptions) -> int:
@@ -101,9 +102,10 @@ def _run_once(options: RunOptions, screen: NonBlockingStream) -> RunOutcome:
         request.plan.run, finish, request.run_child, length_s=request.plan.deadline_s
     )
     journal = get_journal_path(get_state_dir(os.environ), request.plan.run)
-    if not record_verdict(journal, finish):
+    is_recorded = record_verdict(journal, finish)
+    if not is_recorded:
         screen.write(f"WARNING  could not write the verdict to {journal}; check its disk\n")
-    return RunOutcome(request, source, finish, recovery, phases, headline)
+    return RunOutcome(request, source, finish, recovery, phases, headline, is_recorded)
 
 
 def _start_logging(screen: TextStream) -> contextlib.AbstractContextManager[Logger]:
@@ -177,6 +179,7 @@ def _print_verdict(outcome: RunOutcome, options: RunOptions, screen: NonBlocking
         outcome.recovery,
         options.notifier.describe_missed_requests(),
         build_soak_resume_command(plan, finish.exit_code, sys.argv),
+        outcome.is_recorded,
     )
     screen.write(render_final_summary(ended, colour=not options.plain and is_colour_terminal(sys.stderr, os.environ)))
     screen.drain()

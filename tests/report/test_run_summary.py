@@ -1,8 +1,10 @@
 """`run` and `report` end with the same summary. Without its journal, a run still prints its verdict in time."""
 
+import gzip
 import lzma
 import time
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -12,12 +14,15 @@ from click.testing import CliRunner
 from stressor.common.results import Capacity, Finding, PhaseResult
 from stressor.common.text import RULE
 from stressor.controller import events as ev
+from stressor.controller.dependencies import ResumedRun
 from stressor.controller.effects import Finish
 from stressor.journal.reader import SIMULATED_ARGV, parse_journal
+from stressor.journal.records import RecordKind
 from stressor.main import stressor
 from stressor.model import DeferredPhase, LoadResult, Verdict
 from stressor.report.builder import build_report
-from stressor.report.model import RecoveryFact
+from stressor.report.headline import build_headline
+from stressor.report.model import RecoveryFact, UnmeasuredFact
 from stressor.report.screen import render_screen_report
 from stressor.run import service
 from stressor.run.factory import RunRequest
@@ -139,6 +144,45 @@ def test_i12_proofs_of_an_unfinished_run_do_not_cover_later_load():
     assert "3 of 3 guarded hosts; load may have started since" in flatten(render_screen_report(report))
 
 
+def build_crashed_report(items):
+    crash = (20.0, RecordKind.VERDICT, {"exit_code": 1, "summary": "OSError: no space"})
+    return build_report(journals.build_journal([*items, crash]))
+
+
+def test_i12_proofs_before_a_crash_do_not_cover_later_load():
+    text = flatten(render_screen_report(build_crashed_report(journals.build_aborted_run()[:-1])))
+    assert "load may have started since" in text
+
+
+def test_i5_crash_does_not_accept_a_proof_that_was_asked_for_again():
+    again = (16.0, RecordKind.PROVE_CLEAN, {"hosts": ["node1"]})
+    text = flatten(render_screen_report(build_crashed_report([*journals.build_aborted_run()[:-1], again])))
+    assert "Load may still be running" in text
+    assert text.endswith("NEXT stressor abort --run 7f3a")
+
+
+def test_i12_resumed_run_does_not_speak_for_earlier_gates():
+    assert "no gate fired" in render_screen_report(build_passed_report(warnings=()))
+    resumed = build_passed_report(warnings=(), continued=ResumedRun("first", ()))
+    assert "no gate fired" not in render_screen_report(resumed)
+
+
+def test_i5_long_formats_of_a_capacity_run_claim_no_proof_under_exit_98():
+    report = build_passed_report(exit_code=98, summary=UNPROVEN.summary)
+    report = replace(report, plan=replace(report.plan, unmeasured=(UnmeasuredFact("disk", "disk", "shared", ""),)))
+    assert build_headline(report).safety == UNPROVEN.summary
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("run", "fact"), [("r3b7762", "60 requests/s held 60 s"), ("r15f323", "load on cp-c was killed by an operator")]
+)
+def test_stopped_run_states_each_fact_once(run, fact):
+    stored = ROOT / "tests/compat/633d3315/state/runs" / run / "journal.jsonl.gz"
+    report = build_report(parse_journal(gzip.decompress(stored.read_bytes()), run))
+    assert flatten(render_screen_report(report)).count(fact) == 1
+
+
 def test_warnings_of_one_signal_are_one_warning():
     (warning,) = build_passed_report().warnings
     text = flatten(render_screen_report(build_passed_report(warnings=(warning, replace(warning, source="node2")))))
@@ -184,6 +228,23 @@ def test_sigterm_reads_no_journal():
 def test_i5_journal_with_another_exit_code_is_not_shown():
     passed = SubcommandResult(0, encode_summary(build_passed_report(), "7f3a").encode())
     assert "VERDICT   UNKNOWN  exit code 98" in render_final_summary(build_ended_run(UNPROVEN), lambda *_: passed)
+
+
+@pytest.mark.parametrize(
+    "build_items", [journals.build_aborted_run, partial(journals.build_recovered_run, ended=False)]
+)
+def test_i12_journal_without_the_end_of_the_recovery_is_not_shown(build_items):
+    report = build_report(journals.build_journal(build_items()))
+    child = SubcommandResult(0, encode_summary(report, "7f3a").encode())
+    ended = build_ended_run(Finish(99, report.summary), recovery=replace(LOST, verdict="not recovered"))
+    text = flatten(render_final_summary(ended, lambda *_: child))
+    assert "no quorum at the end of the run (n2, n3 without a leader); not recovered" in text
+
+
+def test_journal_that_refused_the_verdict_is_not_read_again():
+    ended = build_ended_run(Finish(0, ""), headline=build_headline(build_passed_report()), is_recorded=False)
+    text = render_final_summary(ended, lambda *_: pytest.fail("a report was requested"))
+    assert "VERDICT   PASS  exit code 0" in text
 
 
 @pytest.mark.parametrize(

@@ -21,6 +21,7 @@ from stressor.report.capacity import (
 )
 from stressor.report.model import CapacityLine, Fix, Headline, Outcome, RunReport, UnmeasuredFact
 from stressor.report.phase_progress import NOT_RUN, is_phase_pending
+from stressor.report.safety import describe_safety
 from stressor.report.search.advice import GO_HIGHER_CODES, LOWER_CEILING_CODE, NO_ANSWER_CODE, OBSTACLE_CODE
 from stressor.report.search.bottleneck import (
     FSYNC_GUIDELINE,
@@ -76,7 +77,7 @@ def add_search_answers(headline: Headline, report: RunReport, phases: Sequence[P
         limits=tuple(filter(None, map(describe_limit, phases))),
         expected_misses=_describe_expected_misses(phases),
         idle=_describe_idle_checks(phases),
-        safety=_describe_safety(report),
+        safety=describe_safety(report) if report.proofs else "no load was started",
         fixes=_select_fixes(headline, phases),
         next_command=report.next_command,
     )
@@ -262,19 +263,6 @@ def _find_idle_problem(search: SearchSummary) -> str:
     return ""
 
 
-def _describe_safety(report: RunReport) -> str:
-    if not report.proofs:
-        return "no load was started"
-    clauses = []
-    if report.stop is None and report.exit_code is not None:
-        clauses.append("no gate stopped the run" if report.warnings else "no gate fired")
-    proven = sum(proof.proven for proof in report.proofs)
-    clauses.append(f"this run's load is proven dead on {proven} of {len(report.proofs)} hosts")
-    if report.cleanup is not None and not report.cleanup.ok:
-        clauses.append("cleanup NOT DONE")
-    return "; ".join(clauses)
-
-
 def _select_fixes(headline: Headline, phases: Sequence[PhaseResult]) -> tuple[Fix, ...]:
     """Keep the advice about a breach first. A resource's line already says what its problem is."""
     breach_fixes = [fix for fix in headline.fixes if not fix.problem]
@@ -310,7 +298,7 @@ def _add_stopped_level(headline: Headline, report: RunReport) -> tuple[str, ...]
     return (*sentences[:position], stopped, *sentences[position + 1 :])
 
 
-def describe_stopped_level(report: RunReport) -> str:
+def describe_stopped_level(report: RunReport, *, with_unconfirmed: bool = True) -> str:
     """Describe a breach during a search, with the load at which it happened; "" for any other end."""
     breach = get_breach(report.stop)
     if report.stop is None or breach is None or not report.steps:
@@ -320,7 +308,7 @@ def describe_stopped_level(report: RunReport) -> str:
             continue
         cause = describe_breach(breach, report.stop.slow_fsync)
         stopped = f"STOPPED at {format_amount(search.last_load, capacity.unit)}: {cause}."
-        if unconfirmed := describe_unconfirmed(capacity, search):
+        if with_unconfirmed and (unconfirmed := describe_unconfirmed(capacity, search)):
             stopped += f" {unconfirmed}."
         return stopped
     return ""
