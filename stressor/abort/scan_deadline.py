@@ -6,6 +6,8 @@ from stressor.common.concurrency import Deadline, now_s
 from stressor.guard.script import KILL_LIMIT_S
 
 SCANNING_LINE = b"! scanning\n"
+HELLO_PREFIX = b"! hello kill "
+"""The kill's first line counts as progress too: a slow login may have used up most of the deadline by then."""
 PATIENCE_S = 5.0
 """A host prints that line once a second. After the last one it needs 2 s to report a scan that hangs, and up to 3 s to
 start its late loop."""
@@ -21,10 +23,10 @@ class ScanDeadline(Deadline):
         self._observed_bytes = 0
 
     def observe_output(self, output: bytearray) -> None:
-        position = output.rfind(SCANNING_LINE, self._observed_bytes)
+        position = max(output.rfind(text, self._observed_bytes) for text in (HELLO_PREFIX, SCANNING_LINE))
         if position < 0:
             return
-        self._observed_bytes = position + len(SCANNING_LINE)
+        self._observed_bytes = position + 1
         extended_s = min(now_s() + PATIENCE_S, self.started_s + KILL_LIMIT_S)
         self.at_s = max(self.at_s, extended_s)
         self._on_progress()
