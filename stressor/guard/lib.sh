@@ -23,6 +23,10 @@ READ_T=yes
 [ $? -eq 2 ] && READ_T=no
 # Shells with -t also have -d, which stays usable if READ_T is disabled later.
 READ_D=$READ_T
+# The option of `read` for a number of bytes. With -n, bash reads a page and seeks back, and the kernel then generates
+# the file again. With -N it reads only what it needs, but other shells lack that option.
+READ_BYTES=-n
+[ -z "${BASH_VERSION:-}" ] || READ_BYTES=-N
 
 # now -> NOW: uptime in centiseconds, the unit of start times in /proc/PID/stat (USER_HZ is 100 on Linux). It includes
 # suspend and ignores clock changes. A malformed file is a fatal error, and the EXIT trap then kills the load.
@@ -123,8 +127,7 @@ pstat() {
 # byte, and main checks its five children often.
 read_parent() {
     ki_head=''
-    # shellcheck disable=SC3045
-    [ "$READ_D" = no ] || { read -r -n 32 ki_head <"/proc/$1/stat"; } 2>/dev/null
+    [ "$READ_D" = no ] || { read -r "$READ_BYTES" 32 ki_head <"/proc/$1/stat"; } 2>/dev/null
     # shellcheck disable=SC2086
     set -- "$1" ${ki_head##*\) }
     # A following field shows that both values are complete.

@@ -40,13 +40,19 @@ mount_mark() {
 # unique on a host, so processes with the same view have the same namespace and root, and thus the same mount table.
 # The namespace alone is not enough, because a chroot hides mounts.
 read_mount_view() {
-    mv_rest=''
+    mv_head='' mv_rest=''
     # An overlay's line can have thousands of bytes, and busybox makes two system calls for each.
-    # shellcheck disable=SC3045
-    [ "$READ_D" = no ] || read -r -n 32 mv_id lib_x lib_x lib_x mv_point mv_rest <"$1/mountinfo"
+    [ "$READ_D" = no ] || read -r "$READ_BYTES" 32 mv_head <"$1/mountinfo"
+    # shellcheck disable=SC2086
+    split_mount_line $mv_head
     [ -n "$mv_rest" ] || read -r mv_id lib_x lib_x lib_x mv_point mv_rest <"$1/mountinfo"
     VIEW=${mv_rest:+$mv_point:$mv_id}
     [ -n "$VIEW" ]
+}
+
+# split_mount_line FIELD...: a field after the mount point shows that the mount point is complete.
+split_mount_line() {
+    mv_id=$1 mv_point=$5 mv_rest=$6
 }
 
 # mountinfo_marked BASE: 0 marked, 1 not, 2 unreadable or empty. Reads the table of an unmarked view once, until the

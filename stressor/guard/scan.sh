@@ -59,8 +59,10 @@ next_batch() {
 # scan_mounts: divide the processes into batches, and look for the mount mark.
 scan_mounts() {
     set +f
-    for sm_base in ${ONLY_BASES:-/proc/[0-9]*}; do
-        set -f
+    # shellcheck disable=SC2086
+    set -- ${ONLY_BASES:-/proc/[0-9]*}
+    set -f
+    for sm_base in "$@"; do
         [ $((BATCH_SIZE += 1)) -le "$SCAN_BATCH" ] || next_batch || return 1
         read_mount_view "$sm_base"
         case $BATCH_VIEWS in
