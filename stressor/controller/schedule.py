@@ -300,7 +300,7 @@ def _validate_searches(plan: Plan, traits: TraitsByKind) -> Iterator[str]:
         if plan.deadline_s < needed_s - 1.0:
             yield (
                 f"the deadline of {format_number(plan.deadline_s)} s does not cover the worst case of"
-                f" {format_number(needed_s)} s; run stressor plan again"
+                f" {format_number(needed_s)} s; run `stressor plan` again"
             )
 
 
@@ -332,14 +332,14 @@ def _validate_kinds(step: Step, traits: TraitsByKind) -> Iterable[str]:
     # Without a kind's traits, the controller could not tell what proves that its load has ended (I11).
     for load in expand_parts((step,)):
         if load.kind not in traits:
-            yield f"its kind `{load.kind}` is unknown; run stressor plan again"
+            yield f"its kind `{load.kind}` is unknown; run `stressor plan` again"
 
 
 def _validate_gates(plan: Plan, step: Step) -> Iterable[str]:
     stops = [gate for gate in step.gates if gate.action is GateAction.STOP]
     if not stops:
         yield "no gate can stop it"
-    remedy = "run stressor preflight, or set its URL on a host in the inventory"
+    remedy = "run `stressor preflight`, or set its URL on a host in the inventory"
     if plan.workers_only:
         remedy = "remove the gate, because etcd is not watched in workers-only mode"
     for gate in stops:

@@ -76,7 +76,7 @@ def run_lifeline_drill(cluster: str | None, inventory: str | None, output: str) 
     selected = select_lifeline(get_state_dir(os.environ), cluster, None, time.time())
     path, stored = selected.path, selected.lifeline
     if not stored.hosts:
-        raise ConfigError((f"{path} has no hosts: run stressor preflight",))
+        raise ConfigError((f"{path} has no hosts: run `stressor preflight`",))
     preload_abort_modules()
     logins: list[RouteLogin] = []
     try:

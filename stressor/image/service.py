@@ -79,7 +79,7 @@ def select_image_targets(
         # An image on 0 of 0 nodes would be reported as a pass (I12).
         raise Refused(
             f"REFUSED: no node remains for the image: {describe_excluded_nodes(unavailable)}.\n"
-            "  -> repair or uncordon those nodes; if nodes have joined or left, run stressor init --refresh",
+            "  -> repair or uncordon those nodes; if nodes have joined or left, run `stressor init --refresh`",
             code="too-few-nodes",
         )
     return targets

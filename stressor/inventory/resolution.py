@@ -214,4 +214,4 @@ def _read_stored_option(record: Path, configured: str | None) -> str | None:
         stored = json.loads(record.read_bytes())
         return str(stored["option"]) if stored["inventory"] == configured else None
     except (OSError, ValueError, KeyError, TypeError) as error:
-        raise ConfigError((f"{record}: cannot be read: run stressor preflight --ssh-config FILE again",)) from error
+        raise ConfigError((f"{record}: cannot be read: run `stressor preflight --ssh-config FILE` again",)) from error

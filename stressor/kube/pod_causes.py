@@ -42,10 +42,10 @@ _FIX_CORDON = "uncordon the node (`kubectl uncordon`), or use another node"
 _FIX_CAPACITY = "free resources on the node, lower the phase's requests, or use another node"
 _FIX_PLACEMENT = "check the node's labels and conditions (`kubectl describe node`)"
 _FIX_IMAGE = (
-    "check the image name (--image or stressor_load_image) and that the node can pull it; test with stressor pull"
+    "check the image name (--image or stressor_load_image) and that the node can pull it; test with `stressor pull`"
 )
 _FIX_LOCAL_IMAGE = "import the image with `stressor image load`"
-_FIX_REGISTRY_LOGIN = "the registry wants a login: set stressor_pull_secret or --pull-secret; test with stressor pull"
+_FIX_REGISTRY_LOGIN = "the registry wants a login: set stressor_pull_secret or --pull-secret; test with `stressor pull`"
 _REGISTRY_LOGIN = re.compile(r"no basic auth credentials|401 Unauthorized|authentication required|authorization failed")
 _FIX_CONTAINER = (
     "check that the image is the stressor load image and that no webhook changes the pod, then read the kubelet's log"

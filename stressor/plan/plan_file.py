@@ -56,7 +56,7 @@ annotations; version 8 adds the probe's budget in searches, the limits kept from
 MARKER = "stressor_plan"
 _DIGEST = "sha256"
 _PLAN_PREFIX = re.compile(rb'\s*\{\s*"stressor_plan"\s*:')
-_REMEDY = "create a new plan with stressor plan PHASEFILE --out FILE"
+_REMEDY = "create a new plan with `stressor plan PHASEFILE --out FILE`"
 
 
 @wire.names(renamed={"inputs": "footing"}, optional=["overrides", "written_suite"])

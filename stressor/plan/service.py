@@ -434,7 +434,7 @@ def _build_too_few_nodes_refusal(
         f"REFUSED: too few nodes remain for {', '.join(refused)}. Nothing was started.",
         describe_excluded_nodes(inventory.excluded_nodes),
         *error.problems,
-        "-> repair or uncordon those nodes; if nodes have joined or left, run stressor init --refresh",
+        "-> repair or uncordon those nodes; if nodes have joined or left, run `stressor init --refresh`",
     )
     refusal = FixableRefusal("\n  ".join(lines), (), code="too-few-nodes", phases=refused)
     refusal.other_phases = list_other_phases(on_all_nodes.suite, refused)

@@ -213,7 +213,7 @@ class SpaceReclaimer:
     def _apply_operation(self, operation: str) -> bool:
         result = self._run_etcd_command(operation, "--confirm", self.plan.cluster)
         if result.exit_code != ExitCode.PASS:
-            self.print_line(f"{operation} did not finish; run stressor etcd {operation}")
+            self.print_line(f"{operation} did not finish; run `stressor etcd {operation}`")
         return result.exit_code == ExitCode.PASS
 
     def _run_etcd_command(self, operation: str, *args: str) -> SubcommandResult:

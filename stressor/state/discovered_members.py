@@ -47,7 +47,7 @@ def read_members(state: Path, cluster: str) -> dict[str, StoredMember]:
     Raises ConfigError if the file is unreadable, because ignoring it could loosen a limit (I11).
     """
     path = get_members_path(state, cluster)
-    remedy = "remove it and run stressor preflight"
+    remedy = "remove it and run `stressor preflight`"
     try:
         return _parse_members(parse_limits.parse_json(userfile.read_bytes(path, userfile.MAX_DATA_BYTES)))
     except (FileNotFoundError, NotADirectoryError):

@@ -112,7 +112,7 @@ def test_i11_a_damaged_file_is_an_error(tmp_path, old, new):
     write_members(tmp_path, "c", {"mgmt1": MEMBER})
     path = get_members_path(tmp_path, "c")
     path.write_text(path.read_text().replace(old, new))
-    with pytest.raises(ConfigError, match="remove it and run stressor preflight"):
+    with pytest.raises(ConfigError, match="remove it and run `stressor preflight`"):
         read_members(tmp_path, "c")
 
 

@@ -66,6 +66,6 @@ def test_space_is_reclaimed_only_with_defrag_enabled() -> None:
 def test_failed_operation_is_reported_and_stops_the_rest() -> None:
     done = FakeSubcommands("compact").reclaim_after(0, defrag=True)
     assert (done.commands, done.notes) == (["compact --confirm c"], [])
-    assert done.lines == ["compact did not finish; run stressor etcd compact"]
+    assert done.lines == ["compact did not finish; run `stressor etcd compact`"]
     assert "no child" in FakeSubcommands("raises").reclaim_after(0, defrag=True).lines[0]
     assert FakeSubcommands("hangs").reclaim_after(0, defrag=True).lines == ["space was not reclaimed: DeadlineExceeded"]

@@ -94,7 +94,7 @@ def validate_writes(plan: Plan) -> Iterator[str]:
         if ramp is None:
             fixed_writes += spec.get_count(step.params, "pods") * spec.compute_write_rate(step.params) * step.hold_s
         elif not step.is_spare and (ramp.rules is None or ramp.rules.load_budget is None):
-            yield f"phase {step.phase}: its search writes, but has no budget of writes: run stressor plan again"
+            yield f"phase {step.phase}: its search writes, but has no budget of writes: run `stressor plan` again"
     if fixed_writes > DEFAULT_MAX_WRITES:
         yield (
             f"the `steps` of kind `{spec.KIND}` would make {fixed_writes:,.0f} writes (limit {DEFAULT_MAX_WRITES:,}),"
