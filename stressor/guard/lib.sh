@@ -127,6 +127,7 @@ pstat() {
 # byte, and main checks its five children often.
 read_parent() {
     ki_head=''
+    # shellcheck disable=SC2229
     [ "$READ_D" = no ] || { read -r "$READ_BYTES" 32 ki_head <"/proc/$1/stat"; } 2>/dev/null
     # shellcheck disable=SC2086
     set -- "$1" ${ki_head##*\) }

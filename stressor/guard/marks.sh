@@ -42,6 +42,7 @@ mount_mark() {
 read_mount_view() {
     mv_head='' mv_rest=''
     # An overlay's line can have thousands of bytes, and busybox makes two system calls for each.
+    # shellcheck disable=SC2229
     [ "$READ_D" = no ] || read -r "$READ_BYTES" 32 mv_head <"$1/mountinfo"
     # shellcheck disable=SC2086
     split_mount_line $mv_head
