@@ -83,6 +83,7 @@ class VmSpec:
     exposed_ports: tuple[int, ...] = ()
     allowed_targets: tuple[tuple[str, int], ...] = ()
     memory_mib: int = MEMORY_MIB
+    translated_mib: int = _TRANSLATED_MIB
     qemu_options: tuple[str, ...] = ()
 
 
@@ -137,7 +138,7 @@ def _build_qemu_command(machine: VmSpec, image: Path, seed: Path, port: int) -> 
     return (
         *("timeout", "--kill-after=5", str(machine.life_s), "setpriv", "--pdeathsig", "KILL"),
         *(QEMU_PROGRAM, "-nodefaults", "-no-user-config", "-display", "none", "-serial", "stdio"),
-        *("-accel", f"tcg,thread=multi,tb-size={_TRANSLATED_MIB}", "-cpu", _CPU),
+        *("-accel", f"tcg,thread=multi,tb-size={machine.translated_mib}", "-cpu", _CPU),
         *("-smp", str(machine.cpus), "-m", str(machine.memory_mib), "-kernel", str(image / "loader")),
         *("-drive", f"file={image}/disk,{disk}", "-drive", f"file={seed},{disk}"),
         *("-netdev", _build_netdev(machine, port), "-device", "virtio-net-pci,netdev=lan,romfile="),

@@ -19,6 +19,8 @@ from tests.vm.workers import LIFE_S, find_lab_program
 
 NODE = paths.LabHost("vm", 33, is_node=True, worker_only=True)
 CPUS, MEMORY_MIB, RESERVED_MIB, EVICTION_MIB = 2, 2560, 700, 200
+TRANSLATED_MIB = 2048
+"""The kubelet, containerd and runc overflow a small translation cache, and qemu then translates everything again."""
 _KUBELET_PATCH = {
     "cgroupDriver": "systemd",
     "cpuCFSQuota": True,
@@ -154,7 +156,8 @@ def join_vm_node(lab, folder):
         *("-serial", f"unix:{folder}/console,server=on,wait=off", "-qmp", f"unix:{folder}/monitor,server=on,wait=off"),
     )
     files = tuple(_list_files(lab))
-    machine = qemu.VmSpec(NODE.name, cpus=CPUS, life_s=LIFE_S, files=files, memory_mib=MEMORY_MIB, qemu_options=options)
+    sizes = {"cpus": CPUS, "memory_mib": MEMORY_MIB, "translated_mib": TRANSLATED_MIB}
+    machine = qemu.VmSpec(NODE.name, life_s=LIFE_S, files=files, qemu_options=options, **sizes)
     with qemu.run_vm(lab.paths, print, machine):
         # The tap device stays attached to qemu when it moves, and goes when qemu exits.
         switch = paths.SWITCH_NAMESPACE

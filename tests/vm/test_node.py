@@ -144,6 +144,7 @@ def test_guard_kills_alone_after_sigkill_of_the_controller(operator, node):
 @pytest.mark.usefixtures("neighbour")
 @pytest.mark.parametrize(("kind", "warm_up"), [("cpu", "2s"), ("memory", "5s"), ("pods_held", "30s")])
 def test_load_runs(operator, node, kind, warm_up):
+    """Held pods come last. The emulator can need over 20 s for a boot's first pod, and a held pod is given up then."""
     operator.succeed("run", write_suite(operator, kind, "10s", warm_up=warm_up))
     assert {step["verdict"] for step in operator.read_report()["steps"]} == {"pass"}
     assert "stressor" not in node.run("ls", "/sys/fs/cgroup")
