@@ -51,14 +51,17 @@ def save_speed_row(path: Path, row: SpeedRow, comparisons: list[Comparison]) -> 
 
 def save_client(path: Path, count: int, client: BenchClient, trials: list[Document]) -> None:
     document = read_results(path)
+    # Other parts leave it alone: they may run on another machine, and without the other tools.
+    document["machine"] = describe_machine()
     size = document["sizes"].setdefault(str(count), {})
     size[client.name] = {"kind": str(client.kind), "note": client.note, "made": make_stamp(), "trials": trials}
     _write_results(path, document)
 
 
 def make_stamp() -> Document:
-    """Return the current revision and time."""
-    return {"revision": _read_revision(), "at": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())}
+    """Return the current revision, time and CPU."""
+    now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
+    return {"revision": _read_revision(), "at": now, "cpu": describe_machine()["cpu"]}
 
 
 def _read_revision() -> str:
@@ -92,7 +95,7 @@ def describe_machine() -> Document:
 
 
 def _write_results(path: Path, document: Document) -> None:
-    document["machine"] = describe_machine()
+    document.setdefault("machine", describe_machine())
     text = json.dumps(document, indent=1, sort_keys=True) + "\n"
     temporary = path.with_suffix(".new")
     temporary.write_text(text)

@@ -27,3 +27,8 @@ def render_machine(results: Sequence[Document], abort: Document, changepoint: Do
     for description, names in exceptions.items():
         listed = ", ".join(f"`{name}`" for name in sorted(names))
         yield f"The machine of {listed}: {description}."
+
+    stamps = [row["made"] for row in abort.get("speed", {}).values()]
+    for revision, other_cpu in sorted({(stamp["revision"], stamp.get("cpu", cpu)) for stamp in stamps}):
+        if other_cpu != cpu:
+            yield f"The CPU of `bench-abort` at `{revision}`: {other_cpu}."

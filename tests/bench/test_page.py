@@ -7,8 +7,10 @@ import pytest
 
 from bench.abort import results
 from bench.abort.judge import compute_worst_ms
+from bench.abort.speed_targets import SpeedRow
 from bench.abort.table import render
 from bench.section import read_section, replace_section
+from scripts.pages.machine import render_machine
 
 
 @pytest.fixture
@@ -69,3 +71,13 @@ def test_the_abort_latency_is_quoted_as_recorded():
     record = json.loads((results.ROOT / "docs/evidence/abort-latency.json").read_text())
     median_s = record["figures"]["median_s"]
     assert f"{median_s:.1f} s from a breach" in (results.ROOT / "README.md").read_text()
+
+
+def test_speed_row_from_another_machine_does_not_relabel_the_other_results(document, tmp_path, monkeypatch):
+    path = tmp_path / "results.json"
+    path.write_text(json.dumps(document))
+    monkeypatch.setattr(results, "describe_machine", lambda: {"cpu": "Other"})
+    results.save_speed_row(path, SpeedRow.SCAN, [])
+    saved = results.read_results(path)
+    assert saved["machine"] == document["machine"]
+    assert any(line.endswith("`: Other.") for line in render_machine([{"machine": "a"}], saved, saved))

@@ -3,7 +3,9 @@
 import datetime
 import os
 import platform
+import re
 import subprocess
+from pathlib import Path
 
 from tests.support.paths import ROOT
 
@@ -20,10 +22,11 @@ def read_commit() -> str:
 
 
 def describe_machine() -> str:
-    """Return the cores, architecture, memory, distribution and kernel of this machine."""
+    """Return the cores, CPU, memory, distribution and kernel of this machine."""
     memory_gib = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
+    model = re.search(r"^model name\s*: (.*)", Path("/proc/cpuinfo").read_text(), re.MULTILINE)
     return (
-        f"{len(os.sched_getaffinity(0))} cores ({platform.machine()}), {memory_gib:.0f} GiB, "
+        f"{len(os.sched_getaffinity(0))} cores ({model[1] if model else platform.machine()}), {memory_gib:.0f} GiB, "
         f"{platform.freedesktop_os_release()['PRETTY_NAME']}, Linux {platform.release()}"
     )
 
