@@ -38,7 +38,7 @@ def read_error(path: Path) -> str:
         read_plan(path)
     (line,) = error.value.problems
     assert line.startswith(f"{path}: ")
-    assert line.endswith("stressor plan PHASEFILE --out FILE")
+    assert line.endswith("stressor plan PHASEFILE --out FILE`")
     return line
 
 
