@@ -79,8 +79,9 @@ def test_install_from_a_git_url_runs_the_simulated_demo(tmp_path: Path) -> None:
     program = tmp_path / "BIN_DIR" / "stressor"
     assert __version__ in run_checked(program, "--version", cwd=tmp_path).split()
     run_checked(program, "demo", "--simulated", cwd=tmp_path, STRESSOR_STATE=str(tmp_path / "state"))
-    (report,) = (tmp_path / "state").rglob("report.html")
-    assert "</html>" in report.read_text()
+    reports = list((tmp_path / "state").rglob("report.html"))
+    assert len(reports) == 2, "the search and the incident each have a report"
+    assert all("</html>" in report.read_text() for report in reports)
 
 
 def test_the_older_kubernetes_client_keeps_the_contract(tmp_path: Path) -> None:
