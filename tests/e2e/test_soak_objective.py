@@ -54,12 +54,22 @@ def read_phase(lab, run, exit_code):
     return phase
 
 
+def list_write_periods(phase):
+    """These can include slow writes that no test planted.
+
+    When the hold ends, five hosts scan and two pods end at once. On two slow cores, that can stall every API server for
+    over a second.
+    """
+    return [period for period in phase["requests"]["periods"] if period["type"] == "writes"]
+
+
 def check_misses(phase, servers, from_unix_s, to_unix_s, tolerance_s=TOLERANCE_S):
-    """Check that exactly these servers missed the objective, at this time. Return their periods."""
+    """Check that exactly these servers missed the objective during the fault, and when. Return their periods."""
     assert "objective-missed" in [finding["code"] for finding in phase["findings"]]
-    totals = phase["requests"]["servers"]
-    assert [total["server"] for total in totals if total["failed"] + total["slow"] > total["sent"] / 100] == servers
-    periods = [period for period in phase["requests"]["periods"] if period["type"] == "writes"]
+    periods = [period for period in list_write_periods(phase) if period["from_unix_s"] < to_unix_s + tolerance_s]
+    for total in phase["requests"]["servers"]:
+        missed = sum(period["failed"] + period["slow"] for period in periods if period["server"] == total["server"])
+        assert (missed > total["sent"] / 100) == (total["server"] in servers), (total, periods)
     periods = [period for period in periods if period["server"] in servers]
     for server in servers:
         start_error_s = min(period["from_unix_s"] for period in periods if period["server"] == server) - from_unix_s
@@ -69,14 +79,23 @@ def check_misses(phase, servers, from_unix_s, to_unix_s, tolerance_s=TOLERANCE_S
     return periods
 
 
+def check_outage(phase, from_unix_s):
+    """Check that only cp-c rejected writes, and that its outage has the planted start and length."""
+    assert {"objective-missed", "api-outage"} <= {finding["code"] for finding in phase["findings"]}
+    (period,) = [period for period in list_write_periods(phase) if period["failed"]]
+    assert period["server"] == "cp-c"
+    assert "500" in period["first_error"]
+    outage_from_unix_s = period["from_unix_s"] + period.get("outage_offset_s", 0.0)
+    assert outage_from_unix_s == pytest.approx(from_unix_s, abs=TOLERANCE_S)
+    assert period["outage_s"] == pytest.approx(15, abs=TOLERANCE_S)
+
+
 @pytest.mark.ci
 def test_i12_outage_near_the_end_fails_the_soak(stock, tmp_path):
     with run_soak(stock, tmp_path, 25) as run:
         from_unix_s = change_lab(stock, "break", "outage", "cp-c")
         phase = read_phase(stock, run, 7)
-    (period,) = check_misses(phase, ["cp-c"], from_unix_s, from_unix_s + 15)
-    assert "500" in period["first_error"]
-    assert "api-outage" in [finding["code"] for finding in phase["findings"]]
+    check_outage(phase, from_unix_s)
 
 
 @pytest.mark.parametrize(("fault", "target", "servers"), [("webhook", "all", SERVERS), ("delay", "cp-b", ["cp-b"])])
