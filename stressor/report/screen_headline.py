@@ -6,6 +6,7 @@ from dataclasses import replace
 from stressor.common.results import PhaseResult
 from stressor.errors import COMPLETED_CODES
 from stressor.model import Verdict
+from stressor.report.capacity import STOP_FINDING
 from stressor.report.headline import build_headline, describe_cause, describe_leader
 from stressor.report.headline_requests import describe_soaks
 from stressor.report.model import CapacityLine, Headline, Outcome, RunReport
@@ -25,7 +26,8 @@ def build_screen_headline(report: RunReport) -> Headline:
         headline = replace(headline, soak=describe_soaks([_drop_stop_reason(phase, report.run) for phase in phases]))
     if headline.is_capacity:
         idle = headline.idle if has_idle_problem(phases) else ""
-        return replace(headline, capacities=tuple(_shorten_answers(headline.capacities, phases)), idle=idle)
+        answers = _shorten_answers(headline.capacities, phases)
+        return replace(headline, capacities=tuple(_drop_stop_finding(line, report) for line in answers), idle=idle)
     return headline if _is_bottleneck_needed(headline, phases) else replace(headline, bottleneck="")
 
 
@@ -50,6 +52,15 @@ def _drop_stop_reason(phase: PhaseResult, run: str) -> PhaseResult:
     for segment in phase.soak.segments:
         segments.append(replace(segment, end_text="stopped") if segment.run == run else segment)
     return replace(phase, soak=replace(phase.soak, segments=tuple(segments)))
+
+
+def _drop_stop_finding(line: CapacityLine, report: RunReport) -> CapacityLine:
+    """The title says why this run was stopped, so the row of the stopped search does not."""
+    for phase in report.phases:
+        stop_texts = [finding.text for finding in phase.findings if finding.code == STOP_FINDING]
+        if phase.phase == line.phase and line.evidence in stop_texts:
+            return replace(line, evidence="")
+    return line
 
 
 def _is_bottleneck_needed(headline: Headline, phases: Sequence[PhaseResult]) -> bool:

@@ -162,7 +162,8 @@ def test_gate_names_the_level_and_a_run_with_a_lower_ceiling():
     text = flatten(render_screen_report(report))
     assert report.exit_code == 99
     assert "STOPPED at 3.92 cores: The API server on cp-1 was unready for 3 s." in text
-    assert "CPU FAIL, no answer: 3.12 cores held 8 s, unconfirmed" in text
+    assert "CPU FAIL, no answer: 3.12 cores held 8 s, unconfirmed Memory" in text
+    assert "load was stopped" not in text
     assert "stressor run capacity -i lab.yaml --set cpu.ramp.to=3.12" in text
     assert "Memory not run" in text
     assert "no gate fired" not in text
