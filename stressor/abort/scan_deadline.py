@@ -9,8 +9,8 @@ SCANNING_LINE = b"! scanning\n"
 HELLO_PREFIX = b"! hello kill "
 """The kill's first line counts as progress too: a slow login may have used up most of the deadline by then."""
 PATIENCE_S = 5.0
-"""A host prints that line once a second. After the last one it needs 2 s to report a scan that hangs, and up to 3 s to
-start its late loop."""
+"""A host prints SCANNING_LINE once a second. After the last one it needs 2 s to report a scan that hangs, and up to 3 s
+to start its late loop."""
 
 
 class ScanDeadline(Deadline):

@@ -16,7 +16,7 @@ def render_json_report(report: RunReport) -> str:
     """
     fields = encode_value(report)
     assert isinstance(fields, dict)
-    # JSON has these in `next_command`, `summary` and `exit_code`.
+    # These only choose the words of `next_command`, `summary` and the headline.
     for name in ("next_action", "leader_note", "has_finished"):
         fields.pop(name, None)
     first = ("verdict", "exit_code", "next_command")

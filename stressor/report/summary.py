@@ -85,12 +85,6 @@ class _ReportBuilder:
     verified_unix_s: float | None = None
     searches: SearchTracker = field(default_factory=SearchTracker)
 
-    @property
-    def exit_code(self) -> int | None:
-        """The controller's exit code, or that of an error which ended the run without one."""
-        end = self.finish or self.recorded
-        return None if end is None else end.exit_code
-
     def apply_record(self, record: JournalRecord) -> None:
         self.searches.apply_record(record)
         handler = _HANDLERS.get(record.kind)
