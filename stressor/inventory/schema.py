@@ -22,10 +22,10 @@ from stressor.config.values import (
     parse_host_address,
     require_literal,
 )
-from stressor.config.yaml_loader import FileError, did_you_mean, raise_if_errors, read_yaml
+from stressor.config.yaml_loader import FileError, did_you_mean, raise_if_errors
 from stressor.inventory import host_routes, routes
 from stressor.inventory.files import VARS_FOLDERS
-from stressor.inventory.parse import InventoryGroups, InventoryVariable, describe_unsafe_name, read_groups
+from stressor.inventory.parse import InventoryGroups, InventoryVariable, describe_unsafe_name
 from stressor.inventory.route_settings import RouteSettings, build_literal_routes
 from stressor.inventory.routes import ALL_HOST_VARIABLES, CephPools
 from stressor.inventory.variables import KNOWN_VARIABLES, describe_misspelling
@@ -42,17 +42,6 @@ ROLES: Mapping[str, Role] = {
 
 _SPELL_CHECKED_GROUPS = tuple(name for name in ROLES if name != "etcd")
 """Groups such as `etcd1` or `etcds` are common, and are not misspellings of `etcd`."""
-
-
-def load_inventory(path: Path) -> Inventory:
-    """Load a plain YAML inventory. Raises ConfigError with every error.
-
-    Names are not resolved, and `ansible_user` defaults to root.
-    Local paths may start with `~` or be relative to the inventory.
-    """
-    document = read_yaml(path)
-    groups = read_groups(document)
-    return build_inventory(path, groups, find_unread_variables(path))
 
 
 def build_inventory(path: Path, groups: InventoryGroups, extra_errors: Iterable[FileError] = ()) -> Inventory:

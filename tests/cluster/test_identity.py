@@ -11,7 +11,6 @@ from stressor.cluster.identity import verify_cluster_identity
 from stressor.drill.job import run_job_drill
 from stressor.drill.workers import DrillWorkers
 from stressor.errors import ConfigError, Refused
-from stressor.inventory.schema import load_inventory
 from stressor.main import main
 from stressor.model import Host, Inventory, Role, Route
 from stressor.state.known_clusters import get_uid_path, read_known_uid, write_known_uid
@@ -19,6 +18,7 @@ from tests.contract.kube.conftest import serve
 from tests.run.test_cleanup import CleanupEnv
 from tests.state.test_protection import PHASES
 from tests.support.fake_kube import FakeKube
+from tests.support.inventories import load_inventory
 from tests.support.paths import FIXTURE_DIR
 
 INVENTORY = Inventory("c", (Host("node1", (Route("192.0.2.1"),), frozenset({Role.WORKER})),))

@@ -17,13 +17,13 @@ import pytest
 from syrupy.assertion import SnapshotAssertion
 
 from stressor.cluster.lifeline_update import publish_lifeline
-from stressor.inventory.schema import load_inventory
 from stressor.main import COMMANDS
 from stressor.profiling.model import KubeComponent, ProfileCollection, ProfileRecording, RecordingState
 from stressor.profiling.store import get_profiles_root, store_collection
 from stressor.state.lifeline import RunEntry, get_journal_path, record_run
 from tests.docs.commands import ELSEWHERE
 from tests.support import journals
+from tests.support.inventories import load_inventory
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.evidence, pytest.mark.timeout(200)]

@@ -14,7 +14,6 @@ from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
-from stressor.inventory.schema import load_inventory
 from stressor.journal.reader import read_journal
 from stressor.lab import golang
 from stressor.lab.paths import IMAGE_REPOSITORY, PAUSE_TAG, resolve_lab_paths
@@ -22,6 +21,7 @@ from stressor.model import Inventory, Role
 from stressor.ssh.base import Completed
 from stressor.ssh.connect import connect
 from stressor.state.lifeline import get_journal_path, get_state_dir
+from tests.support.inventories import load_inventory
 
 T = TypeVar("T")
 

@@ -18,7 +18,6 @@ from stressor.errors import ConfigError, JournalError
 from stressor.etcd.probes import api as probes_api
 from stressor.etcd.probes import discovery, flags
 from stressor.etcd.probes import host as probes_host
-from stressor.inventory.schema import load_inventory
 from stressor.journal.reader import parse_journal
 from stressor.journal.writer import encode_value
 from stressor.kubelet import parse as kubelet_parse
@@ -40,6 +39,7 @@ from stressor.workloads.network import parse as network_parse
 from stressor.workloads.registry import get_workload
 from tests.hostile.damage import corrupt_text
 from tests.support import journals
+from tests.support.inventories import load_inventory
 from tests.support.paths import ROOT
 
 SEEDS = range(*map(int, os.environ.get("STRESSOR_FUZZ_SEEDS", "0:60").split(":")))

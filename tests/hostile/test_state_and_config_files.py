@@ -12,7 +12,6 @@ from stressor.config.settings import ConfigFile, ConfigLayer, read_config_file
 from stressor.config.yaml_loader import read_yaml
 from stressor.errors import ConfigError
 from stressor.etcd.maintenance import snapshot
-from stressor.inventory.schema import load_inventory
 from stressor.kube import kubeconfig_parse
 from stressor.notify.config import load_notify_config
 from stressor.plan import plan_file
@@ -24,6 +23,7 @@ from stressor.state.lifeline import Lifeline, RunEntry
 from tests.hostile.damage import corrupt_text
 from tests.hostile.test_parsers import SEEDS, read_fixtures, run_each_seed
 from tests.plan.test_plan_file import PLAN
+from tests.support.inventories import load_inventory
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(60 + len(SEEDS))]

@@ -15,13 +15,13 @@ from stressor.cluster.checks import check_bystanders
 from stressor.errors import ConfigError
 from stressor.init import cli, question
 from stressor.init.inventory_file import replace_inventory
-from stressor.inventory.schema import load_inventory
 from stressor.model import Role
 from stressor.probe.planning import find_read_only_reason
 from stressor.ssh import connect
 from stressor.ssh.base import UnreachableReason
 from stressor.storage.isolation import check_bystanders_declared
 from tests.init.test_survey import MEMBER, SSH_CONFIG, FakeRemote, site  # noqa: F401 - `site` is a fixture
+from tests.support.inventories import load_inventory
 
 INVENTORY = Path("inventory.yaml")
 MGMT_ADDRESS = "198.51.100.11"

@@ -12,7 +12,6 @@ import pytest
 from stressor.errors import ConfigError, KubeError
 from stressor.init.discovery import InitOptions, read_host_source
 from stressor.init.service import GeneratedFiles, generate_files
-from stressor.inventory.schema import load_inventory
 from stressor.kube.model import Kube, KubeLogin
 from stressor.lab import inventory as lab_inventory
 from stressor.lab import paths as lab_paths
@@ -21,6 +20,7 @@ from stressor.model import Inventory, Role
 from stressor.state.lifeline import get_state_dir
 from tests.support.child_process import run_isolated
 from tests.support.fake_kube import ApiFault, FakeKube
+from tests.support.inventories import load_inventory
 
 UID = "3f2a9c1e-0000-4000-8000-000000000001"
 OTHER_UID = "00000000-0000-4000-8000-000000000002"

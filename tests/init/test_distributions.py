@@ -5,10 +5,10 @@ import pytest
 from stressor.errors import ConfigError
 from stressor.init.matching import derive_cluster_name
 from stressor.inventory import ssh_client
-from stressor.inventory.schema import load_inventory
 from stressor.model import Role
 from tests.init.test_cli import OTHER_UID, UID
 from tests.init.test_survey import read_variables, site  # noqa: F401 - `site` is a fixture
+from tests.support.inventories import load_inventory
 
 INSTANCE_ID = "i-0aaaa1111bbbb0002"
 

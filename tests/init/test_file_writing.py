@@ -11,12 +11,12 @@ from stressor.config.yaml_loader import parse_yaml
 from stressor.errors import ConfigError
 from stressor.init.discovery import InitOptions
 from stressor.init.service import generate_files, require_no_existing_files, write_new_files
-from stressor.inventory.schema import load_inventory
 from stressor.playbooks import find_ansible
 from tests.contract.kube.conftest import serve
 from tests.init.test_cli import UID, InitWorkspace, summarize_hosts, write_kubeconfig
 from tests.plan.test_cli_subprocess import AUDIT_SCRIPT
 from tests.support.child_process import run_isolated
+from tests.support.inventories import load_inventory
 
 FILES = {"inventory.yaml": "a: 1\n", "stressor.yaml": "b: 2\n"}
 

@@ -6,12 +6,12 @@ import pytest
 
 from stressor.errors import ConfigError
 from stressor.init.yaml_comment_out import comment_out_entries
-from stressor.inventory.schema import load_inventory
 from stressor.model import Role
 from tests.init.test_bystanders import INVENTORY, hosts, run_init  # noqa: F401 - `hosts` is a fixture
 from tests.init.test_cli import OTHER_UID, UID
 from tests.init.test_survey import MEMBER, site  # noqa: F401 - `site` is a fixture
 from tests.support.fake_kube import ApiFault
+from tests.support.inventories import load_inventory
 
 EDITED = f"""\
 # Staging, second floor

@@ -6,8 +6,8 @@ import pytest
 
 from stressor.init.discovery import InitOptions
 from stressor.init.service import generate_files
-from stressor.inventory.schema import load_inventory
 from stressor.playbooks import find_ansible
+from tests.support.inventories import load_inventory
 
 AUTHORITY = "@cert-authority 192.0.2.* ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIA== ca\n"
 MASTERS = "masters: {hosts: {cp1: {ansible_host: 192.0.2.11, ansible_user: ops}}}\n"

@@ -19,9 +19,10 @@ import yaml
 
 from stressor.errors import ConfigError
 from stressor.inventory.loader import read_groups_with_ansible, read_inventory
-from stressor.inventory.schema import build_inventory, load_inventory
+from stressor.inventory.schema import build_inventory
 from stressor.model import Host, Inventory, Role
 from stressor.playbooks import AnsibleInstallation, ProgramOutput, find_ansible
+from tests.support.inventories import load_inventory
 
 pytestmark = pytest.mark.slow
 

@@ -15,13 +15,13 @@ from stressor.etcd.recover import ansible
 from stressor.init.discovery import InitOptions
 from stressor.init.distros import detect_distro
 from stressor.init.service import generate_files
-from stressor.inventory.schema import load_inventory
 from stressor.kube.model import NodeFacts
 from stressor.model import Role
 from stressor.psi import collector as psi_collector
 from stressor.psi.reboot import service as reboot_service
 from stressor.state import lifeline
 from stressor.storage.isolation import check_bystanders_declared, list_etcd_locations
+from tests.support.inventories import load_inventory
 
 KUBESPRAY = """\
 all:

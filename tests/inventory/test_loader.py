@@ -10,9 +10,9 @@ import pytest
 
 from stressor.errors import ConfigError
 from stressor.inventory.loader import ANSIBLE_DEADLINE_S, read_inventory
-from stressor.inventory.schema import load_inventory
 from stressor.model import Host, Inventory, Role, Route, Transport
 from stressor.playbooks import ProgramOutput
+from tests.support.inventories import load_inventory
 from tests.support.paths import FIXTURE_DIR
 
 RECORDED = FIXTURE_DIR / "ansible_answers"

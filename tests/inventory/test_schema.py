@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from stressor.errors import ConfigError
-from stressor.inventory.schema import load_inventory
 from stressor.model import Host, Inventory, Role, Route, Transport
+from tests.support.inventories import load_inventory
 
 GOOD = """\
 all:

@@ -3,7 +3,7 @@
 import pytest
 
 from stressor.errors import ConfigError
-from stressor.inventory.schema import load_inventory
+from tests.support.inventories import load_inventory
 
 MANAGED = """\
 all:

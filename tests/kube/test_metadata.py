@@ -9,7 +9,6 @@ from stressor.cluster import connect
 from stressor.config.object_metadata import validate_key
 from stressor.controller import events as ev
 from stressor.errors import ConfigError
-from stressor.inventory.schema import load_inventory
 from stressor.kube.job import RUN_LABEL
 from stressor.kube.metadata import add_metadata
 from stressor.lab.simulation.scenarios import make_plan
@@ -19,6 +18,7 @@ from tests.contract.kube.conftest import login, serve
 from tests.preflight.checks.test_rbac import acquire_lock, make_job, make_namespace
 from tests.run.test_launcher import STEP, LauncherHarness
 from tests.support.fake_kube import FakeKube, MemoryApi
+from tests.support.inventories import load_inventory
 
 OWNER = MetadataEntry("", "labels", "owner", "sre")
 SAFE_TO_EVICT, DO_NOT_DISRUPT = "cluster-autoscaler.kubernetes.io/safe-to-evict", "karpenter.sh/do-not-disrupt"

@@ -8,7 +8,6 @@ import pytest
 import urllib3.connection
 from click.testing import CliRunner
 
-from stressor.inventory.schema import load_inventory
 from stressor.kube.client import connect_cluster
 from stressor.kube.model import UntrustedServerError
 from stressor.main import stressor
@@ -16,6 +15,7 @@ from stressor.net.client import create_trust_context
 from stressor.ssh import connect
 from tests.support.api_server import Authority, serve_api
 from tests.support.fake_kube import FakeKube
+from tests.support.inventories import load_inventory
 
 OLD_AUTHORITY = Authority("old", has_key_identifiers=False)
 CLUSTER_UID = "3f2a9c1e-0000-4000-8000-000000000001"

@@ -12,7 +12,6 @@ import pytest
 from click.testing import CliRunner
 
 from stressor.etcd.model import Distro
-from stressor.inventory.schema import load_inventory
 from stressor.kubelet.audit import DISTRO_EVICTION_HARD
 from stressor.lab import faults, host_files, inventory, kubeadm, network, requirements, slow_disk
 from stressor.lab import paths as lab_paths
@@ -22,6 +21,7 @@ from stressor.lab.faults import RunningLab
 from stressor.lab.presets import PROFILES, Flavour, ProfileName, get_layout, get_profile
 from stressor.lab.state import LabRecord, LabState, decode_record, encode_record
 from stressor.lab.up import LabSpec
+from tests.support.inventories import load_inventory
 
 PLAIN, REPORT = get_profile("plain"), get_profile("report-003")
 HOSTS = lab_paths.list_default_hosts(3)

@@ -3,7 +3,6 @@
 import pytest
 import yaml
 
-from stressor.inventory.schema import load_inventory
 from stressor.lab import cgroups, faults, inventory, kubeadm
 from stressor.lab import host as lab_host
 from stressor.lab import paths as lab_paths
@@ -14,6 +13,7 @@ from stressor.lab.faults import RunningLab
 from stressor.lab.presets import Flavour, get_layout, get_profile
 from stressor.lab.state import LabRecord, LabState
 from stressor.model import Role
+from tests.support.inventories import load_inventory
 
 RECORD = LabRecord(boot_id="b", phase="up", nodes=3, flavour="kubeadm", profile="stock")
 CONTROL_PLANE, WORKERS = ["cp-a", "cp-b", "cp-c"], ["worker-a", "worker-b"]

@@ -5,7 +5,6 @@ from itertools import pairwise
 import pytest
 
 from stressor.errors import ConfigError
-from stressor.inventory.schema import load_inventory
 from stressor.kube.capacity import FreeResources
 from stressor.plan.level_summary import render_level_rows
 from stressor.plan.phase_file import load_suite
@@ -14,6 +13,7 @@ from stressor.plan.verdict_warnings import list_verdict_warnings
 from stressor.workloads.base.scaling import UsableResources
 from stressor.workloads.registry import get_workload
 from tests.plan.test_overview import INVENTORY
+from tests.support.inventories import load_inventory
 
 GIB = 2**30
 HOSTS = ("cp1", "cp2", "cp3", "w1", "w2")

@@ -8,12 +8,12 @@ import yaml
 from click.testing import CliRunner
 
 from stressor import shipped
-from stressor.inventory.schema import load_inventory
 from stressor.main import stressor
 from stressor.plan.phase_file import load_suite
 from stressor.plan.service import make_plan
 from stressor.plan.suites import list_builtin_suites, resolve_phase_file
 from stressor.plan.verdict_warnings import list_verdict_warnings
+from tests.support.inventories import load_inventory
 
 LAB_SUITES = {"demo", "demo-cpu", "demo-disk", "report-003", "storage-bound"}
 PORTABLE = sorted(set(list_builtin_suites()) - LAB_SUITES)

@@ -9,7 +9,6 @@ import yaml
 from cryptography import x509
 
 from stressor.cluster.api_servers import ApiServers
-from stressor.inventory.schema import load_inventory
 from stressor.kube.apiserver import HealthProbe
 from stressor.kube.connection import ApiServerCredentials, ApiTarget
 from stressor.kube.credentials import StaticSource
@@ -21,6 +20,7 @@ from stressor.workloads.api_distributed import spec
 from tests.contract.kube.test_readyz import make_key_pair, serve_tls
 from tests.plan.test_overview import INVENTORY
 from tests.support.fitting_cluster import FittingCluster
+from tests.support.inventories import load_inventory
 
 
 @pytest.fixture

@@ -20,7 +20,6 @@ from stressor.cluster.connect import open_cluster
 from stressor.common.clock import BootClock
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
-from stressor.inventory.schema import load_inventory
 from stressor.kube.model import Kube
 from stressor.model import Plan
 from stressor.plan.phase_file import load_suite
@@ -31,6 +30,7 @@ from stressor.workloads.pod_startup import CAPACITY_TOPIC, PODS_TOPIC, PodStartu
 from tests.e2e.harness import wait_for
 from tests.run.test_launcher import LauncherHarness
 from tests.scale.control_plane import LocalControlPlane, run_control_plane
+from tests.support.inventories import load_inventory
 from tests.support.paths import ROOT
 
 LOADED = 100

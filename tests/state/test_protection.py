@@ -7,10 +7,10 @@ import click
 import pytest
 
 from stressor.cluster.lifeline_update import publish_lifeline
-from stressor.inventory.schema import load_inventory
 from stressor.main import main, stressor
 from stressor.manual import walk_commands
 from tests.support.child_process import run_isolated
+from tests.support.inventories import load_inventory
 from tests.support.paths import FIXTURE_DIR
 
 PHASES = "suite: s\nphases: [{name: p, kind: cpu, placement: {nodes: [node1]}, hold: 5s, deadline: 60s}]"

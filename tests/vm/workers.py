@@ -13,11 +13,11 @@ from pathlib import Path
 import pytest
 import yaml
 
-from stressor.inventory.schema import load_inventory
 from stressor.lab import host_files, paths, vm
 from stressor.lab.presets import get_layout, get_profile
 from tests.e2e.harness import LabHarness
 from tests.support import qemu
+from tests.support.inventories import load_inventory
 
 KUBELET_PORT, METRICS_PORT, EXPORTER_PORT = 20250, 20255, 29100
 LIFE_S = 3000

@@ -4,13 +4,13 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.inventory.schema import load_inventory
 from stressor.kube.capacity import FreeResources
 from stressor.model import RampStop, RampStopReason
 from stressor.workloads.base.scaling import UsableResources
 from stressor.workloads.cpu import search, spec
 from stressor.workloads.registry import evaluate_phase, get_workload
 from tests.plan.test_levels import plan_phase  # noqa: F401
+from tests.support.inventories import load_inventory
 from tests.support.param_errors import list_messages
 from tests.support.search_evidence import add_series, build_search
 from tests.workloads.cpu.test_spec import read_fixture

@@ -8,7 +8,6 @@ from stressor.common.search_results import SearchTrial, TrialOutcome
 from stressor.controller.capacity.rule import NextTrial, choose_next_trial
 from stressor.controller.gate_margin import build_margin_monitors, check_margins
 from stressor.errors import ConfigError
-from stressor.inventory.schema import load_inventory
 from stressor.model import (
     DEFAULT_OBJECTIVE,
     Comparison,
@@ -24,6 +23,7 @@ from stressor.workloads.base.search_result import find_limit_trial
 from stressor.workloads.disk import fio, search, spec
 from stressor.workloads.registry import evaluate_phase
 from tests.plan.test_levels import plan_phase  # noqa: F401
+from tests.support.inventories import load_inventory
 from tests.support.paths import FIXTURE_DIR
 from tests.support.phase_evidence import build_series
 from tests.support.search_evidence import LIMIT_STEP, build_search, change_step

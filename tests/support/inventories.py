@@ -1,0 +1,13 @@
+"""Read an inventory without Ansible, ssh_config or stored state."""
+
+from stressor.config.yaml_loader import read_yaml
+from stressor.inventory.parse import read_groups
+from stressor.inventory.schema import build_inventory, find_unread_variables
+
+
+def load_inventory(path):
+    """Load a plain YAML inventory. Raises ConfigError with every error.
+
+    Names are not resolved, and `ansible_user` defaults to root.
+    """
+    return build_inventory(path, read_groups(read_yaml(path)), find_unread_variables(path))
