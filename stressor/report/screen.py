@@ -303,7 +303,11 @@ def _render_fixes(headline: Headline, phases: Sequence[PhaseResult], next_comman
     lines: list[str] = []
     for number, fix in enumerate(headline.fixes[:count], 1):
         lines.extend(render_fix(number, replace(fix, command="") if fix.command == next_command else fix))
-    if hidden := len(rank_fixes(list_advisable_phases(phases), headline.fixes)) - count:
+    advisable = list_advisable_phases(phases)
+    if headline.outcome is not Outcome.COMPLETED:
+        # As in the headline, a phase that was cut short without a verdict gives no advice.
+        advisable = [phase for phase in advisable if phase.verdict is not Verdict.UNKNOWN]
+    if hidden := len(rank_fixes(advisable, headline.fixes)) - count:
         lines += format_row("" if count else "FIX", f"{hidden} more to fix not shown; {_SEE_DETAILS}")
     return lines
 

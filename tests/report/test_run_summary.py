@@ -121,6 +121,15 @@ def test_failed_phase_states_its_cause_once():
         assert report.summary not in text
 
 
+@pytest.mark.parametrize(("verdict", "is_counted"), [(Verdict.UNKNOWN, False), (Verdict.FAIL, True)])
+def test_stopped_run_counts_no_hidden_advice_of_a_phase_without_a_verdict(verdict, is_counted):
+    stopped = Finding(verdict, "load was stopped", code="load-stopped")
+    knee = Finding(Verdict.PASS, "writes slow down", "keep CPU usage lower", code="cpu-knee-found")
+    phase = PhaseResult("cpu-ramp", "cpu", verdict, "", findings=(stopped, knee))
+    report = replace(build_report(journals.build_journal(journals.build_aborted_run())), phases=(phase,))
+    assert ("1 more to fix not shown" in render_screen_report(report)) is is_counted
+
+
 def test_i12_verdict_that_no_phase_explains_has_its_reason():
     report = build_passed_report(verdict=Verdict.UNKNOWN, exit_code=6, summary="a step has no passing result")
     assert "NOTE      a step has no passing result" in render_screen_report(report)
