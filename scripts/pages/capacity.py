@@ -16,7 +16,7 @@ MAX_KNEE_SPREAD, KNEE_LIMIT_S = 0.1, 300
 UNDECIDABLE_PHASES = ("cpu-ramp", "pulses")
 """On shared cores, latency may rise too gradually for a knee. Only a storage system such as Ceph can prove that disks
 are separate, and the lab has none."""
-SLOW_LAB_CODES = {"fsync-rate-below-minimum", "fsync-p99-above-limit", "etcd-write-rate-not-sustained"}
+SLOW_LAB_CODES = {"fsync-rate-below-minimum", "fsync-p99-above-limit"}
 """The lab may really be too slow for etcd's limits. No other tool checks that, so these failures decide nothing."""
 STARTUP_METRIC = "density/startup_mean_s"
 PLANTED_SOAK_CODES = {"apiserver-restarted", "latency-drift", "memory-leak"}
