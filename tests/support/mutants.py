@@ -64,12 +64,13 @@ for seed in range(600):
 def find_catching_seed(name: str, folder: Path) -> str:
     """Return the seed that catches the mutant and its violation, or "" if none does."""
     module, original, mutated = MUTANTS[name]
-    for file in (ROOT / "stressor").rglob("*.py"):
+    # The search runs in `folder`, so this copy comes before the installed package. tests/support builds its clusters.
+    for file in (*(ROOT / "stressor").rglob("*.py"), *(ROOT / "tests" / "support").glob("*.py")):
         copy = folder / file.relative_to(ROOT)
         copy.parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(file, copy)
     path = folder / "stressor" / "controller" / f"{module}.py"
     assert path.read_text().count(original) == 1, f"{name}: the code has changed"
     path.write_text(path.read_text().replace(original, mutated))
-    argv = (sys.executable, "-S", "-c", _SEED_SEARCH)
+    argv = (sys.executable, "-c", _SEED_SEARCH)
     return subprocess.check_output(argv, cwd=folder, text=True, timeout=200).strip()
