@@ -188,6 +188,7 @@ def walk_clusters(size):
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(300)
 @pytest.mark.parametrize(("size", "more_results"), [(1, ()), (3, ("replaced",)), (5, ("replaced", "manual"))])
 def test_advice_leads_from_any_loss_to_the_newest_data(size, more_results):
     assert set(walk_clusters(size)) == {"no data moved", "restored", *more_results}

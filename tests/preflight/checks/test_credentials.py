@@ -64,10 +64,13 @@ def test_a_token_without_an_expiry_does_not_pass(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("command", "level"), [("echo", CheckLevel.PASS), ("./missing", CheckLevel.FAIL)])
+@pytest.mark.parametrize(("command", "level"), [("sh", CheckLevel.PASS), ("./missing", CheckLevel.FAIL)])
 def test_a_plugin_is_run_and_its_token_need_not_outlast_the_run(tmp_path, command, level):
-    output = json.dumps({"apiVersion": "v1", "status": {"token": make_token(1200)}})
-    plugin = {"apiVersion": "v1", "command": command, "args": [output], "interactiveMode": "Never"}
+    """The plugin renews its token on the second call."""
+    outputs = [json.dumps({"apiVersion": "v1", "status": {"token": make_token(left_s)}}) for left_s in (1200, 1300)]
+    script = 'if [ -e "$1" ]; then echo "$3"; else touch "$1"; echo "$2"; fi'
+    args = ["-c", script, "plugin", str(tmp_path / "called"), *outputs]
+    plugin = {"apiVersion": "v1", "command": command, "args": args, "interactiveMode": "Never"}
     finding = check_user(tmp_path, {"exec": {**plugin, "installHint": "install it"}})
     assert (finding.level, command.lstrip(".") in finding.text) == (level, True)
     assert finding.remedy == ("" if level is CheckLevel.PASS else "install it")
