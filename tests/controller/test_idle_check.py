@@ -6,6 +6,7 @@ from stressor.common.search_results import TrialOutcome, TrialPurpose
 from stressor.controller import effects as fx
 from stressor.controller.state import Stage
 from stressor.errors import ExitCode
+from stressor.lab.simulation.capacity_runs import make_cpu_search
 from stressor.model import Objective
 from tests.support.capacity_plans import make_latency_ramp
 from tests.support.capacity_scenario import make_search, start_scenario
@@ -75,6 +76,22 @@ def test_i12_cluster_that_is_unwell_afterwards_has_no_answer_for_later_phases():
     assert list_outcomes(scenario, TrialPurpose.IDLE_AFTER) == [TrialOutcome.MISSED] * 2
     assert [skip.phase for skip in scenario.list_effects(fx.SkipPhase)] == ["next"]
     assert (scenario.count_effects(fx.StartLoad), scenario.exit_code) == (1, ExitCode.INCONCLUSIVE)
+
+
+@pytest.mark.parametrize(
+    ("has_earlier_stall", "second_try_s", "code"), [(False, 30, ExitCode.PASS), (True, 90, ExitCode.INCONCLUSIVE)]
+)
+def test_i12_recurring_stalls_need_a_long_check_after_the_search(has_earlier_stall, second_try_s, code):
+    def finish_confirmation():
+        scenario = start_scenario(make_cpu_search(4, 120.0, start="100%"))
+        if has_earlier_stall:
+            scenario.run_seconds(BASELINE_S + 3).run_seconds(1, errors=6)
+        return scenario.start_load().finish_load().run_seconds(10)
+
+    stalled_once = finish_confirmation().run_seconds(1, errors=6).finish_run()
+    assert (stalled_once.list_trials()[-1].held_s, stalled_once.exit_code) == (second_try_s, ExitCode.PASS)
+    stalled_each_minute = finish_confirmation().run_seconds(1, errors=6).run_seconds(60).run_seconds(1, errors=6)
+    assert stalled_each_minute.finish_run().exit_code == code
 
 
 @pytest.mark.parametrize(

@@ -20,7 +20,7 @@ from stressor.controller.capacity.trial import (
     open_request_log,
     plan_trial,
 )
-from stressor.controller.capacity.trial_limits import TRIES
+from stressor.controller.capacity.trial_limits import TRIES, compute_long_idle_check_s
 from stressor.controller.dependencies import skip_current_phase
 from stressor.controller.probe_grants import MAX_BASELINE_DELAY_S
 from stressor.controller.ramps.state import compute_probe_wait_s
@@ -90,7 +90,9 @@ def _reuse_check(state: RunState, phase: str) -> Decision:
 def _begin_check(state: RunState, phase: str, purpose: TrialPurpose, hold_s: float, at_s: float) -> Decision:
     running = plan_trial(state.plan, phase, purpose, hold_s)
     requests = open_request_log(state.plan, phase, at_s + _SWITCH_S)
-    state = replace(state, capacity=CapacityState(hold_s=hold_s, running=running, requests=requests))
+    has_stalled = purpose is TrialPurpose.IDLE_AFTER and state.capacity.has_search_stalled
+    capacity = CapacityState(hold_s=hold_s, running=running, requests=requests, has_search_stalled=has_stalled)
+    state = replace(state, capacity=capacity)
     return state, (
         fx.RecordDecision(phase, f"checking the idle cluster for {running.length_s:g} s", next_purpose=purpose),
     )
@@ -108,15 +110,23 @@ def _advance_trial(state: RunState, running: RunningTrial, at_s: float) -> Decis
     if trial.is_good:
         return replace(state, capacity=CapacityState(passed_idle=trials, idle_phase=running.phase)), (decision,)
     if len(trials) < TRIES:
-        # The pause keeps one stall from failing both tries.
-        requests = open_request_log(state.plan, running.phase, at_s + QUIET_S)
-        return replace(state, capacity=replace(state.capacity, trials=trials, requests=requests)), (decision,)
+        return _repeat_check(state, running, trials, at_s), (decision,)
     state = replace(state, capacity=CapacityState(idle_problem=trial.detail))
     if running.purpose is TrialPurpose.IDLE_AFTER:
         state, skipped = _withdraw_answer(state, at_s)
     else:
         state, skipped = _skip_search(state, trials, at_s)
     return state, (decision, *skipped)
+
+
+def _repeat_check(state: RunState, running: RunningTrial, trials: tuple[SearchTrial, ...], at_s: float) -> RunState:
+    capacity = state.capacity
+    if capacity.has_search_stalled and trials[-1].has_stall:
+        # The stalls recur, and without load. The confirmation may have fallen between them, as a short try would (I12).
+        running = replace(running, length_s=compute_long_idle_check_s(capacity.hold_s))
+    # The pause keeps one stall from failing both tries.
+    requests = open_request_log(state.plan, running.phase, at_s + QUIET_S)
+    return replace(state, capacity=replace(capacity, trials=trials, running=running, requests=requests))
 
 
 def _judge_if_over(state: RunState, running: RunningTrial, at_s: float) -> SearchTrial | None:

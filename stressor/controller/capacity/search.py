@@ -132,7 +132,8 @@ def _continue_search(
 def _end_search(state: RunState, ramp: Ramp, trial: SearchTrial, stop: RampStop) -> tuple[RunState, fx.RecordDecision]:
     spare = list_spare_steps(state)
     has_answer = stop.confirmed_level is not None
-    capacity = CapacityState(hold_s=state.capacity.hold_s, needs_idle_after=has_answer)
+    has_stalled = any(other.has_stall for other in state.capacity.trials)
+    capacity = CapacityState(hold_s=state.capacity.hold_s, needs_idle_after=has_answer, has_search_stalled=has_stalled)
     if stop.reason is RampStopReason.NOT_RECOVERED:
         capacity = replace(capacity, idle_problem=stop.detail)
     verdicts = state.verdicts if has_answer else (*state.verdicts[:-1], Verdict.UNKNOWN)

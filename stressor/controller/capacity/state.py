@@ -34,6 +34,7 @@ class CapacityState:
     `load_margin`: how it reported that it did harm. `probe_silence`: how the probe fell silent under that load.
     `early_end_s`: when its load was ended early. `last_miss_s`: when the API was last known to be unwell.
     `needs_idle_after`: a level is confirmed, but the idle cluster is not yet checked again.
+    `has_search_stalled`: the API stalled during that search.
     `passed_idle`: the trials of the check that the cluster passed since the last load, and `idle_phase` its phase.
     `idle_problem`: how the cluster was last found unwell without load.
     """
@@ -48,6 +49,7 @@ class CapacityState:
     early_end_s: float | None = None
     last_miss_s: float = -math.inf
     needs_idle_after: bool = False
+    has_search_stalled: bool = False
     passed_idle: tuple[SearchTrial, ...] = ()
     idle_phase: str = ""
     idle_problem: str = ""

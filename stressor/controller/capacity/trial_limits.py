@@ -35,6 +35,11 @@ def compute_trial_s(purpose: TrialPurpose, hold_s: float) -> float:
     return min(hold_s, max(_MIN_STEERING_S, float(round(share * hold_s))))
 
 
+def compute_long_idle_check_s(hold_s: float) -> float:
+    """Return 90 s: what a first try after a search leaves of the time that the run's deadline has for a check (I2)."""
+    return TRIES * compute_trial_s(TrialPurpose.IDLE_BEFORE, hold_s) - compute_trial_s(TrialPurpose.IDLE_AFTER, hold_s)
+
+
 def count_allowed_misses(purpose: TrialPurpose, requests: float, objective: Objective) -> int:
     """Return the misses that are allowed among `requests`: 0 to steer, 3 for the idle cluster and 2 to confirm."""
     miss_rate = 1 - objective.share
