@@ -14,7 +14,11 @@ from pathlib import Path
 from stressor.model import Host, Route, Transport
 
 _START_S = 10.0
-_PORTS = iter(random.sample(range(15_000, 30_000), 15_000))
+_WORKER = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+_WORKER_COUNT = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
+_OWN_PORTS = range(15_000 + _WORKER, 30_000, _WORKER_COUNT)
+"""No two parallel workers share a port. One would take that of a server which the other is about to restart."""
+_PORTS = iter(random.sample(_OWN_PORTS, len(_OWN_PORTS)))
 """Each port is handed out once. Random draws would repeat in 1 of 400 sets of nine."""
 
 
