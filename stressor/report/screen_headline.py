@@ -6,13 +6,17 @@ from dataclasses import replace
 from stressor.common.results import PhaseResult
 from stressor.errors import COMPLETED_CODES
 from stressor.model import Verdict
-from stressor.report.capacity import STOP_FINDING
 from stressor.report.headline import build_headline, describe_cause, describe_leader
 from stressor.report.headline_requests import describe_soaks
 from stressor.report.model import CapacityLine, Headline, Outcome, RunReport
 from stressor.report.operator_stop import describe_failed_phases
 from stressor.report.scorecard import list_all_phases
-from stressor.report.search.headline import describe_stopped_level, has_idle_problem, list_finding_caveats
+from stressor.report.search.headline import (
+    describe_stopped_level,
+    has_idle_problem,
+    is_explained_by_stop,
+    list_finding_caveats,
+)
 from stressor.report.search.text import get_search, list_answer_caveats
 
 
@@ -57,8 +61,7 @@ def _drop_stop_reason(phase: PhaseResult, run: str) -> PhaseResult:
 def _drop_stop_finding(line: CapacityLine, report: RunReport) -> CapacityLine:
     """The title says why this run was stopped, so the row of the stopped search does not."""
     for phase in report.phases:
-        stop_texts = [finding.text for finding in phase.findings if finding.code == STOP_FINDING]
-        if phase.phase == line.phase and line.evidence in stop_texts:
+        if phase.phase == line.phase and is_explained_by_stop(phase):
             return replace(line, evidence="")
     return line
 

@@ -13,6 +13,7 @@ from stressor.model import Verdict
 from stressor.objective.render import format_objective
 from stressor.report.capacity import (
     MAX_FIXES,
+    STOP_FINDING,
     build_capacity_line,
     format_amount,
     name_shared_resources,
@@ -175,6 +176,12 @@ def _get_throughput(phase: PhaseResult) -> float | None:
 def _find_reason(phase: PhaseResult) -> str:
     failures = [finding.text for finding in phase.findings if finding.severity is Verdict.FAIL]
     return next(iter((*failures, *phase.reasons)), phase.measured)
+
+
+def is_explained_by_stop(phase: PhaseResult) -> bool:
+    """Return whether the reason in the phase's line is the run's stop."""
+    codes = [finding.code for finding in phase.findings if finding.severity is Verdict.FAIL]
+    return codes[:1] == [STOP_FINDING]
 
 
 def _build_unmeasured_line(entry: UnmeasuredFact) -> CapacityLine:
