@@ -44,15 +44,15 @@ _SPELL_CHECKED_GROUPS = tuple(name for name in ROLES if name != "etcd")
 """Groups such as `etcd1` or `etcds` are common, and are not misspellings of `etcd`."""
 
 
-def build_inventory(path: Path, groups: InventoryGroups, extra_errors: Iterable[FileError] = ()) -> Inventory:
-    """Build the inventory from `groups`. Raises ConfigError with their errors, `extra_errors` and its own."""
-    return build_inventory_with_ssh_settings(path, groups, extra_errors)[0]
+def build_inventory(path: Path, groups: InventoryGroups) -> Inventory:
+    """Build the inventory from `groups`. Raises ConfigError with their errors and its own."""
+    return build_inventory_with_ssh_settings(path, groups)[0]
 
 
 def build_inventory_with_ssh_settings(
     path: Path, groups: InventoryGroups, extra_errors: Iterable[FileError] = ()
 ) -> tuple[Inventory, host_routes.InventorySshSettings]:
-    """Like `build_inventory`, but also return the settings from which its routes can be resolved."""
+    """Like `build_inventory`, but also raise `extra_errors`, and return the settings that its routes need."""
     builder = _InventoryBuilder(path, groups)
     errors = [*groups.errors, *extra_errors]
     cluster = builder.parse_cluster_variables(errors)

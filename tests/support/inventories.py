@@ -2,7 +2,7 @@
 
 from stressor.config.yaml_loader import read_yaml
 from stressor.inventory.parse import read_groups
-from stressor.inventory.schema import build_inventory, find_unread_variables
+from stressor.inventory.schema import build_inventory_with_ssh_settings, find_unread_variables
 
 
 def load_inventory(path):
@@ -10,4 +10,4 @@ def load_inventory(path):
 
     Names are not resolved, and `ansible_user` defaults to root.
     """
-    return build_inventory(path, read_groups(read_yaml(path)), find_unread_variables(path))
+    return build_inventory_with_ssh_settings(path, read_groups(read_yaml(path)), find_unread_variables(path))[0]
