@@ -292,11 +292,11 @@ class ApiKube(ReadOnlyKube):
         for namespace_manifest in manifests:
             if namespace_manifest.get("kind") == "Namespace":
                 name = parse.get_metadata(namespace_manifest)["name"]
-                self._wait_until_ready(f"{NAMESPACES_PATH}/{name}/serviceaccounts/default", lambda _: True, budget)
+                self._wait_for_controller(f"{NAMESPACES_PATH}/{name}/serviceaccounts/default", lambda _: True, budget)
         for manifest in manifests:
             # Until its status is filled in, a quota refuses every pod.
             if manifest.get("kind") == "ResourceQuota":
-                self._wait_until_ready(get_object_path(manifest), _is_quota_active, budget)
+                self._wait_for_controller(get_object_path(manifest), _is_quota_active, budget)
 
     def create_job(self, manifest: Mapping[str, object], *, deadline_s: float) -> JobFacts:
         budget = RequestBudget("create job", deadline_s)
@@ -422,16 +422,20 @@ class ApiKube(ReadOnlyKube):
 
     def release_lease(self, lease: Lease, *, deadline_s: float) -> None:
         budget = RequestBudget("release lock", deadline_s)
-        current, _ = self._fetch_lease(budget)
-        if current is None or (current.holder, current.run) != (lease.holder, lease.run):
-            return
-        options = {"preconditions": {"uid": current.uid, "resourceVersion": current.version}}
-        try:
-            self._request_json(KubeRequest("DELETE", _LEASE, {}, options), budget)
-        except KubeRefused as error:
-            # The lease was taken over or removed after the read, so there is nothing to release.
-            if error.status not in (CONFLICT, NOT_FOUND):
-                raise
+        while True:
+            current, _ = self._fetch_lease(budget)
+            if current is None or (current.holder, current.run) != (lease.holder, lease.run):
+                return
+            options = {"preconditions": {"uid": current.uid, "resourceVersion": current.version}}
+            try:
+                self._request_json(KubeRequest("DELETE", _LEASE, {}, options), budget)
+                return
+            except KubeRefused as error:
+                if error.status == NOT_FOUND:
+                    return
+                # Only another read tells a takeover from the holder's own last renewal, which would block the next run.
+                if error.status != CONFLICT or not budget.wait_for_next_poll():
+                    raise
 
     def _list_run_objects(self, path: str, run: str, budget: RequestBudget) -> list[dict[str, Any]]:
         return self._list_items(path, _format_run_selector(run), budget)
@@ -501,7 +505,7 @@ class ApiKube(ReadOnlyKube):
         except KubeRefused as error:
             raise KubeError(f"{budget.operation}: the object exists but cannot be read: {error}") from error
 
-    def _wait_until_ready(
+    def _wait_for_controller(
         self, path: str, is_ready: Callable[[Mapping[str, Any]], bool], budget: RequestBudget
     ) -> None:
         while True:
@@ -512,7 +516,10 @@ class ApiKube(ReadOnlyKube):
                 if error.status != NOT_FOUND:
                     raise
             if not budget.wait_for_next_poll():
-                raise KubeError(f"{budget.operation}: {path} not ready in {budget.deadline_s:g} s")
+                raise KubeError(
+                    f"{budget.operation}: {path} not ready in {budget.deadline_s:g} s. Check that "
+                    "kube-controller-manager runs, and try again. After an API outage, it may need a minute"
+                )
 
     def _fetch_lease(self, budget: RequestBudget) -> tuple[Lease | None, float]:
         """Return the lock, if any, and the API server's Unix time."""

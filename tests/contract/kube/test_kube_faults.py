@@ -185,7 +185,7 @@ def test_a_namespace_is_ready_when_pods_can_start_in_it(api: MemoryApi) -> None:
     )
     assert len([r for r in api.requests if "serviceaccounts" in r.path]) == 3
     api.inject_fault(ApiFault("GET", "serviceaccounts", status=404, times=99))
-    with pytest.raises(KubeError, match=r"not ready in 0\.3 s"):
+    with pytest.raises(KubeError, match=r"not ready in 0\.3 s\. Check that kube-controller-manager runs"):
         FakeKube(api).apply_namespace(
             build_namespace_manifests(run=RUN, namespace="m", jobs=1, host_path=False), deadline_s=0.3
         )
@@ -244,12 +244,32 @@ def test_losing_the_race_for_an_expired_lock_reports_the_winner(kube: FakeKube, 
     assert lease.holder == "carl"
 
 
-def test_release_ignores_a_conflict_but_not_other_errors(kube: FakeKube, api: MemoryApi) -> None:
+@pytest.mark.parametrize("next_holder", [None, "carl"])
+def test_release_that_loses_a_race_frees_only_its_own_lock(kube, api, next_holder):
+    class Overtaken(MemoryApi):
+        has_raced = False
+
+        def send(self, request, *, deadline_s):
+            if request.method == "DELETE" and not self.has_raced:
+                self.has_raced = True
+                api.unix_s += 60
+                if next_holder is None:
+                    kube.renew_lease(lease, expires_s=60, deadline_s=1.0)
+                else:
+                    acquire_lock(kube, next_holder, "r3")
+            return api.send(request, deadline_s=deadline_s)
+
     lease = acquire_lock(kube)
-    api.inject_fault(ApiFault("DELETE", "leases", status=409))
-    kube.release_lease(lease, deadline_s=1.0)
-    api.inject_fault(ApiFault("DELETE", "leases", status=403))
-    with pytest.raises(KubeRefused):
+    FakeKube(Overtaken()).release_lease(lease, deadline_s=5.0)
+    remaining = kube.read_lease(deadline_s=1.0)
+    assert (remaining and remaining.holder) == next_holder
+
+
+@pytest.mark.parametrize("status", [403, 409])
+def test_release_that_stays_refused_is_an_error(kube, api, status):
+    lease = acquire_lock(kube)
+    api.inject_fault(ApiFault("DELETE", "leases", status=status, times=99))
+    with pytest.raises(KubeError):
         kube.release_lease(lease, deadline_s=1.0)
 
 
