@@ -148,13 +148,18 @@ class LabHarness:
         return wait_for(try_once, 60.0, lambda: errors[-1])
 
     def _await_controllers(self) -> None:
-        """A new namespace gets its service account from one of them."""
+        """A run needs its namespace's service account and quota. Each controller's watch has its own back-off."""
         name = f"settled-{time.time_ns()}"
         namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}}
         self._kubectl_with_retry("apply", "-f", "-", stdin=json.dumps(namespace))
-        query = ("get", "serviceaccount", "default", "-n", name, "--ignore-not-found", "-o", "name")
+        metadata = {"name": "settled", "namespace": name}
+        quota = {"apiVersion": "v1", "kind": "ResourceQuota", "metadata": metadata, "spec": {"hard": {"pods": 1}}}
+        account_query = ("get", "serviceaccount", "default", "-n", name, "--ignore-not-found", "-o", "name")
+        quota_query = ("get", "resourcequota", "settled", "-n", name, "-o", "jsonpath={.status.hard}")
         try:
-            wait_for(lambda: self._kubectl_with_retry(*query) or None, 120.0, lambda: name)
+            self._kubectl_with_retry("apply", "-f", "-", stdin=json.dumps(quota))
+            wait_for(lambda: self._kubectl_with_retry(*account_query) or None, 120.0, lambda: name)
+            wait_for(lambda: self._kubectl_with_retry(*quota_query) or None, 120.0, lambda: name)
         finally:
             self._kubectl_with_retry("delete", "namespace", name, "--ignore-not-found", "--wait=false")
 
