@@ -99,7 +99,9 @@ def handle_dropped_start(state: RunState, event: ev.StartDropped) -> Decision:
     # Earlier steps may have been skipped, but none has reached its proof.
     never_started = state.proofs_since_s == 0.0 and event.created == 0
     state = replace(_record_dropped_start(state, event), started=not never_started)
-    return stop_run(state, event.at_s, StopReason.START_FAILED, f"load not started: {event.reason}")
+    # The end of such a run already says that nothing was started.
+    detail = event.reason if never_started else f"load not started: {event.reason}"
+    return stop_run(state, event.at_s, StopReason.START_FAILED, detail)
 
 
 def handle_lock_held(state: RunState, at_s: float, detail: str) -> Decision:
