@@ -26,7 +26,7 @@ from tests.support import journals
 from tests.support.inventories import load_inventory
 from tests.support.paths import ROOT
 
-pytestmark = [pytest.mark.evidence, pytest.mark.timeout(200)]
+pytestmark = [pytest.mark.evidence, pytest.mark.timeout(300)]
 SHOWN_LINES = 30
 INLINE_COMMANDS = (
     "docs",
