@@ -71,7 +71,7 @@ def _build_answers(report: RunReport, phases: Sequence[PhaseResult]) -> Headline
         title = _describe_phases(phases, report.verdict)
         lines = build_capacity_lines(phases)
         return Headline(outcome, title, (), lines, find_first_bottleneck(phases), select_fixes(phases))
-    measured = [phase for phase in phases if has_result(phase)]
+    measured = [phase for phase in phases if _has_result(phase)]
     bottleneck, fixes = _explain_breach(report)
     operator_stop = classify_operator_stop(report)
     title = _TITLES[outcome] if report.verified_unix_s is None else _VERIFIED_TITLE
@@ -138,7 +138,7 @@ def _describe_phases(phases: Sequence[PhaseResult], verdict: Verdict) -> str:
     return f"All {count} phases {state}" if count == len(phases) else f"{count} of {len(phases)} phases {state}"
 
 
-def has_result(phase: PhaseResult) -> bool:
+def _has_result(phase: PhaseResult) -> bool:
     """The phase that was stopped has a result only if it carried a lower level first."""
     if phase.verdict is Verdict.UNKNOWN:
         return False

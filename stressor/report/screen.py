@@ -27,7 +27,6 @@ from stressor.model import Verdict
 from stressor.objective.render import format_time
 from stressor.report.capacity import rank_fixes
 from stressor.report.excluded_nodes import describe_exclusions
-from stressor.report.headline import has_result
 from stressor.report.headline_requests import MAX_MISS_SENTENCES, describe_phase_misses, has_light_load
 from stressor.report.headline_text import (
     format_capacity,
@@ -306,7 +305,8 @@ def _render_fixes(headline: Headline, phases: Sequence[PhaseResult], next_comman
         lines.extend(render_fix(number, replace(fix, command="") if fix.command == next_command else fix))
     advisable = list_advisable_phases(phases)
     if headline.outcome is not Outcome.COMPLETED:
-        advisable = [phase for phase in advisable if has_result(phase)]
+        # As in the headline, a phase that was cut short without a verdict gives no advice.
+        advisable = [phase for phase in advisable if phase.verdict is not Verdict.UNKNOWN]
     if hidden := len(rank_fixes(advisable, headline.fixes)) - count:
         lines += format_row("" if count else "FIX", f"{hidden} more to fix not shown; {_SEE_DETAILS}")
     return lines
