@@ -108,7 +108,9 @@ class ClusterLock:
         """Release the Lease. If that fails, it expires on its own."""
         self._stopping.set()
         try:
-            self.kube.release_lease(self.lease, deadline_s=API_DEADLINE_S)
+            # A release leaves a Lease that is renewed meanwhile, and one last renewal may be in flight.
+            for _ in range(2):
+                self.kube.release_lease(self.lease, deadline_s=API_DEADLINE_S)
         except StressorError as error:
             self.note("lock", f"not released, expires in {EXPIRES_S} s: {error}")
 

@@ -422,20 +422,16 @@ class ApiKube(ReadOnlyKube):
 
     def release_lease(self, lease: Lease, *, deadline_s: float) -> None:
         budget = RequestBudget("release lock", deadline_s)
-        while True:
-            current, _ = self._fetch_lease(budget)
-            if current is None or (current.holder, current.run) != (lease.holder, lease.run):
-                return
-            options = {"preconditions": {"uid": current.uid, "resourceVersion": current.version}}
-            try:
-                self._request_json(KubeRequest("DELETE", _LEASE, {}, options), budget)
-                return
-            except KubeRefused as error:
-                if error.status == NOT_FOUND:
-                    return
-                # Only another read tells a takeover from the holder's own last renewal, which would block the next run.
-                if error.status != CONFLICT or not budget.wait_for_next_poll():
-                    raise
+        current, _ = self._fetch_lease(budget)
+        if current is None or (current.holder, current.run) != (lease.holder, lease.run):
+            return
+        options = {"preconditions": {"uid": current.uid, "resourceVersion": current.version}}
+        try:
+            self._request_json(KubeRequest("DELETE", _LEASE, {}, options), budget)
+        except KubeRefused as error:
+            # The lease was taken over or removed after the read, so there is nothing to release.
+            if error.status not in (CONFLICT, NOT_FOUND):
+                raise
 
     def _list_run_objects(self, path: str, run: str, budget: RequestBudget) -> list[dict[str, Any]]:
         return self._list_items(path, _format_run_selector(run), budget)

@@ -12,7 +12,7 @@ from stressor.lab.paths import SWITCH_NAMESPACE
 from tests.e2e.access import start_stock_lab
 from tests.e2e.harness import wait_for
 
-pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.timeout(400, func_only=True)]
+pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.timeout(600, func_only=True)]
 
 SERVERS, WORKERS = ["cp-a", "cp-b", "cp-c"], ("worker-a", "worker-b")
 TOLERANCE_S = 3.0

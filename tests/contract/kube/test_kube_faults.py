@@ -5,6 +5,7 @@ from functools import partial
 
 import pytest
 
+from stressor.cluster.lock import ClusterLock
 from stressor.errors import KubeError, LockHeld
 from stressor.kube.job import LoadRequirements, build_job_manifest, build_namespace_manifests
 from stressor.kube.model import KubeRefused, Lease, QuotaConflict
@@ -244,8 +245,17 @@ def test_losing_the_race_for_an_expired_lock_reports_the_winner(kube: FakeKube, 
     assert lease.holder == "carl"
 
 
+def test_release_ignores_a_conflict_but_not_other_errors(kube: FakeKube, api: MemoryApi) -> None:
+    lease = acquire_lock(kube)
+    api.inject_fault(ApiFault("DELETE", "leases", status=409))
+    kube.release_lease(lease, deadline_s=1.0)
+    api.inject_fault(ApiFault("DELETE", "leases", status=403))
+    with pytest.raises(KubeRefused):
+        kube.release_lease(lease, deadline_s=1.0)
+
+
 @pytest.mark.parametrize("next_holder", [None, "carl"])
-def test_release_that_loses_a_race_frees_only_its_own_lock(kube, api, next_holder):
+def test_run_whose_release_loses_a_race_frees_only_its_own_lock(kube, api, next_holder):
     class Overtaken(MemoryApi):
         has_raced = False
 
@@ -260,17 +270,9 @@ def test_release_that_loses_a_race_frees_only_its_own_lock(kube, api, next_holde
             return api.send(request, deadline_s=deadline_s)
 
     lease = acquire_lock(kube)
-    FakeKube(Overtaken()).release_lease(lease, deadline_s=5.0)
+    ClusterLock(FakeKube(Overtaken()), lease, print).release()
     remaining = kube.read_lease(deadline_s=1.0)
     assert (remaining and remaining.holder) == next_holder
-
-
-@pytest.mark.parametrize("status", [403, 409])
-def test_release_that_stays_refused_is_an_error(kube, api, status):
-    lease = acquire_lock(kube)
-    api.inject_fault(ApiFault("DELETE", "leases", status=status, times=99))
-    with pytest.raises(KubeError):
-        kube.release_lease(lease, deadline_s=1.0)
 
 
 def test_an_unknown_kind_is_never_created(kube: FakeKube) -> None:
