@@ -108,8 +108,8 @@ class ClusterLock:
         """Release the Lease. If that fails, it expires on its own."""
         self._stopping.set()
         try:
-            # A release leaves a Lease that is renewed meanwhile, and one last renewal may be in flight.
-            for _ in range(2):
+            if not self.kube.release_lease(self.lease, deadline_s=API_DEADLINE_S):
+                # One last renewal may have been in flight. No other can follow it.
                 self.kube.release_lease(self.lease, deadline_s=API_DEADLINE_S)
         except StressorError as error:
             self.note("lock", f"not released, expires in {EXPIRES_S} s: {error}")

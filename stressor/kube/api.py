@@ -420,18 +420,20 @@ class ApiKube(ReadOnlyKube):
         spec = {**resource["spec"], **renewal}
         return self._write_lease({**resource, "spec": spec}, current, budget)
 
-    def release_lease(self, lease: Lease, *, deadline_s: float) -> None:
+    def release_lease(self, lease: Lease, *, deadline_s: float) -> bool:
         budget = RequestBudget("release lock", deadline_s)
         current, _ = self._fetch_lease(budget)
         if current is None or (current.holder, current.run) != (lease.holder, lease.run):
-            return
+            return True
         options = {"preconditions": {"uid": current.uid, "resourceVersion": current.version}}
         try:
             self._request_json(KubeRequest("DELETE", _LEASE, {}, options), budget)
         except KubeRefused as error:
-            # The lease was taken over or removed after the read, so there is nothing to release.
-            if error.status not in (CONFLICT, NOT_FOUND):
+            if error.status == CONFLICT:
+                return False
+            if error.status != NOT_FOUND:
                 raise
+        return True
 
     def _list_run_objects(self, path: str, run: str, budget: RequestBudget) -> list[dict[str, Any]]:
         return self._list_items(path, _format_run_selector(run), budget)

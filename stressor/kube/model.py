@@ -645,8 +645,11 @@ class Kube(Protocol):
         """Extend the lock. Raises LockHeld if another run holds it, and KubeRefused (404) if it is gone."""
         ...
 
-    def release_lease(self, lease: Lease, *, deadline_s: float) -> None:
-        """Release the lock. Does nothing if it is gone or held by another run."""
+    def release_lease(self, lease: Lease, *, deadline_s: float) -> bool:
+        """Release the lock. Does nothing if it is gone or held by another run.
+
+        Return False if it was renewed or taken over during the call, which leaves it in place.
+        """
         ...
 
 

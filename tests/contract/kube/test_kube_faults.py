@@ -275,6 +275,19 @@ def test_run_whose_release_loses_a_race_frees_only_its_own_lock(kube, api, next_
     assert (remaining and remaining.holder) == next_holder
 
 
+def test_run_that_released_its_lock_does_not_warn_if_the_api_fails_afterwards(kube, api):
+    class FailsAfterDelete(MemoryApi):
+        def send(self, request, *, deadline_s):
+            response = api.send(request, deadline_s=deadline_s)
+            if request.method == "DELETE":
+                api.inject_fault(ApiFault("GET", "leases", status=403))
+            return response
+
+    notes = []
+    ClusterLock(FakeKube(FailsAfterDelete()), acquire_lock(kube), lambda *note: notes.append(note)).release()
+    assert notes == []
+
+
 def test_an_unknown_kind_is_never_created(kube: FakeKube) -> None:
     with pytest.raises(ValueError, match="unsupported kind"):
         kube.create_job({"kind": "Deployment", "metadata": {"name": "x"}}, deadline_s=1.0)
