@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from stressor.common.request_results import RequestType
-from stressor.common.results import Capacity, PhaseResult
+from stressor.common.results import Capacity, Finding, PhaseResult
 from stressor.common.search_results import SearchSummary, TrialOutcome, TrialPurpose
 from stressor.common.text import format_name_list
 from stressor.common.units import format_duration, format_number
@@ -173,15 +173,20 @@ def _get_throughput(phase: PhaseResult) -> float | None:
     return phase.capacity.carried
 
 
+def _find_first_failure(phase: PhaseResult) -> Finding | None:
+    return next((finding for finding in phase.findings if finding.severity is Verdict.FAIL), None)
+
+
 def _find_reason(phase: PhaseResult) -> str:
-    failures = [finding.text for finding in phase.findings if finding.severity is Verdict.FAIL]
-    return next(iter((*failures, *phase.reasons)), phase.measured)
+    if failure := _find_first_failure(phase):
+        return failure.text
+    return next(iter(phase.reasons), phase.measured)
 
 
 def is_explained_by_stop(phase: PhaseResult) -> bool:
     """Return whether the reason in the phase's line is the run's stop."""
-    codes = [finding.code for finding in phase.findings if finding.severity is Verdict.FAIL]
-    return codes[:1] == [STOP_FINDING]
+    failure = _find_first_failure(phase)
+    return failure is not None and failure.code == STOP_FINDING
 
 
 def _build_unmeasured_line(entry: UnmeasuredFact) -> CapacityLine:
