@@ -233,6 +233,7 @@ def test_a_dropped_start_is_a_refusal_only_if_no_job_ever_existed(index: int, cr
         scenario.report_created().report_load_seen().report_finished().report_proofs().run_healthy(2.5)
     scenario.send_events(ev.StartDropped(scenario.at_s, index, "late", created))
     assert (scenario.exit_code, scenario.is_at(Stage.ABORTING)) == (code, code is None)
+    assert scenario.state.stop.detail == ("load not started: late" if code is None else "late")
 
 
 def test_complaint_25_ctrl_c_ends_every_wait_at_once() -> None:
