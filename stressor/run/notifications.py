@@ -10,6 +10,7 @@ from stressor.model import Verdict
 from stressor.notify.messages import Notification, NotificationEvent
 from stressor.report.model import RecoveryFact
 from stressor.report.request_lines import describe_phase_misses, has_failed_with_misses
+from stressor.report.search.headline import find_first_cause
 
 MAX_SUMMARY_LINES = 8
 _URL_CREDENTIALS = re.compile(r"(?<=://)[^\s/]+@")
@@ -42,9 +43,7 @@ def describe_phase_causes(phases: Sequence[PhaseResult]) -> list[str]:
     lines = []
     for phase in sorted(phases, key=lambda phase: phase.verdict is not Verdict.FAIL):
         if phase.verdict is not Verdict.PASS:
-            failures = [finding.text for finding in phase.findings if finding.severity is Verdict.FAIL]
-            causes = (*failures, *phase.reasons, phase.measured)
-            lines.append(f"{phase.phase}: {phase.verdict}: {causes[0]}")
+            lines.append(f"{phase.phase}: {phase.verdict}: {find_first_cause(phase)}")
     return lines
 
 

@@ -131,7 +131,7 @@ def _build_answer_line(phase: PhaseResult) -> CapacityLine:
     if capacity.carried is not None:
         unconfirmed = f"{format_amount(capacity.carried, capacity.unit)} held {search.confirmed_s:.0f} s"
     detail = "; ".join(filter(None, (_describe_syncs(phase), unconfirmed)))
-    return CapacityLine(phase.phase, capacity.resource, phase.verdict, "no answer", detail, _find_reason(phase))
+    return CapacityLine(phase.phase, capacity.resource, phase.verdict, "no answer", detail, find_first_cause(phase))
 
 
 def list_finding_caveats(phase: PhaseResult) -> list[str]:
@@ -177,7 +177,8 @@ def _find_first_failure(phase: PhaseResult) -> Finding | None:
     return next((finding for finding in phase.findings if finding.severity is Verdict.FAIL), None)
 
 
-def _find_reason(phase: PhaseResult) -> str:
+def find_first_cause(phase: PhaseResult) -> str:
+    """Return why the phase did not pass, for the summary and for notifications."""
     if failure := _find_first_failure(phase):
         return failure.text
     return next(iter(phase.reasons), phase.measured)
@@ -282,7 +283,7 @@ def _select_fixes(headline: Headline, phases: Sequence[PhaseResult]) -> tuple[Fi
     shown_problems = set()
     for phase in advisable:
         if phase.verdict is not Verdict.PASS and not _get_throughput(phase):
-            shown_problems.add(_find_reason(phase))
+            shown_problems.add(find_first_cause(phase))
         shown_problems.update(f.text for f in phase.findings if f.code in (LOWER_CEILING_CODE, NO_ANSWER_CODE))
     fixes = []
     for fix in select_fixes(advisable, breach_fixes):
