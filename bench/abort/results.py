@@ -51,8 +51,9 @@ def save_speed_row(path: Path, row: SpeedRow, comparisons: list[Comparison]) -> 
 
 def save_client(path: Path, count: int, client: BenchClient, trials: list[Document]) -> None:
     document = read_results(path)
-    # Other parts leave it alone: they may run on another machine, and without the other tools.
-    document["machine"] = describe_machine()
+    # Only this part needs the other tools. The CPU stays: older results rely on it, and each new stamp has its own.
+    machine = describe_machine()
+    document.setdefault("machine", machine)["programs"] = machine["programs"]
     size = document["sizes"].setdefault(str(count), {})
     size[client.name] = {"kind": str(client.kind), "note": client.note, "made": make_stamp(), "trials": trials}
     _write_results(path, document)

@@ -18,16 +18,17 @@ def render(document: Document) -> str:
     """Render the time until the load is gone, for each client by host count and by fault."""
     columns: dict[str, dict[str, Trials]] = {}
     kinds = {}
-    commits = set()
+    columns_by_commit: dict[str, list[str]] = {}
     for count in _SHOWN_SIZES:
         clients = document["sizes"].get(count, {})
         columns[count] = {name: client["trials"] for name, client in clients.items()}
         kinds |= {name: client["kind"] for name, client in clients.items()}
-        commits |= {client["made"]["revision"] for client in clients.values()}
+        for commit in {client["made"]["revision"] for client in clients.values()}:
+            columns_by_commit.setdefault(commit, []).append(count)
     for name, label in _SCENARIO_LABELS.items():
         if scenario := document["scenarios"].get(name):
             columns[label] = scenario.get("clients", {})
-            commits.add(scenario["made"]["revision"])
+            columns_by_commit.setdefault(scenario["made"]["revision"], []).append(label)
     # The guard lifts fio's limit, so this is its equal in that scenario.
     kinds["floor, limit lifted"] = "floor"
 
@@ -41,8 +42,8 @@ def render(document: Document) -> str:
         if name == COLD_ABORT:
             rows.append(_format_client("until verified", trials_by_column, "proven"))
     table = _format_table(("Client, by hosts", *columns), rows)
-    commit_list = ", ".join(f"`{commit}`" for commit in sorted(commits))
-    return f"{table}\n\nCommit: {commit_list}.\n"
+    commits = [f"`{commit}` ({', '.join(labels)})" for commit, labels in sorted(columns_by_commit.items())]
+    return f"{table}\n\nCommit by column: {'; '.join(commits)}.\n"
 
 
 def format_target(target: TargetResult) -> str:

@@ -28,7 +28,10 @@ def render_machine(results: Sequence[Document], abort: Document, changepoint: Do
         listed = ", ".join(f"`{name}`" for name in sorted(names))
         yield f"The machine of {listed}: {description}."
 
-    stamps = [row["made"] for row in abort.get("speed", {}).values()]
+    measurements = [*abort.get("speed", {}).values(), *abort["scenarios"].values()]
+    for clients in abort["sizes"].values():
+        measurements.extend(clients.values())
+    stamps = [measurement["made"] for measurement in measurements]
     for revision, other_cpu in sorted({(stamp["revision"], stamp.get("cpu", cpu)) for stamp in stamps}):
         if other_cpu != cpu:
             yield f"The CPU of `bench-abort` at `{revision}`: {other_cpu}."

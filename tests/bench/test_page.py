@@ -7,6 +7,7 @@ import pytest
 
 from bench.abort import results
 from bench.abort.judge import compute_worst_ms
+from bench.abort.roster import CLIENTS
 from bench.abort.speed_targets import SpeedRow
 from bench.abort.table import render
 from bench.section import read_section, replace_section
@@ -71,6 +72,19 @@ def test_the_abort_latency_is_quoted_as_recorded():
     record = json.loads((results.ROOT / "docs/evidence/abort-latency.json").read_text())
     median_s = record["figures"]["median_s"]
     assert f"{median_s:.1f} s from a breach" in (results.ROOT / "README.md").read_text()
+
+
+def test_column_from_another_machine_names_its_own_commit_and_cpu(document, tmp_path, monkeypatch):
+    path = tmp_path / "results.json"
+    path.write_text(json.dumps(document))
+    monkeypatch.setattr(results, "describe_machine", lambda: {"cpu": "Other", "programs": {"ssh": "10"}})
+    monkeypatch.setattr(results, "_read_revision", lambda: "abc1234")
+    client = CLIENTS[0]
+    results.save_client(path, 16, client, document["sizes"]["16"][client.name]["trials"])
+    saved = results.read_results(path)
+    assert saved["machine"] == {**document["machine"], "programs": {"ssh": "10"}}
+    assert "`abc1234` (16)" in render(saved)
+    assert "The CPU of `bench-abort` at `abc1234`: Other." in render_machine([{"machine": "a"}], saved, saved)
 
 
 def test_speed_row_from_another_machine_does_not_relabel_the_other_results(document, tmp_path, monkeypatch):

@@ -182,7 +182,7 @@ def test_benchmark_without_results_meets_no_target():
 def test_result_from_another_machine_is_named():
     recorded = [{"evidence": name, "machine": "2 cores, Linux 6"} for name in ("abort", "knee")]
     recorded.append({"evidence": "soak", "machine": "8 cores, Linux 7"})
-    benchmark = {"machine": {"cores": 4, "cpu": "EPYC", "kernel": "6"}}
+    benchmark = {"machine": {"cores": 4, "cpu": "EPYC", "kernel": "6"}, "sizes": {}, "scenarios": {}}
     assert list(render_machine(recorded, benchmark, benchmark)) == [
         "The machine: 2 cores, Linux 6.",
         "The machine of `soak`: 8 cores, Linux 7.",
