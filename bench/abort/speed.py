@@ -21,7 +21,7 @@ from stressor.guard.script import GuardShell
 SHELLS = (GuardShell.BASH, GuardShell.BUSYBOX)
 ARMED_KILL, WARM_SSH = ARMED[0], "ssh, ControlMaster"
 FEW_PROCESSES, STEADY_PROCESSES, MANY_PROCESSES, MANY_MOUNTS = 500, 2000, 5000, 2000
-TRIALS_BY_HOST_COUNT = {3: 7, 64: 3, 200: 1}
+TRIALS_BY_HOST_COUNT = {3: 7, 64: 3, 200: 3}
 
 Trial = Callable[[], float]
 """Returns milliseconds. Raises RuntimeError or OSError if it fails."""
