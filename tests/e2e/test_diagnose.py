@@ -11,7 +11,6 @@ from tests.support.paths import ROOT
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 
-@pytest.mark.ci
 def test_kubeadm_members_are_healthy_and_fully_identified(bed: LabHarness) -> None:
     done = bed.stressor("diagnose", "--cluster", bed.inventory.cluster, "-o", "json")
     document = json.loads(done.stdout)

@@ -148,7 +148,6 @@ def run_kinds(user, kinds):
     return result, report
 
 
-@pytest.mark.ci
 def test_disk_soak_and_paced_pods_run_to_their_end(user):
     """The soak includes disk and API load. Steps this short may be inconclusive, but must not fail on a healthy lab."""
     result, report = run_kinds(user, ["soak_disk", "pods_held", "pod_rate"])

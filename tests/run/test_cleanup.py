@@ -24,7 +24,7 @@ from tests.contract.kube.conftest import serve
 from tests.support.child_process import run_isolated
 from tests.support.fake_kube import FakeKube, MemoryApi
 
-pytestmark = [pytest.mark.slow, pytest.mark.ci]
+pytestmark = pytest.mark.slow
 HEAD = ["schema_version", "verdict", "exit_code", "next_command"]
 UNREACHABLE_HOST = Host("node1", (Route("127.0.0.1", 1),))
 ENDED_JOURNAL = Path(__file__).parents[1] / "compat/df6fafe/state/runs/rc4e96a/journal.jsonl.gz"
@@ -80,6 +80,7 @@ def cleanup_env(tmp_path: Path) -> Iterator[CleanupEnv]:
     server.server_close()
 
 
+@pytest.mark.ci
 def test_clean_run_exits_0_and_is_closed(cleanup_env: CleanupEnv) -> None:
     cleanup_env.record_run()
     done = cleanup_env.run_stressor("cleanup", "--run", "r1")
@@ -133,6 +134,7 @@ def test_dry_run_lists_objects_without_deleting(cleanup_env: CleanupEnv) -> None
     assert lifeline.read_lifeline(lifeline.get_lifeline_path(cleanup_env.state, "c")).open_runs
 
 
+@pytest.mark.ci
 def test_complaint_24_leftovers_of_a_dead_run_are_removed(cleanup_env: CleanupEnv) -> None:
     """Only the entry that the run wrote before its first Job remains."""
     cleanup_env.record_run()
@@ -155,6 +157,7 @@ def test_json_reports_pass_when_nothing_is_left(cleanup_env: CleanupEnv) -> None
     assert (document["cluster"], document["run"], document["objects_deleted"]) == ("c", "r1", 0)
 
 
+@pytest.mark.ci
 def test_json_reports_fail_for_unproven_host(cleanup_env: CleanupEnv) -> None:
     cleanup_env.record_run("node1", "lost")
     done = cleanup_env.run_stressor("cleanup", "--run", "r1", "-o", "json")
@@ -181,6 +184,7 @@ def test_cleanup_started_by_the_run_keeps_the_lock(cleanup_env: CleanupEnv) -> N
     assert kube.read_lease(deadline_s=5.0) is None
 
 
+@pytest.mark.ci
 def test_i11_lock_stays_while_a_host_is_not_proven(cleanup_env: CleanupEnv) -> None:
     cleanup_env.record_run("node1")
     kube = ApiKube(cleanup_env.api)
@@ -189,6 +193,7 @@ def test_i11_lock_stays_while_a_host_is_not_proven(cleanup_env: CleanupEnv) -> N
     assert kube.read_lease(deadline_s=5.0) is not None
 
 
+@pytest.mark.ci
 def test_complaint_11_run_stays_open_while_load_may_be_alive(cleanup_env: CleanupEnv) -> None:
     cleanup_env.record_run("node1")
     for args in (("abort", "--budget", "1"), ("cleanup",)):

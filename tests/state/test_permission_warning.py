@@ -51,7 +51,6 @@ def test_abort_checks_file_path_not_stored_cluster_name(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("mode", [0o600, 0o400])
 @pytest.mark.slow
-@pytest.mark.ci
 def test_a_private_file_gets_no_warning(tmp_path: Path, mode: int) -> None:
     lifeline.write_lifeline(tmp_path, Lifeline("c", 1.0, ())).chmod(mode)
     assert "WARNING" not in _run_stressor("abort", "--budget", "1", state=tmp_path).stdout
@@ -59,7 +58,6 @@ def test_a_private_file_gets_no_warning(tmp_path: Path, mode: int) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.ci
 def test_run_warns_with_the_path_on_stderr(tmp_path: Path) -> None:
     path = lifeline.write_lifeline(tmp_path, Lifeline("c", 1.0, ()))
     path.chmod(0o660)

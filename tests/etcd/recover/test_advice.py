@@ -134,7 +134,6 @@ def assert_not_refused(text, facts, options):
 
 
 @pytest.mark.slow
-@pytest.mark.ci
 @settings(max_examples=500, deadline=None)
 @given(clusters(), st.booleans())
 def test_suggested_command_never_refuses_the_same_facts(facts, yes):
