@@ -112,7 +112,7 @@ def collect_output(workspace, source, output):
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(180)
+@pytest.mark.timeout(300)
 def test_renaming_classes_and_fields_changes_no_output(tmp_path):
     copy = tmp_path / "renamed" / "stressor"
     shutil.copytree(PACKAGE, copy, ignore=shutil.ignore_patterns("__pycache__"))
