@@ -50,6 +50,11 @@ def get_profiles_root(state: Path, cluster: str) -> Path:
     return state / "profiles" / quote(cluster, safe="")
 
 
+def get_run_profiles_dir(journal: Path, phase: str) -> Path:
+    """Return the directory of the collection that a run recorded by itself. It is archived with the journal."""
+    return journal.parent / "profiles" / quote(phase, safe="")
+
+
 def store_collection(root: Path, collection: ProfileCollection, profiles: Mapping[str, bytes]) -> Path:
     """Write a collection atomically into a new directory under `root`. Raises ConfigError."""
     path = root / format_stamp(collection.started_unix_s)
