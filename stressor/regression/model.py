@@ -42,7 +42,7 @@ class MetricSeries:
     continue: the position of the first run that did not. `end_reason` says why, unless the series' host has left. An
     ended series whose name is in use again gets another name, and keeps its former one as its `family`.
     The answers of a capacity search have each run's range in `ranges`. `has_precision` is false for a file's series
-    whose precision neither a column nor an option gives.
+    whose precision neither a column nor an option gives. `phase` and `measurement` are empty for a file's series.
     """
 
     values: tuple[float | None, ...]
@@ -57,6 +57,8 @@ class MetricSeries:
     end_reason: str = ""
     ranges: tuple[AnswerRange | None, ...] = ()
     has_precision: bool = True
+    phase: str = ""
+    measurement: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,6 +17,7 @@ from stressor.errors import ConfigError, HistoryError
 from stressor.history import store as history_store
 from stressor.history.compare import RunDiff, diff_runs
 from stressor.history.conditions import ComparableRuns, select_comparable_runs, select_last_comparable_runs
+from stressor.history.deciding import is_deciding
 from stressor.history.model import CAPACITY_PREFIX, HistoryMetric, StoredPhase, StoredRun
 from stressor.history.search_answers import REPEAT_SPREAD, get_search_conditions, is_search_answer
 from stressor.history.store import EMPTY_COLUMN_CACHE, ColumnCache, HistoryStore, StoredSeries
@@ -94,7 +95,7 @@ def read_suite_history(
 
     A metric's direction comes from its name, and its precision from its uncertainty, but at least MIN_CHANGE_RATIO of
     its level. `defaults` apply otherwise. Runs that measured a phase in another way than `last` have no value.
-    A coarse metric that a finer one replaces is left out, unless it is `requested`.
+    A metric that is only context is left out, unless it is `requested`.
     """
     runs, all_series, column_cache = store.read_suite(last, cached)
     full_run = store.get_run(last.run)
@@ -134,7 +135,7 @@ def read_suite_history(
         if runs_of_phase.difference and len(runs_of_phase.positions) < MIN_DATA_POINTS:
             new_series[metric.phase] = runs_of_phase.difference
     kinds = {name: phase.kind for name, phase in phases.items()}
-    for name in set(_list_replaced_metrics(metrics, kinds, len(runs) - 1)).difference(requested):
+    for name in set(_list_context_metrics(metrics | learning, kinds, len(runs) - 1)).difference(requested):
         metrics.pop(name, None)
         learning.pop(name, None)
     lost = tuple(name for name in lost_baselines if name in learning or name in metrics)
@@ -185,8 +186,8 @@ def _read_earlier_series(
             for name, (metric, series) in zip(_build_metric_names(tuple(kept)), kept.items(), strict=True):
                 if _count_values(series.values) >= MIN_DATA_POINTS:
                     earlier[name] = _end_series(_build_series(metric, kind, series, runs, nodes, defaults), reason)
-            replaced = _list_replaced_metrics(earlier, {phase_name: kind}, last)
-            yield from ((name, series) for name, series in earlier.items() if name not in replaced)
+            context = _list_context_metrics(earlier, {phase_name: kind}, last)
+            yield from ((name, series) for name, series in earlier.items() if name not in context)
 
 
 def _drop_superseded_series(
@@ -255,13 +256,14 @@ def _build_series(
     nodes: tuple[tuple[str, ...], ...],
     defaults: DetectionRules,
 ) -> MetricSeries:
+    built = MetricSeries(series.values, defaults, nodes=nodes, phase=metric.phase, measurement=metric.name)
     if not is_search_answer(metric.source):
-        return MetricSeries(series.values, _derive_rules(metric.name, kind, series, defaults), nodes=nodes)
+        return replace(built, rules=_derive_rules(metric.name, kind, series, defaults))
     ranges = []
     for run, value in zip(runs, series.values, strict=True):
         search = get_search_conditions(run, metric.phase)
         ranges.append(None if search is None or value is None else search.answer_range)
-    return MetricSeries(series.values, _derive_search_rules(series, defaults), nodes=nodes, ranges=tuple(ranges))
+    return replace(built, rules=_derive_search_rules(series, defaults), ranges=tuple(ranges))
 
 
 def _end_series(series: MetricSeries, reason: str) -> MetricSeries:
@@ -321,15 +323,19 @@ def _describe_lost_baseline(
     return ""
 
 
-def _list_replaced_metrics(metrics: Mapping[str, MetricSeries], kinds: Mapping[str, str], run: int) -> list[str]:
-    """List the coarse metrics whose replacement has a baseline and a value at position `run`. `kinds` are by phase."""
-    measured = {name for name, series in metrics.items() if series.values[run] is not None}
+def _list_context_metrics(metrics: Mapping[str, MetricSeries], kinds: Mapping[str, str], run: int) -> list[str]:
+    """List the metrics that do not decide. `kinds` are by phase.
+
+    One metric replaces another only if it has a baseline, and a value at position `run`.
+    """
+    measured: dict[str, set[str]] = {phase: set() for phase in kinds}
+    for series in metrics.values():
+        if series.values[run] is not None and _count_values(series.values) >= MIN_DATA_POINTS:
+            measured[series.phase].add(series.measurement)
     return [
-        f"{phase}/{coarse}"
-        for phase, kind in kinds.items()
-        if (workload := WORKLOADS_BY_KIND.get(kind))
-        for coarse, fine in workload.replaced_measurements.items()
-        if f"{phase}/{fine}" in measured
+        name
+        for name, series in metrics.items()
+        if not is_deciding(kinds[series.phase], series.measurement, measured[series.phase])
     ]
 
 

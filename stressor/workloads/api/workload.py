@@ -5,6 +5,10 @@ from stressor.stats.changepoint import WorseDirection
 from stressor.workloads.api import analysis, planning, search, spec
 from stressor.workloads.base.workload import Workload
 
+_PROBE_MEDIAN = r"(at .+|first level): probe_\w+_p50_s"
+_CLIENT_MEDIANS = "client_(create|list)_p50_s"
+"""These decide only without the probe, whose requests are the same every night."""
+
 # It needs no storage isolation: writes go through etcd, and no faster than it accepts them.
 WORKLOAD = Workload(
     kind=spec.KIND,
@@ -27,4 +31,11 @@ WORKLOAD = Workload(
     param_advice={"api-load-generator-limit": ("clients", 1.5)},
     needs_verb_latencies=True,
     worse_directions={"requests_made_count": WorseDirection.LOWER},
+    deciding_measurements=(
+        _PROBE_MEDIAN,
+        _CLIENT_MEDIANS,
+        "knee_per_s",
+        "(.+: )?(apiserver|etcd)_cpu_per_request_s",
+    ),
+    replaced_measurements={_CLIENT_MEDIANS: _PROBE_MEDIAN},
 )

@@ -34,4 +34,5 @@ WORKLOAD = Workload(
     evaluate=analysis.evaluate_phase,
     gains_from_time=True,
     param_advice={"api-load-generator-limit": ("pods", 2.0), "api-distributed-saturated": ("connections", 2.0)},
+    deciding_measurements=("requests_answered_per_s", "client_(read|write)_p50_s"),
 )

@@ -1,5 +1,6 @@
 """The definition of a workload kind: everything that plan, run, report and regression detection know about it."""
 
+import re
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 
@@ -125,6 +126,9 @@ class Workload:
     """By finding code: the parameter that the report's command changes, and the factor to change it by."""
 
     # History and regression detection
+    deciding_measurements: tuple[str, ...] = ()
+    """Regular expressions for the whole names of the few measurements that can be a regression. The others are
+    context. A capacity always decides, and need not be listed."""
     worse_directions: Mapping[str, WorseDirection] = field(default_factory=dict)
     """By a regular expression for the end of a measurement's name. Needed only where the unit misleads."""
     tools: tuple[str, ...] = ()
@@ -132,13 +136,21 @@ class Workload:
     spread_measurements: tuple[str, ...] = ()
     """Measurements whose interval is the spread across hosts, not an uncertainty."""
     replaced_measurements: Mapping[str, str] = field(default_factory=dict)
-    """Coarse measurements that are stored, but not evaluated while the finer one that each maps to is."""
+    """Deciding measurements that are context while the steadier one that each maps to is measured. Both are regular
+    expressions for a whole name."""
     merges_steps: bool = False
     """Whether measurements do not name their step: if one step is invalid, another's would take its place."""
 
     def has_etcd_writes(self, params: Params) -> bool:
         """Return whether a step with these parameters writes to the cluster's etcd on purpose."""
         return self.writes_to_etcd or self.get_requirements(params).writes_api
+
+    def is_deciding(self, name: str, measured: Collection[str] = ()) -> bool:
+        """Return whether a measurement can be a regression. `measured` names the phase's others that have a value."""
+        for coarse, fine in self.replaced_measurements.items():
+            if re.fullmatch(coarse, name) and any(re.fullmatch(fine, other) for other in measured):
+                return False
+        return any(re.fullmatch(pattern, name) for pattern in self.deciding_measurements)
 
     @property
     def is_soak(self) -> bool:

@@ -21,4 +21,5 @@ WORKLOAD = Workload(
     describe_step=planning.describe_etcd_writes,
     evaluate=analysis.evaluate_control_plane_phase,
     worse_directions={r"etcd_db_\w+_bytes": WorseDirection.HIGHER},
+    deciding_measurements=("etcd_writes_per_s", "etcd_write_stddev_s", "apiserver_write_p50_s"),
 )

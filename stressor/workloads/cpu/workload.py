@@ -26,4 +26,10 @@ WORKLOAD = Workload(
     gains_from_time=True,
     evaluates_api_recovery=analysis.is_ramp,
     needs_verb_latencies=True,
+    deciding_measurements=(
+        r"(at .+|first level): (probe_\w+|apiserver_readyz)_p50_s",
+        "knee_cores",
+        r"load_on_\w+_p50_s",
+        r"(leader|follower|spread)_against_\w+_ratio",
+    ),
 )

@@ -35,11 +35,6 @@ _SOURCES = {
     "sandbox": "API and node stamps of 1 s",
     "container": "node stamps of 1 s",
 }
-REPLACED_MEASUREMENTS = {
-    **{f"{stage}_{share}_s": "startup_mean_s" for stage in _SOURCES for share in QUANTILES},
-    "node_pods_per_s": "startup_mean_s",
-}
-"""Timestamps jump by a whole second when an event crosses a second's boundary, which looks like a change."""
 COMPONENTS = {"scheduler": "the scheduler", "kubelet": "kubelet, runtime and network"}
 ADVICE = {
     "scheduler": "check the scheduler's log, and measure etcd writes with a control-plane phase",

@@ -2,7 +2,10 @@
 
 from stressor.controller.traits import KindTraits, LoadOrigin
 from stressor.workloads.base.workload import Workload
-from stressor.workloads.density import analysis, burst, spec
+from stressor.workloads.density import analysis, spec
+
+_FROM_TIMESTAMPS = "(scheduler|kubelet)_p50_s"
+"""These decide only without a watch: a timestamp jumps by a whole second, which looks like a change."""
 
 WORKLOAD = Workload(
     kind=spec.KIND,
@@ -22,6 +25,7 @@ WORKLOAD = Workload(
     evaluate=analysis.evaluate_density_phase,
     measures_pod_startup=True,
     spread_measurements=("node_pods_per_s",),
-    replaced_measurements=burst.REPLACED_MEASUREMENTS,
+    deciding_measurements=("startup_mean_s", "apiserver_(read|write)_p50_s", _FROM_TIMESTAMPS),
+    replaced_measurements={_FROM_TIMESTAMPS: "startup_mean_s"},
     merges_steps=True,
 )

@@ -22,4 +22,5 @@ WORKLOAD = Workload(
     find_evidence_gaps=planning.find_evidence_gaps,
     evaluate=analysis.evaluate_disk_phase,
     merges_steps=True,
+    deciding_measurements=(".+_(iops|p50_s|p99_s)", "fsyncs_per_s"),
 )

@@ -30,4 +30,8 @@ WORKLOAD = Workload(
         "held_s|written_bytes": WorseDirection.EITHER,
         r"available_\w+_bytes": WorseDirection.LOWER,
     },
+    deciding_measurements=(
+        r"(?!baseline|quiet).+: (probe_\w+|apiserver_readyz)_p50_s",
+        ".+: (oom_kills_count|evictions_count|available_held_bytes)",
+    ),
 )

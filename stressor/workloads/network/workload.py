@@ -23,4 +23,5 @@ WORKLOAD = Workload(
     evaluate=capacity.evaluate_phase,
     # Pod throughput relative to the host's.
     worse_directions={r"pod_of_host_\w+_ratio": WorseDirection.LOWER},
+    deciding_measurements=(r"\w+_received_bps", r"pod_\w+_lost_ratio", r"pod_of_host_\w+_ratio"),
 )

@@ -1,6 +1,7 @@
 """The definition of the `pod_rate` workload."""
 
 from stressor.controller.traits import KindTraits, LoadOrigin
+from stressor.stats.changepoint import WorseDirection
 from stressor.workloads.base import paced_pods
 from stressor.workloads.base.search_spec import SearchSpec
 from stressor.workloads.base.workload import Workload
@@ -37,4 +38,11 @@ WORKLOAD = Workload(
     validate_plan=spec.validate_plan,
     describe_step=spec.describe_step,
     evaluate=analysis.evaluate_pod_rate_phase,
+    deciding_measurements=(
+        "pod_starts_per_s",
+        "startup_mean_s",
+        "(kubelet|runtime)_cpu_per_start_s",
+        "(kubelet|runtime)_memory_bytes",
+    ),
+    worse_directions={"memory_bytes": WorseDirection.HIGHER},
 )

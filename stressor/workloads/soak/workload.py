@@ -25,4 +25,5 @@ WORKLOAD = Workload(
     param_advice={"soak-requests-failed": ("requests_per_s", 0.5), "soak-throughput-low": ("network_mbps", 0.5)},
     evaluates_api_recovery=lambda phase: True,
     worse_directions={"resident_bytes": WorseDirection.HIGHER},
+    deciding_measurements=(r"last third: \w+_s", r"\w+_drift_ratio", r"\w+_resident_bytes"),
 )
