@@ -129,7 +129,8 @@ def read_directory_release(directory: Path, version: str) -> str:
     return release
 
 
-def _download_release(paths: LabPaths, pin: CondaPin, progress: Callable[[str], None]) -> None:
+def download_release(paths: LabPaths, pin: CondaPin, progress: Callable[[str], None]) -> None:
+    """Put conda-forge's build of a release into the cache. Raises LabError."""
     client = conda.find_client()
     progress(f"Kubernetes {pin.release}: downloading conda-forge's packages with {client}")
     with conda.download_kubernetes(client, pin, paths.cache / "lab" / ".conda.part") as directory:
@@ -152,7 +153,7 @@ def obtain_kubernetes(paths: LabPaths, version: str, progress: Callable[[str], N
         return cached_release
     pin = CONDA_PINS[version]
     try:
-        _download_release(paths, pin, progress)
+        download_release(paths, pin, progress)
     except (LabError, OSError) as error:
         reason = f"Kubernetes {version} could not be taken from conda-forge ({error})"
         remedy = f"provide a working micromamba, or name a directory of binaries in --binaries or {BINARIES_VARIABLE}"
