@@ -41,6 +41,13 @@ _RBAC_HEADERS = {
 # there, and delete any namespace. Protect it like an administrator's credentials.
 """,
 }
+_PROFILING_WARNING = """\
+#
+# WARNING: --profiling adds `get` on nodes/proxy, which also allows running
+# commands in every container, without admission control. The suite regression
+# needs it to profile a kubelet; without it, functions are not checked.
+"""
+_ROLE_COMMAND = "stressor manifests rbac --profile run --profiling"
 
 
 @click.group()
@@ -60,6 +67,11 @@ def manifests() -> None:
     help="Permission preset. readonly: for preflight. run: for runs. pprof: for `profile collect`.",
 )
 @click.option("--namespace", default="stressor", show_default=True, help="Namespace of the service account.")
+@click.option(
+    "--profiling",
+    is_flag=True,
+    help="Add permissions for the suite regression: CPU profiles and --api-load. Allows commands in every container.",
+)
 @click.option("--api-load", is_flag=True, help="Add permissions for phases of kind api.")
 @click.option("--api-distributed", is_flag=True, help="Add permissions for phases of kind api_distributed.")
 @click.option("--ceph", is_flag=True, help="Add permissions to query Ceph for the placement of volumes.")
@@ -73,6 +85,7 @@ def manifests() -> None:
 def print_rbac(
     profile: str,
     namespace: str,
+    profiling: bool,
     api_load: bool,
     api_distributed: bool,
     ceph: bool,
@@ -86,7 +99,7 @@ def print_rbac(
 
     \b
     Example:
-      stressor manifests rbac --profile run | kubectl apply -f -
+      stressor manifests rbac --profile run --profiling | kubectl apply -f -
     """
     _validate_namespace(namespace)
     extras = ExtraPermissions(
@@ -96,12 +109,13 @@ def print_rbac(
         rancher=rancher,
         pull_secret=pull_secret,
         api_pods=api_distributed,
+        profiling=profiling,
     )
     rbac_profile = RbacProfile(profile)
-    click.echo(
-        _RBAC_HEADERS[rbac_profile] + dump_manifests(rbac.build_rbac_manifests(rbac_profile, extras, namespace)),
-        nl=False,
-    )
+    if profiling and rbac_profile is not RbacProfile.RUN:
+        raise ConfigError((f"--profiling extends the profile run, not {profile}: add --profile run",))
+    header = _RBAC_HEADERS[rbac_profile] + (_PROFILING_WARNING if profiling else "")
+    click.echo(header + dump_manifests(rbac.build_rbac_manifests(rbac_profile, extras, namespace)), nl=False)
 
 
 @manifests.command(name="cronjob")
@@ -141,7 +155,11 @@ def print_cronjob(
     )
     files = " ".join(f"--from-file={name}" for name in scheduling.SECRET_FILES)
     command = f"kubectl create secret generic stressor --namespace {namespace} {files}"
-    header = f"# The CronJob needs a Secret with these files:\n#  {command}\n"
+    header = (
+        f"# The CronJob needs a Secret with these files:\n#  {command}\n"
+        "# It runs the suite regression. For another suite, add --from-file=phases.yaml.\n"
+        f"# The kubeconfig needs this role in the tested cluster:\n#  {_ROLE_COMMAND}\n"
+    )
     click.echo(header + dump_manifests(scheduling.build_cronjob_manifests(options)), nl=False)
 
 
@@ -151,25 +169,34 @@ def systemd_group() -> None:
 
 
 @systemd_group.command("service")
-@click.argument("phasefile", help="Path of the phase file on the machine that runs the service.")
+@click.argument("phasefile", required=False, help="Phase file on the machine that runs the service, or a suite.")
 @click.option("--inventory", required=True, help="Path of the Ansible inventory (YAML).")
 @click.option("--max-duration", required=True, metavar="DURATION", help="Time limit of each run, like 2h.")
 @click.option(
     "--user", default="stressor", show_default=True, help="User that runs the service. Must be able to read its files."
 )
 @_nightly_args_argument
-def print_service(phasefile: str, inventory: str, max_duration: str, user: str, nightly_args: tuple[str, ...]) -> None:
-    """Print the service that runs PHASEFILE.
+def print_service(
+    phasefile: str | None, inventory: str, max_duration: str, user: str, nightly_args: tuple[str, ...]
+) -> None:
+    """Print the service that runs PHASEFILE, by default the suite regression.
 
     Save it as /etc/systemd/system/NAME.service. It keeps its state in /var/lib/stressor.
     """
-    suite = str(resolve_phase_file(phasefile))
-    python, phases, hosts = map(os.path.abspath, (sys.executable, suite, inventory))
-    scheduling.validate_unit_values((python, phases, hosts), user)
+    if phasefile is not None and phasefile.startswith("-"):
+        # Without a PHASEFILE, Click takes the first option after `--` for it.
+        nightly_args = (phasefile, *nightly_args)
+        phasefile = None
+    python, hosts = os.path.abspath(sys.executable), os.path.abspath(inventory)
+    phases = None if phasefile is None else os.path.abspath(resolve_phase_file(phasefile))
+    scheduling.validate_unit_values(filter(None, (python, phases, hosts)), user)
     options = scheduling.SystemdServiceOptions(
         python, phases, hosts, max_duration, _parse_max_duration(max_duration), user, _parse_nightly_args(nightly_args)
     )
-    click.echo(scheduling.render_service_unit(options), nl=False)
+    header = (
+        f"# The suite regression needs a kubeconfig with this role:\n#  {_ROLE_COMMAND}\n" if phases is None else ""
+    )
+    click.echo(header + scheduling.render_service_unit(options), nl=False)
 
 
 @systemd_group.command("timer")

@@ -28,7 +28,10 @@ class RbacProfile(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class ExtraPermissions:
-    """Optional permissions: for both kinds of API load, Ceph placement queries, OpenShift, Rancher and pull secrets."""
+    """Optional permissions: for both kinds of API load, Ceph placement queries, OpenShift, Rancher and pull secrets.
+
+    `profiling` adds all that the suite `regression` needs: its CPU profiles and its API load.
+    """
 
     api_load: bool = False
     ceph: bool = False
@@ -36,6 +39,7 @@ class ExtraPermissions:
     rancher: bool = False
     pull_secret: str | None = None
     api_pods: bool = False
+    profiling: bool = False
 
 
 def list_permissions(profile: RbacProfile, extras: ExtraPermissions) -> tuple[AccessQuery, ...]:
@@ -53,7 +57,7 @@ def list_permissions(profile: RbacProfile, extras: ExtraPermissions) -> tuple[Ac
     permissions = list_run_permissions(
         "",
         storage_class=True,
-        api_load=extras.api_load,
+        api_load=extras.api_load or extras.profiling,
         api_pods=extras.api_pods,
         api_pod_writes=extras.api_pods,
         calico=True,
@@ -64,7 +68,8 @@ def list_permissions(profile: RbacProfile, extras: ExtraPermissions) -> tuple[Ac
         **optional,
     )
     for_probe = (*list_probe_permissions(""), *list_extra_object_permissions(""))
-    return (*permissions, *for_probe, *_list_pull_secret_permissions(extras.pull_secret))
+    for_profiles = list_profiling_permissions() if extras.profiling else ()
+    return (*permissions, *for_probe, *for_profiles, *_list_pull_secret_permissions(extras.pull_secret))
 
 
 def _list_pull_secret_permissions(source: str | None) -> Iterator[AccessQuery]:

@@ -42,10 +42,13 @@ def _build_fixed_args(max_duration: str) -> tuple[str, ...]:
     return ("--max-duration", max_duration, "--pass-while-learning")
 
 
-SECRET_FILES = ("inventory.yaml", "phases.yaml", "kubeconfig", "id_ed25519", "known_hosts")
-"""The keys of the Secret. The inventory refers to the last three by file name only."""
+SECRET_FILES = ("inventory.yaml", "kubeconfig", "id_ed25519", "known_hosts")
+"""The required keys of the Secret. The inventory refers to the last three by file name only."""
 _RESOURCE_NAME = "stressor"
 _CONFIG_DIR, _STATE_DIR, _TMP_DIR = "/etc/stressor", "/var/lib/stressor", "/tmp"
+_PHASE_FILE = f"{_CONFIG_DIR}/phases.yaml"
+_NIGHTLY_SCRIPT = f'if [ -e {_PHASE_FILE} ]; then set -- {_PHASE_FILE} "$@"; fi; exec stressor nightly "$@"'
+"""A phase file in the Secret replaces the default suite, so that a regenerated CronJob starts the same load."""
 _UID = 1000
 _STARTING_DEADLINE_S = 600
 """A run that starts later than this has missed its window and is skipped."""
@@ -107,7 +110,7 @@ def _build_failure_rule(code: ExitCode) -> Manifest:
 
 def _build_pod_spec(options: CronJobOptions) -> Manifest:
     fixed_args = (*_build_fixed_args(options.max_duration), "--accept", f"orchestrator={options.why_in_pod}")
-    args = ("stressor", "nightly", f"{_CONFIG_DIR}/phases.yaml", *fixed_args, *options.nightly_args.args)
+    args = ("sh", "-c", _NIGHTLY_SCRIPT, "sh", *fixed_args, *options.nightly_args.args)
     # Kubernetes expands $(NAME) in a command; $$ escapes $.
     command = [arg.replace("$", "$$") for arg in args]
     return {
@@ -186,11 +189,11 @@ class SystemdServiceOptions:
     """Options for the systemd service. Paths and user must pass `validate_unit_values`.
 
     `python` is the interpreter that has stressor installed; its console script may be anywhere. `max_duration` is the
-    literal for `stressor run`, and `max_duration_s` the same in seconds.
+    literal for `stressor run`, and `max_duration_s` the same in seconds. Without `phases_path`, the default suite runs.
     """
 
     python: str
-    phases_path: str
+    phases_path: str | None
     inventory_path: str
     max_duration: str
     max_duration_s: float
@@ -218,10 +221,11 @@ def _quote_unit_argument(text: str) -> str:
 
 def render_service_unit(options: SystemdServiceOptions) -> str:
     """Render the .service file. Only a timer or an operator starts it, and it never restarts."""
-    args = (options.phases_path, *_build_fixed_args(options.max_duration), *options.nightly_args.args)
+    suite_args = () if options.phases_path is None else (options.phases_path,)
+    args = (*suite_args, *_build_fixed_args(options.max_duration), *options.nightly_args.args)
     return f"""\
 [Unit]
-Description=stressor nightly {options.phases_path}
+Description={" ".join(("stressor nightly", *suite_args))}
 Wants=network-online.target
 After=network-online.target
 

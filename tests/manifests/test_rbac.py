@@ -14,6 +14,7 @@ from stressor.manifests.rbac import ExtraPermissions, RbacProfile
 from stressor.model import Host, Inventory, Phase, Role, Route, Suite
 from stressor.plan.service import make_plan
 from stressor.preflight.cluster_collector import ClusterChecker, locate_class_volumes
+from tests.compat.test_second_release import list_permissions
 from tests.preflight.checks.test_rbac import collect_all_requests
 from tests.preflight.checks.test_rbac import make_namespace as namespace
 from tests.support.fake_kube import FakeKube, MemoryApi, derive_access_attributes
@@ -93,6 +94,31 @@ def test_readonly_profile_matches_preflight_requests_exactly() -> None:
 def test_an_api_server_knows_every_field(profile: RbacProfile) -> None:
     for manifest in generate_rbac(profile):
         assert keep_known_fields(manifest) == manifest
+
+
+def print_run_role(*options: str) -> str:
+    return CliRunner().invoke(manifests, ["rbac", "--profile", "run", *options], catch_exceptions=False).stdout
+
+
+def test_profiling_adds_only_api_load_and_the_two_profile_endpoints() -> None:
+    with_api_load = list_permissions(print_run_role("--api-load"))
+    with_profiling = list_permissions(print_run_role("--profiling"))
+    assert with_api_load < with_profiling
+    assert with_profiling - with_api_load == {
+        ((None, ""), "nodes/proxy", None, "get"),
+        ((None,), "/debug/pprof/profile", None, "get"),
+    }
+
+
+def test_only_the_profiling_role_warns_of_the_node_proxy() -> None:
+    header = print_run_role("--profiling").partition("---")[0]
+    assert "WARNING: --profiling adds `get` on nodes/proxy" in header
+    assert "nodes/proxy" not in print_run_role()
+
+
+def test_profiling_without_the_run_profile_is_refused() -> None:
+    result = CliRunner().invoke(manifests, ["rbac", "--profiling"])
+    assert str(result.exception) == "--profiling extends the profile run, not readonly: add --profile run"
 
 
 def test_invalid_namespace_is_refused() -> None:

@@ -1,6 +1,8 @@
 """Scheduled runs never overlap, never restart after a breach, and get time to stop."""
 
+import os
 import re
+import subprocess
 import sys
 from pathlib import Path
 from typing import Any
@@ -102,15 +104,37 @@ def test_cronjob_sets_a_time_zone() -> None:
         assert job["spec"]["timeZone"] == zone
 
 
-def test_cronjob_command_is_valid_for_nightly(cronjob: dict[str, Any], tmp_path: Path) -> None:
+def run_cronjob_command(cronjob: dict[str, Any], secret_dir: Path) -> list[str]:
+    """Run the container's command with the Secret in `secret_dir`, and return the arguments that stressor gets."""
     (container,) = cronjob["jobTemplate"]["spec"]["template"]["spec"]["containers"]
-    program, subcommand, *args = container["command"]
+    assert "$" not in " ".join(container["command"]).replace("$$", ""), "Kubernetes may expand a single $"
+    command = [arg.replace("$$", "$").replace("/etc/stressor", str(secret_dir)) for arg in container["command"]]
+    program = secret_dir / "stressor"
+    program.write_text('#!/bin/sh\nprintf "%s\\n" "$@"\n')
+    program.chmod(0o755)
+    env = {"PATH": f"{secret_dir}:{os.defpath}"}
+    return subprocess.run(command, env=env, capture_output=True, text=True, check=True).stdout.splitlines()
+
+
+def test_cronjob_runs_the_phase_file_of_its_secret(cronjob: dict[str, Any], tmp_path: Path) -> None:
+    (tmp_path / "phases.yaml").touch()
+    subcommand, *args = run_cronjob_command(cronjob, tmp_path)
     parsed = parse_run_options(args, tmp_path)
-    assert (program, subcommand, parsed["max_duration"]) == ("stressor", "nightly", "2h")
-    # Kubernetes turns $$( back into $( and expands no variable.
-    assert all("$$(other)" in item for item in parsed["accept"])
-    reported = parse_accept_options(tuple(item.replace("$$(", "$(") for item in parsed["accept"]))
-    assert reported == {"orchestrator": CRONJOB["--why-in-pod"]}
+    assert (subcommand, args[0], parsed["max_duration"]) == ("nightly", str(tmp_path / "phases.yaml"), "2h")
+    assert parse_accept_options(parsed["accept"]) == {"orchestrator": CRONJOB["--why-in-pod"]}
+
+
+def test_cronjob_without_a_phase_file_runs_the_default_suite(cronjob: dict[str, Any], tmp_path: Path) -> None:
+    assert run_cronjob_command(cronjob, tmp_path)[:3] == ["nightly", "--max-duration", "2h"]
+    assert "rbac --profile run --profiling" in render_manifest("cronjob", *flatten_options(CRONJOB))
+
+
+@pytest.mark.parametrize("more", [(), ("--confirm-within", "30m")])
+def test_service_without_a_phase_file_runs_the_default_suite(more: tuple[str, ...]) -> None:
+    unit = render_manifest("systemd", "service", *flatten_options(SERVICE), "--", *more)
+    _python, _m, _module, *args = parse_unit(unit)["ExecStart"][0].split()
+    assert args == ["nightly", "--max-duration", "2h", "--pass-while-learning", *more]
+    assert "rbac --profile run --profiling" in unit
 
 
 def test_a_run_in_a_pod_needs_a_reason() -> None:

@@ -10,7 +10,7 @@ from tests.support.fake_kube import MemoryApi
 
 ALL_EXTRAS = ExtraPermissions(api_load=True, ceph=True, openshift=True, rancher=True)
 PROXY = AccessQuery("get", "nodes", subresource="proxy")
-"""This allows running commands in pods, so only the pprof profile has it."""
+"""This allows running commands in pods, so only the pprof profile and --profiling have it."""
 NEVER_GRANTED = (
     AccessQuery("get", "secrets"),
     AccessQuery("list", "secrets", namespace="kube-system"),
@@ -33,7 +33,8 @@ def build_expected_access(profile: RbacProfile, extras: ExtraPermissions) -> dic
     granted = {AccessQuery(*astuple(need)[:-1]) for need in list_permissions(profile, extras)}
     all_needed = {AccessQuery(*astuple(need)[:-1]) for need in list_permissions(RbacProfile.RUN, ALL_EXTRAS)}
     ungranted = {question for question in all_needed if not any(_is_superset(wide, question) for wide in granted)}
-    never = [question for question in NEVER_GRANTED if profile is not RbacProfile.PPROF or question != PROXY]
+    has_proxy = profile is RbacProfile.PPROF or extras.profiling
+    never = [question for question in NEVER_GRANTED if not has_proxy or question != PROXY]
     return {**dict.fromkeys(granted, True), **dict.fromkeys((*ungranted, *never), False)}
 
 
