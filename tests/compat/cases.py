@@ -20,7 +20,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from urllib.parse import parse_qsl, urlsplit
 
-from tests.compat.workspace import RELEASE, SECOND_RELEASE, THIRD_RELEASE, TIMEOUT_S, open_workspace
+from tests.compat.workspace import FOURTH_RELEASE, RELEASE, SECOND_RELEASE, THIRD_RELEASE, TIMEOUT_S, open_workspace
 from tests.support.sshd import free_port
 
 COMMANDS = {
@@ -62,6 +62,13 @@ THIRD_COMMANDS = {
     "history-show-soak": "history show _ --suite soak",
     "history-show-capacity": "history show _ --suite capacity",
 }
+FOURTH_COMMANDS = {
+    **{f"report-{run.name}": f"report {run.name}" for run in sorted(FOURTH_RELEASE.glob("state/runs/*"))},
+    "status": "status ra114a9",
+    "compare": "compare r16fb05 ra114a9",
+    "history-list": "history list",
+    "history-show-nightly": "history show _ --suite nightly",
+}
 SEARCH_FILES = ("phases/capacity.yaml", "plans/capacity.plan", "plans/capacity-sized.plan")
 METRICS_PROFILES = sorted(path.stem for path in RELEASE.glob("phases/metrics/*.yaml"))
 STEP_KEYS = ("phase", "kind", "nodes", "params", "warm_up_s", "hold_s", "cool_down_s")
@@ -88,11 +95,10 @@ def summarize_plan(output):
 
 def collect_search_limits(workspace):
     """Return the deadlines, ceilings and load budgets of the capacity suite's phase file and saved plans."""
-    results = workspace.run_batch(
-        [["plan", name, "--inventory", "inventory.yaml", "-o", "json"] for name in SEARCH_FILES]
-    )
+    names = [name for name in SEARCH_FILES if (workspace.path / name).exists()]
+    results = workspace.run_batch([["plan", name, "--inventory", "inventory.yaml", "-o", "json"] for name in names])
     limits_by_file = {}
-    for name, (exit_code, stdout, stderr) in zip(SEARCH_FILES, results, strict=True):
+    for name, (exit_code, stdout, stderr) in zip(names, results, strict=True):
         assert exit_code == 0, f"{name}: {stderr}"
         plan = json.loads(stdout)["plan"]
         limits = {"run deadline_s": plan["deadline_s"]}
@@ -222,8 +228,8 @@ def collect_batch_outputs(workspace, commands):
     yield "phase-files", plan_phase_files(workspace)
 
 
-def collect_third_outputs(workspace):
-    yield from collect_batch_outputs(workspace, THIRD_COMMANDS)
+def collect_outputs_and_search_limits(workspace, commands):
+    yield from collect_batch_outputs(workspace, commands)
     yield "search-limits", collect_search_limits(workspace)
 
 
@@ -231,7 +237,8 @@ def record_outputs(release, executable):
     collect = {
         RELEASE: collect_outputs,
         SECOND_RELEASE: partial(collect_batch_outputs, commands=SECOND_COMMANDS),
-        THIRD_RELEASE: collect_third_outputs,
+        THIRD_RELEASE: partial(collect_outputs_and_search_limits, commands=THIRD_COMMANDS),
+        FOURTH_RELEASE: partial(collect_outputs_and_search_limits, commands=FOURTH_COMMANDS),
     }[release]
     with tempfile.TemporaryDirectory() as path, open_workspace(Path(path), executable, release) as workspace:
         for name, output in collect(workspace):
