@@ -23,6 +23,7 @@ from sqlalchemy import (
     ForeignKeyConstraint,
     Index,
     Integer,
+    LargeBinary,
     MetaData,
     Table,
     Text,
@@ -40,7 +41,7 @@ from stressor.preflight.checks.routes import find_mount, is_network_filesystem
 
 # Tables. A schema change needs a migration and an entry in REVISIONS.
 
-REVISIONS = ("0001", "0002", "0003")
+REVISIONS = ("0001", "0002", "0003", "0004")
 """Every schema revision; the last is current."""
 REVISION_TABLE = "stressor_revision"
 
@@ -107,6 +108,17 @@ MEASUREMENTS = Table(
     Column("expected", BigInteger),
     ForeignKeyConstraint(["run_id", "phase"], ["phases.run_id", "phases.phase"], ondelete="CASCADE"),
 )
+PROFILES = Table(
+    "profiles",
+    METADATA,
+    Column("run_id", Integer, primary_key=True, autoincrement=False),
+    Column("phase", Text, primary_key=True),
+    Column("component", Text, primary_key=True),
+    _text_column("reason"),
+    Column("shares", LargeBinary),
+    ForeignKeyConstraint(["run_id", "phase"], ["phases.run_id", "phases.phase"], ondelete="CASCADE"),
+)
+"""`shares` is a `ProfileShares` as JSON, compressed with zlib. It is null if `reason` says why there is none."""
 EVALUATION_CACHE = Table(
     "judgements",
     METADATA,

@@ -92,6 +92,15 @@ def build_stored_run(journal: Journal, report: RunReport | None = None) -> Store
     )
 
 
+def list_profiled_phases(journal: Journal) -> frozenset[str]:
+    """Return the phases of which the plan asked for a CPU profile."""
+    phases = set()
+    for step in records.get_mappings(_get_first_record_data(journal, RecordKind.PLAN), "steps"):
+        if records.get_mapping(step, "params").get("cpu_profile"):
+            phases.add(records.get_text(step, "phase"))
+    return frozenset(phases)
+
+
 def hash_plan(plan: RecordData) -> str:
     """Return the SHA-256 of a plan without its run-specific keys.
 

@@ -13,6 +13,7 @@ from stressor.common.request_results import RequestType
 from stressor.common.results import Measurement
 from stressor.common.search_results import SearchLimit
 from stressor.model import Objective, OperatorStop, Verdict
+from stressor.profiling.shares import ProfileShares
 from stressor.prometheus.query import QueryResult
 from stressor.stats.changepoint import WorseDirection
 
@@ -55,10 +56,26 @@ class StoredMeasurement:
     source_pattern: str
 
 
-@wire.names(renamed={"invalid_reason": "doubt", "measurements": "figures"})
+@wire.names()
+@dataclass(frozen=True, slots=True)
+class StoredProfile:
+    """The functions' shares of a component's CPU profile, or the `reason` why its functions cannot be checked.
+
+    `component` is empty if the reason applies to the whole phase.
+    """
+
+    component: str
+    shares: ProfileShares | None = None
+    reason: str = ""
+
+
+@wire.names(renamed={"invalid_reason": "doubt", "measurements": "figures"}, optional=["profiles"])
 @dataclass(frozen=True, slots=True)
 class StoredPhase:
-    """A stored phase. A non-empty `invalid_reason` invalidates all its measurements."""
+    """A stored phase. A non-empty `invalid_reason` invalidates all its measurements.
+
+    `profiles` is empty only if the plan asked for no profile of the phase.
+    """
 
     phase: str
     kind: str
@@ -66,6 +83,7 @@ class StoredPhase:
     measured: str
     invalid_reason: str
     measurements: tuple[StoredMeasurement, ...] = ()
+    profiles: tuple[StoredProfile, ...] = ()
 
 
 class SearchMethod(StrEnum):

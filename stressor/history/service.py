@@ -15,8 +15,9 @@ from stressor.common.results import Measurement
 from stressor.common.text import escape_to_ascii
 from stressor.config.settings import resolve_settings
 from stressor.errors import ConfigError, JournalError
-from stressor.history.ingest import build_stored_run
+from stressor.history.ingest import build_stored_run, list_profiled_phases
 from stressor.history.model import PROMETHEUS_SOURCE, HistoryMetric, PhaseQueryResult, StoredRun, add_query_results
+from stressor.history.run_profiles import add_run_profiles
 from stressor.history.store import HistoryStore, open_store
 from stressor.journal.reader import read_journal
 from stressor.journal.writer import encode_value
@@ -97,10 +98,10 @@ def load_run(name: str, option: str | None) -> StoredRun:
 
 
 def load_run_from_journal(path: Path) -> StoredRun:
-    """Load a run with its saved Prometheus results. Raises JournalError with the path."""
+    """Load a run with its CPU profiles and saved Prometheus results. Raises JournalError with the path."""
     journal = read_journal(path)
     try:
-        run = build_stored_run(journal)
+        run = add_run_profiles(build_stored_run(journal), path, list_profiled_phases(journal))
         return add_query_results(run, load_query_results(path, run.run))
     except JournalError as error:
         raise JournalError(f"{path}: {error}") from error

@@ -1,6 +1,7 @@
 """Read and write the history. Each run is one transaction, so a killed import leaves only whole runs."""
 
 import json
+import zlib
 from array import array
 from base64 import b64decode, b64encode
 from collections import defaultdict
@@ -24,6 +25,7 @@ from stressor.history.db import (
     EVALUATION_CACHE,
     MEASUREMENTS,
     PHASES,
+    PROFILES,
     RUNS,
     VERSIONS,
     get_database_name,
@@ -39,9 +41,11 @@ from stressor.history.model import (
     RunConditions,
     StoredMeasurement,
     StoredPhase,
+    StoredProfile,
     StoredRun,
 )
 from stressor.model import Verdict
+from stressor.profiling.shares import ProfileShares
 from stressor.report.records import parse_operator_stop
 
 # Column cache. 60 metrics of 5,000 runs are 300,000 rows, which take longer to read than to evaluate, so each nightly
@@ -194,6 +198,8 @@ _CONDITIONS_KEY = ("", "conditions")
 _OPERATOR_STOP_KEY = ("", "operator-stop")
 """Node and component of the `versions` row that holds the `OperatorStop` of a run that an operator stopped."""
 
+_SHARES_ADAPTER = TypeAdapter(ProfileShares)
+
 RowValues = dict[str, object]
 
 
@@ -243,6 +249,7 @@ class HistoryStore:
             _insert_rows(connection, VERSIONS, key[0], _records_to_rows(_list_versions_and_config(run), VERSIONS))
             _insert_rows(connection, PHASES, key[0], _records_to_rows(run.phases, PHASES))
             _insert_rows(connection, MEASUREMENTS, key[0], _build_measurement_rows(run))
+            _insert_rows(connection, PROFILES, key[0], _build_profile_rows(run))
 
     def list_runs(self) -> tuple[StoredRun, ...]:
         """Return all runs by start time, without phases and versions."""
@@ -271,7 +278,11 @@ class HistoryStore:
                 measurements.setdefault(entry.phase, []).append(
                     StoredMeasurement(_row_to_measurement(entry), entry._mapping["place"])
                 )
-            phases = connection.execute(_select_run_rows(PHASES, row.id))
+            profiles = _read_profiles(connection, row.id)
+            phases = [
+                _row_to_phase(entry, measurements.get(entry.phase, ()), profiles.get(entry.phase, ()))
+                for entry in connection.execute(_select_run_rows(PHASES, row.id))
+            ]
             versions = {
                 (entry.node, entry.component): entry.version
                 for entry in connection.execute(_select_run_rows(VERSIONS, row.id))
@@ -282,7 +293,7 @@ class HistoryStore:
             operator_stop = parse_operator_stop(versions.pop(_OPERATOR_STOP_KEY, None))
             return replace(
                 _row_to_run(row),
-                phases=tuple(_row_to_phase(entry, measurements.get(entry.phase, ())) for entry in phases),
+                phases=tuple(phases),
                 versions=tuple(ComponentVersion(*key, version) for key, version in versions.items()),
                 config_snapshot=config_snapshot,
                 workers_only=workers_only,
@@ -346,6 +357,16 @@ class HistoryStore:
             }
         runs = tuple(replace(_row_to_run(row), conditions=_parse_conditions(row.conditions or "")) for row in rows)
         return runs, dict(sorted(by_metric.items(), key=itemgetter(0))), column_cache
+
+    def read_profiles(self, runs: Sequence[StoredRun]) -> list[Mapping[str, tuple[StoredProfile, ...]]]:
+        """Return the profiles of each of `runs` by phase. `read_suite` and `list_runs` leave them out."""
+        profiles: list[Mapping[str, tuple[StoredProfile, ...]]] = []
+        with read_transaction(self.engine) as connection:
+            for run in runs:
+                query = select(RUNS.c.id).filter_by(run=_sanitize_value(run.run), started_unix_s=run.started_unix_s)
+                run_id = connection.execute(query).scalar()
+                profiles.append({} if run_id is None else _read_profiles(connection, run_id))
+        return profiles
 
     def save_evaluation_cache(self, cluster: str, suite: str, content: str) -> None:
         """Replace the suite's cached evaluation. `content` is opaque to the store."""
@@ -436,6 +457,15 @@ def _build_measurement_rows(run: StoredRun) -> Iterator[RowValues]:
             yield {**_record_to_row(stored.measurement, MEASUREMENTS), **extra}
 
 
+def _build_profile_rows(run: StoredRun) -> Iterator[RowValues]:
+    for phase in run.phases:
+        for profile in phase.profiles:
+            shares = None
+            if profile.shares is not None:
+                shares = zlib.compress(json.dumps(wire.to_dict(profile.shares), separators=(",", ":")).encode("ascii"))
+            yield {**_record_to_row(profile, PROFILES), "phase": _sanitize_value(phase.phase), "shares": shares}
+
+
 def _insert_rows(connection: Connection, table: Table, run_id: int, rows: Iterable[RowValues]) -> None:
     values = [{**row, "run_id": run_id} for row in rows]
     if values:
@@ -476,9 +506,29 @@ def _parse_conditions(text: str) -> RunConditions | None:
         return None
 
 
-def _row_to_phase(row: Row[tuple[object, ...]], measurements: Sequence[StoredMeasurement]) -> StoredPhase:
+def _read_profiles(connection: Connection, run_id: int) -> dict[str, tuple[StoredProfile, ...]]:
+    """Return a run's profiles by phase."""
+    by_phase: dict[str, tuple[StoredProfile, ...]] = {}
+    for row in connection.execute(select(PROFILES).filter_by(run_id=run_id).order_by(PROFILES.c.component)):
+        by_phase[row.phase] = (*by_phase.get(row.phase, ()), _row_to_profile(row))
+    return by_phase
+
+
+def _row_to_profile(row: Row[tuple[object, ...]]) -> StoredProfile:
+    if row.shares is None:
+        return StoredProfile(row.component, reason=row.reason)
+    try:
+        return StoredProfile(row.component, _SHARES_ADAPTER.validate_json(zlib.decompress(row.shares)))
+    except (ValueError, zlib.error):
+        return StoredProfile(row.component, reason="the stored profile is damaged: run `stressor history import`")
+
+
+def _row_to_phase(
+    row: Row[tuple[object, ...]], measurements: Sequence[StoredMeasurement], profiles: Sequence[StoredProfile]
+) -> StoredPhase:
+    invalid_reason = row._mapping["doubt"]
     return StoredPhase(
-        row.phase, row.kind, Verdict(row.verdict), row.measured, row._mapping["doubt"], tuple(measurements)
+        row.phase, row.kind, Verdict(row.verdict), row.measured, invalid_reason, tuple(measurements), tuple(profiles)
     )
 
 

@@ -38,6 +38,7 @@ from stressor.profiling.diff import (
 )
 from stressor.profiling.model import KubeComponent, ProfileCollection, ProfileRecording, RecordingState
 from stressor.profiling.pprof import CpuProfile, Stack, format_share, shorten_function_name
+from stressor.profiling.shares import GrownFunction, format_growth
 
 MAX_TABLE_ROWS = 15
 MAX_SHRUNK_ROWS = 5
@@ -419,16 +420,6 @@ MAX_LISTED_FUNCTIONS = 3
 """Functions listed per component. Those after the first are mostly its callers or callees."""
 
 
-@wire.names()
-@dataclass(frozen=True, slots=True)
-class GrownFunction:
-    """A function and its cumulative share of the program's CPU time, before and after."""
-
-    function: str
-    before: float
-    after: float
-
-
 @wire.names(renamed={"reason": "why"})
 @dataclass(frozen=True, slots=True)
 class ProfileRegression:
@@ -466,12 +457,8 @@ def format_profile_regressions(regressions: Sequence[ProfileRegression]) -> Iter
         if regression.reason:
             yield f"{subject}: unknown: {regression.reason}"
         elif regression.functions:
-            yield f"{subject}: share of CPU time grew: {'; '.join(map(_format_growth, regression.functions))}"
+            yield f"{subject}: share of CPU time grew: {'; '.join(map(format_growth, regression.functions))}"
         else:
             yield f"{subject}: no function grew"
         if regression.flame_graph:
             yield regression.flame_graph
-
-
-def _format_growth(grown: GrownFunction) -> str:
-    return f"{shorten_function_name(grown.function)} {format_share(grown.before)} -> {format_share(grown.after)} %"

@@ -9,11 +9,19 @@ import pytest
 
 from stressor.cluster.config_snapshot import ConfigTopic, SettingsGroup
 from stressor.common.ci import CiJob
-from stressor.history.model import NOT_MEASURED, ComponentVersion, HistoryMetric
+from stressor.history.db import PROFILES, REVISION_TABLE, write_transaction
+from stressor.history.model import NOT_MEASURED, ComponentVersion, HistoryMetric, StoredProfile
 from stressor.history.store import ColumnCache, HistoryStore, open_store, parse_column_cache
+from tests.support.pprof_fixtures import load_kubelet_shares
 from tests.support.stored_runs import build_measurement, build_phase, build_run
 
 P99 = HistoryMetric("lab", "nightly", "disk", "fsync_p99_s", "fio on *")
+
+
+PROFILED_PHASE = replace(
+    build_phase(build_measurement("fsync_p99_s", 1.0)),
+    profiles=(StoredProfile("etcd", reason="forbidden"), StoredProfile("kubelet", load_kubelet_shares("1.33.4"))),
+)
 
 
 def list_valid_values(store: HistoryStore, metric: HistoryMetric) -> tuple[tuple[float, float | None], ...]:
@@ -47,6 +55,35 @@ class StoreContract:
         with open_store(location) as store:
             store.save_run(stored_run)
             assert store.get_run("r1") == stored_run
+
+    def test_profiles_round_trip_and_are_replaced_with_their_run(self, location: str) -> None:
+        runs = (build_run(1, PROFILED_PHASE), build_run(2, build_phase()), build_run(3))
+        with open_store(location) as store:
+            for stored_run in (runs[0], runs[0], runs[1]):
+                store.save_run(stored_run)
+            assert store.get_run("r1") == runs[0]
+            assert store.read_profiles(runs) == [{"disk": PROFILED_PHASE.profiles}, {}, {}]
+
+    def test_i4_damaged_profile_has_a_reason_and_no_shares(self, location: str) -> None:
+        stored_run = build_run(1, PROFILED_PHASE)
+        with open_store(location) as store:
+            store.save_run(stored_run)
+            with write_transaction(store.engine) as connection:
+                connection.execute(PROFILES.update().filter_by(component="kubelet").values(shares=b"noise"))
+            damaged = store.read_profiles([stored_run])[0]["disk"][1]
+        assert damaged.shares is None
+        assert "damaged" in damaged.reason
+
+    def test_database_without_profiles_is_migrated_with_its_runs(self, location: str) -> None:
+        old, new = build_run(1, replace(PROFILED_PHASE, profiles=())), build_run(2, PROFILED_PHASE)
+        with open_store(location) as store:
+            store.save_run(old)
+            with write_transaction(store.engine) as connection:
+                PROFILES.drop(connection)
+                connection.exec_driver_sql(f"UPDATE {REVISION_TABLE} SET version_num = '0003'")
+        with open_store(location) as store:
+            store.save_run(new)
+            assert (store.get_run("r1"), store.get_run("r2")) == (old, new)
 
     def test_reimport_replaces_the_run(self, location: str) -> None:
         first = build_run(1, build_phase(build_measurement("fsync_p99_s", 1.0), build_measurement("old_s", 2.0)))

@@ -58,6 +58,7 @@ def test_old_schema_is_migrated_with_its_runs(location: str, raw_connection: sql
     with open_store(location) as store:
         store.save_run(build_run(1))
     with raw_connection:
+        raw_connection.execute("DROP TABLE profiles")
         raw_connection.execute("DROP TABLE judgements")
         raw_connection.execute("DROP TABLE versions")
         raw_connection.execute("ALTER TABLE runs DROP COLUMN version")
