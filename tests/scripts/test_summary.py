@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from scripts.pages import generate, results
+from scripts.pages import generate, regression, results
 from scripts.pages.benchmarks import list_abort_rows
 from scripts.pages.machine import render_machine
 from scripts.pages.summary import Row, Status, build_row, render_subject, render_summary
@@ -56,7 +56,6 @@ BAD_VALUES = {
     "How long does a restore from a snapshot take?": ("ratio", 1.51),
     "Snapshot copy over 80 ms": ("large", "copies", 0, "time_s", 1000),
     "Snapshot copy's memory": ("large", "copies", 0, "memory_mib", 1000),
-    "Throttled kubelets": ("nights", []),
     "Access profiles": ("bastion", 0, "exit_code", 3),
     "Fault simulation": ("mutants", "a new bug", None),
     "Report of a day against an hour": ("reports", 0, "day", "cpu_s", 1000),
@@ -140,7 +139,11 @@ def test_recorded_result_decides_the_status(title, figures, status, tmp_path, mo
     assert build_row(case).status is status
 
 
-@pytest.mark.parametrize("case", [case for case in generate.CASES if case.target], ids=lambda case: case.title)
+CASES_WITH_TARGET = [case for case in generate.CASES if case.target and case not in regression.CASES]
+"""test_regression_page.py has the bad values of the experiment `regression`."""
+
+
+@pytest.mark.parametrize("case", CASES_WITH_TARGET, ids=lambda case: case.title)
 def test_every_target_is_missed_by_a_bad_value(case):
     *keys, last_key, value = BAD_VALUES[case.title]
     data = parent = results.load_results(case.evidence or case.experiment)[0]["figures"]

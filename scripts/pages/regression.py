@@ -1,0 +1,107 @@
+"""Evaluate the `regression` experiment and describe its result for docs/benchmarks.md.
+
+The data holds `nights` (each replayed with the evaluating commit), `incomplete` (attempts that were repeated),
+`variation` (by metric) and `comparisons` (with and without a history, by group of pairs).
+"""
+
+import re
+from collections.abc import Mapping
+from typing import Any
+
+from scripts.pages.summary import Case, Evaluation, format_range
+from stressor.errors import ExitCode
+from stressor.notify.messages import NotificationEvent
+
+HEALTHY, REGRESSED, FIXED = "1.32.3", "1.33.4", "1.34.3"
+HEALTHY_NIGHTS = 14
+NIGHT_LIMIT_S = 480.0
+_FUNCTION = re.compile(r"getAllocatedPods|UpdatePodFromAllocation|PodResourceInfoMap")
+"""The function that regressed, and those that it calls."""
+_PAIR_COUNTS = {"regressed": 4, "same": 6, "fixed": 4}
+
+Data = Mapping[str, Any]
+
+
+def list_kubelets(healthy_nights: int = HEALTHY_NIGHTS) -> list[str]:
+    """Return the kubelet of each night."""
+    return [HEALTHY] * healthy_nights + [REGRESSED] * 2 + [FIXED] * 2
+
+
+def has_function(text: str) -> bool:
+    """A terminal's line may end inside a long name."""
+    return _FUNCTION.search("".join(text.split())) is not None
+
+
+def _list_events(*nights: Data) -> list[str]:
+    return [message["event"] for night in nights for message in night["messages"]]
+
+
+def list_night_misses(data: Data) -> list[str]:
+    if [night["kubelet"] for night in data["nights"]] != list_kubelets():
+        return [f"{len(data['nights'])} of {len(list_kubelets())} nights"]
+    *healthy, suspect, confirmed, first_fixed, last = data["nights"]
+    misses = []
+    for number, night in enumerate(healthy, 1):
+        if night["messages"] or night["exit_code"] != ExitCode.PASS:
+            misses.append(f"healthy night {number} exited {night['exit_code']} and sent {len(night['messages'])}")
+    if _list_events(suspect) != [NotificationEvent.SUSPECTED]:
+        misses.append("night 15 did not send exactly one suspect")
+    if _list_events(confirmed) != [NotificationEvent.CONFIRMED] or confirmed["exit_code"] != ExitCode.REGRESSION:
+        misses.append("night 16 did not exit 8 with exactly one confirmation")
+    elif REGRESSED not in confirmed["messages"][0]["text"] or not has_function(confirmed["messages"][0]["text"]):
+        misses.append("the confirmation lacks the version or the function")
+    if _list_events(first_fixed, last) != [NotificationEvent.RESOLVED] or last["exit_code"] != ExitCode.PASS:
+        misses.append("night 18 did not exit 0 after exactly one resolution")
+    return misses
+
+
+def evaluate_nights(data: Data) -> Evaluation:
+    misses = list_night_misses(data)
+    texts = misses or [f"{HEALTHY_NIGHTS} quiet nights, then one suspect, one confirmation and one resolution"]
+    return "; ".join([*texts, f"incomplete attempts: {len(data['incomplete'])}"]), not misses
+
+
+def evaluate_comparisons(data: Data) -> Evaluation:
+    texts, is_met = [], True
+    for mode, groups in data["comparisons"].items():
+        named = [
+            pair["exit_code"] == ExitCode.REGRESSION and has_function(pair["output"]) for pair in groups["regressed"]
+        ]
+        quiet = [pair["exit_code"] == ExitCode.PASS for pair in (*groups["same"], *groups["fixed"])]
+        worse = [pair["exit_code"] == ExitCode.REGRESSION for pair in groups["healthy"]]
+        has_all_pairs = all(len(groups[group]) == count for group, count in _PAIR_COUNTS.items())
+        is_met = is_met and has_all_pairs and all(named) and all(quiet)
+        texts.append(
+            f"{mode.replace('_', ' a ')}: function named in {sum(named)} of {len(named)} pairs, "
+            f"{sum(quiet)} of {len(quiet)} controls pass, {sum(worse)} of {len(worse)} healthy pairs worse"
+        )
+    return "; ".join(texts), is_met
+
+
+def evaluate_duration(data: Data) -> Evaluation:
+    durations_s = [night["duration_s"] for night in data["nights"]]
+    if not durations_s:
+        return "no night is complete", False
+    coefficients = [entry["coefficient_of_variation"] for entry in data["variation"].values()]
+    measured = [coefficient for coefficient in coefficients if coefficient is not None]
+    variation = f"{len(measured)} deciding metrics vary by {format_range(measured, '.0%')}" if measured else "no metric"
+    return f"{format_range(durations_s, '.0f')} s; {variation}", max(durations_s) <= NIGHT_LIMIT_S
+
+
+CASES = (
+    Case(
+        "regression",
+        "Nights with kubelet 1.33.4",
+        "change-detection",
+        "confirmed on night 2, no false alarm",
+        evaluate_nights,
+    ),
+    Case(
+        "regression",
+        "`compare` across kubelet releases",
+        "change-detection",
+        "only 1.33.4 is worse",
+        evaluate_comparisons,
+    ),
+    Case("regression", "Duration of a night", "change-detection", "8 min", evaluate_duration),
+)

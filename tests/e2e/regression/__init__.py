@@ -1,0 +1,1 @@
+"""The experiment `regression`: real nights with three kubelet releases, which can be evaluated again without a lab."""
