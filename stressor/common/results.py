@@ -133,6 +133,7 @@ class CurveGap:
         "is_cpu_ramp",
         "no_knee_up_to_cores",
         "startup_limit_s",
+        "is_objective_judged",
     ],
 )
 @dataclass(frozen=True, slots=True)
@@ -145,6 +146,7 @@ class PhaseResult:
 
     `is_cpu_ramp`: a CPU phase was evaluated as a ramp, whatever the outcome. `no_knee_up_to_cores`: the highest load of
     such a ramp, if it had no knee. `startup_limit_s`: a density ramp's limit for the p99 of pod startup.
+    `is_objective_judged`: the phase had to meet its objective, although it is neither a soak nor a capacity search.
     """
 
     phase: str
@@ -166,6 +168,7 @@ class PhaseResult:
     is_cpu_ramp: bool = False
     no_knee_up_to_cores: float | None = None
     startup_limit_s: float | None = None
+    is_objective_judged: bool = False
 
 
 @wire.names(optional=["harmless_latencies_s", "lost_boot_ids", "is_doubt_clearable"])

@@ -1,17 +1,39 @@
-"""Fit the writes of a capacity search into the space that etcd has left."""
+"""Fit the writes of a capacity search or a fill into the space that etcd has left."""
 
 from collections.abc import Mapping
 from dataclasses import replace
 
 from stressor.etcd.model import DbUsage, format_db_usage
-from stressor.model import Phase
+from stressor.model import Inventory, Phase
 from stressor.plan.obstacles import FitOptions, Obstacle
 from stressor.plan.search_ranges import is_capacity_search
+from stressor.plan.workers_only import UNWATCHED_ETCD_CHECK
+from stressor.probe.planning import ETCD_SPACE_CHECK, find_read_only_reason
+from stressor.workloads.base.etcd_space import MIN_POD_START_SPACE_BYTES, compute_usable_bytes
 from stressor.workloads.registry import get_workload
 
 
 def needs_etcd_budget(phase: Phase) -> bool:
     return is_capacity_search(phase) and get_workload(phase.kind).fit_to_etcd_space is not None
+
+
+def can_reduce_writes(phase: Phase) -> bool:
+    return get_workload(phase.kind).reduce_writes(phase.params) is not None
+
+
+def find_write_ban(inventory: Inventory, options: FitOptions, usage_by_host: Mapping[str, DbUsage]) -> str:
+    """Return why no load may write to etcd on purpose, or "". A member that cannot be read may be full (I11)."""
+    reason = find_read_only_reason(
+        inventory,
+        accepts_unwatched_etcd=UNWATCHED_ETCD_CHECK in options.accepted,
+        lacks_etcd_space=ETCD_SPACE_CHECK in options.accepted,
+    )
+    for host, usage in usage_by_host.items():
+        if usage.size is None or usage.quota is None or usage.quota <= 0:
+            return reason or f"the etcd on {host} does not report both its size and a quota"
+        if compute_usable_bytes(usage.size, usage.quota) < MIN_POD_START_SPACE_BYTES:
+            return reason or f"the etcd on {host} has too little space ({format_db_usage(usage)})"
+    return reason
 
 
 def apply_etcd_budget(phase: Phase, usage_by_host: Mapping[str, DbUsage], options: FitOptions) -> Phase | Obstacle:

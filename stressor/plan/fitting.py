@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 from stressor.common.checks import Check, CheckFinding
 from stressor.kube.scheduling import SCHEDULING_CHECK
 from stressor.model import Inventory, Phase, Plan, Role, UnmeasuredPhase
+from stressor.plan.etcd_budget import can_reduce_writes, find_write_ban
 from stressor.plan.node_choice import add_standby_hosts, describe_open_choices, list_standby_hosts
 from stressor.plan.obstacles import (
     FitOptions,
@@ -58,7 +59,10 @@ def needs_fitting(source: PlanSource) -> bool:
     """Return whether more than the size of its load depends on the cluster."""
     if source.suite.unmeasured:
         return True
-    return any(phase.is_optional or phase.node_choice or is_capacity_search(phase) for phase in source.planned_phases)
+    return any(
+        phase.is_optional or phase.node_choice or is_capacity_search(phase) or can_reduce_writes(phase)
+        for phase in source.planned_phases
+    )
 
 
 def plan_phases(source: PlanSource, phases: Sequence[Phase]) -> Plan:
@@ -80,11 +84,25 @@ def replace_phases(source: PlanSource, phases: Sequence[Phase]) -> PlanSource:
     return source if merged == source.suite.phases else replace_suite(source, replace(source.suite, phases=merged))
 
 
+def reduce_forbidden_writes(source: PlanSource, ban: str) -> tuple[PlanSource, tuple[str, ...]]:
+    """Slow down the phases that allow it, if `ban` is a reason not to write. A saved plan keeps its reviewed load."""
+    if not ban or source.is_saved_plan:
+        return source, ()
+    phases, notes = [], []
+    for phase in source.planned_phases:
+        if (params := get_workload(phase.kind).reduce_writes(phase.params)) is not None:
+            phases.append(replace(phase, params=params))
+            notes.append(f"{phase.name} runs at a slow pace and reports no rate, because {ban}")
+    return replace_phases(source, phases), tuple(notes)
+
+
 def fit_offline(source: PlanSource, options: FitOptions) -> FittedSuite:
     """Fit the suite as far as the inventory allows."""
     if not needs_fitting(source):
         return FittedSuite(source, source, options, source.plan)
-    fitted = fit_phases(source, source, options, lambda _phases: {})
+    slowed, notes = reduce_forbidden_writes(source, find_write_ban(source.inventory, options, {}))
+    fitted = fit_phases(slowed, source, options, lambda _phases: {})
+    fitted = replace(fitted, notes=(*notes, *fitted.notes))
     note = "" if source.is_saved_plan else describe_open_choices(fitted.source.planned_phases)
     return replace(fitted, notes=(*fitted.notes, note)) if note else fitted
 

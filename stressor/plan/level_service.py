@@ -55,6 +55,9 @@ def resolve_phase_levels(source: PlanSource, connect: Connect) -> tuple[PlanSour
         return source, {}
     hosts = {node for phase, _ in scales for node in phase.nodes}
     usable, errors = fetch_usable_resources(source.inventory, hosts, connect)
+    if not any(scale.resolve_share for _, scale in scales):
+        # Without it, the plan file keeps a format that earlier releases read.
+        usable = {host: replace(resources, max_pods=None) for host, resources in usable.items()}
     problems = {phase.name: list_level_problems((phase,), usable, errors) for phase in phases}
     if source.is_saved_plan and source.inputs.usable:
         sized_phases = [phase for phase in phases if not problems[phase.name]]
@@ -105,7 +108,9 @@ def read_usable_resources(
         # Only the number of free pod slots depends on the requests.
         return usable, {**dict.fromkeys(usable, str(error)), **errors}
     free = {name: compute_free_capacity(node, requests.get(node.name)) for name, node in nodes.items()}
-    return {name: replace(resources, free=free[name]) for name, resources in usable.items()}, errors
+    for name, resources in usable.items():
+        usable[name] = replace(resources, free=free[name], max_pods=nodes[name].pod_limit)
+    return usable, errors
 
 
 def _read_host(host: Host, node: NodeFacts, connect: Connect) -> tuple[UsableResources, str]:

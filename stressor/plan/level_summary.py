@@ -104,6 +104,8 @@ def _describe_size(phase: Phase, scale: LoadScale, usable: UsableByHost) -> str 
     smallest = find_smallest_amount(amounts)
     if smallest is None:
         return None
+    if scale.resolve_share is not None:
+        return f"{scale.format_amount(smallest)} are added to {format_name_list(phase.nodes)}"
     text = f"100% is {scale.format_amount(smallest)}, the {_RESOURCE_NAMES[scale.param]}"
     if len(set(amounts.values())) == 1:
         return f"{text} of {format_name_list(phase.nodes)}"

@@ -24,7 +24,8 @@ UsableByHost = Mapping[str, UsableResources]
 NO_NODES: UsableByHost = MappingProxyType({})
 PERCENT_UNIT = "%"
 """The unit of a ramp whose levels are not resolved."""
-_SCALES = tuple(workload.scale for workload in WORKLOADS if workload.scale and workload.scale.get_usable)
+_ALL_SCALES = [scale for workload in WORKLOADS for scale in (workload.scale, workload.fill_scale)]
+_SCALES = tuple(scale for scale in _ALL_SCALES if scale and scale.get_usable)
 """A parameter means the same in every kind that accepts it, such as a soak."""
 _CPU = cpu_spec.SCALE
 _TOLERANCE = 1e-9
@@ -87,7 +88,7 @@ def resolve_levels(phase: Phase, usable: UsableByHost) -> Phase:
         return _ensure_paced_warm_up(phase)
     steps = tuple(_resolve_params(phase, params, usable) for params in _list_step_params(phase))
     for scale in list_sized_scales(phase):
-        resolved = [params for params in steps if scale.param in params and not is_relative(params[scale.param])]
+        resolved = [params for params in steps if _has_amount(params, scale)]
         if resolved:
             phase = _allow_time_for(phase, scale, max(map(scale.measure_params, resolved)))
     if phase.turns is None:
@@ -103,6 +104,12 @@ def _list_step_params(phase: Phase) -> Iterator[Params]:
     return ({**phase.params, **step} for step in phase.steps)
 
 
+def _has_amount(params: Params, scale: LoadScale) -> bool:
+    if scale.resolve_share is not None:
+        return any(name in params for name in scale.other_params)
+    return scale.param in params and not is_relative(params[scale.param])
+
+
 def _resolve_params(phase: Phase, params: Params, usable: UsableByHost) -> Params:
     resolved = dict(params)
     for scale in _SCALES:
@@ -113,8 +120,11 @@ def _resolve_params(phase: Phase, params: Params, usable: UsableByHost) -> Param
             available = find_smallest_amount(map_usable_amounts(phase, scale, usable, params))
             if is_relative(value) and available is None:
                 continue
-            amount = parse_ratio_param(value) * (available or 0.0) if is_relative(value) else scale.parse_amount(value)
             del resolved[scale.param]
+            if scale.resolve_share is not None:
+                resolved |= scale.resolve_share(usable[phase.nodes[0]], params)
+                continue
+            amount = parse_ratio_param(value) * (available or 0.0) if is_relative(value) else scale.parse_amount(value)
             is_full = is_relative(value) and parse_ratio_param(value) >= 1.0
             resolved |= _build_level_params(phase, scale, amount, usable, is_full=is_full)
     return resolved
@@ -154,8 +164,10 @@ def _ensure_paced_warm_up(phase: Phase) -> Phase:
     workload = get_workload(phase.kind)
     if workload.pacing is None or workload.scale is None:
         return phase
-    largest = max(map(workload.scale.measure_params, _list_step_params(phase)))
-    return _allow_time_for(phase, workload.scale, largest)
+    scale = workload.scale
+    if workload.fill_scale and any(_has_amount(params, workload.fill_scale) for params in _list_step_params(phase)):
+        scale = workload.fill_scale
+    return _allow_time_for(phase, scale, max(map(scale.measure_params, _list_step_params(phase))))
 
 
 def _resolve_ramp(phase: Phase, usable: UsableByHost) -> Phase:

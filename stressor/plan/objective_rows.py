@@ -45,8 +45,9 @@ def _describe_objective(plan: Plan, phase: str) -> str:
     objective = plan.get_objective(phase)
     requests = "writes" if phase in plan.probe_write_phases else "reads"
     within = format_duration(objective.within_s)
-    workload = get_workload(next(step.kind for step in plan.steps if step.phase == phase))
-    if not (workload.is_soak or workload.judges_written_objective or has_search(plan, phase)):
+    first = next(step for step in plan.steps if step.phase == phase)
+    workload = get_workload(first.kind)
+    if not (workload.is_soak or workload.judges_written_objective(first.params) or has_search(plan, phase)):
         return f"{requests} count as slow after {within}; only a soak is judged by their share"
     servers = "the API endpoint" if plan.workers_only else "each API server"
     if plan.has_probe_budget(phase) and not plan.workers_only:

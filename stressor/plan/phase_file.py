@@ -76,7 +76,7 @@ from stressor.plan.workers_only import NO_CONTROL_PLANE, NO_RECOVERY, describe_u
 from stressor.signals.registry import SIGNALS
 from stressor.workloads.base.spec import IndivisibleLoad
 from stressor.workloads.base.workload import Workload
-from stressor.workloads.registry import WORKLOADS, WORKLOADS_BY_KIND
+from stressor.workloads.registry import WORKLOADS, WORKLOADS_BY_KIND, get_workload
 
 
 def load_suite(
@@ -141,7 +141,9 @@ def _build_suite(entry: SuiteEntry, inventory: Inventory | None, selected: Colle
             phases.append(_complete_search(_build_phase(phase, inventory), inventory))
     guard = GuardRules(entry.guard.beat, entry.guard.limits)
     suite = Suite(entry.suite, entry.baseline, tuple(phases), path, guard, entry.recover, entry.probe, entry.follow_up)
-    if "probe" not in entry.model_fields_set and any(map(is_capacity_search, phases)):
+    # The probe's own requests would be a large part of the cost that a phase measures.
+    measures_costs = any(get_workload(phase.kind).plan_costs(phase.params) for phase in phases)
+    if "probe" not in entry.model_fields_set and (measures_costs or any(map(is_capacity_search, phases))):
         suite = replace(suite, has_probe_budget=True)
     return replace(suite, unmeasured=tuple(unmeasured))
 

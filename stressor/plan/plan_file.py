@@ -44,15 +44,16 @@ from stressor.plan.silence import SILENCE_MAX_S, SILENCE_MIN_S, SILENCE_RANGE
 from stressor.plan.turns import validate_phase_turns
 from stressor.plan.workers_only import NO_RECOVERY, describe_unsupported_phase
 from stressor.signals.registry import SIGNALS
-from stressor.workloads.registry import WORKLOADS_BY_KIND
+from stressor.workloads.registry import WORKLOADS_BY_KIND, plan_step_costs
 
-SCHEMAS = (1, 2, 3, 4, 5, 6, 7, 8)
+SCHEMAS = (1, 2, 3, 4, 5, 6, 7, 8, 9)
 """Version 2 adds tolerations; version 3 adds the etcd role, `no_etcd_reason` and
 `ceph_secondary_pools`; version 4 adds workers-only mode and a host's etcd certificates and election timeout;
 version 5 adds the latency probe, ramps, extensions and relative levels; version 6 adds objectives, --for and --set;
 version 7 adds capacity searches, optional phases, excluded nodes, nodes that the cluster decides, labels and
 annotations; version 8 adds the probe's budget in searches, the limits kept from an earlier saved plan, and
---tolerate-silence. A plan is written with the lowest version that can hold it."""
+--tolerate-silence; version 9 adds fills and the costs of processes. A plan is written with the lowest version that can
+hold it."""
 MARKER = "stressor_plan"
 _DIGEST = "sha256"
 _PLAN_PREFIX = re.compile(rb'\s*\{\s*"stressor_plan"\s*:')
@@ -141,6 +142,10 @@ def _has_taints_or_pod_addresses(inputs: PlanInputs) -> bool:
 
 
 def _choose_schema(plan: PlanFile) -> int:
+    return 9 if any(map(plan_step_costs, plan.inputs.steps)) else _choose_schema_up_to_8(plan)
+
+
+def _choose_schema_up_to_8(plan: PlanFile) -> int:
     inventory = plan.inputs.inventory
     has_tolerated_silence = plan.inputs.suite.tolerate_silence_s is not None
     if has_tolerated_silence or plan.inputs.suite.has_probe_budget or _has_taints_or_pod_addresses(plan.inputs):

@@ -67,7 +67,14 @@ from stressor.ssh.base import SshError, list_hops
 from stressor.ssh.host_keys import load_trusted_keys
 from stressor.state.lookup import find_journal
 from stressor.workloads.base.spec import build_safety_gates
-from stressor.workloads.registry import SOAK_KINDS, WORKLOADS, get_workload, is_podless_step, list_unmet_requirements
+from stressor.workloads.registry import (
+    SOAK_KINDS,
+    WORKLOADS,
+    get_workload,
+    has_judged_objective,
+    is_podless_step,
+    list_unmet_requirements,
+)
 from stressor.workloads.soak.inherited_levels import apply_sustained_levels, override_levels, select_level_sources
 from stressor.workloads.soak.parts import list_timing_changes
 
@@ -106,8 +113,8 @@ def make_plan(
         raise PlacementError(tuple(f"{suite.source_path}: {text}" for text in errors), tuple(errors.values()))
     plan = add_probe(plan, suite.probe_rate_per_s, inventory, list_storage_kinds())
     if suite.has_probe_budget:
-        judged = [phase for phase in immediate if phase.objective and get_workload(phase.kind).judges_written_objective]
-        plan = share_probe_budget(plan, inventory, tuple(phase.name for phase in judged))
+        judged = tuple(phase.name for phase in immediate if has_judged_objective(phase))
+        plan = share_probe_budget(plan, inventory, judged)
     timeouts_s = map_member_timeouts_s(inventory.hosts, election_timeout_s)
     levels = {phase.name: tuple(level.explanation for level in phase.levels) for phase in immediate if phase.levels}
     return replace(

@@ -17,7 +17,7 @@ SUITE_GROUPS = {
         ("smoke", 2, "Does load start and stop on this cluster?"),
         ("capacity", 40, "How much load can each resource carry?"),
         ("soak", 6, "Does the cluster stay healthy under steady load?"),
-        ("nightly", 20, "How does each resource do at a fixed, light load?"),
+        ("regression", 5, "Did the kubelet, the runtime or the API get slower?"),
     ),
     "Specialised suites": (
         ("cpu", 3, "At what CPU load does API latency start to rise?"),
@@ -34,7 +34,8 @@ SUITE_GROUPS = {
         ("staging-full", 45, "Does each resource pass its test, then a soak?"),
     ),
 }
-"""The name, usual minutes and question of each suite. Those for demos and experiments are left out, but still run."""
+"""The name, usual minutes and question of each suite. Those for demos, experiments and earlier releases are left
+out, but still run."""
 
 
 def format_suite_tables() -> list[str]:

@@ -35,14 +35,17 @@ def describe_unsupported_phase(kind: str, inventory: Inventory, *, has_turns: bo
     return f"{need}, but the provider runs this cluster's etcd (workers-only mode): remove the phase"
 
 
-def needs_written_reason(kind: str) -> bool:
-    """Return whether this kind of load can harm an etcd, so that the operator must justify running it unwatched."""
-    workload = get_workload(kind)
+def _needs_written_reason(item: Phase | Step) -> bool:
+    """Return whether this load can harm an etcd, so that the operator must justify running it unwatched."""
+    workload = get_workload(item.kind)
+    overrides = item.steps if isinstance(item, Phase) else ({},)
+    if all(workload.has_few_writes({**item.params, **step}) for step in overrides):
+        return False
     return workload.touches_storage or workload.writes_to_etcd
 
 
 def list_phases_needing_reason(phases: Iterable[Phase | Step]) -> tuple[str, ...]:
-    needing = (item for item in phases if needs_written_reason(item.kind) or _has_api_part(item))
+    needing = (item for item in phases if _needs_written_reason(item) or _has_api_part(item))
     return tuple(dict.fromkeys(item.phase if isinstance(item, Step) else item.name for item in needing))
 
 

@@ -19,7 +19,7 @@ from stressor.etcd.probes.api import parse_counters
 from stressor.kube.model import Kube, NodeFacts
 from stressor.kube.nodes import match_nodes
 from stressor.model import ExcludedNode, Host, Inventory, Phase
-from stressor.plan.etcd_budget import apply_etcd_budget, needs_etcd_budget
+from stressor.plan.etcd_budget import apply_etcd_budget, can_reduce_writes, find_write_ban, needs_etcd_budget
 from stressor.plan.excluded_nodes import find_unavailable_workers
 from stressor.plan.fitting import (
     FittedSuite,
@@ -27,6 +27,7 @@ from stressor.plan.fitting import (
     fit_offline,
     fit_phases,
     needs_fitting,
+    reduce_forbidden_writes,
     replace_phases,
 )
 from stressor.plan.level_checks import list_placement_changes
@@ -86,6 +87,8 @@ def _fit_with_api(
     source, notes = _choose_nodes(unfitted, counters, nodes)
     source, address_obstacles = _choose_addresses(source, nodes)
     source, budget_obstacles = _budget_writes(source, counters, options)
+    usage_by_host = {host: get_db_usage(member) for host, member in counters.items()}
+    source, pace_notes = reduce_forbidden_writes(source, find_write_ban(source.inventory, options, usage_by_host))
     source, level_problems = resolve_phase_levels(source, connect)
     finder = ObstacleFinder(source, options, kube, connect)
 
@@ -107,12 +110,13 @@ def _fit_with_api(
             problems += level_problems.get(phase.name, ())
         if notes.get(phase.name):
             node_notes.append(notes[phase.name])
-    return replace(fitted, notes=(*node_notes, *fitted.notes), problems=tuple(problems))
+    return replace(fitted, notes=(*node_notes, *pace_notes, *fitted.notes), problems=tuple(problems))
 
 
 def _read_etcd_members(source: PlanSource, connect: Connect) -> CountersByHost:
     """Read every member's metrics once, if a phase depends on them. None: it could not be read."""
-    if not any(list_standby_hosts(phase) or needs_etcd_budget(phase) for phase in source.planned_phases):
+    phases = source.planned_phases
+    if not any(list_standby_hosts(phase) or needs_etcd_budget(phase) or can_reduce_writes(phase) for phase in phases):
         return {}
     members = list_etcd_hosts(source.inventory.hosts)
     with ThreadPoolExecutor(MAX_CONCURRENT_LOGINS, thread_name_prefix="fit") as pool:

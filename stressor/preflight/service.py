@@ -53,7 +53,7 @@ from stressor.plan.service import (
     list_storage_kinds,
     load_plan_source,
 )
-from stressor.preflight import cluster_collector, etcd_access, host_identity
+from stressor.preflight import cluster_collector, etcd_access, host_identity, profile_access
 from stressor.preflight.api_credentials import check_api_credentials
 from stressor.preflight.checks import (
     admission,
@@ -134,6 +134,7 @@ CLUSTER_CHECK_NAMES = (
     etcd_access.ETCDCTL_CHECK,
     api_checks.API_CHECK,
     credentials.NAME,
+    profile_access.NAME,
     stored_routes.LIFELINE_CHECK,
     *cluster_collector.API_CHECK_NAMES,
     host_identity.NAME,
@@ -566,6 +567,7 @@ def _build_cluster_checks(request: PreflightRequest) -> Mapping[str, ClusterChec
         etcd_access.ETCDCTL_CHECK: lambda: etcd_access.check_etcd_access(request.plan, inventory),
         api_checks.API_CHECK: lambda: _check_api_servers(request),
         credentials.NAME: lambda: _check_api_credentials(request),
+        profile_access.NAME: lambda: profile_access.check_profiles(request.plan, inventory, request.api_servers),
     }
 
 

@@ -12,7 +12,8 @@ from stressor.storage.isolation import check_bystanders_declared
 
 UNWATCHED_ETCD = "etcd is not watched; to allow writes, run with --accept 'unwatched-etcd=REASON'"
 NO_BYSTANDERS = "no bystanders are declared"
-ETCD_SPACE = "--accept etcd-room allows a database near its quota"
+ETCD_SPACE_CHECK = "etcd-room"
+ETCD_SPACE = f"--accept {ETCD_SPACE_CHECK} allows a database near its quota"
 RBAC_REMEDY = "apply the role from `stressor manifests rbac --profile run`"
 
 

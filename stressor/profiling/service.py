@@ -112,8 +112,8 @@ def _record_targets(
     recorder = ProfileRecorder(api, connect_host, seconds)
     recordings, files = list[ProfileRecording](), dict[str, bytes]()
     for target, result in recorder.record_all(selected):
-        name = _build_file_name(target, started_unix_s)
-        recordings.append(_classify_result(target, result, name))
+        name = build_file_name(target, started_unix_s)
+        recordings.append(classify_result(target, result, name))
         if recordings[-1].state is RecordingState.RECORDED and isinstance(result, RawProfile):
             files[name] = result.data
     return tuple(recordings), files
@@ -156,12 +156,12 @@ def _open_api(
         return targets, str(error)
 
 
-def _build_file_name(target: ProfileTarget, started_unix_s: float) -> str:
+def build_file_name(target: ProfileTarget, started_unix_s: float) -> str:
     host = quote(target.host.name, safe="")
     return f"{target.component}-{host}-{store.format_stamp(started_unix_s)}.pb.gz"
 
 
-def _classify_result(target: ProfileTarget, result: RawProfile | ProfileProblem, name: str) -> ProfileRecording:
+def classify_result(target: ProfileTarget, result: RawProfile | ProfileProblem, name: str) -> ProfileRecording:
     """Decode the profile now to classify it: an unreadable one is useless later."""
     identity = (target.component, target.host.name)
     if isinstance(result, ProfileProblem):

@@ -58,7 +58,13 @@ def get_run_profiles_dir(journal: Path, phase: str) -> Path:
 def store_collection(root: Path, collection: ProfileCollection, profiles: Mapping[str, bytes]) -> Path:
     """Write a collection atomically into a new directory under `root`. Raises ConfigError."""
     path = root / format_stamp(collection.started_unix_s)
-    staging = root / f".{path.name}.{os.getpid()}.part"
+    write_collection(path, collection, profiles)
+    return path
+
+
+def write_collection(path: Path, collection: ProfileCollection, profiles: Mapping[str, bytes]) -> None:
+    """Write a collection atomically as the new directory `path`. Raises ConfigError."""
+    staging = path.parent / f".{path.name}.{os.getpid()}.part"
     contents = {**profiles, INDEX_FILE: dump_collection(collection).encode()}
     try:
         staging.mkdir(mode=0o700, parents=True)
@@ -70,7 +76,6 @@ def store_collection(root: Path, collection: ProfileCollection, profiles: Mappin
         with contextlib.suppress(OSError):
             _remove_collection(staging, contents)
         raise ConfigError((f"{path}: cannot be written: {error.strerror}",)) from error
-    return path
 
 
 def prune_collections(

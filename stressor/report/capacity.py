@@ -31,6 +31,8 @@ _CLUSTER_NOTES = frozenset(
 _SOAK_CAVEATS = frozenset(
     {"control-plane-not-watched", "latency-drift-undecided", "memory-growth-minor", "soak-light-load", "soak-too-short"}
 )
+_COST_CAVEATS = frozenset({"fill-limited", "functions-not-checked", "process-combined", "process-not-found"})
+"""With these notes, a phase measured less than it was asked to (I12)."""
 
 
 def format_amount(value: float, unit: str) -> str:
@@ -161,7 +163,7 @@ def _rank_fix(phase: PhaseResult, finding: Finding) -> int | None:
         rank = 1 if phase.verdict is Verdict.PASS else 0
         return None if finding.code == STOP_FINDING else rank
     # With these notes a soak proves less by passing, which its reader must know (I12). A failed one needs no more load.
-    if finding.code in _SOAK_CAVEATS and phase.verdict is Verdict.PASS:
+    if finding.code in _SOAK_CAVEATS | _COST_CAVEATS and phase.verdict is Verdict.PASS:
         return 3
     if not finding.advice:
         return None

@@ -23,6 +23,7 @@ from stressor.report.safety import describe_later_proof, describe_proof_delay
 from stressor.report.search.headline import add_search_answers, is_capacity_run
 from stressor.report.signal_text import describe_breach, describe_breached_component
 from stressor.report.stop_evidence import get_breach
+from stressor.workloads.base.process_costs import has_unchecked_functions
 from stressor.workloads.registry import SOAK_KINDS
 
 _TITLES = {
@@ -58,7 +59,12 @@ def build_headline(report: RunReport) -> Headline:
         soak=describe_soaks(phases),
         is_soak=_is_soak(phases),
     )
-    return add_search_answers(headline, report, phases) if is_capacity_run(report, phases) else headline
+    if is_capacity_run(report, phases):
+        headline = add_search_answers(headline, report, phases)
+    unchecked = [phase.phase for phase in phases if has_unchecked_functions(phase)]
+    if unchecked and headline.outcome is Outcome.COMPLETED:
+        return replace(headline, title=f"{headline.title}; functions were not checked in {format_name_list(unchecked)}")
+    return headline
 
 
 def _is_soak(phases: Sequence[PhaseResult]) -> bool:

@@ -23,12 +23,18 @@ def has_light_load(phase: PhaseResult) -> bool:
     return any(finding.code == "soak-light-load" for finding in phase.findings)
 
 
+def _is_judged_by_objective(phase: PhaseResult) -> bool:
+    """In other phases, the objective only says which requests count as slow."""
+    is_search = phase.capacity is not None and phase.capacity.search is not None
+    return phase.is_objective_judged or is_search or phase.kind in SOAK_KINDS
+
+
 def describe_objectives(phases: Sequence[PhaseResult]) -> str:
     """Say what the requests were judged by. Phases are named only if they differ in that."""
     names_by_objective: dict[str, list[str]] = {}
     read_only_names = []
     for phase in phases:
-        if phase.requests is None:
+        if phase.requests is None or not _is_judged_by_objective(phase):
             continue
         names_by_objective.setdefault(describe_objective(phase.requests), []).append(phase.phase)
         if phase.requests.judged is RequestType.READS:

@@ -18,7 +18,7 @@ from stressor.common.ci import detect_ci_job
 from stressor.common.clock import BootClock
 from stressor.controller.effects import Finish
 from stressor.controller.parts import expand_parts
-from stressor.errors import ExitCode, StressorError
+from stressor.errors import COMPLETED_CODES, ExitCode, StressorError
 from stressor.journal.reader import PACKED_SCHEMA, JournalHeader
 from stressor.journal.records import RecordKind
 from stressor.journal.writer import JournalWriter
@@ -163,6 +163,10 @@ def _run_event_loop(
         finish = components.loop.run()
         for text in describe_late_load_killers(components.guards.late_s, recorder.clock.unix_s()):
             components.output.record_note("late", text)
+        # After a stop, nothing may delay the verdict or the check of etcd's quorum.
+        if finish.exit_code in COMPLETED_CODES:
+            journal = get_journal_path(get_state_dir(os.environ), request.plan.run)
+            components.profiler.store_profiles(journal, recorder.record_fact)
         return finish
     finally:
         components.sampler.stop()

@@ -30,6 +30,7 @@ from stressor.plan.soak_runs import SoakInputs
 from stressor.report.request_lines import MISSES_TOPIC
 from stressor.run.cleanup_process import build_cleanup_command
 from stressor.run.control_server import ControlServer
+from stressor.run.counter_collector import CounterCollector
 from stressor.run.detach import DETACHED_VARIABLE, ArmingReporter
 from stressor.run.early_verdict import EarlyVerdict
 from stressor.run.event_log import EventLogger
@@ -48,6 +49,7 @@ from stressor.run.pacing.slow_cleanup import CleanupObserver
 from stressor.run.post_run import EtcdHealthObserver
 from stressor.run.progress import ProgressPrinter
 from stressor.run.recorder import PrintingRecorder, RunRecorder
+from stressor.run.step_profiler import StepProfiler
 from stressor.run.subcommand import SubcommandResult, run_subcommand
 from stressor.signals.sampler import Sampler
 from stressor.ssh.connect import connect, connect_with_fallback
@@ -138,6 +140,7 @@ class RunComponents:
     server_stats: ServerStatsRecorder
     packer: PackingJournal
     sampler: Sampler
+    profiler: StepProfiler
 
 
 def build_components(
@@ -150,7 +153,8 @@ def build_components(
     guards = _build_guard_pool(request, clock, killer)
     launcher = _build_launcher(request, recorder, output, guards)
     api_driver = _connect_request_drivers(request, launcher, output.record_fact)
-    job_watcher = _connect_job_watcher(launcher, output.record_note, output.record_fact)
+    profiler = StepProfiler(plan, request.inventory, request.api.servers, request.api.kube, launcher.halted)
+    job_watcher = _connect_job_watcher(launcher, output.record_note, output.record_fact, profiler)
     executor = _build_executor(request, output, guards, launcher, killer, probe)
     probe.attach(clock, launcher, partial(output.record_note, "probe"))
     verdict.sync_journal, verdict.print_line = recorder.journal.sync, output.print_line
@@ -173,9 +177,12 @@ def build_components(
         probe.observe_event,
         _build_node_observer(request, clock, output.record_fact, launcher),
         job_watcher.monitor.observe_event,
+        CounterCollector(request.inventory, connect_with_fallback, output.record_fact).observe_event,
+        profiler.observe_event,
     )
     loop = EventLoop(plan, clock, events, executor, packer, observers, request.hang_after_s)
-    return RunComponents(loop, output, guards, api_driver, job_watcher, server_stats, packer, Sampler(clock, events))
+    sampler = Sampler(clock, events)
+    return RunComponents(loop, output, guards, api_driver, job_watcher, server_stats, packer, sampler, profiler)
 
 
 def create_printer(request: RunRequest, clock: BootClock) -> ProgressPrinter:
@@ -233,11 +240,13 @@ def _connect_request_drivers(request: RunRequest, launcher: LoadLauncher, record
 
 
 def _connect_job_watcher(
-    launcher: LoadLauncher, note: Callable[[str, str], None], record_fact: FactRecorder
+    launcher: LoadLauncher, note: Callable[[str, str], None], record_fact: FactRecorder, profiler: StepProfiler
 ) -> JobWatcher:
     """Build the job watcher, and give the launcher the parts that depend on its pod lists."""
     shared = (launcher.plan, launcher.clock, launcher.events, launcher.kube, launcher.hostname)
-    pacer = PodPacer(PacerContext(*shared, record_fact, launcher.halted, try_start_thread))
+    pacer = PodPacer(
+        PacerContext(*shared, record_fact, launcher.halted, try_start_thread, profiler.profile_second_half)
+    )
     job_watcher = JobWatcher(*shared, note, record_fact, pacer.add_list)
     launcher.pod_pacer = pacer
     launcher.open_watch = job_watcher.startup_watcher.open_watch

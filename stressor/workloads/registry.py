@@ -6,9 +6,10 @@ from importlib import import_module
 from stressor.common.results import PhaseResult
 from stressor.controller.pod_schedule import PodSchedule
 from stressor.controller.traits import TraitsByKind
-from stressor.model import Inventory, Plan, Step
+from stressor.model import Inventory, Phase, Plan, Step
 from stressor.workloads.base.analysis import PhaseEvidence, evaluate_load_only_phase
 from stressor.workloads.base.api_latency import add_api_recovery
+from stressor.workloads.base.process_costs import CostPlan
 from stressor.workloads.base.ramp_stop import add_ramp_stop
 from stressor.workloads.base.requests import add_requests, summarize_requests
 from stressor.workloads.base.search_result import evaluate_search
@@ -46,6 +47,16 @@ POD_WATCH_KINDS = frozenset(workload.kind for workload in WORKLOADS if workload.
 def get_workload(kind: str) -> Workload:
     """Return the workload for a phase's `kind`. Raise KeyError if there is none."""
     return WORKLOADS_BY_KIND[kind]
+
+
+def has_judged_objective(phase: Phase) -> bool:
+    """Return whether a phase that is neither a soak nor a capacity search must meet its `objective`."""
+    judges = get_workload(phase.kind).judges_written_objective
+    return phase.objective is not None and any(judges({**phase.params, **step}) for step in phase.steps)
+
+
+def plan_step_costs(step: Step) -> CostPlan | None:
+    return get_workload(step.kind).plan_costs(step.params)
 
 
 def list_unmet_requirements(plan: Plan, inventory: Inventory) -> tuple[str, ...]:

@@ -8,6 +8,7 @@ from stressor.common.units import format_duration
 from stressor.controller.slow_disk import FASTER_DISK_ADVICE
 from stressor.etcd.model import DbUsage, format_db_usage
 from stressor.model import Sample
+from stressor.probe.planning import ETCD_SPACE_CHECK
 from stressor.workloads.disk.spec import (
     MAX_PROBE_SHARE,
     compute_safe_probe_rate,
@@ -98,7 +99,7 @@ def _format_latency(value_s: float | None) -> str:
     return "unknown" if value_s is None else format_duration(value_s)
 
 
-DB_SIZE_CHECK = "etcd-room"
+DB_SIZE_CHECK = ETCD_SPACE_CHECK
 _DB_SIZE = Check(DB_SIZE_CHECK)
 
 

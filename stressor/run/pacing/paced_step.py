@@ -24,7 +24,7 @@ from stressor.kube.job import Manifest, build_job_name
 from stressor.kube.model import AdmissionChanged, JobFacts, Kube, KubeRefused, NodeFacts, PodFacts, QuotaConflict
 from stressor.kube.pod_causes import shorten_sandbox_error
 from stressor.kube.throttling import get_poll_delay_s
-from stressor.model import LoadResult, Plan, StopReason, Verdict
+from stressor.model import LoadResult, Plan, Step, StopReason, Verdict
 from stressor.run.load_creation import PacedOrder, is_final_refusal
 from stressor.run.pod_monitor import describe_unmarked_pod
 from stressor.ssh.dialer import NO_THREAD
@@ -65,6 +65,8 @@ class PacerContext:
     record_fact: FactRecorder
     halted: threading.Event
     start_thread: ThreadStarter
+    report_half_filled: Callable[[Step, float], None] = lambda step, took_s: None
+    """Called once in a fill, with the time that its first half took. It must not block."""
 
 
 @dataclass(slots=True)
@@ -93,6 +95,7 @@ class PacedStep:
     _delete_after_s: float = field(default=0.0, init=False)
     _next_node_check_s: float = field(default=0.0, init=False)
     _has_reported_no_pods: bool = field(default=False, init=False)
+    _is_half_filled: bool = field(default=False, init=False)
     _has_read_events: bool = field(default=False, init=False)
     _has_finished: bool = field(default=False, init=False)
     _unmarked_uids: set[str] = field(default_factory=set, init=False)
@@ -267,6 +270,9 @@ class PacedStep:
         ledger = self.ledger
         for job in self.pacing.list_stuck_jobs(ledger, at_s):
             job.abandon()
+        if ledger.began_s is not None and not self._is_half_filled and pod_fill.is_half_filled(ledger):
+            self._is_half_filled = True
+            self.context.report_half_filled(ledger.step, at_s - ledger.began_s)
         if fault := self.pacing.find_fault(ledger, at_s):
             self._close(fault)
         elif ledger.schedule.is_fill and ledger.filled_s is None and pod_fill.is_fill_done(ledger, at_s):

@@ -52,8 +52,9 @@ class PodPacer:
 
     def prepare_step(self, step: Step, build_manifest: Callable[[PacedOrder], Manifest]) -> PacedStep:
         """Return the step without a thread to advance it. If it cannot be measured, that becomes its result."""
-        schedule, pacing = schedule_paced_pods(step), get_workload(step.kind).pacing
+        schedule, workload = schedule_paced_pods(step), get_workload(step.kind)
         assert schedule is not None
+        pacing = workload.fill_pacing if schedule.is_fill and workload.fill_pacing else workload.pacing
         assert pacing is not None
         paced = PacedStep(self.context, PodLedger(step, schedule), pacing, build_manifest)
         try:

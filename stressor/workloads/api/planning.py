@@ -20,6 +20,8 @@ def validate_api_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
         label = f"step {step.index} ({step.phase}):"
         if step.warm_up_s:
             yield f"{label} API load does not support `warm_up`: remove it"
+        if spec.measures_cpu(step.params) and sum(other.phase == step.phase for other in steps) > 1:
+            yield f"phase {step.phase}: `{spec.MEASURE_CPU_PARAM}` needs one step: remove `steps`, `ramp` and `extend`"
         if inventory.workers_only and len(step.nodes) != 1:
             yield f"{label} API load goes to the one API endpoint in workers-only mode: set `count: 1` in the placement"
         for node in () if inventory.workers_only else step.nodes:

@@ -8,6 +8,8 @@ from collections.abc import Mapping
 from stressor.controller.rate_limit import DEFAULT_RATE_PER_S, build_request_mix
 from stressor.kube.job import RUN_LABEL, STEP_LABEL, LoadRequirements, build_job_name, validate_run_id
 from stressor.model import ApiVerb, LoadResult, Step, Verdict
+from stressor.workloads.base.process_costs import PROFILE_PARAM, CostPlan
+from stressor.workloads.base.process_counters import Program
 from stressor.workloads.base.scaling import LoadScale
 from stressor.workloads.base.spec import (
     ParamError,
@@ -17,6 +19,7 @@ from stressor.workloads.base.spec import (
     parse_int_param,
     parse_ratio_param,
     require_range,
+    validate_bool,
 )
 
 KIND = "api"
@@ -36,11 +39,14 @@ MAX_RATE_PER_S = 100
 MAX_CLIENTS = 50
 MAX_FAILED_RATIO = 0.01
 """A ramp's level is not carried if more of its requests fail."""
+MEASURE_CPU_PARAM = "measure_cpu"
 _CHECKS: Mapping[str, ParamValidator] = {
     "requests_per_s": require_range(parse_int_param, "1", str(MAX_RATE_PER_S)),
     "lists": require_range(parse_ratio_param, "0%", "100%"),
     "watches": require_range(parse_ratio_param, "0%", "100%"),
     "clients": require_range(parse_int_param, "1", str(MAX_CLIENTS)),
+    MEASURE_CPU_PARAM: validate_bool,
+    PROFILE_PARAM: validate_bool,
 }
 
 
@@ -48,7 +54,20 @@ def validate_params(params: Params) -> tuple[ParamError, ...]:
     errors = tuple(find_param_errors(params, _CHECKS).values())
     if not errors and sum(_parse_shares(params)) > 1.0:
         return (ParamError("`watches` and `lists` add up to more than 100%", ("watches", "lists")),)
+    if params.get(PROFILE_PARAM) is True and not measures_cpu(params):
+        return (*errors, ParamError(f"`{PROFILE_PARAM}` needs `{MEASURE_CPU_PARAM}: true`", (PROFILE_PARAM,)))
     return errors
+
+
+def measures_cpu(params: Mapping[str, object]) -> bool:
+    return params.get(MEASURE_CPU_PARAM) is True
+
+
+def plan_costs(params: Mapping[str, object]) -> CostPlan | None:
+    if not measures_cpu(params):
+        return None
+    profiled = Program.API_SERVER if params.get(PROFILE_PARAM) is True else None
+    return CostPlan((Program.API_SERVER, Program.ETCD), profiled, is_on_control_plane=True)
 
 
 def get_requirements(params: Params) -> LoadRequirements:

@@ -2,7 +2,7 @@
 
 from stressor.controller.traits import KindTraits, LoadOrigin
 from stressor.stats.changepoint import WorseDirection
-from stressor.workloads.api import analysis, planning, search, spec
+from stressor.workloads.api import cpu_cost, planning, search, spec
 from stressor.workloads.base.workload import Workload
 
 _PROBE_MEDIAN = r"(at .+|first level): probe_\w+_p50_s"
@@ -26,7 +26,9 @@ WORKLOAD = Workload(
     describe_step=planning.describe_api_load,
     list_objects=planning.list_config_maps,
     find_evidence_gaps=planning.find_evidence_gaps,
-    evaluate=analysis.evaluate_api_phase,
+    judges_written_objective=spec.measures_cpu,
+    evaluate=cpu_cost.evaluate_phase,
+    plan_costs=spec.plan_costs,
     gains_from_time=True,
     param_advice={"api-load-generator-limit": ("clients", 1.5)},
     needs_verb_latencies=True,
@@ -37,5 +39,6 @@ WORKLOAD = Workload(
         "knee_per_s",
         "(.+: )?(apiserver|etcd)_cpu_per_request_s",
     ),
+    min_change_ratios={r"at .+: probe_\w+_p50_s|.+_cpu_per_request_s": 0.5},
     replaced_measurements={_CLIENT_MEDIANS: _PROBE_MEDIAN},
 )

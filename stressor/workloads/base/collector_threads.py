@@ -9,7 +9,7 @@ from stressor.ssh.dialer import try_start_thread
 _SUFFIX = "-collector"
 
 
-def start_collector(work: Callable[[], None], name: str) -> None:
+def start_collector(work: Callable[[], object], name: str) -> None:
     """If no thread can be started, the facts are missing and the analysis says so."""
     try_start_thread(work, f"{name}{_SUFFIX}")
 

@@ -6,6 +6,8 @@ from stressor.model import Comparison, Gate, RampRange
 from stressor.signals.etcd import DB_SIZE_SIGNAL
 
 FREE_QUOTA_SHARE = 0.5
+MIN_POD_START_SPACE_BYTES = 32 * 2**20
+"""As much again stays free at the margin. That is half a minute of the highest rate, at 50 KiB for each start."""
 
 
 def compute_usable_bytes(size_bytes: int, quota_bytes: int) -> float:

@@ -11,6 +11,21 @@ MAX_PODS_IN_PROGRESS = 4
 down. With more, a pod would wait in a slow node's queue until it is given up."""
 EXPIRY_RATE_PER_S = 0.5
 """Pods that are not deleted end by themselves at this rate."""
+SLOW_NODE_RATE_PER_S = 0.25
+"""The warm-up is long enough to fill a node that starts pods at this rate."""
+MAX_JOBS_PER_S = 3.0
+"""Each pod has its own Job. With its default rate limit, the Job controller keeps up with this many."""
+STUCK_AFTER_S = 20.0
+"""A pod that is not ready this long after its Job was requested is given up. By then a kubelet has tried again."""
+
+
+def estimate_warm_up_s(pods: float) -> float:
+    """Return the longest time for a fill. After it, every pod is either ready or given up."""
+    return pods / SLOW_NODE_RATE_PER_S + STUCK_AFTER_S
+
+
+def estimate_wind_down_s(pods: float) -> float:
+    return pods / EXPIRY_RATE_PER_S
 
 
 def is_job_wanted(ledger: PodLedger, node: str) -> bool:
@@ -31,6 +46,14 @@ def is_fill_done(ledger: PodLedger, at_s: float) -> bool:
         if may_get_more or _count_pending_pods(ledger, node):
             return False
     return True
+
+
+def is_half_filled(ledger: PodLedger) -> bool:
+    """A fill that ends with fewer pods has passed its middle too."""
+    if not ledger.schedule.is_fill:
+        return False
+    started = sum(job.has_started for job in ledger.jobs.values())
+    return ledger.filled_s is not None or 2 * started >= ledger.schedule.jobs
 
 
 def end_fill(ledger: PodLedger, at_s: float) -> None:

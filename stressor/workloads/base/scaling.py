@@ -11,19 +11,21 @@ from stressor.model import ParamValue, Phase
 from stressor.workloads.base.spec import Params, ParamValidator, parse_ratio_param, require_range
 
 
-@wire.names()
+@wire.names(optional=["max_pods"])
 @dataclass(frozen=True, slots=True)
 class UsableResources:
     """What pods can use on a node. None is unknown.
 
     `host_cpu_cores` is the lowest of the CPU count, cgroup quota and cpuset. `cpu_cores` is also at most the Node's
     allocatable. `memory_bytes` is what load may fill, after current usage, the eviction threshold and a reserve.
+    `max_pods` is the kubelet's maxPods, and is read only for a fill.
     """
 
     cpu_cores: float | None = None
     host_cpu_cores: float | None = None
     memory_bytes: int | None = None
     free: FreeResources | None = None
+    max_pods: int | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -44,6 +46,9 @@ class LoadScale:
     default_ceiling: ParamValue
     get_usable: Callable[[UsableResources, Params], float | None] | None = None
     """Returns the amount that 100% stands for on a node. Without it, the parameter cannot be relative."""
+    resolve_share: Callable[[UsableResources, Params], Params] | None = None
+    """Set if the percentage is of the node's maxPods. Returns the parameters for one node, and `get_usable` then
+    returns the whole amount."""
     build_limits: Callable[[Params], Mapping[str, float]] = lambda params: {}
     """Returns `Ramp.limits`."""
     estimate_warm_up_s: Callable[[float], float] = lambda amount: 0.0

@@ -13,6 +13,7 @@ from stressor.stats.changepoint import WorseDirection
 from stressor.workloads.base.analysis import PhaseEvidence, evaluate_load_only_phase
 from stressor.workloads.base.evidence_gaps import EvidenceGap, PlannedEvidence
 from stressor.workloads.base.paced_pods import PodPacing
+from stressor.workloads.base.process_costs import CostPlan
 from stressor.workloads.base.scaling import LoadScale
 from stressor.workloads.base.search_spec import SearchSpec
 from stressor.workloads.base.spec import ParamError, Params
@@ -49,6 +50,8 @@ class Workload:
     """Whether a pod that exits with 0 has printed nothing, so that its log is not read."""
     pacing: PodPacing | None = None
     """Judges pods that are created one after another. It goes with `schedule_pods` in the traits."""
+    fill_pacing: PodPacing | None = None
+    """Takes the place of `pacing` in a step that is a fill."""
 
     # Safety. These have no default, so that a new kind cannot leave one out.
     traits: KindTraits
@@ -61,8 +64,12 @@ class Workload:
     # Planning
     gates: tuple[Gate, ...] = ()
     """Gates in addition to the safety gates."""
-    judges_written_objective: bool = False
+    judges_written_objective: Callable[[Params], bool] = lambda params: False
     """Whether a phase with an `objective` must meet it, even if it is neither a soak nor a capacity search."""
+    has_few_writes: Callable[[Params], bool] = lambda params: False
+    """Whether these parameters make the load so slow that `writes_to_etcd` does not apply."""
+    reduce_writes: Callable[[Params], Params | None] = lambda params: None
+    """Returns parameters with few writes, if the phase still measures something where writes are not allowed."""
     needs_node_memory: bool = False
     """Whether it may use up a node's memory, so that preflight's summary includes the kubelet's settings."""
     measures_etcd_fsyncs: bool = False
@@ -86,6 +93,8 @@ class Workload:
     """Returns the load of other kinds that runs during a step."""
     scale: LoadScale | None = None
     """The parameter that a `ramp` varies."""
+    fill_scale: LoadScale | None = None
+    """The size of a fill, if that is another parameter."""
     search: SearchSpec | None = None
     """Lets a capacity search vary that parameter."""
     complete_search: Callable[[Phase, Inventory], Phase] = lambda phase, inventory: phase
@@ -110,6 +119,8 @@ class Workload:
     """A pure function of the journal. Its result is the phase's section in every report format."""
     evaluates_api_recovery: Callable[[PhaseEvidence], bool] = lambda phase: False
     """Whether `evaluate` covers the return of API latency to its baseline. If not, that is appended to the result."""
+    plan_costs: Callable[[Params], CostPlan | None] = lambda params: None
+    """Returns whose CPU time, memory and CPU profile the run records during a step."""
     needs_verb_latencies: bool = False
     """Whether the run records the API servers' latency by verb during its steps."""
     measures_pod_startup: bool = False
@@ -129,6 +140,9 @@ class Workload:
     deciding_measurements: tuple[str, ...] = ()
     """Regular expressions for the whole names of the few measurements that can be a regression. The others are
     context. A capacity always decides, and need not be listed."""
+    min_change_ratios: Mapping[str, float] = field(default_factory=dict)
+    """The smallest regression of a measurement that follows the machine's speed, by a regular expression for its whole
+    name. It is about four times the variation between nights; tests/support/simulated_nights.py has that."""
     worse_directions: Mapping[str, WorseDirection] = field(default_factory=dict)
     """By a regular expression for the end of a measurement's name. Needed only where the unit misleads."""
     tools: tuple[str, ...] = ()
@@ -143,6 +157,8 @@ class Workload:
 
     def has_etcd_writes(self, params: Params) -> bool:
         """Return whether a step with these parameters writes to the cluster's etcd on purpose."""
+        if self.has_few_writes(params):
+            return False
         return self.writes_to_etcd or self.get_requirements(params).writes_api
 
     def is_deciding(self, name: str, measured: Collection[str] = ()) -> bool:

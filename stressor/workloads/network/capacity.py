@@ -3,17 +3,14 @@
 A network phase is evaluated in this way if it writes an `objective`.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 
-from stressor.common.request_results import RequestSummary
-from stressor.common.results import Capacity, Finding, Measurement, PhaseResult
-from stressor.common.units import format_duration
-from stressor.common.verdict import merge_verdicts
+from stressor.common.results import Capacity, Measurement, PhaseResult
 from stressor.model import Verdict
-from stressor.objective.windows import evaluate_server, pool_requests
 from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence, find_invalid_reasons, sort_findings
-from stressor.workloads.base.requests import describe_first_outage, summarize_requests
+from stressor.workloads.base.requests import describe_first_outage
+from stressor.workloads.base.written_objective import apply_objective, check_objective
 from stressor.workloads.network import analysis, host_port
 from stressor.workloads.network.analysis import VariantResult
 from stressor.workloads.network.overlay import MIN_OVERLAY_RATIO, format_gbit
@@ -22,6 +19,7 @@ RESOURCE, UNIT = "Network", "Gbit/s"
 MIN_GOOD_PAIRS_SHARE = 0.75
 """With up to six pairs, the range of the pods' share reaches from the worst pair to the best. One disturbed step would
 then leave a healthy network without an answer."""
+_SHARED_LINK_ADVICE = "check whether the control plane shares a link or a hypervisor with the loaded nodes"
 
 
 def evaluate_phase(phase: PhaseEvidence) -> PhaseResult:
@@ -45,28 +43,15 @@ def _evaluate_capacity(phase: PhaseEvidence, blocked: Sequence[StepEvidence]) ->
     variants = tuple(map(_accept_most_pairs, analysis.evaluate_variants(loaded)))
     result = analysis.build_result(loaded, variants)
     result = replace(result, capacity=Capacity(RESOURCE, UNIT, "between pods", None, None))
-    summary = summarize_requests(loaded)
-    if summary is not None and phase.is_probe_shared:
-        summary = _pool_servers(summary)
-    failures = tuple(_report_missed_objective(summary))
-    if failures:
-        cause = "the API missed the objective under network load"
-        findings = sort_findings((*failures, *result.findings))
-        return replace(result, verdict=Verdict.FAIL, measured=cause, bottleneck=cause, findings=findings)
-    if gaps := tuple(_list_gaps(phase, summary)):
-        verdict = merge_verdicts((result.verdict, Verdict.UNKNOWN))
-        return replace(result, verdict=verdict, reasons=(*gaps, *result.reasons))
+    check = check_objective(loaded, "network load", _SHARED_LINK_ADVICE, "network-load-misses-objective")
+    stops = [reason for step in phase.steps if step.stopped for reason in find_invalid_reasons(phase, step)]
+    check = replace(check, gaps=(*stops, *check.gaps))
+    result = apply_objective(result, check)
+    if check.failures or check.gaps:
+        return result
     if result.verdict is Verdict.UNKNOWN or describe_first_outage(phase, phase.steps):
         return result
     return _add_answer(result, variants, blocked)
-
-
-def _pool_servers(summary: RequestSummary) -> RequestSummary:
-    """Count the servers together, as a search does. Alone, each has too few requests to allow a single miss."""
-    servers = summary.servers
-    if len(servers) < 2 or not all(server.sent for server in servers):
-        return summary  # The others must not hide a server that was not measured (I4).
-    return replace(summary, servers=(pool_requests(servers),))
 
 
 def _accept_most_pairs(result: VariantResult) -> VariantResult:
@@ -77,34 +62,6 @@ def _accept_most_pairs(result: VariantResult) -> VariantResult:
     good_pairs = sum(pod >= MIN_OVERLAY_RATIO * host for pod, host in result.variant.list_pairs())
     is_accepted = share.ratio >= MIN_OVERLAY_RATIO and good_pairs >= MIN_GOOD_PAIRS_SHARE * share.pairs
     return replace(result, verdict=Verdict.PASS) if is_accepted else result
-
-
-def _report_missed_objective(summary: RequestSummary | None) -> Iterator[Finding]:
-    if summary is None:
-        return
-    objective = summary.objective
-    for requests in summary.servers:
-        if evaluate_server(requests, objective) is Verdict.FAIL:
-            text = (
-                f"under network load, {requests.missed} of {requests.sent} {summary.judged} to {requests.server} "
-                f"failed or took over {format_duration(objective.within_s)} (limit {100 * (1 - objective.share):.3g}%)"
-            )
-            advice = "check whether the control plane shares a link or a hypervisor with the loaded nodes"
-            yield Finding(Verdict.FAIL, text, advice, code="network-load-misses-objective")
-
-
-def _list_gaps(phase: PhaseEvidence, summary: RequestSummary | None) -> Iterator[str]:
-    """Yield why the objective is not known to have held for the whole phase (I4)."""
-    for step in phase.steps:
-        if step.stopped:
-            yield from find_invalid_reasons(phase, step)
-    if summary is None:
-        yield "the objective cannot be judged: the latency probe measured no request"
-        return
-    for requests in summary.servers:
-        if evaluate_server(requests, summary.objective) is Verdict.UNKNOWN:
-            total = requests.sent + requests.unknown
-            yield f"the probe measured only {requests.sent} of {total} {summary.judged} to {requests.server}"
 
 
 def _add_answer(result: PhaseResult, variants: Sequence[VariantResult], blocked: Sequence[StepEvidence]) -> PhaseResult:

@@ -18,6 +18,8 @@ from stressor.workloads.base.search_result import (
     set_scope,
 )
 from stressor.workloads.base.spec import Params
+from stressor.workloads.pod_rate.fill import is_fill
+from stressor.workloads.pod_rate.fill_analysis import evaluate_fill_phase
 from stressor.workloads.pod_rate.spec import (
     CONFIRMING_STARTS,
     LIMIT_PARAM,
@@ -28,6 +30,8 @@ from stressor.workloads.pod_rate.spec import (
 
 
 def evaluate_pod_rate_phase(phase: PhaseEvidence) -> PhaseResult:
+    if any(is_fill(step.params) for step in phase.steps):
+        return evaluate_fill_phase(phase)
     return evaluate_fixed_levels(phase, "pod-start-missed", _judge_shortfall)
 
 

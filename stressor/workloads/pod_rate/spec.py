@@ -7,10 +7,11 @@ from stressor.common.search_results import TrialPurpose
 from stressor.common.units import parse_plain_number
 from stressor.controller.capacity.trial_limits import compute_trial_s
 from stressor.controller.pod_schedule import PodSchedule, round_up
+from stressor.kube.job import LoadRequirements
 from stressor.model import Comparison, Inventory, LoadLimit, Objective, ParamValue, Phase, Plan, Step
 from stressor.storage.isolation import check_bystanders_declared
-from stressor.workloads.base.etcd_space import add_size_margin, compute_usable_bytes
-from stressor.workloads.base.paced_pods import build_sleep_command
+from stressor.workloads.base.etcd_space import MIN_POD_START_SPACE_BYTES, add_size_margin, compute_usable_bytes
+from stressor.workloads.base.paced_pods import IDLE_POD, build_sleep_command
 from stressor.workloads.base.scaling import LoadScale
 from stressor.workloads.base.spec import (
     ParamError,
@@ -20,6 +21,7 @@ from stressor.workloads.base.spec import (
     parse_int_param,
     require_range,
 )
+from stressor.workloads.pod_rate import fill
 
 KIND = "pod_rate"
 PARAM = "starts_per_s"
@@ -43,8 +45,6 @@ CONFIRMING_STARTS = 299
 MAX_CONFIRM_STEPS = 2
 MIN_ACHIEVED_SHARE = 0.9
 RATE_METRIC = "pod_starts_per_s"
-MIN_ETCD_SPACE_BYTES = 32 * 2**20
-"""As much again stays free at the margin. That is half a minute of the highest rate, at 50 KiB for each start."""
 
 
 def parse_rate(value: ParamValue) -> float:
@@ -66,11 +66,13 @@ def _validate_rate(value: ParamValue) -> str | None:
 _CHECKS: Mapping[str, ParamValidator] = {
     PARAM: _validate_rate,
     LIMIT_PARAM: require_range(parse_int_param, "1", str(MAX_START_LIMIT_S)),
+    **fill.CHECKS,
 }
 
 
 def validate_params(params: Params) -> tuple[ParamError, ...]:
-    return tuple(find_param_errors(params, _CHECKS).values())
+    errors = tuple(find_param_errors(params, _CHECKS).values())
+    return errors or tuple(fill.validate_params(params))
 
 
 def get_rate(params: Params) -> float:
@@ -81,13 +83,19 @@ def get_start_limit_s(params: Params) -> float:
     return float(params.get(LIMIT_PARAM, START_LIMIT_S))
 
 
+def get_requirements(params: Params) -> LoadRequirements:
+    return replace(IDLE_POD, pods=fill.count_pods(params)) if fill.is_fill(params) else IDLE_POD
+
+
 def build_command(params: Params, run_s: float) -> tuple[str, ...]:
-    """Every pod lives equally long, whatever the step's length."""
-    return build_sleep_command(params, POD_LIFE_S)
+    """At a steady rate, every pod lives equally long, whatever the step's length."""
+    return build_sleep_command(params, run_s if fill.is_fill(params) else POD_LIFE_S)
 
 
 def build_schedule(step: Step) -> PodSchedule:
     """A higher rate or a longer step never has fewer Jobs or pods, so the quota of the ceiling covers every level."""
+    if fill.is_fill(step.params):
+        return fill.build_schedule(step)
     rate = get_rate(step.params)
     jobs_per_s = min(rate, MAX_JOBS_PER_S)
     return PodSchedule(
@@ -103,7 +111,7 @@ def build_schedule(step: Step) -> PodSchedule:
 def fit_to_etcd_space(phase: Phase, size_bytes: int, quota_bytes: int) -> Phase | None:
     """Watch the database's size. A pod's writes depend on the cluster's controllers, so they have no budget."""
     assert phase.ramp_range is not None
-    if compute_usable_bytes(size_bytes, quota_bytes) < MIN_ETCD_SPACE_BYTES:
+    if compute_usable_bytes(size_bytes, quota_bytes) < MIN_POD_START_SPACE_BYTES:
         return None
     return replace(phase, ramp_range=add_size_margin(phase.ramp_range, size_bytes, quota_bytes))
 
@@ -111,10 +119,13 @@ def fit_to_etcd_space(phase: Phase, size_bytes: int, quota_bytes: int) -> Phase 
 def validate_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
     """Check the bystanders, and that even the smallest step has a pod for every node."""
     steps = [step for step in plan.steps if step.kind == KIND]
-    if steps:
+    if not all(fill.has_few_writes(step.params) for step in steps):
         # Every start is synced many times to a disk that another cluster's etcd may share.
         yield from check_bystanders_declared(inventory)
     for step in steps:
+        if fill.is_fill(step.params):
+            yield from fill.validate_step(step, plan)
+            continue
         smallest = step
         if ramp := plan.ramps.get(step.phase):
             hold_s = compute_trial_s(TrialPurpose.RISE, step.hold_s)
@@ -128,6 +139,9 @@ def validate_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
 
 
 def describe_step(step: Step) -> Iterator[str]:
+    if fill.is_fill(step.params):
+        yield from fill.describe_step(step)
+        return
     schedule = build_schedule(step)
     yield (
         f"pods: {get_rate(step.params):g} a second in all, {schedule.count_pods()} in {schedule.jobs} Jobs, "

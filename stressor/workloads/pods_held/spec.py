@@ -6,8 +6,9 @@ from dataclasses import replace
 from stressor.controller.pod_schedule import PodSchedule
 from stressor.kube.job import LoadRequirements
 from stressor.model import Comparison, Inventory, LoadLimit, Objective, Plan, Step
+from stressor.workloads.base.fill_rules import READY_METRIC
 from stressor.workloads.base.paced_pods import IDLE_POD, count_free_slots
-from stressor.workloads.base.pod_fill import EXPIRY_RATE_PER_S
+from stressor.workloads.base.pod_fill import MAX_JOBS_PER_S, STUCK_AFTER_S, estimate_warm_up_s, estimate_wind_down_s
 from stressor.workloads.base.scaling import LoadScale, allow_relative, is_relative
 from stressor.workloads.base.spec import (
     ParamError,
@@ -24,15 +25,8 @@ DEFAULTS: Params = {PARAM: 10}
 MIN_PODS, MAX_PODS = 1, 500
 NODE_RATE_PER_S = 1.0
 """The highest rate at which a node gets or loses pods."""
-SLOW_NODE_RATE_PER_S = 0.25
-"""The warm-up is long enough to fill a node that starts pods at this rate."""
-MAX_JOBS_PER_S = 3.0
-"""Each pod has its own Job. With its default rate limit, the Job controller keeps up with this many."""
-STUCK_AFTER_S = 20.0
-"""A pod that is not ready this long after its Job was requested is given up. By then a kubelet has tried again."""
 MAX_NODES = 6
 """So many nodes can lose pods at EXPIRY_RATE_PER_S within MAX_JOBS_PER_S."""
-READY_METRIC = "pods_ready_count"
 
 _CHECKS: Mapping[str, ParamValidator] = {
     PARAM: allow_relative(require_range(parse_int_param, str(MIN_PODS), str(MAX_PODS)))
@@ -61,15 +55,6 @@ def build_schedule(step: Step) -> PodSchedule:
         start_within_s=STUCK_AFTER_S,
         fill_s=step.warm_up_s - STUCK_AFTER_S,
     )
-
-
-def estimate_warm_up_s(pods: float) -> float:
-    """Return the longest time for a fill. After it, every pod is either ready or given up."""
-    return pods / SLOW_NODE_RATE_PER_S + STUCK_AFTER_S
-
-
-def estimate_wind_down_s(pods: float) -> float:
-    return pods / EXPIRY_RATE_PER_S
 
 
 def validate_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:

@@ -1,10 +1,10 @@
 """The definition of the `pods_held` workload."""
 
 from stressor.controller.traits import KindTraits, LoadOrigin
-from stressor.workloads.base import paced_pods
+from stressor.workloads.base import fill_rules, paced_pods
 from stressor.workloads.base.search_spec import SearchSpec
 from stressor.workloads.base.workload import Workload
-from stressor.workloads.pods_held import analysis, rules, spec
+from stressor.workloads.pods_held import analysis, spec
 
 WORKLOAD = Workload(
     kind=spec.KIND,
@@ -13,7 +13,7 @@ WORKLOAD = Workload(
     get_requirements=spec.get_requirements,
     build_command=paced_pods.build_sleep_command,
     parse_result=paced_pods.parse_sleep_result,
-    pacing=rules.PACING,
+    pacing=fill_rules.PACING,
     traits=KindTraits(origin=LoadOrigin.PODS, is_repeatable=True, schedule_pods=spec.build_schedule),
     touches_storage=False,
     writes_to_etcd=False,
@@ -27,7 +27,7 @@ WORKLOAD = Workload(
         ceiling=spec.SCALE.default_ceiling,
         is_only_ramp=True,
         build_limits=spec.build_limits,
-        achieved_metric=spec.READY_METRIC,
+        achieved_metric=fill_rules.READY_METRIC,
         complete_result=analysis.complete_result,
     ),
     validate_plan=spec.validate_plan,

@@ -1,4 +1,4 @@
-"""Judge the pods of a `pods_held` step while it runs.
+"""Judge the pods of a fill while it runs.
 
 A pod that cannot start lowers its node's count. A pod that stops being ready is a miss. An unready node, or an
 evicted or killed pod, is a safety margin.
@@ -8,10 +8,10 @@ from collections.abc import Mapping
 
 from stressor.model import Verdict
 from stressor.workloads.base.paced_pods import PodPacing, StepFault, find_image_fault
-from stressor.workloads.base.pod_fill import find_node_margin
+from stressor.workloads.base.pod_fill import STUCK_AFTER_S, estimate_wind_down_s, find_node_margin
 from stressor.workloads.base.pod_ledger import PacedJob, PacedPod, PodLedger
-from stressor.workloads.pods_held.spec import READY_METRIC, STUCK_AFTER_S, estimate_wind_down_s
 
+READY_METRIC = "pods_ready_count"
 LINGER_S = 5.0
 """The first pods outlive the hold by this long, so that one more list shows them running."""
 END_BY_S = 12.0

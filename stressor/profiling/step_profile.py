@@ -1,0 +1,52 @@
+"""Record the one profile that a step asks for. Preflight and the run share this, so they cannot disagree."""
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from stressor.cluster.api_servers import ApiServers
+from stressor.errors import ConfigError, KubeError
+from stressor.etcd.diagnose.collector import connect_host
+from stressor.kube.model import Kube
+from stressor.model import API_ENDPOINT_SOURCE, Host, Inventory, Step
+from stressor.profiling.collector import (
+    ProfileRecorder,
+    ProfileTarget,
+    RawProfile,
+    build_api_access,
+    redirect_to_endpoint,
+)
+from stressor.profiling.model import RBAC_COMMAND, KubeComponent, ProfileProblem
+from stressor.workloads.base.process_counters import Program
+from stressor.workloads.registry import plan_step_costs
+
+RUN_RBAC_REMEDY = "apply the role from `stressor manifests rbac --profile run --profiling`"
+_COMPONENTS: Mapping[Program | None, KubeComponent] = {
+    Program.KUBELET: KubeComponent.KUBELET,
+    Program.API_SERVER: KubeComponent.API_SERVER,
+}
+
+
+def find_step_target(step: Step, inventory: Inventory) -> ProfileTarget | None:
+    """Return what the step profiles, if anything. That is on its first node."""
+    plan = plan_step_costs(step)
+    component = None if plan is None else _COMPONENTS.get(plan.profiled)
+    if component is None:
+        return None
+    if component is KubeComponent.API_SERVER and inventory.workers_only:
+        return ProfileTarget(component, Host(API_ENDPOINT_SOURCE, ()))
+    return ProfileTarget(component, inventory.get_host(step.nodes[0]))
+
+
+def record_step_profile(
+    target: ProfileTarget, seconds: int, servers: ApiServers, kube: Kube
+) -> tuple[ProfileTarget, RawProfile | ProfileProblem]:
+    """Return the profile and its real target, which may be the kubeconfig's endpoint."""
+    try:
+        (target,) = redirect_to_endpoint((target,), servers)
+        api = build_api_access(servers, kube, (target.host,))
+    except (ConfigError, KubeError) as error:
+        return target, ProfileProblem(str(error))
+    result = ProfileRecorder(api, connect_host, seconds).record_target(target)
+    if isinstance(result, ProfileProblem) and result.remedy == RBAC_COMMAND:
+        return target, replace(result, remedy=RUN_RBAC_REMEDY)
+    return target, result

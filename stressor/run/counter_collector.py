@@ -1,0 +1,92 @@
+"""Read the counters of Kubernetes' own processes over SSH, before and after a step whose cost is measured."""
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
+
+from stressor import wire
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.state import RunState, Stage
+from stressor.model import Host, Inventory, Role, Step
+from stressor.net.tunnel import describe_fetch_result
+from stressor.ssh.base import Completed, Remote
+from stressor.workloads.base.collector_threads import start_collector
+from stressor.workloads.base.driver import PROCESS_QUERY_TIMEOUT_S, FactRecorder
+from stressor.workloads.base.process_costs import COUNTERS_TOPIC, CounterReading, ReadingPoint
+from stressor.workloads.base.process_counters import build_counters_command, parse_counters
+from stressor.workloads.registry import plan_step_costs
+
+
+@dataclass(slots=True)
+class CounterCollector:
+    """An observer of the controller. Each login and reading has a thread and a deadline, so it never blocks."""
+
+    inventory: Inventory
+    connect: Callable[[Host], Remote]
+    record_fact: FactRecorder
+    _remotes: dict[str, Remote] = field(default_factory=dict, init=False)
+    _started: set[tuple[int, ReadingPoint]] = field(default_factory=set, init=False)
+
+    def observe_event(self, state: RunState, event: ev.Event, _effects: tuple[fx.Effect, ...]) -> None:
+        if state.stage is Stage.ENDED:
+            while self._remotes:
+                start_collector(self._remotes.popitem()[1].close, "counters-logout")
+        # After a stop, no login or command may compete with the kill.
+        if state.stop is not None:
+            return
+        if state.stage in (Stage.BASELINE, Stage.COOLING):
+            # After a slow login, the first reading would miss the first pods.
+            for step in (state.step,) if state.stage is Stage.BASELINE else state.upcoming_steps[:1]:
+                self._log_in(step)
+        point = _get_due_point(state, event.at_s)
+        if point is not None and (state.step.index, point) not in self._started:
+            self._started.add((state.step.index, point))
+            for host in self._list_hosts(state.step):
+                read = partial(self._record_reading, state.step.index, host.name, self._get_remote(host), point)
+                start_collector(read, "counters")
+
+    def _list_hosts(self, step: Step) -> list[Host]:
+        plan = plan_step_costs(step)
+        if plan is None:
+            return []
+        if plan.is_on_control_plane:
+            # All of them, because a load balancer may choose the server, and every etcd member stores each write.
+            return [host for host in self.inventory.hosts if host.roles & {Role.CONTROL_PLANE, Role.ETCD}]
+        return [self.inventory.get_host(name) for name in step.nodes]
+
+    def _log_in(self, step: Step) -> None:
+        for host in self._list_hosts(step):
+            if host.name not in self._remotes:
+                log_in = partial(self._get_remote(host).run, ("true",), deadline_s=PROCESS_QUERY_TIMEOUT_S)
+                start_collector(log_in, "counters-login")
+
+    def _get_remote(self, host: Host) -> Remote:
+        """A Remote connects at its first use."""
+        if host.name not in self._remotes:
+            self._remotes[host.name] = self.connect(host)
+        return self._remotes[host.name]
+
+    def _record_reading(self, step: int, host: str, remote: Remote, point: ReadingPoint) -> None:
+        self.record_fact(step, COUNTERS_TOPIC, wire.to_dict(read_counters(host, remote, point)))
+
+
+def read_counters(host: str, remote: Remote, point: ReadingPoint) -> CounterReading:
+    """A reading is not repeated after a timeout: by then, it would no longer belong to its point."""
+    outcome = remote.run(build_counters_command(), deadline_s=PROCESS_QUERY_TIMEOUT_S)
+    if not isinstance(outcome, Completed):
+        return CounterReading(host, point, None, describe_fetch_result(outcome))
+    counters = parse_counters(outcome.stdout.decode("utf-8", "replace"))
+    return CounterReading(host, point, counters, "the host's answer is incomplete" if counters is None else "")
+
+
+def _get_due_point(state: RunState, at_s: float) -> ReadingPoint | None:
+    """A fill is measured until its pods are Ready. Other load is measured over its hold."""
+    if state.stage is Stage.STARTING:
+        return ReadingPoint.BEFORE if state.is_paced else None
+    if state.stage is not Stage.LOADING:
+        return None
+    if state.is_paced:
+        return None if state.filled_s is None else ReadingPoint.AFTER
+    # A second early, because the step's last requests end the stage.
+    return ReadingPoint.AFTER if at_s - state.stage_since_s >= state.step.hold_s - 1.0 else ReadingPoint.BEFORE

@@ -1,0 +1,118 @@
+"""The host script that reads the CPU time and memory of Kubernetes' own processes, and its parser."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from enum import StrEnum
+
+from stressor import wire
+from stressor.common.framing import build_script_argv, parse_facts, parse_unsigned_int
+
+
+class Program(StrEnum):
+    """A part of Kubernetes whose cost is measured. The value is part of its measurements' names."""
+
+    KUBELET = "kubelet"
+    RUNTIME = "runtime"
+    API_SERVER = "apiserver"
+    ETCD = "etcd"
+
+
+_K3S_SERVER = frozenset({Program.KUBELET, Program.API_SERVER, Program.ETCD})
+PROGRAMS_BY_PROCESS: Mapping[str, frozenset[Program]] = {
+    "kubelet": frozenset({Program.KUBELET}),
+    "containerd": frozenset({Program.RUNTIME}),
+    "crio": frozenset({Program.RUNTIME}),
+    "dockerd": frozenset({Program.RUNTIME}),
+    "cri-dockerd": frozenset({Program.RUNTIME}),
+    "kube-apiserver": frozenset({Program.API_SERVER}),
+    "etcd": frozenset({Program.ETCD}),
+    "k3s": _K3S_SERVER,
+    "k3s-server": _K3S_SERVER,
+    "k3s-agent": frozenset({Program.KUBELET}),
+    "kubelite": frozenset({Program.KUBELET, Program.API_SERVER}),
+}
+"""By the name in /proc/PID/comm. Matching by name is safe, because nothing is killed."""
+COMBINED_PROCESSES = frozenset({"k3s", "k3s-server", "k3s-agent", "kubelite"})
+"""Each of these runs several components of Kubernetes. kubelite is MicroK8s."""
+_NODE_PROGRAMS = frozenset({Program.KUBELET, Program.RUNTIME})
+_TICKS_PER_S = 100
+"""USER_HZ, the unit of the times in /proc/PID/stat."""
+_SCRIPT_NAME = "process-counters"
+_SCRIPT = """\
+sed 's/ .*//; s/^/uptime=/' /proc/uptime </dev/null
+for comm in $(grep -lsxF "$@" /proc/[0-9]*/comm </dev/null); do
+    folder=${comm%/comm} memory= depth=1
+    read -r stat <"$folder/stat" || continue
+    while read -r key first others; do
+        case $key in
+        RssAnon:) memory=$first ;;
+        NSpid:) [ -z "$others" ] || depth=2 ;;
+        esac
+    done <"$folder/status" || continue
+    echo "process=${memory:--} $depth $stat"
+done 2>/dev/null
+"""
+_FIRST_FIELD_AFTER_NAME, _USER_FIELD, _SYSTEM_FIELD, _START_FIELD = 3, 14, 15, 22
+"""The numbers of the fields of /proc/PID/stat, in proc(5)."""
+
+
+@wire.names()
+@dataclass(frozen=True, slots=True)
+class ProcessCounters:
+    """One process. `memory_bytes` leaves out mapped files, because the kernel drops and reloads those at will."""
+
+    name: str
+    pid: int
+    start_ticks: int
+    cpu_s: float
+    memory_bytes: int | None
+
+    @property
+    def identity(self) -> tuple[int, int]:
+        return self.pid, self.start_ticks
+
+
+@wire.names()
+@dataclass(frozen=True, slots=True)
+class HostCounters:
+    """The processes of one host, `uptime_s` after its boot."""
+
+    uptime_s: float
+    processes: tuple[ProcessCounters, ...]
+
+    def list_processes(self, program: Program) -> list[ProcessCounters]:
+        return [process for process in self.processes if program in PROGRAMS_BY_PROCESS.get(process.name, ())]
+
+
+def build_counters_command() -> tuple[str, ...]:
+    patterns = [word for name in PROGRAMS_BY_PROCESS for word in ("-e", name)]
+    return build_script_argv(_SCRIPT_NAME, _SCRIPT, *patterns)
+
+
+def parse_counters(output: str) -> HostCounters | None:
+    """Return None if the output is incomplete or malformed: a process that is left out would lower a sum (I4)."""
+    facts = parse_facts(_SCRIPT_NAME, output)
+    if facts is None:
+        return None
+    try:
+        uptime_s = float(facts.get_last("uptime") or "")
+        processes = [_parse_process(line) for line in facts.get_all("process")]
+    except (ValueError, IndexError, KeyError):
+        return None
+    return HostCounters(uptime_s, tuple(process for process in processes if process is not None))
+
+
+def _parse_process(line: str) -> ProcessCounters | None:
+    """Return None for a process that is not the host's own. Raises ValueError, IndexError or KeyError."""
+    memory, depth, pid, name, *fields = line.split()
+    name = name.strip("()")
+    # A pod may run a runtime or a kubelet of its own, as CI runners do. The node's are in the host's PID namespace.
+    is_in_pod = depth != "1" and bool(PROGRAMS_BY_PROCESS[name] & _NODE_PROGRAMS)
+    if is_in_pod or fields[0] == "Z":
+        return None
+    user, system, start = (
+        int(fields[number - _FIRST_FIELD_AFTER_NAME]) for number in (_USER_FIELD, _SYSTEM_FIELD, _START_FIELD)
+    )
+    memory_kib = parse_unsigned_int(memory)
+    memory_bytes = None if memory_kib is None else 1024 * memory_kib
+    return ProcessCounters(name, int(pid), start, (user + system) / _TICKS_PER_S, memory_bytes)

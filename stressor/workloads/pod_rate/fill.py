@@ -1,0 +1,164 @@
+"""The parameters and the schedule of a fill: `pod_rate` adds pods to one node as fast as it starts them."""
+
+import math
+import sys
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+
+from stressor.controller.pod_schedule import PodSchedule
+from stressor.kube.capacity import compute_pod_capacity
+from stressor.model import Plan, Step
+from stressor.workloads.base import pod_fill
+from stressor.workloads.base.paced_pods import IDLE_POD
+from stressor.workloads.base.process_costs import PROFILE_PARAM, CostPlan
+from stressor.workloads.base.process_counters import Program
+from stressor.workloads.base.scaling import LoadScale, UsableResources
+from stressor.workloads.base.spec import (
+    ParamError,
+    Params,
+    ParamValidator,
+    parse_int_param,
+    parse_ratio_param,
+    require_range,
+    validate_bool,
+)
+
+SHARE_PARAM, PODS_PARAM, RATE_PARAM = "fill", "fill_pods", "starts_per_s"
+MAX_PODS_PARAM, LIMIT_PARAM = "max_pods", "fill_limit"
+"""Planning adds these: the node's maxPods, and the resource that allowed fewer pods, if any."""
+MIN_PODS, MAX_PODS = 10, 500
+"""With fewer, the pods that start together at either end would be most of the fill."""
+FREE_SHARE = 0.8
+"""Of the node's free memory and addresses. The rest stays free for the cluster's own pods."""
+SLOW_RATE_PER_S = 1.0
+"""The pace of `pods_held`, which needs no permission to write to etcd."""
+CHECKS: Mapping[str, ParamValidator] = {
+    SHARE_PARAM: require_range(parse_ratio_param, "10%", "90%"),
+    PODS_PARAM: require_range(parse_int_param, str(MIN_PODS), str(MAX_PODS)),
+    PROFILE_PARAM: validate_bool,
+}
+
+
+def is_fill(params: Mapping[str, object]) -> bool:
+    return SHARE_PARAM in params or PODS_PARAM in params
+
+
+def validate_params(params: Params) -> Iterator[ParamError]:
+    """Check how the parameters go together. Each of them is valid."""
+    if not is_fill(params):
+        if PROFILE_PARAM in params:
+            yield ParamError(f"`{PROFILE_PARAM}` needs `{SHARE_PARAM}` or `{PODS_PARAM}`", (PROFILE_PARAM,))
+        return
+    if "ready_within_s" in params:
+        text = f"a fill allows each pod {pod_fill.STUCK_AFTER_S:g} s: remove `ready_within_s`"
+        yield ParamError(text, ("ready_within_s",))
+    if not pod_fill.SLOW_NODE_RATE_PER_S <= get_rate_limit(params) <= pod_fill.MAX_JOBS_PER_S:
+        text = f"`{RATE_PARAM}` must be {pod_fill.SLOW_NODE_RATE_PER_S:g} to {pod_fill.MAX_JOBS_PER_S:g} in a fill"
+        yield ParamError(f"{text}: {params[RATE_PARAM]!r}", (RATE_PARAM,))
+
+
+def validate_step(step: Step, plan: Plan) -> Iterator[str]:
+    if len(step.nodes) != 1:
+        setting = f"{step.phase}.placement.max_count=1"
+        yield f"phase {step.phase}: a fill needs one node, but has {len(step.nodes)}: use --set {setting}"
+    if step.phase in plan.ramps or sum(other.phase == step.phase for other in plan.steps) > 1:
+        yield f"phase {step.phase}: a fill is one step: remove `steps`, `ramp` and `extend`"
+
+
+def count_pods(params: Params) -> int:
+    """An unresolved share counts as the smallest fill in offline checks. No run starts with one."""
+    return parse_int_param(params.get(PODS_PARAM, MIN_PODS))
+
+
+def get_rate_limit(params: Mapping[str, object]) -> float:
+    """Return the most Jobs a second."""
+    rate = params.get(RATE_PARAM)
+    return float(rate) if isinstance(rate, int | float) else pod_fill.MAX_JOBS_PER_S
+
+
+def has_few_writes(params: Mapping[str, object]) -> bool:
+    return is_fill(params) and get_rate_limit(params) <= SLOW_RATE_PER_S
+
+
+def reduce_writes(params: Params) -> Params | None:
+    return {**params, RATE_PARAM: SLOW_RATE_PER_S} if is_fill(params) and not has_few_writes(params) else None
+
+
+def plan_costs(params: Mapping[str, object]) -> CostPlan | None:
+    if not is_fill(params):
+        return None
+    return CostPlan((Program.KUBELET, Program.RUNTIME), Program.KUBELET if params.get(PROFILE_PARAM) is True else None)
+
+
+def build_schedule(step: Step) -> PodSchedule:
+    return PodSchedule(
+        nodes=step.nodes,
+        jobs=count_pods(step.params),
+        jobs_per_s=get_rate_limit(step.params),
+        start_within_s=pod_fill.STUCK_AFTER_S,
+        fill_s=step.warm_up_s - pod_fill.STUCK_AFTER_S,
+    )
+
+
+def describe_step(step: Step) -> Iterator[str]:
+    yield (
+        f"adds pods in one Job each, {pod_fill.MAX_PODS_IN_PROGRESS} at a time and at most "
+        f"{get_rate_limit(step.params):g} a second; the warm-up ends when all are Ready"
+    )
+    if limit := step.params.get(LIMIT_PARAM):
+        yield f"only {count_pods(step.params)} pods, because of {limit}"
+
+
+def _size_fill(node: UsableResources, params: Params) -> tuple[int, str] | None:
+    """Return the pods to add, and what allows fewer than the share of maxPods. None if a limit is unknown (I11)."""
+    free = node.free
+    if free is None or free.pods is None or node.max_pods is None or node.memory_bytes is None:
+        return None
+    without_slots = replace(free, pods=sys.maxsize)
+    other = compute_pod_capacity(without_slots, IDLE_POD.cpu_request_cores, IDLE_POD.memory_request_bytes)
+    if other is None or other.unknown:
+        return None
+    existing = node.max_pods - free.pods
+    target = math.floor(round(parse_ratio_param(params[SHARE_PARAM]) * node.max_pods, 6))
+    # The first of equal counts wins, so that no limit is named where the share is reached.
+    counts = {
+        "": max(0, target - existing),
+        other.bottleneck: math.floor(FREE_SHARE * other.pods),
+        "the node's free memory": math.floor(FREE_SHARE * node.memory_bytes / IDLE_POD.memory_request_bytes),
+        f"stressor's limit of {MAX_PODS} pods": MAX_PODS,
+    }
+    limit = min(counts, key=counts.__getitem__)
+    return counts[limit], limit
+
+
+def _count_added_pods(node: UsableResources, params: Params) -> int | None:
+    size = _size_fill(node, params)
+    return None if size is None else size[0]
+
+
+def _resolve_share(node: UsableResources, params: Params) -> Params:
+    size = _size_fill(node, params)
+    assert size is not None
+    assert node.max_pods is not None
+    pods, limit = size
+    # A run is refused if the node has room for fewer than MIN_PODS.
+    planned = {PODS_PARAM: max(MIN_PODS, pods), MAX_PODS_PARAM: node.max_pods, RATE_PARAM: get_rate_limit(params)}
+    return {**planned, LIMIT_PARAM: limit} if limit else planned
+
+
+SCALE = LoadScale(
+    param=SHARE_PARAM,
+    unit="pods",
+    parse_amount=parse_int_param,
+    build_params=lambda pods: {PODS_PARAM: int(pods)},
+    measure_params=count_pods,
+    format_amount=lambda pods: f"{pods:g} pods",
+    minimum=MIN_PODS,
+    maximum=MAX_PODS,
+    default_ceiling="80%",
+    get_usable=_count_added_pods,
+    resolve_share=_resolve_share,
+    estimate_warm_up_s=pod_fill.estimate_warm_up_s,
+    estimate_wind_down_s=pod_fill.estimate_wind_down_s,
+    other_params=(PODS_PARAM,),
+)
