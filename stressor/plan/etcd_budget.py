@@ -8,7 +8,7 @@ from stressor.model import Inventory, Phase
 from stressor.plan.obstacles import FitOptions, Obstacle
 from stressor.plan.search_ranges import is_capacity_search
 from stressor.plan.workers_only import UNWATCHED_ETCD_CHECK
-from stressor.probe.planning import ETCD_SPACE_CHECK, find_read_only_reason
+from stressor.probe.planning import ETCD_SPACE, ETCD_SPACE_CHECK, find_read_only_reason
 from stressor.workloads.base.etcd_space import MIN_POD_START_SPACE_BYTES, compute_usable_bytes
 from stressor.workloads.registry import get_workload
 
@@ -17,23 +17,28 @@ def needs_etcd_budget(phase: Phase) -> bool:
     return is_capacity_search(phase) and get_workload(phase.kind).fit_to_etcd_space is not None
 
 
-def can_reduce_writes(phase: Phase) -> bool:
-    return get_workload(phase.kind).reduce_writes(phase.params) is not None
+def has_unbudgeted_writes(phase: Phase) -> bool:
+    """Return whether the phase measures the cost of a fixed amount of writes."""
+    workload = get_workload(phase.kind)
+    return workload.plan_costs(phase.params) is not None and workload.has_etcd_writes(phase.params)
 
 
 def find_write_ban(inventory: Inventory, options: FitOptions, usage_by_host: Mapping[str, DbUsage]) -> str:
-    """Return why no load may write to etcd on purpose, or "". A member that cannot be read may be full (I11)."""
-    reason = find_read_only_reason(
-        inventory,
-        accepts_unwatched_etcd=UNWATCHED_ETCD_CHECK in options.accepted,
-        lacks_etcd_space=ETCD_SPACE_CHECK in options.accepted,
-    )
+    """Return why no load may write to etcd on purpose, or ""."""
+    reason = find_read_only_reason(inventory, accepts_unwatched_etcd=UNWATCHED_ETCD_CHECK in options.accepted)
+    return reason or find_lack_of_space(options, usage_by_host)
+
+
+def find_lack_of_space(options: FitOptions, usage_by_host: Mapping[str, DbUsage]) -> str:
+    """Return why etcd may have no room for unbudgeted writes, or "". A member that cannot be read may be full (I11)."""
+    if ETCD_SPACE_CHECK in options.accepted:
+        return ETCD_SPACE
     for host, usage in usage_by_host.items():
         if usage.size is None or usage.quota is None or usage.quota <= 0:
-            return reason or f"the etcd on {host} does not report both its size and a quota"
+            return f"the etcd on {host} does not report both its size and a quota"
         if compute_usable_bytes(usage.size, usage.quota) < MIN_POD_START_SPACE_BYTES:
-            return reason or f"the etcd on {host} has too little space ({format_db_usage(usage)})"
-    return reason
+            return f"the etcd on {host} has too little space ({format_db_usage(usage)})"
+    return ""
 
 
 def apply_etcd_budget(phase: Phase, usage_by_host: Mapping[str, DbUsage], options: FitOptions) -> Phase | Obstacle:

@@ -13,7 +13,6 @@ from stressor.plan.search_ranges import is_capacity_search
 from stressor.plan.service import PlanSource, build_plan_args
 from stressor.plan.suites import format_phase_file_argument
 from stressor.plan.workers_only import UNWATCHED_ETCD_CHECK, list_phases_needing_reason
-from stressor.probe.planning import ETCD_SPACE, ETCD_SPACE_CHECK
 from stressor.storage.isolation import Isolation, IsolationFinding, check_bystanders_declared
 from stressor.workloads.registry import get_workload, has_judged_objective, list_unmet_requirements
 
@@ -114,10 +113,6 @@ def list_inventory_obstacles(phase: Phase, plan: Plan, inventory: Inventory, opt
     if inventory.workers_only and list_phases_needing_reason((phase,)) and UNWATCHED_ETCD_CHECK not in options.accepted:
         accept_args = ("--accept", f"{UNWATCHED_ETCD_CHECK}={REASON_PLACEHOLDER}")
         yield Obstacle("it writes to storage or to etcd, and the provider's etcd is not watched", run_args=accept_args)
-    # Its writes have no budget, unlike those of a search.
-    measures_writes = workload.plan_costs(phase.params) is not None and workload.has_etcd_writes(phase.params)
-    if measures_writes and ETCD_SPACE_CHECK in options.accepted:
-        yield Obstacle(f"it writes to etcd, and {ETCD_SPACE}", commands=(options.format_command("etcd", "compact"),))
 
 
 def list_storage_obstacles(

@@ -14,12 +14,18 @@ from stressor.cluster.api_servers import ApiServers
 from stressor.cluster.connect import open_cluster
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.errors import ConfigError, KubeError, RemoteError
-from stressor.etcd.model import MemberCounters, get_db_usage
+from stressor.etcd.model import DbUsage, MemberCounters, get_db_usage
 from stressor.etcd.probes.api import parse_counters
 from stressor.kube.model import Kube, NodeFacts
 from stressor.kube.nodes import match_nodes
 from stressor.model import ExcludedNode, Host, Inventory, Phase
-from stressor.plan.etcd_budget import apply_etcd_budget, can_reduce_writes, find_write_ban, needs_etcd_budget
+from stressor.plan.etcd_budget import (
+    apply_etcd_budget,
+    find_lack_of_space,
+    find_write_ban,
+    has_unbudgeted_writes,
+    needs_etcd_budget,
+)
 from stressor.plan.excluded_nodes import find_unavailable_workers
 from stressor.plan.fitting import (
     FittedSuite,
@@ -86,9 +92,9 @@ def _fit_with_api(
     counters = _read_etcd_members(unfitted, connect)
     source, notes = _choose_nodes(unfitted, counters, nodes)
     source, address_obstacles = _choose_addresses(source, nodes)
-    source, budget_obstacles = _budget_writes(source, counters, options)
     usage_by_host = {host: get_db_usage(member) for host, member in counters.items()}
     source, pace_notes = reduce_forbidden_writes(source, find_write_ban(source.inventory, options, usage_by_host))
+    source, budget_obstacles = _budget_writes(source, usage_by_host, options)
     source, level_problems = resolve_phase_levels(source, connect)
     finder = ObstacleFinder(source, options, kube, connect)
 
@@ -116,7 +122,9 @@ def _fit_with_api(
 def _read_etcd_members(source: PlanSource, connect: Connect) -> CountersByHost:
     """Read every member's metrics once, if a phase depends on them. None: it could not be read."""
     phases = source.planned_phases
-    if not any(list_standby_hosts(phase) or needs_etcd_budget(phase) or can_reduce_writes(phase) for phase in phases):
+    if not any(
+        list_standby_hosts(phase) or needs_etcd_budget(phase) or has_unbudgeted_writes(phase) for phase in phases
+    ):
         return {}
     members = list_etcd_hosts(source.inventory.hosts)
     with ThreadPoolExecutor(MAX_CONCURRENT_LOGINS, thread_name_prefix="fit") as pool:
@@ -178,10 +186,14 @@ def _choose_addresses(source: PlanSource, nodes: Mapping[str, NodeFacts]) -> tup
 
 
 def _budget_writes(
-    source: PlanSource, counters: CountersByHost, options: FitOptions
+    source: PlanSource, usage_by_host: Mapping[str, DbUsage], options: FitOptions
 ) -> tuple[PlanSource, ObstaclesByPhase]:
-    usage_by_host = {host: get_db_usage(member) for host, member in counters.items()}
     phases, obstacles = [], {}
+    if reason := find_lack_of_space(options, usage_by_host):
+        commands = (options.format_command("etcd", "compact"), options.format_command("etcd", "defrag"))
+        for phase in filter(has_unbudgeted_writes, source.planned_phases):
+            obstacle = Obstacle(f"it writes to etcd, and {reason}", commands, refusal_code="etcd-space-insufficient")
+            obstacles[phase.name] = (obstacle,)
     for phase in filter(needs_etcd_budget, source.planned_phases):
         result = apply_etcd_budget(phase, usage_by_host, options)
         if isinstance(result, Obstacle):

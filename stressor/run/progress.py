@@ -28,7 +28,7 @@ from stressor.report.model import BreachFact
 from stressor.report.search.progress import SearchTracker
 from stressor.report.signal_text import describe_breach, get_signal_title
 from stressor.run.pacing.slow_cleanup import has_paced_pods
-from stressor.workloads.registry import is_podless_step
+from stressor.workloads.registry import count_step_jobs
 
 VERBOSE_STATUS_INTERVAL_S = 5.0
 LOG_STATUS_INTERVAL_S = 60.0
@@ -360,7 +360,7 @@ def _format_effect(effect: fx.Effect) -> str | None:
     match effect:
         case fx.StartLoad():
             step = effect.step
-            jobs = sum(len(load.nodes) for load in expand_parts((step,)) if not is_podless_step(load))
+            jobs = count_step_jobs(expand_parts((step,)))
             size = f"{jobs} Job{'' if jobs == 1 else 's'}" if jobs else "without pods"
             return f"START  phase {step.phase} ({step.kind}), {size}"
         case fx.MoveLeader():

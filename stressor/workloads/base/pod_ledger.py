@@ -8,6 +8,9 @@ from stressor.controller.pod_schedule import PodSchedule
 from stressor.kube.model import PodFacts
 from stressor.model import Step
 
+_MAX_LAG_S = 5.0
+"""The time limit of a list."""
+
 
 @dataclass(slots=True)
 class PacedPod:
@@ -22,6 +25,13 @@ class PacedPod:
     has_ended: bool = False
     is_listed: bool = False
     is_gone: bool = False
+
+    def is_outdated(self, facts: PodFacts, at_s: float) -> bool:
+        """Return whether `facts` are from before the pod's start. A list and a watch can overtake each other."""
+        if self.started_s is None or facts.has_load_ended or facts.deleting:
+            return False
+        # A container never waits again, because it is not restarted. A pod that is no longer Ready stays so.
+        return facts.container_state != "running" or (facts.is_ready is False and at_s - self.started_s < _MAX_LAG_S)
 
 
 @dataclass(slots=True)
@@ -117,7 +127,7 @@ class PodLedger:
         if job is None or not facts.is_owned_by_job:
             return None
         pod = job.pods.setdefault(facts.uid, PacedPod(facts, at_s))
-        if not pod.has_ended:
+        if not pod.has_ended and not pod.is_outdated(facts, at_s):
             pod.facts = facts
         has_run = facts.container_state == "running" or facts.times.started_unix_s is not None
         # A pod is ready when it runs, because it has no probe. One that has already ended is no longer ready.
