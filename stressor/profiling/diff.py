@@ -14,6 +14,7 @@ from itertools import islice
 
 from stressor import wire
 from stressor.profiling.pprof import CpuProfile, Stack, escape_unprintable
+from stressor.profiling.shares import AddedWork, compute_shares
 
 
 @dataclass(frozen=True, slots=True)
@@ -262,6 +263,14 @@ def find_unverifiable(
         if cumulative * entry.change <= 0 and self_change * entry.change <= 0:
             unverifiable.append(entry)
     return tuple(unverifiable)
+
+
+def drop_moved_work(
+    candidates: Sequence[FunctionChange], before: CpuProfile, after: CpuProfile, scale: ProfileScale
+) -> tuple[FunctionChange, ...]:
+    """Leave out the functions that grew only by work that ran under other names before, such as a new wrapper."""
+    work = AddedWork(compute_shares(before.stacks), after.stacks, (scale.before.samples, scale.after.samples))
+    return tuple(entry for entry in candidates if entry.change < 0 or work.is_significant(entry.name))
 
 
 def find_growth_path(name: str, before: CpuProfile, after: CpuProfile, scale: ProfileScale) -> Stack:

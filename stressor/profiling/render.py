@@ -32,6 +32,7 @@ from stressor.profiling.diff import (
     aggregate_by_function,
     apply_renames,
     detect_renames,
+    drop_moved_work,
     find_changes,
     find_growth_path,
     find_unverifiable,
@@ -97,7 +98,7 @@ def diff_profiles(before: NamedProfile, after: NamedProfile, scale: ProfileScale
     old = apply_renames(before.profile, names)
     candidates = find_changes(old, after.profile, scale)
     excluded = dict.fromkeys(find_unverifiable(candidates, old, after.profile, scale))
-    verified = tuple(entry for entry in candidates if entry not in excluded)
+    verified = drop_moved_work([entry for entry in candidates if entry not in excluded], old, after.profile, scale)
     unverifiable = tuple(entry.name for entry in excluded if entry.change > 0)
     grew = bool(verified) and verified[0].change > 0
     growth_path = find_growth_path(verified[0].name, old, after.profile, scale) if grew else ()

@@ -29,6 +29,8 @@ MIN_STORED_SHARE = 0.005
 
 _MIN_REFERENCE_SHARE = 0.02
 """Smaller functions have too few samples to show how the unchanged work was scaled."""
+_MAX_WITNESS_SHARE = 0.8
+"""The share of a larger function, such as a program's only loop, cannot show whether work was added under it."""
 _UPPER_QUARTILE_DEVIATIONS = 1.15
 """Three quarters of a normal distribution lie within this many standard deviations."""
 _SAME_WORK = 0.8
@@ -133,12 +135,22 @@ def compute_shares(stacks: Mapping[Stack, int]) -> dict[str, float]:
 
 
 class AddedWork:
-    """The work of a profile that earlier shares do not explain. The counts are the samples of both sides."""
+    """The work of a profile that earlier shares do not explain.
 
-    def __init__(self, before: Mapping[str, float], stacks: Mapping[Stack, int], counts: tuple[float, float]) -> None:
+    `counts` are the samples of both sides. `vanished` is the earlier share of the stacks of which no function remains.
+    """
+
+    def __init__(
+        self,
+        before: Mapping[str, float],
+        stacks: Mapping[Stack, int],
+        counts: tuple[float, float],
+        vanished: float = 0.0,
+    ) -> None:
         total = sum(stacks.values())
         self._stacks = {stack: weight / total for stack, weight in stacks.items()}
         self._counts = counts
+        self._vanished = vanished
         self._before = before
         self._after = compute_shares(stacks)
         self._scale = self._estimate_scale()
@@ -146,7 +158,7 @@ class AddedWork:
     def measure(self, function: str) -> float:
         """Return the share of the profile that was added under `function`."""
         remaining: dict[str, float] = {}
-        added = 0.0
+        added = all_new = 0.0
         for stack, share in self._stacks.items():
             if function not in stack:
                 continue
@@ -157,11 +169,23 @@ class AddedWork:
             for name in set(stack):
                 remaining[name] -= stack_added
             added += stack_added
+            if not any(self._before.get(name) for name in stack):
+                all_new += stack_added
+        # A goroutine whose functions were all renamed has no caller or callee to show that it did this work before.
+        added -= min(all_new, self._vanished)
         # The share itself must have risen, and by more than the fall of other work explains.
         expected = self._before.get(function, 0.0) * max(self._scale, 1.0)
         return max(0.0, min(added, self._after[function] - expected))
 
-    def compute_sampling_error(self, before: float, after: float) -> float:
+    def is_significant(self, function: str) -> bool:
+        """Return whether the work added under `function` exceeds the sampling error and the assumed variation."""
+        added, after = self.measure(function), self._after[function]
+        # For a wrapper or a renamed function, this is the share that the same work had under other names.
+        explained = after - added
+        assumed = ASSUMED_VARIATION * explained * (1 - explained)
+        return added > MIN_DEVIATIONS * math.hypot(self._compute_sampling_error(explained, after), assumed)
+
+    def _compute_sampling_error(self, before: float, after: float) -> float:
         """Return the standard error of the difference between two shares."""
         n_before, n_after = self._counts
         pooled = min(1.0, (before * n_before + after * n_after) / (n_before + n_after))
@@ -170,7 +194,9 @@ class AddedWork:
     def _compute_max_growth(self, name: str) -> float:
         """Allow one standard error: otherwise the unluckiest of a stack's many functions would hide added work."""
         before, after = self._before.get(name, 0.0), self._after[name]
-        return max(0.0, after - before * self._scale + self.compute_sampling_error(before, after))
+        if before > _MAX_WITNESS_SHARE:
+            return after
+        return max(0.0, after - before * self._scale + self._compute_sampling_error(before, after))
 
     def _estimate_scale(self) -> float:
         """Return the factor by which the shares of unchanged work moved: above 1 if other work fell.
@@ -230,17 +256,18 @@ def _measure_significant_growth(
     candidates = [name for name, share in latest.shares.items() if share - before[name] >= floor]
     if not candidates:
         return {}
-    work = AddedWork(before, latest.stacks, (sum(profile.work_samples for profile in earlier), latest.work_samples))
+    counts = sum(profile.work_samples for profile in earlier), latest.work_samples
+    vanished = 0.0
+    for stack, count in earlier[-1].stacks.items():
+        if stack and latest.shares.keys().isdisjoint(stack):
+            vanished += count / earlier[-1].work_samples
+    work = AddedWork(before, latest.stacks, counts, vanished)
     significant = {}
     for name in candidates:
-        added, after = work.measure(name), latest.shares[name]
-        # For a wrapper or a renamed function, this is the share that the same work had under other names.
-        explained = after - added
-        assumed = ASSUMED_VARIATION * explained * (1 - explained)
-        expected = math.hypot(work.compute_sampling_error(explained, after), assumed)
+        added = work.measure(name)
         distances = sorted(abs(profile.shares.get(name, 0.0) - before[name]) for profile in earlier)
         observed = distances[3 * (len(distances) - 1) // 4] / _UPPER_QUARTILE_DEVIATIONS
-        if added >= max(floor, MIN_DEVIATIONS * expected, MIN_DEVIATIONS * observed):
+        if added >= max(floor, MIN_DEVIATIONS * observed) and work.is_significant(name):
             significant[name] = added
     return significant
 
