@@ -1,7 +1,7 @@
 """Compare two runs: their measurements, component versions and cluster configuration."""
 
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from math import isfinite
@@ -10,30 +10,50 @@ from stressor import wire
 from stressor.cluster.config_snapshot import NO_CONFIG_CHANGES, ConfigDiff, diff_snapshots
 from stressor.common.results import Measurement
 from stressor.common.search_results import SearchLimit
-from stressor.history.model import NOT_MEASURED, SearchConditions, StoredMeasurement, StoredPhase, StoredRun
+from stressor.history.conditions import find_fill_difference, select_like_runs
+from stressor.history.deciding import infer_worse_direction, is_deciding
+from stressor.history.model import (
+    CAPACITY_PREFIX,
+    NOT_MEASURED,
+    SearchConditions,
+    StoredMeasurement,
+    StoredPhase,
+    StoredRun,
+)
 from stressor.history.search_answers import (
     REPEAT_SPREAD,
     describe_ceiling_latency,
     find_search_difference,
     get_search_conditions,
+    is_latency_higher,
     is_lower_bound,
     is_search_answer,
     list_caveats,
 )
+from stressor.history.variation import has_baseline, is_beyond_variation, is_resource_total
 from stressor.report.capacity import format_amount
 from stressor.report.search.text import NODE_UNITS
+from stressor.stats.changepoint import WorseDirection
 
 MeasurementKey = tuple[str, str, str]
 """Phase, name and source."""
 
 
 class DifferenceStatus(StrEnum):
-    """UNPROVEN: the values differ, but one has no known interval. UNKNOWN: a value is missing or invalid."""
+    """UNPROVEN: the values differ, but that may be sampling error or variation. UNKNOWN: they cannot be compared."""
 
     NONE = "none"
     PROVEN = "proven"
     UNPROVEN = "unproven"
     UNKNOWN = "unknown"
+
+
+class MeasurementRole(StrEnum):
+    """Only a DECIDING measurement can be worse. NEEDS_HISTORY: it would decide if its variation were known."""
+
+    DECIDING = "deciding"
+    NEEDS_HISTORY = "needs_history"
+    CONTEXT = "context"
 
 
 @wire.names(renamed={"measurement": "figure", "invalid_reason": "doubt"})
@@ -50,12 +70,13 @@ class ComparedValue:
         return None if self.measurement is None else self.measurement.value
 
 
-@wire.names(renamed={"status": "change"}, optional=["note"])
+@wire.names(renamed={"status": "change", "is_worse": "worse"}, optional=["note"])
 @dataclass(frozen=True, slots=True)
 class MeasurementDifference:
     """One measurement in both runs. In `source`, `*` stands for any host.
 
-    `note` has the two answers of a capacity search, and what their difference means.
+    `note` has the two answers of a capacity search, and what their difference means. `baseline_runs` is the number
+    of runs that gave the usual variation; 0 if it was assumed.
     """
 
     phase: str
@@ -65,6 +86,9 @@ class MeasurementDifference:
     after: ComparedValue
     status: DifferenceStatus
     note: str = ""
+    role: MeasurementRole = MeasurementRole.CONTEXT
+    is_worse: bool = False
+    baseline_runs: int = 0
 
     @property
     def ratio(self) -> float | None:
@@ -101,21 +125,78 @@ def find_version_changes(before: StoredRun, after: StoredRun) -> tuple[VersionCh
     return (*in_place, *_find_new_node_versions(before, after))
 
 
-def compare_runs(before: StoredRun, after: StoredRun) -> tuple[MeasurementDifference, ...]:
-    """Compare every measurement that either run has, in run order."""
+def compare_runs(
+    before: StoredRun, after: StoredRun, earlier: Sequence[StoredRun] = ()
+) -> tuple[MeasurementDifference, ...]:
+    """Compare every measurement that either run has, in run order. `earlier` runs give the usual variation."""
     by_host = _find_per_host_keys(before) | _find_per_host_keys(after)
     old, new = _index_measurements(before, by_host), _index_measurements(after, by_host)
     pairs = {
         key: (old.get(key) or _explain_missing(before, key), new.get(key) or _explain_missing(after, key))
         for key in (*old, *new)
     }
+    kinds = {phase.phase: phase.kind for phase in (*before.phases, *after.phases)}
+    baselines = _collect_baselines(earlier, before, by_host)
+    measured: dict[str, set[str]] = {phase: set() for phase in kinds}
+    for (phase, name, _), pair in pairs.items():
+        if not any(side.invalid_reason for side in pair):
+            measured[phase].add(name)
     differences = []
     for key, pair in pairs.items():
-        difference = MeasurementDifference(*key, *pair, _classify_difference(*pair))
-        if is_search_answer(difference.source):
+        phase, name, source = key
+        role = MeasurementRole.DECIDING if is_deciding(kinds[phase], name, measured[phase]) else MeasurementRole.CONTEXT
+        difference = MeasurementDifference(*key, *pair, _classify_difference(*pair), role=role)
+        if is_search_answer(source):
             difference = _compare_search_answers(difference, before, after)
+        elif find_fill_difference(before, after, phase):
+            difference = replace(difference, status=DifferenceStatus.UNKNOWN)
+        elif name.startswith(CAPACITY_PREFIX):
+            difference = replace(difference, is_worse=_is_lower_capacity(difference))
+        else:
+            difference = _apply_variation(difference, kinds[phase], baselines.get(key, ()))
         differences.append(difference)
     return tuple(differences)
+
+
+def _is_lower_capacity(difference: MeasurementDifference) -> bool:
+    """Return whether the second ramp failed below the level that the first carried: one level may be chance."""
+    new, carried = difference.after.measurement, difference.before.value
+    if difference.status is DifferenceStatus.UNKNOWN or new is None or new.high is None or carried is None:
+        return False
+    return new.high < carried
+
+
+def _collect_baselines(
+    earlier: Sequence[StoredRun], before: StoredRun, by_host: frozenset[MeasurementKey]
+) -> dict[MeasurementKey, list[float]]:
+    """Return each measurement's valid values in `before` and the earlier runs of its series."""
+    baselines: dict[MeasurementKey, list[float]] = {}
+    for phase in before.phases:
+        for run in (*select_like_runs(earlier, before, phase.phase), before):
+            for key, side in _index_measurements(run, by_host).items():
+                if key[0] == phase.phase and side.value is not None and not side.invalid_reason:
+                    baselines.setdefault(key, []).append(side.value)
+    return baselines
+
+
+def _apply_variation(difference: MeasurementDifference, kind: str, baseline: Sequence[float]) -> MeasurementDifference:
+    """Claim a difference only beyond the usual variation, and decide whether it is for the worse."""
+    old, new, name = difference.before.value, difference.after.value, difference.name
+    if has_baseline(baseline):
+        difference = replace(difference, baseline_runs=len(baseline))
+    elif is_resource_total(name) and difference.role is MeasurementRole.DECIDING:
+        difference = replace(difference, role=MeasurementRole.NEEDS_HISTORY)
+    if old is None or new is None or difference.status in (DifferenceStatus.UNKNOWN, DifferenceStatus.NONE):
+        return difference
+    if not is_beyond_variation(name, kind, old, new, baseline):
+        status = DifferenceStatus.NONE if has_baseline(baseline) else DifferenceStatus.UNPROVEN
+        return replace(difference, status=status)
+    if has_baseline(baseline):
+        # The variation between runs includes their sampling error.
+        difference = replace(difference, status=DifferenceStatus.PROVEN)
+    better = WorseDirection.LOWER if new > old else WorseDirection.HIGHER
+    is_better = infer_worse_direction(name, kind) is better
+    return replace(difference, is_worse=difference.role is MeasurementRole.DECIDING and not is_better)
 
 
 def _compare_search_answers(
@@ -140,7 +221,10 @@ def _compare_search_answers(
     caveats = list_caveats(old_search, new_search)
     if caveats and status is DifferenceStatus.PROVEN:
         status = DifferenceStatus.UNPROVEN
-    return replace(difference, status=status, note="; ".join((f"{answers}: {result}", *caveats)))
+    is_lower = status is DifferenceStatus.PROVEN and (difference.ratio or 0.0) < 0
+    is_slower = bool(latency) and not caveats and is_latency_higher(old_search.p50_s, new_search.p50_s)
+    note = "; ".join((f"{answers}: {result}", *caveats))
+    return replace(difference, status=status, note=note, is_worse=is_lower or is_slower)
 
 
 def _format_answer(side: ComparedValue, search: SearchConditions | None) -> str:

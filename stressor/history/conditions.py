@@ -1,14 +1,17 @@
 """Decide which stored runs measured a phase in the same way as the latest one.
 
 A change on stressor's side must not look like a regression, so it starts a new series. A change in the cluster never
-does, whatever its version. That includes etcdctl, which comes with the cluster's etcd.
+does, whatever its version. That includes etcdctl, which comes with the cluster's etcd. The exception is a filled
+node's maxPods, which sets the size of the load.
 """
 
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
+from stressor.common.units import format_number
 from stressor.history.model import RunConditions, StoredRun
 from stressor.history.search_answers import find_series_break
+from stressor.workloads.registry import WORKLOADS_BY_KIND
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +32,7 @@ def select_comparable_runs(runs: Sequence[StoredRun], phase: str, tools: Sequenc
     first, upgrade = _find_changed_load(runs, phase)
     for position, run in enumerate(runs):
         reason = upgrade if position < first else _compare_instruments(run, latest, uses_tools=bool(tools))
-        reason = reason or find_series_break(run, latest, phase)
+        reason = reason or find_series_break(run, latest, phase) or find_fill_difference(run, latest, phase)
         if not reason and versions[position] != versions[-1]:
             reason = f"{versions[position]} was replaced by {versions[-1]}"
         if not reason:
@@ -56,6 +59,27 @@ def select_last_comparable_runs(
                 return later, positions
             break
     return position, select_comparable_runs(runs[: position + 1], phase, tools).positions
+
+
+def select_like_runs(earlier: Sequence[StoredRun], run: StoredRun, phase: str) -> list[StoredRun]:
+    """Return those of `earlier`, which is oldest first, that are in the same series as `run`."""
+    kind = next((stored.kind for stored in run.phases if stored.phase == phase), "")
+    tools = WORKLOADS_BY_KIND[kind].tools if kind in WORKLOADS_BY_KIND else ()
+    positions = select_comparable_runs((*earlier, run), phase, tools).positions
+    return [other for position, other in enumerate(earlier) if position in positions]
+
+
+def find_fill_difference(run: StoredRun, latest: StoredRun, phase: str) -> str:
+    """Return why two fills of a node are not comparable, or "". The cost of a start grows with the node's pods."""
+    old, new = (item.conditions.fills.get(phase) if item.conditions else None for item in (run, latest))
+    if old is None or new is None:
+        return ""
+    if old.max_pods != new.max_pods:
+        return f"the node's maxPods changed from {format_number(old.max_pods)} to {format_number(new.max_pods)}"
+    if old.starts_per_s != new.starts_per_s:
+        old_rate, new_rate = format_number(old.starts_per_s), format_number(new.starts_per_s)
+        return f"the fill's limit changed from {old_rate} to {new_rate} starts a second"
+    return ""
 
 
 def _compare_instruments(run: StoredRun, latest: StoredRun, *, uses_tools: bool) -> str:

@@ -20,6 +20,7 @@ from stressor.history.measurements import (
 )
 from stressor.history.model import (
     ComponentVersion,
+    FillConditions,
     RunConditions,
     SearchConditions,
     StoredMeasurement,
@@ -57,6 +58,8 @@ RUN_SPECIFIC_KEYS = (
 )
 """Plan keys that differ between runs of the same load."""
 _LOAD_KEYS = ("kind", "params", "warm_up_s", "hold_s")
+_FILL_SIZE_PARAMS = ("fill_pods", "fill_limit")
+"""A fill adds fewer pods after an upgrade that adds a DaemonSet. That upgrade must still be compared."""
 
 
 def build_stored_run(journal: Journal, report: RunReport | None = None) -> StoredRun:
@@ -115,10 +118,19 @@ def hash_plan(plan: RecordData) -> str:
 def _read_conditions(plan: RecordData, snapshot: ConfigSnapshot, phases: Sequence[PhaseResult]) -> RunConditions:
     loads: dict[str, list[object]] = {}
     nodes: dict[str, set[str]] = {}
+    fills: dict[str, FillConditions] = {}
     for step in records.get_mappings(plan, "steps"):
         phase = records.get_text(step, "phase")
         load = loads.setdefault(phase, [records.get_mapping(plan, "ramps").get(phase)])
-        load.append([len(records.get_texts(step, "nodes")), *map(step.get, _LOAD_KEYS)])
+        params, load_fields = records.get_mapping(step, "params"), step
+        if "fill_pods" in params:
+            fills[phase] = FillConditions(
+                records.get_int(params, "max_pods"), records.get_number(params, "starts_per_s")
+            )
+            # The warm-up follows from the number of pods.
+            fixed_params = {name: value for name, value in params.items() if name not in _FILL_SIZE_PARAMS}
+            load_fields = {**step, "params": fixed_params, "warm_up_s": None}
+        load.append([len(records.get_texts(step, "nodes")), *map(load_fields.get, _LOAD_KEYS)])
         nodes.setdefault(phase, set()).update(records.get_texts(step, "nodes"))
     return RunConditions(
         probe_rate_per_s=records.get_number(plan, "probe_rate_per_s") or 0.0,
@@ -127,6 +139,7 @@ def _read_conditions(plan: RecordData, snapshot: ConfigSnapshot, phases: Sequenc
         loads={phase: hash_plan({"load": load})[:16] for phase, load in loads.items()},
         searches=_read_search_conditions(plan, phases),
         nodes={phase: tuple(sorted(names)) for phase, names in nodes.items()},
+        fills=fills,
     )
 
 

@@ -131,13 +131,22 @@ class SearchConditions:
     p99_s: float | None = None
 
 
-@wire.names(optional=["searches", "nodes"])
+@wire.names()
+@dataclass(frozen=True, slots=True)
+class FillConditions:
+    """The filled node's maxPods, and the most pods that the fill started in a second. None if the plan has no value."""
+
+    max_pods: int | None
+    starts_per_s: float | None
+
+
+@wire.names(optional=["searches", "nodes", "fills"])
 @dataclass(frozen=True, slots=True)
 class RunConditions:
     """What stressor itself contributed to a run's measurements.
 
-    `tools` has the known versions of the image's tools, and `loads` a digest of each phase's load. `searches` and
-    the loaded `nodes` (sorted) are by phase. Earlier releases did not record the nodes.
+    `tools` has the known versions of the image's tools, and `loads` a digest of each phase's load. `searches`,
+    `fills` and the loaded `nodes` (sorted) are by phase. Earlier releases did not record the nodes.
     """
 
     probe_rate_per_s: float
@@ -146,6 +155,7 @@ class RunConditions:
     loads: Mapping[str, str]
     searches: Mapping[str, SearchConditions] = field(default_factory=dict)
     nodes: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    fills: Mapping[str, FillConditions] = field(default_factory=dict)
 
 
 @wire.names(

@@ -21,10 +21,15 @@ from stressor.common.text import (
 )
 from stressor.common.verdict import format_verdict
 from stressor.common.workers_only import ETCD_NOT_WATCHED
-from stressor.history.compare import DifferenceStatus, MeasurementDifference, VersionChange
-from stressor.history.model import HistoryMetric, HistoryPoint, StoredRun
+from stressor.history.compare import DifferenceStatus, MeasurementDifference, MeasurementRole, VersionChange
+from stressor.history.model import CAPACITY_PREFIX, HistoryMetric, HistoryPoint, StoredRun
 from stressor.history.search_answers import is_search_answer
+from stressor.history.variation import ASSUMED_RATIO
+from stressor.history.verdict import RunComparison
 from stressor.model import OperatorStop
+from stressor.profiling.pprof import shorten_function_name
+from stressor.profiling.shares import GrowthStatus, format_growth
+from stressor.stats.changepoint import MIN_DATA_POINTS
 
 SPARKLINE_LEVELS = "0123456789"
 """Digits read the same on every terminal, in logs and with a screen reader."""
@@ -202,11 +207,17 @@ MAX_NAMED_NODES = 9
 def render_comparison(
     before: StoredRun,
     after: StoredRun,
-    measurements: Sequence[MeasurementDifference],
+    comparison: RunComparison,
     version_changes: Sequence[VersionChange],
     width: float = WIDTH,
+    *,
+    verbose: bool = False,
 ) -> Iterator[str]:
-    """Render both runs, what changed between them, and each measurement."""
+    """Render the verdict. `verbose` adds the settings that differ, and each measurement."""
+    yield from _render_verdict(comparison)
+    for change in version_changes:
+        yield from format_row("CHANGED", format_version_change(change))
+    yield from _render_findings(comparison)
     for name, run in (("A", before), ("B", after)):
         identity = f"{run.run}  {format_timestamp(run.started_unix_s)}  {run.cluster}  {run.suite}"
         yield from format_row(name, f"{identity}  {format_verdict(run.verdict, run.operator_stop)}")
@@ -219,20 +230,70 @@ def render_comparison(
     if unknown:
         yield from format_row("NOTE", f"node versions are unknown for {' and '.join(unknown)}")
     config_changes = diff_snapshots(before.config_snapshot, after.config_snapshot)
+    if not verbose:
+        details = "each measurement, and the settings that differ" if config_changes.changed else "each measurement"
+        yield from format_row("NOTE", f"-v shows {details}")
+        return
     for line in config_snapshot.format_unrecorded_topics(config_changes):
         yield from format_row("NOTE", line)
-    for line in (*map(format_version_change, version_changes), *config_snapshot.format_config_changes(config_changes)):
+    for line in config_snapshot.format_config_changes(config_changes):
         yield from format_row("CHANGED", line)
     yield ""
-    answers = [difference for difference in measurements if difference.note]
-    for index, answer in enumerate(answers):
-        yield from format_row("" if index else "CAPACITY", f"{answer.phase}: {answer.note}")
-    if answers:
-        yield ""
-    if rows := [_build_difference_row(difference) for difference in measurements if not difference.note]:
+    if rows := [_build_difference_row(difference) for difference in comparison.measurements if not difference.note]:
         yield from render_table(("metric", "A", "B", "difference"), rows, width)
         yield ""
-    yield from _render_comparison_legend(measurements)
+    yield from _render_comparison_legend(comparison.measurements)
+
+
+def _render_verdict(comparison: RunComparison) -> list[str]:
+    """A verdict that is not "worse" names what was checked (I12)."""
+    if comparison.is_worse:
+        return format_row("VERDICT", "B is worse than A")
+    if comparison.is_inconclusive:
+        return format_row("VERDICT", "cannot tell whether B is worse than A")
+    judged = []
+    for entry in comparison.measurements:
+        if entry.role is MeasurementRole.DECIDING and entry.status is not DifferenceStatus.UNKNOWN:
+            judged.append(entry)
+    scope = [f"{len(judged)} measurement{'' if len(judged) == 1 else 's'}"]
+    if components := [entry.component for entry in comparison.functions if entry.status is GrowthStatus.NONE]:
+        scope.append(f"the functions of {format_name_list(components)}")
+    text = f"B is not worse than A in {' and '.join(scope)}"
+    if any(not entry.baseline_runs and not entry.name.startswith(CAPACITY_PREFIX) for entry in judged):
+        text += (
+            f". A change under {ASSUMED_RATIO - 1:.0%} is seen only with {MIN_DATA_POINTS} runs like A in the history"
+        )
+    return format_row("VERDICT", text)
+
+
+def _render_findings(comparison: RunComparison) -> Iterator[str]:
+    for entry in comparison.measurements:
+        if entry.is_worse:
+            yield from format_row("WORSE", _describe_worse(entry))
+    for result in comparison.functions:
+        for grown in result.functions:
+            caller = f", called by {shorten_function_name(grown.caller)}" if grown.caller else ""
+            text = f"{result.phase}: {format_growth(grown)} of the CPU time of {result.component}{caller}"
+            yield from format_row("FUNCTION", text)
+    answers = [entry for entry in comparison.measurements if entry.note and not entry.is_worse]
+    for index, answer in enumerate(answers):
+        yield from format_row("" if index else "CAPACITY", f"{answer.phase}: {answer.note}")
+    for result in comparison.functions:
+        if result.status is GrowthStatus.UNKNOWN:
+            subject = f"the functions of {result.component}" if result.component else "functions"
+            yield from format_row("UNKNOWN", f"{result.phase}: {subject} were not checked: {result.reason}")
+    for gap in comparison.gaps:
+        yield from format_row("UNKNOWN", gap.text)
+
+
+def _describe_worse(difference: MeasurementDifference) -> str:
+    if difference.note:
+        return f"{difference.phase}: {difference.note}"
+    values = f"{format_compact(difference.before.value)} -> {format_compact(difference.after.value)}"
+    text = f"{difference.phase}/{difference.name} {values}"
+    if difference.ratio is not None:
+        text += f" ({difference.ratio:+.0%})"
+    return f"{text}, beyond the variation of {difference.baseline_runs} runs" if difference.baseline_runs else text
 
 
 def format_version_change(change: VersionChange) -> str:
@@ -255,6 +316,8 @@ def _format_value(value: float | None, invalid_reason: str) -> str:
 
 
 def _format_difference(difference: MeasurementDifference) -> str:
+    if difference.is_worse:
+        return f"{_format_delta(difference)} worse"
     match difference.status:
         case DifferenceStatus.NONE:
             return "none"
@@ -283,9 +346,9 @@ def _render_comparison_legend(measurements: Sequence[MeasurementDifference]) -> 
         yield from format_item("neither run has measurements", 0)
     changes = {difference.status for difference in measurements if not difference.note}
     if DifferenceStatus.NONE in changes:
-        yield from format_item("none: within the uncertainty of the two values", 0)
+        yield from format_item("none: within the uncertainty of the two values, or their usual variation", 0)
     if DifferenceStatus.UNPROVEN in changes:
-        yield from format_item("?: the uncertainty of one value is unknown", 0)
+        yield from format_item("?: the difference may be sampling error or the usual variation", 0)
     sides = [("A", difference.phase, difference.before) for difference in measurements]
     sides += [("B", difference.phase, difference.after) for difference in measurements]
     reasons = dict.fromkeys((name, phase, side.invalid_reason) for name, phase, side in sides if side.invalid_reason)

@@ -68,13 +68,19 @@ def _build_answer_range(held: float, exceeded: float | None, ceiling: float, sea
     return AnswerRange(min(loads), max(loads))
 
 
+def is_latency_higher(old_s: float | None, new_s: float | None) -> bool:
+    """Return whether a median API latency rose by more than two runs of one cluster differ."""
+    if old_s is None or new_s is None:
+        return False
+    return new_s > MIN_LATENCY_RATIO * old_s and new_s - old_s > MIN_LATENCY_CHANGE_S
+
+
 def describe_ceiling_latency(old: SearchConditions, new: SearchConditions) -> str:
     """Compare the probe's latency in two like searches that both held their ceiling; otherwise return ""."""
     if {old.ended_by, new.ended_by} != {SearchLimit.CEILING} or old.p50_s is None or new.p50_s is None:
         return ""
-    faster_s, slower_s = sorted((old.p50_s, new.p50_s))
     result = "no change in latency is shown"
-    if slower_s > MIN_LATENCY_RATIO * faster_s and slower_s - faster_s > MIN_LATENCY_CHANGE_S:
+    if is_latency_higher(old.p50_s, new.p50_s) or is_latency_higher(new.p50_s, old.p50_s):
         result = f"{new.judged} are {'slower' if new.p50_s > old.p50_s else 'faster'}"
     text = f"at that load, {result}: median {format_duration(old.p50_s)} -> {format_duration(new.p50_s)}"
     if old.p99_s is not None and new.p99_s is not None:

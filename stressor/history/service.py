@@ -15,6 +15,7 @@ from stressor.common.results import Measurement
 from stressor.common.text import escape_to_ascii
 from stressor.config.settings import resolve_settings
 from stressor.errors import ConfigError, JournalError
+from stressor.history.compare import find_version_changes
 from stressor.history.ingest import build_stored_run, list_profiled_phases
 from stressor.history.model import PROMETHEUS_SOURCE, HistoryMetric, PhaseQueryResult, StoredRun, add_query_results
 from stressor.history.run_profiles import add_run_profiles
@@ -26,6 +27,8 @@ from stressor.report.model import RecordData
 from stressor.state.lifeline import get_journal_path, get_runs_dir, get_state_dir
 
 JOURNAL_FILE_NAME = "journal.jsonl"
+MAX_EARLIER_RUNS = 30
+"""A month of nights gives the usual variation. Older runs would add more drift than precision."""
 
 # Prometheus results are saved next to the journal, so that a re-import works after Prometheus's retention.
 
@@ -95,6 +98,28 @@ def load_run(name: str, option: str | None) -> StoredRun:
     if stored is None:
         raise ConfigError((f"run `{name}` not found in {location} or at {path}",))
     return stored
+
+
+def load_earlier_runs(before: StoredRun, after: StoredRun, option: str | None) -> list[StoredRun]:
+    """Return the stored runs that show how much runs like `before` vary, oldest first.
+
+    Later runs and those with other versions are left out: they may have the regression, which would then look usual.
+    """
+    location = resolve_store_location(option)
+    if not store_exists(location):
+        return []
+    earlier = []
+    with open_store(location) as store:
+        names = []
+        for run in store.list_runs():
+            is_same_suite = (run.cluster, run.suite) == (before.cluster, before.suite)
+            if is_same_suite and run.started_unix_s < before.started_unix_s and run.run != after.run:
+                names.append(run.run)
+        for name in names[-MAX_EARLIER_RUNS:]:
+            stored = store.get_run(name)
+            if stored is not None and not any(change.nodes for change in find_version_changes(stored, before)):
+                earlier.append(stored)
+    return earlier
 
 
 def load_run_from_journal(path: Path) -> StoredRun:

@@ -11,6 +11,7 @@ from stressor.history.compare import DifferenceStatus, compare_runs
 from stressor.history.model import RunConditions, SearchConditions, StoredMeasurement
 from stressor.history.search_answers import add_search_result
 from stressor.history.store import open_store
+from stressor.history.verdict import evaluate_comparison
 from stressor.model import DEFAULT_OBJECTIVE
 from stressor.regression.detect import evaluate_regressions
 from stressor.regression.model import evaluate_history
@@ -115,3 +116,18 @@ def test_answers_at_different_loads_show_ranges_and_no_latency():
     (difference,) = compare_runs(build_answer(2000), SATURATED)
     assert "-> 210 requests/s (range 210 to 280)" in difference.note
     assert "median" not in difference.note
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "exit_code"),
+    [
+        (build_answer(210, 220), build_answer(120, 150), 8),
+        (build_answer(120, 150), build_answer(210, 220), 0),
+        (build_answer(210, 220), build_answer(200, 215), 0),
+        (build_answer(210, 220), build_answer(120, 150, node="w2"), 6),
+        (build_answer(2000), build_answer(2000, p50_s=0.06), 8),
+        (build_answer(2000), build_answer(1200, ceiling=1200.0), 6),
+    ],
+)
+def test_fail_if_worse_follows_the_rules_for_capacity(before, after, exit_code):
+    assert evaluate_comparison(before, after).get_exit_code(fail_if_worse=True) == exit_code

@@ -44,8 +44,10 @@ def _compare_single(before: StoredRun, after: StoredRun) -> MeasurementDifferenc
 @pytest.mark.parametrize(
     ("old", "new", "change"),
     [
-        ((10.0, 9.0, 11.0), (12.0, 11.5, 13.0), DifferenceStatus.PROVEN),
-        ((12.0, 11.5, 13.0), (10.0, 9.0, 11.0), DifferenceStatus.PROVEN),
+        ((10.0, 9.0, 11.0), (12.0, 11.5, 13.0), DifferenceStatus.UNPROVEN),
+        ((10.0, 9.0, 11.0), (14.0, 11.5, 15.0), DifferenceStatus.PROVEN),
+        ((10.0, 9.0, 11.0), (14.0, 10.5, 15.0), DifferenceStatus.NONE),
+        ((14.0, 11.5, 15.0), (10.0, 9.0, 11.0), DifferenceStatus.PROVEN),
         ((10.0, 9.0, 11.0), (12.0, 11.0, 13.0), DifferenceStatus.NONE),
         ((10.0, 5.0, 20.0), (12.0, 11.0, 13.0), DifferenceStatus.NONE),
         ((10.0, None, None), (10.0, None, None), DifferenceStatus.NONE),

@@ -7,9 +7,10 @@ import pytest
 from syrupy.assertion import SnapshotAssertion
 
 from stressor.history import render as history_render
-from stressor.history.compare import VersionChange, compare_runs
+from stressor.history.compare import VersionChange
 from stressor.history.model import ComponentVersion, HistoryMetric, HistoryPoint
 from stressor.history.render import render_import_result, render_run_list, render_series, render_sparkline
+from stressor.history.verdict import evaluate_comparison
 from tests.support.stored_runs import build_measurement, build_phase, build_run
 
 P99 = HistoryMetric("lab", "nightly", "disk", "fsync_p99_s", "fio on *")
@@ -106,19 +107,24 @@ def test_comparison_matches_snapshot(snapshot: SnapshotAssertion) -> None:
         VersionChange("kubelet", "v1.33.1", "v1.34.0", ("node1", "node2")),
         VersionChange("stressor", "0.1.0", "0.2.0", ()),
     )
-    output = list(history_render.render_comparison(before, after, compare_runs(before, after), moved))
+    output = list(
+        history_render.render_comparison(before, after, evaluate_comparison(before, after), moved, verbose=True)
+    )
     assert _assert_fits_terminal(output) == snapshot
 
 
 def test_an_upgrade_of_a_large_cluster_takes_one_line() -> None:
     moved = VersionChange("kernel", "6.1", "6.12", tuple(f"node{index}" for index in range(500)))
-    output = list(history_render.render_comparison(build_run(1), build_run(2), (), (moved,)))
+    output = list(
+        history_render.render_comparison(
+            build_run(1), build_run(2), evaluate_comparison(build_run(1), build_run(2)), (moved,)
+        )
+    )
     assert "CHANGED   kernel 6.1 -> 6.12 on 500 nodes" in output
 
 
 def test_runs_without_measurements_get_a_note() -> None:
-    output = list(
-        history_render.render_comparison(build_run(1), replace(build_run(2), evaluator_version="0.2.0"), (), ())
-    )
+    runs = build_run(1), replace(build_run(2), evaluator_version="0.2.0")
+    output = list(history_render.render_comparison(*runs, evaluate_comparison(*runs), (), verbose=True))
     assert "NOTE      different stressor versions evaluated the runs: import both again" in output
     assert output[-1] == "neither run has measurements"

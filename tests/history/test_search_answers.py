@@ -13,6 +13,7 @@ from stressor.history.ingest import build_stored_run
 from stressor.history.model import AnswerRange
 from stressor.history.render import render_comparison
 from stressor.history.store import open_store
+from stressor.history.verdict import evaluate_comparison
 from stressor.model import Objective, Verdict
 from stressor.regression.model import evaluate_history
 from stressor.regression.sources import read_suite_history
@@ -52,7 +53,7 @@ def test_planted_loss_of_capacity_is_shown_from_stored_runs(tmp_path):
     cpu, memory = compare_runs(before, after)
     assert (cpu.source, cpu.status, memory.status) == ("capacity search", PROVEN, UNKNOWN)
     assert cpu.ratio == pytest.approx(0.35 / 0.6 - 1, abs=0.08)
-    assert "% lower" in "\n".join(render_comparison(before, after, (cpu, memory), ()))
+    assert "% lower" in "\n".join(render_comparison(before, after, evaluate_comparison(before, after), ()))
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,7 @@
 
 import pytest
 
-from stressor.regression.model import infer_worse_direction
+from stressor.history.deciding import infer_worse_direction
 from stressor.stats.changepoint import WorseDirection
 
 

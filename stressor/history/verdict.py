@@ -1,0 +1,145 @@
+"""The verdict of `stressor compare`: what is worse, under which function work grew, and what cannot be told."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from stressor import wire
+from stressor.errors import ExitCode
+from stressor.history.compare import DifferenceStatus, MeasurementDifference, MeasurementRole, compare_runs
+from stressor.history.conditions import find_fill_difference, select_like_runs
+from stressor.history.model import StoredPhase, StoredProfile, StoredRun
+from stressor.history.search_answers import is_search_answer
+from stressor.model import Verdict
+from stressor.profiling.shares import GrownFunction, GrowthStatus, ProfileShares, find_growth
+
+
+@wire.names()
+@dataclass(frozen=True, slots=True)
+class FunctionComparison:
+    """The functions of one component in one phase. `reason` says why the status is UNKNOWN."""
+
+    phase: str
+    component: str
+    status: GrowthStatus
+    functions: tuple[GrownFunction, ...] = ()
+    reason: str = ""
+
+
+@wire.names()
+@dataclass(frozen=True, slots=True)
+class ComparisonGap:
+    """What a comparison cannot tell. With `is_blocking`, "nothing is worse" is no pass."""
+
+    text: str
+    is_blocking: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class RunComparison:
+    """Run B against run A."""
+
+    measurements: tuple[MeasurementDifference, ...]
+    functions: tuple[FunctionComparison, ...]
+    gaps: tuple[ComparisonGap, ...]
+
+    @property
+    def is_worse(self) -> bool:
+        has_growth = any(entry.status is GrowthStatus.GREW for entry in self.functions)
+        return has_growth or any(entry.is_worse for entry in self.measurements)
+
+    @property
+    def is_inconclusive(self) -> bool:
+        return not self.is_worse and any(gap.is_blocking for gap in self.gaps)
+
+    def get_exit_code(self, *, fail_if_worse: bool) -> ExitCode:
+        if not fail_if_worse:
+            is_comparable = any(entry.status is not DifferenceStatus.UNKNOWN for entry in self.measurements)
+            return ExitCode.PASS if is_comparable else ExitCode.INCONCLUSIVE
+        if self.is_worse:
+            return ExitCode.REGRESSION
+        return ExitCode.INCONCLUSIVE if self.is_inconclusive else ExitCode.PASS
+
+
+def evaluate_comparison(before: StoredRun, after: StoredRun, earlier: Sequence[StoredRun] = ()) -> RunComparison:
+    """`earlier` are the runs that show the usual variation: those before `before`, with its versions."""
+    measurements = compare_runs(before, after, earlier)
+    gaps: list[ComparisonGap] = []
+    functions: list[FunctionComparison] = []
+    old_phases, new_phases = ({phase.phase: phase for phase in run.phases} for run in (before, after))
+    for name in old_phases | new_phases:
+        old, new = old_phases.get(name), new_phases.get(name)
+        if old is None or new is None:
+            gaps.append(ComparisonGap(f"{name}: only in {'B' if old is None else 'A'}"))
+        elif reason := _explain_incomparable(old, new, find_fill_difference(before, after, name)):
+            gaps.append(ComparisonGap(f"{name}: not compared: {reason}", is_blocking=bool(old.measurements)))
+        else:
+            gaps += _list_phase_gaps(old, new, measurements)
+            functions += _compare_functions(old, new, select_like_runs(earlier, before, name))
+    if before.verdict is Verdict.PASS and after.verdict is not Verdict.PASS:
+        # What made B fail may be in no measurement (I12).
+        gaps.append(ComparisonGap(f"A passed, but B did not: run `stressor report {after.run}`", is_blocking=True))
+    roles = {entry.role for entry in measurements if entry.status is not DifferenceStatus.UNKNOWN}
+    if MeasurementRole.DECIDING not in roles and all(entry.status is GrowthStatus.UNKNOWN for entry in functions):
+        gaps.append(ComparisonGap("no measurement that decides is valid in both runs", is_blocking=True))
+    if MeasurementRole.NEEDS_HISTORY in roles:
+        gaps.append(ComparisonGap("CPU and memory totals were not judged: the history has too few runs like A"))
+    return RunComparison(measurements, tuple(functions), tuple(gaps))
+
+
+def _explain_incomparable(old: StoredPhase, new: StoredPhase, fill_difference: str) -> str:
+    for label, phase in (("B", new), ("A", old)):
+        if phase.invalid_reason:
+            return f"in {label}, {phase.invalid_reason}"
+    return fill_difference
+
+
+def _list_phase_gaps(
+    old: StoredPhase, new: StoredPhase, measurements: Sequence[MeasurementDifference]
+) -> Iterator[ComparisonGap]:
+    """A run that loses evidence must not pass more easily than one that has it (I11)."""
+    if old.verdict is Verdict.PASS and new.verdict is not Verdict.PASS:
+        yield ComparisonGap(f"{old.phase}: passed in A, but not in B", is_blocking=True)
+    if any(profile.shares for profile in old.profiles) and not any(profile.shares for profile in new.profiles):
+        yield ComparisonGap(f"{old.phase}: only A has a CPU profile", is_blocking=True)
+    for entry in measurements:
+        if entry.phase != old.phase or entry.role is MeasurementRole.CONTEXT:
+            continue
+        if is_search_answer(entry.source):
+            if entry.status is DifferenceStatus.UNPROVEN and (entry.ratio or 0.0) < 0:
+                yield ComparisonGap(f"{old.phase}: the capacity is lower, but the searches differ", is_blocking=True)
+        elif entry.before.value is not None and entry.after.measurement is not None and entry.after.value is None:
+            yield ComparisonGap(f"{old.phase}/{entry.name}: B has no value", is_blocking=True)
+
+
+def _compare_functions(
+    old: StoredPhase, new: StoredPhase, earlier: Sequence[StoredRun]
+) -> Iterator[FunctionComparison]:
+    profiles = (*old.profiles, *new.profiles)
+    components = dict.fromkeys(profile.component for profile in profiles if profile.component)
+    if profiles and not components:
+        components[""] = None
+    for component in components:
+        first, second = _get_profile(old, component), _get_profile(new, component)
+        if first.shares is None or second.shares is None:
+            reason = f"in B, {second.reason}" if second.shares is None else f"in A, {first.reason}"
+            yield FunctionComparison(old.phase, component, GrowthStatus.UNKNOWN, reason=reason)
+            continue
+        growth = find_growth([*_list_shares(earlier, old.phase, component), first.shares], second.shares)
+        reason = ""
+        if growth.status is GrowthStatus.UNKNOWN:
+            reason = f"a profile has only {growth.samples} samples (minimum {growth.min_samples})"
+        yield FunctionComparison(old.phase, component, growth.status, growth.functions, reason)
+
+
+def _get_profile(phase: StoredPhase, component: str) -> StoredProfile:
+    for profile in phase.profiles:
+        if profile.component in (component, ""):
+            return profile
+    return StoredProfile(component, reason="no profile was planned")
+
+
+def _list_shares(runs: Sequence[StoredRun], phase_name: str, component: str) -> Iterator[ProfileShares]:
+    for run in runs:
+        for phase in run.phases:
+            if phase.phase == phase_name and (shares := _get_profile(phase, component).shares):
+                yield shares

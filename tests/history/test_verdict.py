@@ -1,0 +1,196 @@
+"""The verdict of `stressor compare`: healthy pairs are not worse, planted regressions are, and gaps never pass."""
+
+from dataclasses import replace
+from random import Random
+
+import pytest
+
+from stressor.common.results import Measurement
+from stressor.history.compare import DifferenceStatus
+from stressor.history.conditions import select_comparable_runs
+from stressor.history.ingest import build_stored_run
+from stressor.history.model import ComponentVersion, StoredMeasurement, StoredPhase, StoredProfile
+from stressor.history.render import render_comparison
+from stressor.history.service import load_earlier_runs
+from stressor.history.store import open_store
+from stressor.history.verdict import evaluate_comparison
+from stressor.journal.records import RecordKind
+from stressor.model import Verdict
+from tests.support.journals import PLAN, STEP, build_journal, build_passed_run
+from tests.support.pprof_fixtures import draw_kubelet_shares, load_kubelet_shares
+from tests.support.simulated_nights import KINDS, VARIATIONS, simulate_values
+from tests.support.stored_runs import build_run
+
+API_MEDIAN = next(metric for metric in VARIATIONS if "probe" in metric).partition("/")[2]
+LEVELS = {"pod-fill/startup_max_s": 3.5} | {metric: entry.level for metric, entry in VARIATIONS.items()}
+
+
+def build_night(day, factors=None, shares=None, values=LEVELS):
+    """`factors` multiply the values, by the measurement's name. Only the mean start has an interval."""
+    measurements = {phase: [] for phase in KINDS}
+    for metric, level in values.items():
+        phase, _, name = metric.partition("/")
+        value = level * (factors or {}).get(name, 1.0)
+        interval = (0.95 * value, 1.05 * value) if name == "startup_mean_s" else (None, None)
+        measurements[phase].append(StoredMeasurement(Measurement(name, value, "lab", None, None, *interval), "lab"))
+    fill, api = (StoredPhase(name, KINDS[name], Verdict.PASS, "", "", tuple(measurements[name])) for name in KINDS)
+    profiles = () if shares is None else (StoredProfile("kubelet", shares),)
+    return build_run(day, replace(fill, profiles=profiles), api, suite="regression")
+
+
+def simulate_pair(seed, nights, last_factors):
+    """Return A, B, and the `nights` runs before A. Their variation and drift are those of the simulated nights."""
+    *earlier, before, after = simulate_values(seed, nights + 2)
+    runs = [build_night(day, values=values) for day, values in enumerate(earlier)]
+    return build_night(nights, values=before), build_night(nights + 1, last_factors, values=after), runs
+
+
+def list_worse(before, after, earlier=()):
+    return [entry.name for entry in evaluate_comparison(before, after, earlier).measurements if entry.is_worse]
+
+
+def get_exit_code(before, after):
+    return evaluate_comparison(before, after).get_exit_code(fail_if_worse=True)
+
+
+def render(before, after):
+    return " ".join(" ".join(render_comparison(before, after, evaluate_comparison(before, after), ())).split())
+
+
+def change_fill(run, **fields):
+    return replace(run, phases=(replace(run.phases[0], **fields), *run.phases[1:]))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("nights", [0, 9, 30])
+def test_at_most_5_of_100_healthy_pairs_are_worse(nights):
+    random, worse = Random(nights), 0
+    profiles = [draw_kubelet_shares("1.32.3", 300, random) for _ in range(60)]
+    for seed in range(200):
+        before, after, earlier = simulate_pair(seed, nights, {})
+        runs = []
+        for run, shares in zip((before, after, *earlier), random.sample(profiles, nights + 2), strict=True):
+            runs.append(change_fill(run, profiles=(StoredProfile("kubelet", shares),)))
+        worse += evaluate_comparison(runs[0], runs[1], runs[2:]).get_exit_code(fail_if_worse=True) != 0
+    assert worse <= 10
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("nights", [0, 9, 30])
+def test_starts_that_go_from_2_to_3_s_are_worse(nights):
+    # Four pods start at a time, so the rate falls with it.
+    slower = {"startup_mean_s": 1.5, "pod_starts_per_s": 1 / 1.5}
+    pairs = [simulate_pair(seed, nights, slower) for seed in range(200)]
+    assert sum(not slower.keys().isdisjoint(list_worse(*pair)) for pair in pairs) >= 170
+
+
+@pytest.mark.parametrize(
+    ("name", "factor", "is_worse"),
+    [
+        ("startup_mean_s", 1.29, False),
+        ("startup_mean_s", 1.31, True),
+        ("startup_mean_s", 0.5, False),
+        ("pod_starts_per_s", 0.78, False),
+        ("pod_starts_per_s", 0.76, True),
+        ("pod_starts_per_s", 2.0, False),
+        ("startup_max_s", 5.0, False),
+        ("kubelet_cpu_per_start_s", 3.0, False),
+        ("kubelet_memory_bytes", 3.0, False),
+        (API_MEDIAN, 1.45, False),
+        (API_MEDIAN, 1.55, True),
+    ],
+)
+def test_without_a_history_only_a_much_worse_time_or_rate_counts(name, factor, is_worse):
+    assert list_worse(build_night(0), build_night(1, {name: factor})) == ([name] if is_worse else [])
+
+
+def test_api_median_of_a_few_milliseconds_may_double():
+    assert list_worse(build_night(0, {API_MEDIAN: 0.2}), build_night(1, {API_MEDIAN: 0.4})) == []
+
+
+def build_history(name, factors):
+    return [build_night(day, {name: factor}) for day, factor in enumerate(factors)]
+
+
+def test_history_lets_cpu_decide_although_it_has_an_earlier_regression():
+    name = "kubelet_cpu_per_start_s"
+    *earlier, before, after = build_history(name, [0.97, 1.03] * 5 + [2.0, 2.0, 1.0, 2.0])
+    assert list_worse(before, after, earlier) == [name]
+
+
+def test_history_of_an_unsteady_time_hides_a_change_within_it():
+    *earlier, before, after = build_history("startup_mean_s", [0.7, 1.4] * 6 + [1.0, 1.4])
+    assert (list_worse(before, after), list_worse(before, after, earlier)) == (["startup_mean_s"], [])
+
+
+def test_return_to_the_level_of_the_history_is_worse():
+    *earlier, before, after = build_history("startup_mean_s", [1.48, 1.52] * 6 + [1.0, 1.5])
+    assert list_worse(before, after, earlier) == ["startup_mean_s"]
+
+
+@pytest.mark.slow
+def test_variation_comes_only_from_earlier_runs_with_the_versions_of_a(tmp_path):
+    runs = []
+    for day, version in enumerate(("1.32", "1.33", "1.32", "1.32", "1.32", "1.33")):
+        runs.append(replace(build_night(day), versions=(ComponentVersion("node1", "kubelet", version),)))
+    runs[0] = replace(runs[0], suite="other")
+    location = str(tmp_path / "history.db")
+    with open_store(location) as store:
+        for run in runs:
+            store.save_run(run)
+    assert load_earlier_runs(runs[3], runs[5], location) == [runs[2]]
+
+
+def test_i12_verdict_names_what_was_not_checked():
+    unchecked = change_fill(build_night(0), profiles=(StoredProfile("kubelet", reason="forbidden"),))
+    text = render(unchecked, unchecked)
+    assert get_exit_code(unchecked, unchecked) == 0
+    assert "B is not worse than A in 3 measurements." in text
+    assert "the functions of kubelet were not checked: in B, forbidden" in text
+    assert "CPU and memory totals were not judged" in text
+
+
+def test_i11_run_that_lost_evidence_does_not_pass():
+    before = build_night(0, shares=load_kubelet_shares("1.32.3"))
+    slowest, rate, *others = before.phases[0].measurements
+    no_rate = replace(rate, measurement=replace(rate.measurement, value=None))
+    assert get_exit_code(before, before) == 0
+    for after in (
+        change_fill(before, invalid_reason="load was stopped"),
+        change_fill(before, verdict=Verdict.UNKNOWN),
+        change_fill(before, measurements=(slowest, no_rate, *others)),
+        change_fill(before, profiles=(StoredProfile("", reason="no such directory"),)),
+        replace(before, verdict=Verdict.FAIL),
+        replace(before, phases=()),
+    ):
+        assert get_exit_code(before, after) == 6
+        assert render(before, after).startswith("VERDICT cannot tell")
+
+
+def store_fill(day, version, node="node1", warm_up_s=100.0, **params):
+    """Return a night with the conditions that are read from a plan with these parameters."""
+    params = {"max_pods": 110, "fill_pods": 87, "starts_per_s": 3.0, **params}
+    plan = replace(PLAN, steps=(replace(STEP, phase="pod-fill", nodes=(node,), warm_up_s=warm_up_s, params=params),))
+    items = [(at_s, kind, plan if kind == "note.Plan" else data) for at_s, kind, data in build_passed_run()]
+    stored = build_stored_run(build_journal([(0.0, RecordKind.VERDICT_RULES, {"version": 2}), *items]))
+    return replace(build_night(day, {"startup_mean_s": 1.0 + day}), version=version, conditions=stored.conditions)
+
+
+@pytest.mark.parametrize(
+    ("change", "reason"),
+    [({"max_pods": 250}, "maxPods changed from 110 to 250"), ({"starts_per_s": 1.0}, "from 3 to 1 starts a second")],
+)
+def test_other_max_pods_or_pace_starts_a_new_series_and_is_not_compared(change, reason):
+    runs = store_fill(0, "0.4"), store_fill(1, "0.4", **change)
+    comparable = select_comparable_runs(runs, "pod-fill", ())
+    assert comparable.positions == {1}
+    assert reason in comparable.difference
+    statuses = {entry.status for entry in evaluate_comparison(*runs).measurements if entry.phase == "pod-fill"}
+    assert (statuses, get_exit_code(*runs)) == ({DifferenceStatus.UNKNOWN}, 6)
+    assert f"pod-fill: not compared: {comparable.difference}" in render(*runs)
+
+
+def test_fewer_pods_on_another_node_stay_in_the_series_across_an_upgrade_of_stressor():
+    runs = store_fill(0, "0.4"), store_fill(1, "0.5", "node2", 98.0, fill_pods=86, fill_limit="memory")
+    assert select_comparable_runs(runs, "pod-fill", ()).positions == {0, 1}
+    assert list_worse(*runs) == ["startup_mean_s"]
