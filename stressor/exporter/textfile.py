@@ -15,7 +15,8 @@ from stressor.history.service import resolve_store_location, store_exists
 from stressor.history.store import open_store
 from stressor.journal.reader import Journal, read_journal
 from stressor.regression import sources
-from stressor.regression.detect import Ack, evaluate_regressions
+from stressor.regression.ack_matching import Ack
+from stressor.regression.detect import evaluate_regressions
 from stressor.regression.model import RunHistory
 from stressor.regression.overrides import RuleOverrides
 from stressor.report.builder import build_report

@@ -8,7 +8,7 @@ import click
 from stressor.common.options import output_option
 from stressor.common.startup import announce_startup
 from stressor.history.options import store_option
-from stressor.nightly.options import RERUN_OPTION, metrics_options, profile_options
+from stressor.nightly.options import DEFAULT_SUITE, RERUN_OPTION, metrics_options, profile_options
 from stressor.notify.options import notify_option
 from stressor.regression.options import ack_option, html_option, rule_options
 
@@ -36,10 +36,9 @@ class _NotifyingCommand(click.Command):
 @click.argument(
     "run_args",
     nargs=-1,
-    required=True,
     type=click.UNPROCESSED,
-    metavar="PHASEFILE|PLAN [RUN OPTION]...",
-    help="Phase file or saved plan, then any options of `stressor run`.",
+    metavar="[PHASEFILE|PLAN] [RUN OPTION]...",
+    help=f"Suite, phase file or saved plan (default: {DEFAULT_SUITE}), then any options of `stressor run`.",
 )
 @metrics_options
 @profile_options
@@ -86,16 +85,16 @@ def nightly_command(
 ) -> None:
     """Run PHASEFILE, store the results, and report regressions.
 
-    Options that are not listed here, such as --exclude-node, are passed to `stressor run`. If the run does not
-    complete, its exit code is kept (98, 99, 3, ...). Otherwise: 8 confirmed regression, 7 failed run, 6 inconclusive
-    (for example, fewer than 10 runs in the history), 0 pass.
+    The default is the suite `regression`. Options that are not listed here, such as --exclude-node, are passed to
+    `stressor run`. If the run does not complete, its exit code is kept (98, 99, 3, ...). Otherwise: 8 confirmed
+    regression, 7 failed run, 6 inconclusive (for example, fewer than 10 runs in the history), 0 pass.
 
     Each host needs an SSH route that works without an agent. Otherwise give a reason, which the report shows:
     --accept 'ssh-agent=REASON'.
 
     \b
     Example:
-      stressor nightly phases/smoke.yaml --junit nightly.xml
+      stressor nightly --pass-while-learning --junit nightly.xml
     """
     with announce_startup():
         from stressor.exporter.textfile import validate_textfile_path
@@ -104,6 +103,8 @@ def nightly_command(
         from stressor.nightly.notifier import Notifier
         from stressor.nightly.service import NightlyRequest, run_nightly
         from stressor.regression.overrides import RuleOverrides, load_acks
+
+        run_args = rerun.add_default_suite(run_args)
 
     notifier = Notifier.from_file(notify)
     with notifier.report_early_exit(run_args):

@@ -3,9 +3,9 @@
 from collections.abc import Iterator
 from dataclasses import replace
 
-from stressor.common.text import format_timestamp
 from stressor.controller.effects import Finish
 from stressor.errors import COMPLETED_CODES, ExitCode
+from stressor.nightly.regression_messages import build_regression_notifications
 from stressor.nightly.result import (
     NightlyResult,
     describe_learning,
@@ -19,27 +19,12 @@ from stressor.nightly.result import (
 )
 from stressor.nightly.run_details import get_operator_stop, parse_phases
 from stressor.notify.messages import Notification, NotificationEvent, NotificationSource
-from stressor.regression.detect import RegressionUpdate
-from stressor.regression.model import HistoryRun
-from stressor.regression.node_changes import describe_undecided_change
 from stressor.regression.render import (
-    describe_causes,
-    format_change_delta,
-    format_change_levels,
-    format_p_value,
+    describe_worse_outliers,
     group_metrics_by_reason,
 )
 from stressor.report.request_lines import has_failed_with_misses
 from stressor.run.notifications import build_end_notification, describe_phase_causes, mask_url_credentials
-from stressor.stats.changepoint import ChangeStatus
-
-MAX_METRIC_NOTIFICATIONS = 10
-"""Per nightly run; one more notification counts the rest."""
-_EVENTS = {
-    ChangeStatus.CONFIRMED: NotificationEvent.CONFIRMED,
-    ChangeStatus.SUSPECT: NotificationEvent.SUSPECTED,
-    ChangeStatus.RESOLVED: NotificationEvent.RESOLVED,
-}
 
 
 def build_source(nightly: NightlyResult) -> NotificationSource:
@@ -61,7 +46,7 @@ def build_notifications(nightly: NightlyResult, command_line: str, build_url: st
         notifications.append(_build_run_notification(nightly, command_line, build_url))
     if nightly.rerun is not None and nightly.combined_run_code != nightly.run_exit_code:
         notifications.append(_build_run_notification(nightly.rerun, command_line, build_url))
-    return notifications + _build_metric_notifications(nightly, build_url)
+    return notifications + build_regression_notifications(nightly, build_url)
 
 
 def build_exit_notifications(
@@ -77,16 +62,7 @@ def build_exit_notifications(
     else:
         details = [f"arguments: {command_line}"]
         first = build_end_notification(nightly.run_id, finish, parse_phases(nightly.report), details)
-    return [replace(first, link=build_url), *_build_metric_notifications(nightly, build_url)]
-
-
-def _build_metric_notifications(nightly: NightlyResult, build_url: str) -> list[Notification]:
-    shown, omitted = nightly.updates[:MAX_METRIC_NOTIFICATIONS], nightly.updates[MAX_METRIC_NOTIFICATIONS:]
-    notifications = [_build_metric_notification(nightly, update) for update in shown]
-    if omitted:
-        summary = f"{len(omitted)} more: run stressor changepoints"
-        notifications.append(Notification(NotificationEvent.MORE, (summary,), build_url))
-    return notifications
+    return [replace(first, link=build_url), *build_regression_notifications(nightly, build_url)]
 
 
 def _build_run_notification(nightly: NightlyResult, command_line: str, build_url: str) -> Notification:
@@ -114,59 +90,6 @@ def _describe_unevaluated_metrics(nightly: NightlyResult) -> Iterator[str]:
     reasons = {name: evaluation.unknown for name, evaluation in nightly.evaluations.items() if evaluation.unknown}
     for reason, subjects in group_metrics_by_reason(reasons).items():
         yield f"{', '.join(subjects)}: {reason}"
+    for name in reasons:
+        yield describe_worse_outliers(nightly.history, name, nightly.evaluations[name])
     yield describe_learning(nightly)
-
-
-def _build_metric_notification(nightly: NightlyResult, update: RegressionUpdate) -> Notification:
-    change, runs = update.change, nightly.history.runs
-    first = runs[change.first_after]
-    # A recovery on other nodes has resolved nothing, so no receiver may read it as a fix.
-    resolving_run = None if change.resolved_by is None or update.is_undecided else runs[change.resolved_by]
-    event = _select_event(update)
-    lines = (
-        f"{update.metric} {format_change_delta(change)}: {format_change_levels(change)}",
-        f"since run {_format_run(first)}, p {format_p_value(change.p)}",
-        *_describe_update(nightly, update, resolving_run),
-    )
-    return Notification(event, lines, (resolving_run or first).build_url, _update_to_dict(update, first, resolving_run))
-
-
-def _select_event(update: RegressionUpdate) -> NotificationEvent:
-    if update.expired:
-        return NotificationEvent.EXPIRED
-    if update.is_undecided:
-        return NotificationEvent.UNDECIDED
-    return _EVENTS[update.change.status]
-
-
-def _describe_update(
-    nightly: NightlyResult, update: RegressionUpdate, resolving_run: HistoryRun | None
-) -> Iterator[str]:
-    if resolving_run is not None:
-        yield f"resolved by run {_format_run(resolving_run)}"
-        return
-    if update.is_undecided:
-        yield describe_undecided_change(nightly.history, nightly.history.metrics[update.metric], update.change)
-    yield from describe_causes(nightly.context, update.metric, update.change)
-    if update.expired:
-        yield f"it was acknowledged with the reason: {update.expired.reason}"
-    if update.change.status is ChangeStatus.SUSPECT and not update.is_undecided:
-        yield "seen in one run; the next run will confirm or clear it"
-
-
-def _format_run(run: HistoryRun) -> str:
-    return f"{run.name or '?'}, {format_timestamp(run.at_s)}"
-
-
-def _update_to_dict(update: RegressionUpdate, first: HistoryRun, resolving_run: HistoryRun | None) -> dict[str, object]:
-    change = update.change
-    return {
-        "metric": update.metric,
-        "before": change.before,
-        "after": change.after,
-        "ratio": change.ratio,
-        "p": change.p,
-        "first_run": first.name or None,
-        "first_run_at": format_timestamp(first.at_s),
-        "resolved_by_run": resolving_run.name or None if resolving_run else None,
-    }

@@ -7,6 +7,7 @@ import click
 from stressor.common.parameters import Duration, combine_options
 from stressor.profiling.model import MAX_RECORDING_S, KubeComponent
 
+DEFAULT_SUITE = "regression"
 RERUN_OPTION = "--confirm-within"
 DEFAULT_PROFILE_S = 15
 """The shipped density phase holds its load for 20 s. In 15 s a kubelet at 0.25 cores gives 375 samples: enough to

@@ -22,7 +22,7 @@ from stressor.common.fs import create_memory_file, open_private
 from stressor.common.process import print_stderr
 from stressor.common.supervisor import build_supervised_argv
 from stressor.common.text import escape_to_ascii
-from stressor.errors import COMPLETED_CODES, ExitCode, StressorError
+from stressor.errors import COMPLETED_CODES, ExitCode, ProfileError, StressorError
 from stressor.nightly.options import DEFAULT_PROFILE_S
 from stressor.nightly.rerun import parse_run_args
 from stressor.nightly.result import NightlyResult
@@ -30,7 +30,7 @@ from stressor.plan.plan_file import is_plan_file, read_plan
 from stressor.profiling import service as profiling_service
 from stressor.profiling.flamegraph import render_differential_graph
 from stressor.profiling.render import ComponentComparison, ProfileRegression, format_diff_headings, summarize_comparison
-from stressor.profiling.store import find_run_collection, get_profiles_root
+from stressor.profiling.store import find_run_collection, get_profiles_root, get_run_profiles_dir
 from stressor.report import records
 from stressor.run.child_process import ChildRunResult
 from stressor.state.lifeline import get_journal_path, get_state_dir
@@ -136,25 +136,41 @@ def _describe_collection(code: int | None, output: bytes) -> str:
 def add_profile_diffs(
     nightly: NightlyResult, options: NightlyProfileOptions | None, outcome: ChildRunResult, env: Mapping[str, str]
 ) -> NightlyResult:
-    """Attach a profile comparison to each unresolved regression. The verdict is unchanged."""
-    if options is None or not _can_wait(outcome):
+    """Attach a profile comparison to each unresolved regression that has profiles. The verdict is unchanged."""
+    if not _can_wait(outcome):
         return nightly
-    compare = cache(partial(_compare_run_profiles, get_state_dir(env), nightly.context.cluster, options.phase))
-    runs = nightly.history.runs
-    diffs = {
-        (name, change.first_after): compare(runs[change.last_before].name, runs[change.first_after].name)
-        for name, evaluation in nightly.evaluations.items()
-        for change in evaluation.changes
-        if change.regression and change.resolved_by is None
-    }
+    state, runs = get_state_dir(env), nightly.history.runs
+    compare = cache(partial(_compare_run_profiles, state, nightly.context.cluster))
+    diffs = {}
+    for name, evaluation in nightly.evaluations.items():
+        for change in (*evaluation.changes, *evaluation.undecided):
+            if not change.regression or change.resolved_by is not None:
+                continue
+            good, bad = runs[change.last_before].name, runs[change.first_after].name
+            phase = nightly.history.metrics[name].phase if options is None else options.phase
+            if options is not None or (phase and _has_own_profiles(state, phase, (good, bad))):
+                diffs[name, change.first_after] = compare(phase, good, bad)
     return replace(nightly, context=replace(nightly.context, profiles=diffs))
+
+
+def _has_own_profiles(state: Path, phase: str, runs: Sequence[str]) -> bool:
+    return all(os.path.isdir(get_run_profiles_dir(get_journal_path(state, run), phase)) for run in runs)
+
+
+def _find_collections(state: Path, cluster: str, phase: str, runs: Sequence[str]) -> list[Path]:
+    """Prefer those of --profile-phase, which may have more components than the runs' own. Raises ProfileError."""
+    try:
+        return [find_run_collection(get_profiles_root(state, cluster), run, phase) for run in runs]
+    except ProfileError:
+        if not _has_own_profiles(state, phase, runs):
+            raise
+    return [get_run_profiles_dir(get_journal_path(state, run), phase) for run in runs]
 
 
 def _compare_run_profiles(state: Path, cluster: str, phase: str, good: str, bad: str) -> tuple[ProfileRegression, ...]:
     """Compare exactly these two runs: other runs include other changes."""
-    root = get_profiles_root(state, cluster)
     try:
-        both = (profiling_service.open_collection(find_run_collection(root, run, phase)) for run in (good, bad))
+        both = map(profiling_service.open_collection, _find_collections(state, cluster, phase, (good, bad)))
         comparisons = sorted(
             profiling_service.compare_collections(*both), key=lambda comparison: not comparison.is_slower
         )

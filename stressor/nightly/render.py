@@ -21,6 +21,8 @@ from stressor.nightly.result import (
 from stressor.notify.messages import SAFE_URL
 from stressor.regression.render import (
     describe_causes,
+    describe_unchecked_functions,
+    describe_worse_outliers,
     format_ack_terms,
     format_change_delta,
     format_change_levels,
@@ -98,6 +100,10 @@ def _build_unevaluated_cases(nightly: NightlyResult) -> Iterator[ElementTree.Ele
             case = ElementTree.Element("testcase", name=escape_to_ascii(name))
             _add_outcome(case, "error", reason, reason)
             yield case
+    for phase, reason in nightly.context.unchecked_functions.items():
+        case = ElementTree.Element("testcase", name=escape_to_ascii(f"{phase}/functions"))
+        _add_outcome(case, "skipped", f"not checked: {reason}")
+        yield case
     too_new = {name: n for name, n in nightly.context.too_new.items() if name not in nightly.unmeasured}
     for name, runs in too_new.items():
         case = ElementTree.Element("testcase", name=escape_to_ascii(name))
@@ -224,6 +230,10 @@ def _render_unevaluated(nightly: NightlyResult) -> Iterator[str]:
     lines += [
         f"- {escape_markdown(name)}: too new, measured by {runs} runs" for name, runs in nightly.context.too_new.items()
     ]
+    lines += [f"- {escape_markdown(description)}" for description in describe_unchecked_functions(nightly.context)]
+    for name, evaluation in nightly.evaluations.items():
+        if outliers := describe_worse_outliers(nightly.history, name, evaluation):
+            lines.append(f"- outliers of {escape_markdown(outliers)}")
     if nightly.context.lost_baselines:
         lines.append(f"- {escape_markdown(describe_learning(nightly))}")
     if lines:

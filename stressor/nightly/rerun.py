@@ -19,17 +19,26 @@ from stressor.errors import COMPLETED_CODES, NOT_STARTED_CODES, ConfigError, Str
 from stressor.history.model import StoredRun
 from stressor.history.service import load_run_from_journal
 from stressor.history.store import open_store
-from stressor.nightly.options import RERUN_OPTION
+from stressor.nightly.options import DEFAULT_SUITE, RERUN_OPTION
 from stressor.nightly.result import NightlyResult, RerunCheck
 from stressor.plan.includes import expand_includes
 from stressor.plan.overrides import NO_OVERRIDES, SuiteOverrides, apply_overrides, parse_overrides
 from stressor.plan.plan_file import is_plan_file
 from stressor.plan.suites import format_phase_file_argument
-from stressor.regression.detect import classify_rerun, find_suspects, get_rerun_suite_name
-from stressor.regression.model import get_data_points
+from stressor.profiling.shares import find_growth
+from stressor.regression import functions
+from stressor.regression.detect import (
+    RerunOutcome,
+    classify_rerun,
+    classify_weaker_rerun,
+    find_suspects,
+    get_rerun_suite_name,
+)
+from stressor.regression.model import FunctionFindings, get_data_points
 from stressor.run.child_process import ChildRunResult, build_run_command, preserve_exit_code, supervise_run
 from stressor.run.follow_up import FOLLOWS_VARIABLE, load_reservation
 from stressor.state.lifeline import get_journal_path, get_state_dir
+from stressor.stats.changepoint import ChangePoint
 
 
 class _NoAliasDumper(yaml.SafeDumper):
@@ -99,6 +108,16 @@ def parse_run_args(run_args: Sequence[str]) -> click.Context:
     from stressor.run.cli import run
 
     return run.make_context("run", list(run_args), resilient_parsing=True)
+
+
+def add_default_suite(run_args: Sequence[str]) -> tuple[str, ...]:
+    """Put DEFAULT_SUITE first, unless the arguments name a suite or a file."""
+    if run_args and not run_args[0].startswith("-"):
+        return tuple(run_args)
+    context = parse_run_args(run_args)
+    # The context has no value for a file that does not exist, and a mistyped name must not start other load.
+    values, _, _ = context.command.make_parser(context).parse_args(list(run_args))
+    return tuple(run_args) if isinstance(values.get("phasefile"), str) else (DEFAULT_SUITE, *run_args)
 
 
 def list_plan_args(run_args: Sequence[str]) -> tuple[str, ...]:
@@ -210,10 +229,26 @@ def check_suspects(nightly: NightlyResult, rerun: StoredRun | None) -> dict[str,
     checks: dict[str, RerunCheck] = {}
     for name, suspect in find_suspects(nightly.evaluations, len(nightly.history.runs) - 1).items():
         metric = nightly.history.metrics[name]
+        if metric.function is not None:
+            checks[name] = _check_function(metric.function, metric.phase, suspect, rerun)
+            continue
         value = None if rerun is None else get_valid_value(rerun, name)
         points = get_data_points(nightly.history, metric)
         checks[name] = RerunCheck(value, classify_rerun(points, metric.rules, suspect, value))
     return checks
+
+
+def _check_function(
+    findings: FunctionFindings, phase: str, suspect: ChangePoint, rerun: StoredRun | None
+) -> RerunCheck:
+    profiles = next((item.profiles for item in rerun.phases if item.phase == phase), ()) if rerun else ()
+    usable = functions.collect_usable_profiles({0: profiles}).get(findings.baseline[0].component)
+    if usable is None:
+        return RerunCheck(None, RerunOutcome.UNKNOWN)
+    share = functions.measure_share(usable[0], findings.name)
+    if findings.name in find_growth(findings.baseline, usable[0]).grown_names:
+        return RerunCheck(share, RerunOutcome.REPRODUCED)
+    return RerunCheck(share, classify_weaker_rerun(suspect, suspect.after, share))
 
 
 def get_valid_value(run: StoredRun, name: str) -> float | None:

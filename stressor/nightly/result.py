@@ -1,5 +1,6 @@
 """The result of a nightly run: its measurements, their evaluation against the history, and one exit code."""
 
+import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
@@ -10,6 +11,7 @@ from stressor.common.text import (
     RULE,
     NextStep,
     format_compact,
+    format_item,
     format_name_list,
     format_next_step,
     format_row,
@@ -27,7 +29,7 @@ from stressor.regression.detect import RegressionUpdate, RerunOutcome
 from stressor.regression.model import RunHistory
 from stressor.regression.render import EMPTY_CONTEXT, RegressionContext
 from stressor.report.request_lines import describe_phase_misses
-from stressor.stats.changepoint import MIN_DATA_POINTS, MetricEvaluation
+from stressor.stats.changepoint import MIN_DATA_POINTS, ChangePoint, MetricEvaluation, is_open_regression
 
 _WORST_FIRST = (ExitCode.REGRESSION, ExitCode.FAILED, ExitCode.INCONCLUSIVE, ExitCode.PASS)
 _EXIT_REASONS: Mapping[int, str] = {
@@ -253,6 +255,8 @@ def _render_text_lines(nightly: NightlyResult) -> Iterator[str]:
     yield from regression_render.render_verdict_reasons(
         nightly.history, nightly.evaluations, 0, describe_rerun_checks(nightly)
     )
+    for description in regression_render.describe_unchecked_functions(nightly.context):
+        yield from format_item(description)
     if suggest_next_command(nightly):
         yield from format_next_step(NextStep(suggest_next_command(nightly)))
     if nightly.other_phases_command:
@@ -270,11 +274,30 @@ def suggest_next_command(nightly: NightlyResult) -> str:
     for run in (nightly, nightly.rerun):
         if run is not None and (command := run_details.get_recovery_command(run.report)):
             return command
+    regression = _find_main_regression(nightly)
+    if regression is not None and nightly.combined_run_code == ExitCode.PASS:
+        # The run's own report says PASS, because it knows nothing of the history.
+        return format_compare_command(nightly.history, regression)
     if nightly.run_id:
         return f"stressor report {nightly.run_id}"
     if nightly.run_exit_code in (ExitCode.REFUSED, ExitCode.LOCK_HELD):
         return run_details.suggest_after_refusal(nightly.report, nightly.plan_args)
     return ""
+
+
+def _find_main_regression(nightly: NightlyResult) -> ChangePoint | None:
+    """Return the newest confirmed regression, or else the newest that is suspected or undecided."""
+    regressions: list[ChangePoint] = []
+    for evaluation in nightly.evaluations.values():
+        regressions += [change for change in evaluation.changes if change.regression and change.resolved_by is None]
+        regressions += evaluation.undecided
+    return max(regressions, key=lambda change: (is_open_regression(change), change.first_after), default=None)
+
+
+def format_compare_command(history: RunHistory, change: ChangePoint) -> str:
+    """Return the command that compares the last good run with the first bad one."""
+    good, bad = history.runs[change.last_before], history.runs[change.first_after]
+    return shlex.join(("stressor", "compare", good.name, bad.name))
 
 
 def render_nightly_json(nightly: NightlyResult) -> str:

@@ -35,7 +35,8 @@ from stressor.nightly.result import NightlyResult, render_nightly_json, render_n
 from stressor.nightly.textfile import export_nightly_metrics
 from stressor.preflight.checks.cold_abort import NIGHTLY_VARIABLE
 from stressor.regression import sources
-from stressor.regression.detect import Ack, evaluate_regressions
+from stressor.regression.ack_matching import Ack
+from stressor.regression.detect import evaluate_regressions
 from stressor.regression.overrides import RuleOverrides
 from stressor.regression.service import build_context
 from stressor.regression.trends_page import render_trends_page
@@ -177,7 +178,7 @@ def evaluate_nightly_run(
             history = overrides.apply_to(suite_history.history)
             status = evaluate_regressions(history, acks, cache.evaluations)
             sources.save_nightly_cache(store, run, sources.NightlyCache(suite_history.column_cache, status.cache))
-            causes = sources.find_causes(store, suite_history.stored_runs, status.evaluations, status.updates)
+            causes = sources.find_causes(store, suite_history.stored_runs, status.evaluations)
     except (StressorError, OSError) as error:
         return replace(nightly, problem=f"not evaluated: {error}")
     context = replace(build_context(suite_history), causes=causes).with_acks(status)

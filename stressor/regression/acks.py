@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping
 
 from stressor.config.yaml_loader import FileError, YamlDocument, did_you_mean, raise_if_errors
-from stressor.regression.detect import Ack
+from stressor.regression.ack_matching import Ack
 from stressor.tables.model import Cell, TableError, normalize_text, quote_value
 from stressor.tables.times import parse_times
 

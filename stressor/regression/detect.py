@@ -9,12 +9,12 @@ from struct import pack
 from types import MappingProxyType
 
 from stressor import wire
+from stressor.regression.ack_matching import Ack, UnmatchedAck, is_resolved, match_acks
 from stressor.regression.model import (
     MetricSeries,
     RunHistory,
     drop_overlapping_changes,
     get_data_points,
-    select_metrics,
 )
 from stressor.regression.node_changes import flag_node_changes, has_series_ended, is_undecided
 from stressor.stats.changepoint import (
@@ -63,23 +63,8 @@ def detect_changes_cached(
 
 def _hash_points(points: Sequence[DataPoint], rules: DetectionRules) -> str:
     values = [nan if point.value is None else point.value for point in points]
-    packed = pack(f"{len(values) + 2}d", rules.precision, rules.max_p, *values)
+    packed = pack(f"{len(values) + 3}d", rules.precision, rules.max_p, rules.min_ratio, *values)
     return blake2b(packed, digest_size=16, person=rules.worse.encode()).hexdigest()
-
-
-ACK_TOLERANCE_RUNS = 3
-"""How far a change point may move as runs are added. With 1, 6 of 160 acks stopped matching; with 3, none (steps of 15
-to 50 %, noise of 5 and 10 %, 50 further runs)."""
-
-
-@dataclass(frozen=True, slots=True)
-class Ack:
-    """An acknowledgement that `metric` changed in `run`. It expires at the Unix time `until_s`."""
-
-    metric: str
-    run: str
-    reason: str
-    until_s: float
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,22 +74,6 @@ class AcknowledgedRegression:
     metric: str
     change: ChangePoint
     ack: Ack
-
-
-class AckMismatch(StrEnum):
-    """The first thing that an acknowledgement names and the history does not have."""
-
-    METRIC = "metric"
-    RUN = "run"
-    REGRESSION = "regression"
-
-
-@dataclass(frozen=True, slots=True)
-class UnmatchedAck:
-    """An acknowledgement that has no effect."""
-
-    ack: Ack
-    mismatch: AckMismatch
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,27 +126,29 @@ def evaluate_regressions(
     new_cache: dict[str, CachedEvaluation] = {}
     new_regressions: list[RegressionUpdate] = []
     has_current_series = any(metric.ended_at is None for metric in history.metrics.values())
+    previous_changes: dict[str, Sequence[ChangePoint]] = {}
+    all_evaluations: dict[str, MetricEvaluation] = {}
     for name, metric in history.metrics.items():
-        points = get_data_points(history, metric)
-        previous = detect_changes_cached(points[:-1], metric.rules, cache.get(name))
-        current = detect_changes(points, metric.rules, previous.checkpoint)
-        new_cache[name] = cache_evaluation(points, metric.rules, current)
-        previous = drop_overlapping_changes(previous, metric.ranges[:-1])
-        current = drop_overlapping_changes(current, metric.ranges)
+        previous, new_cache[name] = _evaluate_last_two_runs(history, metric, cache.get(name))
+        previous_changes[name] = drop_overlapping_changes(previous, metric.ranges[:-1]).changes
+        all_evaluations[name] = drop_overlapping_changes(new_cache[name].evaluation, metric.ranges)
+    all_changes = {name: evaluation.changes for name, evaluation in all_evaluations.items()}
+    matched_acks, unmatched = match_acks(history, all_changes, acks)
+    for name, current in all_evaluations.items():
+        metric = history.metrics[name]
         if has_series_ended(metric, current, since):
             continue
-        # An ack for a metric applies to all of its series, so that it still matches after the metric is split.
-        metric_acks = [entry for entry in acks if entry.metric in (name, metric.family or name)]
-        matched_acks = _match_acks(history, metric, current.changes, metric_acks)
-        acknowledged += (
-            AcknowledgedRegression(name, current.changes[index], ack) for index, ack in matched_acks.items()
-        )
+        for change in current.changes:
+            if ack := matched_acks.get((name, change)):
+                acknowledged.append(AcknowledgedRegression(name, change, ack))
         # A change that was undecided until now is new once it is decided, even if its status is the same.
-        decided_before = [change for change in previous.changes if not is_undecided(metric, change, len(points) - 1)]
+        previous_count = len(history.runs) - 1
+        decided_before = [item for item in previous_changes[name] if not is_undecided(metric, item, previous_count)]
         reportable = tuple(
             entry
-            for index, entry in enumerate(current.changes)
-            if _is_reportable(metric, entry, decided_before) and not _is_ack_active(matched_acks.get(index), history)
+            for entry in current.changes
+            if _is_reportable(metric, entry, decided_before)
+            and not _is_ack_active(matched_acks.get((name, entry)), history)
         )
         evaluations[name] = flag_node_changes(history, metric, replace(current, changes=reportable), since)
         new_regressions += (
@@ -185,18 +156,28 @@ def evaluate_regressions(
             for entry in evaluations[name].changes
             if entry.regression and _is_new_change(entry, decided_before)
         )
-        for change in _list_newly_undecided(metric, reportable, previous.changes):
+        for change in _list_newly_undecided(metric, reportable, previous_changes[name]):
             new_regressions.append(RegressionUpdate(name, change, is_undecided=True))
         if not has_current_series and not evaluations[name].unknown:
             # An acknowledged series that has ended cannot pass a run in which nothing was evaluated (I12).
             del evaluations[name]
     active = tuple(entry for entry in acknowledged if _is_ack_active(entry.ack, history))
     expired = tuple(entry for entry in acknowledged if not _is_ack_active(entry.ack, history))
-    updates, unmatched = (
-        _list_updates(history, new_regressions, expired),
-        _find_unmatched_acks(history, acks, new_cache),
-    )
+    updates = _list_updates(history, new_regressions, expired)
     return RegressionStatus(evaluations, active, expired, new_cache, updates, unmatched)
+
+
+def _evaluate_last_two_runs(
+    history: RunHistory, metric: MetricSeries, cached: CachedEvaluation | None
+) -> tuple[MetricEvaluation, CachedEvaluation]:
+    """Return the evaluation before the latest run, and the cache entry with the one after it."""
+    points = get_data_points(history, metric)
+    if metric.function is not None:
+        previous, current = metric.function.previous, metric.function.evaluation
+    else:
+        previous = detect_changes_cached(points[:-1], metric.rules, cached)
+        current = detect_changes(points, metric.rules, previous.checkpoint)
+    return previous, cache_evaluation(points, metric.rules, current)
 
 
 def _list_newly_undecided(
@@ -234,38 +215,13 @@ def _rank_update(update: RegressionUpdate) -> int:
     return _UPDATE_ORDER.index(status)
 
 
-def _find_unmatched_acks(
-    history: RunHistory, acks: Sequence[Ack], cache: Mapping[str, CachedEvaluation]
-) -> tuple[UnmatchedAck, ...]:
-    """Return the acknowledgements that match no open regression."""
-    runs = {run.name: index for index, run in enumerate(history.runs) if run.name}
-    unmatched = []
-    for ack in acks:
-        series = select_metrics(history, [ack.metric]).metrics
-        if not series:
-            unmatched.append(UnmatchedAck(ack, AckMismatch.METRIC))
-        elif ack.run not in runs:
-            unmatched.append(UnmatchedAck(ack, AckMismatch.RUN))
-        elif all(
-            _find_acked_change(metric, cache[name].evaluation.changes, runs[ack.run]) is None
-            for name, metric in series.items()
-        ):
-            unmatched.append(UnmatchedAck(ack, AckMismatch.REGRESSION))
-    return tuple(unmatched)
-
-
 def _is_ack_active(ack: Ack | None, history: RunHistory) -> bool:
     return ack is not None and history.runs[-1].at_s < ack.until_s
 
 
 def _is_reportable(metric: MetricSeries, change: ChangePoint, previous: Sequence[ChangePoint]) -> bool:
-    is_unresolved = change.regression and not _is_resolved(metric, change)
+    is_unresolved = change.regression and not is_resolved(metric, change)
     return is_unresolved or _is_new_change(change, previous)
-
-
-def _is_resolved(metric: MetricSeries, change: ChangePoint) -> bool:
-    """A recovery that only other nodes show does not count, so the regression is still reported and keeps its ack."""
-    return change.status is ChangeStatus.RESOLVED and not is_undecided(metric, change, len(metric.values))
 
 
 def _is_new_change(change: ChangePoint, previous: Sequence[ChangePoint]) -> bool:
@@ -280,32 +236,6 @@ def _is_new_change(change: ChangePoint, previous: Sequence[ChangePoint]) -> bool
 def _is_same_position(earlier: ChangePoint, change: ChangePoint) -> bool:
     """A new run can move a change by one run."""
     return abs(earlier.first_after - change.first_after) <= 1
-
-
-def _match_acks(
-    history: RunHistory, metric: MetricSeries, changes: Sequence[ChangePoint], acks: Sequence[Ack]
-) -> dict[int, Ack]:
-    """Map change positions to their acks. Of several, the one that expires last wins."""
-    runs = {run.name: index for index, run in enumerate(history.runs) if run.name}
-    matched: dict[int, Ack] = {}
-    for ack in sorted(acks, key=lambda entry: entry.until_s):
-        run = runs.get(ack.run)
-        position = None if run is None else _find_acked_change(metric, changes, run)
-        if position is not None:
-            matched[position] = ack
-    return matched
-
-
-def _find_acked_change(metric: MetricSeries, changes: Sequence[ChangePoint], run: int) -> int | None:
-    """Return the position of the nearest regression within ACK_TOLERANCE_RUNS of `run`, or None if it is resolved."""
-    near = {
-        abs(change.first_after - run): index
-        for index, change in reversed(list(enumerate(changes)))
-        if change.regression
-        and change.last_before - ACK_TOLERANCE_RUNS < run <= change.first_after + ACK_TOLERANCE_RUNS
-    }
-    position = near[min(near)] if near else None
-    return None if position is None or _is_resolved(metric, changes[position]) else position
 
 
 # Reruns of a suspected phase.
@@ -358,5 +288,10 @@ def classify_rerun(
     rerun_suspect = find_suspects({"": evaluation}, len(points) - 1).get("")
     if rerun_suspect and (rerun_suspect.after > rerun_suspect.before) == (suspect.after > suspect.before):
         return RerunOutcome.REPRODUCED
+    return classify_weaker_rerun(suspect, first, value)
+
+
+def classify_weaker_rerun(suspect: ChangePoint, first: float, value: float) -> RerunOutcome:
+    """Classify a rerun whose `value` would not be suspected. `first` is the value of the suspected run."""
     remaining_ratio = (value - suspect.before) / (first - suspect.before)
     return RerunOutcome.REFUTED if remaining_ratio < REFUTED_BELOW_RATIO else RerunOutcome.INCONCLUSIVE

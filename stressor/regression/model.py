@@ -1,17 +1,16 @@
-"""The history that regression detection evaluates, whatever its source, and each metric's worse direction."""
+"""The history that regression detection evaluates, whatever its source."""
 
-import re
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from statistics import median
 
-from stressor.history.model import CAPACITY_PREFIX, PROMETHEUS_PREFIXES, AnswerRange
+from stressor.history.model import AnswerRange
+from stressor.profiling.shares import GrownFunction, ProfileShares
 from stressor.stats.changepoint import (
     MIN_DATA_POINTS,
     DataPoint,
     DetectionRules,
     MetricEvaluation,
-    WorseDirection,
     detect_changes,
 )
 from stressor.workloads.registry import WORKLOADS_BY_KIND
@@ -31,6 +30,33 @@ class HistoryRun:
 
 
 @dataclass(frozen=True, slots=True)
+class NodeRecords:
+    """What a history knows about its loaded nodes. `sizes` maps a node to the first one that had the same hardware.
+    The `removed` nodes are no longer in the cluster."""
+
+    sizes: Mapping[str, str] = field(default_factory=dict)
+    removed: frozenset[str] = frozenset()
+
+    def list_sizes(self, nodes: Iterable[str]) -> tuple[str, ...]:
+        """A node whose hardware is unknown is like no other."""
+        return tuple(sorted(self.sizes.get(node, node) for node in nodes))
+
+
+@dataclass(frozen=True, slots=True)
+class FunctionFindings:
+    """What the CPU profiles show about one function: its `evaluation`, and the `previous` one, before the latest run.
+
+    `grown` has all functions that grew with it, by the change's first run. `baseline` is that of its newest change.
+    """
+
+    name: str
+    evaluation: MetricEvaluation
+    previous: MetricEvaluation
+    grown: Mapping[int, Sequence[GrownFunction]] = field(default_factory=dict)
+    baseline: Sequence[ProfileShares] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class MetricSeries:
     """One value per run of the history; None if missing or invalid.
 
@@ -43,6 +69,7 @@ class MetricSeries:
     ended series whose name is in use again gets another name, and keeps its former one as its `family`.
     The answers of a capacity search have each run's range in `ranges`. `has_precision` is false for a file's series
     whose precision neither a column nor an option gives. `phase` and `measurement` are empty for a file's series.
+    A function's series has its shares as values, but whole profiles decide its changes, which `function` has.
     """
 
     values: tuple[float | None, ...]
@@ -59,6 +86,8 @@ class MetricSeries:
     has_precision: bool = True
     phase: str = ""
     measurement: str = ""
+    node_records: NodeRecords = NodeRecords()
+    function: FunctionFindings | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,6 +132,8 @@ def evaluate_history(history: RunHistory) -> dict[str, MetricEvaluation]:
 
 
 def evaluate_series(history: RunHistory, metric: MetricSeries) -> MetricEvaluation:
+    if metric.function is not None:
+        return metric.function.evaluation
     evaluation = detect_changes(get_data_points(history, metric), metric.rules)
     return drop_overlapping_changes(evaluation, metric.ranges)
 
@@ -179,22 +210,6 @@ def get_data_points(history: RunHistory, metric: MetricSeries) -> list[DataPoint
     starts_s = [run.at_s for run in history.runs]
     points = list(map(DataPoint._make, zip(starts_s, metric.values, strict=True)))
     return points[: metric.own_runs[-1] + 1] if metric.own_runs else points
-
-
-_DIRECTION_BY_UNIT = {"_(?:per_s|iops|bps|cores)": WorseDirection.LOWER, "_(?:s|ratio|count)": WorseDirection.HIGHER}
-"""The first match wins."""
-
-
-def infer_worse_direction(name: str, kind: str = "") -> WorseDirection | None:
-    """Return the direction that the workload `kind` declares for a measurement, or else that of its unit, if any."""
-    if name.startswith(CAPACITY_PREFIX):
-        return WorseDirection.LOWER
-    for direction, prefix in PROMETHEUS_PREFIXES.items():
-        if name.startswith(prefix):
-            return direction
-    workload = WORKLOADS_BY_KIND.get(kind)
-    by_suffix = (*(workload.worse_directions.items() if workload else ()), *_DIRECTION_BY_UNIT.items())
-    return next((direction for suffix, direction in by_suffix if re.search(rf"(?:{suffix})\Z", name)), None)
 
 
 def is_spread_measurement(name: str, kind: str) -> bool:

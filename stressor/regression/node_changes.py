@@ -1,8 +1,9 @@
 """Tell a regression, or a recovery, from a change of the loaded nodes.
 
 A series continues when nodes come and go, because an autoscaled cluster would otherwise never have a baseline. A worse
-value that only other nodes show may be a regression or may be those nodes, and so may a better one. Such a regression
-is undecided: it is neither a failure nor a pass. So is a regression whose series has ended.
+value that only another number or size of nodes shows may be a regression or may be those nodes. A better one may only
+mean that the slow node was left out. Such a regression is undecided: it is neither a failure nor a pass. So is a
+regression whose series has ended.
 """
 
 from collections import Counter
@@ -10,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from stressor.common.text import format_compact, format_name_list
-from stressor.regression.model import MetricSeries, RunHistory
+from stressor.regression.model import MetricSeries, NodeRecords, RunHistory
 from stressor.stats.changepoint import MIN_DATA_POINTS, ChangePoint, ChangeStatus, MetricEvaluation
 
 RUNS_TO_CONFIRM = 2
@@ -40,14 +41,15 @@ def was_confirmed(metric: MetricSeries, change: ChangePoint) -> bool:
 
 
 def has_nodes_without_baseline(metric: MetricSeries) -> bool:
-    """Return whether the latest value comes from a node that too few runs have loaded. It may offset a regression."""
+    """Return whether the latest value comes from a size of node that too few runs have loaded."""
     if not metric.nodes or metric.values[-1] is None:
         return False
     run_counts = Counter(nodes for nodes, value in zip(metric.nodes, metric.values, strict=True) if value is not None)
-    for node in metric.nodes[-1]:
+    list_sizes = metric.node_records.list_sizes
+    for size in list_sizes(metric.nodes[-1]):
         # A run without a record of its nodes counts for each, so that an upgrade of stressor keeps the baseline.
-        node_run_count = sum(count for nodes, count in run_counts.items() if not nodes or node in nodes)
-        if node_run_count < MIN_DATA_POINTS:
+        size_run_count = sum(count for nodes, count in run_counts.items() if not nodes or size in list_sizes(nodes))
+        if size_run_count < MIN_DATA_POINTS:
             return True
     return False
 
@@ -58,7 +60,8 @@ def _is_worse_only_on_other_nodes(metric: MetricSeries, change: ChangePoint, run
     if not baseline_nodes:
         return False
     bad_runs = _list_nodes_by_run(metric, change, range(change.first_after, run_count), is_bad=True)
-    alike_runs = [nodes for nodes in bad_runs if not nodes or nodes in baseline_nodes]
+    baseline_sizes = set(map(metric.node_records.list_sizes, baseline_nodes))
+    alike_runs = [nodes for nodes in bad_runs if not nodes or metric.node_records.list_sizes(nodes) in baseline_sizes]
     return len(alike_runs) < min(RUNS_TO_CONFIRM, len(bad_runs))
 
 
@@ -73,11 +76,16 @@ def _is_resolved_only_on_other_nodes(
     if _is_worse_only_on_other_nodes(metric, change, resolved_by):
         # The baseline's nodes never confirmed it, so a good run on them shows that the other nodes were the cause.
         deciding_nodes |= _collect_baseline_nodes(metric, change)
-    # A good run without one of the nodes proves nothing, because that may be the slow one (I12).
     for good_nodes in _list_nodes_by_run(metric, change, range(resolved_by, run_count), is_bad=False):
-        if any(set(nodes) <= set(good_nodes) for nodes in deciding_nodes):
+        if any(_has_nodes_or_replacements(metric.node_records, good_nodes, nodes) for nodes in deciding_nodes):
             return False
     return True
+
+
+def _has_nodes_or_replacements(records: NodeRecords, loaded: NodeNames, expected: NodeNames) -> bool:
+    missing, added = set(expected) - set(loaded), set(loaded) - set(expected)
+    # A good run without a node that is still in the cluster proves nothing, because that may be the slow one (I12).
+    return missing <= records.removed and Counter(records.list_sizes(missing)) <= Counter(records.list_sizes(added))
 
 
 def _collect_baseline_nodes(metric: MetricSeries, change: ChangePoint) -> set[NodeNames]:
@@ -133,7 +141,7 @@ def describe_undecided_change(history: RunHistory, metric: MetricSeries, change:
         )
     if change.resolved_by is None and metric.ended_at is None:
         node_change = describe_node_change(metric.nodes[change.last_before :]) or "the loaded nodes changed"
-        return f"{subject}, but {node_change}: run on the earlier nodes, or acknowledge the change"
+        return f"{subject}, but {node_change}: run on as many nodes of the earlier size, or acknowledge the change"
     end = len(history.runs) if change.resolved_by is None else change.resolved_by
     bad_runs = _list_nodes_by_run(metric, change, range(change.first_after, end), is_bad=True)
     bad_nodes = next((nodes for nodes in reversed(bad_runs) if nodes), ())

@@ -7,8 +7,8 @@ from typing import TypeVar
 
 from stressor.config.yaml_loader import read_yaml
 from stressor.errors import ConfigError
+from stressor.regression.ack_matching import Ack
 from stressor.regression.acks import parse_acks
-from stressor.regression.detect import Ack
 from stressor.regression.model import RunHistory, apply_default_precision
 from stressor.stats.changepoint import DetectionRules, WorseDirection
 from stressor.tables.model import normalize_text
@@ -43,7 +43,8 @@ class RuleOverrides:
             for key in (metric.family, name):
                 worse, precision = self.worse.get(key, rules.worse), self.precision.get(key, rules.precision)
                 rules = replace(rules, worse=worse, precision=precision)
-                has_precision |= key in self.precision
+                if key in self.precision:
+                    has_precision, rules = True, replace(rules, min_ratio=0.0)
             metrics[name] = apply_default_precision(replace(metric, rules=rules, has_precision=has_precision))
         return replace(history, metrics=metrics)
 

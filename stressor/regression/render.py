@@ -2,7 +2,7 @@
 
 import difflib
 from bisect import bisect_left
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 from typing import Any
@@ -26,13 +26,15 @@ from stressor.history.compare import RunDiff
 from stressor.history.render import COMPARISON_WARNINGS, format_version_change
 from stressor.model import Verdict
 from stressor.profiling import render as profiling_render
-from stressor.regression.detect import AckMismatch, AcknowledgedRegression, RegressionStatus, UnmatchedAck
+from stressor.profiling.pprof import format_share, shorten_function_name
+from stressor.profiling.shares import format_growth
+from stressor.regression.ack_matching import AckMismatch, UnmatchedAck
+from stressor.regression.detect import AcknowledgedRegression, RegressionStatus
 from stressor.regression.model import MetricSeries, RunHistory, find_changed_labels, list_own_runs
 from stressor.regression.node_changes import is_undecided
 from stressor.regression.results.model import InputSummary
 from stressor.regression.results.render import describe_input, input_to_dict
 from stressor.stats.changepoint import (
-    MIN_BASELINE_RUNS,
     MIN_DATA_POINTS,
     ChangePoint,
     ChangeStatus,
@@ -40,6 +42,7 @@ from stressor.stats.changepoint import (
     WorseDirection,
     is_open_regression,
 )
+from stressor.stats.levels import MIN_BASELINE_RUNS
 
 TABLE_COLUMNS = ("ID", "timestamp", "value", "is_changepoint", "delta")
 MIN_SHOWN_P = 1e-15
@@ -67,7 +70,8 @@ class RegressionContext:
     number of runs. `causes` and `profiles` are keyed by metric and the change's first run. `input` says how files were
     read. `learning` has the series of the `too_new` metrics, and `new_series` says by phase why earlier runs do not
     count. With acks, `all_changes` also has the changes that are no longer reported. `lost_baselines` are the
-    metrics that have a baseline only on other nodes; most of them are `too_new`.
+    metrics that have a baseline only on other nodes; most of them are `too_new`. `unchecked_functions` says by phase
+    why the latest CPU profile was not compared.
     """
 
     cluster: str = ""
@@ -83,6 +87,7 @@ class RegressionContext:
     new_series: Mapping[str, str] = field(default_factory=dict)
     all_changes: Mapping[str, Sequence[ChangePoint]] = field(default_factory=dict)
     lost_baselines: Sequence[str] = ()
+    unchecked_functions: Mapping[str, str] = field(default_factory=dict)
 
     def with_acks(self, status: RegressionStatus) -> "RegressionContext":
         """Add the state of the acks. One for a metric that is too new to evaluate does not count as unmatched."""
@@ -117,6 +122,7 @@ def render_changepoints_text(
         *render_changepoints_body(history, evaluations, since, context),
         RULE,
         *_render_verdict(history, evaluations, since),
+        *(line for text in describe_unchecked_functions(context) for line in format_item(text)),
     )
     return "\n".join(lines) + "\n"
 
@@ -139,11 +145,11 @@ def render_changepoints_body(
             yield from _render_metric(history, name, changes, evaluations[name], context)
             yield ""
     yield from _render_unknown_metrics(evaluations)
-    if context.too_new:
-        reason = f"fewer than {MIN_DATA_POINTS} runs have measured them"
-        if context.input:
-            reason += f", so they are not evaluated: {format_name_list(context.too_new, MAX_NAMED_METRICS)}"
-        yield from format_row("TOO NEW", f"{len(context.too_new)} metrics: {reason}")
+    yield from _render_undecided_causes(history, evaluations, context)
+    for name, evaluation in evaluations.items():
+        if text := describe_worse_outliers(history, name, evaluation):
+            yield from format_row("OUTLIERS", text)
+    yield from _render_too_new(context)
     for text in describe_new_series(context):
         yield from format_row("NEW SERIES", text)
     for label, regressions, state in (
@@ -158,7 +164,69 @@ def render_changepoints_body(
     yield from _list_skipped_values(history, evaluations, since)
     not_unchanged = {entry.metric for entry in context.acknowledged}
     not_unchanged |= {name for name, changes in changed.items() if changes or evaluations[name].unknown}
+    not_unchanged |= {name for name, evaluation in evaluations.items() if evaluation.worse_outliers}
     yield from format_row("UNCHANGED", f"{len(evaluations.keys() - not_unchanged)} of {len(evaluations)} metrics")
+
+
+def _render_too_new(context: RegressionContext) -> Iterator[str]:
+    # A metric that a cluster never has, such as etcd's CPU time on a managed one, is not waiting for more runs.
+    never_measured = [name for name, runs in context.too_new.items() if not runs and not context.input]
+    if too_new_count := len(context.too_new) - len(never_measured):
+        reason = f"fewer than {MIN_DATA_POINTS} runs have measured them"
+        if context.input:
+            reason += f", so they are not evaluated: {format_name_list(context.too_new, MAX_NAMED_METRICS)}"
+        yield from format_row("TOO NEW", f"{too_new_count} metrics: {reason}")
+    if never_measured:
+        yield from format_row("SKIPPED", f"no run has a value of {format_name_list(never_measured, MAX_NAMED_METRICS)}")
+
+
+def _render_undecided_causes(
+    history: RunHistory, evaluations: Evaluations, context: RegressionContext
+) -> Iterator[str]:
+    """Show what changed at each undecided regression, once for each first run."""
+    causes: dict[int, list[str]] = {}
+    for name, evaluation in evaluations.items():
+        for change in evaluation.undecided:
+            causes.setdefault(change.first_after, []).extend(describe_causes(context, name, change))
+    for first_run, lines in causes.items():
+        if lines:
+            yield from format_row("SINCE", f"run {history.runs[first_run].name}")
+            yield from _render_causes(dict.fromkeys(lines))
+
+
+def _render_causes(causes: Iterable[str]) -> Iterator[str]:
+    for cause in causes:
+        # Do not wrap a path: it could not be opened.
+        yield from [f"      {escape_to_ascii(cause)}"] if cause[:1] == "/" else format_item(cause, 4)
+
+
+def describe_worse_outliers(history: RunHistory, name: str, evaluation: MetricEvaluation) -> str:
+    """List the recent runs that were far worse than their neighbours; "" if there are none."""
+    outliers = []
+    for index in evaluation.worse_outliers:
+        run = history.runs[index]
+        value = format_compact(history.metrics[name].values[index])
+        outliers.append(f"{value} in {run.name or format_timestamp(run.at_s)}")
+    return f"{name}: {', '.join(outliers)}" if outliers else ""
+
+
+def describe_unchecked_functions(context: RegressionContext) -> list[str]:
+    """Say what a verdict does not cover (I12)."""
+    return [f"functions were not checked in {phase}: {text}" for phase, text in context.unchecked_functions.items()]
+
+
+def describe_grown_functions(metric: MetricSeries, change: ChangePoint) -> Iterator[str]:
+    """Yield a line for each function that grew in a change of a function's series."""
+    for grown in metric.function.grown[change.first_after] if metric.function else ():
+        caller = f", called by {shorten_function_name(grown.caller)}" if grown.caller else ""
+        yield f"function: {format_growth(grown)} of the CPU time in {metric.phase}{caller}"
+
+
+def summarize_change(history: RunHistory, name: str, change: ChangePoint) -> str:
+    """Return the metric and how much it changed."""
+    if history.metrics[name].function is None:
+        return f"{name} {format_change_delta(change)}"
+    return f"{name} {format_share(change.before)} -> {format_share(change.after)} % of the CPU time"
 
 
 def describe_new_series(context: RegressionContext) -> Iterator[str]:
@@ -252,9 +320,7 @@ def _render_metric(
         labels = find_changed_labels(metric, change.last_before, change.first_after)
         for label, (old, new) in labels.items():
             yield from format_item(f"changed: {label} {old or '(empty)'} -> {new or '(empty)'}", 4)
-        for cause in describe_causes(context, name, change):
-            # Do not wrap a path: it could not be opened.
-            yield from [f"      {escape_to_ascii(cause)}"] if cause[:1] == "/" else format_item(cause, 4)
+        yield from _render_causes((*describe_grown_functions(metric, change), *describe_causes(context, name, change)))
     for index in evaluation.outliers:
         if any(index == marked_run[0] for marked_run in marked_runs):
             when = format_timestamp(history.runs[index].at_s)
@@ -301,11 +367,15 @@ def describe_causes(context: RegressionContext, name: str, change: ChangePoint) 
     yield from profiling_render.format_profile_regressions(context.profiles.get((name, change.first_after), ()))
 
 
+def describe_version_changes(diff: RunDiff) -> list[str]:
+    return [f"changed: {format_version_change(change)}" for change in diff.version_changes]
+
+
 def _describe_run_diff(context: RegressionContext, name: str, change: ChangePoint) -> Iterator[str]:
     diff = context.causes.get((name, change.first_after))
     if diff is None:
         return
-    yield from (f"changed: {format_version_change(version_change)}" for version_change in diff.version_changes)
+    yield from describe_version_changes(diff)
     yield from (f"changed: {line}" for line in config_snapshot.format_config_changes(diff.config_changes))
     if diff.revision:
         yield f"changed: revision {' -> '.join(diff.revision)}"
@@ -360,10 +430,10 @@ def render_verdict_reasons(
     for name, change in recent:
         when = format_timestamp(history.runs[change.first_after].at_s)
         if is_open_regression(change):
-            yield from format_item(f"{name} {format_change_delta(change)} since {when}")
+            yield from format_item(f"{summarize_change(history, name, change)} since {when}")
         elif change.regression and change.status is ChangeStatus.SUSPECT:
             note = rerun_notes.get(name, "run it again to confirm")
-            yield from format_item(f"{name} {format_change_delta(change)} in {when} only: {note}")
+            yield from format_item(f"{summarize_change(history, name, change)} in {when} only: {note}")
 
 
 def render_changepoints_json(
@@ -385,6 +455,7 @@ def changepoints_to_dict(
         "suite": context.suite or None,
         "too_new": dict(context.too_new),
         **({"new_series": dict(context.new_series)} if context.new_series else {}),
+        **({"unchecked_functions": dict(context.unchecked_functions)} if context.unchecked_functions else {}),
         "known": [_acknowledged_to_dict(history, entry) for entry in context.acknowledged],
         "expired": [_acknowledged_to_dict(history, entry) for entry in context.expired],
         "unmatched_acks": [
@@ -399,34 +470,35 @@ def changepoints_to_dict(
                 **wire.to_dict(history.metrics[name].rules),
                 "verdict": entry.get_verdict(since),
                 "unknown": entry.unknown or None,
-                "outliers": _list_runs(history, name, entry.outliers, since),
+                "outliers": _list_runs(history, name, sorted({*entry.outliers, *entry.worse_outliers}), since),
                 "infinite": _list_runs(history, name, history.metrics[name].infinite, since),
                 "short_baseline": _list_runs(history, name, entry.short_baseline, since),
                 "changes": [
-                    {**_change_to_dict(history, name, change), "causes": _causes_to_dict(context, name, change)}
-                    | _profiles_to_dict(context, name, change)
-                    for change in _list_recent_changes(entry, since)
+                    _explain_change(history, context, name, change) for change in _list_recent_changes(entry, since)
                 ],
-                **_undecided_to_dict(history, name, entry),
+                **_undecided_to_dict(history, context, name, entry),
             }
             for name, entry in evaluations.items()
         ],
     }
 
 
-def _undecided_to_dict(history: RunHistory, name: str, evaluation: MetricEvaluation) -> dict[str, Any]:
-    changes = [_change_to_dict(history, name, change) for change in evaluation.undecided]
+def _undecided_to_dict(
+    history: RunHistory, context: RegressionContext, name: str, evaluation: MetricEvaluation
+) -> dict[str, Any]:
+    changes = [_explain_change(history, context, name, change) for change in evaluation.undecided]
     return {"undecided": changes} if changes else {}
 
 
-def _causes_to_dict(context: RegressionContext, name: str, change: ChangePoint) -> dict[str, Any] | None:
+def _explain_change(history: RunHistory, context: RegressionContext, name: str, change: ChangePoint) -> dict[str, Any]:
+    """Return a change with its possible causes."""
     diff = context.causes.get((name, change.first_after))
-    return None if diff is None else wire.to_dict(diff)
-
-
-def _profiles_to_dict(context: RegressionContext, name: str, change: ChangePoint) -> dict[str, Any]:
-    profiles = context.profiles.get((name, change.first_after))
-    return {} if profiles is None else {"profiles": [wire.to_dict(profile) for profile in profiles]}
+    document = {**_change_to_dict(history, name, change), "causes": None if diff is None else wire.to_dict(diff)}
+    if (profiles := context.profiles.get((name, change.first_after))) is not None:
+        document["profiles"] = [wire.to_dict(profile) for profile in profiles]
+    if function := history.metrics[name].function:
+        document["functions"] = [wire.to_dict(grown) for grown in function.grown[change.first_after]]
+    return document
 
 
 def _acknowledged_to_dict(history: RunHistory, regression: AcknowledgedRegression) -> dict[str, Any]:

@@ -13,7 +13,8 @@ from stressor.errors import ConfigError
 from stressor.history.service import open_existing_store
 from stressor.model import Verdict
 from stressor.regression import sources
-from stressor.regression.detect import Ack, evaluate_regressions
+from stressor.regression.ack_matching import Ack
+from stressor.regression.detect import evaluate_regressions
 from stressor.regression.model import (
     RunHistory,
     describe_infinite_values,
@@ -80,6 +81,7 @@ def build_context(stored: sources.SuiteHistory) -> RegressionContext:
         learning=stored.learning,
         new_series=stored.new_series,
         lost_baselines=stored.lost_baselines,
+        unchecked_functions=stored.unchecked_functions,
     )
 
 

@@ -17,25 +17,27 @@ from stressor.errors import ConfigError, HistoryError
 from stressor.history import store as history_store
 from stressor.history.compare import RunDiff, diff_runs
 from stressor.history.conditions import ComparableRuns, select_comparable_runs, select_last_comparable_runs
-from stressor.history.deciding import is_deciding
-from stressor.history.model import CAPACITY_PREFIX, HistoryMetric, StoredPhase, StoredRun
+from stressor.history.deciding import get_min_change_ratio, infer_worse_direction, is_deciding
+from stressor.history.model import CAPACITY_PREFIX, HistoryMetric, StoredPhase, StoredProfile, StoredRun
 from stressor.history.search_answers import REPEAT_SPREAD, get_search_conditions, is_search_answer
 from stressor.history.store import EMPTY_COLUMN_CACHE, ColumnCache, HistoryStore, StoredSeries
 from stressor.model import Verdict
 from stressor.regression import detect
-from stressor.regression.detect import CachedEvaluation, RegressionUpdate
+from stressor.regression.detect import CachedEvaluation
+from stressor.regression.functions import PhaseProfiles, build_function_series, describe_unchecked_profiles
 from stressor.regression.model import (
     HistoryRun,
     MetricSeries,
+    NodeRecords,
     RunHistory,
     compute_min_change,
     evaluate_series,
-    infer_worse_direction,
     is_spread_measurement,
     round_to_two_digits,
 )
 from stressor.regression.node_changes import describe_node_change, has_nodes_without_baseline, is_undecided
-from stressor.stats import changepoint, edivisive, inference
+from stressor.regression.node_sizes import read_node_records
+from stressor.stats import changepoint, edivisive, inference, levels
 from stressor.stats.changepoint import (
     MIN_DATA_POINTS,
     ChangePoint,
@@ -49,6 +51,9 @@ from stressor.workloads.registry import WORKLOADS_BY_KIND
 MIN_CAPACITY_LEVELS = 1.5
 """A capacity near a level falls on either side of it by chance, so it must move by more than one level."""
 
+RunProfiles = Sequence[Mapping[str, Sequence[StoredProfile]]]
+"""Each run's CPU profiles by phase."""
+
 
 @dataclass(frozen=True, slots=True)
 class SuiteHistory:
@@ -58,6 +63,7 @@ class SuiteHistory:
     `stored_runs` have no phases. `too_new` maps metrics that are not evaluated yet to their number of runs, and
     `learning` has their series. `new_series` says, by phase, why earlier runs do not count for them.
     `lost_baselines` are the metrics that have a baseline only on other nodes; most of them are `too_new`.
+    `unchecked_functions` says, by phase, why the latest run's CPU profile was not compared.
     """
 
     stored_runs: tuple[StoredRun, ...]
@@ -67,6 +73,7 @@ class SuiteHistory:
     learning: Mapping[str, MetricSeries] = field(default_factory=dict)
     new_series: Mapping[str, str] = field(default_factory=dict)
     lost_baselines: tuple[str, ...] = ()
+    unchecked_functions: Mapping[str, str] = field(default_factory=dict)
 
 
 def find_latest_run(store: HistoryStore, cluster: str | None, suite: str | None) -> StoredRun:
@@ -97,18 +104,38 @@ def read_suite_history(
     its level. `defaults` apply otherwise. Runs that measured a phase in another way than `last` have no value.
     A metric that is only context is left out, unless it is `requested`.
     """
-    runs, all_series, column_cache = store.read_suite(last, cached)
-    full_run = store.get_run(last.run)
-    phases = {phase.phase: phase for phase in full_run.phases} if full_run else {}
+    runs, stored_series, column_cache = store.read_suite(last, cached)
+    history = RunHistory(tuple(HistoryRun(run.started_unix_s, run.run, run.job.build_url) for run in runs), {})
+    suite = SuiteHistory(runs, history, {}, column_cache)
+    latest = store.get_run(last.run)
+    if latest is None:
+        return suite
+    comparable = {item.phase: select_comparable_runs(runs, item.phase, _get_tools(item.kind)) for item in latest.phases}
+    node_records, profiles = read_node_records(store, runs, latest.config_snapshot), store.read_profiles(runs)
+    suite = _add_measured_series(suite, latest, stored_series, comparable, defaults, node_records)
+    suite = _drop_context_metrics(suite, latest, requested)
+    suite = _add_function_series(suite, latest, profiles, comparable, node_records)
+    earlier_series = _read_earlier_series(store, runs, stored_series, profiles, comparable, defaults)
+    return _add_earlier_series(suite, earlier_series, node_records)
+
+
+def _add_measured_series(
+    suite: SuiteHistory,
+    latest: StoredRun,
+    stored_series: Mapping[HistoryMetric, StoredSeries],
+    comparable: Mapping[str, ComparableRuns],
+    defaults: DetectionRules,
+    node_records: NodeRecords,
+) -> SuiteHistory:
+    runs, phases = suite.stored_runs, {phase.phase: phase for phase in latest.phases}
     metrics: dict[str, MetricSeries] = {}
     learning: dict[str, MetricSeries] = {}
     new_series: dict[str, str] = {}
-    comparable = {name: select_comparable_runs(runs, name, _get_tools(phase.kind)) for name, phase in phases.items()}
     nodes_by_phase = {name: tuple(_get_loaded_nodes(run, name) for run in runs) for name in phases}
-    stored_series, lost_baselines = all_series, []
+    lost_baselines = []
     all_series = {
         metric: kept
-        for metric, series in all_series.items()
+        for metric, series in stored_series.items()
         if metric.phase in phases and (kept := _keep_runs(series, comparable[metric.phase].positions))
     }
     # Derive names from all metrics of the comparable runs, so that they stay stable for acks.
@@ -119,6 +146,7 @@ def read_suite_history(
         if is_too_new and not is_expected:
             continue
         current = _build_series(metric, phases[metric.phase].kind, series, runs, nodes, defaults)
+        current = replace(current, node_records=node_records)
         if not is_expected:
             host_left_at = _find_first_run_without_host(metric, series, nodes, all_series)
             unmeasured = _end_series(current, "the latest run did not measure it")
@@ -134,23 +162,64 @@ def read_suite_history(
         runs_of_phase = comparable[metric.phase]
         if runs_of_phase.difference and len(runs_of_phase.positions) < MIN_DATA_POINTS:
             new_series[metric.phase] = runs_of_phase.difference
-    kinds = {name: phase.kind for name, phase in phases.items()}
-    for name in set(_list_context_metrics(metrics | learning, kinds, len(runs) - 1)).difference(requested):
-        metrics.pop(name, None)
-        learning.pop(name, None)
-    lost = tuple(name for name in lost_baselines if name in learning or name in metrics)
-    history = RunHistory(tuple(HistoryRun(run.started_unix_s, run.run, run.job.build_url) for run in runs), metrics)
-    earlier_series = _read_earlier_series(store, runs, stored_series, comparable, defaults) if full_run else ()
-    ended_metrics = _name_earlier_series(_drop_superseded_series(earlier_series, history), runs, {*metrics, *learning})
-    history = replace(history, metrics=metrics | ended_metrics)
-    too_new = {name: _count_values(series.values) for name, series in learning.items()}
-    return SuiteHistory(runs, history, too_new, column_cache, learning, new_series, lost)
+    history = replace(suite.history, metrics=metrics)
+    return replace(
+        suite, history=history, learning=learning, new_series=new_series, lost_baselines=tuple(lost_baselines)
+    )
+
+
+def _drop_context_metrics(suite: SuiteHistory, latest: StoredRun, requested: Collection[str]) -> SuiteHistory:
+    kinds = {phase.phase: phase.kind for phase in latest.phases}
+    all_series = {**suite.history.metrics, **suite.learning}
+    context = set(_list_context_metrics(all_series, kinds, len(suite.stored_runs) - 1)).difference(requested)
+    metrics = {name: series for name, series in suite.history.metrics.items() if name not in context}
+    learning = {name: series for name, series in suite.learning.items() if name not in context}
+    return replace(
+        suite,
+        history=replace(suite.history, metrics=metrics),
+        learning=learning,
+        too_new={name: _count_values(series.values) for name, series in learning.items()},
+        lost_baselines=tuple(name for name in suite.lost_baselines if name not in context),
+    )
+
+
+def _add_function_series(
+    suite: SuiteHistory,
+    latest: StoredRun,
+    all_profiles: RunProfiles,
+    comparable: Mapping[str, ComparableRuns],
+    node_records: NodeRecords,
+) -> SuiteHistory:
+    metrics, unchecked = dict(suite.history.metrics), {}
+    for phase in latest.phases:
+        profiles = _select_profiles(all_profiles, phase.phase, comparable[phase.phase].positions)
+        nodes = tuple(_get_loaded_nodes(run, phase.phase) for run in suite.stored_runs)
+        for name, series in build_function_series(phase.phase, profiles, nodes):
+            metrics[name] = replace(series, node_records=node_records)
+        if reason := describe_unchecked_profiles(phase.profiles, profiles):
+            unchecked[phase.phase] = reason
+    return replace(suite, history=replace(suite.history, metrics=metrics), unchecked_functions=unchecked)
+
+
+def _add_earlier_series(
+    suite: SuiteHistory, earlier_series: Iterable[tuple[str, MetricSeries]], node_records: NodeRecords
+) -> SuiteHistory:
+    history = suite.history
+    ended = [(name, replace(series, node_records=node_records)) for name, series in earlier_series]
+    current_names = {*history.metrics, *suite.learning}
+    ended_metrics = _name_earlier_series(_drop_superseded_series(ended, history), suite.stored_runs, current_names)
+    return replace(suite, history=replace(history, metrics={**history.metrics, **ended_metrics}))
+
+
+def _select_profiles(all_profiles: RunProfiles, phase: str, positions: Collection[int]) -> PhaseProfiles:
+    return {position: all_profiles[position].get(phase, ()) for position in positions}
 
 
 def _read_earlier_series(
     store: HistoryStore,
     runs: Sequence[StoredRun],
     stored_series: Mapping[HistoryMetric, StoredSeries],
+    all_profiles: RunProfiles,
     comparable: Mapping[str, ComparableRuns],
     defaults: DetectionRules,
 ) -> Iterator[tuple[str, MetricSeries]]:
@@ -188,6 +257,9 @@ def _read_earlier_series(
                     earlier[name] = _end_series(_build_series(metric, kind, series, runs, nodes, defaults), reason)
             context = _list_context_metrics(earlier, {phase_name: kind}, last)
             yield from ((name, series) for name, series in earlier.items() if name not in context)
+            profiles = _select_profiles(all_profiles, phase_name, positions)
+            for name, function_series in build_function_series(phase_name, profiles, nodes):
+                yield name, _end_series(function_series, reason)
 
 
 def _drop_superseded_series(
@@ -362,20 +434,13 @@ def find_causes(
     store: HistoryStore,
     stored_runs: Sequence[StoredRun],
     evaluations: Mapping[str, MetricEvaluation],
-    updates: Sequence[RegressionUpdate] = (),
 ) -> dict[tuple[str, int], RunDiff]:
-    """Diff the runs around each change, keyed by metric and the change's first run.
-
-    `updates` add the undecided regressions to notify, which `evaluations` do not list.
-    """
+    """Diff the runs around each change, decided or not, keyed by metric and the change's first run."""
     positions = {
         (name, point.first_after): (point.last_before, point.first_after)
         for name, evaluation in evaluations.items()
-        for point in evaluation.changes
+        for point in (*evaluation.changes, *evaluation.undecided)
     }
-    for update in updates:
-        point = update.change
-        positions[update.metric, point.first_after] = (point.last_before, point.first_after)
     loaded = {index: store.get_run(stored_runs[index].run) for index in set(chain.from_iterable(positions.values()))}
     pairs = {change: (loaded[good], loaded[bad]) for change, (good, bad) in positions.items()}
     return {change: diff_runs(good, bad) for change, (good, bad) in pairs.items() if good and bad}
@@ -409,7 +474,8 @@ def _derive_rules(name: str, kind: str, series: StoredSeries, defaults: Detectio
     precision = (
         max(minimum, round_to_two_digits(median(uncertainties))) if uncertainties else defaults.precision or minimum
     )
-    return replace(defaults, worse=infer_worse_direction(name, kind) or defaults.worse, precision=precision)
+    worse = infer_worse_direction(name, kind) or defaults.worse
+    return replace(defaults, worse=worse, precision=precision, min_ratio=get_min_change_ratio(name, kind))
 
 
 def _derive_search_rules(series: StoredSeries, defaults: DetectionRules) -> DetectionRules:
@@ -420,7 +486,7 @@ def _derive_search_rules(series: StoredSeries, defaults: DetectionRules) -> Dete
 
 # The cache that one nightly run leaves for the next. It saves time and never changes the result.
 
-DETECTION_MODULES = (changepoint, edivisive, detect, inference)
+DETECTION_MODULES = (changepoint, edivisive, detect, inference, levels)
 """A change in any of these modules invalidates the cache."""
 
 

@@ -1,12 +1,13 @@
 """Detect changes in the level of a metric over a history of runs.
 
-`stats.edivisive` finds the boundaries between levels; this module handles missing values and outliers. A change is
-suspected after one run and confirmed when a second run shows it. bench/changepoint measures the error rates.
+`stats.edivisive` finds the boundaries between levels; this module handles missing values and outliers. A metric in
+which only a large step counts is followed by `stats.levels` instead. A change is suspected after one run and confirmed
+when a second run shows it. bench/changepoint measures the error rates.
 """
 
 import math
 from bisect import bisect_left
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import cache
@@ -20,12 +21,10 @@ from stressor import wire
 from stressor.model import Verdict
 from stressor.stats import edivisive
 from stressor.stats.edivisive import SearchState, Segment, compute_p_value
+from stressor.stats.levels import MIN_BASELINE_RUNS, RECENT_RUNS, RatioTest, Step, track_levels
 
 MIN_DATA_POINTS = 10
 """Shorter histories are not evaluated. Orion once reported a change at the second run (orion#263)."""
-MIN_BASELINE_RUNS = 3
-"""Runs that a level needs before a later level is compared with it. The t-test pools the variance,
-so a long level after two unusual runs would make any difference significant."""
 MAX_P = 0.0001
 """Otava's default of 0.001 gives up to ten times as many false positives (docs/benchmarks.md). Candidate boundaries
 use ten times this value."""
@@ -34,6 +33,8 @@ SEARCH_WINDOW = 50
 RESOLVED_MIN_P = 0.01
 """A regression is resolved if the remaining difference has at least this p. With MAX_P, two runs after a partial fix
 would count as a full one."""
+MIN_INTERMITTENT_RUNS = 3
+"""This many worse outliers in RECENT_RUNS runs are no accident: the metric does not pass."""
 MAX_VALUE = 1e100
 """A larger value is not a measurement, and its square could overflow."""
 
@@ -53,18 +54,20 @@ class WorseDirection(StrEnum):
     EITHER = "either"
 
 
-@wire.names()
+@wire.names(optional=["min_ratio"])
 @dataclass(frozen=True, slots=True)
 class DetectionRules:
     """What counts as a change.
 
     `precision` is the smallest difference that counts, in the metric's unit. It should be at least the measurement's
-    resolution (1000 for milliseconds from whole-second timestamps). `max_p` is the significance level.
+    resolution (1000 for milliseconds from whole-second timestamps). `max_p` is the significance level. The higher of
+    two levels must also exceed the lower by `min_ratio` of it.
     """
 
     precision: float = 0.0
     worse: WorseDirection = WorseDirection.EITHER
     max_p: float = MAX_P
+    min_ratio: float = 0.0
 
 
 class ChangeStatus(StrEnum):
@@ -112,7 +115,7 @@ class DetectionCheckpoint:
     digest: str = ""
 
 
-@wire.names(renamed={"checkpoint": "settled"}, optional=["short_baseline", "undecided"])
+@wire.names(renamed={"checkpoint": "settled"}, optional=["short_baseline", "undecided", "worse_outliers"])
 @dataclass(frozen=True, slots=True)
 class MetricEvaluation:
     """The changes of one metric.
@@ -120,6 +123,7 @@ class MetricEvaluation:
     `outliers` and `short_baseline` are the positions of excluded runs: outliers, and levels too short for a baseline.
     `unknown` says why the latest run was not evaluated. `undecided` are regressions that the caller took out of
     `changes`, because later runs can neither confirm nor resolve them. Their own status does not apply.
+    `worse_outliers` are the recent runs that were far worse than their neighbours, and started no change.
     """
 
     changes: tuple[ChangePoint, ...]
@@ -128,6 +132,7 @@ class MetricEvaluation:
     checkpoint: DetectionCheckpoint
     short_baseline: tuple[int, ...] = ()
     undecided: tuple[ChangePoint, ...] = ()
+    worse_outliers: tuple[int, ...] = ()
 
     def get_verdict(self, since: int = 0) -> Verdict:
         """FAIL if an open regression starts at position `since` or later. A suspect does not fail."""
@@ -159,10 +164,61 @@ def detect_changes(
         for index, point in enumerate(points)
         if point.value is not None and abs(point.value) <= MAX_VALUE
     }
-    positions, values = list(measured), list(measured.values())
-    if len(values) < MIN_DATA_POINTS:
-        reason = f"measured by {len(values)} runs; {MIN_DATA_POINTS} are needed"
+    if len(measured) < MIN_DATA_POINTS:
+        reason = f"measured by {len(measured)} runs; {MIN_DATA_POINTS} are needed"
         return MetricEvaluation((), (), reason, DetectionCheckpoint())
+    if rules.min_ratio and rules.worse is not WorseDirection.EITHER and min(measured.values()) > 0:
+        evaluation = _track_steps(measured, rules)
+    else:
+        evaluation = _search_changes(measured, rules, checkpoint)
+    if max(measured) < len(points) - 1:
+        return replace(evaluation, unknown="not measured in the latest run")
+    return evaluation
+
+
+def build_step_change(step: Step, values: Mapping[int, float]) -> ChangePoint:
+    """Describe a step by the `values` of its runs, which are keyed by position."""
+    before, after = ([values[run] for run in runs] for runs in (step.baseline, step.runs))
+    old, new = median(before), median(after)
+    p = compute_p_value(edivisive.build_segment(before, 0, len(before)), edivisive.build_segment(after, 0, len(after)))
+    status = ChangeStatus.CONFIRMED if len(after) > 1 else ChangeStatus.SUSPECT
+    if step.resolved_by is not None:
+        status = ChangeStatus.RESOLVED
+    ratio = _compute_ratio(old, new)
+    return ChangePoint(step.baseline[-1], step.runs[0], old, new, ratio, p, status, True, step.resolved_by)
+
+
+def add_worse_outliers(
+    evaluation: MetricEvaluation, outliers: Sequence[int], positions: Sequence[int]
+) -> MetricEvaluation:
+    """Add the `outliers` among the last of `positions`. Too many make the metric unknown: a suspect counts as one."""
+    regressions = [change for change in evaluation.changes if change.regression]
+    recent = set(positions[-RECENT_RUNS:])
+    worse = recent.intersection(outliers) - {change.first_after for change in regressions}
+    suspects = recent.intersection(item.first_after for item in regressions if item.status is ChangeStatus.SUSPECT)
+    count, reason = len(worse | suspects), ""
+    if count >= MIN_INTERMITTENT_RUNS:
+        reason = (
+            f"{count} of the last {len(recent)} runs were far worse than the others, and the limit is"
+            f" {MIN_INTERMITTENT_RUNS - 1}: find out what those runs share"
+        )
+    return replace(evaluation, worse_outliers=tuple(sorted(worse)), unknown=reason)
+
+
+def _track_steps(measured: Mapping[int, float], rules: DetectionRules) -> MetricEvaluation:
+    sign = 1 if rules.worse is WorseDirection.HIGHER else -1
+    logarithms = {position: sign * math.log(value) for position, value in measured.items()}
+    min_ratio = max(rules.min_ratio, rules.precision / median(measured.values()))
+    tracked = track_levels(list(measured), RatioTest(logarithms, math.log1p(min_ratio), rules.max_p))
+    changes = tuple(build_step_change(step, measured) for step in tracked.steps)
+    outliers = tuple(outlier.runs[0] for outlier in tracked.outliers)
+    return add_worse_outliers(MetricEvaluation(changes, outliers, "", DetectionCheckpoint()), outliers, list(measured))
+
+
+def _search_changes(
+    measured: Mapping[int, float], rules: DetectionRules, checkpoint: DetectionCheckpoint
+) -> MetricEvaluation:
+    positions, values = list(measured), list(measured.values())
     if checkpoint.digest != _hash_inputs(values[: checkpoint.point_count], rules):
         checkpoint = DetectionCheckpoint()
     outlier_indexes = (*checkpoint.outliers, *edivisive.find_outliers(values, rules.precision, checkpoint.point_count))
@@ -173,10 +229,10 @@ def detect_changes(
     final_outliers = tuple(index for index in outlier_indexes if index < final)
     boundaries, search_state = detector.find_boundaries(final - len(final_outliers), checkpoint)
     changes, short_baseline = detector.evaluate_boundaries(boundaries, [positions[index] for index in included])
-    return MetricEvaluation(
+    evaluation = MetricEvaluation(
         changes,
         tuple(positions[index] for index in outlier_indexes),
-        "" if positions[-1] == len(points) - 1 else "not measured in the latest run",
+        "",
         DetectionCheckpoint(
             final,
             final_outliers,
@@ -186,6 +242,22 @@ def detect_changes(
         ),
         short_baseline,
     )
+    worse_outliers = []
+    # Unlike the excluded outliers, these need not be isolated: several of them are the finding.
+    for index in range(len(values) - RECENT_RUNS, len(values)):
+        deviation = edivisive.measure_deviation(values, index, rules.precision)
+        if deviation and _is_worse_direction(rules, is_higher=deviation > 0):
+            worse_outliers.append(positions[index])
+    return add_worse_outliers(evaluation, worse_outliers, positions)
+
+
+def _is_worse_direction(rules: DetectionRules, *, is_higher: bool) -> bool:
+    return rules.worse is WorseDirection.EITHER or is_higher == (rules.worse is WorseDirection.HIGHER)
+
+
+def _compute_ratio(old: float, new: float) -> float | None:
+    """A ratio to zero or less is meaningless: -10 is half of -20, yet larger."""
+    return new / old if old > 0 and 0 <= new / old < math.inf else None
 
 
 def _hash_inputs(values: Sequence[float], rules: DetectionRules) -> str:
@@ -267,8 +339,7 @@ class _ChangeDetector:
             first_after=positions[after.start],
             before=old,
             after=new,
-            # A ratio to zero or less is meaningless: -10 is half of -20, yet larger.
-            ratio=new / old if old > 0 and 0 <= new / old < math.inf else None,
+            ratio=_compute_ratio(old, new),
             p=self._get_p_value(before, after),
             status=ChangeStatus.CONFIRMED if self._is_supported(before, after) else ChangeStatus.SUSPECT,
             regression=self._is_worse(before, after, self._rules.max_p),
@@ -293,7 +364,7 @@ class _ChangeDetector:
         return compute_p_value(other, edivisive.build_segment(values, 0, len(values))) <= 10 * self._rules.max_p
 
     def _measure_step(self, before: Segment, after: Segment) -> float:
-        """Return the distance in multiples of the precision.
+        """Return the distance in multiples of the smallest step that counts.
 
         It uses medians: with means, one rounded value could shrink a one-second step below one second.
         """
@@ -301,15 +372,15 @@ class _ChangeDetector:
         # Allow for floating-point differences from the order of operations.
         if math.isclose(old, new, rel_tol=1e-12):
             return 0.0
-        if self._rules.precision == 0:
+        min_step = max(self._rules.precision, self._rules.min_ratio * min(abs(old), abs(new)))
+        if min_step == 0:
             return math.inf
         # 0.3 - 0.2 is a little less than 0.1.
-        return abs(new - old) / self._rules.precision * (1 + 1e-9)
+        return abs(new - old) / min_step * (1 + 1e-9)
 
     def _is_worse(self, before: Segment, after: Segment, max_p: float) -> bool:
         """Return whether going from `before` to `after` would be a regression."""
-        higher = self._get_median(after) > self._get_median(before)
-        if self._rules.worse is not WorseDirection.EITHER and higher != (self._rules.worse is WorseDirection.HIGHER):
+        if not _is_worse_direction(self._rules, is_higher=self._get_median(after) > self._get_median(before)):
             return False
         return self._measure_step(before, after) >= 1 and self._get_p_value(before, after) < max_p
 

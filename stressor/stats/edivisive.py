@@ -206,7 +206,7 @@ def find_outliers(values: Sequence[float], min_deviation: float, begin: int = 0)
     """
     first = max(0, begin - OUTLIER_RADIUS)
     deviations = [0.0] * first + [
-        _measure_deviation(values, index, min_deviation) for index in range(first, len(values) - 1)
+        abs(measure_deviation(values, index, min_deviation)) for index in range(first, len(values) - 1)
     ]
     return [index for index in range(begin, len(deviations)) if deviations[index] and _is_isolated(deviations, index)]
 
@@ -216,17 +216,17 @@ def _is_isolated(deviations: Sequence[float], index: int) -> bool:
     return sum(2 * other >= deviations[index] for other in near) == 1
 
 
-def _measure_deviation(values: Sequence[float], index: int, min_deviation: float) -> float:
-    """Return the value's deviation if it stands out, else 0."""
+def measure_deviation(values: Sequence[float], index: int, min_deviation: float) -> float:
+    """Return the value's signed deviation from the local median if it stands out, else 0."""
     start = max(0, min(index - OUTLIER_RADIUS, len(values) - 2 * OUTLIER_RADIUS - 1))
     near = values[start : start + 2 * OUTLIER_RADIUS + 1]
     local_median = _get_upper_median(near)
     deviation = values[index] - local_median
-    neighbours = (*values[max(0, index - 1) : index], values[index + 1])
+    neighbours = (*values[max(0, index - 1) : index], *values[index + 1 : index + 2])
     if abs(deviation) <= min_deviation or any((value - local_median) / deviation > 0.5 for value in neighbours):
         return 0.0
     mad = _get_upper_median([abs(value - local_median) for value in near])
-    return abs(deviation) if abs(deviation) > OUTLIER_MIN_MADS * mad else 0.0
+    return deviation if abs(deviation) > OUTLIER_MIN_MADS * mad else 0.0
 
 
 def _get_upper_median(values: Sequence[float]) -> float:

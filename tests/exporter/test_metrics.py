@@ -9,7 +9,8 @@ from stressor.errors import ExitCode
 from stressor.exporter.metrics import MAX_SOURCES, build_finished_run_metrics
 from stressor.history.ingest import build_stored_run
 from stressor.history.model import StoredRun
-from stressor.regression.detect import Ack, AcknowledgedRegression
+from stressor.regression.ack_matching import Ack
+from stressor.regression.detect import AcknowledgedRegression
 from stressor.report.prometheus import (
     MEASUREMENT_PREFIX,
     SIGNAL_PREFIX,

@@ -10,7 +10,8 @@ from stressor.history.compare import diff_runs
 from stressor.history.model import StoredRun
 from stressor.nightly import render as nightly_render
 from stressor.nightly.result import NightlyResult
-from stressor.regression.detect import Ack, evaluate_regressions
+from stressor.regression.ack_matching import Ack
+from stressor.regression.detect import evaluate_regressions
 from stressor.regression.model import HistoryRun, MetricSeries, RunHistory
 from stressor.regression.render import RegressionContext
 from stressor.stats.changepoint import DetectionRules, WorseDirection

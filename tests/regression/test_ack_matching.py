@@ -2,7 +2,8 @@
 
 import pytest
 
-from stressor.regression.detect import Ack, evaluate_regressions
+from stressor.regression.ack_matching import Ack
+from stressor.regression.detect import evaluate_regressions
 from stressor.regression.model import HistoryRun, MetricSeries, RunHistory
 from stressor.stats.changepoint import DetectionRules, WorseDirection, is_open_regression
 

@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 
 from stressor.config.yaml_loader import parse_yaml
 from stressor.errors import ConfigError
+from stressor.regression.ack_matching import Ack
 from stressor.regression.acks import ACK_KEYS, parse_acks
-from stressor.regression.detect import Ack
 from stressor.tables.model import normalize_text
 
 GOOD = """

@@ -101,7 +101,7 @@ def test_slower_pod_startup_is_suspected_then_confirmed(store: StoreWriter) -> N
         ("sync_iops", None, (), 80.0),
         ("sync_iops", 20.0, (), 80.0),
         ("sync_iops", 90.0, (), 90.0),
-        ("node_pods_per_s", 90.0, (), 80.0),
+        ("node_pods_per_s", 90.0, ("--metric", "disk/node_pods_per_s"), 80.0),
         ("sync_iops", None, ("--precision", "5"), 5.0),
         ("sync_iops", 90.0, ("--precision", "5"), 90.0),
         ("sync_iops", 90.0, ("--precision", "disk/sync_iops=5"), 5.0),
@@ -145,10 +145,10 @@ def test_removed_phase_is_reported_only_for_its_open_regressions(store: StoreWri
 
 def test_metric_name_is_stable_when_another_source_is_missing(store: StoreWriter) -> None:
     """One queue is full in every run, the other only in some."""
-    full, rare = (StoredMeasurement(Measurement("wait_s", 1.0, queue), queue) for queue in ("full", "rare"))
+    full, rare = (StoredMeasurement(Measurement("wait_p50_s", 1.0, queue), queue) for queue in ("full", "rare"))
     store_path = store(build_run(number, build_phase(full, rare, name="api")) for number in range(10))
     names = [item["metric"] for item in get_json_output(store_path)["metrics"]]
-    assert names == ["api/wait_s (full)", "api/wait_s (rare)"]
+    assert names == ["api/wait_p50_s (full)", "api/wait_p50_s (rare)"]
     store((build_run(10, build_phase(full, name="api")),))
     assert [item["metric"] for item in get_json_output(store_path)["metrics"]] == names[:1]
 

@@ -10,7 +10,8 @@ from stressor.nightly.notifications import build_notifications
 from stressor.nightly.render import render_nightly_junit, render_nightly_markdown
 from stressor.nightly.result import NightlyResult, render_nightly_text
 from stressor.notify.messages import NotificationEvent
-from stressor.regression.detect import Ack, evaluate_regressions
+from stressor.regression.ack_matching import Ack
+from stressor.regression.detect import evaluate_regressions
 from stressor.regression.overrides import RuleOverrides
 from stressor.regression.service import ChangeQuery, build_context, evaluate_stored_history
 from stressor.regression.sources import find_causes, read_suite_history
@@ -41,7 +42,7 @@ def evaluate_nights(tmp_path, nights, acks=(), *, per_host=False, steady_host=No
             store.save_run(run)
         stored = read_suite_history(store, run, DetectionRules())
         status = evaluate_regressions(stored.history, acks)
-        causes = find_causes(store, stored.stored_runs, status.evaluations, status.updates)
+        causes = find_causes(store, stored.stored_runs, status.evaluations)
     context = replace(build_context(stored), causes=causes).with_acks(status)
     return NightlyResult(0, 1.0, run.run, run, "", stored.history, status.evaluations, context, status.updates)
 

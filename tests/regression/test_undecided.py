@@ -16,7 +16,8 @@ from stressor.model import DEFAULT_OBJECTIVE
 from stressor.nightly import service as nightly_service
 from stressor.nightly.render import render_nightly_junit
 from stressor.nightly.result import NightlyResult, render_nightly_json
-from stressor.regression.detect import Ack, evaluate_regressions
+from stressor.regression.ack_matching import Ack
+from stressor.regression.detect import evaluate_regressions
 from stressor.regression.overrides import RuleOverrides
 from stressor.regression.service import ChangeQuery, build_context, evaluate_stored_history
 from stressor.regression.sources import read_suite_history

@@ -2,7 +2,8 @@
 
 from collections.abc import Sequence
 
-from stressor.regression.detect import Ack, evaluate_regressions
+from stressor.regression.ack_matching import Ack
+from stressor.regression.detect import evaluate_regressions
 from stressor.regression.model import HistoryRun, MetricSeries, RunHistory
 from stressor.stats.changepoint import DetectionRules, WorseDirection
 from tests.support.regression_history import CPU, FIXED, OUTLIER, READY, SLOWER, iter_nightly_runs

@@ -30,7 +30,8 @@ def build_nightly_run(number: int) -> StoredRun:
         _build_measurement("pod_ready_p99_s", ready_s, margin=1.0),
         _build_measurement("fsync_p99_s", 0.004 + NOISE[(3 * number) % len(NOISE)] / 10000),
     )
-    phase = StoredPhase("density", "density", Verdict.PASS, "", "", measurements)
+    # Every measurement of a kind that stressor lacks decides.
+    phase = StoredPhase("density", "invented", Verdict.PASS, "", "", measurements)
     kubelet = NEW if slow else OLD
     return replace(
         build_run(number, phase),

@@ -5,7 +5,8 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.nightly.notifications import MAX_METRIC_NOTIFICATIONS, build_notifications, build_source
+from stressor.nightly.notifications import build_notifications, build_source
+from stressor.nightly.regression_messages import MAX_METRIC_NOTIFICATIONS
 from stressor.nightly.result import NightlyResult
 from stressor.notify.messages import (
     Notification,
@@ -13,7 +14,7 @@ from stressor.notify.messages import (
     render_json_notification,
     render_slack_messages,
 )
-from stressor.regression.detect import Ack
+from stressor.regression.ack_matching import Ack
 from stressor.regression.render import RegressionContext
 from tests.nightly.test_render import build_nightly_result
 from tests.support.regression_history import CPU, FIXED, READY, SLOWER
