@@ -72,7 +72,7 @@ def list_other_readings(loaded: LoadedHistory, options: ReadOptions) -> Iterator
         yield OtherReading(question, f"--label {quote(label)}", f"--series {quote(label)}", other)
     # A regression that comes with new pods lies between two series, so neither shows it.
     for metric, labels in sorted(find_replaced_labels(loaded, options).items(), key=lambda entry: entry[1]):
-        question = f"new series of {quote_value(metric)} may replace earlier ones"
+        question = f"new series of {quote_value(metric)} may replace earlier ones, or take turns"
         other = replace(options, labels=(*options.labels, *labels))
         join, split = format_option("--label", labels), format_option("--series", labels)
         yield OtherReading(question, join, split, other, (metric,))

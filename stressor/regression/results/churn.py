@@ -6,6 +6,7 @@ from shlex import quote
 
 from stressor.regression.model import MetricSeries, RunHistory, describe_infinite_values, list_own_runs
 from stressor.regression.results.model import LoadedHistory
+from stressor.regression.results.turns import is_taking_turns, list_measured_runs
 from stressor.stats.changepoint import MIN_DATA_POINTS, MetricEvaluation
 from stressor.tables.model import ReadOptions, quote_value
 
@@ -15,7 +16,7 @@ MAX_REPLACEMENT_RUNS = 2
 
 def find_short_series(history: RunHistory, requested: Collection[str]) -> dict[str, int]:
     """Return the number of runs of each series that has no baseline, and does not prevent a pass."""
-    measured_runs = {name: _list_measured_runs(metric) for name, metric in history.metrics.items()}
+    measured_runs = {name: list_measured_runs(metric) for name, metric in history.metrics.items()}
     evaluated = {name for name, runs in measured_runs.items() if len(runs) >= MIN_DATA_POINTS}
     if not evaluated:
         return {}
@@ -50,12 +51,14 @@ def explain_missing_values(
             reason = f"no run has a value for {quote_value(family)}. Remove it, or select the others with --metric"
         elif family in replaced_labels and newest_value is None:
             reason += f". If a newer series replaces it, pass {format_option('--label', replaced_labels[family])}"
+        elif family in replaced_labels and len(list_measured_runs(metric)) < MIN_DATA_POINTS:
+            reason += f". To join series that take turns, pass {format_option('--label', replaced_labels[family])}"
         explained[name] = replace(evaluation, unknown=reason)
     return explained
 
 
 def find_replaced_labels(loaded: LoadedHistory, options: ReadOptions) -> dict[str, list[str]]:
-    """Return, by metric, the labels that split it although new values replace their old ones."""
+    """Return, by metric, the labels that split it although new values replace their old ones, or take turns."""
     # Without `pod`, a label that changes with it, such as a container's `id`, would split the metric in its place.
     labels = set(loaded.summary.series_labels).union(*(file.declared_labels for file in loaded.files))
     candidates = sorted(label for label in labels if label not in options.series and not options.is_label(label))
@@ -78,8 +81,10 @@ def format_option(option: str, labels: Iterable[str]) -> str:
 def _has_replaced_value(series: Sequence[MetricSeries], label: str) -> bool:
     runs_by_value: dict[str, set[int]] = {}
     for metric in series:
-        if runs := _list_measured_runs(metric):
+        if runs := list_measured_runs(metric):
             runs_by_value.setdefault(metric.labels[runs[0]].get(label, ""), set()).update(runs)
+    if is_taking_turns(runs_by_value):
+        return True
     # Only this metric's runs count, because those of other tests may lie between them.
     all_runs = sorted(set[int]().union(*runs_by_value.values()))
     positions = {run: position for position, run in enumerate(all_runs)}
@@ -93,9 +98,5 @@ def _has_replaced_value(series: Sequence[MetricSeries], label: str) -> bool:
 
 def _find_empty_metrics(history: RunHistory) -> set[str]:
     series = history.metrics.values()
-    measured = {metric.family for metric in series if metric.infinite or _list_measured_runs(metric)}
+    measured = {metric.family for metric in series if metric.infinite or list_measured_runs(metric)}
     return {metric.family for metric in series} - measured
-
-
-def _list_measured_runs(metric: MetricSeries) -> list[int]:
-    return [index for index, value in enumerate(metric.values) if value is not None]

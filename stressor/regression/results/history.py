@@ -25,6 +25,7 @@ from stressor.regression.results.model import (
 )
 from stressor.regression.results.paths import get_undated_stem
 from stressor.regression.results.schedule import find_own_runs
+from stressor.regression.results.turns import excuse_absent_series
 from stressor.stats.changepoint import MAX_VALUE, DetectionRules
 from stressor.tables.model import Aggregate, ReadOptions, Record, TableProblem, normalize_name, quote_value
 from stressor.tables.records import convert_labelled_units
@@ -83,7 +84,7 @@ def build_history(results: ResultSet, defaults: DetectionRules, options: ReadOpt
     if len(runs) * len(builder.metrics) > MAX_VALUES:
         size = f"{len(runs)} runs of {len(builder.metrics)} series"
         raise ConfigError((f"{results.name}: has {size}; the limit is {MAX_VALUES:,} values. Split the input",))
-    history = RunHistory(_name_runs(runs, files), builder.build_series(runs, files, defaults))
+    history = RunHistory(_name_runs(runs, files), excuse_absent_series(builder.build_series(runs, files, defaults)))
     labels = _list_unique(label for record in file_records for label in record.labels)
     summary = InputSummary(
         formats=_list_unique(file.format for file in files),
