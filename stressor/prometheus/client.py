@@ -3,7 +3,7 @@
 import math
 import time
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Protocol
 from urllib.parse import urlencode
@@ -14,8 +14,9 @@ from stressor.errors import ConfigError, RemoteError
 from stressor.net.client import UntrustedServerError, WebClient, create_trust_context, parse_server_url, read_secret
 from stressor.net.http import HttpResponse
 from stressor.prometheus.query import (
-    ELAPSED,
     MAX_POINTS,
+    MIN_RATE_STEPS,
+    RATE_INTERVAL,
     EvaluationGrid,
     MetricsProfile,
     PromQuery,
@@ -26,7 +27,7 @@ from stressor.prometheus.query import (
     format_promql_duration,
     has_too_many_points,
     parse_query_response,
-    substitute_variables,
+    substitute_ranges,
     summarize_response,
 )
 
@@ -72,6 +73,8 @@ QUERY_TIMEOUT_S = 30.0
 """Heavier queries would take capacity from the cluster's monitoring."""
 MIN_QUERY_TIME_S = 0.1
 """With less time remaining, a query is not sent."""
+LONG_RANGE_S = 300
+"""Holds two scrapes of any useful interval: Prometheus drops a series that has no sample for this long."""
 
 
 class PrometheusServer(Protocol):
@@ -118,8 +121,11 @@ def _run_query(
     try:
         if span.problem:
             raise ValueError(span.problem)
-        text = substitute_variables(query.text, {ELAPSED: format_promql_duration(max(1, math.floor(span.length_s)))})
-        eval_grid = build_evaluation_grid(span, 0.0 if query.instant else step_s, find_lookback_s(text))
+        elapsed_s = max(1, math.floor(span.length_s))
+        text = substitute_ranges(query.text, elapsed_s, max(elapsed_s, math.ceil(MIN_RATE_STEPS * step_s)))
+        # Only $rate_interval may include data from before the span.
+        lookback_s = find_lookback_s(substitute_ranges(query.text, elapsed_s, elapsed_s))
+        eval_grid = build_evaluation_grid(span, 0.0 if query.instant else step_s, lookback_s)
         remaining_s = min(QUERY_TIMEOUT_S, deadline.remaining_s())
         if remaining_s < MIN_QUERY_TIME_S:
             raise ValueError("not sent: the time limit was reached (--timeout)")
@@ -129,7 +135,31 @@ def _run_query(
         parsed = parse_query_response(response.status, response.body)
     except (ValueError, RemoteError) as error:
         return QueryResult(query.name, span.name, text, problems=(str(error),))
-    return summarize_response(query.name, span.name, text, parsed, eval_grid.count)
+    result = summarize_response(query.name, span.name, text, parsed, eval_grid.count)
+    if not parsed.series and not parsed.warnings and _is_range_too_short(query, text, span, server, deadline):
+        problem = (
+            f"the range of {find_lookback_s(text):g} s holds too few scrapes, although one of {LONG_RANGE_S} s has "
+            f"a value: use [${RATE_INTERVAL}] in the query, and set --step to the scrape interval"
+        )
+        return replace(result, problems=(problem,))
+    return result
+
+
+def _is_range_too_short(
+    query: PromQuery, sent_text: str, span: TimeSpan, server: PrometheusServer, deadline: Deadline
+) -> bool:
+    """Return whether a query without a result has one with longer ranges. That value is never used."""
+    text = substitute_ranges(query.text, LONG_RANGE_S, LONG_RANGE_S)
+    remaining_s = min(QUERY_TIMEOUT_S, deadline.remaining_s())
+    if find_lookback_s(text) <= find_lookback_s(sent_text) or remaining_s < MIN_QUERY_TIME_S:
+        return False
+    try:
+        response = server.request(
+            *_build_request(text, build_evaluation_grid(span, 0.0, 0.0), remaining_s), remaining_s
+        )
+        return bool(parse_query_response(response.status, response.body).series)
+    except (ValueError, RemoteError):
+        return False
 
 
 def _describe_point_limit(span: TimeSpan, eval_grid: EvaluationGrid) -> str:

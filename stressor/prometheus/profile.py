@@ -17,6 +17,7 @@ from stressor.config.yaml_loader import FileError, YamlDocument, did_you_mean, r
 from stressor.errors import ConfigError
 from stressor.prometheus.query import (
     ELAPSED,
+    RATE_INTERVAL,
     MetricsProfile,
     PromQuery,
     VariableKind,
@@ -25,6 +26,7 @@ from stressor.prometheus.query import (
     find_variables,
     format_promql_duration,
     quote_promql_string,
+    substitute_ranges,
     substitute_variables,
     validate_label_name,
 )
@@ -142,8 +144,8 @@ def _parse_step_option(text: str) -> float:
 
 
 def _build_profile(entry: ProfileEntry, tokens: Mapping[str, str]) -> MetricsProfile:
-    """`$elapsed` is not substituted here, because it differs for each span."""
-    substitutions = {**tokens, ELAPSED: f"${ELAPSED}"}
+    """The built-in variables are not substituted here, because they differ for each span."""
+    substitutions = {RATE_INTERVAL: f"${RATE_INTERVAL}", **tokens, ELAPSED: f"${ELAPSED}"}
     queries = (
         PromQuery(q.name, substitute_variables(q.query, substitutions), q.instant, q.worse) for q in entry.queries
     )
@@ -169,7 +171,7 @@ def _apply_overrides(variables: Mapping[str, QueryVariable], overrides: Mapping[
 def _validate_ranges(document: YamlDocument, profile: MetricsProfile) -> Iterator[FileError]:
     for index, query in enumerate(profile.queries):
         try:
-            find_lookback_s(substitute_variables(query.text, {ELAPSED: "1s"}))
+            find_lookback_s(substitute_ranges(query.text, 1, 1))
         except ValueError as error:
             yield document.make_error(("queries", index, "query"), f"`query`: {error}")
 
@@ -188,7 +190,7 @@ def _validate_references(document: YamlDocument) -> Iterator[FileError]:
             where = document.describe_location(("queries", seen[name], "name"))
             yield document.make_error(("queries", index, "name"), f"`{name}` is already defined, {where}")
         used |= _find_used_variables(entry.get("query"))
-        for text in _find_unsubstituted(entry.get("query"), (*declared, ELAPSED)):
+        for text in _find_unsubstituted(entry.get("query"), (*declared, ELAPSED, RATE_INTERVAL)):
             yield document.make_error(("queries", index, "query"), text)
     yield from _find_unused_variables(document, declared, used)
 

@@ -23,6 +23,10 @@ from stressor.stats.changepoint import WorseDirection
 
 ELAPSED = "elapsed"
 """The built-in variable with the length of the queried span."""
+RATE_INTERVAL = "rate_interval"
+"""The same, but at least MIN_RATE_STEPS steps, so it may begin before a short span. A profile may declare its own."""
+MIN_RATE_STEPS = 2.5
+"""rate() needs two scrapes, which are taken to be a step apart. The half is for a late scrape."""
 
 _TOKEN_PATTERN = re.compile(
     r"""
@@ -50,7 +54,7 @@ class VariableKind(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class PromQuery:
-    """A query of a profile, with all variables substituted except `$elapsed`.
+    """A query of a profile, with all variables substituted except the built-in ones.
 
     An `instant` query is evaluated once, at the end of a span. `worse` is the direction of a regression.
     """
@@ -118,6 +122,12 @@ def substitute_variables(query: str, tokens: Mapping[str, str]) -> str:
         return tokens[match["name"]] if match["name"] else match[0]
 
     return _TOKEN_PATTERN.sub(replace_match, query)
+
+
+def substitute_ranges(query: str, elapsed_s: float, rate_interval_s: float) -> str:
+    """Substitute the built-in variables."""
+    ranges_s = {ELAPSED: elapsed_s, RATE_INTERVAL: rate_interval_s}
+    return substitute_variables(query, {name: format_promql_duration(range_s) for name, range_s in ranges_s.items()})
 
 
 def find_lookback_s(query: str) -> float:

@@ -140,10 +140,16 @@ def test_shipped_profiles_load(name: str, queries: int) -> None:
     profile = load_metrics_profile(ROOT / "phases" / "metrics" / f"{name}.yaml", {})
     assert (profile.name, len(profile.queries)) == (name, queries)
     for query in profile.queries:
-        assert query.instant == ("$elapsed" in query.text)
+        assert query.instant == ("$elapsed" in query.text or "$rate_interval" in query.text)
         assert len(query.name) <= 28, "fits its column"
         if not query.instant:
             assert find_lookback_s(query.text) in (0.0, 120.0)
+
+
+def test_declared_rate_interval_replaces_the_built_in_one(tmp_path: Path) -> None:
+    text = "{profile: p, step: 30s, variables: {rate_interval: {duration: 2m}}, queries: [QUERY]}"
+    profile = load_profile_text(tmp_path, text.replace("QUERY", "{name: a, query: 'rate(x[$rate_interval])'}"))
+    assert profile.queries[0].text == "rate(x[120s])"
 
 
 def test_role_join_works_with_any_node_label() -> None:

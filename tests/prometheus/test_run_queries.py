@@ -1,15 +1,20 @@
 """Running a metrics profile against a fake Prometheus: the requests sent, and error handling."""
 
+import json
 import math
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
+import pytest
+
 from stressor.errors import RemoteError
 from stressor.net.http import HttpResponse
 from stressor.prometheus.client import run_queries
-from stressor.prometheus.query import MetricsProfile, PromQuery, QueryResult, TimeSpan
+from stressor.prometheus.profile import load_metrics_profile
+from stressor.prometheus.query import NO_SERIES, MetricsProfile, PromQuery, QueryResult, TimeSpan, find_lookback_s
 from tests.support.fake_prometheus import build_time_response, load_recorded_response
+from tests.support.paths import ROOT
 
 PROFILE = MetricsProfile(
     "p", 30.0, (PromQuery("cpu", "rate(cpu[120s])", False), PromQuery("restarts", "changes(up[$elapsed])", True))
@@ -116,3 +121,41 @@ def test_too_many_points_names_the_step_that_fits():
     assert "use --step 55s" in cpu.problems[0]
     cpu, _ = run_queries(replace(PROFILE, step_s=55.0), (week,), server, 60.0)
     assert cpu.stats
+
+
+@dataclass
+class ScrapingServer:
+    """Answers 0.25 only if a query's range always holds two scrapes."""
+
+    scrape_interval_s: float
+
+    def request(self, path: str, params: Mapping[str, str], deadline_s: float) -> HttpResponse:
+        if params["query"] == "time()":
+            return HttpResponse(200, build_time_response(time.time()), reusable=False)
+        has_two_scrapes = find_lookback_s(params["query"]) > 2 * self.scrape_interval_s
+        result = [{"metric": {}, "value": [float(params["time"]), "0.25"]}] if has_two_scrapes else []
+        body = {"status": "success", "data": {"resultType": "vector", "result": result}}
+        return HttpResponse(200, json.dumps(body).encode(), reusable=False)
+
+
+@pytest.mark.parametrize(("scrape_s", "phase_s", "range_s"), [(30, 17, 75), (60, 17, 150), (30, 200, 200)])
+def test_nightly_profile_has_values_for_a_phase_of_any_length(scrape_s: int, phase_s: int, range_s: int) -> None:
+    profile = load_metrics_profile(ROOT / "phases/metrics/nightly.yaml", {}, f"{scrape_s}s")
+    results = run_queries(profile, [TimeSpan("fill", 1000.0, 1000.0 + phase_s)], ScrapingServer(scrape_s), 60.0)
+    assert [(result.problems, result.stats[0].mean) for result in results] == [((), 0.25)] * 4
+    assert {find_lookback_s(result.query) for result in results} == {range_s}
+
+
+@pytest.mark.parametrize(
+    ("variable", "scrape_s", "problem"),
+    [
+        ("$elapsed", 30, "the range of 17 s holds too few scrapes"),
+        ("$rate_interval", 60, "the range of 75 s holds too few scrapes"),
+        ("$rate_interval", math.inf, NO_SERIES),
+    ],
+)
+def test_empty_result_names_a_short_range_only_if_it_is_the_cause(variable: str, scrape_s: float, problem: str) -> None:
+    profile = MetricsProfile("p", 30.0, (PromQuery("cpu", f"rate(cpu[{variable}])", True),))
+    (result,) = run_queries(profile, [TimeSpan("fill", 1000.0, 1017.0)], ScrapingServer(scrape_s), 60.0)
+    assert (result.stats, len(result.problems)) == ((), 1)
+    assert result.problems[0].startswith(problem)
