@@ -49,8 +49,11 @@ _LEADER_SENTENCES = {
 }
 
 
-def build_headline(report: RunReport) -> Headline:
-    """Build the headline of a run, including the phases of the runs that it resumes."""
+def build_headline(report: RunReport, *, is_provisional: bool = False) -> Headline:
+    """Build the headline of a run, including the phases of the runs that it resumes.
+
+    `is_provisional`: the run is cleaning up, and has not stored its profiles yet.
+    """
     phases = (*list_inherited_phases(report.continued, report.phases), *report.phases)
     headline = replace(
         _build_answers(report, phases),
@@ -62,7 +65,7 @@ def build_headline(report: RunReport) -> Headline:
     if is_capacity_run(report, phases):
         headline = add_search_answers(headline, report, phases)
     unchecked = [phase.phase for phase in phases if has_unchecked_functions(phase)]
-    if unchecked and headline.outcome is Outcome.COMPLETED:
+    if unchecked and headline.outcome is Outcome.COMPLETED and not is_provisional:
         return replace(headline, title=f"{headline.title}; functions were not checked in {format_name_list(unchecked)}")
     return headline
 

@@ -95,7 +95,7 @@ def evaluate_unfinished(journal: Journal, finish: dict[str, object]) -> str:
     last = JournalRecord(journal.digest.end_s, RecordKind.FINISH, finish)
     report = build_report(journal.with_record(last))
     assert report.exit_code is not None
-    return format_result_line(report.exit_code, build_headline(report).title)
+    return format_result_line(report.exit_code, build_headline(report, is_provisional=True).title)
 
 
 if __name__ == "__main__":

@@ -68,10 +68,12 @@ def end_fill(ledger: PodLedger, at_s: float) -> None:
             ledger.held_back.setdefault(node, reason)
 
 
-def release_due_jobs(ledger: PodLedger, at_s: float) -> None:
+def release_due_jobs(ledger: PodLedger, at_s: float, *, keeps_fill_pace: bool) -> None:
     """Choose the next Jobs of a drain. The oldest go first, because their deadlines come first."""
     for node in ledger.step.nodes:
-        period_s = _compute_drain_period_s(ledger, node)
+        period_s = len(ledger.step.nodes) / ledger.schedule.jobs_per_s
+        if keeps_fill_pace:
+            period_s = max(period_s, _compute_fill_period_s(ledger, node))
         releases_s = [job.released_s for job in ledger.iter_node_jobs(node) if job.released_s is not None]
         running = [job for job in ledger.open_jobs if job.node == node and job.has_started]
         held = [job for job in running if job.released_s is None]
@@ -80,12 +82,11 @@ def release_due_jobs(ledger: PodLedger, at_s: float) -> None:
             held[0].released_s = at_s
 
 
-def _compute_drain_period_s(ledger: PodLedger, node: str) -> float:
+def _compute_fill_period_s(ledger: PodLedger, node: str) -> float:
     """Keep the pace of the fill, which the node and etcd have carried. A faster drain would be an untested load."""
-    shortest_s = len(ledger.step.nodes) / ledger.schedule.jobs_per_s
     requests_s = [job.requested_s for job in ledger.iter_node_jobs(node)]
     fill_period_s = (max(requests_s) - min(requests_s)) / len(requests_s) if requests_s else 0.0
-    return max(shortest_s, min(fill_period_s, 1 / EXPIRY_RATE_PER_S))
+    return min(fill_period_s, 1 / EXPIRY_RATE_PER_S)
 
 
 def find_node_margin(ledger: PodLedger) -> StepFault | None:
