@@ -30,7 +30,7 @@ from stressor.history.search_answers import (
     is_search_answer,
     list_caveats,
 )
-from stressor.history.variation import has_baseline, is_beyond_variation, is_resource_total
+from stressor.history.variation import has_baseline, is_beyond_variation, is_resource_total, is_sparse_quantile
 from stressor.report.capacity import format_amount
 from stressor.report.search.text import NODE_UNITS
 from stressor.stats.changepoint import WorseDirection
@@ -194,6 +194,8 @@ def _apply_variation(difference: MeasurementDifference, kind: str, baseline: Seq
     if has_baseline(baseline):
         # The variation between runs includes their sampling error.
         difference = replace(difference, status=DifferenceStatus.PROVEN)
+    elif is_sparse_quantile(difference.before.measurement) or is_sparse_quantile(difference.after.measurement):
+        difference = replace(difference, status=DifferenceStatus.UNPROVEN)
     better = WorseDirection.LOWER if new > old else WorseDirection.HIGHER
     is_better = infer_worse_direction(name, kind) is better
     return replace(difference, is_worse=difference.role is MeasurementRole.DECIDING and not is_better)

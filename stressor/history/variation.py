@@ -6,6 +6,7 @@ import statistics
 from collections.abc import Sequence
 from functools import cache
 
+from stressor.common.results import Measurement
 from stressor.history.deciding import get_min_change_ratio
 from stressor.history.search_answers import is_latency_higher
 from stressor.stats.changepoint import MIN_DATA_POINTS
@@ -21,6 +22,9 @@ _MIN_RATIO_CHANGE = 0.01
 """A measurement that is itself a ratio, such as lost packets, is often near zero."""
 _OUTLIER_DISTANCES = 6.0
 """In median distances from the median: four standard deviations."""
+_MIN_SAMPLES_ABOVE = 10
+"""A quantile with fewer samples above it moves with a single pod or request."""
+_QUANTILE = re.compile(r".*_p(\d\d)_s")
 _API_MEDIAN = re.compile(r"(.+: )?(probe|client|apiserver)_\w+_p50_s")
 _RESOURCE_TOTAL = re.compile(r".*_cpu_per_\w+_s|.*_bytes|prom_.*_cores")
 
@@ -32,6 +36,14 @@ def has_baseline(earlier: Sequence[float]) -> bool:
 def is_resource_total(name: str) -> bool:
     """Return whether a measurement is CPU time or memory. One release's totals differ as much as a regression does."""
     return _RESOURCE_TOTAL.fullmatch(name) is not None
+
+
+def is_sparse_quantile(measurement: Measurement | None) -> bool:
+    """Return whether a quantile rests on so few samples that their sampling error may exceed its interval."""
+    if measurement is None or measurement.n is None:
+        return False
+    match = _QUANTILE.fullmatch(measurement.name)
+    return match is not None and measurement.n * (100 - int(match[1])) < 100 * _MIN_SAMPLES_ABOVE
 
 
 def is_beyond_variation(name: str, kind: str, before: float, after: float, earlier: Sequence[float]) -> bool:

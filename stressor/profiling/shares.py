@@ -17,7 +17,7 @@ from stressor.profiling.model import KubeComponent
 from stressor.profiling.pprof import CpuProfile, Stack, format_share, shorten_function_name
 
 MIN_SAMPLES = 250
-"""Fewer samples cannot show that nothing grew. docs/reference/regression-rules.md has the measured detection rates."""
+"""Fewer cannot show that nothing grew. This many find a new function of 12 % in about 99 of 100 kubelet profiles."""
 MIN_GROWTH = 0.08
 """The floor: added work below this share of the program's CPU time is never reported."""
 MIN_DEVIATIONS = 4.0

@@ -63,6 +63,15 @@ def test_status_follows_interval_overlap(old: Span, new: Span, change: Differenc
     assert _compare_single(_build_run(_build_measurement(old)), _build_run(_build_measurement(new))).status is change
 
 
+@pytest.mark.parametrize(("samples", "status"), [(999, DifferenceStatus.UNPROVEN), (1000, DifferenceStatus.PROVEN)])
+def test_quantile_of_few_samples_proves_no_difference(samples: int, status: DifferenceStatus) -> None:
+    runs = []
+    for value in (2.0, 3.0):
+        measurement = Measurement("startup_total_p99_s", value, "watch", samples, samples, value - 0.1, value + 0.1)
+        runs.append(_build_run(StoredMeasurement(measurement, "watch")))
+    assert _compare_single(*runs).status is status
+
+
 def test_i4_missing_value_is_unknown_with_reason() -> None:
     measured = _build_run(_build_measurement((10.0, 9.0, 11.0)))
     for other, reason in (
