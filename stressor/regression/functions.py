@@ -44,6 +44,8 @@ class _GrowthTest:
         return self._results[key]
 
     def is_worse(self, level: Sequence[int], runs: Sequence[int], open_steps: Sequence[Step]) -> bool:
+        if not self.find_growth(level, runs[0]).functions:
+            return False
         growths = [self.find_growth(level, run) for run in runs]
         names = {grown.function for growth in growths for grown in growth.functions}
         if open_steps:

@@ -71,7 +71,7 @@ class RegressionContext:
     read. `learning` has the series of the `too_new` metrics, and `new_series` says by phase why earlier runs do not
     count. With acks, `all_changes` also has the changes that are no longer reported. `lost_baselines` are the
     metrics that have a baseline only on other nodes; most of them are `too_new`. `unchecked_functions` says by phase
-    why the latest CPU profile was not compared.
+    why the latest CPU profile was not compared. `never_measured` would decide, but no run has a value of them.
     """
 
     cluster: str = ""
@@ -88,6 +88,7 @@ class RegressionContext:
     all_changes: Mapping[str, Sequence[ChangePoint]] = field(default_factory=dict)
     lost_baselines: Sequence[str] = ()
     unchecked_functions: Mapping[str, str] = field(default_factory=dict)
+    never_measured: Sequence[str] = ()
 
     def with_acks(self, status: RegressionStatus) -> "RegressionContext":
         """Add the state of the acks. One for a metric that is too new to evaluate does not count as unmatched."""
@@ -169,15 +170,14 @@ def render_changepoints_body(
 
 
 def _render_too_new(context: RegressionContext) -> Iterator[str]:
-    # A metric that a cluster never has, such as etcd's CPU time on a managed one, is not waiting for more runs.
-    never_measured = [name for name, runs in context.too_new.items() if not runs and not context.input]
-    if too_new_count := len(context.too_new) - len(never_measured):
+    if context.too_new:
         reason = f"fewer than {MIN_DATA_POINTS} runs have measured them"
         if context.input:
             reason += f", so they are not evaluated: {format_name_list(context.too_new, MAX_NAMED_METRICS)}"
-        yield from format_row("TOO NEW", f"{too_new_count} metrics: {reason}")
-    if never_measured:
-        yield from format_row("SKIPPED", f"no run has a value of {format_name_list(never_measured, MAX_NAMED_METRICS)}")
+        yield from format_row("TOO NEW", f"{len(context.too_new)} metrics: {reason}")
+    if context.never_measured:
+        names = format_name_list(context.never_measured, MAX_NAMED_METRICS)
+        yield from format_row("SKIPPED", f"no run has a value of {names}")
 
 
 def _render_undecided_causes(

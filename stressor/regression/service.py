@@ -82,6 +82,7 @@ def build_context(stored: sources.SuiteHistory) -> RegressionContext:
         new_series=stored.new_series,
         lost_baselines=stored.lost_baselines,
         unchecked_functions=stored.unchecked_functions,
+        never_measured=stored.never_measured,
     )
 
 

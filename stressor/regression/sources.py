@@ -74,6 +74,7 @@ class SuiteHistory:
     new_series: Mapping[str, str] = field(default_factory=dict)
     lost_baselines: tuple[str, ...] = ()
     unchecked_functions: Mapping[str, str] = field(default_factory=dict)
+    never_measured: tuple[str, ...] = ()
 
 
 def find_latest_run(store: HistoryStore, cluster: str | None, suite: str | None) -> StoredRun:
@@ -114,6 +115,7 @@ def read_suite_history(
     node_records, profiles = read_node_records(store, runs, latest.config_snapshot), store.read_profiles(runs)
     suite = _add_measured_series(suite, latest, stored_series, comparable, defaults, node_records)
     suite = _drop_context_metrics(suite, latest, requested)
+    suite = replace(suite, never_measured=_list_never_measured(latest, stored_series))
     suite = _add_function_series(suite, latest, profiles, comparable, node_records)
     earlier_series = _read_earlier_series(store, runs, stored_series, profiles, comparable, defaults)
     return _add_earlier_series(suite, earlier_series, node_records)
@@ -181,6 +183,20 @@ def _drop_context_metrics(suite: SuiteHistory, latest: StoredRun, requested: Col
         too_new={name: _count_values(series.values) for name, series in learning.items()},
         lost_baselines=tuple(name for name in suite.lost_baselines if name not in context),
     )
+
+
+def _list_never_measured(latest: StoredRun, stored_series: Collection[HistoryMetric]) -> tuple[str, ...]:
+    """List the deciding metrics without a value in any run, such as etcd's CPU time on a managed cluster.
+
+    They hold no night, but a pass must not seem to cover them (I12).
+    """
+    measured = {(metric.phase, metric.name) for metric in stored_series}
+    names = []
+    for phase in latest.phases:
+        for name in dict.fromkeys(stored.measurement.name for stored in phase.measurements):
+            if (phase.phase, name) not in measured and is_deciding(phase.kind, name):
+                names.append(f"{phase.phase}/{name}")
+    return tuple(names)
 
 
 def _add_function_series(

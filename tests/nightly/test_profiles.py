@@ -23,8 +23,9 @@ from stressor.nightly.profiles import (
 from stressor.nightly.result import NightlyResult
 from stressor.profiling.cli import collect_command
 from stressor.profiling.model import KubeComponent, ProfileCollection, ProfileRecording, RecordingState
-from stressor.profiling.store import get_profiles_root, store_collection
+from stressor.profiling.store import get_profiles_root, get_run_profiles_dir, store_collection, write_collection
 from stressor.run.child_process import ChildRunResult
+from stressor.state.lifeline import get_journal_path
 from tests.support.nightly_runs import FIRST_START_S, build_journal_with_iops, make_nightly_evaluator
 from tests.support.pprof_fixtures import FIXTURES
 
@@ -55,6 +56,20 @@ def build_suspect_result(folder: Path) -> NightlyResult:
     for day in range(11):
         evaluate_day(day, build_journal_with_iops(812.5 + day % 3), 0)
     return evaluate_day(11, build_journal_with_iops(610.5), 0)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("options", [None, OPTIONS])
+def test_the_runs_own_profiles_give_a_flame_graph(tmp_path: Path, options: NightlyProfileOptions | None) -> None:
+    env, suspect = {"STRESSOR_STATE": str(tmp_path)}, build_suspect_result(tmp_path)
+    assert not add_profile_diffs(suspect, None, OUTCOME, env).context.profiles
+    entry = ProfileRecording(KubeComponent("kubelet"), "node1", RecordingState.RECORDED, "k.pb.gz")
+    for run, name in (("r10", "before"), ("r11", "allocated")):
+        folder = get_run_profiles_dir(get_journal_path(tmp_path, run), "disk")
+        collection = ProfileCollection("lab", float(FIRST_START_S), 30, run, "disk", (entry,))
+        write_collection(folder, collection, {entry.file: (FIXTURES / f"{name}.pb.gz").read_bytes()})
+    text = nightly_result.render_nightly_text(add_profile_diffs(suspect, options, OUTCOME, env))
+    assert str(tmp_path / "runs" / "r11" / "flame-kubelet-since-r10.svg") in text
 
 
 @pytest.mark.slow

@@ -120,6 +120,17 @@ def test_precision_is_uncertainty_but_at_least_a_tenth_of_level(
     assert (metric["worse"], metric["precision"]) == ("lower", pytest.approx(least))
 
 
+def test_context_is_evaluated_only_if_it_is_named(store: StoreWriter) -> None:
+    """A p99 of few requests is the edge of the histogram bucket that the slowest one reached."""
+    runs = []
+    for day in range(12):
+        tail = build_measurement("apiserver_queue_wait_p99_s", 0.02 if day >= 10 else 0.005)
+        phase = build_phase(tail, build_measurement("startup_mean_s", 2.0), name="density")
+        runs.append(build_run(day, replace(phase, kind="density")))
+    assert get_json_output(store(runs))["exit_code"] == 0
+    assert get_json_output(store(()), "--metric", "density/apiserver_queue_wait_p99_s")["exit_code"] == 8
+
+
 def test_text_output_names_suite_and_cluster(store: StoreWriter) -> None:
     store_path = store(iter_nightly_runs(SLOWER + 1))
     output = invoke_changepoints("--store", store_path, "--metric", READY).stdout.splitlines()

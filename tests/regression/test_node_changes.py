@@ -4,7 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.history.model import RunConditions
+from stressor.cluster.config_snapshot import ConfigTopic, SettingsGroup
+from stressor.history.model import ComponentVersion, RunConditions
 from stressor.history.store import open_store
 from stressor.nightly.notifications import build_notifications
 from stressor.nightly.render import render_nightly_junit, render_nightly_markdown
@@ -29,8 +30,11 @@ EITHER_METRIC = pytest.mark.parametrize(
 )
 
 
-def evaluate_nights(tmp_path, nights, acks=(), *, per_host=False, steady_host=None):
-    """Each night is the nodes and the latency of the phase `disk`. `steady_host` and the phase `steady` never vary."""
+def evaluate_nights(tmp_path, nights, acks=(), *, per_host=False, steady_host=None, cores=None, removed=()):
+    """Each night is the nodes and the latency of the phase `disk`. `steady_host` and the phase `steady` never vary.
+
+    `cores` has the size of each node, if it is recorded. The `removed` nodes leave the cluster when their load ends.
+    """
     with open_store(str(tmp_path / "history.db")) as store:
         for day, (nodes, latency_s) in enumerate(nights):
             hosts = nodes if per_host else ("w1",)
@@ -38,7 +42,14 @@ def evaluate_nights(tmp_path, nights, acks=(), *, per_host=False, steady_host=No
             disk = build_phase(*(build_measurement("fsync_p99_s", latencies_s[host], host) for host in hosts))
             steady = build_phase(build_measurement("fsync_p99_s", 1.0), name="steady")
             conditions = RunConditions(0.0, "load:1", {}, {}, nodes={"disk": nodes, "steady": ("cp1",)})
+            snapshot = tuple(
+                SettingsGroup(ConfigTopic.NODE, (node,), (("allocatable cpu", count), ("allocatable memory", "8GiB")))
+                for node, count in (cores or {}).items()
+                if node in nodes or node not in removed
+            )
+            versions = tuple(ComponentVersion(node, "kubelet", "v1" if node in BOTH else "v2") for node in nodes)
             run = replace(build_run(day, disk, steady), conditions=conditions)
+            run = replace(run, config_snapshot=snapshot, versions=versions)
             store.save_run(run)
         stored = read_suite_history(store, run, DetectionRules())
         status = evaluate_regressions(stored.history, acks)
@@ -90,6 +101,27 @@ def test_exit_code_after_a_baseline_on_two_nodes(tmp_path, nights, exit_code):
     assert evaluations["disk/fsync_p99_s"].get_verdict() == {0: "pass", 6: "unknown", 8: "fail"}[exit_code]
 
 
+ALIKE = {"w1": "4", "w2": "4", "w3": "3.92", "w4": "3.92"}
+
+
+@pytest.mark.parametrize(
+    ("nights", "cores", "removed", "exit_code"),
+    [
+        ([(OTHERS, 2.0)] * 2, ALIKE, BOTH, 8),
+        ([(OTHERS, 2.0)] * 2, ALIKE | {"w4": "2"}, BOTH, 6),
+        ([(("w3",), 2.0)] * 2, ALIKE, BOTH, 6),
+        ([(BOTH, 2.0)] * 2 + [(OTHERS, 1.0)] * 2, ALIKE, BOTH, 0),
+        ([(BOTH, 2.0)] * 2 + [(OTHERS, 1.0)] * 2, ALIKE | {"w4": "8"}, BOTH, 6),
+        pytest.param([(BOTH, 2.0)] * 2 + [(OTHERS, 1.0)] * 2, ALIKE, ONE, 6, id="the slow node may still be there"),
+    ],
+)
+def test_replaced_nodes_of_the_same_size_are_compared(tmp_path, nights, cores, removed, exit_code):
+    nightly = evaluate_nights(tmp_path, BASELINE + nights, cores=cores, removed=removed)
+    assert nightly.exit_code == exit_code
+    if nights[-1][1] == 2.0:
+        assert "changed: kubelet v1 -> v2 on w3" in render_nightly_text(nightly), "decided or not, it has its causes"
+
+
 def test_undecided_change_names_the_nodes(tmp_path):
     nightly = evaluate_nights(tmp_path, BASELINE + [(ONE, 2.0)] * 2)
     text = " ".join(render_nightly_text(nightly).split())
@@ -101,7 +133,7 @@ def test_change_on_other_nodes_is_notified_once_as_undecided(tmp_path):
     (notification,) = list_metric_notifications(first_night)
     assert (notification.event, notification.change["metric"]) == ("regression_undecided", SHARED_METRIC)
     assert notification.title == "Regression undecided: the runs are not comparable"
-    assert notification.lines[2].endswith("from w1, w2 to w3, w4: run on the earlier nodes, or acknowledge the change")
+    assert "from w1, w2 to w3, w4: run on as many nodes of the earlier size, or ack" in notification.lines[3]
     assert not any("the next run will confirm" in line for line in notification.lines)
     assert (SHARED_METRIC, len(BASELINE)) in first_night.context.causes
     for night_count in (2, 3):

@@ -38,18 +38,20 @@ def test_unchanged_status_sends_no_notification() -> None:
     assert list_events(build_nightly_result(FIXED + 2)) == [NotificationEvent.UNMEASURED], "gone_s keeps it at exit 6"
 
 
-def test_each_change_is_a_notification_with_its_first_build() -> None:
-    assert list_events(build_nightly_result(SLOWER))[1:] == [NotificationEvent.SUSPECTED] * 2
-    unmeasured, *resolved = build_notifications(build_nightly_result(FIXED + 1), COMMAND_LINE, BUILD)
+def test_metrics_with_one_first_run_share_a_notification_that_leads_with_the_version() -> None:
+    assert list_events(build_nightly_result(SLOWER))[1:] == [NotificationEvent.SUSPECTED]
+    unmeasured, resolved = build_notifications(build_nightly_result(FIXED + 1), COMMAND_LINE, BUILD)
     assert unmeasured.lines[2].startswith("density/gone_s: ")
-    assert [item.event for item in resolved] == [NotificationEvent.RESOLVED] * 2
-    assert {item.link for item in resolved} == {f"https://ci.example.org/{FIXED}"}
-    notifications = build_notifications(build_nightly_result(SLOWER + 1), COMMAND_LINE, BUILD)
-    cpu = next(item for item in notifications if item.change["metric"] == CPU)
-    assert cpu.event is NotificationEvent.CONFIRMED
-    assert cpu.link == f"https://ci.example.org/{SLOWER}"
-    assert cpu.lines[:2] == (f"{CPU} +28.6%: 0.25 -> 0.3215", f"since run r{SLOWER}, 2026-10-19T14:13:20Z, p < 1e-15")
-    assert "changed: kubelet v1.33.4 -> v1.34.0 on node1, node2" in cpu.lines
+    assert (resolved.event, resolved.link) == (NotificationEvent.RESOLVED, f"https://ci.example.org/{FIXED}")
+    (confirmed,) = build_notifications(build_nightly_result(SLOWER + 1), COMMAND_LINE, BUILD)
+    assert (confirmed.event, confirmed.link) == (NotificationEvent.CONFIRMED, f"https://ci.example.org/{SLOWER}")
+    assert confirmed.lines[:5] == (
+        "changed: kubelet v1.33.4 -> v1.34.0 on node1, node2",
+        f"{CPU} +28.6%: 0.25 -> 0.3215",
+        f"{READY} +50.0%: 2 -> 3",
+        f"since run r{SLOWER}, 2026-10-19T14:13:20Z, p < 1e-15",
+        f"next: stressor compare r{SLOWER - 1} r{SLOWER}",
+    )
 
 
 def test_acknowledged_regression_is_not_notified() -> None:
@@ -76,12 +78,25 @@ def test_run_without_measurements_is_notified_with_its_arguments(
     assert ("next: stressor abort" in notification.lines) is (event is NotificationEvent.LOAD_MAY_BE_ALIVE)
 
 
+def build_separate_regressions(count: int) -> NightlyResult:
+    """Return a night with `count` updates, each with another first run."""
+    nightly = build_nightly_result(SLOWER + 1)
+    update = nightly.updates[0]
+    changes = [replace(update.change, last_before=run, first_after=run + 1) for run in range(count)]
+    return replace(nightly, updates=[replace(update, change=change) for change in changes])
+
+
 def test_notifications_are_capped() -> None:
-    notifications = build_notifications(
-        build_nightly_result(SLOWER + 1, extra_metrics=MAX_METRIC_NOTIFICATIONS + 4), COMMAND_LINE, BUILD
-    )
+    notifications = build_notifications(build_separate_regressions(MAX_METRIC_NOTIFICATIONS + 6), COMMAND_LINE, BUILD)
     assert [item.event for item in notifications[MAX_METRIC_NOTIFICATIONS:]] == [NotificationEvent.MORE]
     assert notifications[MAX_METRIC_NOTIFICATIONS].lines == ("6 more: run stressor changepoints",)
+
+
+def test_many_metrics_of_one_regression_do_not_cut_off_the_next_command() -> None:
+    regressed = build_nightly_result(SLOWER + 1, extra_metrics=200)
+    (text,) = render_slack_texts(regressed, *build_notifications(regressed, COMMAND_LINE, BUILD))
+    assert "and 197 more metrics" in text
+    assert "next: stressor compare" in text
 
 
 def test_hostile_names_are_escaped_in_chat() -> None:
@@ -105,7 +120,7 @@ def test_a_build_is_a_link_and_a_long_text_is_cut() -> None:
 
 
 def test_many_regressions_fit_one_chat_message():
-    regressed = build_nightly_result(SLOWER + 1, extra_metrics=MAX_METRIC_NOTIFICATIONS + 4)
+    regressed = build_separate_regressions(MAX_METRIC_NOTIFICATIONS + 6)
     (text,) = render_slack_texts(regressed, *build_notifications(regressed, COMMAND_LINE, BUILD))
     assert text.count("Regression confirmed") == MAX_METRIC_NOTIFICATIONS
     assert "6 more: run stressor changepoints" in text
@@ -136,9 +151,7 @@ def test_addresses_in_chat_text_are_broken_up(address):
 
 def test_json_notification_has_values_and_unescaped_text() -> None:
     nightly = build_nightly_result(SLOWER + 1)
-    notification = next(
-        item for item in build_notifications(nightly, COMMAND_LINE, BUILD) if item.change["metric"] == READY
-    )
+    (notification,) = build_notifications(nightly, COMMAND_LINE, BUILD)
     document = json.loads(render_json_notification(build_source(nightly), notification))
     assert {key: document[key] for key in ("schema_version", "event", "cluster", "suite", "run")} == {
         "schema_version": 1,
@@ -149,7 +162,8 @@ def test_json_notification_has_values_and_unescaped_text() -> None:
     }
     assert (document["run_exit_code"], document["exit_code"]) == (0, 8)
     change = document["change"]
-    assert (change["before"], change["after"], change["ratio"]) == (2.0, 3.0, 1.5)
+    assert (change["metric"], change["metrics"]) == (CPU, [CPU, READY])
+    assert (change["before"], change["after"], change["ratio"]) == pytest.approx((0.25, 0.3215, 1.286))
     assert (change["first_run"], change["resolved_by_run"]) == (f"r{SLOWER}", None)
     assert (
         json.loads(render_json_notification(build_source(nightly), Notification(NotificationEvent.MORE, (HOSTILE,))))[

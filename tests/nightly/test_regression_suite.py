@@ -1,0 +1,187 @@
+"""Nights of the suite `regression`. The kubelets' profiles are real, and the metrics are invented."""
+
+import json
+import random
+from dataclasses import replace
+from functools import cache
+
+import pytest
+
+from stressor.history.model import ComponentVersion, StoredProfile
+from stressor.history.store import open_store
+from stressor.nightly.notifications import build_notifications
+from stressor.nightly.render import render_nightly_junit, render_nightly_markdown
+from stressor.nightly.rerun import check_suspects
+from stressor.nightly.result import render_nightly_json, render_nightly_text
+from stressor.regression.ack_matching import Ack
+from tests.support.pprof_fixtures import draw_kubelet_shares
+from tests.support.simulated_nights import START_TIME, build_night, evaluate_latest_night, simulate_values
+from tests.support.stored_runs import build_run
+
+pytestmark = pytest.mark.slow
+OLD, BAD, FIXED = "1.32.3", "1.33.4", "1.34.3"
+HEALTHY = [OLD] * 14
+FORBIDDEN = StoredProfile("kubelet", reason="403 Forbidden")
+KUBELET_CPU, ETCD_CPU = "pod-fill/kubelet_cpu_per_start_s", "api/etcd_cpu_per_request_s"
+VALUES = list(simulate_values(0, 40, noise_scale=0.5))
+
+
+@cache
+def draw_profile(release, day, samples=800):
+    return StoredProfile("kubelet", draw_kubelet_shares(release, samples, random.Random(day)))
+
+
+def rename_function(profile, old, new):
+    functions = tuple(name.replace(old, new) for name in profile.shares.functions)
+    return replace(profile, shares=replace(profile.shares, functions=functions))
+
+
+def build_kubelet_night(day, kubelet, factors=None):
+    """`kubelet` is a release or a profile. `factors` multiply metrics; None is no value."""
+    values = dict(VALUES[day])
+    for name, factor in (factors or {}).items():
+        values[name] = None if factor is None else values[name] * factor
+    release, profile = (kubelet, draw_profile(kubelet, day)) if isinstance(kubelet, str) else (BAD, kubelet)
+    run = build_night(day, values)
+    fill, api = run.phases
+    versions = (ComponentVersion("worker-a", "kubelet", f"v{release}"),)
+    return replace(run, phases=(replace(fill, profiles=(profile,)), api), versions=versions)
+
+
+@pytest.fixture
+def store(tmp_path):
+    with open_store(str(tmp_path / "history.db")) as opened:
+        yield opened
+
+
+def run_nights(store, kubelets, factors=None, acks=(), first=14):
+    """Return the results from the night at position `first` on. `factors` are by position."""
+    results = []
+    for day, kubelet in enumerate(kubelets):
+        run = build_kubelet_night(day, kubelet, (factors or {}).get(day))
+        if day < first:
+            store.save_run(run)
+        else:
+            results.append(evaluate_latest_night(store, run, acks))
+    return results
+
+
+def summarize(results):
+    """Return each night's exit code and events."""
+    return [
+        (result.exit_code, *(item.event.removeprefix("regression_") for item in build_notifications(result, "", "")))
+        for result in results
+    ]
+
+
+def flatten(text):
+    return " ".join(text.split())
+
+
+@pytest.mark.parametrize(
+    "factors",
+    [
+        pytest.param({}, id="no metric moves"),
+        pytest.param({day: {START_TIME: 1.5, KUBELET_CPU: 2, ETCD_CPU: 2} for day in (14, 15)}, id="both phases"),
+    ],
+)
+def test_a_kubelet_regression_is_suspected_confirmed_and_resolved_once_each(store, factors):
+    results = run_nights(store, HEALTHY + [BAD] * 2 + [FIXED] * 5, factors, first=0)
+    assert summarize(results) == [(0,)] * 14 + [(0, "suspected"), (8, "confirmed"), (8,), (0, "resolved")] + [(0,)] * 3
+    confirmed = results[15]
+    (message,) = build_notifications(confirmed, "", "")
+    assert message.lines[0] == "changed: kubelet v1.32.3 -> v1.33.4 on worker-a"
+    assert any(line.startswith("function: ") and "getAllocatedPods" in line for line in message.lines)
+    assert len(message.change["metrics"]) == 1 + len(factors.get(14, ()))
+    assert "getAllocatedPods" in render_nightly_text(confirmed).partition("VERDICT")[2]
+    assert "next: stressor compare r13 r14" in message.lines
+    assert json.loads(render_nightly_json(confirmed))["next_command"] == "stressor compare r13 r14"
+
+
+def test_a_function_that_is_not_fixed_stays_a_regression(store):
+    assert summarize(run_nights(store, HEALTHY + [BAD] * 22, first=29)) == [(8,)] * 7
+
+
+def test_a_healthy_upgrade_with_a_new_wrapper_sends_nothing(store):
+    assert summarize(run_nights(store, HEALTHY + [FIXED] * 4)) == [(0,)] * 4
+
+
+def test_renaming_a_slow_function_resolves_nothing(store):
+    renamed = [rename_function(draw_profile(BAD, day), "getAllocated", "listAllocated") for day in range(3)]
+    assert summarize(run_nights(store, HEALTHY + [BAD] * 2 + renamed, first=16)) == [(8,)] * 3
+
+
+@pytest.mark.parametrize("is_short", [False, True])
+def test_i12_a_night_without_a_usable_profile_confirms_and_resolves_nothing(store, is_short):
+    short = draw_profile(OLD, 0, samples=100)
+    unusable, reason = (short, "its profile has 100 samples") if is_short else (FORBIDDEN, "403 Forbidden")
+    results = run_nights(store, [*HEALTHY, BAD, unusable, BAD, unusable, unusable])
+    assert summarize(results) == [(0, "suspected"), (0,), (8, "confirmed"), (8,), (8,)]
+    unchecked = results[1]
+    assert f"functions were not checked in pod-fill: {reason}" in flatten(render_nightly_text(unchecked))
+    assert "functions were not checked" in render_nightly_markdown(unchecked)
+    assert f'<skipped message="not checked: {reason}' in render_nightly_junit(unchecked)
+    assert "not checked" not in render_nightly_text(results[2])
+
+
+def test_i12_a_function_stays_undecided_when_its_phase_is_left_out(store):
+    run_nights(store, HEALTHY + [BAD] * 2, first=16)
+    only_api = build_run(16, build_kubelet_night(16, BAD).phases[1], suite="regression")
+    assert summarize([evaluate_latest_night(store, only_api)]) == [(6, "not_measured", "undecided")]
+
+
+def test_a_function_that_grows_in_three_of_ten_runs_does_not_pass(store):
+    (result,) = run_nights(store, HEALTHY + [BAD, OLD, OLD] * 3, first=22)
+    assert result.exit_code == 6
+    assert "OUTLIERS pod-fill/kubelet/" in flatten(render_nightly_text(result))
+
+
+def test_a_metric_that_joins_later_sends_no_second_message(store):
+    factors = {14: {START_TIME: None}} | {day: {START_TIME: 1.5} for day in (15, 16, 17, 18)}
+    results = run_nights(store, HEALTHY + [BAD] * 3 + [OLD] * 4, factors, first=15)
+    assert summarize(results) == [(8, "confirmed"), (8,), (8,), (8,), (8,), (0, "resolved")]
+
+
+@pytest.mark.parametrize(
+    ("metric", "run", "exit_code"),
+    [
+        ("pod-fill", "r14", 0),
+        ("pod-fill", "r15", 0),
+        (START_TIME, "r13", 0),
+        pytest.param("pod-fill/startup_total_p99_s", "r14", 0, id="a metric that is now context"),
+        ("pod-fill/startup_total_p99_s", "r13", 8),
+        ("api", "r14", 8),
+    ],
+)
+def test_one_ack_covers_the_metrics_and_functions_of_its_phase_and_first_run(store, metric, run, exit_code):
+    factors = {day: {START_TIME: 1.5, KUBELET_CPU: 2} for day in (14, 15)}
+    (result,) = run_nights(store, HEALTHY + [BAD] * 2, factors, [Ack(metric, run, "expected", 2e9)], first=15)
+    assert (result.exit_code, len(result.context.unmatched_acks)) == (exit_code, int(exit_code == 8))
+
+
+@pytest.mark.parametrize("metric", ["pod-fill", START_TIME])
+def test_an_ack_does_not_cover_the_regression_of_the_next_night(store, metric):
+    factors = {day: {START_TIME: 1.5} for day in (14, 15, 16)}
+    (result,) = run_nights(store, [*HEALTHY, OLD, BAD, BAD], factors, [Ack(metric, "r14", "expected", 2e9)], first=16)
+    assert summarize([result]) == [(8, "confirmed")]
+
+
+@pytest.mark.parametrize(
+    ("kubelet", "text"),
+    [(BAD, ": reproduced by the rerun"), (OLD, ": not reproduced by the rerun"), (FORBIDDEN, "not measured by the")],
+)
+def test_the_message_about_a_suspect_has_the_result_of_its_rerun(store, kubelet, text):
+    (result,) = run_nights(store, [*HEALTHY, BAD])
+    checks = check_suspects(result, build_kubelet_night(15, kubelet))
+    (message,) = build_notifications(replace(result, rerun_checks=checks), "", "")
+    assert text in "\n".join(message.lines)
+
+
+def test_a_metric_that_the_cluster_never_has_is_named_and_does_not_hold_the_night(store):
+    (result,) = run_nights(store, HEALTHY, {day: {ETCD_CPU: None} for day in range(14)}, first=13)
+    assert summarize([result]) == [(0,)]
+    assert f"no run has a value of {ETCD_CPU}" in flatten(render_nightly_text(result))
+
+
+def test_i4_a_metric_that_is_missing_for_one_night_is_inconclusive(store):
+    assert summarize(run_nights(store, HEALTHY, {13: {ETCD_CPU: None}}, first=13)) == [(6, "not_measured")]
