@@ -71,13 +71,13 @@ def evaluate_comparison(before: StoredRun, after: StoredRun, earlier: Sequence[S
         if old is None or new is None:
             gaps.append(ComparisonGap(f"{name}: only in {'B' if old is None else 'A'}"))
         elif reason := _explain_incomparable(old, new, find_fill_difference(before, after, name)):
-            gaps.append(ComparisonGap(f"{name}: not compared: {reason}", is_blocking=bool(old.measurements)))
+            gaps.append(ComparisonGap(f"{name}: not compared: {reason}", is_blocking=True))
         else:
             gaps += _list_phase_gaps(old, new, measurements)
             functions += _compare_functions(old, new, select_like_runs(earlier, before, name))
-    if before.verdict is Verdict.PASS and after.verdict is not Verdict.PASS:
+    if after.verdict is not Verdict.PASS:
         # What made B fail may be in no measurement (I12).
-        gaps.append(ComparisonGap(f"A passed, but B did not: run `stressor report {after.run}`", is_blocking=True))
+        gaps.append(ComparisonGap(f"B did not pass: run `stressor report {after.run}`", is_blocking=True))
     roles = {entry.role for entry in measurements if entry.status is not DifferenceStatus.UNKNOWN}
     if MeasurementRole.DECIDING not in roles and all(entry.status is GrowthStatus.UNKNOWN for entry in functions):
         gaps.append(ComparisonGap("no measurement that decides is valid in both runs", is_blocking=True))
@@ -97,8 +97,6 @@ def _list_phase_gaps(
     old: StoredPhase, new: StoredPhase, measurements: Sequence[MeasurementDifference]
 ) -> Iterator[ComparisonGap]:
     """A run that loses evidence must not pass more easily than one that has it (I11)."""
-    if old.verdict is Verdict.PASS and new.verdict is not Verdict.PASS:
-        yield ComparisonGap(f"{old.phase}: passed in A, but not in B", is_blocking=True)
     if any(profile.shares for profile in old.profiles) and not any(profile.shares for profile in new.profiles):
         yield ComparisonGap(f"{old.phase}: only A has a CPU profile", is_blocking=True)
     for entry in measurements:

@@ -157,7 +157,7 @@ def test_i11_run_that_lost_evidence_does_not_pass():
     assert get_exit_code(before, before) == 0
     for after in (
         change_fill(before, invalid_reason="load was stopped"),
-        change_fill(before, verdict=Verdict.UNKNOWN),
+        replace(before, verdict=Verdict.UNKNOWN),
         change_fill(before, measurements=(slowest, no_rate, *others)),
         change_fill(before, profiles=(StoredProfile("", reason="no such directory"),)),
         replace(before, verdict=Verdict.FAIL),
@@ -165,6 +165,11 @@ def test_i11_run_that_lost_evidence_does_not_pass():
     ):
         assert get_exit_code(before, after) == 6
         assert render(before, after).startswith("VERDICT cannot tell")
+
+
+def test_i11_fill_that_measured_nothing_in_a_does_not_pass():
+    before = change_fill(build_night(0), invalid_reason="no pod started", measurements=())
+    assert get_exit_code(before, build_night(1)) == 6
 
 
 def store_fill(day, version, node="node1", warm_up_s=100.0, **params):
