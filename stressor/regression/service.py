@@ -111,10 +111,11 @@ def evaluate_result_files(query: ChangeQuery, path: str, options: ReadOptions) -
         return result
     # These concern the whole input, so no metric may pass. A regression still fails.
     more = f" (and {len(reasons) - 1} more)" if len(reasons) > 1 else ""
-    evaluations = {
-        name: replace(evaluation, unknown=evaluation.unknown or reasons[0] + more)
-        for name, evaluation in result.evaluations.items()
-    }
+    evaluations = dict(result.evaluations)
+    for name, evaluation in result.evaluations.items():
+        # Outliers may only be a symptom of how the input was read.
+        if not evaluation.unknown or evaluation.worse_outliers:
+            evaluations[name] = replace(evaluation, unknown=reasons[0] + more)
     return result._replace(evaluations=evaluations)
 
 

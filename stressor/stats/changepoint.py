@@ -242,13 +242,27 @@ def _search_changes(
         ),
         short_baseline,
     )
-    worse_outliers = []
-    # Unlike the excluded outliers, these need not be isolated: several of them are the finding.
-    for index in range(len(values) - RECENT_RUNS, len(values)):
+    starts = [change.first_after for change in changes if change.status is not ChangeStatus.SUSPECT]
+    worse = _find_worse_outliers(values, bisect_left(positions, max(starts, default=0)), rules)
+    return add_worse_outliers(evaluation, [positions[index] for index in worse], positions)
+
+
+def _find_worse_outliers(values: Sequence[float], level_start: int, rules: DetectionRules) -> list[int]:
+    """Return the indexes of the recent worse outliers. They need not be isolated: several of them are the finding."""
+    first_recent = len(values) - RECENT_RUNS
+    first_runs = sorted(values[level_start:first_recent][:RECENT_RUNS])
+    outliers = []
+    for index in range(first_recent, len(values)):
         deviation = edivisive.measure_deviation(values, index, rules.precision)
-        if deviation and _is_worse_direction(rules, is_higher=deviation > 0):
-            worse_outliers.append(positions[index])
-    return add_worse_outliers(evaluation, worse_outliers, positions)
+        if not deviation or not _is_worse_direction(rules, is_higher=deviation > 0):
+            continue
+        # A value that the level had twice from its start is usual, as for a small count or machines that take turns.
+        if len(first_runs) > 1:
+            excess = values[index] - first_runs[-2] if deviation > 0 else first_runs[1] - values[index]
+            if excess <= rules.precision:
+                continue
+        outliers.append(index)
+    return outliers
 
 
 def _is_worse_direction(rules: DetectionRules, *, is_higher: bool) -> bool:

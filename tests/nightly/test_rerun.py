@@ -112,7 +112,8 @@ def test_stopped_rerun_sets_the_exit_code(suspect_result: NightlyResult, code: i
     nightly_result = replace(suspect_result, rerun=NightlyResult(code, 1.0, "r11b"))
     assert nightly_result.exit_code == expected
     command = nightly_result_module.suggest_next_command(nightly_result)
-    assert command == ("stressor abort --run r11b" if code == 98 else "stressor report r11")
+    commands = {98: "stressor abort --run r11b", 0: "stressor compare r10 r11"}
+    assert command == commands.get(expected, "stressor report r11")
     assert replace(nightly_result, run_exit_code=99).exit_code == 99
     (suite,) = ElementTree.fromstring(nightly_render.render_nightly_junit(nightly_result))
     assert suite.get("errors") == ("1" if expected else "0"), "the report must not pass while load may be alive"

@@ -118,7 +118,7 @@ def test_i12_regression_in_a_possible_series_names_the_column_and_does_not_pass(
     assert result["exit_code"] == 6
     assert "ms{rig=x} regresses. Pass --series rig or --label rig" in result["reasons"]
     assert evaluate_rows("time,rig,ms", rows, "--series", "rig")["exit_code"] == 8
-    assert evaluate_rows("time,rig,ms", rows, "--label", "rig")["exit_code"] == 0
+    assert "3 of the last 10 runs were far worse" in evaluate_rows("time,rig,ms", rows, "--label", "rig")["reasons"]
 
 
 @pytest.mark.parametrize(("last_restarts", "code"), [(1, 0), (3, 6)])

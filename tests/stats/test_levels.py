@@ -44,6 +44,11 @@ def test_a_step_within_the_variation_of_a_noisy_cluster_is_no_regression():
     assert not evaluate([1.5, 2.6, 2.0, 1.4, 2.7, 1.6, 2.5, 2.0, 1.5, 2.6, 1.6, 2.0, 2.8, 2.8]).changes
 
 
+def test_values_that_a_metric_always_had_are_no_outliers():
+    assert evaluate([0.0, 1.0, 0.0] * 10, ANY_STEP).get_verdict() is Verdict.PASS
+    assert evaluate([0.0] * 12 + [0.0, 1.0, 0.0] * 30, ANY_STEP).get_verdict() is not Verdict.PASS
+
+
 def test_a_lower_rate_is_worse():
     rules = DetectionRules(0.2, WorseDirection.LOWER, min_ratio=0.3)
     assert evaluate([*HEALTHY, 1.3, 1.3], rules).get_verdict() is Verdict.FAIL
