@@ -20,6 +20,7 @@ from stressor.common.concurrency import Deadline
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.errors import KubeError, RemoteError
 from stressor.etcd.diagnose.collector import EtcdDiagnoser
+from stressor.etcd.model import MemberFacts
 from stressor.etcd.tls import load_client_tls, resolve_host_paths
 from stressor.kube.apiserver import fetch_path
 from stressor.kube.connection import ApiTarget
@@ -84,7 +85,7 @@ MAX_VERSION_BYTES = 65536
 MARGIN_S = 20.0
 """Added to the recording time for handshakes and the transfer of a few hundred KB."""
 MAX_OVERHEAD_S = 120.0
-"""Added to the recording time for all setup: SSH logins on each route, and finding etcd's certificate."""
+"""Added to the recording time for all setup: SSH logins on each route, and reading etcd's certificate."""
 _NODE_ROLES = frozenset({Role.CONTROL_PLANE, Role.WORKER})
 
 
@@ -144,12 +145,26 @@ def redirect_to_endpoint(targets: Sequence[ProfileTarget], servers: ApiServers) 
     return (*kept, ProfileTarget(KubeComponent.API_SERVER, Host(API_ENDPOINT_SOURCE, ()))) if redirected else kept
 
 
+def inspect_etcd_members(targets: Sequence[ProfileTarget], connect: Connect) -> dict[str, MemberFacts]:
+    """Find each profiled member's address and certificate, by host. Call this before the load.
+
+    It is a whole diagnosis, with three logins, process scans and reads of the database. On all members at once, that
+    takes the CPU that etcd and the API servers need, so the members take turns.
+    """
+    members = {}
+    for target in targets:
+        if target.component is KubeComponent.ETCD:
+            (members[target.host.name],) = EtcdDiagnoser(connect).collect_facts((target.host,))
+    return members
+
+
 @dataclass(frozen=True, slots=True)
 class ProfileRecorder:
     """Records each target for `seconds`.
 
     If the API is unavailable, `api` is the reason. `ports` are those of the controller manager and scheduler.
     `max_overhead_s` bounds the total extra wait, because a slow peer can exceed the timeouts of single steps.
+    `etcd_members` is the result of `inspect_etcd_members`.
     """
 
     api: ApiAccess | str
@@ -157,6 +172,7 @@ class ProfileRecorder:
     seconds: int
     max_overhead_s: float = MAX_OVERHEAD_S
     ports: Mapping[KubeComponent, int] = field(default_factory=lambda: SECURE_PORTS)
+    etcd_members: Mapping[str, MemberFacts] = field(default_factory=dict)
 
     def record_all(
         self, profile_targets: Sequence[ProfileTarget]
@@ -235,7 +251,7 @@ class ProfileRecorder:
 
     def _record_etcd(self, host: Host) -> RawProfile:
         """Authenticate with a client certificate from etcd's host, such as the one for health checks."""
-        (member,) = EtcdDiagnoser(self.connect).collect_facts((host,))
+        member = self.etcd_members[host.name]
         files, gateway = member.client_files, member.gateway
         if files is None or gateway is None:
             reason = member.problem or "no client certificate found for etcd"

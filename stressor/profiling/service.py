@@ -25,6 +25,7 @@ from stressor.profiling.collector import (
     ProfileTarget,
     RawProfile,
     build_api_access,
+    inspect_etcd_members,
     redirect_to_endpoint,
     select_targets,
 )
@@ -91,11 +92,15 @@ def collect_profiles(inventory: str | None, options: CollectOptions) -> CollectR
     root = store.get_profiles_root(state, hosts.cluster).absolute()
     _create_root_dir(root)
     where = (state, hosts.cluster)
-    load = wait_for_phase_load(options.phase, *where) if options.phase else nullcontext(find_active_run(*where))
+    # This refuses while a run is being stopped, when no login may compete with its kill.
+    active_run = find_active_run(*where)
+    members = inspect_etcd_members(selected, connect_host)
+    load = wait_for_phase_load(options.phase, *where) if options.phase else nullcontext(active_run)
     with load as run, closing(ApiServers(hosts)) as servers:
         selected, api = _open_api(hosts, servers, selected)
         started_unix_s = time.time()
-        recordings, files = _record_targets(selected, api, options.seconds, started_unix_s)
+        recorder = ProfileRecorder(api, connect_host, options.seconds, etcd_members=members)
+        recordings, files = _record_targets(selected, recorder, started_unix_s)
     collection = ProfileCollection(hosts.cluster, started_unix_s, options.seconds, run, options.phase, recordings)
     if not files:
         # An empty collection would only displace a useful one.
@@ -106,10 +111,9 @@ def collect_profiles(inventory: str | None, options: CollectOptions) -> CollectR
 
 
 def _record_targets(
-    selected: Sequence[ProfileTarget], api: ApiAccess | str, seconds: int, started_unix_s: float
+    selected: Sequence[ProfileTarget], recorder: ProfileRecorder, started_unix_s: float
 ) -> tuple[tuple[ProfileRecording, ...], dict[str, bytes]]:
     """Return the result for each target, and the profiles by file name."""
-    recorder = ProfileRecorder(api, connect_host, seconds)
     recordings, files = list[ProfileRecording](), dict[str, bytes]()
     for target, result in recorder.record_all(selected):
         name = build_file_name(target, started_unix_s)

@@ -7,6 +7,7 @@ import time
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
+from types import SimpleNamespace
 from urllib.parse import parse_qsl, urlsplit
 
 import pytest
@@ -25,7 +26,7 @@ from stressor.state.lifeline import Lifeline, RunEntry
 from tests.contract.kube.test_kube_client import read_request
 from tests.contract.kube.test_readyz import GOOD, login, serve_tls
 from tests.manifests.test_rbac import generate_rbac
-from tests.profiling.test_wait_for_load import PROVE, SEEN, START, write_run
+from tests.profiling.test_wait_for_load import END, PROVE, SEEN, START, write_run
 from tests.support.fake_kube import MemoryApi, derive_access_attributes
 from tests.support.pprof_fixtures import FIXTURES
 from tests.support.rbac_authorizer import RbacApi
@@ -258,6 +259,24 @@ def test_phase_collection_is_stored_only_if_the_load_outlasts_it(cluster: FakeCl
     write_run(state, START, SEEN)
     assert isinstance(cluster.run_profile(*args).exception, Refused)
     assert [str(path) for path in cluster.profiles_root.iterdir()] == [document["folder"]]
+
+
+@pytest.mark.slow
+def test_etcd_is_diagnosed_before_the_load_and_never_during_it(cluster: FakeCluster, monkeypatch) -> None:
+    """The load starts only after the diagnosis here, so a collector that waited for it first would find it ended."""
+    state = cluster.folder / "state"
+    lifeline.write_lifeline(state, Lifeline("c", 1.0, (Host("w-1", (Route("127.0.0.1"),)),)))
+    write_run(state, START, SEEN, PROVE, END)
+    diagnosed = []
+
+    def collect_facts(_diagnoser, hosts):
+        diagnosed.append([host.name for host in hosts])
+        write_run(state, START, SEEN)
+        return (SimpleNamespace(client_files=None, gateway=None, problem="planted"),)
+
+    monkeypatch.setattr("stressor.profiling.collector.EtcdDiagnoser.collect_facts", collect_facts)
+    result = cluster.run_profile("collect", "--component", "etcd", "--phase", "disk", "-o", "json")
+    assert (diagnosed, json.loads(result.stdout)["recordings"][0]["why"]) == ([["w-1"]], "planted")
 
 
 def test_unknown_node_is_a_config_error(cluster: FakeCluster) -> None:

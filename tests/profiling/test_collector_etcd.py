@@ -6,10 +6,10 @@ import pytest
 
 from stressor.lab.paths import resolve_lab_paths
 from stressor.model import Host, Role, Route, Transport
-from stressor.profiling.collector import ProfileRecorder, ProfileTarget, RawProfile
+from stressor.plan.level_service import connect_by_route
+from stressor.profiling.collector import ProfileRecorder, ProfileTarget, RawProfile, inspect_etcd_members
 from stressor.profiling.model import KubeComponent, ProfileProblem
 from stressor.profiling.pprof import decode_profile
-from stressor.ssh.connect import connect_with_fallback
 from tests.support.etcd_cluster import find_etcd_binary, running_etcds
 
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(90)]
@@ -26,9 +26,11 @@ def profile_etcd(folder: Path, *options: str) -> RawProfile | ProfileProblem:
             transport=Transport.LOCAL,
             etcd_data_dir=str(member.data),
         )
-        record = ProfileRecorder("no API", lambda host, route: connect_with_fallback(host, route=route), 2)
+        target = ProfileTarget(KubeComponent.ETCD, host)
+        members = inspect_etcd_members((target,), connect_by_route)
+        record = ProfileRecorder("no API", connect_by_route, 2, etcd_members=members)
         with etcds.background_writes(member):
-            return record.record_target(ProfileTarget(KubeComponent.ETCD, host))
+            return record.record_target(target)
 
 
 def test_etcd_is_profiled_with_a_certificate_from_its_host(tmp_path: Path) -> None:
