@@ -15,7 +15,13 @@ from stressor.report.capacity import (
     select_fixes,
     was_stopped,
 )
-from stressor.report.headline_requests import describe_objectives, describe_phase_misses, describe_soaks, has_light_load
+from stressor.report.headline_requests import (
+    describe_objectives,
+    describe_phase_misses,
+    describe_request_limits,
+    describe_soaks,
+    has_light_load,
+)
 from stressor.report.model import Fix, Headline, LeaderOutcome, Outcome, RunReport, StopFact
 from stressor.report.operator_stop import classify_operator_stop, describe_earlier_problems
 from stressor.report.phase_progress import list_inherited_phases
@@ -58,6 +64,7 @@ def build_headline(report: RunReport, *, is_provisional: bool = False) -> Headli
     headline = replace(
         _build_answers(report, phases),
         objective=describe_objectives(phases),
+        request_limit=describe_request_limits(phases),
         misses=describe_phase_misses(phases),
         soak=describe_soaks(phases),
         is_soak=_is_soak(phases),

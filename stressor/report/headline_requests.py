@@ -30,11 +30,16 @@ def _is_judged_by_objective(phase: PhaseResult) -> bool:
 
 
 def describe_objectives(phases: Sequence[PhaseResult]) -> str:
-    """Say what the requests were judged by. Phases are named only if they differ in that."""
+    """Say what the requests were judged by, in the phases whose verdict depends on it (I12)."""
+    return describe_request_limits([phase for phase in phases if _is_judged_by_objective(phase)])
+
+
+def describe_request_limits(phases: Sequence[PhaseResult]) -> str:
+    """Say which requests count as good. Phases are named only if they differ in that."""
     names_by_objective: dict[str, list[str]] = {}
     read_only_names = []
     for phase in phases:
-        if phase.requests is None or not _is_judged_by_objective(phase):
+        if phase.requests is None:
             continue
         names_by_objective.setdefault(describe_objective(phase.requests), []).append(phase.phase)
         if phase.requests.judged is RequestType.READS:

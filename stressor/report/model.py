@@ -430,9 +430,11 @@ class Fix:
 
 
 @wire.names(
+    renamed={"objective": "judged_objective", "request_limit": "objective"},
     optional=[
         "operator_stop",
         "objective",
+        "request_limit",
         "misses",
         "soak",
         "is_soak",
@@ -443,13 +445,14 @@ class Fix:
         "safety",
         "next_command",
         "cluster_limit",
-    ]
+    ],
 )
 @dataclass(frozen=True, slots=True)
 class Headline:
     """The answer that a report starts with. `sentences` say how a run ended that did not complete.
 
-    `objective` says what the probe's requests were judged by. `misses` are a few sentences on the failed and slow
+    `objective` says what the probe's requests were judged by. `request_limit` is only for JSON, and also covers the
+    phases in which it merely says which requests are slow. `misses` are a few sentences on the failed and slow
     requests of all phases. `soak` has each soak's windows, parts and events. `is_soak`: every phase is a soak.
 
     The other fields are set only in a capacity run. `limits` say what ended each search, and `expected_misses` counts
@@ -475,6 +478,7 @@ class Headline:
     safety: str = ""
     next_command: str = ""
     cluster_limit: ClusterLimit | None = None
+    request_limit: str = ""
 
     @property
     def heading(self) -> str:

@@ -109,6 +109,26 @@ def test_smoke_passes_by_name_and_loads_the_tainted_control_plane(user):
     assert loaded == [CONTROL_PLANE, WORKERS, WORKERS, WORKERS]
 
 
+@pytest.mark.ci
+def test_a_short_fill_has_its_rate_the_cpu_figures_and_a_profile(user):
+    shutil.copy(user.home / "inventory.yaml", user.home / "writable.yaml")
+    inventory = ("--inventory", "writable.yaml")
+    user.succeed("init", *inventory, "--no-bystanders", "the stock lab has no other cluster")
+    # Twelve pods give the probe too few writes to allow a single slow one at 99%.
+    short = ("params.fill=11%", "hold=6s", "objective.share=90%")
+    user.succeed("run", "regression", *inventory, "--phases", "pod-fill", *(f"--set=pod-fill.{text}" for text in short))
+    report = user.read_report()
+    (phase,) = report["phases"]
+    values = {figure["name"]: figure["value"] for figure in phase["figures"]}
+    assert (phase["verdict"], values["pods_ready_count"]) == ("pass", 12)
+    assert 0.2 < values["pod_starts_per_s"] <= 4
+    # Each bound is several times beyond what the lab measures, so only a wrong unit or process breaks it.
+    for program in ("kubelet", "runtime"):
+        assert 0.005 < values[f"{program}_cpu_per_start_s"] < 1.0
+        assert 5 < values[f"{program}_memory_bytes"] / 2**20 < 1000
+    assert list((user.home / "state" / "runs" / report["run"] / "profiles" / "pod-fill").glob("kubelet-worker-a-*"))
+
+
 def test_a_soak_after_init_is_judged_on_writes_with_no_file_edited(user):
     soak = ("soak", "--for", "20s", "--set", "soak.cool_down=3s")
     assert user.run("plan", *soak).returncode == 3

@@ -74,6 +74,7 @@ def add_search_answers(headline: Headline, report: RunReport, phases: Sequence[P
         headline,
         is_capacity=True,
         objective=_describe_objective(phases) or headline.objective,
+        request_limit=_describe_objective(phases) or headline.request_limit,
         capacities=name_shared_resources(lines),
         limits=tuple(filter(None, map(describe_limit, phases))),
         expected_misses=_describe_expected_misses(phases),

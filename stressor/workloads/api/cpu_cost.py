@@ -12,8 +12,6 @@ from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence, find_i
 from stressor.workloads.base.process_costs import CostPlan
 from stressor.workloads.base.written_objective import apply_objective, check_objective
 
-_OBJECTIVE_ADVICE = "check etcd's fsyncs and the API servers' CPU in `stressor report -v`"
-
 
 def evaluate_phase(phase: PhaseEvidence) -> PhaseResult:
     result, step = evaluate_api_phase(phase), phase.steps[0]
@@ -30,7 +28,7 @@ def evaluate_phase(phase: PhaseEvidence) -> PhaseResult:
     result = process_costs.add_findings(result, tuple(process_costs.report_missing_profile(step, plan.profiled)))
     if not phase.is_objective_written:
         return result
-    return apply_objective(result, check_objective(phase, "API load", _OBJECTIVE_ADVICE, "api-load-misses-objective"))
+    return apply_objective(result, check_objective(phase, "API load"))
 
 
 def _add_costs(result: PhaseResult, step: StepEvidence, plan: CostPlan) -> PhaseResult:

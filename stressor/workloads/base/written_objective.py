@@ -10,6 +10,8 @@ from stressor.objective.windows import evaluate_server, pool_requests
 from stressor.workloads.base.analysis import PhaseEvidence, sort_findings
 from stressor.workloads.base.requests import summarize_requests
 
+_ADVICE = "check etcd's fsyncs and the API servers' CPU in `stressor report -v`"
+
 
 @dataclass(frozen=True, slots=True)
 class ObjectiveCheck:
@@ -20,7 +22,9 @@ class ObjectiveCheck:
     gaps: tuple[str, ...] = ()
 
 
-def check_objective(phase: PhaseEvidence, load: str, advice: str, code: str) -> ObjectiveCheck:
+def check_objective(
+    phase: PhaseEvidence, load: str, advice: str = _ADVICE, *, code: str = "objective-missed"
+) -> ObjectiveCheck:
     """Judge the probe's requests while the phase's steps held their load."""
     summary = summarize_requests(phase)
     if summary is None:

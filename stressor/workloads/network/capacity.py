@@ -43,7 +43,7 @@ def _evaluate_capacity(phase: PhaseEvidence, blocked: Sequence[StepEvidence]) ->
     variants = tuple(map(_accept_most_pairs, analysis.evaluate_variants(loaded)))
     result = analysis.build_result(loaded, variants)
     result = replace(result, capacity=Capacity(RESOURCE, UNIT, "between pods", None, None))
-    check = check_objective(loaded, "network load", _SHARED_LINK_ADVICE, "network-load-misses-objective")
+    check = check_objective(loaded, "network load", _SHARED_LINK_ADVICE, code="network-load-misses-objective")
     stops = [reason for step in phase.steps if step.stopped for reason in find_invalid_reasons(phase, step)]
     check = replace(check, gaps=(*stops, *check.gaps))
     result = apply_objective(result, check)

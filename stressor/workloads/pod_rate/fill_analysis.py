@@ -24,7 +24,6 @@ from stressor.workloads.pod_rate.fill_timings import (
 _SOURCE = "a fill of one node"
 """It identifies a series in the history, so it names no host."""
 _NEAR_RATE_LIMIT = 0.9
-_OBJECTIVE_ADVICE = "check etcd's fsyncs and the API servers' CPU in `stressor report -v`"
 
 
 def evaluate_fill_phase(phase: PhaseEvidence) -> PhaseResult:
@@ -38,8 +37,7 @@ def evaluate_fill_phase(phase: PhaseEvidence) -> PhaseResult:
     if ends_s and not step.stopped:
         phase = replace(phase, steps=(replace(step, held=TimeWindow(step.ordered_s, ends_s[-1])),))
     if phase.is_objective_written and is_valid:
-        check = check_objective(phase, "pod starts", _OBJECTIVE_ADVICE, "pod-fill-misses-objective")
-        result = apply_objective(result, check)
+        result = apply_objective(result, check_objective(phase, "pod starts"))
     return add_requests(phase, result, summarize_requests(phase))
 
 

@@ -1,0 +1,68 @@
+"""The counters script on real processes that imitate a kubelet by name, and its parser."""
+
+import shutil
+import subprocess
+import sys
+
+import pytest
+
+from stressor.workloads.base.process_counters import Program, build_counters_command, parse_counters
+from tests.support.crowded_host import SHELLS
+
+BURN = """
+import ctypes, sys, time
+ctypes.CDLL(None).prctl(15, b"kubelet")
+memory = b"x" * 50 * 2**20
+while time.process_time() < 0.2:
+    pass
+print(flush=True)
+sys.stdin.read()
+"""
+
+
+def build_output(*lines):
+    return "\n".join(("stressor-facts process-counters", "uptime=12.5", *lines, "end process-counters"))
+
+
+def build_line(name, depth=1, state="S", memory="2048"):
+    return f"process={memory} {depth} 42 ({name}) {state} 1 42 42 0 -1 0 0 0 0 0 150 50 7 7 20 0 9 0 3000 0 0"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("shell", SHELLS)
+def test_the_script_reads_the_cpu_time_and_memory_of_a_process(shell):
+    prefix = (shutil.which(shell), "sh") if shell == "busybox" else (shutil.which(shell),)
+    with subprocess.Popen((sys.executable, "-c", BURN), stdin=subprocess.PIPE, stdout=subprocess.PIPE) as child:
+        child.stdout.readline()
+        done = subprocess.run((*prefix, *build_counters_command()[1:]), capture_output=True, text=True, check=True)
+    (process,) = [p for p in parse_counters(done.stdout).list_processes(Program.KUBELET) if p.pid == child.pid]
+    assert process.cpu_s == pytest.approx(0.2, abs=0.05)
+    assert 50 <= process.memory_bytes / 2**20 < 70
+
+
+def test_only_the_process_s_own_time_counts():
+    (process,) = parse_counters(build_output(build_line("containerd"))).processes
+    assert (process.cpu_s, process.memory_bytes, process.identity) == (2.0, 2 * 2**20, (42, 3000))
+
+
+def test_a_runtime_in_a_pod_and_a_zombie_are_left_out_but_a_static_pod_counts():
+    lines = build_line("dockerd", depth=2), build_line("kubelet", state="Z"), build_line("etcd", depth=2)
+    assert [process.name for process in parse_counters(build_output(*lines)).processes] == ["etcd"]
+
+
+def test_i4_missing_memory_is_unknown():
+    (process,) = parse_counters(build_output(build_line("kubelet", memory="-"))).processes
+    assert process.memory_bytes is None
+
+
+@pytest.mark.parametrize(
+    "output",
+    [
+        build_output(build_line("kubelet")).removesuffix("end process-counters"),
+        build_output(build_line("kubelet")[:50]),
+        build_output(build_line("kubelet").replace("150", "x")),
+        build_output().replace("12.5", ""),
+    ],
+)
+def test_i4_damaged_output_is_no_reading(output):
+    assert parse_counters(output) is None
