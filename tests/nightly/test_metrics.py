@@ -11,6 +11,7 @@ from click.testing import CliRunner
 
 from stressor.errors import ConfigError, JournalError
 from stressor.history.cli import history
+from stressor.history.deciding import infer_worse_direction
 from stressor.history.model import summarize_query
 from stressor.history.service import load_run_from_journal
 from stressor.nightly import metrics
@@ -23,7 +24,6 @@ from stressor.prometheus.client import create_prometheus_client
 from stressor.prometheus.profile import load_metrics_profile
 from stressor.prometheus.query import NO_SERIES, QueryResult, SeriesStats
 from stressor.regression.cli import changepoints_command
-from stressor.regression.model import infer_worse_direction
 from stressor.regression.overrides import RuleOverrides
 from stressor.run.child_process import ChildRunResult
 from stressor.state.lifeline import get_journal_path
