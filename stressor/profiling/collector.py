@@ -33,7 +33,7 @@ from stressor.net.tunnel import FetchedPage, FetchFailed, HostEndpoint, TlsFileP
 from stressor.profiling import model
 from stressor.profiling.model import KubeComponent, ProfileProblem, explain_http_error
 from stressor.profiling.pprof import MAX_GZIP_BYTES
-from stressor.ssh.base import CommandOutcome, Completed, Stream, TimedOut, Unreachable
+from stressor.ssh.base import CommandOutcome, Completed, Remote, Stream, TimedOut, Unreachable
 
 LIST_NODES_TIMEOUT_S = 5.0
 
@@ -80,6 +80,7 @@ PPROF_PATH = "/debug/pprof/profile"
 SECURE_PORTS: Mapping[KubeComponent, int] = {KubeComponent.CONTROLLERS: 10257, KubeComponent.SCHEDULER: 10259}
 """The default --secure-port (kubernetes, cmd/kube-controller-manager and cmd/kube-scheduler)."""
 LOGIN_TIMEOUT_S = 14.0
+LOGIN_TURN_S = 2.0
 VERSION_TIMEOUT_S = 5.0
 MAX_VERSION_BYTES = 65536
 MARGIN_S = 20.0
@@ -173,6 +174,7 @@ class ProfileRecorder:
     max_overhead_s: float = MAX_OVERHEAD_S
     ports: Mapping[KubeComponent, int] = field(default_factory=lambda: SECURE_PORTS)
     etcd_members: Mapping[str, MemberFacts] = field(default_factory=dict)
+    _login_turn: threading.Lock = field(default_factory=threading.Lock, init=False)
 
     def record_all(
         self, profile_targets: Sequence[ProfileTarget]
@@ -218,6 +220,15 @@ class ProfileRecorder:
     def _limit_s(self) -> float:
         return self.seconds + MARGIN_S
 
+    def _log_in(self, host: Host) -> Remote:
+        """Logins take turns, because each costs the host a burst of CPU. One that hangs holds up no other for long."""
+        has_turn = self._login_turn.acquire(timeout=LOGIN_TURN_S)
+        try:
+            return connect_first_route(self.connect, host, LOGIN_TIMEOUT_S)
+        finally:
+            if has_turn:
+                self._login_turn.release()
+
     def _require_api(self) -> ApiAccess:
         if isinstance(self.api, str):
             raise _ProfileUnavailable(self.api)
@@ -256,7 +267,7 @@ class ProfileRecorder:
         if files is None or gateway is None:
             reason = member.problem or "no client certificate found for etcd"
             raise _ProfileUnavailable(reason, "stressor diagnose")
-        with closing(connect_first_route(self.connect, host, LOGIN_TIMEOUT_S)) as remote:
+        with closing(self._log_in(host)) as remote:
             tls = load_client_tls(remote, files)
             if isinstance(tls, str):
                 raise _ProfileUnavailable(tls)
@@ -276,7 +287,7 @@ class ProfileRecorder:
         Their certificates are self-signed and cannot be verified, so a token is sent only to a port that root owns.
         """
         port = self.ports[component]
-        with closing(connect_first_route(self.connect, host, LOGIN_TIMEOUT_S)) as remote:
+        with closing(self._log_in(host)) as remote:
             outcome = remote.run(model.LIST_LISTENERS_ARGV, deadline_s=LOGIN_TIMEOUT_S)
             rows = _decode_listeners(outcome)
             listener = model.find_port_owner(rows, port)

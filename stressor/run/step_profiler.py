@@ -114,14 +114,14 @@ class StepProfiler:
 def _write_in_child(folder: Path, collection: ProfileCollection, files: Mapping[str, bytes]) -> str:
     """Return why the write failed, or "". A thread that is blocked on a hung disk would keep the run from exiting."""
     encoded = {name: base64.b64encode(data).decode() for name, data in files.items()}
-    request = json.dumps({"index": dump_collection(collection), "files": encoded}).encode()
+    request = json.dumps({"index": dump_collection(collection), "files": encoded})
     argv = (sys.executable, "-m", "stressor.profiling.store_process", str(folder))
-    run_child = partial(subprocess.run, argv, input=request, capture_output=True, start_new_session=True)
+    run_child = partial(subprocess.run, argv, input=request, capture_output=True, text=True, start_new_session=True)
     try:
         done = TimedCall(run_child).wait(Deadline.after(_WAIT_S))
     except DeadlineExceeded:
         return f"{folder} could not be written within {_WAIT_S:g} s"
     except (OSError, RuntimeError) as error:  # no process, no thread
         return str(error)
-    last_line = done.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+    last_line = done.stderr.strip().rpartition("\n")[2]
     return "" if done.returncode == 0 else last_line or f"its writer exited with status {done.returncode}"

@@ -23,7 +23,7 @@ class ObjectiveCheck:
 
 
 def check_objective(
-    phase: PhaseEvidence, load: str, advice: str = _ADVICE, *, code: str = "objective-missed"
+    phase: PhaseEvidence, load: str, advice: str = _ADVICE, *, code: str = "phase-objective-missed"
 ) -> ObjectiveCheck:
     """Judge the probe's requests while the phase's steps held their load."""
     summary = summarize_requests(phase)

@@ -50,7 +50,7 @@ def test_i4_one_restarted_member_leaves_etcd_unknown():
 
 def test_a_missed_objective_fails_the_phase_and_is_shown():
     result, _ = evaluate(slowdown=10.0)
-    assert (result.verdict, result.findings[0].code) == (Verdict.FAIL, "objective-missed")
+    assert (result.verdict, result.findings[0].code) == (Verdict.FAIL, "phase-objective-missed")
     assert describe_objectives([result]).startswith("99% of writes")
 
 
