@@ -61,7 +61,7 @@ def main() -> None:
 def list_command() -> None:
     """Print the name, duration and description of each experiment."""
     for name, experiment in load_experiments().items():
-        click.echo(f"{name:<17}{experiment.duration:<13}{experiment.description}")
+        click.echo(f"{name:<21}{experiment.duration:<13}{experiment.description}")
 
 
 @main.command("run")

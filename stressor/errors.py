@@ -37,7 +37,7 @@ EXIT_CODE_DESCRIPTIONS: Mapping[ExitCode, str] = MappingProxyType(
         ExitCode.LOCK_HELD: "another run holds the cluster or a host",
         ExitCode.INCONCLUSIVE: "nothing failed, but a result is unknown",
         ExitCode.FAILED: "a check failed without a breach, or etcd is unhealthy",
-        ExitCode.REGRESSION: "a metric regressed in more than one run",
+        ExitCode.REGRESSION: "a regression was found",
         ExitCode.NOT_PROVEN_DEAD: "load may still be running: page on-call, run `stressor abort`",
         ExitCode.BREACH: "load was stopped, and every host is proven clean",
         ExitCode.BUDGET: "the command's time budget expired",

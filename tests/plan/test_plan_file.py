@@ -155,9 +155,9 @@ def test_an_edited_value_is_refused(tmp_path: Path) -> None:
     assert "does not match its sha256" in read_error(path)
 
 
-@pytest.mark.parametrize("schema", [0, 9, "1", None, True])
+@pytest.mark.parametrize("schema", [0, 10, "1", None, True])
 def test_another_format_is_refused(tmp_path: Path, schema: object) -> None:
-    assert "(supported: 1 to 8)" in read_error(write_edited(tmp_path, {"stressor_plan": schema}))
+    assert "(supported: 1 to 9)" in read_error(write_edited(tmp_path, {"stressor_plan": schema}))
 
 
 @pytest.mark.parametrize(

@@ -36,7 +36,8 @@ def _add_costs(result: PhaseResult, step: StepEvidence, plan: CostPlan) -> Phase
     rate_per_s = sum(entry.metrics.get(api_rate.OFFERED, 0.0) for entry in step.results)
     # At a lower rate, the idle share of each request is larger, so the figure would not be comparable.
     has_full_rate = rate_per_s > 0 and rates.compute_sent_ratio(step) >= rates.MIN_SENT_RATIO
-    measurements, findings, costs = [], [], []
+    measurements, costs = [], []
+    findings: list[Finding] = []
     for program in plan.programs:
         cost = process_costs.measure_process_cost(step, program)
         per_request_s = cost.cores / rate_per_s if cost.cores is not None and has_full_rate else None

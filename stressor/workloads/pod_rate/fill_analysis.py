@@ -28,7 +28,7 @@ _NEAR_RATE_LIMIT = 0.9
 
 def evaluate_fill_phase(phase: PhaseEvidence) -> PhaseResult:
     step = phase.steps[0]
-    result = evaluate_fixed_levels(phase, "pods-not-held", lambda _step: ())
+    result = evaluate_fixed_levels(phase, "pods-not-held", lambda _step: iter(()))
     is_valid = not find_invalid_reasons(phase, step)
     if is_valid:
         result = _add_measurements(result, step)

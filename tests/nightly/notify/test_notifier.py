@@ -93,7 +93,7 @@ def test_changes_are_detected_once_and_never_while_formatting(folder: Path) -> N
         assert count_calls(detect_changes, partial(render, nightly)) == 0
     with serve_recorder() as box:
         assert count_calls(detect_changes, partial(build_notifier(folder, box.url).send, nightly, ())) == 0
-    assert box.requests[0].json["text"].count("Regression confirmed") == 2
+    assert box.requests[0].json["text"].count("Regression confirmed") == 1
 
 
 def test_annotations_reuse_the_evaluated_run(folder: Path) -> None:

@@ -6,7 +6,7 @@ import pytest
 
 from stressor.common.request_results import ServerRequests
 from stressor.model import Objective, Verdict
-from stressor.workloads.network import capacity
+from stressor.workloads.base import written_objective
 from stressor.workloads.registry import evaluate_phase
 from tests.support.phase_evidence import build_phase
 from tests.support.probe_windows import add_probe
@@ -66,6 +66,6 @@ def test_slow_overlay_fails():
 def test_servers_that_share_the_probe_are_counted_together(monkeypatch, missed, last_sent, verdict):
     counts = (("a", 73, missed), ("b", 73, 0), ("c", last_sent, 0))
     servers = tuple(ServerRequests(name, sent, 0, slow, 0, None, None) for name, sent, slow in counts)
-    summary = replace(capacity.summarize_requests(HEALTHY), servers=servers)
-    monkeypatch.setattr(capacity, "summarize_requests", lambda _: summary)
+    summary = replace(written_objective.summarize_requests(HEALTHY), servers=servers)
+    monkeypatch.setattr(written_objective, "summarize_requests", lambda _: summary)
     assert evaluate_phase(replace(HEALTHY, is_probe_shared=True)).verdict is verdict

@@ -19,6 +19,7 @@ from stressor.report.phases import collect_evidence
 from stressor.report.search.progress import SearchTracker
 from stressor.report.search.text import describe_search_end
 from stressor.run.progress import ProgressPrinter
+from stressor.workloads.base import pod_fill
 from stressor.workloads.base.pod_fill import MAX_PODS_IN_PROGRESS
 from stressor.workloads.pods_held import spec
 from stressor.workloads.registry import TRAITS_BY_KIND
@@ -153,7 +154,7 @@ def test_69_pods_are_filled_held_in_full_and_drained_within_five_minutes():
 
 def test_i12_fill_that_outlasts_its_warm_up_is_only_a_lower_bound(monkeypatch):
     # A plan saved by 0.2 has this warm-up.
-    monkeypatch.setattr(spec, "SLOW_NODE_RATE_PER_S", 0.5)
+    monkeypatch.setattr(pod_fill, "SLOW_NODE_RATE_PER_S", 0.5)
     run = fill_one_node(slots=45, setups_per_s=0.36, start_s=0.0).run_to_end()
     capacity = run.evaluate().capacity
     assert (capacity.carried, capacity.exceeded) == (len(run.api.starts_s), None)
