@@ -592,6 +592,7 @@ class NodeRule(StrEnum):
 
     ETCD_LEADER = "etcd_leader"
     SMALLEST = "smallest"
+    FIRST_WITH_ROOM = "first_with_room"
 
 
 @wire.names()

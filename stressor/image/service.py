@@ -18,6 +18,7 @@ from stressor.kube.nodes import match_nodes
 from stressor.model import ExcludedNode, ExclusionReason, Inventory, Plan, Role
 from stressor.plan.excluded_nodes import exclude_nodes, find_unavailable_workers
 from stressor.plan.fitting import replace_phases
+from stressor.plan.level_service import read_node_requests
 from stressor.plan.node_choice import add_standby_hosts, choose_node
 from stressor.plan.service import PlanOptions, PlanSource, load_plan_source
 from stressor.state.protection import refuse_protected
@@ -50,7 +51,8 @@ def list_suite_hosts(source: PlanSource, kube: Kube) -> tuple[str, ...]:
         return list_load_hosts(inventory, source.plan)
     nodes = match_nodes(inventory.hosts, kube.list_nodes(deadline_s=API_DEADLINE_S))
     # etcd's leader is not read: it can move before the run, so all of its possible hosts are added.
-    placed = [choose_node(phase, inventory, (), nodes)[0] for phase in phases]
+    requests = read_node_requests(phases, kube)
+    placed = [choose_node(phase, inventory, (), nodes, requests)[0] for phase in phases]
     return list_load_hosts(inventory, add_standby_hosts(replace_phases(source, placed).plan, placed))
 
 

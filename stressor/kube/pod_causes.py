@@ -31,6 +31,12 @@ _CONTAINER_FAILURES = frozenset(
 )
 _VOLUME_PENDING = re.compile(r"persistent ?volume|ephemeral volume|VolumeBinding", re.IGNORECASE)
 _NO_CAPACITY = re.compile(r"Insufficient |Too many pods")
+_NO_ADDRESS = re.compile(
+    r"no IP addresses available|failed to assign an IP|no more (free|IPs)|Assigned 0 out of|range is full"
+    r"|ranges are exhausted|no available addresses|not enough IPs",
+    re.IGNORECASE,
+)
+"""Network plug-ins report this only as text. An unknown wording counts as another failure, which is no pass (I11)."""
 _RUNTIME_BUSY = re.compile(r"deadline exceeded|failed to reserve container name")
 _PULL_THROTTLED = "pull QPS exceeded"
 NAMESPACE_NOT_READY = re.compile(
@@ -150,6 +156,10 @@ def _build_cause(
     node: str, reason: str, message: str, remedy: str, *, blocked: bool = True, is_node_full: bool = False
 ) -> PendingPod:
     return PendingPod(node, shorten_message(reason), shorten_message(message), remedy, blocked, is_node_full)
+
+
+def is_address_shortage(sandbox_error: str) -> bool:
+    return _NO_ADDRESS.search(sandbox_error) is not None
 
 
 def shorten_sandbox_error(text: str) -> str:

@@ -20,25 +20,29 @@ def needs_etcd_budget(phase: Phase) -> bool:
 def has_unbudgeted_writes(phase: Phase) -> bool:
     """Return whether the phase measures the cost of a fixed amount of writes."""
     workload = get_workload(phase.kind)
-    return workload.plan_costs(phase.params) is not None and workload.has_etcd_writes(phase.params)
+    steps = [{**phase.params, **step} for step in phase.steps]
+    return any(workload.plan_costs(params) is not None and workload.has_etcd_writes(params) for params in steps)
 
 
 def find_write_ban(inventory: Inventory, options: FitOptions, usage_by_host: Mapping[str, DbUsage]) -> str:
     """Return why no load may write to etcd on purpose, or ""."""
     reason = find_read_only_reason(inventory, accepts_unwatched_etcd=UNWATCHED_ETCD_CHECK in options.accepted)
-    return reason or find_lack_of_space(options, usage_by_host)
+    obstacle = find_lack_of_space(options, usage_by_host)
+    return reason or (obstacle.reason if obstacle else "")
 
 
-def find_lack_of_space(options: FitOptions, usage_by_host: Mapping[str, DbUsage]) -> str:
-    """Return why etcd may have no room for unbudgeted writes, or "". A member that cannot be read may be full (I11)."""
+def find_lack_of_space(options: FitOptions, usage_by_host: Mapping[str, DbUsage]) -> Obstacle | None:
+    """Return why etcd may have no room for unbudgeted writes. A member that cannot be read may be full (I11)."""
+    commands = (options.format_command("etcd", "compact"), options.format_command("etcd", "defrag"))
     if ETCD_SPACE_CHECK in options.accepted:
-        return ETCD_SPACE
+        return Obstacle(ETCD_SPACE, commands, refusal_code="etcd-space-insufficient")
     for host, usage in usage_by_host.items():
         if usage.size is None or usage.quota is None or usage.quota <= 0:
-            return f"the etcd on {host} does not report both its size and a quota"
+            return _report_unknown_space(f"the etcd on {host} does not report both its size and a quota", options)
         if compute_usable_bytes(usage.size, usage.quota) < MIN_POD_START_SPACE_BYTES:
-            return f"the etcd on {host} has too little space ({format_db_usage(usage)})"
-    return ""
+            reason = f"the etcd on {host} has too little space for its writes ({format_db_usage(usage)})"
+            return Obstacle(reason, commands, refusal_code="etcd-space-insufficient")
+    return None
 
 
 def apply_etcd_budget(phase: Phase, usage_by_host: Mapping[str, DbUsage], options: FitOptions) -> Phase | Obstacle:

@@ -25,6 +25,11 @@ def _list_phase_problems(phase: Phase, usable: UsableByHost, errors: Mapping[str
                 reason = errors.get(node, "its cgroup limits or its Node's status cannot be read")
                 remedy = "fix that" if phase.is_optional else "fix that, or leave the phase out with --phases"
                 yield f"phase {phase.name}: the usable `{scale.param}` of {node} is unknown ({reason}): {remedy}"
+            elif amount < scale.minimum and scale.resolve_share is not None:
+                yield (
+                    f"phase {phase.name}: only {scale.format_amount(amount)} more fit on {node} within `{scale.param}` "
+                    f"(minimum {scale.minimum:g}): use --set {phase.name}.params.{scale.param}=90%, or another node"
+                )
             elif amount < scale.minimum:
                 yield (
                     f"phase {phase.name}: {node} has {scale.format_amount(amount)} to spare (minimum "

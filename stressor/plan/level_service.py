@@ -11,10 +11,10 @@ from itertools import chain
 
 from stressor.common.framing import join_scripts, parse_facts
 from stressor.errors import ConfigError, KubeError
-from stressor.kube.model import Kube, NodeFacts
+from stressor.kube.model import Kube, NodeFacts, NodeRequests
 from stressor.kube.nodes import match_nodes
 from stressor.kubelet import limits, parse
-from stressor.model import Host, Inventory
+from stressor.model import Host, Inventory, NodeRule, Phase
 from stressor.net.tunnel import describe_fetch_result
 from stressor.plan.advised_options import FixableRefusal
 from stressor.plan.level_checks import detect_size_drift, list_level_problems, list_placement_changes
@@ -111,6 +111,17 @@ def read_usable_resources(
     for name, resources in usable.items():
         usable[name] = replace(resources, free=free[name], max_pods=nodes[name].pod_limit)
     return usable, errors
+
+
+def read_node_requests(phases: Sequence[Phase], kube: Kube) -> Mapping[str, NodeRequests]:
+    """This lists every pod, so it is read only to choose among several nodes for a fill."""
+    choices = [phase.node_choice for phase in phases if phase.node_choice]
+    if not any(choice.rule is NodeRule.FIRST_WITH_ROOM and len(choice.candidates) > 1 for choice in choices):
+        return {}
+    try:
+        return {entry.node: entry for entry in kube.list_node_requests(deadline_s=API_DEADLINE_S)}
+    except KubeError:
+        return {}  # The first node stays. Sizing its fill reads the requests again, and refuses without them (I11).
 
 
 def _read_host(host: Host, node: NodeFacts, connect: Connect) -> tuple[UsableResources, str]:

@@ -1,21 +1,32 @@
-"""Choose the node of a phase with `etcd_leader` or `smallest`."""
+"""Choose the node of a phase with `etcd_leader` or `smallest`, or of a fill."""
 
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 
-from stressor.kube.model import NodeFacts
+from stressor.kube.model import NodeFacts, NodeRequests
 from stressor.kube.taints import find_blocking_taints
 from stressor.model import Inventory, NodeRule, Phase, Plan, Role
+from stressor.workloads.base.scaling import UsableResources
+from stressor.workloads.pod_startup import compute_free_capacity
+from stressor.workloads.registry import get_workload
 
-_TARGETS = {NodeRule.ETCD_LEADER: "the etcd leader's host", NodeRule.SMALLEST: "the node with the least memory"}
+_TARGETS = {
+    NodeRule.ETCD_LEADER: "the etcd leader's host",
+    NodeRule.SMALLEST: "the node with the least memory",
+    NodeRule.FIRST_WITH_ROOM: "the first node with room",
+}
 
 
 def choose_node(
-    phase: Phase, inventory: Inventory, leaders: Collection[str], nodes: Mapping[str, NodeFacts]
+    phase: Phase,
+    inventory: Inventory,
+    leaders: Collection[str],
+    nodes: Mapping[str, NodeFacts],
+    requests: Mapping[str, NodeRequests],
 ) -> tuple[Phase, str]:
     """Return the phase on its node, and a note if its rule could not be followed.
 
-    `leaders` are the hosts whose etcd says that it leads. `nodes` are by host name.
+    `leaders` are the hosts whose etcd says that it leads. `nodes` are by host name, and `requests` by node name.
     """
     choice = phase.node_choice
     if choice is None:
@@ -26,6 +37,10 @@ def choose_node(
         problem = "the leader is unknown" if len(leaders) != 1 else "etcd runs outside the control plane"
         if any(node.name in leaders for node in inventory.excluded_nodes):
             problem = "that host is excluded"
+    elif choice.rule is NodeRule.FIRST_WITH_ROOM:
+        # The inventory's order keeps the same worker from night to night: `init --refresh` adds new ones last.
+        matches = [host for host in choice.candidates if host in nodes and _has_room(phase, nodes[host], requests)]
+        problem = "none has room"
     else:
         matches = _sort_by_memory(phase, choice.candidates, nodes)
         problem = "no schedulable node reports its memory"
@@ -34,6 +49,16 @@ def choose_node(
     node = matches[0]
     tolerates_control_plane = phase.control_plane_nodes and Role.CONTROL_PLANE in inventory.get_host(node).roles
     return replace(phase, nodes=(node,), control_plane_nodes=(node,) if tolerates_control_plane else ()), ""
+
+
+def _has_room(phase: Phase, node: NodeFacts, requests: Mapping[str, NodeRequests]) -> bool:
+    """The API's figures are enough to choose. The fill is sized afterwards, with the memory that is really free."""
+    scale = get_workload(phase.kind).fill_scale
+    assert scale is not None
+    assert scale.get_usable is not None
+    free = compute_free_capacity(node, requests.get(node.name))
+    usable = UsableResources(memory_bytes=node.memory_bytes, free=free, max_pods=node.pod_limit)
+    return (scale.get_usable(usable, phase.params) or 0) >= scale.minimum
 
 
 def _sort_by_memory(phase: Phase, candidates: Iterable[str], nodes: Mapping[str, NodeFacts]) -> list[str]:

@@ -159,6 +159,7 @@ def _build_phase(entry: PhaseEntry, inventory: Inventory | None) -> Phase:
     workload = WORKLOADS_BY_KIND.get(entry.kind)
     if ramp is not None and not ramp.all_etcd_hosts and inventory is not None:
         nodes = limit_to_one_etcd_host(nodes, inventory)
+    is_fill = workload is not None and workload.fill_scale is not None and workload.fill_scale.param in entry.params
     return Phase(
         name=entry.name,
         kind=entry.kind,
@@ -179,7 +180,7 @@ def _build_phase(entry: PhaseEntry, inventory: Inventory | None) -> Phase:
         ramp_range=None if ramp is None else _build_ramp_range(ramp, workload, has_objective=bool(entry.objective)),
         objective=None if entry.objective is None else Objective(entry.objective.within, entry.objective.share),
         is_optional=entry.optional,
-        node_choice=build_node_choice(selection, inventory, tolerations),
+        node_choice=build_node_choice(selection, inventory, tolerations, is_fill=is_fill),
     )
 
 

@@ -67,11 +67,16 @@ def _pass_over_tainted_workers(
 
 
 def build_node_choice(
-    placement: NodeSelectionEntry, inventory: Inventory | None, tolerations: Sequence[Toleration]
+    placement: NodeSelectionEntry, inventory: Inventory | None, tolerations: Sequence[Toleration], *, is_fill: bool
 ) -> NodeChoice | None:
-    """Return the hosts among which `etcd_leader` or `smallest` chooses, if the placement has either."""
-    if inventory is None or not (placement.etcd_leader or placement.smallest):
+    """Return the hosts among which `etcd_leader` or `smallest` chooses, or those that a fill of one node may use."""
+    if inventory is None:
         return None
+    if not (placement.etcd_leader or placement.smallest):
+        if not is_fill or placement.role is None or (placement.count or placement.max_count) != 1:
+            return None
+        unlimited = placement.model_copy(update={"count": None, "max_count": None})
+        return NodeChoice(NodeRule.FIRST_WITH_ROOM, select_nodes(unlimited, inventory, tolerations))
     candidates = select_nodes(placement.model_copy(update={"count": None}), inventory, tolerations)
     return NodeChoice(NodeRule.ETCD_LEADER if placement.etcd_leader else NodeRule.SMALLEST, candidates)
 

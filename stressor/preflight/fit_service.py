@@ -16,7 +16,7 @@ from stressor.controller.quorum import list_etcd_hosts
 from stressor.errors import ConfigError, KubeError, RemoteError
 from stressor.etcd.model import DbUsage, MemberCounters, get_db_usage
 from stressor.etcd.probes.api import parse_counters
-from stressor.kube.model import Kube, NodeFacts
+from stressor.kube.model import Kube, NodeFacts, NodeRequests
 from stressor.kube.nodes import match_nodes
 from stressor.model import ExcludedNode, Host, Inventory, Phase
 from stressor.plan.etcd_budget import (
@@ -41,6 +41,7 @@ from stressor.plan.level_service import (
     MAX_CONCURRENT_LOGINS,
     Connect,
     connect_by_route,
+    read_node_requests,
     resolve_on_cluster,
     resolve_phase_levels,
 )
@@ -90,7 +91,7 @@ def _fit_with_api(
     unfitted: PlanSource, options: FitOptions, kube: Kube, nodes: Mapping[str, NodeFacts], connect: Connect
 ) -> FittedSuite:
     counters = _read_etcd_members(unfitted, connect)
-    source, notes = _choose_nodes(unfitted, counters, nodes)
+    source, notes = _choose_nodes(unfitted, counters, nodes, read_node_requests(unfitted.planned_phases, kube))
     source, address_obstacles = _choose_addresses(source, nodes)
     usage_by_host = {host: get_db_usage(member) for host, member in counters.items()}
     source, pace_notes = reduce_forbidden_writes(source, find_write_ban(source.inventory, options, usage_by_host))
@@ -145,7 +146,7 @@ def _read_etcd_member(host: Host, connect: Connect) -> MemberCounters | None:
 
 
 def _choose_nodes(
-    source: PlanSource, counters: CountersByHost, nodes: Mapping[str, NodeFacts]
+    source: PlanSource, counters: CountersByHost, nodes: Mapping[str, NodeFacts], requests: Mapping[str, NodeRequests]
 ) -> tuple[PlanSource, Mapping[str, str]]:
     """Return the notes by phase too. A saved plan keeps the nodes that were reviewed."""
     if source.is_saved_plan:
@@ -153,7 +154,7 @@ def _choose_nodes(
     leaders = [host for host, member in counters.items() if member is not None and member.is_leader]
     phases, notes = [], {}
     for phase in source.planned_phases:
-        placed, notes[phase.name] = choose_node(phase, source.inventory, leaders, nodes)
+        placed, notes[phase.name] = choose_node(phase, source.inventory, leaders, nodes, requests)
         phases.append(placed)
     return replace_phases(source, phases), notes
 
@@ -189,11 +190,8 @@ def _budget_writes(
     source: PlanSource, usage_by_host: Mapping[str, DbUsage], options: FitOptions
 ) -> tuple[PlanSource, ObstaclesByPhase]:
     phases, obstacles = [], {}
-    if reason := find_lack_of_space(options, usage_by_host):
-        commands = (options.format_command("etcd", "compact"), options.format_command("etcd", "defrag"))
-        for phase in filter(has_unbudgeted_writes, source.planned_phases):
-            obstacle = Obstacle(f"it writes to etcd, and {reason}", commands, refusal_code="etcd-space-insufficient")
-            obstacles[phase.name] = (obstacle,)
+    if obstacle := find_lack_of_space(options, usage_by_host):
+        obstacles = {phase.name: (obstacle,) for phase in source.planned_phases if has_unbudgeted_writes(phase)}
     for phase in filter(needs_etcd_budget, source.planned_phases):
         result = apply_etcd_budget(phase, usage_by_host, options)
         if isinstance(result, Obstacle):

@@ -8,7 +8,7 @@ from stressor import wire
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.state import RunState, Stage
-from stressor.model import Host, Inventory, Role, Step
+from stressor.model import Host, Inventory, Plan, Role, Step
 from stressor.net.tunnel import describe_fetch_result
 from stressor.ssh.base import Completed, Remote
 from stressor.workloads.base.collector_threads import start_collector
@@ -22,11 +22,18 @@ from stressor.workloads.registry import plan_step_costs
 class CounterCollector:
     """An observer of the controller. Each login and reading has a thread and a deadline, so it never blocks."""
 
+    plan: Plan
     inventory: Inventory
     connect: Callable[[Host], Remote]
     record_fact: FactRecorder
     _remotes: dict[str, Remote] = field(default_factory=dict, init=False)
+    _logged_in: set[str] = field(default_factory=set, init=False)
     _started: set[tuple[int, ReadingPoint]] = field(default_factory=set, init=False)
+
+    def __post_init__(self) -> None:
+        # Choosing a backend reads known_hosts, and the event loop must never wait for a disk. The login comes later.
+        hosts = {host.name: host for step in self.plan.steps for host in self._list_hosts(step)}
+        self._remotes = {name: self.connect(host) for name, host in hosts.items()}
 
     def observe_event(self, state: RunState, event: ev.Event, _effects: tuple[fx.Effect, ...]) -> None:
         if state.stage is Stage.ENDED:
@@ -43,7 +50,7 @@ class CounterCollector:
         if point is not None and (state.step.index, point) not in self._started:
             self._started.add((state.step.index, point))
             for host in self._list_hosts(state.step):
-                read = partial(self._record_reading, state.step.index, host.name, self._get_remote(host), point)
+                read = partial(self._record_reading, state.step.index, host.name, self._remotes[host.name], point)
                 start_collector(read, "counters")
 
     def _list_hosts(self, step: Step) -> list[Host]:
@@ -57,15 +64,10 @@ class CounterCollector:
 
     def _log_in(self, step: Step) -> None:
         for host in self._list_hosts(step):
-            if host.name not in self._remotes:
-                log_in = partial(self._get_remote(host).run, ("true",), deadline_s=PROCESS_QUERY_TIMEOUT_S)
+            if host.name not in self._logged_in:
+                self._logged_in.add(host.name)
+                log_in = partial(self._remotes[host.name].run, ("true",), deadline_s=PROCESS_QUERY_TIMEOUT_S)
                 start_collector(log_in, "counters-login")
-
-    def _get_remote(self, host: Host) -> Remote:
-        """A Remote connects at its first use."""
-        if host.name not in self._remotes:
-            self._remotes[host.name] = self.connect(host)
-        return self._remotes[host.name]
 
     def _record_reading(self, step: int, host: str, remote: Remote, point: ReadingPoint) -> None:
         self.record_fact(step, COUNTERS_TOPIC, wire.to_dict(read_counters(host, remote, point)))

@@ -34,6 +34,7 @@ from stressor.run.pacing.slow_cleanup import has_paced_pods, repeat_cleanup
 from stressor.run.post_run import PostRunRecovery, SpaceReclaimer
 from stressor.run.progress import describe_late_load_killers
 from stressor.run.recorder import RunRecorder
+from stressor.run.step_profiler import StepProfiler
 from stressor.ssh.connect import preload_abort_modules
 from stressor.state.lifeline import RunEntry, get_journal_path, get_state_dir, record_run
 from stressor.state.mark_ended import mark_runs_ended
@@ -75,10 +76,13 @@ def _execute_with_journal(
             request.log.info("cluster lock acquired", journal=path)
             _register_for_abort(request, recorder, control, path, started_unix_s)
             request.notifier.begin_run(header, plan.deadline_s)
-            finish = _run_event_loop(request, recorder, control, probe, verdict)
+            finish, profiler = _run_event_loop(request, recorder, control, probe, verdict)
             control.close(CONTROL_CLOSE_S)
             # Keep the lock, so that no other run loads an etcd that is being recovered.
             recovery = _check_etcd_after_run(request, clock, journal, finish)
+            # With load that may be alive, or a scheduler's grace period running, the exit code must not wait.
+            if finish.exit_code not in (ExitCode.NOT_PROVEN_DEAD, ExitCode.TERMINATED):
+                profiler.store_profiles(path, recorder.record_fact, is_stopped=finish.exit_code not in COMPLETED_CODES)
             _clean_up_after_run(request, recorder, probe, finish)
         finally:
             control.close(CONTROL_CLOSE_S)
@@ -155,7 +159,7 @@ def _build_run_entry(request: RunRequest, journal: Path, started_unix_s: float) 
 
 def _run_event_loop(
     request: RunRequest, recorder: RunRecorder, control: ControlServer, probe: LatencyProbe, verdict: EarlyVerdict
-) -> Finish:
+) -> tuple[Finish, StepProfiler]:
     preload_abort_modules()
     components = build_components(request, recorder, control, probe, verdict)
     _start_components(request, recorder.clock, components)
@@ -163,11 +167,7 @@ def _run_event_loop(
         finish = components.loop.run()
         for text in describe_late_load_killers(components.guards.late_s, recorder.clock.unix_s()):
             components.output.record_note("late", text)
-        # After a stop, nothing may delay the verdict or the check of etcd's quorum.
-        if finish.exit_code in COMPLETED_CODES:
-            journal = get_journal_path(get_state_dir(os.environ), request.plan.run)
-            components.profiler.store_profiles(journal, recorder.record_fact)
-        return finish
+        return finish, components.profiler
     finally:
         components.sampler.stop()
         components.job_watcher.stop()

@@ -177,7 +177,7 @@ def build_components(
         probe.observe_event,
         _build_node_observer(request, clock, output.record_fact, launcher),
         job_watcher.monitor.observe_event,
-        CounterCollector(request.inventory, connect_with_fallback, output.record_fact).observe_event,
+        CounterCollector(plan, request.inventory, connect_with_fallback, output.record_fact).observe_event,
         profiler.observe_event,
     )
     loop = EventLoop(plan, clock, events, executor, packer, observers, request.hang_after_s)

@@ -36,8 +36,8 @@ from stressor.workloads.base.process_costs import PROFILE_TOPIC, ProfileOutcome
 MIN_PROFILE_S, MAX_PROFILE_S = 10, 60
 _HOLD_MARGIN_S = 2.0
 """A profile ends this long before the hold does, so that it has only the load's work."""
-_WAIT_S = 10.0
-"""After the run, for a profile that is still being transferred, and again for its files to be written."""
+_WAIT_S, _WAIT_AFTER_STOP_S = 15.0, 3.0
+"""For all of a run's profiles to arrive and to be written."""
 
 
 @dataclass(slots=True)
@@ -85,14 +85,20 @@ class StepProfiler:
         profile.target, profile.result = record_step_profile(profile.target, profile.seconds, self.servers, self.kube)
         profile.finished.set()
 
-    def store_profiles(self, journal: Path, record_fact: FactRecorder) -> None:
-        """Write each step's collection, and record in the journal whether its functions can be compared."""
-        for profile in self._profiles.values():
-            profile.finished.wait(_WAIT_S)
-            outcome = self._store_profile(profile, store.get_run_profiles_dir(journal, profile.step.phase))
-            record_fact(profile.step.index, PROFILE_TOPIC, wire.to_dict(outcome))
+    def store_profiles(self, journal: Path, record_fact: FactRecorder, *, is_stopped: bool) -> None:
+        """Write each step's collection, and record in the journal whether its functions can be compared.
 
-    def _store_profile(self, profile: _StepProfile, folder: Path) -> ProfileOutcome:
+        After a stop, only the profiles that have arrived are written: their phases may be complete.
+        """
+        deadline = Deadline.after(_WAIT_AFTER_STOP_S if is_stopped else _WAIT_S)
+        for profile in self._profiles.values():
+            # Half of the time is kept for the write.
+            if profile.finished.wait(0.0 if is_stopped else deadline.remaining_s() / 2) or not is_stopped:
+                folder = store.get_run_profiles_dir(journal, profile.step.phase)
+                outcome = self._store_profile(profile, folder, deadline)
+                record_fact(profile.step.index, PROFILE_TOPIC, wire.to_dict(outcome))
+
+    def _store_profile(self, profile: _StepProfile, folder: Path, deadline: Deadline) -> ProfileOutcome:
         target, result = profile.target, profile.result
         recording = classify_result(target, result, build_file_name(target, profile.started_unix_s))
         collection = ProfileCollection(
@@ -102,7 +108,7 @@ class StepProfiler:
         if isinstance(result, RawProfile) and recording.state is RecordingState.RECORDED:
             files[recording.file] = result.data
             samples = summarize_profile(target.component, decode_profile(result.data)).samples
-        if problem := _write_in_child(folder, collection, files):
+        if problem := _write_in_child(folder, collection, files, deadline):
             return ProfileOutcome(recording.host, f"the profile was not stored: {problem}")
         if recording.reason:
             return ProfileOutcome(recording.host, recording.reason, recording.remedy)
@@ -111,16 +117,16 @@ class StepProfiler:
         return ProfileOutcome(recording.host)
 
 
-def _write_in_child(folder: Path, collection: ProfileCollection, files: Mapping[str, bytes]) -> str:
+def _write_in_child(folder: Path, collection: ProfileCollection, files: Mapping[str, bytes], deadline: Deadline) -> str:
     """Return why the write failed, or "". A thread that is blocked on a hung disk would keep the run from exiting."""
     encoded = {name: base64.b64encode(data).decode() for name, data in files.items()}
     request = json.dumps({"index": dump_collection(collection), "files": encoded})
     argv = (sys.executable, "-m", "stressor.profiling.store_process", str(folder))
     run_child = partial(subprocess.run, argv, input=request, capture_output=True, text=True, start_new_session=True)
     try:
-        done = TimedCall(run_child).wait(Deadline.after(_WAIT_S))
+        done = TimedCall(run_child).wait(deadline)
     except DeadlineExceeded:
-        return f"{folder} could not be written within {_WAIT_S:g} s"
+        return f"{folder} could not be written in time"
     except (OSError, RuntimeError) as error:  # no process, no thread
         return str(error)
     last_line = done.stderr.strip().rpartition("\n")[2]

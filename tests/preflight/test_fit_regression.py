@@ -37,7 +37,7 @@ def test_a_suitable_cluster_runs_both_phases_without_disk_load(cluster):
     assert (fitted.notes, fitted.failures, fitted.problems, get_fill(fitted).params["starts_per_s"]) == ((), (), (), 3)
 
 
-@pytest.mark.parametrize(("max_pods", "existing", "added"), [(110, 0, 88), (110, 7, 81), (58, 3, 43), (150, 20, 100)])
+@pytest.mark.parametrize(("max_pods", "existing", "added"), [(110, 0, 88), (110, 7, 81), (17, 4, 9), (150, 20, 100)])
 def test_the_fill_reaches_80_percent_of_max_pods_with_the_existing_pods(cluster, max_pods, existing, added):
     cluster.get_node("w1")["status"]["allocatable"]["pods"] = str(max_pods)
     add_pods(cluster, existing)
@@ -58,10 +58,17 @@ def test_little_memory_makes_the_fill_smaller_and_is_named(cluster):
     assert params["fill_limit"] == "the node's free memory"
 
 
-def test_a_node_that_is_already_full_is_refused(cluster):
+@pytest.mark.parametrize(("existing", "node"), [(80, "w1"), (81, "w2")])
+def test_the_first_worker_is_used_while_it_has_room(cluster, existing, node):
+    add_pods(cluster, existing)
+    fitted = cluster.fit(suite="regression")
+    assert (get_fill(fitted).nodes, fitted.problems) == ((node,), ())
+
+
+def test_a_named_node_that_is_already_full_is_refused(cluster):
     add_pods(cluster, 85)
-    (problem,) = cluster.fit(suite="regression").problems
-    assert "w1 has 3 pods to spare (minimum 10 pods)" in problem
+    (problem,) = cluster.fit("pod-fill.placement={nodes: [w1]}", suite="regression").problems
+    assert "only 3 pods more fit on w1 within `fill` (minimum 8)" in problem
 
 
 def test_the_deadline_covers_a_slow_fill_and_the_expiry_of_its_pods(cluster):
@@ -93,6 +100,13 @@ def test_i11_an_etcd_with_little_space_gets_the_slow_fill_and_no_api_load(cluste
     fitted = cluster.fit(suite="regression")
     assert (get_fill(fitted).params["starts_per_s"], len(fitted.source.plan.steps)) == (1, 1)
     assert "the etcd on cp2 has too little space" in fitted.notes[0]
+
+
+def test_i11_an_unreadable_etcd_gets_the_slow_fill_and_no_advice_to_defragment(cluster):
+    del cluster.db_mib["cp2"]
+    fitted = cluster.fit(suite="regression")
+    (api,) = fitted.source.plan.unmeasured
+    assert (get_fill(fitted).params["starts_per_s"], "defrag" in api.command) == (1, False)
 
 
 def test_an_accepted_unwatched_etcd_gets_the_fast_fill(cluster):

@@ -34,21 +34,25 @@ def observe(observer, plan, stage, at_s=0.0, **changes):
     assert wait_for_collectors(10.0)
 
 
-def build_collector():
+def build_collector(plan):
     readings = []
     answer = Completed(0, build_output(build_line("kubelet")).encode(), b"", 0.0)
 
+    is_built = False
+
     def connect(host):
+        assert not is_built, "connecting reads known_hosts, which the event loop must not do"
         return FakeRemote(FakeHost(host, {("sh",): lambda *_: answer, ("true",): lambda *_: answer}))
 
     def record_fact(_step, _topic, data):
         readings.append((data["host"], data["point"], data["counters"] is not None))
 
-    return CounterCollector(INVENTORY, connect, record_fact), readings
+    collector, is_built = CounterCollector(plan, INVENTORY, connect, record_fact), True
+    return collector, readings
 
 
 def test_a_fill_is_read_on_its_node_before_its_first_pod_and_when_it_is_full():
-    collector, readings = build_collector()
+    collector, readings = build_collector(FILL)
     observe(collector, FILL, Stage.STARTING)
     observe(collector, FILL, Stage.LOADING, 500.0)
     assert readings == [("n1", "before", True)]
@@ -58,14 +62,14 @@ def test_a_fill_is_read_on_its_node_before_its_first_pod_and_when_it_is_full():
 
 
 def test_api_load_is_read_on_the_control_plane_and_etcd_but_never_on_a_bystander():
-    collector, readings = build_collector()
+    collector, readings = build_collector(API)
     for at_s in (0.0, 20.0, 44.0):
         observe(collector, API, Stage.LOADING, at_s)
     assert sorted(readings) == [(host, point, True) for host in ("cp", "member") for point in ("after", "before")]
 
 
 def test_nothing_is_read_after_a_stop_or_for_other_load():
-    collector, readings = build_collector()
+    collector, readings = build_collector(FILL)
     observe(collector, FILL, Stage.LOADING, filled_s=0.0, stop=object())
     observe(collector, plan_paced_phase("pods_held"), Stage.STARTING)
     assert not readings
@@ -90,7 +94,8 @@ def profile_step(monkeypatch, tmp_path):
             observe(profiler, plan, Stage.LOADING)
         if plan is FILL:
             profiler.profile_second_half(plan.steps[0], first_half_s)
-        profiler.store_profiles(tmp_path / "journal.jsonl", lambda _step, _topic, data: outcomes.append(data))
+        journal = tmp_path / "journal.jsonl"
+        profiler.store_profiles(journal, lambda _step, _topic, data: outcomes.append(data), is_stopped=False)
         return requests, outcomes
 
     return run

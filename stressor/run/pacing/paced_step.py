@@ -412,7 +412,8 @@ class PacedStep:
         if not obstacles:
             return NodeOutcome(node, pods, shortfall)
         obstacle = max(obstacles, key=lambda candidate: bool(candidate.reason))
-        return NodeOutcome(node, pods, shortfall or "a pod did not start in time", obstacle.component, obstacle.reason)
+        shortfall = shortfall or "a pod did not start in time"
+        return NodeOutcome(node, pods, shortfall, obstacle.component, obstacle.reason, obstacle.is_node_full)
 
     def _build_result(self, node: str) -> LoadResult:
         ledger, fault = self.ledger, self._fault

@@ -11,7 +11,7 @@ from stressor.common.units import format_duration
 from stressor.common.verdict import merge_verdicts
 from stressor.controller.rate_limit import DEFAULT_RATE_PER_S
 from stressor.model import API_ENDPOINT_SOURCE, ApiVerb, LoadResult, Verdict
-from stressor.workloads.api import rates
+from stressor.workloads.api import rates, spec
 from stressor.workloads.api.parse import ServedRequests
 from stressor.workloads.api.step_stats import (
     API_SERVED_TOPIC,
@@ -53,11 +53,12 @@ _RATE_ADVICE = "add API servers, give etcd faster disks, or reduce the clients t
 @dataclass(frozen=True, slots=True)
 class ApiStep:
     """A step, with the statistics of each API server. `via_endpoint`: the load went to the kubeconfig's
-    endpoint, which chose the servers."""
+    endpoint, which chose the servers. `is_judged_by_objective`: the phase's objective decides about slow writes."""
 
     step: StepEvidence
     server_stats: tuple[ApiServerStats, ...]
     via_endpoint: bool = False
+    is_judged_by_objective: bool = False
 
     @property
     def client_write_p99_s(self) -> float | None:
@@ -89,7 +90,12 @@ def evaluate_api_phase(phase: PhaseEvidence) -> PhaseResult:
         phase = replace(phase, steps=tuple(map(_attribute_to_endpoint, phase.steps)))
     invalid = {step.index: find_invalid_reasons(phase, step, guard_visible=False) for step in phase.steps}
     steps = [
-        ApiStep(step, tuple(read_server_stats(step)), phase.workers_only or bool(_list_redirected_servers(step)))
+        ApiStep(
+            step,
+            tuple(read_server_stats(step)),
+            phase.workers_only or bool(_list_redirected_servers(step)),
+            phase.is_objective_written and spec.measures_cpu(step.params),
+        )
         for step in phase.steps
     ]
     valid_steps = [entry for entry in steps if not invalid[entry.step.index]]
@@ -259,6 +265,9 @@ def _summarize_best_rate(sustained: Sequence[ApiStep]) -> str:
 
 def _describe_failures(api_step: ApiStep, max_error_ratio: float = 0.0) -> Iterator[str]:
     """Yield a message for each rejection, failure or slow write."""
+    if api_step.is_judged_by_objective:
+        # A light load has so few writes that their p99 is the slowest one or two. One disturbance must not decide.
+        max_error_ratio = spec.MAX_FAILED_RATIO
     for result in api_step.step.results:
         if rates.compute_error_ratio(result) <= max_error_ratio:
             continue
@@ -268,6 +277,8 @@ def _describe_failures(api_step: ApiStep, max_error_ratio: float = 0.0) -> Itera
         if failed := result.metrics.get("requests_failed_count"):
             statuses = _format_error_statuses(api_step.server_stats, result.node)
             yield f"{failed:.0f} of {made:.0f} requests to {result.node} failed{statuses}"
+    if api_step.is_judged_by_objective:
+        return
     if api_step.via_endpoint and (p99_s := api_step.client_write_p99_s or 0.0) >= WRITE_LIMIT_S:
         yield f"writes took {format_duration(p99_s)} at the client (p99, limit {WRITE_LIMIT_S:g} s)"
     for stats in api_step.server_stats:

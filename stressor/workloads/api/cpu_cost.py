@@ -28,6 +28,7 @@ def evaluate_phase(phase: PhaseEvidence) -> PhaseResult:
     result = process_costs.add_findings(result, tuple(process_costs.report_missing_profile(step, plan.profiled)))
     if not phase.is_objective_written:
         return result
+    result = replace(result, limit="")
     return apply_objective(result, check_objective(phase, "API load"))
 
 

@@ -61,14 +61,15 @@ class PodObstacle:
 
     component: str
     reason: str = ""
+    is_node_full: bool = False
 
 
-@wire.names()
+@wire.names(optional=["is_node_full"])
 @dataclass(frozen=True, slots=True)
 class NodeOutcome:
     """One node's part of a step. `pods` count for the answer. `shortfall` says why it got fewer than planned.
 
-    `component` and `reason` are those of the `PodObstacle` of a pod that was late or never started.
+    `component`, `reason` and `is_node_full` are those of the `PodObstacle` of a pod that was late or never started.
     """
 
     node: str
@@ -76,6 +77,7 @@ class NodeOutcome:
     shortfall: str = ""
     component: str = ""
     reason: str = ""
+    is_node_full: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -141,11 +143,13 @@ def find_obstacle(ledger: PodLedger, job: PacedJob) -> PodObstacle:
         cause = pod_causes.diagnose_pod(job.node, pod)
         reason = f"{cause.reason}: {cause.message}" if cause is not None and cause.blocked else ""
         if cause is not None and cause.is_node_full:
-            return PodObstacle("node's allocatable resources", reason)
+            return PodObstacle("node's allocatable resources", reason, is_node_full=True)
         if not pod.node:
             return PodObstacle("scheduler", reason)
         if message := ledger.sandbox_errors.get(pod.name):
-            return PodObstacle(SANDBOX_COMPONENT, f"{SANDBOX_FAILURE}: {message}")
+            return PodObstacle(
+                SANDBOX_COMPONENT, f"{SANDBOX_FAILURE}: {message}", pod_causes.is_address_shortage(message)
+            )
         return PodObstacle(f"kubelet, {SANDBOX_COMPONENT}", reason)
     # A pod that started late no longer shows where it waited.
     return PodObstacle("" if job.has_started else JOB_CONTROLLER)

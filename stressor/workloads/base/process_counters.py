@@ -1,6 +1,6 @@
 """The host script that reads the CPU time and memory of Kubernetes' own processes, and its parser."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
@@ -96,19 +96,25 @@ def parse_counters(output: str) -> HostCounters | None:
         return None
     try:
         uptime_s = float(facts.get_last("uptime") or "")
-        processes = [_parse_process(line) for line in facts.get_all("process")]
+        lines = [line.split() for line in facts.get_all("process")]
+        names_by_pid = {words[2]: words[3] for words in lines}
+        processes = [_parse_process(words, names_by_pid) for words in lines]
     except (ValueError, IndexError, KeyError):
         return None
     return HostCounters(uptime_s, tuple(process for process in processes if process is not None))
 
 
-def _parse_process(line: str) -> ProcessCounters | None:
+def _parse_process(words: Sequence[str], names_by_pid: Mapping[str, str]) -> ProcessCounters | None:
     """Return None for a process that is not the host's own. Raises ValueError, IndexError or KeyError."""
-    memory, depth, pid, name, *fields = line.split()
+    memory, depth, pid, name, *fields = words
+    state, parent = fields[:2]
+    # Until a child has started its own program, it has its parent's name, and would look like a restart.
+    if names_by_pid.get(parent) == name:
+        return None
     name = name.strip("()")
     # A pod may run a runtime or a kubelet of its own, as CI runners do. The node's are in the host's PID namespace.
     is_in_pod = depth != "1" and bool(PROGRAMS_BY_PROCESS[name] & _NODE_PROGRAMS)
-    if is_in_pod or fields[0] == "Z":
+    if is_in_pod or state == "Z":
         return None
     user, system, start = (
         int(fields[number - _FIRST_FIELD_AFTER_NAME]) for number in (_USER_FIELD, _SYSTEM_FIELD, _START_FIELD)

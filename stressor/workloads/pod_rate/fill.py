@@ -26,8 +26,8 @@ from stressor.workloads.base.spec import (
 SHARE_PARAM, PODS_PARAM, RATE_PARAM = "fill", "fill_pods", "starts_per_s"
 MAX_PODS_PARAM, LIMIT_PARAM = "max_pods", "fill_limit"
 """Planning adds these: the node's maxPods, and the resource that allowed fewer pods, if any."""
-MIN_PODS, MAX_PODS = 10, 500
-"""With fewer, the pods that start together at either end would be most of the fill."""
+MIN_PODS, MAX_PODS = 2 * pod_fill.MAX_PODS_IN_PROGRESS, 500
+"""Pods that start together are late together, so their mean needs at least two such groups."""
 FREE_SHARE = 0.8
 """Of the node's free memory and addresses. The rest stays free for the cluster's own pods."""
 SLOW_RATE_PER_S = 1.0

@@ -83,8 +83,8 @@ def _report_fewer_pods(step: StepEvidence, pods: int, planned: int) -> Iterator[
     for outcome in list_outcomes(step):
         if not outcome.shortfall:
             continue
-        # Only a reason from Kubernetes shows that the node is full. Otherwise it may be very slow.
-        severity = Verdict.PASS if outcome.reason else Verdict.UNKNOWN
+        # Unless the node is known to be full, its runtime or network plug-in may be broken or very slow.
+        severity = Verdict.PASS if outcome.is_node_full else Verdict.UNKNOWN
         text = f"{node} started only {pods} of {planned} pods: {outcome.reason or outcome.shortfall}"
         yield Finding(severity, text, "check the node with `kubectl describe node`", code="fill-limited")
 

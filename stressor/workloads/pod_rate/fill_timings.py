@@ -9,6 +9,7 @@ from stressor.stats.inference import find_critical_t, split_into_batches
 from stressor.workloads.base import fill_rules
 from stressor.workloads.base.pod_fill import MAX_PODS_IN_PROGRESS
 from stressor.workloads.base.pod_ledger import PodLedger
+from stressor.workloads.pod_rate.fill import MIN_PODS
 
 RATE_METRIC, MEAN_METRIC, MEAN_ERROR_METRIC = "pod_starts_per_s", "startup_mean_s", "startup_mean_error_s"
 MEDIAN_METRIC, SLOWEST_METRIC = "startup_p50_s", "startup_max_s"
@@ -24,7 +25,7 @@ def build_metrics(ledger: PodLedger, node: str) -> Mapping[str, float]:
                 starts.append((pod.started_s, pod.started_s - pod.created_s))
     starts.sort()
     metrics = {fill_rules.READY_METRIC: float(len(starts))}
-    if len(starts) < 2 * MAX_PODS_IN_PROGRESS:
+    if len(starts) < MIN_PODS:
         return metrics
     durations_s = [duration_s for _, duration_s in starts]
     metrics |= {

@@ -125,8 +125,14 @@ def list_pairs(nights: Sequence[Attempt]) -> dict[str, list[Pair]]:
         "regressed": list(itertools.product(healthy, regressed)),
         "same": [pair for group in (healthy, regressed, fixed) for pair in itertools.permutations(group, 2)],
         "fixed": list(itertools.product(healthy, fixed)),
-        "healthy": list(itertools.permutations(by_kubelet[HEALTHY], 2)),
+        "healthy": _pair_nights(by_kubelet[HEALTHY]),
     }
+
+
+def _pair_nights(nights: Sequence[Attempt]) -> list[Pair]:
+    """Pair each night with the next one and with the one a week later, both ways. All pairs would take too long."""
+    pairs = [*itertools.pairwise(nights), *zip(nights, nights[7:], strict=False)]
+    return [*pairs, *((after, before) for before, after in pairs)]
 
 
 def compare_pairs(state: Path, pairs: dict[str, list[Pair]]) -> dict[str, list[dict[str, Any]]]:

@@ -13,7 +13,7 @@ from stressor.workloads.base.process_counters import HostCounters, ProcessCounte
 from stressor.workloads.registry import evaluate_phase
 from tests.support.phase_evidence import build_phase
 from tests.support.probe_windows import add_probe
-from tests.workloads.api.test_analysis import READY, build_api_step
+from tests.workloads.api.test_analysis import HEALTHY, READY, SLOW, build_api_step
 
 
 def build_readings(host, etcd_pid=2):
@@ -26,8 +26,8 @@ def build_readings(host, etcd_pid=2):
         )
 
 
-def evaluate(*, etcd_pid=2, measure_cpu=True, slowdown=1.0):
-    step = build_api_step()
+def evaluate(*, etcd_pid=2, measure_cpu=True, slowdown=1.0, **step_options):
+    step = build_api_step(**step_options)
     results = [replace(result, metrics={**result.metrics, "requests_offered_per_s": 10.0}) for result in step.results]
     facts = (*step.facts, *build_readings("cp1"), *build_readings("cp2", etcd_pid))
     step = replace(step, params={**step.params, "measure_cpu": measure_cpu}, results=tuple(results), facts=facts)
@@ -52,6 +52,13 @@ def test_a_missed_objective_fails_the_phase_and_is_shown():
     result, _ = evaluate(slowdown=10.0)
     assert (result.verdict, result.findings[0].code) == (Verdict.FAIL, "phase-objective-missed")
     assert describe_objectives([result]).startswith("99% of writes")
+
+
+@pytest.mark.parametrize(("failed", "verdict"), [(1.0, Verdict.PASS), (3.0, Verdict.FAIL)])
+def test_a_few_slow_or_failed_requests_of_the_load_decide_nothing(failed, verdict):
+    served = replace(HEALTHY, verbs={**HEALTHY.verbs, "delete": SLOW})
+    result, _ = evaluate(served=served, metrics={"requests_failed_count": failed})
+    assert result.verdict is verdict
 
 
 def test_i12_an_objective_that_was_not_judged_is_not_shown():

@@ -50,6 +50,11 @@ def test_a_runtime_in_a_pod_and_a_zombie_are_left_out_but_a_static_pod_counts():
     assert [process.name for process in parse_counters(build_output(*lines)).processes] == ["etcd"]
 
 
+def test_a_child_that_still_has_its_parent_s_name_is_left_out():
+    child = build_line("containerd").replace(" 42 (containerd) S 1 ", " 43 (containerd) R 42 ")
+    assert [process.pid for process in parse_counters(build_output(build_line("containerd"), child)).processes] == [42]
+
+
 def test_i4_missing_memory_is_unknown():
     (process,) = parse_counters(build_output(build_line("kubelet", memory="-"))).processes
     assert process.memory_bytes is None

@@ -153,6 +153,14 @@ def test_i11_a_pod_that_is_stuck_for_no_known_reason_does_not_pass():
     assert run.finish_with_counters().verdict is Verdict.UNKNOWN
 
 
+def test_i12_a_runtime_that_fails_to_set_pods_up_does_not_pass(monkeypatch):
+    message = "Failed to create pod sandbox: rpc error: code = DeadlineExceeded desc = context deadline exceeded"
+    monkeypatch.setattr("tests.support.paced_cluster.NO_ADDRESS_EVENT", message)
+    result = FillRun(addresses=12).finish_with_counters()
+    assert result.verdict is Verdict.UNKNOWN
+    assert "started only 12 of 40 pods: FailedCreatePodSandBox" in result.reasons[0]
+
+
 @pytest.mark.parametrize(("is_slow", "verdict"), [(True, Verdict.FAIL), (False, Verdict.PASS)])
 def test_writes_that_miss_the_objective_before_the_hold_fail_the_phase(is_slow, verdict):
     run = FillRun(setups_per_s=1.0)
@@ -203,7 +211,7 @@ def test_a_pod_that_dies_during_the_fill_fails_the_phase():
     [
         ({"fill": 80}, "`fill` is not a percentage"),
         ({"fill": "100%"}, "`fill` must be 10% to 90%"),
-        ({"fill_pods": 3}, "`fill_pods` must be 10 to 500"),
+        ({"fill_pods": 3}, "`fill_pods` must be 8 to 500"),
         ({"fill": "80%", "starts_per_s": 5}, "`starts_per_s` must be 0.25 to 3 in a fill"),
         ({"fill": "80%", "ready_within_s": 8}, "remove `ready_within_s`"),
         ({"fill": "80%", "max_pods": 110}, "unknown parameter `max_pods`"),
