@@ -70,13 +70,14 @@ class ComparedValue:
         return None if self.measurement is None else self.measurement.value
 
 
-@wire.names(renamed={"status": "change", "is_worse": "worse"}, optional=["note"])
+@wire.names(renamed={"status": "change", "is_worse": "worse"}, optional=["note", "may_be_worse"])
 @dataclass(frozen=True, slots=True)
 class MeasurementDifference:
     """One measurement in both runs. In `source`, `*` stands for any host.
 
     `note` has the two answers of a capacity search, and what their difference means. `baseline_runs` is the number
-    of runs that gave the usual variation; 0 if it was assumed.
+    of runs that gave the usual variation; 0 if it was assumed. A value `may_be_worse` if it would be worse, but
+    rests on too few samples.
     """
 
     phase: str
@@ -89,6 +90,7 @@ class MeasurementDifference:
     role: MeasurementRole = MeasurementRole.CONTEXT
     is_worse: bool = False
     baseline_runs: int = 0
+    may_be_worse: bool = False
 
     @property
     def ratio(self) -> float | None:
@@ -137,14 +139,13 @@ def compare_runs(
     }
     kinds = {phase.phase: phase.kind for phase in (*before.phases, *after.phases)}
     baselines = _collect_baselines(earlier, before, by_host)
-    measured: dict[str, set[str]] = {phase: set() for phase in kinds}
-    for (phase, name, _), pair in pairs.items():
-        if not any(side.invalid_reason for side in pair):
-            measured[phase].add(name)
+    measured = _collect_valid_names(old), _collect_valid_names(new)
     differences = []
     for key, pair in pairs.items():
         phase, name, source = key
-        role = MeasurementRole.DECIDING if is_deciding(kinds[phase], name, measured[phase]) else MeasurementRole.CONTEXT
+        # A coarse measurement decides only if one of the runs lacks the steadier one.
+        decides = any(is_deciding(kinds[phase], name, names.get(phase, ())) for names in measured)
+        role = MeasurementRole.DECIDING if decides else MeasurementRole.CONTEXT
         difference = MeasurementDifference(*key, *pair, _classify_difference(*pair), role=role)
         if is_search_answer(source):
             difference = _compare_search_answers(difference, before, after)
@@ -156,6 +157,15 @@ def compare_runs(
             difference = _apply_variation(difference, kinds[phase], baselines.get(key, ()))
         differences.append(difference)
     return tuple(differences)
+
+
+def _collect_valid_names(values: Mapping[MeasurementKey, ComparedValue]) -> dict[str, set[str]]:
+    """Return the names of each phase's valid measurements."""
+    names: dict[str, set[str]] = {}
+    for (phase, name, _), side in values.items():
+        if not side.invalid_reason:
+            names.setdefault(phase, set()).add(name)
+    return names
 
 
 def _is_lower_capacity(difference: MeasurementDifference) -> bool:
@@ -191,14 +201,14 @@ def _apply_variation(difference: MeasurementDifference, kind: str, baseline: Seq
     if not is_beyond_variation(name, kind, old, new, baseline):
         status = DifferenceStatus.NONE if has_baseline(baseline) else DifferenceStatus.UNPROVEN
         return replace(difference, status=status)
+    better = WorseDirection.LOWER if new > old else WorseDirection.HIGHER
+    is_worse = difference.role is MeasurementRole.DECIDING and infer_worse_direction(name, kind) is not better
     if has_baseline(baseline):
         # The variation between runs includes their sampling error.
-        difference = replace(difference, status=DifferenceStatus.PROVEN)
-    elif is_sparse_quantile(difference.before.measurement) or is_sparse_quantile(difference.after.measurement):
-        difference = replace(difference, status=DifferenceStatus.UNPROVEN)
-    better = WorseDirection.LOWER if new > old else WorseDirection.HIGHER
-    is_better = infer_worse_direction(name, kind) is better
-    return replace(difference, is_worse=difference.role is MeasurementRole.DECIDING and not is_better)
+        return replace(difference, status=DifferenceStatus.PROVEN, is_worse=is_worse)
+    if is_sparse_quantile(difference.before.measurement) or is_sparse_quantile(difference.after.measurement):
+        return replace(difference, status=DifferenceStatus.UNPROVEN, may_be_worse=is_worse)
+    return replace(difference, is_worse=is_worse)
 
 
 def _compare_search_answers(

@@ -209,7 +209,7 @@ def get_database_name(engine: Engine) -> str:
     """Return the file path, or the URL without its password."""
     if engine.dialect.name == "sqlite":
         return engine.url.database or ""
-    return engine.url.render_as_string(hide_password=True)
+    return engine.url.difference_update_query(("password", "sslpassword")).render_as_string(hide_password=True)
 
 
 def migrate_schema(connection: Connection) -> None:

@@ -29,7 +29,6 @@ from stressor.history.verdict import RunComparison
 from stressor.model import OperatorStop
 from stressor.profiling.pprof import shorten_function_name
 from stressor.profiling.shares import GrowthStatus, format_growth
-from stressor.stats.changepoint import MIN_DATA_POINTS
 
 SPARKLINE_LEVELS = "0123456789"
 """Digits read the same on every terminal, in logs and with a screen reader."""
@@ -260,9 +259,7 @@ def _render_verdict(comparison: RunComparison) -> list[str]:
         scope.append(f"the functions of {format_name_list(components)}")
     text = f"B is not worse than A in {' and '.join(scope)}"
     if any(not entry.baseline_runs and not entry.name.startswith(CAPACITY_PREFIX) for entry in judged):
-        text += (
-            f". A change under {ASSUMED_RATIO - 1:.0%} is seen only with {MIN_DATA_POINTS} runs like A in the history"
-        )
+        text += f". A change under {ASSUMED_RATIO - 1:.0%} may be missed"
     return format_row("VERDICT", text)
 
 

@@ -4,13 +4,22 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from stressor import wire
+from stressor.common.text import format_compact, format_name_list
 from stressor.errors import ExitCode
 from stressor.history.compare import DifferenceStatus, MeasurementDifference, MeasurementRole, compare_runs
 from stressor.history.conditions import find_fill_difference, select_like_runs
 from stressor.history.model import StoredPhase, StoredProfile, StoredRun
+from stressor.history.node_hardware import parse_hardware
 from stressor.history.search_answers import is_search_answer
 from stressor.model import Verdict
-from stressor.profiling.shares import GrownFunction, GrowthStatus, ProfileShares, find_growth
+from stressor.profiling.shares import (
+    MIN_SAMPLES,
+    GrownFunction,
+    GrowthStatus,
+    ProfileGrowth,
+    ProfileShares,
+    find_growth,
+)
 
 
 @wire.names()
@@ -69,11 +78,12 @@ def evaluate_comparison(before: StoredRun, after: StoredRun, earlier: Sequence[S
     for name in old_phases | new_phases:
         old, new = old_phases.get(name), new_phases.get(name)
         if old is None or new is None:
-            gaps.append(ComparisonGap(f"{name}: only in {'B' if old is None else 'A'}"))
+            gaps.append(ComparisonGap(f"{name}: only in {'B' if old is None else 'A'}", is_blocking=new is None))
         elif reason := _explain_incomparable(old, new, find_fill_difference(before, after, name)):
             gaps.append(ComparisonGap(f"{name}: not compared: {reason}", is_blocking=True))
         else:
             gaps += _list_phase_gaps(old, new, measurements)
+            gaps += _list_node_gaps(before, after, name)
             functions += _compare_functions(old, new, select_like_runs(earlier, before, name))
     if after.verdict is not Verdict.PASS:
         # What made B fail may be in no measurement (I12).
@@ -97,16 +107,47 @@ def _list_phase_gaps(
     old: StoredPhase, new: StoredPhase, measurements: Sequence[MeasurementDifference]
 ) -> Iterator[ComparisonGap]:
     """A run that loses evidence must not pass more easily than one that has it (I11)."""
-    if any(profile.shares for profile in old.profiles) and not any(profile.shares for profile in new.profiles):
-        yield ComparisonGap(f"{old.phase}: only A has a CPU profile", is_blocking=True)
+    for profile in old.profiles:
+        if profile.shares is None:
+            continue
+        shares = _get_profile(new, profile.component).shares
+        if shares is None or shares.samples < MIN_SAMPLES <= profile.shares.samples:
+            yield ComparisonGap(f"{old.phase}: only A has a usable profile of {profile.component}", is_blocking=True)
+    # Another host may have measured it in B.
+    names_in_b = {stored.measurement.name for stored in new.measurements}
     for entry in measurements:
         if entry.phase != old.phase or entry.role is MeasurementRole.CONTEXT:
             continue
-        if is_search_answer(entry.source):
-            if entry.status is DifferenceStatus.UNPROVEN and (entry.ratio or 0.0) < 0:
-                yield ComparisonGap(f"{old.phase}: the capacity is lower, but the searches differ", is_blocking=True)
-        elif entry.before.value is not None and entry.after.measurement is not None and entry.after.value is None:
+        is_expected = entry.after.measurement is not None or entry.name not in names_in_b
+        if entry.before.value is not None and entry.after.value is None and is_expected:
             yield ComparisonGap(f"{old.phase}/{entry.name}: B has no value", is_blocking=True)
+        elif entry.may_be_worse:
+            values = f"{format_compact(entry.before.value)} -> {format_compact(entry.after.value)}"
+            text = f"{old.phase}/{entry.name} {values} rests on too few samples: run the phase for longer"
+            yield ComparisonGap(text, is_blocking=True)
+        elif is_search_answer(entry.source) and entry.status is DifferenceStatus.UNPROVEN and (entry.ratio or 0.0) < 0:
+            yield ComparisonGap(f"{old.phase}: the capacity is lower, but the searches differ", is_blocking=True)
+
+
+def _list_node_gaps(before: StoredRun, after: StoredRun, phase: str) -> Iterator[ComparisonGap]:
+    """A larger node can hide a regression. A capacity search names its nodes with its answer."""
+    if before.conditions is None or after.conditions is None or phase in after.conditions.searches:
+        return
+    old, new = before.conditions.nodes.get(phase, ()), after.conditions.nodes.get(phase, ())
+    if not old or not new or old == new:
+        return
+    text = f"{phase}: A loaded {format_name_list(old)}, and B loaded {format_name_list(new)}"
+    unmatched = [parse_hardware(after.config_snapshot, node) for node in new if node not in old]
+    for node in old:
+        hardware = None if node in new else parse_hardware(before.config_snapshot, node)
+        # A node whose hardware is unknown is like no other (I11).
+        alike = [other for other in unmatched if hardware and other and hardware.is_like(other)]
+        if alike:
+            unmatched.remove(alike[0])
+    if unmatched or len(old) != len(new):
+        yield ComparisonGap(f"{text}, of another or unknown size: run both on the same nodes", is_blocking=True)
+    else:
+        yield ComparisonGap(f"{text}, of the same size")
 
 
 def _compare_functions(
@@ -122,11 +163,24 @@ def _compare_functions(
             reason = f"in B, {second.reason}" if second.shares is None else f"in A, {first.reason}"
             yield FunctionComparison(old.phase, component, GrowthStatus.UNKNOWN, reason=reason)
             continue
-        growth = find_growth([*_list_shares(earlier, old.phase, component), first.shares], second.shares)
+        growth = _find_growth_since(first.shares, second.shares, list(_list_shares(earlier, old.phase, component)))
         reason = ""
         if growth.status is GrowthStatus.UNKNOWN:
-            reason = f"a profile has only {growth.samples} samples (minimum {growth.min_samples})"
+            reason = f"a profile has only {growth.samples} samples (minimum {MIN_SAMPLES})"
         yield FunctionComparison(old.phase, component, growth.status, growth.functions, reason)
+
+
+def _find_growth_since(first: ProfileShares, second: ProfileShares, earlier: Sequence[ProfileShares]) -> ProfileGrowth:
+    """B must have grown against A. The `earlier` profiles can only show that this growth is usual."""
+    growth = find_growth([first], second)
+    if growth.status is not GrowthStatus.GREW:
+        return growth
+    alike = []
+    for profile in earlier:
+        # Earlier runs that had the regression would hide it.
+        if not find_growth([first], profile).functions and not find_growth([profile], first).functions:
+            alike.append(profile)
+    return find_growth([*alike, first], second)
 
 
 def _get_profile(phase: StoredPhase, component: str) -> StoredProfile:

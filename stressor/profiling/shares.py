@@ -91,7 +91,7 @@ class GrownFunction:
 
 @dataclass(frozen=True, slots=True)
 class ProfileGrowth:
-    """The result of `find_growth`. `samples` is the count of the smaller side, and `min_samples` its limit.
+    """The result of `find_growth`. `samples` is the count of the smaller side.
 
     `functions` has one function for each piece of added work, largest first. Sampling decides whether that is a
     function or its only callee, so use `grown_names`, which has all that grew, to match the results of two runs.
@@ -99,7 +99,6 @@ class ProfileGrowth:
 
     status: GrowthStatus
     samples: int
-    min_samples: int = MIN_SAMPLES
     functions: tuple[GrownFunction, ...] = ()
     grown_names: frozenset[str] = frozenset()
 
@@ -218,16 +217,22 @@ class AddedWork:
         return 1.0
 
 
+def compute_min_samples(profiles: Sequence[ProfileShares]) -> float:
+    """Return the samples that a profile needs to count beside these. A fast node's never reach MIN_SAMPLES."""
+    return min(MIN_SAMPLES, statistics.median(profile.samples for profile in profiles) / 2)
+
+
 def find_growth(earlier: Sequence[ProfileShares], latest: ProfileShares) -> ProfileGrowth:
     """Find the functions under which `latest` does far more work than the `earlier` profiles of its component.
 
     Up to a quarter of `earlier` may have the regression themselves. Growth is reported even from too few samples.
     """
     usable = [profile for profile in earlier if profile.work_samples]
-    # A short profile would add its sampling error to the variation, so it counts only if there is no other.
-    usable = [profile for profile in usable if profile.samples >= MIN_SAMPLES] or usable
     if not usable or not latest.work_samples:
         return ProfileGrowth(GrowthStatus.UNKNOWN, 0)
+    # An unusually short profile would add its sampling error to the variation.
+    min_samples = compute_min_samples(usable)
+    usable = [profile for profile in usable if profile.samples >= min_samples]
     samples = min(latest.samples, sum(profile.samples for profile in usable))
     before = {name: statistics.median(item.shares.get(name, 0.0) for item in usable) for name in latest.shares}
     added = _measure_significant_growth(usable, latest, before)

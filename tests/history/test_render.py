@@ -84,7 +84,7 @@ def test_comparison_matches_snapshot(snapshot: SnapshotAssertion) -> None:
     before = build_run(
         1,
         build_phase(
-            build_measurement("fsync_p99_s", 0.012, low=0.011, high=0.013),
+            build_measurement("fsync_p99_s", 0.012, low=0.011, high=0.013, n=9000),
             build_measurement("fsync_p50_s", 0.001, low=0.0009, high=0.0011),
             build_measurement("fsyncs_per_s", 800.0),
             build_measurement("slow_count", 0.0, low=0.0, high=0.0),
@@ -94,7 +94,7 @@ def test_comparison_matches_snapshot(snapshot: SnapshotAssertion) -> None:
     after = build_run(
         2,
         build_phase(
-            build_measurement("fsync_p99_s", 0.03, low=0.02, high=0.04),
+            build_measurement("fsync_p99_s", 0.03, low=0.02, high=0.04, n=9000),
             build_measurement("fsync_p50_s", 0.00105, low=0.0009, high=0.0012),
             build_measurement("fsyncs_per_s", 700.0),
             build_measurement("slow_count", 7.0, low=7.0, high=7.0),

@@ -5,6 +5,7 @@ from random import Random
 
 import pytest
 
+from stressor.cluster.config_snapshot import ConfigTopic, SettingsGroup
 from stressor.common.results import Measurement
 from stressor.history.compare import DifferenceStatus
 from stressor.history.conditions import select_comparable_runs
@@ -19,7 +20,7 @@ from stressor.model import Verdict
 from tests.support.journals import PLAN, STEP, build_journal, build_passed_run
 from tests.support.pprof_fixtures import draw_kubelet_shares, load_kubelet_shares
 from tests.support.simulated_nights import KINDS, VARIATIONS, simulate_values
-from tests.support.stored_runs import build_run
+from tests.support.stored_runs import build_measurement, build_phase, build_run
 
 API_MEDIAN = next(metric for metric in VARIATIONS if "probe" in metric).partition("/")[2]
 LEVELS = {"pod-fill/startup_max_s": 3.5} | {metric: entry.level for metric, entry in VARIATIONS.items()}
@@ -162,6 +163,9 @@ def test_i11_run_that_lost_evidence_does_not_pass():
         change_fill(before, profiles=(StoredProfile("", reason="no such directory"),)),
         replace(before, verdict=Verdict.FAIL),
         replace(before, phases=()),
+        replace(before, phases=before.phases[:1]),
+        change_fill(before, measurements=(slowest, *others)),
+        build_night(0, shares=draw_kubelet_shares("1.32.3", 100, Random(0))),
     ):
         assert get_exit_code(before, after) == 6
         assert render(before, after).startswith("VERDICT cannot tell")
@@ -199,3 +203,51 @@ def test_fewer_pods_on_another_node_stay_in_the_series_across_an_upgrade_of_stre
     runs = store_fill(0, "0.4"), store_fill(1, "0.5", "node2", 98.0, fill_pods=86, fill_limit="memory")
     assert select_comparable_runs(runs, "pod-fill", ()).positions == {0, 1}
     assert list_worse(*runs) == ["startup_mean_s"]
+
+
+def test_what_both_runs_or_only_a_lack_does_not_block():
+    short = build_night(0, shares=draw_kubelet_shares("1.32.3", 100, Random(0)))
+    assert get_exit_code(short, short) == 0
+    assert "a profile has only 100 samples (minimum 250)" in render(short, short)
+    assert get_exit_code(replace(short, phases=short.phases[:1]), short) == 0
+
+
+@pytest.mark.parametrize(
+    ("history", "first", "second", "exit_code"),
+    [
+        (["1.32.3"] * 10, "1.33.4", "1.33.4", 0),
+        (["1.32.3"] * 10, "1.32.3", "1.33.4", 8),
+        (["1.33.4"] * 10, "1.32.3", "1.33.4", 8),
+        (["1.32.3", "1.33.4"] * 5, "1.32.3", "1.33.4", 8),
+    ],
+)
+def test_functions_are_compared_with_a_whatever_the_history(history, first, second, exit_code):
+    runs = []
+    for day, release in enumerate((*history, first, second)):
+        runs.append(build_night(day, shares=draw_kubelet_shares(release, 500, Random(day))))
+    *earlier, before, after = runs
+    assert evaluate_comparison(before, after, earlier).get_exit_code(fail_if_worse=True) == exit_code
+
+
+def test_client_medians_do_not_decide_if_both_runs_have_a_probe_median():
+    before = build_night(0, values={"api/at 15 requests/s: probe_write_p50_s": 0.01, "api/client_list_p50_s": 0.01})
+    after = build_night(1, values={"api/at 30 requests/s: probe_write_p50_s": 0.01, "api/client_list_p50_s": 0.03})
+    assert list_worse(before, after) == []
+    assert list_worse(before, build_night(1, values={"api/client_list_p50_s": 0.03})) == ["client_list_p50_s"]
+
+
+def test_i12_higher_quantile_of_few_samples_is_neither_worse_nor_a_pass():
+    before, after = (build_run(0, build_phase(build_measurement("fsync_p99_s", value))) for value in (1.0, 2.0))
+    assert (get_exit_code(before, after), get_exit_code(after, before)) == (6, 0)
+    assert "disk/fsync_p99_s 1 -> 2 rests on too few samples" in render(before, after)
+
+
+@pytest.mark.parametrize(("cores", "exit_code"), [("3.92", 0), ("8", 6), ("", 6)])
+def test_fills_of_two_workers_name_both_and_pass_only_at_one_size(cores, exit_code):
+    runs = []
+    for node, count in (("node1", "4"), ("node2", cores)):
+        settings = (("allocatable cpu", count), ("allocatable memory", "8GiB"))
+        snapshot = (SettingsGroup(ConfigTopic.NODE, (node,), settings),)
+        runs.append(replace(store_fill(0, "0.4", node), config_snapshot=snapshot))
+    assert get_exit_code(*runs) == exit_code
+    assert "pod-fill: A loaded node1, and B loaded node2" in render(*runs)

@@ -10,7 +10,7 @@ from stressor.profiling.diff import build_scale
 from stressor.profiling.model import KubeComponent
 from stressor.profiling.pprof import CpuProfile
 from stressor.profiling.render import NamedProfile, diff_profiles
-from stressor.profiling.shares import MIN_SAMPLES, GrowthStatus, find_growth, summarize_profile
+from stressor.profiling.shares import GrowthStatus, find_growth, summarize_profile
 from tests.support.pprof_fixtures import draw_kubelet_shares, load_kubelet_shares, load_recorded_profile
 
 GET_ALLOCATED_PODS = "k8s.io/kubernetes/pkg/kubelet.(*Kubelet).getAllocatedPods"
@@ -129,7 +129,7 @@ def test_i4_too_few_samples_are_unknown_with_their_count():
     few = summarize({stack: count // 10 for stack, count in BASE.items()})
     for earlier, latest in (([summarize(BASE)], few), ([few], summarize(BASE))):
         growth = find_growth(earlier, latest)
-        assert (growth.status, growth.samples, growth.min_samples) == (GrowthStatus.UNKNOWN, 100, MIN_SAMPLES)
+        assert (growth.status, growth.samples) == (GrowthStatus.UNKNOWN, 100)
     assert find_growth([], summarize(BASE)).status is GrowthStatus.UNKNOWN
     assert find_growth([summarize(BASE)], summarize({"runtime.mcall": 900})).status is GrowthStatus.UNKNOWN
 

@@ -8,10 +8,16 @@ DAY_S = 86_400.0
 
 
 def build_measurement(
-    name: str, value: float | None, host: str = "node1", *, low: float | None = None, high: float | None = None
+    name: str,
+    value: float | None,
+    host: str = "node1",
+    *,
+    low: float | None = None,
+    high: float | None = None,
+    n: int = 90,
 ) -> StoredMeasurement:
     """Build an fio measurement from one host."""
-    return StoredMeasurement(Measurement(name, value, f"fio on {host}", 90, 100, low, high), "fio on *")
+    return StoredMeasurement(Measurement(name, value, f"fio on {host}", n, max(n, 100), low, high), "fio on *")
 
 
 def build_phase(*measurements: StoredMeasurement, name: str = "disk", invalid_reason: str = "") -> StoredPhase:

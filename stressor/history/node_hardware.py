@@ -1,0 +1,39 @@
+"""Read a node's hardware from a run's configuration snapshot, so that it can be compared with another node."""
+
+import math
+from dataclasses import dataclass
+
+from stressor.cluster.config_snapshot import ConfigSnapshot, ConfigTopic
+from stressor.common.units import parse_quantity, try_parse_size
+
+SIZE_TOLERANCE = 0.1
+"""What the kernel and the kubelet reserve changes with their versions, so equal machines differ a little."""
+
+
+@dataclass(frozen=True, slots=True)
+class NodeHardware:
+    """A node's allocatable resources. `model` is its architecture, instance type and CPU model."""
+
+    cpu_cores: float
+    memory_bytes: float
+    model: tuple[str | None, ...]
+
+    def is_like(self, other: "NodeHardware") -> bool:
+        return (
+            self.model == other.model
+            and math.isclose(self.cpu_cores, other.cpu_cores, rel_tol=SIZE_TOLERANCE)
+            and math.isclose(self.memory_bytes, other.memory_bytes, rel_tol=SIZE_TOLERANCE)
+        )
+
+
+def parse_hardware(snapshot: ConfigSnapshot, node: str) -> NodeHardware | None:
+    """Return None if the snapshot lacks the node's size."""
+    settings: dict[str, str] = {}
+    for group in snapshot:
+        if group.topic in (ConfigTopic.NODE, ConfigTopic.MACHINE) and node in group.nodes:
+            settings.update(group.settings)
+    cpu_cores = parse_quantity(settings.get("allocatable cpu"))
+    memory_bytes = try_parse_size(settings.get("allocatable memory"))
+    if cpu_cores is None or memory_bytes is None:
+        return None
+    return NodeHardware(cpu_cores, memory_bytes, tuple(map(settings.get, ("architecture", "instance type", "cpu"))))
