@@ -123,5 +123,6 @@ def nightly_command(
             markdown=markdown,
             as_json=output == "json",
             pass_while_learning=pass_while_learning,
+            has_store_option=store is not None,
         )
         run_nightly(request)

@@ -22,10 +22,12 @@ from stressor.common.fs import create_memory_file, open_private
 from stressor.common.process import print_stderr
 from stressor.common.supervisor import build_supervised_argv
 from stressor.common.text import escape_to_ascii
-from stressor.errors import COMPLETED_CODES, ExitCode, ProfileError, StressorError
+from stressor.errors import COMPLETED_CODES, ConfigError, ExitCode, ProfileError, StressorError
 from stressor.nightly.options import DEFAULT_PROFILE_S
 from stressor.nightly.rerun import parse_run_args
 from stressor.nightly.result import NightlyResult
+from stressor.plan.overrides import parse_overrides
+from stressor.plan.phase_file import load_suite
 from stressor.plan.plan_file import is_plan_file, read_plan
 from stressor.profiling import service as profiling_service
 from stressor.profiling.flamegraph import render_differential_graph
@@ -34,6 +36,7 @@ from stressor.profiling.store import find_run_collection, get_profiles_root, get
 from stressor.report import records
 from stressor.run.child_process import ChildRunResult
 from stressor.state.lifeline import get_journal_path, get_state_dir
+from stressor.workloads.base.process_costs import PROFILE_PARAM
 
 COLLECTOR_WAIT_S = 15.0
 """Time for fetching and writing profiles after the run ends."""
@@ -56,6 +59,11 @@ def parse_profile_options(params: Mapping[str, Any], run_args: Sequence[str]) ->
             if params[f"profile_{name}"]:
                 raise click.UsageError(f"--profile-{name} needs --profile-phase")
         return None
+    if _is_profiled_by_run(phase, run_args):
+        # A Go process records one CPU profile at a time, so one of the two would fail.
+        raise click.UsageError(
+            f"--profile-phase {phase}: the run profiles this phase by itself ({PROFILE_PARAM}: true). Remove the option"
+        )
     options = (
         f"--phase={phase}",
         f"--seconds={params['profile_seconds'] or DEFAULT_PROFILE_S}",
@@ -65,6 +73,26 @@ def parse_profile_options(params: Mapping[str, Any], run_args: Sequence[str]) ->
     )
     command = (sys.executable, "-m", "stressor", "profile", "collect", "--output=json")
     return NightlyProfileOptions(phase, (*command, *options))
+
+
+def _is_profiled_by_run(phase_name: str, run_args: Sequence[str]) -> bool:
+    params = parse_run_args(run_args).params
+    path = params.get("phasefile")
+    if not isinstance(path, Path):
+        return False
+    try:
+        if is_plan_file(path):
+            suite = read_plan(path).inputs.suite
+        else:
+            overrides = parse_overrides(params.get("soak_for"), params.get("overrides") or ())
+            suite = load_suite(path, inventory=None, overrides=overrides)
+    except ConfigError:
+        # The run reports the error, and starts nothing.
+        return False
+    for phase in suite.phases:
+        if phase.name == phase_name:
+            return any(values.get(PROFILE_PARAM) is True for values in (phase.params, *phase.steps))
+    return False
 
 
 def _get_inventory_option(run_args: Sequence[str]) -> tuple[str, ...]:

@@ -67,6 +67,10 @@ def _has_status_changed(nightly: NightlyResult, group: Sequence[RegressionUpdate
     if event in (NotificationEvent.EXPIRED, NotificationEvent.UNDECIDED):
         return True
     updated = {(update.metric, update.change) for update in group}
+    for entry in nightly.context.acknowledged:
+        # An acknowledged part is not fixed, although it is not among the evaluations.
+        if event is NotificationEvent.RESOLVED and has_same_start(entry.change, group[0].change):
+            return False
     for name, evaluation in nightly.evaluations.items():
         others = [change for change in evaluation.changes if is_open_regression(change)]
         if event is NotificationEvent.RESOLVED:
@@ -94,7 +98,7 @@ def _build_notification(
             *_describe_metrics(nightly, updates),
             since,
             *_describe_status(nightly, updates, event),
-            f"next: {format_compare_command(nightly.history, change)}",
+            f"next: {format_compare_command(nightly, change)}",
         ]
         for update in updates:
             lines += render.describe_causes(nightly.context, update.metric, update.change)

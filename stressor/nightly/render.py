@@ -29,6 +29,7 @@ from stressor.regression.render import (
     format_change_since,
     format_change_status,
     format_p_value,
+    format_run_count,
     mark_change_runs,
     render_verdict_reasons,
 )
@@ -107,7 +108,7 @@ def _build_unevaluated_cases(nightly: NightlyResult) -> Iterator[ElementTree.Ele
     too_new = {name: n for name, n in nightly.context.too_new.items() if name not in nightly.unmeasured}
     for name, runs in too_new.items():
         case = ElementTree.Element("testcase", name=escape_to_ascii(name))
-        _add_outcome(case, "skipped", f"too new to evaluate: measured by {runs} runs")
+        _add_outcome(case, "skipped", f"too new to evaluate: measured by {format_run_count(runs)}")
         yield case
 
 
@@ -227,9 +228,8 @@ def _render_unevaluated(nightly: NightlyResult) -> Iterator[str]:
         if evaluation.unknown
     ]
     lines += [f"- {escape_markdown(description)}" for description in describe_missing_values(nightly)]
-    lines += [
-        f"- {escape_markdown(name)}: too new, measured by {runs} runs" for name, runs in nightly.context.too_new.items()
-    ]
+    for name, runs in nightly.context.too_new.items():
+        lines.append(f"- {escape_markdown(name)}: too new, measured by {format_run_count(runs)}")
     lines += [f"- {escape_markdown(description)}" for description in describe_unchecked_functions(nightly.context)]
     for name, evaluation in nightly.evaluations.items():
         if outliers := describe_worse_outliers(nightly.history, name, evaluation):

@@ -25,7 +25,7 @@ from stressor.plan.includes import expand_includes
 from stressor.plan.overrides import NO_OVERRIDES, SuiteOverrides, apply_overrides, parse_overrides
 from stressor.plan.plan_file import is_plan_file
 from stressor.plan.suites import format_phase_file_argument
-from stressor.profiling.shares import find_growth
+from stressor.profiling.shares import GrowthStatus, find_growth
 from stressor.regression import functions
 from stressor.regression.detect import (
     RerunOutcome,
@@ -246,7 +246,10 @@ def _check_function(
     if usable is None:
         return RerunCheck(None, RerunOutcome.UNKNOWN)
     share = functions.measure_share(usable[0], findings.name)
-    if findings.name in find_growth(findings.baseline, usable[0]).grown_names:
+    growth = find_growth(findings.baseline, usable[0])
+    if growth.status is GrowthStatus.UNKNOWN:
+        return RerunCheck(None, RerunOutcome.UNKNOWN)
+    if findings.name in growth.grown_names:
         return RerunCheck(share, RerunOutcome.REPRODUCED)
     return RerunCheck(share, classify_weaker_rerun(suspect, suspect.after, share))
 

@@ -68,7 +68,7 @@ class NightlyResult:
     value to the reason. `report` is the JSON document of the run, and `plan_args` select its phases and inventory.
     With `pass_while_learning`, a history that is too short to evaluate is not inconclusive.
     `other_phases_command` runs the phases that a refusal does not concern, and `advised_command` has the settings that
-    an inconclusive run advises.
+    an inconclusive run advises. `store_name` is the database of --store, if given, without its password.
     """
 
     run_exit_code: int
@@ -89,6 +89,7 @@ class NightlyResult:
     pass_while_learning: bool = False
     other_phases_command: str = ""
     advised_command: str = ""
+    store_name: str = ""
 
     @property
     def is_learning(self) -> bool:
@@ -277,7 +278,7 @@ def suggest_next_command(nightly: NightlyResult) -> str:
     regression = _find_main_regression(nightly)
     if regression is not None and nightly.combined_run_code == ExitCode.PASS:
         # The run's own report says PASS, because it knows nothing of the history.
-        return format_compare_command(nightly.history, regression)
+        return format_compare_command(nightly, regression)
     if nightly.run_id:
         return f"stressor report {nightly.run_id}"
     if nightly.run_exit_code in (ExitCode.REFUSED, ExitCode.LOCK_HELD):
@@ -294,10 +295,11 @@ def _find_main_regression(nightly: NightlyResult) -> ChangePoint | None:
     return max(regressions, key=lambda change: (is_open_regression(change), change.first_after), default=None)
 
 
-def format_compare_command(history: RunHistory, change: ChangePoint) -> str:
+def format_compare_command(nightly: NightlyResult, change: ChangePoint) -> str:
     """Return the command that compares the last good run with the first bad one."""
-    good, bad = history.runs[change.last_before], history.runs[change.first_after]
-    return shlex.join(("stressor", "compare", good.name, bad.name))
+    good, bad = nightly.history.runs[change.last_before], nightly.history.runs[change.first_after]
+    store_option = ("--store", nightly.store_name) if nightly.store_name else ()
+    return shlex.join(("stressor", "compare", good.name, bad.name, *store_option))
 
 
 def render_nightly_json(nightly: NightlyResult) -> str:

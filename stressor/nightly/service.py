@@ -64,14 +64,15 @@ class NightlyRequest:
     markdown: str | None
     as_json: bool
     pass_while_learning: bool = False
+    has_store_option: bool = False
 
 
 def run_nightly(request: NightlyRequest) -> NoReturn:
     """Raise SystemExit with the nightly exit code, while the run's own code is still protected from interrupts."""
     location, notifier = request.location, request.notifier
     # Fail on an unusable database now, not hours later.
-    with open_store(location):
-        pass
+    with open_store(location) as store:
+        store_name = store.name if request.has_store_option else ""
     silence = ExitStack()
     silence.enter_context(notifier.silence_alerts())
     env = {**os.environ, **_build_logging_env(), NIGHTLY_VARIABLE: "1"}
@@ -90,6 +91,7 @@ def run_nightly(request: NightlyRequest) -> NoReturn:
         unmeasured = query_metrics(outcome)
         first = evaluate_nightly_run(outcome, location, request.overrides, request.acks, os.environ)
         first = replace(first, unmeasured=unmeasured, pass_while_learning=request.pass_while_learning)
+        first = replace(first, store_name=store_name)
         if outcome.exit_code in NOT_STARTED_CODES:
             command = run_details.build_other_phases_command(outcome.report, sys.argv, request.run_args)
             first = replace(first, plan_args=list_plan_args(request.run_args), other_phases_command=command)
@@ -155,6 +157,7 @@ def _load_chain(outcome: ChildRunResult, state_dir: Path) -> StoredRun:
             loads={**earlier.conditions.loads, **conditions.loads},
             searches={**earlier.conditions.searches, **conditions.searches},
             nodes={**earlier.conditions.nodes, **conditions.nodes},
+            fills={**earlier.conditions.fills, **conditions.fills},
         )
     return replace(run, phases=phases, conditions=conditions)
 
@@ -174,7 +177,10 @@ def evaluate_nightly_run(
         with open_store(location) as store:
             store.save_run(run, detect_ci_job(env))
             cache = sources.load_nightly_cache(store, run)
-            suite_history = sources.read_suite_history(store, run, overrides.defaults, cache.column_cache)
+            requested = (*overrides.worse, *overrides.precision)
+            suite_history = sources.read_suite_history(
+                store, run, overrides.defaults, cache.column_cache, requested=requested
+            )
             history = overrides.apply_to(suite_history.history)
             status = evaluate_regressions(history, acks, cache.evaluations)
             sources.save_nightly_cache(store, run, sources.NightlyCache(suite_history.column_cache, status.cache))

@@ -10,6 +10,7 @@ from types import MappingProxyType
 
 from stressor import wire
 from stressor.regression.ack_matching import Ack, UnmatchedAck, is_resolved, match_acks
+from stressor.regression.attachment import attach_to_open_regressions
 from stressor.regression.model import (
     MetricSeries,
     RunHistory,
@@ -126,12 +127,15 @@ def evaluate_regressions(
     new_cache: dict[str, CachedEvaluation] = {}
     new_regressions: list[RegressionUpdate] = []
     has_current_series = any(metric.ended_at is None for metric in history.metrics.values())
-    previous_changes: dict[str, Sequence[ChangePoint]] = {}
+    previous_evaluations: dict[str, MetricEvaluation] = {}
     all_evaluations: dict[str, MetricEvaluation] = {}
     for name, metric in history.metrics.items():
         previous, new_cache[name] = _evaluate_last_two_runs(history, metric, cache.get(name))
-        previous_changes[name] = drop_overlapping_changes(previous, metric.ranges[:-1]).changes
+        previous_evaluations[name] = drop_overlapping_changes(previous, metric.ranges[:-1])
         all_evaluations[name] = drop_overlapping_changes(new_cache[name].evaluation, metric.ranges)
+    previous_evaluations = attach_to_open_regressions(history, previous_evaluations)
+    all_evaluations = attach_to_open_regressions(history, all_evaluations)
+    previous_changes = {name: evaluation.changes for name, evaluation in previous_evaluations.items()}
     all_changes = {name: evaluation.changes for name, evaluation in all_evaluations.items()}
     matched_acks, unmatched = match_acks(history, all_changes, acks)
     for name, current in all_evaluations.items():

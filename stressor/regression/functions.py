@@ -5,7 +5,7 @@ from dataclasses import dataclass, field, replace
 
 from stressor.history.model import StoredProfile
 from stressor.profiling.pprof import shorten_function_name
-from stressor.profiling.shares import MIN_SAMPLES, ProfileGrowth, ProfileShares, find_growth
+from stressor.profiling.shares import MIN_SAMPLES, ProfileGrowth, ProfileShares, compute_min_samples, find_growth
 from stressor.regression.model import FunctionFindings, MetricSeries
 from stressor.stats.changepoint import (
     MIN_DATA_POINTS,
@@ -19,6 +19,8 @@ from stressor.stats.changepoint import (
 from stressor.stats.levels import RECENT_RUNS, Step, sample_level, track_levels
 
 MAX_BASELINE_PROFILES = 20
+MIN_USABLE_SAMPLES = 50
+"""With fewer, two profiles could miss a slow function by chance, and so resolve its regression."""
 MAX_REMAINING_RATIO = 0.25
 """A function is back at its earlier share if less than this part of its growth remains."""
 _NO_CHANGES = MetricEvaluation((), (), "", DetectionCheckpoint())
@@ -37,7 +39,17 @@ class _GrowthTest:
     def get_baseline(self, level: Sequence[int]) -> list[ProfileShares]:
         return [self.profiles[run] for run in sample_level(level, MAX_BASELINE_PROFILES)]
 
+    def select_baseline(self, level: Sequence[int], run: int) -> Sequence[int]:
+        """Return the level, or its last runs if only they show growth: to lose an improvement is a regression."""
+        recent = level[-RECENT_RUNS:]
+        if not self._compare(level, run).functions and self._compare(recent, run).functions:
+            return recent
+        return level
+
     def find_growth(self, level: Sequence[int], run: int) -> ProfileGrowth:
+        return self._compare(self.select_baseline(level, run), run)
+
+    def _compare(self, level: Sequence[int], run: int) -> ProfileGrowth:
         key = (run, *sample_level(level, MAX_BASELINE_PROFILES))
         if key not in self._results:
             self._results[key] = find_growth(self.get_baseline(level), self.profiles[run])
@@ -74,8 +86,8 @@ def measure_share(profile: ProfileShares, function: str) -> float:
     return profile.shares.get(function, 0.0) * profile.work_samples / profile.samples
 
 
-def _describe_unusable_profile(profile: StoredProfile) -> str:
-    """Return why a profile can neither confirm nor resolve anything, or ""."""
+def _describe_weak_profile(profile: StoredProfile) -> str:
+    """Return why a profile cannot show that nothing grew, or ""."""
     if profile.shares is None:
         return profile.reason or "no profile was recorded"
     if profile.shares.samples < MIN_SAMPLES:
@@ -84,23 +96,32 @@ def _describe_unusable_profile(profile: StoredProfile) -> str:
 
 
 def collect_usable_profiles(profiles: PhaseProfiles) -> dict[str, dict[int, ProfileShares]]:
-    """Return each component's usable profiles, in the order of their runs."""
+    """Return each component's profiles, in the order of their runs. One far shorter than those before is left out."""
     usable: dict[str, dict[int, ProfileShares]] = {}
+    recorded: dict[str, list[ProfileShares]] = {}
     for position in sorted(profiles):
         for profile in profiles[position]:
-            if profile.shares is not None and not _describe_unusable_profile(profile):
+            if profile.shares is None or not profile.shares.work_samples:
+                continue
+            recorded.setdefault(profile.component, []).append(profile.shares)
+            min_samples = compute_min_samples(recorded[profile.component][-RECENT_RUNS:])
+            if profile.shares.samples >= max(min_samples, MIN_USABLE_SAMPLES):
                 usable.setdefault(profile.component, {})[position] = profile.shares
     return usable
 
 
-def describe_unchecked_profiles(latest: Sequence[StoredProfile], profiles: PhaseProfiles) -> str:
-    """Return why the functions of a phase's `latest` profiles were not compared with earlier ones, or "" (I12)."""
+def describe_unchecked_profiles(latest: Sequence[StoredProfile], profiles: PhaseProfiles, *, is_learning: bool) -> str:
+    """Return why the functions of a phase's `latest` profiles were not compared with earlier ones, or "" (I12).
+
+    While the whole suite `is_learning`, the output already says that it has too few runs.
+    """
     usable = collect_usable_profiles(profiles)
     for profile in latest:
-        if reason := _describe_unusable_profile(profile):
+        if reason := _describe_weak_profile(profile):
             return reason
-        if (count := len(usable.get(profile.component, ()))) < MIN_DATA_POINTS:
-            return f"{count} runs have a usable profile, and {MIN_DATA_POINTS} are needed"
+        count = len(usable.get(profile.component, ()))
+        if count < MIN_DATA_POINTS and not is_learning:
+            return f"the baseline has {count} of {MIN_DATA_POINTS} usable profiles"
     return ""
 
 
@@ -133,14 +154,15 @@ def _evaluate_functions(test: _GrowthTest, positions: Sequence[int]) -> dict[str
         function = grown[0].function
         findings = by_function.get(function, FunctionFindings(function, _NO_CHANGES, _NO_CHANGES))
         if step in tracked.steps:
-            shares = {run: measure_share(test.profiles[run], function) for run in (*step.baseline, *step.runs)}
+            baseline = test.select_baseline(step.baseline, step.runs[0])
+            shares = {run: measure_share(test.profiles[run], function) for run in (*baseline, *step.runs)}
             # A percentage of a share near zero says nothing.
-            change = replace(build_step_change(step, shares), ratio=None)
+            change = replace(build_step_change(replace(step, baseline=baseline), shares), ratio=None)
             findings = replace(
                 findings,
                 evaluation=replace(findings.evaluation, changes=(*findings.evaluation.changes, change)),
                 grown={**findings.grown, change.first_after: grown},
-                baseline=test.get_baseline(step.baseline),
+                baseline=test.get_baseline(baseline),
             )
         by_function[function] = findings
     if by_function:

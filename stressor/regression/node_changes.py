@@ -1,7 +1,7 @@
 """Tell a regression, or a recovery, from a change of the loaded nodes.
 
 A series continues when nodes come and go, because an autoscaled cluster would otherwise never have a baseline. A worse
-value that only another number or size of nodes shows may be a regression or may be those nodes. A better one may only
+value that neither the earlier nodes nor their replacements show may be due to the other nodes. A better one may only
 mean that the slow node was left out. Such a regression is undecided: it is neither a failure nor a pass. So is a
 regression whose series has ended.
 """
@@ -60,9 +60,17 @@ def _is_worse_only_on_other_nodes(metric: MetricSeries, change: ChangePoint, run
     if not baseline_nodes:
         return False
     bad_runs = _list_nodes_by_run(metric, change, range(change.first_after, run_count), is_bad=True)
-    baseline_sizes = set(map(metric.node_records.list_sizes, baseline_nodes))
-    alike_runs = [nodes for nodes in bad_runs if not nodes or metric.node_records.list_sizes(nodes) in baseline_sizes]
-    return len(alike_runs) < min(RUNS_TO_CONFIRM, len(bad_runs))
+    records = metric.node_records
+    if change.resolved_by is not None:
+        # A node that took load again had not been replaced, even if it has left the cluster since.
+        records = replace(records, removed=records.removed.difference(*metric.nodes[change.resolved_by :]))
+    alike_count = 0
+    for nodes in bad_runs:
+        # A node that only stands in confirms nothing: once its load ends, no run could show a recovery on it.
+        same_count = [baseline for baseline in baseline_nodes if len(baseline) == len(nodes)]
+        if not nodes or any(_has_nodes_or_replacements(records, nodes, baseline) for baseline in same_count):
+            alike_count += 1
+    return alike_count < min(RUNS_TO_CONFIRM, len(bad_runs))
 
 
 def _is_resolved_only_on_other_nodes(
@@ -141,7 +149,9 @@ def describe_undecided_change(history: RunHistory, metric: MetricSeries, change:
         )
     if change.resolved_by is None and metric.ended_at is None:
         node_change = describe_node_change(metric.nodes[change.last_before :]) or "the loaded nodes changed"
-        return f"{subject}, but {node_change}: run on as many nodes of the earlier size, or acknowledge the change"
+        return (
+            f"{subject}, but {node_change}: run on the earlier nodes or their replacements, or acknowledge the change"
+        )
     end = len(history.runs) if change.resolved_by is None else change.resolved_by
     bad_runs = _list_nodes_by_run(metric, change, range(change.first_after, end), is_bad=True)
     bad_nodes = next((nodes for nodes in reversed(bad_runs) if nodes), ())

@@ -133,7 +133,7 @@ def render_changepoints_body(
 ) -> Iterator[str]:
     """Render everything above the verdict."""
     if context.suite:
-        scope = f"suite {context.suite} on {context.cluster}, {len(history.runs)} runs"
+        scope = f"suite {context.suite} on {context.cluster}, {format_run_count(len(history.runs))}"
         yield from format_row("HISTORY", f"{scope} up to {format_timestamp(history.runs[-1].at_s)}")
         yield ""
     if context.input:
@@ -163,10 +163,21 @@ def render_changepoints_body(
     for entry in context.unmatched_acks:
         yield from format_row("UNMATCHED", _describe_unmatched_ack(history, entry))
     yield from _list_skipped_values(history, evaluations, since)
+    yield from _render_unchanged(evaluations, changed, context)
+
+
+def _render_unchanged(
+    evaluations: Evaluations, changed: Mapping[str, Sequence[ChangePoint]], context: RegressionContext
+) -> Iterator[str]:
     not_unchanged = {entry.metric for entry in context.acknowledged}
     not_unchanged |= {name for name, changes in changed.items() if changes or evaluations[name].unknown}
     not_unchanged |= {name for name, evaluation in evaluations.items() if evaluation.worse_outliers}
-    yield from format_row("UNCHANGED", f"{len(evaluations.keys() - not_unchanged)} of {len(evaluations)} metrics")
+    if evaluations:
+        yield from format_row("UNCHANGED", f"{len(evaluations.keys() - not_unchanged)} of {len(evaluations)} metrics")
+
+
+def format_run_count(count: int) -> str:
+    return "1 run" if count == 1 else f"{count} runs"
 
 
 def _render_too_new(context: RegressionContext) -> Iterator[str]:
@@ -217,9 +228,17 @@ def describe_unchecked_functions(context: RegressionContext) -> list[str]:
 
 def describe_grown_functions(metric: MetricSeries, change: ChangePoint) -> Iterator[str]:
     """Yield a line for each function that grew in a change of a function's series."""
-    for grown in metric.function.grown[change.first_after] if metric.function else ():
-        caller = f", called by {shorten_function_name(grown.caller)}" if grown.caller else ""
-        yield f"function: {format_growth(grown)} of the CPU time in {metric.phase}{caller}"
+    if metric.function is None:
+        return
+    component = metric.function.baseline[0].component
+    latest_share = next(share for share in reversed(metric.values) if share is not None)
+    for grown in metric.function.grown[change.first_after]:
+        text = f"function: {format_growth(grown)} of the CPU time of {component} in {metric.phase}"
+        if grown.caller:
+            text += f", called by {shorten_function_name(grown.caller)}"
+        if change.resolved_by is not None and grown.function == metric.function.name:
+            text += f"; now {format_share(latest_share)} %"
+        yield text
 
 
 def summarize_change(history: RunHistory, name: str, change: ChangePoint) -> str:
@@ -259,7 +278,7 @@ def _list_skipped_values(history: RunHistory, results: Evaluations, since: int) 
         ):
             recent = [index for index in positions if index >= since]
             if recent:
-                runs = f"{len(recent)} run{'s' * (len(recent) > 1)}"
+                runs = format_run_count(len(recent))
                 start = format_timestamp(history.runs[recent[0]].at_s)
                 yield from format_row("SKIPPED", f"{name}: {runs} from {start} on: {reason}")
 

@@ -14,6 +14,7 @@ from stressor.history.service import open_existing_store
 from stressor.model import Verdict
 from stressor.regression import sources
 from stressor.regression.ack_matching import Ack
+from stressor.regression.attachment import attach_to_open_regressions
 from stressor.regression.detect import evaluate_regressions
 from stressor.regression.model import (
     RunHistory,
@@ -186,7 +187,7 @@ def _evaluate_query(query: ChangeQuery, history: RunHistory, context: Regression
     first_run = _find_first_run(history, query.since)
     if acks is None:
         evaluations: dict[str, MetricEvaluation] = {}
-        for name, evaluation in evaluate_history(history).items():
+        for name, evaluation in attach_to_open_regressions(history, evaluate_history(history)).items():
             metric = history.metrics[name]
             if not has_series_ended(metric, evaluation, first_run):
                 evaluations[name] = flag_node_changes(history, metric, evaluation, first_run)

@@ -207,12 +207,13 @@ def _add_function_series(
     node_records: NodeRecords,
 ) -> SuiteHistory:
     metrics, unchecked = dict(suite.history.metrics), {}
+    is_learning = bool(suite.learning) and not metrics
     for phase in latest.phases:
         profiles = _select_profiles(all_profiles, phase.phase, comparable[phase.phase].positions)
         nodes = tuple(_get_loaded_nodes(run, phase.phase) for run in suite.stored_runs)
         for name, series in build_function_series(phase.phase, profiles, nodes):
             metrics[name] = replace(series, node_records=node_records)
-        if reason := describe_unchecked_profiles(phase.profiles, profiles):
+        if reason := describe_unchecked_profiles(phase.profiles, profiles, is_learning=is_learning):
             unchecked[phase.phase] = reason
     return replace(suite, history=replace(suite.history, metrics=metrics), unchecked_functions=unchecked)
 
@@ -414,17 +415,21 @@ def _describe_lost_baseline(
 def _list_context_metrics(metrics: Mapping[str, MetricSeries], kinds: Mapping[str, str], run: int) -> list[str]:
     """List the metrics that do not decide. `kinds` are by phase.
 
-    One metric replaces another only if it has a baseline, and a value at position `run`.
+    A steadier metric with a baseline replaces a coarse one, unless only the coarse one has a value at position `run`.
     """
-    measured: dict[str, set[str]] = {phase: set() for phase in kinds}
+    with_baseline: dict[str, set[str]] = {phase: set() for phase in kinds}
+    with_value: dict[str, set[str]] = {phase: set() for phase in kinds}
     for series in metrics.values():
-        if series.values[run] is not None and _count_values(series.values) >= MIN_DATA_POINTS:
-            measured[series.phase].add(series.measurement)
-    return [
-        name
-        for name, series in metrics.items()
-        if not is_deciding(kinds[series.phase], series.measurement, measured[series.phase])
-    ]
+        if _count_values(series.values) >= MIN_DATA_POINTS:
+            with_baseline[series.phase].add(series.measurement)
+            if series.values[run] is not None:
+                with_value[series.phase].add(series.measurement)
+    context = []
+    for name, series in metrics.items():
+        replacements = with_baseline if series.values[run] is None else with_value
+        if not is_deciding(kinds[series.phase], series.measurement, replacements[series.phase]):
+            context.append(name)
+    return context
 
 
 def _get_tools(kind: str) -> tuple[str, ...]:

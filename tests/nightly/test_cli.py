@@ -26,6 +26,7 @@ from tests.support.nightly_runs import (
     make_nightly_evaluator,
     write_journal,
 )
+from tests.support.stored_runs import build_measurement, build_phase, build_run
 
 CHILD = """
 import json, os, signal, sys
@@ -134,6 +135,17 @@ def test_run_and_its_follow_up_are_one_data_point(tmp_path: Path) -> None:
     night = evaluate_nightly_run(outcome, str(tmp_path / "history.db"), overrides, (), env)
     assert [run.name for run in night.history.runs] == [last]
     assert {name.partition("/")[0] for name in night.context.too_new} == {"disk", "later"}
+
+
+@pytest.mark.parametrize("precisions", [(), ("disk/fsync_max_s=0.001",)])
+def test_a_context_metric_decides_if_an_option_names_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, precisions: tuple[str, ...]
+) -> None:
+    run = build_run(1, build_phase(build_measurement("fsync_max_s", 0.02)))
+    monkeypatch.setattr("stressor.nightly.service.load_run_from_journal", lambda _path: run)
+    overrides, env = RuleOverrides.from_options((), precisions, 0.0001), {"STRESSOR_STATE": str(tmp_path)}
+    night = evaluate_nightly_run(ChildRunResult(0, "r1", 60.0), str(tmp_path / "history.db"), overrides, (), env)
+    assert ("disk/fsync_max_s" in night.context.too_new) == bool(precisions)
 
 
 def test_history_is_skipped_if_load_may_be_alive(evaluate_day: NightlyEvaluator, tmp_path: Path) -> None:

@@ -7,6 +7,7 @@ import time
 from contextlib import chdir, suppress
 from pathlib import Path
 
+import click
 import pytest
 from click.testing import CliRunner
 
@@ -143,3 +144,12 @@ def test_collector_uses_the_inventory_of_the_run() -> None:
     assert (params["inventory"], params["phase"]) == ("site.yaml", "disk")
     result = CliRunner().invoke(nightly_command, ("x.yaml", "--profile-seconds", "5"))
     assert "--profile-seconds needs --profile-phase" in result.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("phase", ["pod-fill", "api"])
+def test_a_phase_that_the_run_profiles_is_refused(phase: str) -> None:
+    given = {"profile_phase": phase, "profile_seconds": None, "profile_component": (), "profile_node": ()}
+    with pytest.raises(click.UsageError, match="the run profiles this phase by itself"):
+        parse_profile_options(given, ("regression",))
+    assert parse_profile_options(given, ("nightly",)) is not None

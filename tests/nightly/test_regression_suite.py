@@ -23,7 +23,7 @@ OLD, BAD, FIXED = "1.32.3", "1.33.4", "1.34.3"
 HEALTHY = [OLD] * 14
 FORBIDDEN = StoredProfile("kubelet", reason="403 Forbidden")
 KUBELET_CPU, ETCD_CPU = "pod-fill/kubelet_cpu_per_start_s", "api/etcd_cpu_per_request_s"
-VALUES = list(simulate_values(0, 40, noise_scale=0.5))
+VALUES = list(simulate_values(0, 52, noise_scale=0.5))
 
 
 @cache
@@ -93,6 +93,8 @@ def test_a_kubelet_regression_is_suspected_confirmed_and_resolved_once_each(stor
     assert message.lines[0] == "changed: kubelet v1.32.3 -> v1.33.4 on worker-a"
     assert any(line.startswith("function: ") and "getAllocatedPods" in line for line in message.lines)
     assert len(message.change["metrics"]) == 1 + len(factors.get(14, ()))
+    assert any("of the CPU time of kubelet in pod-fill" in line for line in message.lines)
+    assert any("; now 0" in line for line in build_notifications(results[17], "", "")[0].lines)
     assert "getAllocatedPods" in render_nightly_text(confirmed).partition("VERDICT")[2]
     assert "next: stressor compare r13 r14" in message.lines
     assert json.loads(render_nightly_json(confirmed))["next_command"] == "stressor compare r13 r14"
@@ -185,3 +187,79 @@ def test_a_metric_that_the_cluster_never_has_is_named_and_does_not_hold_the_nigh
 
 def test_i4_a_metric_that_is_missing_for_one_night_is_inconclusive(store):
     assert summarize(run_nights(store, HEALTHY, {13: {ETCD_CPU: None}}, first=13)) == [(6, "not_measured")]
+
+
+def test_no_resolution_is_sent_while_an_acknowledged_part_is_open(store):
+    factors = {day: {ETCD_CPU: 2} for day in (14, 15)}
+    results = run_nights(store, HEALTHY + [BAD] * 4 + [OLD] * 2, factors, [Ack("pod-fill", "r14", "", 2e9)], first=17)
+    assert summarize(results) == [(0,), (0,), (0, "resolved")]
+
+
+def set_kubelet_cpu(levels):
+    """Return the factors that give the kubelet's CPU time these levels from position 14 on, and 1 before."""
+    levels = [1.0] * 14 + levels
+    return {day: {KUBELET_CPU: 0.1 * level / VALUES[day][KUBELET_CPU]} for day, level in enumerate(levels)}
+
+
+@pytest.mark.parametrize(("acks", "exit_code"), [((), 8), ((Ack("pod-fill", "r14", "expected", 2e9),), 0)])
+@pytest.mark.parametrize(
+    "levels",
+    [
+        pytest.param([1.3, 1.3, 1.3, 1.6, 1.3, 1.6, 1.3, 1.6], id="outliers"),
+        pytest.param([1.4, 1.4, 1.3, 1.6, 1.6, 1.4], id="a step"),
+    ],
+)
+def test_noise_on_a_metric_that_a_regression_raised_is_no_second_regression(store, levels, acks, exit_code):
+    results = run_nights(store, HEALTHY + [BAD] * len(levels), set_kubelet_cpu(levels), acks, first=17)
+    assert summarize(results) == [(exit_code,)] * len(results)
+
+
+def test_a_metric_that_reaches_its_smallest_step_a_night_later_adds_no_message(store):
+    assert summarize(run_nights(store, HEALTHY + [BAD] * 2, set_kubelet_cpu([1.3, 1.6]), first=15)) == [
+        (8, "confirmed")
+    ]
+
+
+@pytest.mark.parametrize("levels", [[1.1, 1.1, 1.1, 1.6, 1.6], [1.4, 1.4, 1.0, 2.4, 2.4]])
+def test_an_ack_does_not_hide_a_later_step_in_its_phase(store, levels):
+    acks = [Ack("pod-fill", "r14", "expected", 2e9)]
+    results = run_nights(store, HEALTHY + [BAD] * 5, set_kubelet_cpu(levels), acks, first=18)
+    assert summarize(results) == [(8, "confirmed")]
+
+
+def test_a_fault_that_returns_is_a_regression_although_most_earlier_runs_had_it(store):
+    (result,) = run_nights(store, [BAD] * 30 + [FIXED] * 20 + [BAD] * 2, first=51)
+    assert summarize([result]) == [(8, "confirmed")]
+    (update,) = result.updates
+    assert update.change.before < 0.05
+
+
+def test_a_fast_node_with_short_profiles_gets_a_baseline(store):
+    healthy = [draw_profile(OLD, day, samples=150) for day in range(16)]
+    slow = [draw_profile(BAD, day, samples=260) for day in range(2)]
+    results = run_nights(store, healthy[:14] + slow + healthy[14:], first=13)
+    assert summarize(results) == [(0,), (0, "suspected"), (8, "confirmed"), (8,), (0, "resolved")]
+    assert "not checked in pod-fill: its profile has 150 samples" in flatten(render_nightly_text(results[0]))
+
+
+def test_client_medians_stay_context_when_their_phase_is_invalid(store):
+    for day in range(15):
+        run = build_night(day, VALUES[day] | {"api/client_list_p50_s": 0.01 if day < 11 else 0.03})
+        store.save_run(run)
+    fill, api = run.phases
+    result = evaluate_latest_night(store, replace(run, phases=(fill, replace(api, invalid_reason="load was stopped"))))
+    assert result.exit_code == 6
+    assert "api/client_list_p50_s" not in result.evaluations
+
+
+def test_the_first_night_says_once_that_it_is_learning(store):
+    first, second = run_nights(store, [OLD, FORBIDDEN], first=0)
+    text = render_nightly_text(first)
+    assert "LEARNING" in text
+    assert [part for part in ("1 runs", "UNCHANGED", "not checked") if part in text] == []
+    assert "functions were not checked in pod-fill: 403 Forbidden" in render_nightly_text(second)
+
+
+def test_the_advised_comparison_reads_the_same_history(store):
+    (result,) = run_nights(store, [*HEALTHY, BAD])
+    assert "stressor compare r13 r14 --store /h.db" in render_nightly_text(replace(result, store_name="/h.db"))

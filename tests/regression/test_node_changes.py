@@ -122,6 +122,19 @@ def test_replaced_nodes_of_the_same_size_are_compared(tmp_path, nights, cores, r
         assert "changed: kubelet v1 -> v2 on w3" in render_nightly_text(nightly), "decided or not, it has its causes"
 
 
+@pytest.mark.parametrize(
+    ("later", "removed", "exit_code"),
+    [
+        ([], (), 6),
+        ([(ONE, 1.0)] * 3, (), 0),
+        pytest.param([(ONE, 1.0)] * 3 + [(("w3",), 1.0)], ONE, 0, id="the usual node is replaced later"),
+    ],
+)
+def test_a_slower_node_that_only_stands_in_confirms_nothing(tmp_path, later, removed, exit_code):
+    nights = [(ONE, 1.0)] * 12 + [(("w2",), 2.0)] * 2 + later
+    assert evaluate_nights(tmp_path, nights, cores=ALIKE, removed=removed).exit_code == exit_code
+
+
 def test_undecided_change_names_the_nodes(tmp_path):
     nightly = evaluate_nights(tmp_path, BASELINE + [(ONE, 2.0)] * 2)
     text = " ".join(render_nightly_text(nightly).split())
@@ -133,7 +146,7 @@ def test_change_on_other_nodes_is_notified_once_as_undecided(tmp_path):
     (notification,) = list_metric_notifications(first_night)
     assert (notification.event, notification.change["metric"]) == ("regression_undecided", SHARED_METRIC)
     assert notification.title == "Regression undecided: the runs are not comparable"
-    assert "from w1, w2 to w3, w4: run on as many nodes of the earlier size, or ack" in notification.lines[3]
+    assert "from w1, w2 to w3, w4: run on the earlier nodes or their replacements, or" in notification.lines[3]
     assert not any("the next run will confirm" in line for line in notification.lines)
     assert (SHARED_METRIC, len(BASELINE)) in first_night.context.causes
     for night_count in (2, 3):

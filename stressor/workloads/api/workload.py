@@ -39,6 +39,6 @@ WORKLOAD = Workload(
         "knee_per_s",
         "(.+: )?(apiserver|etcd)_cpu_per_request_s",
     ),
-    min_change_ratios={r"at .+: probe_\w+_p50_s|.+_cpu_per_request_s": 0.5},
+    min_change_ratios={r"at .+: probe_\w+_p50_s|.+_cpu_per_request_s": 0.5, _CLIENT_MEDIANS: 0.5},
     replaced_measurements={_CLIENT_MEDIANS: _PROBE_MEDIAN},
 )
