@@ -37,10 +37,11 @@ def _list_events(*nights: Data) -> list[str]:
 
 
 def list_night_misses(data: Data) -> list[str]:
-    if [night["kubelet"] for night in data["nights"]] != list_kubelets():
+    kubelets = [night["kubelet"] for night in data["nights"]]
+    if kubelets != list_kubelets(kubelets.count(HEALTHY)):
         return [f"{len(data['nights'])} of {len(list_kubelets())} nights"]
     *healthy, suspect, confirmed, first_fixed, last = data["nights"]
-    misses = []
+    misses = [f"only {len(healthy)} of {HEALTHY_NIGHTS} healthy nights"] if len(healthy) < HEALTHY_NIGHTS else []
     for number, night in enumerate(healthy, 1):
         if night["messages"] or night["exit_code"] != ExitCode.PASS:
             misses.append(f"healthy night {number} exited {night['exit_code']} and sent {len(night['messages'])}")

@@ -8,7 +8,7 @@ import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise
-from statistics import fmean, median
+from statistics import fmean, linear_regression, median, stdev
 from typing import Protocol
 
 MIN_BASELINE_RUNS = 3
@@ -17,6 +17,9 @@ so a long level after two unusual runs would make any difference significant."""
 RECENT_RUNS = 10
 _MAX_LEVEL_RUNS = 100
 _VARIATION_RUNS = 50
+_MIN_DEVIATIONS = 3.4
+"""A step must exceed this many standard deviations of its baseline. That bounds false alarms where runs vary or drift
+more than the smallest step allows for."""
 _MAX_USUAL_DIFFERENCES = 5.0
 """A difference between two runs of over this many median differences is a step or an outlier, and not variation."""
 
@@ -85,6 +88,12 @@ def sample_level(level: Sequence[int], count: int) -> Sequence[int]:
     return level[:: -math.ceil(len(level) / count)]
 
 
+def _measure_scatter(values: Sequence[float]) -> float:
+    """Return the standard deviation around the values' trend, so that a slow rise cannot hide itself."""
+    slope, _ = linear_regression(range(len(values)), values)
+    return stdev(value - slope * position for position, value in enumerate(values))
+
+
 @dataclass(frozen=True, slots=True)
 class RatioTest:
     """Compares the logarithms of values, of which a higher one is worse.
@@ -102,6 +111,8 @@ class RatioTest:
         # Each run must show the step, so that one outlier is not confirmed by the ordinary run beside it.
         if fmean(rises) < self.min_step or min(rises) < max(self.min_step / 2, max(rises) / 3):
             return False
+        if fmean(rises) < _MIN_DEVIATIONS * _measure_scatter(self._list_baseline_values(level)):
+            return False
         error = self._estimate_variation(runs[0]) * math.sqrt(1 / len(runs) + 1 / len(level))
         p = math.erfc(fmean(rises) / error / math.sqrt(2)) if error else 0.0
         return p < self.max_p
@@ -112,12 +123,19 @@ class RatioTest:
         return fmean(rises) < self.min_step / 2 and max(rises) < self.min_step
 
     def _measure_rises(self, level: Sequence[int], runs: Sequence[int]) -> list[float]:
-        usual = median(self.logarithms[run] for run in sample_level(level, _MAX_LEVEL_RUNS))
-        recent = median(self.logarithms[run] for run in level[-RECENT_RUNS:])
-        if recent < usual - self.min_step:
-            # A lasting improvement is the new baseline: to lose it again is a regression.
-            usual = recent
+        usual = median(self._list_baseline_values(level))
         return [self.logarithms[run] - usual for run in runs]
+
+    def _list_baseline_values(self, level: Sequence[int]) -> list[float]:
+        values = [self.logarithms[run] for run in sample_level(level, _MAX_LEVEL_RUNS)]
+        recent = [self.logarithms[run] for run in level[-RECENT_RUNS:]]
+        # A lasting improvement is the new baseline: to lose it again is a regression.
+        if median(recent) < median(values) - self.min_step:
+            values = recent
+        # Runs from before an improvement are not variation.
+        usual = median(values)
+        near = [value for value in values if abs(value - usual) < 2 * self.min_step]
+        return near if len(near) >= MIN_BASELINE_RUNS else values
 
     def _estimate_variation(self, before: int) -> float:
         """Estimate the standard deviation from successive runs, so that earlier steps and drift do not count."""

@@ -44,6 +44,12 @@ def test_a_step_within_the_variation_of_a_noisy_cluster_is_no_regression():
     assert not evaluate([1.5, 2.6, 2.0, 1.4, 2.7, 1.6, 2.5, 2.0, 1.5, 2.6, 1.6, 2.0, 2.8, 2.8]).changes
 
 
+def test_a_drifting_cluster_needs_a_larger_step():
+    waves = [1.7, 1.8, 2.0, 2.2, 2.4, 2.4, 2.2, 2.0, 1.8, 1.7] * 3
+    assert not evaluate([*waves, 2.8, 2.8]).changes
+    assert evaluate([*waves, 4.0, 4.0]).get_verdict() is Verdict.FAIL
+
+
 def test_values_that_a_metric_always_had_are_no_outliers():
     assert evaluate([0.0, 1.0, 0.0] * 10, ANY_STEP).get_verdict() is Verdict.PASS
     assert evaluate([0.0] * 12 + [0.0, 1.0, 0.0] * 30, ANY_STEP).get_verdict() is not Verdict.PASS
