@@ -72,6 +72,7 @@ class RegressionContext:
     count. With acks, `all_changes` also has the changes that are no longer reported. `lost_baselines` are the
     metrics that have a baseline only on other nodes; most of them are `too_new`. `unchecked_functions` says by phase
     why the latest CPU profile was not compared. `never_measured` would decide, but no run has a value of them.
+    `short_context` is like `too_new`, for the metrics that are only context.
     """
 
     cluster: str = ""
@@ -89,6 +90,7 @@ class RegressionContext:
     lost_baselines: Sequence[str] = ()
     unchecked_functions: Mapping[str, str] = field(default_factory=dict)
     never_measured: Sequence[str] = ()
+    short_context: Mapping[str, int] = field(default_factory=dict)
 
     def with_acks(self, status: RegressionStatus) -> "RegressionContext":
         """Add the state of the acks. One for a metric that is too new to evaluate does not count as unmatched."""
@@ -472,7 +474,8 @@ def changepoints_to_dict(
     return {
         "cluster": context.cluster or None,
         "suite": context.suite or None,
-        "too_new": dict(context.too_new),
+        # Released scripts find every metric with too few runs here, also one that does not decide.
+        "too_new": {**context.too_new, **context.short_context},
         **({"new_series": dict(context.new_series)} if context.new_series else {}),
         **({"unchecked_functions": dict(context.unchecked_functions)} if context.unchecked_functions else {}),
         "known": [_acknowledged_to_dict(history, entry) for entry in context.acknowledged],

@@ -84,6 +84,7 @@ def build_context(stored: sources.SuiteHistory) -> RegressionContext:
         lost_baselines=stored.lost_baselines,
         unchecked_functions=stored.unchecked_functions,
         never_measured=stored.never_measured,
+        short_context=stored.short_context,
     )
 
 
@@ -182,7 +183,8 @@ def _evaluate_query(query: ChangeQuery, history: RunHistory, context: Regression
         selected = {*names, *_list_metric_names(history)}
         acks = acks and [ack for ack in acks if ack.metric in selected or ack.metric not in available]
         too_new = {name: runs for name, runs in context.too_new.items() if name in names}
-        context = replace(context, too_new=too_new, learning={name: context.learning[name] for name in too_new})
+        learning = {name: context.learning[name] for name in too_new}
+        context = replace(context, too_new=too_new, learning=learning, short_context={})
     history = overrides.apply_to(history)
     first_run = _find_first_run(history, query.since)
     if acks is None:

@@ -64,6 +64,7 @@ class SuiteHistory:
     `learning` has their series. `new_series` says, by phase, why earlier runs do not count for them.
     `lost_baselines` are the metrics that have a baseline only on other nodes; most of them are `too_new`.
     `unchecked_functions` says, by phase, why the latest run's CPU profile was not compared.
+    `short_context` is like `too_new`, for the metrics that are only context.
     """
 
     stored_runs: tuple[StoredRun, ...]
@@ -75,6 +76,7 @@ class SuiteHistory:
     lost_baselines: tuple[str, ...] = ()
     unchecked_functions: Mapping[str, str] = field(default_factory=dict)
     never_measured: tuple[str, ...] = ()
+    short_context: Mapping[str, int] = field(default_factory=dict)
 
 
 def find_latest_run(store: HistoryStore, cluster: str | None, suite: str | None) -> StoredRun:
@@ -176,11 +178,13 @@ def _drop_context_metrics(suite: SuiteHistory, latest: StoredRun, requested: Col
     context = set(_list_context_metrics(all_series, kinds, len(suite.stored_runs) - 1)).difference(requested)
     metrics = {name: series for name, series in suite.history.metrics.items() if name not in context}
     learning = {name: series for name, series in suite.learning.items() if name not in context}
+    run_counts = {name: _count_values(series.values) for name, series in suite.learning.items()}
     return replace(
         suite,
         history=replace(suite.history, metrics=metrics),
         learning=learning,
-        too_new={name: _count_values(series.values) for name, series in learning.items()},
+        too_new={name: count for name, count in run_counts.items() if name not in context},
+        short_context={name: count for name, count in run_counts.items() if name in context},
         lost_baselines=tuple(name for name in suite.lost_baselines if name not in context),
     )
 
