@@ -21,6 +21,7 @@ CASES = (
     *diagnosis.CASES,
     *recovery.CASES,
     *regression.CASES,
+    *regression.SIMULATED_CASES,
     *sections.CASES,
 )
 """The experiments' rows in the tables of results."""

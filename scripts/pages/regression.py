@@ -1,6 +1,6 @@
-"""Evaluate the `regression` experiment and describe its result for docs/benchmarks.md.
+"""Evaluate the experiments `regression` and `nightly-error-rates`, and describe their results for docs/benchmarks.md.
 
-The data holds `nights` (each replayed with the evaluating commit), `incomplete` (attempts that were repeated),
+The first holds `nights` (each replayed with the evaluating commit), `incomplete` (attempts that were repeated),
 `variation` (by metric) and `comparisons` (with and without a history, by group of pairs).
 """
 
@@ -15,6 +15,7 @@ from stressor.notify.messages import NotificationEvent
 HEALTHY, REGRESSED, FIXED = "1.32.3", "1.33.4", "1.34.3"
 HEALTHY_NIGHTS = 14
 NIGHT_LIMIT_S = 480.0
+MAX_ERROR_RATIO = 0.05
 _FUNCTION = re.compile(r"getAllocatedPods|UpdatePodFromAllocation|PodResourceInfoMap")
 """The function that regressed, and those that it calls."""
 _PAIR_COUNTS = {"regressed": 4, "same": 6, "fixed": 4}
@@ -84,9 +85,24 @@ def evaluate_duration(data: Data) -> Evaluation:
     if not durations_s:
         return "no night is complete", False
     coefficients = [entry["coefficient_of_variation"] for entry in data["variation"].values()]
-    measured = [coefficient for coefficient in coefficients if coefficient is not None]
-    variation = f"{len(measured)} deciding metrics vary by {format_range(measured, '.0%')}" if measured else "no metric"
+    measured = [coefficient for coefficient in coefficients if coefficient]
+    variation = f"{len(measured)} metrics vary by {format_range(measured, '.0%')}" if measured else "no metric"
     return f"{format_range(durations_s, '.0f')} s; {variation}", max(durations_s) <= NIGHT_LIMIT_S
+
+
+def _describe_errors(counts: Data) -> str:
+    return (
+        f"of {counts['clusters']} clusters, {counts['failed']} ever exit 8 and {counts['inconclusive']} exit 6; "
+        f"{counts['confirmed']} slowdowns are confirmed; `compare` calls {counts['worse_without_history']} healthy "
+        f"pairs worse, and {counts['worse_with_history']} with a history"
+    )
+
+
+def evaluate_error_rates(data: Data) -> Evaluation:
+    counts = data["usual"]
+    missed = counts["clusters"] - counts["confirmed"]
+    errors = (counts["failed"], missed, counts["worse_without_history"], counts["worse_with_history"])
+    return _describe_errors(counts), max(errors) <= MAX_ERROR_RATIO * counts["clusters"]
 
 
 CASES = (
@@ -105,4 +121,14 @@ CASES = (
         evaluate_comparisons,
     ),
     Case("regression", "Duration of a night", "change-detection", "8 min", evaluate_duration),
+)
+SIMULATED_CASES = (
+    Case("nightly-error-rates", "90 simulated nights", "change-detection", "5% of each error", evaluate_error_rates),
+    Case(
+        "nightly-error-rates",
+        "The same with 1.5 times the variation",
+        "change-detection",
+        "",
+        lambda data: (_describe_errors(data["noisier"]), None),
+    ),
 )

@@ -5,11 +5,13 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from math import isfinite
+from typing import NamedTuple
 
 from stressor import wire
 from stressor.cluster.config_snapshot import NO_CONFIG_CHANGES, ConfigDiff, diff_snapshots
 from stressor.common.results import Measurement
 from stressor.common.search_results import SearchLimit
+from stressor.history import machine_speed
 from stressor.history.conditions import find_fill_difference, select_like_runs
 from stressor.history.deciding import infer_worse_direction, is_deciding
 from stressor.history.model import (
@@ -70,14 +72,14 @@ class ComparedValue:
         return None if self.measurement is None else self.measurement.value
 
 
-@wire.names(renamed={"status": "change", "is_worse": "worse"}, optional=["note", "may_be_worse"])
+@wire.names(renamed={"status": "change", "is_worse": "worse"}, optional=["note", "may_be_worse", "machine_slowdown"])
 @dataclass(frozen=True, slots=True)
 class MeasurementDifference:
     """One measurement in both runs. In `source`, `*` stands for any host.
 
     `note` has the two answers of a capacity search, and what their difference means. `baseline_runs` is the number
     of runs that gave the usual variation; 0 if it was assumed. A value `may_be_worse` if it would be worse, but
-    rests on too few samples.
+    rests on too few samples. `machine_slowdown` is the factor by which B's value was corrected before it was judged.
     """
 
     phase: str
@@ -91,6 +93,7 @@ class MeasurementDifference:
     is_worse: bool = False
     baseline_runs: int = 0
     may_be_worse: bool = False
+    machine_slowdown: float | None = None
 
     @property
     def ratio(self) -> float | None:
@@ -139,6 +142,7 @@ def compare_runs(
     }
     kinds = {phase.phase: phase.kind for phase in (*before.phases, *after.phases)}
     baselines = _collect_baselines(earlier, before, by_host)
+    slowdowns = {phase: _estimate_slowdown(after, before, phase) for phase in kinds}
     measured = _collect_valid_names(old), _collect_valid_names(new)
     differences = []
     for key, pair in pairs.items():
@@ -154,7 +158,8 @@ def compare_runs(
         elif name.startswith(CAPACITY_PREFIX):
             difference = replace(difference, is_worse=_is_lower_capacity(difference))
         else:
-            difference = _apply_variation(difference, kinds[phase], baselines.get(key, ()))
+            baseline, slowdown = _correct_for_speed(name, kinds[phase], baselines.get(key, ()), slowdowns[phase])
+            difference = _apply_variation(replace(difference, machine_slowdown=slowdown), kinds[phase], baseline)
         differences.append(difference)
     return tuple(differences)
 
@@ -176,17 +181,50 @@ def _is_lower_capacity(difference: MeasurementDifference) -> bool:
     return new.high < carried
 
 
+class _BaselineValue(NamedTuple):
+    """An earlier run's value, and how many times slower its machine was than in run A."""
+
+    value: float
+    slowdown: float
+
+
 def _collect_baselines(
     earlier: Sequence[StoredRun], before: StoredRun, by_host: frozenset[MeasurementKey]
-) -> dict[MeasurementKey, list[float]]:
+) -> dict[MeasurementKey, list[_BaselineValue]]:
     """Return each measurement's valid values in `before` and the earlier runs of its series."""
-    baselines: dict[MeasurementKey, list[float]] = {}
+    baselines: dict[MeasurementKey, list[_BaselineValue]] = {}
     for phase in before.phases:
         for run in (*select_like_runs(earlier, before, phase.phase), before):
+            slowdown = _estimate_slowdown(run, before, phase.phase)
             for key, side in _index_measurements(run, by_host).items():
                 if key[0] == phase.phase and side.value is not None and not side.invalid_reason:
-                    baselines.setdefault(key, []).append(side.value)
+                    baselines.setdefault(key, []).append(_BaselineValue(side.value, slowdown))
     return baselines
+
+
+def _estimate_slowdown(run: StoredRun, reference: StoredRun, phase_name: str) -> float:
+    readings = []
+    for entry in (run, reference):
+        values = {}
+        for phase, stored in _iter_measurements(entry):
+            if phase.phase == phase_name and not phase.invalid_reason:
+                values[stored.measurement.name] = stored.measurement.value
+        readings.append(machine_speed.read_speed(entry, phase_name, values))
+    return machine_speed.estimate_slowdown(readings[0], readings[1:])
+
+
+def _correct_for_speed(
+    name: str, kind: str, baseline: Sequence[_BaselineValue], slowdown: float
+) -> tuple[list[float], float | None]:
+    """Return the baseline and B's slowdown, or the measured values and None if no correction applies."""
+    measured = [entry.value for entry in baseline]
+    if not machine_speed.can_follow_speed(name, kind):
+        return measured, None
+    if not has_baseline(measured):
+        # Nothing shows that the metric follows the machine's speed, so a faster machine makes nothing worse.
+        return measured, slowdown if slowdown > 1 else None
+    corrected = [machine_speed.correct_value(name, *entry) for entry in baseline]
+    return (corrected, slowdown) if machine_speed.is_steadier(corrected, measured) else (measured, None)
 
 
 def _apply_variation(difference: MeasurementDifference, kind: str, baseline: Sequence[float]) -> MeasurementDifference:
@@ -198,7 +236,8 @@ def _apply_variation(difference: MeasurementDifference, kind: str, baseline: Seq
         difference = replace(difference, role=MeasurementRole.NEEDS_HISTORY)
     if old is None or new is None or difference.status in (DifferenceStatus.UNKNOWN, DifferenceStatus.NONE):
         return difference
-    if not is_beyond_variation(name, kind, old, new, baseline):
+    corrected = machine_speed.correct_value(name, new, difference.machine_slowdown or 1.0)
+    if (corrected > old) != (new > old) or not is_beyond_variation(name, kind, old, corrected, baseline):
         status = DifferenceStatus.NONE if has_baseline(baseline) else DifferenceStatus.UNPROVEN
         return replace(difference, status=status)
     better = WorseDirection.LOWER if new > old else WorseDirection.HIGHER

@@ -13,6 +13,7 @@ from stressor.common.ci import CiJob
 from stressor.common.results import Measurement, PhaseResult
 from stressor.common.series_names import STEP_REFERENCE, format_step
 from stressor.errors import JournalError
+from stressor.history.machine_speed import hash_platform
 from stressor.history.measurements import (
     has_sound_measurements,
     list_sound_measurements,
@@ -38,7 +39,7 @@ from stressor.report.model import RecordData, RunReport
 from stressor.report.operator_stop import classify_operator_stop
 from stressor.report.ramp_records import parse_ramps
 from stressor.report.search.text import get_search
-from stressor.workloads.registry import WORKLOADS_BY_KIND
+from stressor.workloads.registry import SPEED_MEASUREMENTS, WORKLOADS_BY_KIND
 
 _TOLERATION_KEYS = ("tolerations", "control_plane_nodes")
 RUN_SPECIFIC_KEYS = (
@@ -75,6 +76,7 @@ def build_stored_run(journal: Journal, report: RunReport | None = None) -> Store
     is_first_release = next(iter(journal.filter_records((RecordKind.VERDICT_RULES,))), None) is None
     starts = journal.filter_records((RecordKind.START_LOAD,))
     started = None if is_first_release else [records.get_mapping(record.data, "step") for record in starts]
+    versions = tuple(_parse_versions(_get_first_record_data(journal, RecordKind.VERSIONS)))
     return StoredRun(
         run=run,
         cluster=records.get_text(header, "cluster"),
@@ -87,10 +89,10 @@ def build_stored_run(journal: Journal, report: RunReport | None = None) -> Store
         evaluator_version=__version__,
         job=CiJob(records.get_text(header, "revision"), records.get_text(header, "build_url")),
         config_snapshot=snapshot,
-        versions=tuple(_parse_versions(_get_first_record_data(journal, RecordKind.VERSIONS))),
+        versions=versions,
         phases=tuple(build_stored_phase(phase, plan, report, mask_hosts, started) for phase in report.phases),
         workers_only=report.plan is not None and report.plan.workers_only,
-        conditions=None if is_first_release else _read_conditions(plan, snapshot, report.phases),
+        conditions=None if is_first_release else _read_conditions(plan, snapshot, versions, report.phases),
         operator_stop=classify_operator_stop(report),
     )
 
@@ -115,7 +117,9 @@ def hash_plan(plan: RecordData) -> str:
     return hashlib.sha256(json.dumps(stable, sort_keys=True).encode("ascii")).hexdigest()
 
 
-def _read_conditions(plan: RecordData, snapshot: ConfigSnapshot, phases: Sequence[PhaseResult]) -> RunConditions:
+def _read_conditions(
+    plan: RecordData, snapshot: ConfigSnapshot, versions: Sequence[ComponentVersion], phases: Sequence[PhaseResult]
+) -> RunConditions:
     loads: dict[str, list[object]] = {}
     nodes: dict[str, set[str]] = {}
     fills: dict[str, FillConditions] = {}
@@ -132,6 +136,10 @@ def _read_conditions(plan: RecordData, snapshot: ConfigSnapshot, phases: Sequenc
             load_fields = {**step, "params": fixed_params, "warm_up_s": None}
         load.append([len(records.get_texts(step, "nodes")), *map(load_fields.get, _LOAD_KEYS)])
         nodes.setdefault(phase, set()).update(records.get_texts(step, "nodes"))
+    platforms = {}
+    for result in phases:
+        if any(measurement.name in SPEED_MEASUREMENTS for measurement in result.measurements):
+            platforms[result.phase] = hash_platform(versions, snapshot, nodes.get(result.phase, ()))
     return RunConditions(
         probe_rate_per_s=records.get_number(plan, "probe_rate_per_s") or 0.0,
         image=records.get_text(plan, "image"),
@@ -140,6 +148,7 @@ def _read_conditions(plan: RecordData, snapshot: ConfigSnapshot, phases: Sequenc
         searches=_read_search_conditions(plan, phases),
         nodes={phase: tuple(sorted(names)) for phase, names in nodes.items()},
         fills=fills,
+        platforms=platforms,
     )
 
 

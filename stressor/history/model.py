@@ -140,13 +140,14 @@ class FillConditions:
     starts_per_s: float | None
 
 
-@wire.names(optional=["searches", "nodes", "fills"])
+@wire.names(optional=["searches", "nodes", "fills", "platforms"])
 @dataclass(frozen=True, slots=True)
 class RunConditions:
     """What stressor itself contributed to a run's measurements.
 
     `tools` has the known versions of the image's tools, and `loads` a digest of each phase's load. `searches`,
     `fills` and the loaded `nodes` (sorted) are by phase. Earlier releases did not record the nodes.
+    `platforms` has a digest of those nodes' kernel, runtime and settings, for the phases that show a machine's speed.
     """
 
     probe_rate_per_s: float
@@ -156,6 +157,7 @@ class RunConditions:
     searches: Mapping[str, SearchConditions] = field(default_factory=dict)
     nodes: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     fills: Mapping[str, FillConditions] = field(default_factory=dict)
+    platforms: Mapping[str, str] = field(default_factory=dict)
 
 
 @wire.names(

@@ -22,6 +22,7 @@ from stressor.common.text import (
 from stressor.common.verdict import format_verdict
 from stressor.common.workers_only import ETCD_NOT_WATCHED
 from stressor.history.compare import DifferenceStatus, MeasurementDifference, MeasurementRole, VersionChange
+from stressor.history.machine_speed import correct_value
 from stressor.history.model import CAPACITY_PREFIX, HistoryMetric, HistoryPoint, StoredRun
 from stressor.history.search_answers import is_search_answer
 from stressor.history.variation import ASSUMED_RATIO
@@ -290,6 +291,9 @@ def _describe_worse(difference: MeasurementDifference) -> str:
     text = f"{difference.phase}/{difference.name} {values}"
     if difference.ratio is not None:
         text += f" ({difference.ratio:+.0%})"
+    if difference.machine_slowdown is not None and difference.after.value is not None:
+        corrected = correct_value(difference.name, difference.after.value, difference.machine_slowdown)
+        text += f", or {format_compact(corrected)} at A's machine speed"
     return f"{text}, beyond the variation of {difference.baseline_runs} runs" if difference.baseline_runs else text
 
 

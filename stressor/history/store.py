@@ -60,10 +60,14 @@ _ColumnKey = tuple[str, str, str, str]
 
 @dataclass(frozen=True, slots=True)
 class StoredSeries:
-    """A metric's valid values across a suite's runs, oldest first, with their uncertainty where known."""
+    """A metric's valid values across a suite's runs, oldest first, with their uncertainty where known.
+
+    Once the values are corrected for the machine's speed, `slowdown` is that of the latest run.
+    """
 
     values: tuple[float | None, ...]
     uncertainty: tuple[float | None, ...]
+    slowdown: float | None = None
 
 
 @dataclass(frozen=True, slots=True)

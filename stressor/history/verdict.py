@@ -8,6 +8,7 @@ from stressor.common.text import format_compact, format_name_list
 from stressor.errors import ExitCode
 from stressor.history.compare import DifferenceStatus, MeasurementDifference, MeasurementRole, compare_runs
 from stressor.history.conditions import find_fill_difference, select_like_runs
+from stressor.history.machine_speed import describe_slowdown
 from stressor.history.model import StoredPhase, StoredProfile, StoredRun
 from stressor.history.node_hardware import parse_hardware
 from stressor.history.search_answers import is_search_answer
@@ -84,6 +85,7 @@ def evaluate_comparison(before: StoredRun, after: StoredRun, earlier: Sequence[S
         else:
             gaps += _list_phase_gaps(old, new, measurements)
             gaps += _list_node_gaps(before, after, name)
+            gaps += _list_speed_gaps(name, measurements)
             functions += _compare_functions(old, new, select_like_runs(earlier, before, name))
     if after.verdict is not Verdict.PASS:
         # What made B fail may be in no measurement (I12).
@@ -127,6 +129,13 @@ def _list_phase_gaps(
             yield ComparisonGap(text, is_blocking=True)
         elif is_search_answer(entry.source) and entry.status is DifferenceStatus.UNPROVEN and (entry.ratio or 0.0) < 0:
             yield ComparisonGap(f"{old.phase}: the capacity is lower, but the searches differ", is_blocking=True)
+
+
+def _list_speed_gaps(phase: str, measurements: Sequence[MeasurementDifference]) -> Iterator[ComparisonGap]:
+    """The correction would also hide a regression of every process, so the verdict names it (I12)."""
+    slowdowns = [entry.machine_slowdown for entry in measurements if entry.phase == phase and entry.machine_slowdown]
+    if slowdowns and (text := describe_slowdown(slowdowns[0], "in A")):
+        yield ComparisonGap(f"{phase}: in B, {text}")
 
 
 def _list_node_gaps(before: StoredRun, after: StoredRun, phase: str) -> Iterator[ComparisonGap]:

@@ -112,7 +112,8 @@ def _describe_metrics(nightly: NightlyResult, updates: Sequence[RegressionUpdate
     measured = [update for update in updates if series[update.metric].function is None]
     for update in measured[: render.MAX_NAMED_METRICS]:
         change = update.change
-        yield f"{update.metric} {render.format_change_delta(change)}: {render.format_change_levels(change)}"
+        text = f"{update.metric} {render.format_change_delta(change)}: {render.format_change_levels(change)}"
+        yield text if series[update.metric].slowdown is None else f"{text} at the machine's usual speed"
     if len(measured) > render.MAX_NAMED_METRICS:
         yield f"and {len(measured) - render.MAX_NAMED_METRICS} more metrics"
     for update in updates:

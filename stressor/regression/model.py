@@ -70,6 +70,7 @@ class MetricSeries:
     The answers of a capacity search have each run's range in `ranges`. `has_precision` is false for a file's series
     whose precision neither a column nor an option gives. `phase` and `measurement` are empty for a file's series.
     A function's series has its shares as values, but whole profiles decide its changes, which `function` has.
+    If the values are corrected for the machine's speed, `slowdown` is that of the latest run.
     """
 
     values: tuple[float | None, ...]
@@ -88,6 +89,7 @@ class MetricSeries:
     measurement: str = ""
     node_records: NodeRecords = NodeRecords()
     function: FunctionFindings | None = None
+    slowdown: float | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -23,6 +23,7 @@ from stressor.common.text import (
 from stressor.common.verdict import merge_verdicts
 from stressor.errors import ExitCode
 from stressor.history.compare import RunDiff
+from stressor.history.machine_speed import describe_slowdown
 from stressor.history.render import COMPARISON_WARNINGS, format_version_change
 from stressor.model import Verdict
 from stressor.profiling import render as profiling_render
@@ -152,6 +153,7 @@ def render_changepoints_body(
     for name, evaluation in evaluations.items():
         if text := describe_worse_outliers(history, name, evaluation):
             yield from format_row("OUTLIERS", text)
+    yield from _render_slowdowns(history)
     yield from _render_too_new(context)
     for text in describe_new_series(context):
         yield from format_row("NEW SERIES", text)
@@ -180,6 +182,13 @@ def _render_unchanged(
 
 def format_run_count(count: int) -> str:
     return "1 run" if count == 1 else f"{count} runs"
+
+
+def _render_slowdowns(history: RunHistory) -> Iterator[str]:
+    slowdowns = {metric.phase: metric.slowdown for metric in history.metrics.values() if metric.slowdown is not None}
+    for phase, slowdown in slowdowns.items():
+        if text := describe_slowdown(slowdown, "usual"):
+            yield from format_row("SPEED", f"{phase}: {text}")
 
 
 def _render_too_new(context: RegressionContext) -> Iterator[str]:
@@ -329,6 +338,8 @@ def _render_metric(
     metric = history.metrics[name]
     measured = sum(value is not None for value in metric.values)
     runs = f"measured by {measured} of {len(list_own_runs(history, metric))} runs"
+    if metric.slowdown is not None:
+        runs += ", corrected for the machine's speed"
     yield from format_row("METRIC", f"{name}: {DIRECTION_LABELS[metric.rules.worse]}, {runs}")
     marked_runs = list(mark_change_runs(metric, changes))
     rows = [
@@ -499,6 +510,7 @@ def changepoints_to_dict(
                     _explain_change(history, context, name, change) for change in _list_recent_changes(entry, since)
                 ],
                 **_undecided_to_dict(history, context, name, entry),
+                **({"machine_slowdown": slowdown} if (slowdown := history.metrics[name].slowdown) else {}),
             }
             for name, entry in evaluations.items()
         ],

@@ -37,6 +37,7 @@ from stressor.regression.model import (
 )
 from stressor.regression.node_changes import describe_node_change, has_nodes_without_baseline, is_undecided
 from stressor.regression.node_sizes import read_node_records
+from stressor.regression.speed import correct_for_speed
 from stressor.stats import changepoint, edivisive, inference, levels
 from stressor.stats.changepoint import (
     MIN_DATA_POINTS,
@@ -107,7 +108,8 @@ def read_suite_history(
     its level. `defaults` apply otherwise. Runs that measured a phase in another way than `last` have no value.
     A metric that is only context is left out, unless it is `requested`.
     """
-    runs, stored_series, column_cache = store.read_suite(last, cached)
+    runs, measured_series, column_cache = store.read_suite(last, cached)
+    stored_series = correct_for_speed(runs, measured_series)
     history = RunHistory(tuple(HistoryRun(run.started_unix_s, run.run, run.job.build_url) for run in runs), {})
     suite = SuiteHistory(runs, history, {}, column_cache)
     latest = store.get_run(last.run)
@@ -349,7 +351,9 @@ def _build_series(
     nodes: tuple[tuple[str, ...], ...],
     defaults: DetectionRules,
 ) -> MetricSeries:
-    built = MetricSeries(series.values, defaults, nodes=nodes, phase=metric.phase, measurement=metric.name)
+    built = MetricSeries(
+        series.values, defaults, nodes=nodes, phase=metric.phase, measurement=metric.name, slowdown=series.slowdown
+    )
     if not is_search_answer(metric.source):
         return replace(built, rules=_derive_rules(metric.name, kind, series, defaults))
     ranges = []
@@ -452,7 +456,7 @@ def _keep_runs(series: StoredSeries, positions: frozenset[int]) -> StoredSeries 
         tuple(value if position in positions else None for position, value in enumerate(column))
         for column in (series.values, series.uncertainty)
     )
-    return StoredSeries(values, uncertainty) if _count_values(values) else None
+    return replace(series, values=values, uncertainty=uncertainty) if _count_values(values) else None
 
 
 def find_causes(

@@ -19,7 +19,7 @@ from stressor.journal.records import RecordKind
 from stressor.model import Verdict
 from tests.support.journals import PLAN, STEP, build_journal, build_passed_run
 from tests.support.pprof_fixtures import draw_kubelet_shares, load_kubelet_shares
-from tests.support.simulated_nights import KINDS, VARIATIONS, simulate_values
+from tests.support.simulated_nights import CONDITIONS, KINDS, VARIATIONS, simulate_values
 from tests.support.stored_runs import build_measurement, build_phase, build_run
 
 API_MEDIAN = next(metric for metric in VARIATIONS if "probe" in metric).partition("/")[2]
@@ -36,12 +36,12 @@ def build_night(day, factors=None, shares=None, values=LEVELS):
         measurements[phase].append(StoredMeasurement(Measurement(name, value, "lab", None, None, *interval), "lab"))
     fill, api = (StoredPhase(name, KINDS[name], Verdict.PASS, "", "", tuple(measurements[name])) for name in KINDS)
     profiles = () if shares is None else (StoredProfile("kubelet", shares),)
-    return build_run(day, replace(fill, profiles=profiles), api, suite="regression")
+    return replace(build_run(day, replace(fill, profiles=profiles), api, suite="regression"), conditions=CONDITIONS)
 
 
-def simulate_pair(seed, nights, last_factors):
+def simulate_pair(seed, nights, last_factors, noise_scale=1.0):
     """Return A, B, and the `nights` runs before A. Their variation and drift are those of the simulated nights."""
-    *earlier, before, after = simulate_values(seed, nights + 2)
+    *earlier, before, after = simulate_values(seed, nights + 2, noise_scale)
     runs = [build_night(day, values=values) for day, values in enumerate(earlier)]
     return build_night(nights, values=before), build_night(nights + 1, last_factors, values=after), runs
 
@@ -62,18 +62,23 @@ def change_fill(run, **fields):
     return replace(run, phases=(replace(run.phases[0], **fields), *run.phases[1:]))
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("nights", [0, 9, 30])
-def test_at_most_5_of_100_healthy_pairs_are_worse(nights):
+def count_alarms_of_healthy_pairs(pairs, nights, noise_scale=1.0):
+    """Count the pairs that do not pass, each with `nights` earlier runs."""
     random, worse = Random(nights), 0
     profiles = [draw_kubelet_shares("1.32.3", 300, random) for _ in range(60)]
-    for seed in range(200):
-        before, after, earlier = simulate_pair(seed, nights, {})
+    for seed in range(pairs):
+        before, after, earlier = simulate_pair(seed, nights, {}, noise_scale)
         runs = []
         for run, shares in zip((before, after, *earlier), random.sample(profiles, nights + 2), strict=True):
             runs.append(change_fill(run, profiles=(StoredProfile("kubelet", shares),)))
         worse += evaluate_comparison(runs[0], runs[1], runs[2:]).get_exit_code(fail_if_worse=True) != 0
-    assert worse <= 10
+    return worse
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("nights", [0, 9, 30])
+def test_at_most_5_of_100_healthy_pairs_are_worse(nights):
+    assert count_alarms_of_healthy_pairs(200, nights) <= 10
 
 
 @pytest.mark.slow
@@ -97,8 +102,8 @@ def test_starts_that_go_from_2_to_3_s_are_worse(nights):
         ("startup_max_s", 5.0, False),
         ("kubelet_cpu_per_start_s", 3.0, False),
         ("kubelet_memory_bytes", 3.0, False),
-        (API_MEDIAN, 1.45, False),
-        (API_MEDIAN, 1.55, True),
+        (API_MEDIAN, 1.7, False),
+        (API_MEDIAN, 1.8, True),
     ],
 )
 def test_without_a_history_only_a_much_worse_time_or_rate_counts(name, factor, is_worse):

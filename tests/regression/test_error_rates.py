@@ -5,9 +5,12 @@ from collections import Counter
 
 import pytest
 
+from scripts.pages.regression import evaluate_error_rates
+from scripts.pages.results import load_result
 from stressor.errors import ExitCode
 from stressor.history.store import open_store
 from stressor.nightly.notifications import build_notifications
+from tests.history.test_verdict import count_alarms_of_healthy_pairs
 from tests.support.simulated_nights import START_TIME, VARIATIONS, replay_nights, simulate_values
 
 QUIET_NIGHTS = 14
@@ -43,13 +46,31 @@ def test_drift_over_90_nights_is_no_regression(tmp_path):
     assert count_outcomes(tmp_path, range(3), nights=90) == Counter(clusters=3, confirmed=3)
 
 
+def test_the_simulated_nights_vary_at_least_as_much_as_those_on_the_lab():
+    measured = load_result("regression")["figures"]["variation"]
+    varying = {name: entry["coefficient_of_variation"] for name, entry in measured.items()}
+    varying = {name: coefficient for name, coefficient in varying.items() if coefficient}
+    assert varying.keys() == VARIATIONS.keys()
+    assert [name for name, coefficient in varying.items() if coefficient > VARIATIONS[name].variation] == []
+
+
+def count_errors(folder, count, noise_scale):
+    """Simulate `count` clusters, and as many healthy pairs with and without a history."""
+    counts = count_outcomes(folder, range(count), 90, noise_scale)
+    counts["worse_without_history"] = count_alarms_of_healthy_pairs(count, 0, noise_scale)
+    counts["worse_with_history"] = count_alarms_of_healthy_pairs(count, QUIET_NIGHTS, noise_scale)
+    return counts
+
+
 @pytest.mark.evidence
 @pytest.mark.timeout(1800)
 def test_evidence_nightly_error_rates(tmp_path, record):
-    seeds = range(int(os.environ.get("STRESSOR_SIM_CLUSTERS", "100")))
-    usual, noisier = (count_outcomes(tmp_path, seeds, 90, scale) for scale in (1.0, 1.5))
-    variations = {name: entry.variation for name, entry in VARIATIONS.items()}
-    record({"variations": variations, "usual": usual, "1.5 times the variation": noisier})
-    assert usual["failed"] <= 0.05 * len(seeds)
-    assert usual["notified_in_14_nights"] <= 0.05 * len(seeds)
-    assert usual["confirmed"] >= 0.95 * len(seeds)
+    count = int(os.environ.get("STRESSOR_SIM_CLUSTERS", "100"))
+    data = {
+        "variations": {name: entry.variation for name, entry in VARIATIONS.items()},
+        "usual": count_errors(tmp_path, count, 1.0),
+        "noisier": count_errors(tmp_path, count, 1.5),
+    }
+    record(data)
+    text, is_met = evaluate_error_rates(data)
+    assert is_met, text

@@ -258,7 +258,9 @@ def _summarize_best_rate(sustained: Sequence[ApiStep]) -> str:
     writes_s = (stats.verbs[verb].p99_s for stats in best.server_stats for verb in _WRITE_VERBS if verb in stats.verbs)
     slowest = best.client_write_p99_s if best.via_endpoint else max(writes_s, default=None)
     within = "" if slowest is None else f", write p99 {format_duration(slowest)}"
-    target = "the API endpoint" if best.via_endpoint else "each API server"
+    target = "each API server" if len(best.step.nodes) > 1 else f"the API server on {best.step.nodes[0]}"
+    if best.via_endpoint:
+        target = "the API endpoint"
     rate_per_s = best.reached_rate_per_s * (len(best.step.nodes) if best.via_endpoint else 1)
     return f"{rate_per_s} requests/s to {target}{within}"
 

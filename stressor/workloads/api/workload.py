@@ -39,6 +39,8 @@ WORKLOAD = Workload(
         "knee_per_s",
         "(.+: )?(apiserver|etcd)_cpu_per_request_s",
     ),
-    min_change_ratios={r"at .+: probe_\w+_p50_s|.+_cpu_per_request_s": 0.5, _CLIENT_MEDIANS: 0.5},
+    # Requests queue on a slower machine, so their median rises by more than its CPU time does.
+    min_change_ratios={r"at .+: probe_\w+_p50_s": 0.75, _CLIENT_MEDIANS: 0.75, ".+_cpu_per_request_s": 0.5},
+    speed_measurements=("apiserver_cpu_per_request_s", "etcd_cpu_per_request_s"),
     replaced_measurements={_CLIENT_MEDIANS: _PROBE_MEDIAN},
 )

@@ -142,7 +142,9 @@ class Workload:
     context. A capacity always decides, and need not be listed."""
     min_change_ratios: Mapping[str, float] = field(default_factory=dict)
     """The smallest regression of a measurement that follows the machine's speed, by a regular expression for its whole
-    name. It is about four times the variation between nights; tests/support/simulated_nights.py has that."""
+    name. It exceeds what healthy nights differ by; tests/support/simulated_nights.py has their variation."""
+    speed_measurements: tuple[str, ...] = ()
+    """Two processes' CPU time for the same work. A change that both share is the machine's speed."""
     worse_directions: Mapping[str, WorseDirection] = field(default_factory=dict)
     """By a regular expression for the end of a measurement's name. Needed only where the unit misleads."""
     tools: tuple[str, ...] = ()

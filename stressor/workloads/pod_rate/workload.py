@@ -52,6 +52,8 @@ WORKLOAD = Workload(
         "(kubelet|runtime)_cpu_per_start_s",
         "(kubelet|runtime)_memory_bytes",
     ),
-    min_change_ratios={"pod_starts_per_s|startup_mean_s": 0.28, ".+_cpu_per_start_s": 0.5, ".+_memory_bytes": 0.2},
+    # A healthy kubelet's memory grows by 40 % over its first dozen fills.
+    min_change_ratios={"pod_starts_per_s|startup_mean_s": 0.28, ".+_cpu_per_start_s|.+_memory_bytes": 0.5},
+    speed_measurements=("kubelet_cpu_per_start_s", "runtime_cpu_per_start_s"),
     worse_directions={"memory_bytes": WorseDirection.HIGHER, "fill_reached_ratio": WorseDirection.LOWER},
 )

@@ -77,6 +77,10 @@ def replay_night(directory: Path, state: Path, night: Attempt) -> dict[str, Any]
     with receive_messages(state) as (notify_file, messages):
         options = ("--pass-while-learning", "--notify", str(notify_file))
         result = run_python(state, "-c", _NIGHTLY, str(state / "report.json"), str(night.run_exit_code), *options)
+
+    def hide_state(text: str) -> str:
+        return text.replace(str(state), "STATE")
+
     return {
         "run": run,
         "kubelet": night.kubelet,
@@ -85,8 +89,8 @@ def replay_night(directory: Path, state: Path, night: Attempt) -> dict[str, Any]
         "run_exit_code": night.run_exit_code,
         "live": {"exit_code": night.exit_code, "events": [message["event"] for message in night.messages]},
         "exit_code": result.returncode,
-        "messages": [{key: message[key] for key in ("event", "title", "text")} for message in messages],
-        "output": result.stderr + result.stdout,
+        "messages": [{key: hide_state(message[key]) for key in ("event", "title", "text")} for message in messages],
+        "output": hide_state(result.stderr + result.stdout),
         "metrics": read_deciding_metrics(state, night),
     }
 
