@@ -73,7 +73,7 @@ def estimate_slowdown(reading: SpeedReading | None, usual: Sequence[SpeedReading
         return 1.0
     ratios = [cpu_s / median(column) for cpu_s, column in zip(reading.cpu_s, zip(*alike, strict=True), strict=True)]
     # This is the smaller change if both processes changed in one direction, and otherwise no change.
-    shared = median([1.0, *ratios])
+    shared: float = median([1.0, *ratios])
     return min(max(shared, 1 / MAX_SLOWDOWN), MAX_SLOWDOWN)
 
 

@@ -143,5 +143,6 @@ def test_unproven_rerun_pages_and_keeps_the_regression_events_after_an_error(rec
     with pytest.raises(SystemExit), notifier.report_early_exit(()):
         raise SystemExit(98)
     messages = [request.json for request in receiver.requests]
-    assert [message["event"] for message in messages] == ["load_may_be_alive", *["regression_suspected"] * 2]
+    assert [message["event"] for message in messages] == ["load_may_be_alive", "regression_suspected"]
+    assert len(messages[1]["change"]["metrics"]) == 2
     assert "next: stressor abort\n" in messages[0]["text"]
