@@ -32,7 +32,13 @@ from stressor.history.search_answers import (
     is_search_answer,
     list_caveats,
 )
-from stressor.history.variation import has_baseline, is_beyond_variation, is_resource_total, is_sparse_quantile
+from stressor.history.variation import (
+    MIN_RATIO,
+    has_baseline,
+    is_beyond_variation,
+    is_resource_total,
+    is_sparse_quantile,
+)
 from stressor.report.capacity import format_amount
 from stressor.report.search.text import NODE_UNITS
 from stressor.stats.changepoint import WorseDirection
@@ -142,7 +148,7 @@ def compare_runs(
     }
     kinds = {phase.phase: phase.kind for phase in (*before.phases, *after.phases)}
     baselines = _collect_baselines(earlier, before, by_host)
-    slowdowns = {phase: _estimate_slowdown(after, before, phase) for phase in kinds}
+    slowdowns = {phase: machine_speed.compare_speeds(after, before, phase) for phase in kinds}
     measured = _collect_valid_names(old), _collect_valid_names(new)
     differences = []
     for key, pair in pairs.items():
@@ -195,22 +201,11 @@ def _collect_baselines(
     baselines: dict[MeasurementKey, list[_BaselineValue]] = {}
     for phase in before.phases:
         for run in (*select_like_runs(earlier, before, phase.phase), before):
-            slowdown = _estimate_slowdown(run, before, phase.phase)
+            slowdown = machine_speed.compare_speeds(run, before, phase.phase)
             for key, side in _index_measurements(run, by_host).items():
                 if key[0] == phase.phase and side.value is not None and not side.invalid_reason:
                     baselines.setdefault(key, []).append(_BaselineValue(side.value, slowdown))
     return baselines
-
-
-def _estimate_slowdown(run: StoredRun, reference: StoredRun, phase_name: str) -> float:
-    readings = []
-    for entry in (run, reference):
-        values = {}
-        for phase, stored in _iter_measurements(entry):
-            if phase.phase == phase_name and not phase.invalid_reason:
-                values[stored.measurement.name] = stored.measurement.value
-        readings.append(machine_speed.read_speed(entry, phase_name, values))
-    return machine_speed.estimate_slowdown(readings[0], readings[1:])
 
 
 def _correct_for_speed(
@@ -224,7 +219,9 @@ def _correct_for_speed(
         # Nothing shows that the metric follows the machine's speed, so a faster machine makes nothing worse.
         return measured, slowdown if slowdown > 1 else None
     corrected = [machine_speed.correct_value(name, *entry) for entry in baseline]
-    return (corrected, slowdown) if machine_speed.is_steadier(corrected, measured) else (measured, None)
+    if not machine_speed.is_steadier(corrected, measured):
+        return measured, None
+    return corrected, None if slowdown == 1 else slowdown
 
 
 def _apply_variation(difference: MeasurementDifference, kind: str, baseline: Sequence[float]) -> MeasurementDifference:
@@ -237,7 +234,9 @@ def _apply_variation(difference: MeasurementDifference, kind: str, baseline: Seq
     if old is None or new is None or difference.status in (DifferenceStatus.UNKNOWN, DifferenceStatus.NONE):
         return difference
     corrected = machine_speed.correct_value(name, new, difference.machine_slowdown or 1.0)
-    if (corrected > old) != (new > old) or not is_beyond_variation(name, kind, old, corrected, baseline):
+    # Both processes may have become cheaper, so the measured value must show the change too.
+    is_measured = corrected == new or (new > MIN_RATIO * old if corrected > old else old > MIN_RATIO * new)
+    if not is_measured or not is_beyond_variation(name, kind, old, corrected, baseline):
         status = DifferenceStatus.NONE if has_baseline(baseline) else DifferenceStatus.UNPROVEN
         return replace(difference, status=status)
     better = WorseDirection.LOWER if new > old else WorseDirection.HIGHER

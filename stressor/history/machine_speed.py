@@ -10,17 +10,17 @@ import math
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
-from statistics import median
+from statistics import fmean, median
 
 from stressor.cluster.config_snapshot import ConfigSnapshot, ConfigTopic
 from stressor.history.deciding import get_min_change_ratio
 from stressor.history.model import ComponentVersion, StoredRun
 from stressor.workloads.registry import WORKLOADS, WORKLOADS_BY_KIND
 
-MAX_SLOWDOWN = 1.5
-"""No more is put down to the machine, so that a large regression of every process is still found at once."""
+MAX_SLOWDOWN = 1.6
+"""A larger change is not corrected at all, so that a large regression of every process is found at once."""
 MIN_SHOWN_SLOWDOWN = 1.1
-_MAX_STEADIER_RATIO = 0.9
+_STEADY_CHANGE = 0.02
 _NODE_TOPICS = (ConfigTopic.BOOT, ConfigTopic.SYSCTL, ConfigTopic.MACHINE)
 _CLUSTER_TOPICS = (ConfigTopic.ETCD, ConfigTopic.IMAGES)
 
@@ -59,7 +59,7 @@ def read_speed(run: StoredRun, phase: str, values: Mapping[str, float | None]) -
         return None
     setup = (run.conditions.platforms[phase], run.conditions.loads.get(phase, ""))
     for workload in WORKLOADS:
-        cpu_s = tuple(value for name in workload.speed_measurements if (value := values.get(name)))
+        cpu_s = tuple(value for name in workload.speed_measurements if (value := values.get(name) or 0.0) > 0)
         # On k3s both can be one process, which cannot be its own reference.
         if len(set(cpu_s)) > 1:
             return SpeedReading(workload.kind, setup, cpu_s)
@@ -74,7 +74,19 @@ def estimate_slowdown(reading: SpeedReading | None, usual: Sequence[SpeedReading
     ratios = [cpu_s / median(column) for cpu_s, column in zip(reading.cpu_s, zip(*alike, strict=True), strict=True)]
     # This is the smaller change if both processes changed in one direction, and otherwise no change.
     shared: float = median([1.0, *ratios])
-    return min(max(shared, 1 / MAX_SLOWDOWN), MAX_SLOWDOWN)
+    return shared if 1 / MAX_SLOWDOWN <= shared <= MAX_SLOWDOWN else 1.0
+
+
+def compare_speeds(run: StoredRun, reference: StoredRun, phase_name: str) -> float:
+    """Return how many times slower the machine was in `run` than in `reference`. Both need their phases."""
+    readings = []
+    for entry in (run, reference):
+        values: dict[str, float | None] = {}
+        for phase in entry.phases:
+            if phase.phase == phase_name and not phase.invalid_reason:
+                values = {stored.measurement.name: stored.measurement.value for stored in phase.measurements}
+        readings.append(read_speed(entry, phase_name, values))
+    return estimate_slowdown(readings[0], readings[1:])
 
 
 def can_follow_speed(name: str, kind: str) -> bool:
@@ -91,11 +103,14 @@ def is_steadier(corrected: Sequence[float], measured: Sequence[float]) -> bool:
     """Return whether the correction explains a metric's variation. It would add noise to one that waits for a disk."""
     if min(measured, default=0.0) <= 0:
         return False
-    return _sum_changes(corrected) < _MAX_STEADIER_RATIO * _sum_changes(measured)
+    # A steady machine has no busy neighbours, so a slowdown of every process is a regression there.
+    return _measure_usual_change(measured) > max(_STEADY_CHANGE, _measure_usual_change(corrected))
 
 
-def _sum_changes(values: Sequence[float]) -> float:
-    return sum(abs(math.log(new / old)) for old, new in pairwise(values))
+def _measure_usual_change(values: Sequence[float]) -> float:
+    """The largest change is left out: it may be a regression, which must not become its own excuse."""
+    changes = sorted(abs(math.log(new / old)) for old, new in pairwise(values))
+    return fmean(changes[:-1] or [0.0])
 
 
 def describe_slowdown(slowdown: float, other: str) -> str:

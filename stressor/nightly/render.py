@@ -21,6 +21,7 @@ from stressor.nightly.result import (
 from stressor.notify.messages import SAFE_URL
 from stressor.regression.render import (
     describe_causes,
+    describe_slowdowns,
     describe_unchecked_functions,
     describe_worse_outliers,
     format_ack_terms,
@@ -104,6 +105,10 @@ def _build_unevaluated_cases(nightly: NightlyResult) -> Iterator[ElementTree.Ele
     for phase, reason in nightly.context.unchecked_functions.items():
         case = ElementTree.Element("testcase", name=escape_to_ascii(f"{phase}/functions"))
         _add_outcome(case, "skipped", f"not checked: {reason}")
+        yield case
+    if slowdowns := "; ".join(describe_slowdowns(nightly.history)):
+        case = ElementTree.Element("testcase", name="machine speed")
+        _add_outcome(case, "skipped", slowdowns)
         yield case
     too_new = {name: n for name, n in nightly.context.too_new.items() if name not in nightly.unmeasured}
     for name, runs in too_new.items():
@@ -231,6 +236,7 @@ def _render_unevaluated(nightly: NightlyResult) -> Iterator[str]:
     for name, runs in nightly.context.too_new.items():
         lines.append(f"- {escape_markdown(name)}: too new, measured by {format_run_count(runs)}")
     lines += [f"- {escape_markdown(description)}" for description in describe_unchecked_functions(nightly.context)]
+    lines += [f"- {escape_markdown(description)}" for description in describe_slowdowns(nightly.history)]
     for name, evaluation in nightly.evaluations.items():
         if outliers := describe_worse_outliers(nightly.history, name, evaluation):
             lines.append(f"- outliers of {escape_markdown(outliers)}")

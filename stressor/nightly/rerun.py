@@ -16,7 +16,7 @@ from stressor.common.process import print_stderr
 from stressor.common.units import parse_duration
 from stressor.config.yaml_loader import read_yaml
 from stressor.errors import COMPLETED_CODES, NOT_STARTED_CODES, ConfigError, StressorError
-from stressor.history.machine_speed import correct_value
+from stressor.history.machine_speed import compare_speeds, correct_value
 from stressor.history.model import StoredRun
 from stressor.history.service import load_run_from_journal
 from stressor.history.store import open_store
@@ -234,9 +234,9 @@ def check_suspects(nightly: NightlyResult, rerun: StoredRun | None) -> dict[str,
             checks[name] = _check_function(metric.function, metric.phase, suspect, rerun)
             continue
         value = None if rerun is None else get_valid_value(rerun, name)
-        if value is not None and metric.slowdown is not None:
-            # A rerun shares the conditions of its night.
-            value = correct_value(metric.measurement, value, metric.slowdown)
+        if value is not None and rerun is not None and nightly.run is not None and metric.slowdown is not None:
+            slowdown = metric.slowdown * compare_speeds(rerun, nightly.run, metric.phase)
+            value = correct_value(metric.measurement, value, slowdown)
         points = get_data_points(nightly.history, metric)
         checks[name] = RerunCheck(value, classify_rerun(points, metric.rules, suspect, value))
     return checks

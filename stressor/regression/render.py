@@ -185,10 +185,25 @@ def format_run_count(count: int) -> str:
 
 
 def _render_slowdowns(history: RunHistory) -> Iterator[str]:
-    slowdowns = {metric.phase: metric.slowdown for metric in history.metrics.values() if metric.slowdown is not None}
-    for phase, slowdown in slowdowns.items():
-        if text := describe_slowdown(slowdown, "usual"):
-            yield from format_row("SPEED", f"{phase}: {text}")
+    for text in describe_slowdowns(history):
+        yield from format_row("SPEED", text)
+
+
+def describe_slowdowns(history: RunHistory) -> Iterator[str]:
+    """Yield the largest correction of each phase in the latest run. It could hide a regression (I12)."""
+    by_phase: dict[str, list[float]] = {}
+    for metric in history.metrics.values():
+        if metric.slowdown is not None:
+            by_phase.setdefault(metric.phase, []).append(metric.slowdown)
+    for phase, slowdowns in by_phase.items():
+        largest = max(slowdowns, key=lambda slowdown: abs(slowdown - 1))
+        if text := describe_slowdown(largest, "usual"):
+            yield f"{phase}: {text}"
+
+
+def describe_series(metric: MetricSeries) -> str:
+    direction = DIRECTION_LABELS[metric.rules.worse]
+    return direction if metric.slowdown is None else f"{direction}, corrected for the machine's speed"
 
 
 def _render_too_new(context: RegressionContext) -> Iterator[str]:
@@ -338,9 +353,7 @@ def _render_metric(
     metric = history.metrics[name]
     measured = sum(value is not None for value in metric.values)
     runs = f"measured by {measured} of {len(list_own_runs(history, metric))} runs"
-    if metric.slowdown is not None:
-        runs += ", corrected for the machine's speed"
-    yield from format_row("METRIC", f"{name}: {DIRECTION_LABELS[metric.rules.worse]}, {runs}")
+    yield from format_row("METRIC", f"{name}: {describe_series(metric)}, {runs}")
     marked_runs = list(mark_change_runs(metric, changes))
     rows = [
         (str(index), format_timestamp(history.runs[index].at_s), format_compact(metric.values[index]), *cells)

@@ -70,7 +70,7 @@ def build_trends(
         evaluated = sorted((*evaluation.changes, *evaluation.undecided), key=lambda change: change.first_after)
         changes = [item for item in context.all_changes.get(name, evaluated) if item.first_after >= since]
         metric, state = history.metrics[name], _classify_metric(reported, changes, evaluation)
-        caption = "; ".join(filter(None, (render.DIRECTION_LABELS[metric.rules.worse], evaluation.unknown)))
+        caption = "; ".join(filter(None, (render.describe_series(metric), evaluation.unknown)))
         summaries = tuple(_summarize_change(history, name, change, context) for change in reversed(changes))
         trends.append(
             MetricTrend(name, state, caption, _build_chart(history, name, caption, metric, changes), summaries)

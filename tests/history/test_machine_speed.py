@@ -11,6 +11,7 @@ from stressor.history.render import render_comparison
 from stressor.history.store import open_store
 from stressor.history.verdict import evaluate_comparison
 from stressor.nightly.notifications import build_notifications
+from stressor.nightly.render import render_nightly_junit, render_nightly_markdown
 from stressor.nightly.rerun import check_suspects
 from stressor.nightly.result import render_nightly_text
 from stressor.regression.detect import RerunOutcome
@@ -65,7 +66,8 @@ def list_failed(result):
 def test_nights_on_a_slower_machine_send_nothing_and_say_so(evaluate):
     results = evaluate(build_runs(NIGHTS), 4)
     assert [(result.exit_code, build_notifications(result, "", "")) for result in results] == [(0, [])] * 4
-    assert "SPEED     pod-fill: both measured processes needed 28% more CPU" in render_nightly_text(results[2])
+    for render in (render_nightly_text, render_nightly_markdown, render_nightly_junit):
+        assert "pod-fill: both measured processes needed 28% more CPU" in render(results[2]).replace("\\", "")
 
 
 def test_i11_without_a_recorded_platform_nothing_is_corrected(evaluate):
@@ -94,10 +96,38 @@ def test_i11_a_slowdown_that_comes_with_another_kernel_is_a_regression(evaluate)
     assert START_TIME in list_failed(result)
 
 
+def test_the_recovery_of_a_machine_is_no_regression_of_a_new_kernel(evaluate):
+    later = build_runs([NIGHTS[day] for day in (9, 9, 9, 7, 1, 2, 2)], OTHER_KERNEL, len(QUIET))
+    (result,) = evaluate(build_runs(QUIET) + later)
+    assert max(result.history.metrics[START_TIME].values[-4:]) <= NIGHTS[2][START_TIME]
+
+
 def test_a_machine_that_is_far_slower_is_a_regression(evaluate):
-    night = scale(NIGHTS[2], 2.1, START_TIME, KUBELET_CPU, RUNTIME_CPU)
+    night = scale(NIGHTS[2], 1.6, START_TIME, KUBELET_CPU, RUNTIME_CPU)
     (result,) = evaluate(build_runs([*QUIET, night, night]))
     assert START_TIME in list_failed(result)
+    assert START_TIME in compare(NIGHTS[0], night)[0]
+
+
+def test_a_later_slow_night_does_not_undo_a_regression_of_a_steady_machine(evaluate):
+    steady = [scale(NIGHTS[0], 1 + day % 2 / 100, START_TIME) for day in range(12)]
+    worse = scale(scale(NIGHTS[0], 1.4, START_TIME), 1.2, KUBELET_CPU, RUNTIME_CPU)
+    disturbed = scale(worse, 1.2, START_TIME, KUBELET_CPU, RUNTIME_CPU)
+    results = evaluate(build_runs([*steady, worse, worse, worse, disturbed, *[worse] * 3]), 6)
+    assert [list_failed(result) for result in results] == [[START_TIME]] * 6
+
+
+def test_less_cpu_time_of_both_processes_makes_nothing_worse(evaluate):
+    cheaper = scale(NIGHTS[0], 0.7, KUBELET_CPU, RUNTIME_CPU)
+    results = evaluate(build_runs([*NIGHTS, cheaper, cheaper]), 2)
+    assert [build_notifications(result, "", "") for result in results] == [[], []]
+    assert compare(NIGHTS[2], scale(cheaper, 1.08, START_TIME), NIGHTS)[0] == []
+
+
+def test_a_rerun_is_corrected_by_its_own_speed(evaluate):
+    (suspected,) = evaluate(build_runs([*NIGHTS, scale(SLOWEST, 1.5, START_TIME)]))
+    rerun = build_night(99, scale(NIGHTS[0], 1.5, START_TIME))
+    assert check_suspects(suspected, rerun)[START_TIME].outcome is RerunOutcome.REPRODUCED
 
 
 def test_a_machine_that_stays_slower_becomes_a_regression(evaluate):

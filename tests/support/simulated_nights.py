@@ -105,8 +105,7 @@ def replay_nights(
     """Store the nights, and yield the result of each from night `first` on, counting from 1.
 
     The history is read once and cut at each night, which takes a fraction of the time. So every night has the last
-    night's precision, which is far below the smallest change of these metrics, and its choice of which
-    metrics follow the machine's speed.
+    night's precision, which is far below the smallest change of these metrics.
     """
     runs = [replace(build_night(day, values), cluster=cluster) for day, values in enumerate(nights)]
     for run in runs:
