@@ -57,7 +57,8 @@ def has_judged_objective(phase: Phase) -> bool:
 
 
 def plan_step_costs(step: Step) -> CostPlan | None:
-    return get_workload(step.kind).plan_costs(step.params)
+    workload = WORKLOADS_BY_KIND.get(step.kind)
+    return None if workload is None else workload.plan_costs(step.params)
 
 
 def list_unmet_requirements(plan: Plan, inventory: Inventory) -> tuple[str, ...]:

@@ -138,7 +138,7 @@ def test_imported_snapshots_are_diffed_by_compare(tmp_path: Path) -> None:
     assert runner.invoke(history, ["import"]).exit_code == 0
     for run in ("r1", "r2"):
         get_journal_path(tmp_path, run).unlink()
-    lines = runner.invoke(compare_command, ["r1", "r2"]).stdout.splitlines()
+    lines = runner.invoke(compare_command, ["r1", "r2", "-v"]).stdout.splitlines()
     assert "NOTE      not recorded in both runs: etcd" in lines
     assert r"CHANGED   sysctl s0 1 -> \x1b[2J\x00\ud800 on n1, n2" in lines
     assert "CHANGED   sysctl: 2 more" in lines
