@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from stressor.history.machine_speed import read_speed
+from stressor.history.service import load_run_from_journal
 from stressor.lab.paths import SCRATCH_DIR, resolve_lab_paths
 from stressor.workloads.registry import WORKLOADS
 from tests.e2e.harness import LabHarness
@@ -126,7 +128,9 @@ def test_a_short_fill_has_its_rate_the_cpu_figures_and_a_profile(user):
     for program in ("kubelet", "runtime"):
         assert 0.005 < values[f"{program}_cpu_per_start_s"] < 1.0
         assert 5 < values[f"{program}_memory_bytes"] / 2**20 < 1000
-    assert list((user.home / "state" / "runs" / report["run"] / "profiles" / "pod-fill").glob("kubelet-worker-a-*"))
+    folder = user.home / "state" / "runs" / report["run"]
+    assert list((folder / "profiles" / "pod-fill").glob("kubelet-worker-a-*"))
+    assert read_speed(load_run_from_journal(folder / "journal.jsonl"), "pod-fill", values)
 
 
 def test_a_soak_after_init_is_judged_on_writes_with_no_file_edited(user):

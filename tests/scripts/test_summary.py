@@ -24,6 +24,7 @@ RESTART = {"severity": "fail", "code": "apiserver-restarted"}
 NO_QUORUM = {"flavour": "kubeadm", "by": "recover", "quorum_s": None}
 
 BAD_VALUES = {
+    "90 simulated nights": ("usual", "failed", 6),
     "Last proof to RESULT line": ("verdict_s", [[2.1, 9]]),
     "Recovery of three suspended members": ("quorum_s", [16]),
     "Does the load stop while Kubernetes is down?": ("cases", 0, "problem", "load survived"),
