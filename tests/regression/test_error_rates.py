@@ -74,3 +74,4 @@ def test_evidence_nightly_error_rates(tmp_path, record):
     record(data)
     text, is_met = evaluate_error_rates(data)
     assert is_met, text
+    assert data["usual"]["notified_in_14_nights"] <= 0.05 * count
