@@ -413,8 +413,8 @@ PROBE_WRITE_SHARE = 0.6
 class RampLevel:
     """A load level that a ramp may choose: its size in the ramp's unit, and the parameters that produce it.
 
-    `warm_up_s` is set if the level needs less time than the planned steps, which are at the ceiling. A capacity
-    search confirms the level with `confirm_steps` holds. After a hold, its load takes `wind_down_s` to end.
+    `warm_up_s` is set if the level needs less time than the planned steps, which are at the ceiling. After a hold,
+    its load takes `wind_down_s` to end. `confirm_steps` is above 1 only in the plans of releases up to 0.3.
     Where the node sets the pace, those times are limits, and the fill and the drain each take about `usual_fill_s`.
     """
 
@@ -443,7 +443,7 @@ class LoadLimit:
     is_shortfall: bool = False
 
 
-@wire.names(optional=["time_budget_s", "backlog_metric", "is_rate", "has_final_margins"])
+@wire.names(optional=["time_budget_s", "backlog_metric", "is_rate", "has_final_margins", "is_self_paced"])
 @dataclass(frozen=True, slots=True)
 class SearchRules:
     """What makes a ramp a capacity search. It starts at `first_level`, and each rise adds the share `growth`.
@@ -455,6 +455,7 @@ class SearchRules:
 
     With `backlog_metric`, which gives the load's mean latency, the controller bounds its requests in flight.
     `is_rate`: the throughput is measured again after the confirmation. `has_final_margins`: none gets another try.
+    `is_self_paced`: the node sets the load's pace, and a level only caps it.
     """
 
     growth: float
@@ -467,6 +468,7 @@ class SearchRules:
     backlog_metric: str = ""
     is_rate: bool = False
     has_final_margins: bool = False
+    is_self_paced: bool = False
 
 
 @wire.names(optional=["fills_memory", "rules"])

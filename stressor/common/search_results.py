@@ -130,6 +130,18 @@ class ApiLimit(StrEnum):
     ETCD_QUOTA = "etcd_quota"
 
 
+@wire.names()
+@dataclass(frozen=True, slots=True)
+class StartTimes:
+    """Of a fill's `pods`, `timely_pods` were Ready within `limit_s`. `slowest_s` is None if one never was."""
+
+    pods: int
+    timely_pods: int
+    limit_s: float
+    median_s: float
+    slowest_s: float | None
+
+
 @wire.names(
     optional=[
         "total_sent",
@@ -143,6 +155,9 @@ class ApiLimit(StrEnum):
         "api_limit",
         "etcd_fsync_s",
         "has_several_components",
+        "start_times",
+        "node",
+        "like_nodes",
     ]
 )
 @dataclass(frozen=True, slots=True)
@@ -160,7 +175,8 @@ class SearchSummary:
 
     An API rate also has the writes a second during its confirmation: `probe_writes_per_s` of the probe, and
     `total_writes_per_s` of the load and the probe together. `load_p99_s` is that of the load's own writes.
-    A rate of pod starts has `pod_starts`: how many pods started during its confirmation.
+    A rate of pod starts has `pod_starts`: how many pods started during its confirmation, and `start_times`.
+    `node` is set if the answer is one node's. `like_nodes` others have its size and role; None is unknown.
     If `component` includes etcd's disk, `etcd_fsync_s` is the slowest member's typical mean fsync at the limit.
     """
 
@@ -188,3 +204,6 @@ class SearchSummary:
     api_limit: ApiLimit | None = None
     etcd_fsync_s: float | None = None
     has_several_components: bool = False
+    start_times: StartTimes | None = None
+    node: str = ""
+    like_nodes: int | None = None

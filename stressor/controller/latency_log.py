@@ -58,6 +58,10 @@ class LatencyLog:
             servers[window.server] = (*servers.get(window.server, ())[1 - MAX_WINDOWS :], window)
         return LatencyLog(self.from_s, self.to_s, series)
 
+    def list_probe_windows(self) -> list[ProbeWindow]:
+        probed = [servers for instrument, servers in self.series.items() if instrument != _READYZ]
+        return [window for servers in probed for windows in servers.values() for window in windows]
+
     def restrict_to(self, from_s: float, to_s: float) -> "LatencyLog":
         """Return the part of the log that lies in a shorter interval."""
         series = {

@@ -16,7 +16,8 @@ class PodSchedule:
     The entry point refuses to start a pod more than `start_within_s` after its Job's grant has expired.
 
     A fill has `fill_s`. It gets grants for up to that long, and leaves one unused while its node is busy. A Job has the
-    number of its grant. The pods stay until they are drained.
+    number of its grant. The pods stay until they are drained. Unless it `is_held`, the fill itself is what the step
+    measures, and the drain follows at once.
     """
 
     nodes: tuple[str, ...]
@@ -25,6 +26,7 @@ class PodSchedule:
     pods_per_job: float = 1.0
     start_within_s: float
     fill_s: float | None = None
+    is_held: bool = True
 
     @property
     def is_fill(self) -> bool:

@@ -151,6 +151,12 @@ class RunState:
         return schedule is not None and schedule.is_fill
 
     @property
+    def is_fill_measured(self) -> bool:
+        """Whether the step measures its fill, and has no hold after it."""
+        schedule = self.pod_schedule
+        return schedule is not None and not schedule.is_held
+
+    @property
     def has_several_pods(self) -> bool:
         """Whether a pod may start on a node after its guard has seen another."""
         return self.pods > 1 or self.is_paced

@@ -30,6 +30,8 @@ class KindTraits:
     origin: LoadOrigin
     is_repeatable: bool
     """Whether a step may run again, in a ramp or an extended hold. The kind's analysis must pool such steps."""
+    repeats_only_after_stall: bool = False
+    """Whether a spare step runs only in place of one in which the API stalled, and only once in a phase."""
     is_soak: bool = False
     """Whether the load is held for hours. Such a step stops if the latency probe is lost."""
     schedule_pods: Callable[[Step], PodSchedule] | None = None

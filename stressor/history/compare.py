@@ -10,7 +10,6 @@ from typing import NamedTuple
 from stressor import wire
 from stressor.cluster.config_snapshot import NO_CONFIG_CHANGES, ConfigDiff, diff_snapshots
 from stressor.common.results import Measurement
-from stressor.common.search_results import SearchLimit
 from stressor.history import machine_speed
 from stressor.history.conditions import find_fill_difference, select_like_runs
 from stressor.history.deciding import infer_worse_direction, is_deciding
@@ -23,9 +22,9 @@ from stressor.history.model import (
     StoredRun,
 )
 from stressor.history.search_answers import (
-    REPEAT_SPREAD,
     describe_ceiling_latency,
     find_search_difference,
+    get_repeat_spread,
     get_search_conditions,
     is_latency_higher,
     is_lower_bound,
@@ -40,7 +39,6 @@ from stressor.history.variation import (
     is_sparse_quantile,
 )
 from stressor.report.capacity import format_amount
-from stressor.report.search.text import NODE_UNITS
 from stressor.stats.changepoint import WorseDirection
 
 MeasurementKey = tuple[str, str, str]
@@ -281,15 +279,13 @@ def _format_answer(side: ComparedValue, search: SearchConditions | None) -> str:
     if side.measurement is None or side.value is None or side.invalid_reason:
         return "no answer"
     amount = format_amount(side.value, search.unit if search else "")
-    if search is not None and search.answer_range is not None:
-        if search.ended_by is SearchLimit.CEILING and search.unit in NODE_UNITS:
-            filled = search.ceiling if search.unit == "cores" else side.value
-            return f"filled to {format_amount(filled, search.unit)}"
-        if not is_lower_bound(side.measurement):
-            unit = search.unit if search.unit == "bytes" else ""
-            low, high = format_amount(search.answer_range.low, unit), format_amount(search.answer_range.high, unit)
-            return f"{amount} (range {low} to {high})"
-    return f"at least {amount}" if is_lower_bound(side.measurement) else amount
+    if is_lower_bound(side.measurement):
+        return f"at least {amount}"
+    if search is None or search.answer_range is None or search.answer_range.low == search.answer_range.high:
+        return amount
+    unit = search.unit if search.unit == "bytes" else ""
+    low, high = format_amount(search.answer_range.low, unit), format_amount(search.answer_range.high, unit)
+    return f"{amount} (range {low} to {high})"
 
 
 def _classify_search_answers(old: Measurement, new: Measurement) -> tuple[DifferenceStatus, str]:
@@ -297,11 +293,12 @@ def _classify_search_answers(old: Measurement, new: Measurement) -> tuple[Differ
     if not old.value or new.value is None:
         return DifferenceStatus.UNKNOWN, "not compared"
     change = (new.value - old.value) / old.value
-    is_large = abs(change) > REPEAT_SPREAD
+    repeat_spread = get_repeat_spread(new.name)
+    is_large = abs(change) > repeat_spread
     if is_lower_bound(old) and is_lower_bound(new):
         return DifferenceStatus.UNKNOWN if is_large else DifferenceStatus.NONE, "no limit found in either"
     size = f"{abs(change):.0%} {'lower' if change < 0 else 'higher'}"
-    spread = f"only a change of over {REPEAT_SPREAD:.0%} counts"
+    spread = f"only a change of over {repeat_spread:.0%} counts"
     if is_lower_bound(old) or is_lower_bound(new):
         higher = old if change < 0 else new
         if is_large and is_lower_bound(higher):

@@ -87,10 +87,11 @@ class StoredPhase:
 
 
 class SearchMethod(StrEnum):
-    """How a capacity search chose its levels. Release 0.2 used BISECTION."""
+    """How a capacity search chose its levels. Release 0.2 used BISECTION. In a FILL, the node sets the pace."""
 
     BISECTION = "bisection"
     SATURATION = "saturation"
+    FILL = "fill"
 
 
 @wire.names()

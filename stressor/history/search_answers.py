@@ -12,9 +12,10 @@ from stressor.objective.render import format_objective
 from stressor.report.capacity import format_amount
 from stressor.report.search.text import NODE_UNITS
 from stressor.workloads.base.search_result import SEARCH_SOURCE
+from stressor.workloads.base.search_spec import DEFAULT_REPEAT_SPREAD
+from stressor.workloads.pod_rate import start_rate
+from stressor.workloads.registry import WORKLOADS
 
-REPEAT_SPREAD = 0.2
-"""The assumed spread of repeated searches on an unchanged cluster. Nodes that share their cores can exceed it."""
 CEILING_TOLERANCE = 0.1
 """A ceiling that is a share of spare memory or of etcd's free quota is never the same twice."""
 MAX_LEVEL_RATIO = 1.4
@@ -26,6 +27,13 @@ MIN_LATENCY_RATIO, MIN_LATENCY_CHANGE_S = 1.5, 0.005
 
 def is_search_answer(source: str) -> bool:
     return source == SEARCH_SOURCE
+
+
+def get_repeat_spread(measurement: str) -> float:
+    """Return the share by which two answers with this name must differ to count as a change."""
+    searches = [workload.search for workload in WORKLOADS if workload.search]
+    spreads = [search.repeat_spread for search in searches if search.measurement == measurement]
+    return max(spreads, default=DEFAULT_REPEAT_SPREAD)
 
 
 def is_lower_bound(answer: Measurement) -> bool:
@@ -43,7 +51,8 @@ def add_search_result(conditions: SearchConditions, capacity: Capacity, search: 
         return replace(conditions, method=None)
     if all(trial.total_sent is None for trial in search.trials):
         return conditions
-    conditions = replace(conditions, method=SearchMethod.SATURATION)
+    method = SearchMethod.FILL if start_rate.PARAM in conditions.params else SearchMethod.SATURATION
+    conditions = replace(conditions, method=method)
     if capacity.carried is None:
         return conditions
     confirmations = [trial for trial in search.trials if trial.purpose is TrialPurpose.CONFIRM and trial.is_good]

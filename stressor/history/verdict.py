@@ -4,13 +4,13 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from stressor import wire
+from stressor.cluster.node_hardware import parse_hardware
 from stressor.common.text import format_compact, format_name_list
 from stressor.errors import ExitCode
 from stressor.history.compare import DifferenceStatus, MeasurementDifference, MeasurementRole, compare_runs
 from stressor.history.conditions import find_fill_difference, select_like_runs
 from stressor.history.machine_speed import describe_slowdown
 from stressor.history.model import StoredPhase, StoredProfile, StoredRun
-from stressor.history.node_hardware import parse_hardware
 from stressor.history.search_answers import is_search_answer
 from stressor.model import Verdict
 from stressor.profiling.shares import (

@@ -64,7 +64,9 @@ def _describe_search(phase: Phase, ramp: Ramp, rules: SearchRules) -> str:
         start_text, ceiling_text = f"{start:g}%", f"{ceiling:g}% of {_RESOURCE_NAMES[scale.param]}"
     else:
         start_text, ceiling_text = scale.format_amount(start), scale.format_amount(ceiling)
-    if workload.search is not None and workload.search.start is None:
+    if rules.is_self_paced:
+        text = f"one fill, as fast as the node starts its pods, up to {ceiling_text}"
+    elif workload.search is not None and workload.search.start is None:
         text = f"one fill to a ceiling of {ceiling_text}"
     else:
         text = f"from {start_text} to a ceiling of {ceiling_text}"

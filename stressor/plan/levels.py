@@ -10,10 +10,15 @@ from dataclasses import replace
 from types import MappingProxyType
 
 from stressor.controller.capacity.duration import compute_time_budget_s
-from stressor.controller.capacity.rule import list_rises
 from stressor.model import DEFAULT_OBJECTIVE, Phase, Ramp, RampLevel, RampRange, SearchRules
 from stressor.plan.ramps import RampGrid, build_grid, count_max_steps
-from stressor.plan.search_ranges import LEVELS_PER_RISE, count_search_steps, get_ceiling, list_search_amounts
+from stressor.plan.search_ranges import (
+    LEVELS_PER_RISE,
+    choose_first_level,
+    count_search_steps,
+    get_ceiling,
+    list_search_amounts,
+)
 from stressor.plan.turns import build_turns
 from stressor.workloads.base.scaling import LoadScale, UsableResources, is_relative
 from stressor.workloads.base.spec import ParamError, Params, parse_int_param, parse_ratio_param
@@ -210,9 +215,6 @@ def _resolve_search(phase: Phase, written: RampRange, usable: UsableByHost) -> P
     else:
         phase, levels = _add_warm_ups(phase, scale, _list_ramp_levels(phase, scale, amounts, available, usable))
         unit = scale.unit
-        levels = tuple(
-            replace(level, confirm_steps=spec.count_confirm_steps(level.value, phase.hold_s)) for level in levels
-        )
     rules = SearchRules(
         growth=parse_ratio_param(written.growth),
         first_level=min(range(len(levels)), key=lambda index: abs(levels[index].value - start)),
@@ -222,15 +224,15 @@ def _resolve_search(phase: Phase, written: RampRange, usable: UsableByHost) -> P
         load_budget=spec.compute_default_budget(phase.params) if written.load_budget is None else written.load_budget,
         backlog_metric=spec.backlog_metric,
         is_rate=spec.is_rate,
+        is_self_paced=spec.is_self_paced,
         # Slow storage may be another cluster's too, and load that is blocked on it cannot be killed.
         has_final_margins=workload.touches_storage,
     )
     stride = 1 if spec.start is None else LEVELS_PER_RISE
     ramp = Ramp(unit, levels, stride, 1, available, fills_memory=scale.fills_memory, rules=rules)
-    most_confirm_steps = max(level.confirm_steps for level in levels)
-    max_steps = count_search_steps(len(list_rises(ramp)), most_confirm_steps)
-    rules = replace(rules, time_budget_s=compute_time_budget_s(ramp, phase))
-    return replace(phase, ramp=replace(ramp, max_steps=max_steps, rules=rules))
+    first_level = choose_first_level(ramp, written, spec)
+    rules = replace(rules, first_level=first_level, time_budget_s=compute_time_budget_s(ramp, phase))
+    return replace(phase, ramp=replace(ramp, max_steps=count_search_steps(ramp, spec), rules=rules))
 
 
 def _add_warm_ups(phase: Phase, scale: LoadScale, levels: tuple[RampLevel, ...]) -> tuple[Phase, tuple[RampLevel, ...]]:

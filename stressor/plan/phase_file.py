@@ -160,6 +160,10 @@ def _build_phase(entry: PhaseEntry, inventory: Inventory | None) -> Phase:
     if ramp is not None and not ramp.all_etcd_hosts and inventory is not None:
         nodes = limit_to_one_etcd_host(nodes, inventory)
     is_fill = workload is not None and workload.fill_scale is not None and workload.fill_scale.param in entry.params
+    extension = None if extend is None else Extension(extend.baseline, extend.hold, extend.cool_down)
+    if workload is not None and workload.traits.repeats_only_after_stall and entry.objective is not None:
+        # Its steps are so short that one stall would miss the objective. Each gets a spare step.
+        extension = replace(extension or Extension(), hold_s=2 * entry.hold)
     return Phase(
         name=entry.name,
         kind=entry.kind,
@@ -176,7 +180,7 @@ def _build_phase(entry: PhaseEntry, inventory: Inventory | None) -> Phase:
         turns=_build_phase_turns(entry, len(nodes)),
         tolerations=tolerations,
         control_plane_nodes=select_control_plane_nodes(entry.placement, inventory, nodes),
-        extension=None if extend is None else Extension(extend.baseline, extend.hold, extend.cool_down),
+        extension=extension,
         ramp_range=None if ramp is None else _build_ramp_range(ramp, workload, has_objective=bool(entry.objective)),
         objective=None if entry.objective is None else Objective(entry.objective.within, entry.objective.share),
         is_optional=entry.optional,

@@ -44,6 +44,7 @@ from stressor.plan.silence import SILENCE_MAX_S, SILENCE_MIN_S, SILENCE_RANGE
 from stressor.plan.turns import validate_phase_turns
 from stressor.plan.workers_only import NO_RECOVERY, describe_unsupported_phase
 from stressor.signals.registry import SIGNALS
+from stressor.workloads.pod_rate.start_rate import is_self_paced
 from stressor.workloads.registry import WORKLOADS_BY_KIND, plan_step_costs
 
 SCHEMAS = (1, 2, 3, 4, 5, 6, 7, 8, 9)
@@ -142,7 +143,12 @@ def _has_taints_or_pod_addresses(inputs: PlanInputs) -> bool:
 
 
 def _choose_schema(plan: PlanFile) -> int:
-    return 9 if any(map(plan_step_costs, plan.inputs.steps)) else _choose_schema_up_to_8(plan)
+    steps = plan.inputs.steps
+    return (
+        9
+        if any(plan_step_costs(step) or is_self_paced(step.params) for step in steps)
+        else _choose_schema_up_to_8(plan)
+    )
 
 
 def _choose_schema_up_to_8(plan: PlanFile) -> int:

@@ -1,6 +1,7 @@
 """Keep a saved plan within the steps and deadlines that were reviewed, where this version would plan others.
 
-Only two things may differ without being drift: the number of spare steps in a search, and the time to add pods.
+Only three things may differ without being drift: the number of spare steps in a search, the time to add pods, and a
+fill in place of the search for the pod start rate.
 """
 
 from collections.abc import Sequence
@@ -10,6 +11,7 @@ from stressor.model import Phase, Step, Suite
 from stressor.plan.drift import PlanInputs
 from stressor.plan.levels import resolve_levels
 from stressor.plan.search_ranges import is_capacity_search
+from stressor.workloads.pod_rate import fill, start_rate
 from stressor.workloads.registry import get_workload
 
 
@@ -57,6 +59,17 @@ def drop_unused_spare_steps(saved: PlanInputs, current: Sequence[Step]) -> tuple
         return saved.steps
     kept = [step for step in saved.steps if step.index not in unused]
     return tuple(replace(step, index=index) for index, step in enumerate(kept))
+
+
+def accept_self_paced_fills(saved: Sequence[Step], current: Sequence[Step]) -> tuple[Step, ...]:
+    """Return the saved steps with the fill's parameters, where that is no faster than the ceiling that was reviewed."""
+    steps = list(saved)
+    for index, (old, new) in enumerate(zip(saved, current, strict=False)):
+        rate_per_s = fill.get_rate_limit(new.params)
+        is_replaced = start_rate.is_self_paced(new.params) and not start_rate.is_self_paced(old.params)
+        if is_replaced and rate_per_s <= fill.get_rate_limit(old.params):
+            steps[index] = replace(old, params={**old.params, start_rate.PARAM: True, fill.RATE_PARAM: rate_per_s})
+    return tuple(steps)
 
 
 def _list_phase_steps(steps: Sequence[Step], phase: Phase) -> list[Step]:

@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from stressor.common.units import try_parse_percent
-from stressor.controller.capacity.rule import MAX_EXTRA_HOLDS, RETREAT_SHARES
-from stressor.model import ParamValue, Phase, Plan, RampRange
+from stressor.controller.capacity.rule import MAX_EXTRA_HOLDS, RETREAT_SHARES, list_rises
+from stressor.model import ParamValue, Phase, Plan, Ramp, RampRange
 from stressor.workloads.base.scaling import LoadScale, is_relative
 from stressor.workloads.base.search_spec import SearchSpec
 from stressor.workloads.base.spec import parse_ratio_param
@@ -21,6 +21,8 @@ LEVELS_PER_RISE = 5
 FLOOR_SHARE = 0.2
 """If its first level is bad, a search goes down as far as this share of it."""
 FILL_LEVELS = 4
+SELF_PACED_RATIO = 1.1
+"""Between the caps of a self-paced fill."""
 _SPARE_STEPS = 10
 """For the trials that are repeated, the way down from a first level that is not good, and the recheck."""
 
@@ -57,7 +59,8 @@ def validate_search_range(ramp: RampRange, workload: Workload) -> Iterator[tuple
     growth = try_parse_percent(ramp.growth)
     if growth is None or not MIN_GROWTH <= growth <= MAX_GROWTH:
         yield "growth", f"`growth` must be {MIN_GROWTH:.0%} to {MAX_GROWTH:.0%}: {ramp.growth!r}"
-    if ramp.start is not None and spec.start is None:
+    # Up to release 0.3, the search for the pod start rate rose from `from`. Such files still run.
+    if ramp.start is not None and spec.start is None and not spec.is_self_paced:
         yield (
             "from",
             f"`from` cannot be used: a search of kind `{workload.kind}` fills the node up to `to` in one trial",
@@ -69,7 +72,7 @@ def validate_search_range(ramp: RampRange, workload: Workload) -> Iterator[tuple
             problems[key] = f"`{key}` {problem}"
     yield from problems.items()
     ceiling = get_ceiling(ramp, spec)
-    if problems or ramp.start is None or is_relative(ramp.start) != is_relative(ceiling):
+    if problems or ramp.start is None or spec.start is None or is_relative(ramp.start) != is_relative(ceiling):
         return
     if _resolve_amount(ramp.start, scale, 1.0) > _resolve_amount(ceiling, scale, 1.0):
         yield "from", f"`from` must not be above `to`, which is {ceiling!r}"
@@ -101,6 +104,10 @@ def list_search_amounts(
     """Return the ascending amounts, and the one to start at. Without `available`, 100% counts as 100."""
     whole = 100.0 if available is None else available
     ceiling = min(_resolve_amount(get_ceiling(ramp, spec), scale, whole), math.inf if available is None else available)
+    if spec.is_self_paced:
+        ceiling = min(ceiling, scale.maximum)
+        count = math.ceil(math.log(ceiling / scale.minimum, SELF_PACED_RATIO))
+        return [ceiling / SELF_PACED_RATIO**exponent for exponent in range(count, -1, -1)], ceiling
     if spec.start is None:
         amounts = [ceiling * number / FILL_LEVELS for number in range(1, FILL_LEVELS + 1)]
         return amounts, ceiling
@@ -119,7 +126,18 @@ def list_search_amounts(
     return [*(start * ratio**exponent for exponent in range(lowest, highest + 1)), ceiling], start
 
 
-def count_search_steps(rises: int, most_confirm_steps: int) -> int:
+def choose_first_level(ramp: Ramp, written: RampRange, spec: SearchSpec) -> int:
+    """Skip the rises that hardly any cluster fails. As in `list_search_amounts`, stay below half of the ceiling."""
+    rises = list_rises(ramp)
+    if written.start is not None:
+        return rises[0]
+    allowed = [
+        level for level in rises[: spec.skipped_rises + 1] if 2 * ramp.levels[level].value <= ramp.levels[-1].value
+    ]
+    return max(allowed, default=rises[0])
+
+
+def count_search_steps(ramp: Ramp, spec: SearchSpec) -> int:
     """Return the steps that a search may use. One that needs more is inconclusive."""
-    confirmations = (1 + len(RETREAT_SHARES)) * most_confirm_steps + MAX_EXTRA_HOLDS
-    return rises + confirmations + _SPARE_STEPS
+    confirmations = 1 + len(RETREAT_SHARES) + MAX_EXTRA_HOLDS
+    return len(list_rises(ramp)) + confirmations + (0 if spec.is_self_paced else _SPARE_STEPS)

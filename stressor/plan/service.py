@@ -53,7 +53,12 @@ from stressor.plan.overrides import SuiteOverrides, parse_overrides
 from stressor.plan.phase_file import load_suite
 from stressor.plan.placement import LOAD_ROLES
 from stressor.plan.plan_file import PlanFile, is_plan_file, read_plan
-from stressor.plan.saved_limits import add_saved_limits, apply_saved_limits, drop_unused_spare_steps
+from stressor.plan.saved_limits import (
+    accept_self_paced_fills,
+    add_saved_limits,
+    apply_saved_limits,
+    drop_unused_spare_steps,
+)
 from stressor.plan.search_ranges import is_capacity_search
 from stressor.plan.silence import format_tolerated_silence, parse_tolerated_silence, refuse_unsafe_silence
 from stressor.plan.suites import format_phase_file_argument
@@ -631,7 +636,7 @@ def _load_saved_plan(
     source = replace(source, is_saved_plan=True, levels_from=plan.levels_from, overrides=plan.overrides)
     # The version alone is not drift. This version has just derived the steps and gates again, so any change that it
     # makes to them is still refused, except that a search may need fewer spare steps.
-    steps = drop_unused_spare_steps(planned, source.plan.steps)
+    steps = accept_self_paced_fills(drop_unused_spare_steps(planned, source.plan.steps), source.plan.steps)
     comparable = replace(planned, steps=steps, cluster=None, stressor_version=__version__)
     differences = detect_drift(comparable, source.inputs)
     _refuse_drift(str(path), _build_replan_command(str(path), source), differences)

@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 
 from stressor.cluster.config_snapshot import ConfigSnapshot, ConfigTopic
+from stressor.cluster.node_hardware import NodeHardware, parse_hardware
 from stressor.history.model import StoredRun
-from stressor.history.node_hardware import NodeHardware, parse_hardware
 from stressor.history.store import HistoryStore
 from stressor.regression.model import NodeRecords
 

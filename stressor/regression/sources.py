@@ -19,7 +19,7 @@ from stressor.history.compare import RunDiff, diff_runs
 from stressor.history.conditions import ComparableRuns, select_comparable_runs, select_last_comparable_runs
 from stressor.history.deciding import get_min_change_ratio, infer_worse_direction, is_deciding
 from stressor.history.model import CAPACITY_PREFIX, HistoryMetric, StoredPhase, StoredProfile, StoredRun
-from stressor.history.search_answers import REPEAT_SPREAD, get_search_conditions, is_search_answer
+from stressor.history.search_answers import get_repeat_spread, get_search_conditions, is_search_answer
 from stressor.history.store import EMPTY_COLUMN_CACHE, ColumnCache, HistoryStore, StoredSeries
 from stressor.model import Verdict
 from stressor.regression import detect
@@ -360,7 +360,7 @@ def _build_series(
     for run, value in zip(runs, series.values, strict=True):
         search = get_search_conditions(run, metric.phase)
         ranges.append(None if search is None or value is None else search.answer_range)
-    return replace(built, rules=_derive_search_rules(series, defaults), ranges=tuple(ranges))
+    return replace(built, rules=_derive_search_rules(metric.name, series, defaults), ranges=tuple(ranges))
 
 
 def _end_series(series: MetricSeries, reason: str) -> MetricSeries:
@@ -507,10 +507,10 @@ def _derive_rules(name: str, kind: str, series: StoredSeries, defaults: Detectio
     return replace(defaults, worse=worse, precision=precision, min_ratio=get_min_change_ratio(name, kind))
 
 
-def _derive_search_rules(series: StoredSeries, defaults: DetectionRules) -> DetectionRules:
+def _derive_search_rules(name: str, series: StoredSeries, defaults: DetectionRules) -> DetectionRules:
     """The distance to the first bad level says how fine a search is, not how well it repeats."""
     level = median([value for value in series.values if value is not None] or [0.0])
-    return replace(defaults, worse=WorseDirection.LOWER, precision=round_to_two_digits(REPEAT_SPREAD * level))
+    return replace(defaults, worse=WorseDirection.LOWER, precision=round_to_two_digits(get_repeat_spread(name) * level))
 
 
 # The cache that one nightly run leaves for the next. It saves time and never changes the result.

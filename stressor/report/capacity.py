@@ -11,7 +11,6 @@ from stressor.common.units import format_number
 from stressor.model import Verdict
 from stressor.report.model import CapacityLine, Fix
 from stressor.workloads.base.capacity import describe_latency_bounds
-from stressor.workloads.base.search_result import SLOW_LONE_POD
 from stressor.workloads.base.slowdown import SLOWDOWN_CODES, append_latency_change
 from stressor.workloads.registry import SOAK_KINDS, WORKLOADS_BY_KIND
 
@@ -156,8 +155,6 @@ def rank_fixes(phases: Sequence[PhaseResult], first: Sequence[Fix] = ()) -> tupl
 
 
 def _rank_fix(phase: PhaseResult, finding: Finding) -> int | None:
-    if finding.code == SLOW_LONE_POD:
-        return None  # The resource's own line has this advice.
     if finding.severity is Verdict.FAIL:
         # A bad setting on a node does not fail its phase, and must not displace what failed the run.
         rank = 1 if phase.verdict is Verdict.PASS else 0

@@ -36,7 +36,7 @@ def render_headline(headline: Headline) -> Iterator[str]:
         yield from render_fix(number, fix)
 
 
-def render_resource(line: CapacityLine, max_answer_lines: int | None = None) -> list[str]:
+def render_resource(line: CapacityLine) -> list[str]:
     """Render a resource of a capacity run: its answer, and below that the evidence or a command."""
     answer = f"{'FAIL, ' if line.verdict is Verdict.FAIL else ''}{line.amount}"
     if line.detail:
@@ -44,9 +44,6 @@ def render_resource(line: CapacityLine, max_answer_lines: int | None = None) -> 
         answer += f" {line.detail}" if line.verdict is Verdict.PASS else f": {line.detail}"
     indent = _RESOURCE_WIDTH + 1
     lines = wrap_hanging(f"{line.resource:<{_RESOURCE_WIDTH}} {answer}", indent)
-    while max_answer_lines and len(lines) > max_answer_lines and "; " in answer:
-        answer = answer.rpartition("; ")[0]
-        lines = wrap_hanging(f"{line.resource:<{_RESOURCE_WIDTH}} {answer}; more in `stressor report -v`", indent)
     for text in filter(None, (line.evidence, line.note)):
         lines += wrap_hanging(" " * indent + text, indent)
     if line.command:
@@ -54,6 +51,18 @@ def render_resource(line: CapacityLine, max_answer_lines: int | None = None) -> 
         label = "go higher: " if line.verdict is Verdict.PASS else ""
         lines.append(" " * indent + label + escape_to_ascii(line.command))
     return lines
+
+
+def render_unmeasured_resource(line: CapacityLine) -> list[str]:
+    """Render as much of the reason as fits into two lines, with the command that has the rest."""
+    words = f"{line.amount}: {line.detail.partition('; ')[0]}".split()
+    ending = "; see `stressor report -v`"
+    while True:
+        lines = wrap_hanging(f"{line.resource:<{_RESOURCE_WIDTH}} {' '.join(words)}{ending}", _RESOURCE_WIDTH + 1)
+        if len(lines) <= 2 or not words:
+            return lines
+        words.pop()
+        ending = " ...; see `stressor report -v`"
 
 
 def render_limits(texts: Sequence[str]) -> list[str]:

@@ -29,6 +29,7 @@ from stressor.workloads.base import analysis
 from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, Silence, StepEvidence, TimeWindow
 from stressor.workloads.cpu import analysis as cpu_analysis
 from stressor.workloads.memory import spec as memory_spec
+from stressor.workloads.pod_rate.start_rate import is_self_paced
 from stressor.workloads.registry import SOAK_KINDS, WORKLOADS_BY_KIND
 from stressor.workloads.soak.inherited_levels import CPU, CPU_SHARE, MEMORY
 from stressor.workloads.soak.levels import derive_capacity_share, derive_search_load
@@ -149,7 +150,15 @@ class _EvidenceBuilder:
         parts = tuple(map(records.parse_step_part, records.get_mappings(step, "parts")))
         baseline = TimeWindow(self.leader_moved_s, record.t) if leader and self.leader_moved_s is not None else None
         self.steps[index] = StepEvidence(
-            index, nodes, params, record.t, None, leader=leader, idle=baseline, parts=parts
+            index,
+            nodes,
+            params,
+            record.t,
+            None,
+            leader=leader,
+            idle=baseline,
+            parts=parts,
+            is_repeat=step.get("spare") is True,
         )
 
     def on_leader_moved(self, record: JournalRecord) -> None:
@@ -190,6 +199,9 @@ class _EvidenceBuilder:
         """The hold of a fill begins when its pods are Ready. The warm-up is only the limit for that."""
         index = records.get_int(record.data, "step")
         if index is None or index not in self.steps or self.steps[index].stopped or self.steps[index].is_cut_short:
+            return
+        if is_self_paced(self.steps[index].params):
+            self.until_s[index] = record.t  # The fill itself is measured, from its first grant on.
             return
         self.until_s[index] = record.t + self.step_info[index].hold_s
         self.steps[index] = replace(self.steps[index], held=TimeWindow(record.t, record.t))

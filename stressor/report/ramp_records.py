@@ -35,9 +35,8 @@ def _parse_ramp(data: RecordData) -> Ramp:
 
 def _parse_level(data: RecordData, value: float) -> RampLevel:
     params = {name: p for name, p in get_mapping(data, "params").items() if isinstance(p, str | int | float)}
-    confirm_steps = get_int(data, "confirm_steps") or 1
     warm_up_s, usual_fill_s = get_number(data, "warm_up_s"), get_number(data, "usual_fill_s")
-    return RampLevel(value, params, warm_up_s=warm_up_s, confirm_steps=confirm_steps, usual_fill_s=usual_fill_s)
+    return RampLevel(value, params, warm_up_s=warm_up_s, usual_fill_s=usual_fill_s)
 
 
 def _parse_rules(data: RecordData) -> SearchRules | None:
@@ -46,7 +45,8 @@ def _parse_rules(data: RecordData) -> SearchRules | None:
         return None
     is_rate = data.get("is_rate") is True
     growth, first_level = get_number(data, "growth") or 0.0, get_int(data, "first_level") or 0
-    return SearchRules(growth, first_level, load_budget=get_number(data, "load_budget"), is_rate=is_rate)
+    budget, is_self_paced = get_number(data, "load_budget"), data.get("is_self_paced") is True
+    return SearchRules(growth, first_level, load_budget=budget, is_rate=is_rate, is_self_paced=is_self_paced)
 
 
 def parse_decision(data: RecordData) -> RecordDecision:

@@ -34,6 +34,7 @@ from stressor.report.headline_text import (
     render_limits,
     render_resource,
     render_rows,
+    render_unmeasured_resource,
 )
 from stressor.report.model import BreachFact, CapacityLine, Headline, NextAction, Outcome, RunReport
 from stressor.report.recovery import render_recovery_outcome
@@ -46,7 +47,7 @@ from stressor.report.scorecard import (
     truncate_lines,
 )
 from stressor.report.screen_headline import build_screen_headline
-from stressor.report.search.headline import list_advisable_phases
+from stressor.report.search.headline import NOT_MEASURED, list_advisable_phases
 from stressor.report.signal_text import describe_breach
 from stressor.report.status import UNFINISHED_NOTE
 from stressor.report.stop_evidence import get_breach
@@ -205,9 +206,10 @@ def _render_resources(headline: Headline, count: int) -> list[str]:
     """Every resource keeps a line. Those after the first `count` lose the rest, unless it has etcd's fsyncs."""
     lines: list[str] = []
     for index, resource in enumerate(headline.capacities):
-        # The command that enables a resource covers all its reasons, and the run has listed them at its start.
-        can_be_enabled = resource.verdict is Verdict.UNKNOWN and bool(resource.command)
-        rendered = render_resource(resource, 2 if can_be_enabled else None)
+        if resource.amount == NOT_MEASURED:
+            lines += render_unmeasured_resource(resource)
+            continue
+        rendered = render_resource(resource)
         lines += rendered if index < count or resource.note else truncate_lines(rendered, 1)
     return lines
 

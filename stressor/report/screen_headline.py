@@ -12,6 +12,7 @@ from stressor.report.model import CapacityLine, Headline, Outcome, RunReport
 from stressor.report.operator_stop import describe_failed_phases
 from stressor.report.scorecard import list_all_phases
 from stressor.report.search.headline import (
+    describe_limit,
     describe_stopped_level,
     has_idle_problem,
     is_explained_by_stop,
@@ -31,7 +32,9 @@ def build_screen_headline(report: RunReport) -> Headline:
     if headline.is_capacity:
         idle = headline.idle if has_idle_problem(phases) else ""
         answers = _shorten_answers(headline.capacities, phases)
-        return replace(headline, capacities=tuple(_drop_stop_finding(line, report) for line in answers), idle=idle)
+        capacities = tuple(_drop_stop_finding(line, report) for line in answers)
+        limits = tuple(filter(None, (describe_limit(phase, with_level=False) for phase in phases)))
+        return replace(headline, capacities=capacities, idle=idle, limits=limits)
     return headline if _is_bottleneck_needed(headline, phases) else replace(headline, bottleneck="")
 
 
@@ -86,8 +89,7 @@ def _shorten_answers(lines: Sequence[CapacityLine], phases: Sequence[PhaseResult
         if phase is None or phase.capacity is None or (search := get_search(phase)) is None:
             yield line
             continue
-        clauses = [line.detail, *list_answer_caveats(phase.capacity, search), *list_finding_caveats(phase)]
-        # The advice in a note needs its command.
-        command = "" if has_command and not line.note else line.command
+        clauses = [line.detail, *list_answer_caveats(search), *list_finding_caveats(phase)]
+        command = "" if has_command else line.command
         has_command = has_command or bool(command)
         yield replace(line, detail="; ".join(clauses), evidence="", command=command)

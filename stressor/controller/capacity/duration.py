@@ -56,9 +56,7 @@ def _list_usual_trials(ramp: Ramp) -> list[tuple[TrialPurpose, int]]:
     trials = [(TrialPurpose.IDLE_BEFORE, IDLE_LEVEL)]
     is_rate = ramp.rules is not None and ramp.rules.is_rate
     trials += [(TrialPurpose.RISE, level) for level in (rises if is_rate else rises[:-1])]
-    # A low level may need several confirmations, and the answer is not known yet.
-    middle_level = rises[len(rises) // 2]
-    trials += [(TrialPurpose.CONFIRM, ceiling)] * ramp.levels[middle_level].confirm_steps
+    trials.append((TrialPurpose.CONFIRM, ceiling))
     if is_rate:
         trials.append((TrialPurpose.RECHECK, ceiling))
     trials.append((TrialPurpose.IDLE_AFTER, IDLE_LEVEL))

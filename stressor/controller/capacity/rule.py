@@ -84,7 +84,7 @@ def choose_next_trial(
 
 
 def is_fill(ramp: Ramp) -> bool:
-    """Memory and held pods pass every lower level on the way to their ceiling, so they start there."""
+    """Memory and pods pass every lower level on the way to their ceiling, so they start there."""
     return ramp.stride == 1
 
 
@@ -180,9 +180,16 @@ class _Search:
     def _confirm_at_or_below(self, level: int) -> _Trials[None]:
         failure = yield from self._confirm(level)
         for share in RETREAT_SHARES:
-            if failure is None or failure.level == 0:
+            if failure is None or not self._can_lower_level_help(failure):
                 return
             failure = yield from self._confirm(self._choose_lower_level(failure, share))
+
+    def _can_lower_level_help(self, failure: SearchTrial) -> bool:
+        """A lower cap changes nothing on a node that started no pods, unless the API was the reason."""
+        has_load_only_failed = failure.outcome is not TrialOutcome.MARGIN and not failure.total_missed
+        if self.rules.is_self_paced and has_load_only_failed and not failure.achieved:
+            return False
+        return failure.level > 0
 
     def _choose_lower_level(self, failure: SearchTrial, share: float) -> int:
         amount = share * failure.value
@@ -190,6 +197,9 @@ class _Search:
             # Killed load reports no size. If it never reached its hold, the next level could overshoot as far.
             assumed = failure.value if failure.held_s else FILL_RETREAT_SHARE * failure.value
             amount = FILL_RETREAT_SHARE * (failure.achieved or assumed)
+        elif failure.is_saturated and failure.achieved:
+            # A whole hold has now measured the throughput, and a level above this would fall behind again.
+            amount = min(amount, SERVED_SHARE * failure.achieved)
         level = _find_level_at_most(self.ramp, amount)
         # A signal that neared its gate at a load that had been good may do so just below it too, and fire the gate.
         least_drop = self.ramp.stride if failure.outcome is TrialOutcome.MARGIN else 1
@@ -197,7 +207,6 @@ class _Search:
 
     def _confirm(self, level: int) -> _Trials[SearchTrial | None]:
         """Hold the level until it is confirmed. Otherwise return the trial that failed."""
-        needed_holds = self.ramp.levels[level].confirm_steps
         while True:
             trial = yield from self._measure(level, TrialPurpose.CONFIRM)
             self._record_limit(trial)
@@ -205,7 +214,7 @@ class _Search:
                 return trial
             good_trials = list_good_trials_since_miss(self.trials, level)
             holds = sum(other.purpose is TrialPurpose.CONFIRM for other in good_trials)
-            extra_holds = holds - needed_holds
+            extra_holds = holds - 1
             if extra_holds < self._count_extra_holds():
                 continue
             excess = self._describe_excess_misses(level)
@@ -317,11 +326,13 @@ class _Search:
     def _conclude(self) -> RampStop:
         limit = self.limit if self.confirmed is not None else self.trials[-1]
         if limit is None:
-            return RampStop(RampStopReason.CEILING, "it reached its ceiling", self.confirmed)
+            detail = "the objective held" if self.rules.is_self_paced else "it reached its ceiling"
+            return RampStop(RampStopReason.CEILING, detail, self.confirmed)
         reason = RampStopReason.SATURATED if limit.is_saturated else _STOP_REASONS[limit.outcome]
         detail = f"at {format_level(self.ramp, limit.level)}, {limit.detail or limit.shortfall}"
         if self.confirmed is not None:
             return RampStop(reason, detail, self.confirmed, limit.step)
-        if limit.level > 0:
+        if self._can_lower_level_help(limit):
             return RampStop(RampStopReason.UNCONFIRMED, f"no level could be confirmed; {detail}", None, limit.step)
-        return RampStop(reason, f"the lowest level is not good: {detail}", None, limit.step)
+        detail = limit.detail if limit.level > 0 else f"the lowest level is not good: {detail}"
+        return RampStop(reason, detail, None, limit.step)

@@ -145,6 +145,8 @@ def _end_search(state: RunState, ramp: Ramp, trial: SearchTrial, stop: RampStop)
 def _describe_trial(ramp: Ramp, trial: SearchTrial) -> str:
     evidence = trial.detail or trial.shortfall or describe_counts(trial)
     outcome = "was not reached" if trial.shortfall else _OUTCOMES[trial.outcome]
+    if ramp.rules is not None and ramp.rules.is_self_paced and trial.achieved:
+        return f"a fill at {trial.achieved:g} {ramp.unit} {outcome}: {evidence}"
     return f"{format_level(ramp, trial.level)} {outcome}: {evidence}"
 
 

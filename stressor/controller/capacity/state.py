@@ -17,6 +17,7 @@ class RunningTrial:
     """The trial that runs or comes next. It lasts `length_s`, and each server may have `allowed_misses`.
 
     With `is_pooled`, that is for all servers together, because none gets enough requests to be judged alone.
+    `is_fill`: it ended when the node was full, so it shows that the objective was met, but with no bound on chance.
     """
 
     phase: str
@@ -24,6 +25,7 @@ class RunningTrial:
     length_s: float
     allowed_misses: int
     is_pooled: bool = False
+    is_fill: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -173,7 +173,7 @@ def _describe_miss(state: RunState, running: RunningTrial) -> str:
 def _count_tolerated_misses(state: RunState, running: RunningTrial) -> ToleratedMisses:
     # A trial that was ended early stays failed, whatever the requests during its drain show.
     is_full_confirmation = running.purpose is TrialPurpose.CONFIRM and state.capacity.early_end_s is None
-    if not (is_full_confirmation and state.is_pod_fill and running.is_pooled):
+    if not (is_full_confirmation and state.is_pod_fill and running.is_pooled) or state.is_fill_measured:
         return ToleratedMisses()
     hold_from_s = math.inf if state.filled_s is None else state.filled_s
     return count_tolerated_misses(state.capacity.requests, running, hold_from_s)
@@ -200,9 +200,13 @@ def judge_step(state: RunState, ramp: Ramp, running: RunningTrial) -> SearchTria
     if math.isinf(to_s):
         to_s = state.stage_since_s
     hold = (min(state.search.hold.from_s, to_s), to_s)
+    if state.is_fill_measured:
+        hold = (min(state.capacity.requests.from_s, to_s), to_s)
     trial = SearchTrial(running.purpose, level, value, TrialOutcome.GOOD, step=state.step.index)
     trial = add_request_counts(state, trial, hold)
-    if state.is_pod_fill:
+    if state.is_fill_measured:
+        running = _shorten_to_fill(state, running, trial)
+    elif state.is_pod_fill:
         trial = _add_fill_requests(state, running, trial)
     trial = replace(trial, from_s=state.load_since_s or 0.0, achieved=_find_achieved(state, ramp.rules.achieved_metric))
     if margin := _describe_margin(state):
@@ -221,6 +225,15 @@ def judge_step(state: RunState, ramp: Ramp, running: RunningTrial) -> SearchTria
     if gaps:
         return replace(trial, outcome=TrialOutcome.INVALID, detail=gaps[0])
     return _add_shortfall(state, ramp.rules, running, trial)
+
+
+def _shorten_to_fill(state: RunState, running: RunningTrial, trial: SearchTrial) -> RunningTrial:
+    """A fast node is full before the hold ends. Its fewer requests must still meet the objective."""
+    requests = (trial.total_sent or 0) if running.is_pooled else trial.sent
+    allowed = math.floor(round((1 - state.capacity.requests.objective.share) * requests, 6))
+    if state.capacity.early_end_s is not None:
+        allowed = running.allowed_misses  # That is the limit which ended it.
+    return replace(running, length_s=trial.held_s, allowed_misses=min(allowed, running.allowed_misses), is_fill=True)
 
 
 def _add_fill_requests(state: RunState, running: RunningTrial, trial: SearchTrial) -> SearchTrial:
@@ -318,7 +331,7 @@ def _has_enough_results(requests: ServerRequests, running: RunningTrial, objecti
     if running.purpose is TrialPurpose.CONFIRM:
         # The allowance was set for the planned requests. Fewer may not show the objective with as many misses.
         is_shown = requests.missed - in_stall <= count_allowed_misses(running.purpose, requests.sent, objective)
-        return is_shown and evaluate_server(requests, objective) is Verdict.PASS
+        return (is_shown or running.is_fill) and evaluate_server(requests, objective) is Verdict.PASS
     # The trial must hold even if every unknown request missed (I11).
     return requests.missed + requests.unknown <= running.allowed_misses
 

@@ -92,8 +92,8 @@ def _begin_hold(state: RunState, at_s: float) -> SearchState:
     if rate_limit.is_request_load(step, state.traits):
         return replace(search, hold=LatencyLog(at_s, at_s + step.hold_s)) if state.granted else search
     if state.is_pod_fill:
-        filled_s = state.filled_s
-        return search if filled_s is None else replace(search, hold=LatencyLog(filled_s, filled_s + step.hold_s))
+        filled_s, hold_s = state.filled_s, 0.0 if state.is_fill_measured else step.hold_s
+        return search if filled_s is None else replace(search, hold=LatencyLog(filled_s, filled_s + hold_s))
     if state.seen and search.first_seen_s is None:
         search = replace(search, first_seen_s=at_s)
     # Paced pods reach their nodes in turn, and that is already their full load.

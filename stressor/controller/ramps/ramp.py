@@ -130,7 +130,8 @@ def format_level(ramp: Ramp, level: int) -> str:
     if ramp.unit == "bytes":
         return f"{value / 2**20:.0f} MiB"
     unit = ramp.unit.removesuffix("s") if value == 1 and ramp.unit.isalpha() else ramp.unit
-    return f"{format_number(value, 4)} {unit}"
+    cap = "up to " if ramp.rules is not None and ramp.rules.is_self_paced else ""
+    return f"{cap}{format_number(value, 4)} {unit}"
 
 
 def find_bracket(trials: Sequence[Trial]) -> tuple[int, int | None]:

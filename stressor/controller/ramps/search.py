@@ -13,6 +13,7 @@ from stressor.controller import effects as fx
 from stressor.controller.capacity import search as capacity_search
 from stressor.controller.capacity.idle_check import advance_idle_check, is_idle_check_due
 from stressor.controller.capacity.state import CapacityState
+from stressor.controller.capacity.trial import open_request_log
 from stressor.controller.gate_margin import build_margin_monitors
 from stressor.controller.latency_log import LatencyLog, Slowdown, measure_slowdown
 from stressor.controller.persistent import MonitorSet
@@ -85,6 +86,7 @@ def watch_load(state: RunState) -> RunState:
         if is_pending
         else MonitorSet(),
         probe_until_s=old.probe_until_s,
+        stalled_phase=old.stalled_phase,
     )
     return replace(state, search=search)
 
@@ -158,9 +160,15 @@ def _decide_next_step(state: RunState, recent: Slowdown | None, at_s: float) -> 
     trial = evaluate_step(state, ramp.limits if ramp else {})
     if ramp is not None and recent is None and may_wait and trial.pooled is not None and trial.is_bad:
         return state, ()  # Latency was high, and nothing shows yet that it has dropped.
+    hold = state.search.hold
     search = replace(state.search, trials=(*state.search.trials, trial), is_pending=False, hold=LatencyLog())
     state = replace(state, search=search)
-    state, decision = _decide_repeat(state, trial) if ramp is None else _decide_level(state, ramp, still_high)
+    if ramp is not None:
+        state, decision = _decide_level(state, ramp, still_high)
+    elif state.traits[state.step.kind].repeats_only_after_stall:
+        state, decision = _decide_repeat_after_stall(state, hold)
+    else:
+        state, decision = _decide_repeat(state, trial)
     state, skipped = prepare_next_step(state, at_s)
     return state, (decision, *skipped)
 
@@ -212,6 +220,20 @@ def _decide_repeat(state: RunState, trial: Trial) -> tuple[RunState, fx.RecordDe
         return state, fx.RecordDecision(step.phase, f"{text}; repeating the step")
     if trial.is_undecided:
         text += f"; not repeated, because {trial.near_gate or 'its longest hold is used up'}"
+    return drop_steps(state, spare), fx.RecordDecision(step.phase, text, len(spare))
+
+
+def _decide_repeat_after_stall(state: RunState, hold: LatencyLog) -> tuple[RunState, fx.RecordDecision]:
+    """One stall need not come from the load. After a second one, or a sustained margin, no load is added."""
+    step, search, spare = state.step, state.search, list_spare_steps(state)
+    requests = open_request_log(state.plan, step.phase, hold.from_s).add_windows(hold.list_probe_windows(), hold.to_s)
+    is_harmful = (
+        search.has_leader_changed or search.outages.outage or (search.near_gate and not search.is_near_gate_transient)
+    )
+    if requests.has_stall and spare and search.stalled_phase != step.phase and not is_harmful:
+        state = replace(state, search=replace(search, stalled_phase=step.phase))
+        return state, fx.RecordDecision(step.phase, "the API stalled once; repeating the step")
+    text = f"{requests.total_misses} {requests.judged} missed the objective during the step"
     return drop_steps(state, spare), fx.RecordDecision(step.phase, text, len(spare))
 
 

@@ -33,6 +33,7 @@ class SearchState:
     `probe_until_s`: the end of the last probe window of each server.
     `quiet_since_s`: when latency was last still high after a load. The next baseline starts there.
     `checked_s`: when latencies were last compared. `announced`: the extensions of this idle period in the journal.
+    `stalled_phase` has already repeated a step after a stall.
     """
 
     baseline: LatencyLog = field(default_factory=LatencyLog)
@@ -55,3 +56,4 @@ class SearchState:
     quiet_since_s: float = 0.0
     checked_s: float = -1.0
     announced: frozenset[str] = frozenset()
+    stalled_phase: str = ""

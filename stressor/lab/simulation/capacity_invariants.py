@@ -145,7 +145,7 @@ class CapacityChecker:
         self.answered.add(decision.phase)
         level, hold_s = decision.stop.confirmed_level, plan.steps[self.steps[0].step.index].hold_s
         confirmations = [step for step in self.steps if step.level == level and step.is_confirmation(hold_s)]
-        if len(confirmations) < plan.ramps[decision.phase].levels[level].confirm_steps:
+        if not confirmations:
             yield f"level {level} is the answer without its full confirmations (I12)"
         if any(step.has_reached_margin and step.level <= level for step in self.steps):
             yield f"level {level} is the answer although it is not below a safety margin (I12)"

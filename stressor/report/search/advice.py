@@ -110,7 +110,7 @@ def _advise_on_api_rate(
             yield Finding(Verdict.UNKNOWN, "etcd's quota ended the search", remedy, NO_ANSWER_CODE)
         return
     advice = advise_higher_rate(limit, held_per_s, ramp, step, journal)
-    text = f"the search {describe_search_end(phase.capacity, search)}"
+    text = f"the search ended: {describe_search_end(phase.capacity, search)}"
     if advice.settings:
         code = AT_GENERATOR_LIMIT_CODE if limit is ApiLimit.GENERATOR else AT_CEILING_CODE
         yield _build_higher_finding(phase.phase, text, code, advice.settings, run_args)

@@ -34,14 +34,17 @@ from stressor.report.search.bottleneck import (
 from stressor.report.search.phases import get_resource_name
 from stressor.report.search.text import (
     describe_confirmation,
+    describe_scope,
     describe_search_end,
+    describe_start_times,
     describe_unconfirmed,
     format_answer,
     get_search,
+    is_ended_by_disturbance,
 )
 from stressor.report.signal_text import describe_breach
 from stressor.report.stop_evidence import get_breach
-from stressor.workloads.base.search_result import FEW_POD_STARTS, FEW_REQUESTS, SLOW_LONE_POD
+from stressor.workloads.base.search_result import FEW_REQUESTS
 from stressor.workloads.disk import spec as disk_spec
 from stressor.workloads.disk.search import SYNC_MEAN, SYNC_P99
 from stressor.workloads.registry import SOAK_KINDS, WORKLOADS_BY_KIND
@@ -107,15 +110,6 @@ def _add_cluster_limit(headline: Headline, report: RunReport, phases: Sequence[P
 
 
 def build_resource_line(phase: PhaseResult) -> CapacityLine:
-    line = _build_answer_line(phase)
-    for finding in phase.findings:
-        # A short report has room for only the first fix, and without this one the line would mislead.
-        if finding.code == SLOW_LONE_POD:
-            return replace(line, note=f"{finding.text}; {finding.advice}", command=finding.command)
-    return line
-
-
-def _build_answer_line(phase: PhaseResult) -> CapacityLine:
     """Only a search that passed shows a number as its answer."""
     capacity, search = phase.capacity, get_search(phase)
     if is_phase_pending(phase):
@@ -123,7 +117,12 @@ def _build_answer_line(phase: PhaseResult) -> CapacityLine:
     if capacity is None or search is None:
         return _build_line_without_search(phase)
     if phase.verdict is Verdict.PASS:
-        detail = "; ".join(filter(None, (capacity.scope, describe_search_end(capacity, search))))
+        clauses = (
+            describe_scope(capacity, search),
+            describe_search_end(capacity, search),
+            describe_start_times(search),
+        )
+        detail = "; ".join(filter(None, clauses))
         amount = format_answer(capacity)
         evidence = "; ".join((describe_confirmation(capacity, search), *list_finding_caveats(phase)))
         command = next((finding.command for finding in phase.findings if finding.code in GO_HIGHER_CODES), "")
@@ -139,8 +138,6 @@ def list_finding_caveats(phase: PhaseResult) -> list[str]:
     """Notes appear only with --verbose, but these weaken the answer itself."""
     codes = {finding.code for finding in phase.findings}
     caveats = ["too few requests"] if FEW_REQUESTS in codes else []
-    if FEW_POD_STARTS in codes:
-        caveats.append("too few pod starts to claim 99%")
     return caveats + [finding.advice for finding in phase.findings if finding.code == OBSTACLE_CODE]
 
 
@@ -196,13 +193,15 @@ def _build_unmeasured_line(entry: UnmeasuredFact) -> CapacityLine:
     return CapacityLine(entry.name, resource, Verdict.UNKNOWN, NOT_MEASURED, entry.reason, command=entry.command)
 
 
-def describe_limit(phase: PhaseResult) -> str:
+def describe_limit(phase: PhaseResult, *, with_level: bool = True) -> str:
     """Say what happened at the level that ended a search with an answer; "" if that was its ceiling."""
     capacity, search = phase.capacity, get_search(phase)
     if capacity is None or search is None or phase.verdict is not Verdict.PASS or not capacity.limited_by:
         return ""
+    if is_ended_by_disturbance(capacity, search):
+        return ""  # It is no limit of this resource (I12).
     subject = capacity.resource
-    if capacity.exceeded is not None:
+    if with_level and capacity.exceeded is not None:
         subject += f" at {format_amount(capacity.exceeded, capacity.unit)}"
     if search.component:
         subject += f", limited by {search.component}"

@@ -3,10 +3,13 @@
 from collections.abc import Sequence
 from dataclasses import replace
 
+from stressor.cluster.config_snapshot import ConfigSnapshot, deserialize_snapshot
+from stressor.cluster.node_hardware import count_like_nodes
 from stressor.common.request_results import RequestSummary
 from stressor.common.results import Capacity, PhaseResult
 from stressor.common.search_results import SearchSummary
 from stressor.journal.reader import Journal
+from stressor.journal.records import RecordKind
 from stressor.objective.misses import find_miss_periods
 from stressor.objective.windows import select_started_in
 from stressor.report.probe_windows import read_probe_windows
@@ -31,20 +34,22 @@ def complete_search_results(journal: Journal, phases: Sequence[PhaseResult]) -> 
     anchor_unix_s = journal.header.anchor_unix_s if journal.header else 0.0
     # A phase that started lists the misses of the idle time around it. Without one, no phase would list them (I12).
     lacks_requests = all(phase.requests is None for phase in phases)
+    snapshots = [deserialize_snapshot(record.data) for record in journal.filter_records((RecordKind.CONFIG_SNAPSHOT,))]
+    snapshot = snapshots[0] if snapshots else ()
     results = []
     for phase in phases:
         search = tracker.searches.get(phase.phase)
         if search is None:
             results.append(phase)
             continue
-        result = _set_aside_expected_misses(_add_summary(phase, search), search, anchor_unix_s)
+        result = _set_aside_expected_misses(_add_summary(phase, search, snapshot), search, anchor_unix_s)
         if lacks_requests and search.trials:
             result = replace(result, requests=_summarize_idle_requests(journal, search, anchor_unix_s))
         results.append(result)
     return tuple(results)
 
 
-def _add_summary(phase: PhaseResult, search: SearchProgress) -> PhaseResult:
+def _add_summary(phase: PhaseResult, search: SearchProgress, snapshot: ConfigSnapshot) -> PhaseResult:
     ramp = search.ramp
     capacity = phase.capacity or Capacity(get_resource_name(phase.kind), ramp.unit, "", None, None, ramp.available)
     summary = replace(
@@ -53,6 +58,8 @@ def _add_summary(phase: PhaseResult, search: SearchProgress) -> PhaseResult:
         stop_reason=None if search.stop is None else search.stop.reason,
         last_load=search.get_size(search.loaded_level),
     )
+    if summary.node:
+        summary = replace(summary, like_nodes=count_like_nodes(snapshot, summary.node))
     if capacity.resource == api_rate.RESOURCE:
         summary = replace(summary, api_limit=find_api_limit(capacity, summary, ramp, search.step))
     return replace(phase, capacity=replace(capacity, search=summary))

@@ -83,11 +83,16 @@ class SearchProgress:
         if size is None:
             return activity
         number = 1 + sum(trial.level != IDLE_LEVEL for trial in self.trials)
+        if self.ramp.rules is not None and self.ramp.rules.is_self_paced:
+            activity = "filling the node at up to"
         return f"trial {number}: {activity} {format_amount(size, self.ramp.unit)}"
 
     def describe_range(self) -> str:
         """Say where the answer lies so far. A level that missed once is only suspect, until the miss is repeated."""
         unit, good = self.ramp.unit, self.good
+        if self.ramp.rules is not None and self.ramp.rules.is_self_paced:
+            rates = [trial.achieved for trial in self.trials if trial.is_good and trial.achieved]
+            return f"reached {format_amount(rates[-1], unit)}" if rates else "no rate yet"
         if self.stop is not None and (confirmed := self.get_size(self.stop.confirmed_level)) is not None:
             return f"confirmed {format_amount(confirmed, unit)}"
         clauses = ["no good level yet" if good is None else f"good at {format_amount(good, unit)}"]

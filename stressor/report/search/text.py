@@ -5,6 +5,8 @@ from stressor.common.results import Capacity, PhaseResult
 from stressor.common.search_results import ApiLimit, SearchLimit, SearchSummary, SearchTrial, TrialOutcome, TrialPurpose
 from stressor.common.units import format_duration, format_number
 from stressor.report.capacity import format_amount
+from stressor.workloads.base.pod_fill import STUCK_AFTER_S
+from stressor.workloads.base.search_result import CLUSTER_LIMITS
 
 NODE_UNITS = frozenset({"cores", "bytes", "pods"})
 """A search in one of these units fills a node. Every other search measures a rate."""
@@ -27,6 +29,15 @@ _OUTCOMES = {
 _NOT_CONFIRMED = "not confirmed"
 """A trial ends at its first few misses. They are too few to show that the level misses the objective (I12)."""
 _NOT_SERVED = "not served in full"
+_ENDS = {
+    SearchLimit.OBJECTIVE: "more load failed",
+    SearchLimit.MARGIN: "more load came close to a safety limit",
+    SearchLimit.SATURATED: "the server cannot keep up with more",
+    SearchLimit.CEILING: "no more was tried",
+    SearchLimit.GENERATOR: "stressor could not produce more load",
+    SearchLimit.NOT_MEASURED: "more load could not be measured",
+}
+_FULL_NODE_SHARE = 0.99
 _FULL_LOAD_SHARE = 0.9
 """If a load got less of its level, the report tells the two amounts apart."""
 
@@ -43,47 +54,67 @@ def get_miss_counts(result: SearchSummary | SearchTrial) -> tuple[int, int]:
     return result.total_missed, result.total_sent
 
 
-def _find_filled_level(capacity: Capacity) -> float | None:
-    """Return the ceiling to which a search filled its node. None for a rate, and for a search that ended lower."""
-    search = capacity.search
-    if search is None or search.ended_by is not SearchLimit.CEILING or capacity.unit not in NODE_UNITS:
-        return None
-    if capacity.unit != "cores":
-        return capacity.carried
-    # On a full node the load gets only the CPU that other processes leave, so `carried` is below the level.
-    return max((trial.value for trial in search.trials if trial.is_good), default=capacity.carried)
+def _is_node_full(capacity: Capacity, search: SearchSummary) -> bool:
+    """Return whether a CPU search reached all of the node. Its load gets only what other processes leave."""
+    if capacity.unit != "cores" or search.ended_by is not SearchLimit.CEILING or not capacity.available:
+        return False
+    return any(trial.is_good and trial.value >= _FULL_NODE_SHARE * capacity.available for trial in search.trials)
+
+
+def is_ended_by_disturbance(capacity: Capacity, search: SearchSummary) -> bool:
+    return capacity.exceeded is None and search.ended_by in CLUSTER_LIMITS
 
 
 def format_answer(capacity: Capacity) -> str:
-    """Return the confirmed load with its unit. Without a bad level above it, the cluster may carry more."""
+    """Return the amount to plan with. Without a bad level above it, the cluster may carry more."""
     if capacity.carried is None:
         return "no answer"
-    if (filled := _find_filled_level(capacity)) is not None:
-        return f"filled to {format_amount(filled, capacity.unit)}"
     amount = format_amount(capacity.carried, capacity.unit)
-    return f"at least {amount}" if capacity.exceeded is None else amount
+    is_all = capacity.search is not None and _is_node_full(capacity, capacity.search)
+    return amount if is_all or capacity.exceeded is not None else f"at least {amount}"
+
+
+def describe_scope(capacity: Capacity, search: SearchSummary) -> str:
+    """One node's figure is no total: other nodes share the control plane, and were not loaded (I12)."""
+    if not search.node:
+        return capacity.scope
+    if search.like_nodes is None:
+        return f"{capacity.scope} (this node only)"
+    others = {0: "no other is", 1: "1 other is"}.get(search.like_nodes, f"{search.like_nodes} others are")
+    return f"{capacity.scope} (this node only; {others} like it)"
 
 
 def describe_search_end(capacity: Capacity, search: SearchSummary) -> str:
     """Say what kept a search with an answer from going higher."""
     if search.api_limit is ApiLimit.ETCD_QUOTA:
-        return "ended at the highest rate that etcd's quota allows"
-    if search.ended_by is SearchLimit.CEILING:
-        return "the objective held" if capacity.unit in NODE_UNITS else "ended at the ceiling"
-    if search.ended_by is SearchLimit.NOT_MEASURED:
-        return "a higher level could not be measured"
-    if search.ended_by is SearchLimit.GENERATOR:
-        return "ended at the generator's limit"
-    if capacity.exceeded is None:
-        return "one stall or slow fsync ended the search"
+        return "etcd's quota allows no higher rate"
+    if _is_node_full(capacity, search):
+        return "that is all the CPU that was free"
+    if search.ended_by is SearchLimit.GENERATOR and search.start_times:
+        return f"limited by {search.component}, not by the node"
+    if is_ended_by_disturbance(capacity, search):
+        return "a stall or slow fsync ended the search, and need not come from this load"
+    if search.ended_by is SearchLimit.SATURATED and search.start_times:
+        return "the node starts no more"
+    return "" if search.ended_by is None else _ENDS[search.ended_by]
+
+
+def describe_start_times(search: SearchSummary) -> str:
+    times = search.start_times
+    if times is None:
+        return ""
+    slowest = f"over {STUCK_AFTER_S:g} s" if times.slowest_s is None else format_duration(times.slowest_s)
+    timely = f"{times.timely_pods} of {times.pods} within {times.limit_s:g} s"
+    return f"median start {format_duration(times.median_s)}, slowest {slowest}, {timely}"
+
+
+def _describe_bad_level(capacity: Capacity, search: SearchSummary) -> str:
+    if capacity.exceeded is None or capacity.exceeded == capacity.carried:
+        return ""
     level = format_amount(capacity.exceeded, capacity.unit)
-    if capacity.unit != "bytes":
-        level = format_amount(capacity.exceeded, "")
     if capacity.unit == "cores" and any(map(_is_below_its_level, search.trials)):
         # The answer is what the load got, so a bare number would read as a gap that the search left untested.
         level = f"trying to use {level}"
-    if search.api_limit is ApiLimit.SERVER:
-        level = f"ended at the server's limit: {level}"
     if search.ended_by is SearchLimit.SATURATED:
         return f"{level} {_NOT_SERVED}"
     if search.ended_by is SearchLimit.MARGIN:
@@ -106,21 +137,21 @@ def describe_confirmation(capacity: Capacity, search: SearchSummary) -> str:
     else:
         held = f"held {format_amount(capacity.carried, capacity.unit)} for {search.confirmed_s:.0f} s"
         clauses = [held, _describe_throughput(search), requests]
-    clauses += _list_load_details(capacity, search)
+    clauses += [*_list_load_details(search), _describe_bad_level(capacity, search)]
     for trial in search.trials:
         if trial.purpose is TrialPurpose.RECHECK and not trial.is_good:
             clauses.append(f"afterwards at {format_amount(trial.value, capacity.unit)}, {trial.detail}")
     return "; ".join(filter(None, (*clauses, *_list_conditions(search))))
 
 
-def list_answer_caveats(capacity: Capacity, search: SearchSummary) -> list[str]:
+def list_answer_caveats(search: SearchSummary) -> list[str]:
     """Return the parts of the confirmation without which the answer would mislead."""
-    clauses = (_describe_shortfall(capacity), _describe_writes(search), *_list_conditions(search))
+    clauses = (_describe_writes(search), *_list_conditions(search))
     return list(filter(None, clauses))
 
 
 def _list_conditions(search: SearchSummary) -> list[str]:
-    conditions = ["disturbed"] if search.is_disturbed else []
+    conditions = ["the API also stalled at this load or below"] if search.is_disturbed else []
     if search.judged is RequestType.READS:
         conditions.append("judged on reads")
     return conditions
@@ -134,13 +165,6 @@ def _describe_throughput(search: SearchSummary) -> str:
     return f"reached {' and '.join(amounts)}" if amounts else ""
 
 
-def _describe_shortfall(capacity: Capacity) -> str:
-    filled = _find_filled_level(capacity)
-    if filled is not None and capacity.carried is not None and capacity.carried < _FULL_LOAD_SHARE * filled:
-        return f"the load got {format_amount(capacity.carried, capacity.unit)}"
-    return ""
-
-
 def _describe_writes(search: SearchSummary) -> str:
     if search.total_writes_per_s is None:
         return ""
@@ -150,12 +174,12 @@ def _describe_writes(search: SearchSummary) -> str:
     return writes
 
 
-def _list_load_details(capacity: Capacity, search: SearchSummary) -> list[str]:
-    details = [_describe_shortfall(capacity)]
+def _list_load_details(search: SearchSummary) -> list[str]:
+    details = []
     if search.load_p99_s is not None:
         details.append(f"the load's own p99 {format_duration(search.load_p99_s)}")
     details.append(_describe_writes(search))
-    if search.pod_starts is not None:
+    if search.pod_starts is not None and search.start_times is None:
         details.append(f"{search.pod_starts:,} {'pod' if search.pod_starts == 1 else 'pods'} started")
     return details
 

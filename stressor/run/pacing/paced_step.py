@@ -45,6 +45,8 @@ NODE_CHECK_PERIOD_S = 10.0
 """As for a memory ramp. A node stays unready for much longer than this."""
 CREATE_ATTEMPTS = DELETE_ATTEMPTS = 3
 DELETE_RETRY_S = 2.0
+MIN_GRANT_LEFT_S = 0.2
+"""A Job is created only while its grant lasts (I2), and its thread must start first."""
 MAX_DELETIONS_IN_FLIGHT = 4
 """Through a distant proxy, one at a time falls behind a drain. Many would burden an etcd that has just been slow."""
 _GRANT_EXPIRED = "a Job's grant expired before stressor could send it; its machine is too busy"
@@ -98,6 +100,7 @@ class PacedStep:
     _is_half_filled: bool = field(default=False, init=False)
     _has_read_events: bool = field(default=False, init=False)
     _has_finished: bool = field(default=False, init=False)
+    _kept_grants: list[tuple[int, float]] = field(default_factory=list, init=False)
     _unmarked_uids: set[str] = field(default_factory=set, init=False)
 
     def add_grant(self, grant: fx.GrantRequests) -> None:
@@ -124,6 +127,8 @@ class PacedStep:
             self._inbox.get()()
         if self._is_barred():
             self._close(StepFault(Verdict.UNKNOWN, "its load was ended early"))
+        if not self.is_closed:
+            self._use_kept_grants(at_s)
         if not self.is_closed:
             self._judge_pods(at_s)
         elif self._is_draining() and not self.context.halted.is_set():
@@ -175,10 +180,19 @@ class PacedStep:
             if not self.is_closed:
                 self._order_job(number, grant.until_s)
 
+    def _use_kept_grants(self, at_s: float) -> None:
+        """Replace a started pod at once. Waiting for the next grant would lower the rate that the fill measures."""
+        kept, self._kept_grants = self._kept_grants, []
+        for number, until_s in kept:
+            if not self.is_closed and until_s - at_s >= MIN_GRANT_LEFT_S:
+                self._order_job(number, until_s)
+
     def _order_job(self, number: int, until_s: float) -> None:
         ledger, at_s = self.ledger, self.context.clock.now_s()
         node, size = ledger.schedule.get_node(number), ledger.schedule.count_job_pods(number)
         if ledger.schedule.is_fill and not pod_fill.is_job_wanted(ledger, node):
+            if not ledger.schedule.is_held:
+                self._kept_grants.append((number, until_s))
             return
         if reason := self.pacing.find_hold_back_reason(ledger, node, size, at_s):
             ledger.held_back.setdefault(node, reason)
@@ -330,9 +344,9 @@ class PacedStep:
         return self.is_closed and self.ledger.schedule.is_fill and not has_margin
 
     def _advance_drain(self, at_s: float) -> None:
-        # A fault may be the first sign of overload, so its drain is never faster than the fill was.
-        keeps_fill_pace = self.pacing.drains_at_fill_pace or self._fault is not None
-        pod_fill.release_due_jobs(self.ledger, at_s, keeps_fill_pace=keeps_fill_pace)
+        # The node's own speed limits a drain as it did the fill. But a fault may be the first sign of overload, so the
+        # drain after it is never faster than the fill was.
+        pod_fill.release_due_jobs(self.ledger, at_s, keeps_fill_pace=self._fault is not None)
         if self._fault is None or not self.ledger.open_jobs:
             return
         # A miss can be the first sign of a failing node, which must not keep its pods for a whole drain.
@@ -409,11 +423,12 @@ class PacedStep:
         ledger = self.ledger
         pods, shortfall = self.pacing.count_pods(ledger, node), ledger.held_back.get(node, "")
         obstacles = [find_obstacle(ledger, job) for job in ledger.iter_node_jobs(node) if job.is_abandoned]
+        metrics = {} if ledger.schedule.is_held else self._build_result(node).metrics
         if not obstacles:
-            return NodeOutcome(node, pods, shortfall)
+            return NodeOutcome(node, pods, shortfall, metrics=metrics)
         obstacle = max(obstacles, key=lambda candidate: bool(candidate.reason))
         shortfall = shortfall or "a pod did not start in time"
-        return NodeOutcome(node, pods, shortfall, obstacle.component, obstacle.reason, obstacle.is_node_full)
+        return NodeOutcome(node, pods, shortfall, obstacle.component, obstacle.reason, obstacle.is_node_full, metrics)
 
     def _build_result(self, node: str) -> LoadResult:
         ledger, fault = self.ledger, self._fault

@@ -16,14 +16,12 @@ from stressor.model import Step
 from stressor.run.load_creation import PacedOrder
 from stressor.run.pacing.paced_step import API_DEADLINE_S, PacedStep, PacerContext
 from stressor.ssh.dialer import NO_THREAD
-from stressor.workloads.base.paced_pods import count_free_slots
+from stressor.workloads.base.paced_pods import EARLIER_PODS_LIMIT_S, count_free_slots
 from stressor.workloads.base.pod_ledger import PodLedger
 from stressor.workloads.pod_startup import compute_free_capacity
 from stressor.workloads.registry import get_workload, schedule_paced_pods
 
 ADVANCE_PERIOD_S = 0.05
-DRAIN_LIMIT_S = 25.0
-"""How long a step waits for the pods of earlier steps to go. Well within the controller's limit for a start."""
 DRAIN_PERIOD_S = 1.0
 WATCH_OPEN_S = 3.0
 
@@ -54,7 +52,7 @@ class PodPacer:
         """Return the step without a thread to advance it. If it cannot be measured, that becomes its result."""
         schedule, workload = schedule_paced_pods(step), get_workload(step.kind)
         assert schedule is not None
-        pacing = workload.fill_pacing if schedule.is_fill and workload.fill_pacing else workload.pacing
+        pacing = workload.choose_fill_pacing(step.params) or workload.pacing
         assert pacing is not None
         paced = PacedStep(self.context, PodLedger(step, schedule), pacing, build_manifest)
         try:
@@ -95,7 +93,7 @@ class PodPacer:
     def _wait_for_earlier_pods(self) -> None:
         """Their slots, addresses and place in a queue would be blamed on this step's level."""
         context = self.context
-        until_s = context.clock.now_s() + DRAIN_LIMIT_S
+        until_s = context.clock.now_s() + EARLIER_PODS_LIMIT_S
         while True:
             pods = context.kube.list_pods(context.plan.run, context.plan.namespace, deadline_s=API_DEADLINE_S)
             remaining = _count_unfinished_pods(pods)
@@ -105,7 +103,9 @@ class PodPacer:
             if not remaining and (is_late or not is_deleting):
                 return
             if is_late or context.halted.wait(DRAIN_PERIOD_S):
-                raise UnmeasurableStepError(f"{remaining} pods of earlier steps remained for {DRAIN_LIMIT_S:g} s")
+                raise UnmeasurableStepError(
+                    f"{remaining} pods of earlier steps remained for {EARLIER_PODS_LIMIT_S:g} s"
+                )
 
     def _read_free_slots(self, step: Step) -> Mapping[str, int]:
         """Read them once for each phase, because that lists every pod of the cluster."""

@@ -46,7 +46,10 @@ def has_paced_pods(plan: Plan) -> bool:
 
 def repeat_cleanup(run: str, run_child: SubcommandRunner, print_line: Callable[[str], None]) -> CleanupFact:
     """Clean up again, with a longer limit."""
-    print_line(f"continuing the cleanup (limit {DELETION_TIMEOUT_S:g} s); the load has ended, Ctrl-C cancels this step")
+    print_line(
+        f"the load is proven dead; waiting up to {DELETION_TIMEOUT_S:g} s for Kubernetes to delete the run's namespace "
+        "and its pods' events; Ctrl-C skips the wait"
+    )
     argv = build_cleanup_command(run, suspend_only=False, timeout_s=DELETION_TIMEOUT_S)
     try:
         result = run_child(argv, DELETION_TIMEOUT_S + HOST_CLEANUP_S, lambda _line: None)

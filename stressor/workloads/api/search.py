@@ -12,6 +12,7 @@ from stressor.workloads.api.step_stats import API_SERVED_TOPIC
 from stressor.workloads.base import api_rate
 from stressor.workloads.base.analysis import PhaseEvidence
 from stressor.workloads.base.api_answer import add_write_rates
+from stressor.workloads.base.search_result import set_node
 from stressor.workloads.base.search_spec import SearchSpec
 from stressor.workloads.base.spec import Params
 
@@ -31,6 +32,8 @@ def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
     """Add the scope. At the generator's cap no higher ceiling can be set, so the generator ended the search."""
     write_percent = spec.get_write_percent(cast(Params, phase.steps[0].params))
     result = add_write_rates(phase, result, write_percent * len(phase.steps[0].nodes))
+    if _is_through_endpoint(phase):
+        result = set_node(result, "")
     assert phase.ramp is not None
     assert result.capacity is not None
     assert result.capacity.search is not None
@@ -46,10 +49,14 @@ def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
     return replace(result, capacity=capacity)
 
 
-def _describe_target(phase: PhaseEvidence) -> str:
+def _is_through_endpoint(phase: PhaseEvidence) -> bool:
     facts = [fact for step in phase.steps for fact in step.get_facts(API_SERVED_TOPIC)]
+    return phase.workers_only or any(fact.get("through_endpoint") for fact in facts)
+
+
+def _describe_target(phase: PhaseEvidence) -> str:
     nodes = phase.steps[0].nodes
-    if phase.workers_only or any(fact.get("through_endpoint") for fact in facts):
+    if _is_through_endpoint(phase):
         return "through the API endpoint" if len(nodes) == 1 else "per API server, through the API endpoint"
     return f"on {nodes[0]}" if len(nodes) == 1 else f"on each of {format_name_list(nodes)}"
 

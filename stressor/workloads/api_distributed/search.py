@@ -15,6 +15,8 @@ from stressor.workloads.base.search_result import (
     BELOW_LOWEST_LEVEL,
     find_limit_trial,
     list_confirmations,
+    set_node,
+    set_scope,
     withdraw_answer,
 )
 from stressor.workloads.base.search_spec import SearchSpec
@@ -29,13 +31,13 @@ def build_limits(params: Params, objective: Objective) -> tuple[LoadLimit, ...]:
 
 def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
     """Name the API servers in the scope, instead of the generator's node."""
-    assert result.capacity is not None
     params = cast(Params, phase.steps[0].params)
     target = f"on {params.get(spec.SERVER_NAMES) or ', '.join(spec.list_servers(params))}"
+    node = str(params.get(spec.SERVER_NAMES, ""))
     if len(spec.list_servers(params)) > 1:
-        target += " together"
+        target, node = f"{target} together", ""
     scope = f"{target}, {api_rate.describe_writes(spec.get_write_percent(params))}"
-    result = replace(result, capacity=replace(result.capacity, scope=scope))
+    result = set_node(set_scope(result, scope), node)
     result = add_write_rates(phase, result, spec.get_write_percent(params))
     if late_start := _describe_late_start(phase):
         return withdraw_answer(result, late_start)
@@ -105,6 +107,8 @@ SEARCH = SearchSpec(
     measurement=api_rate.MEASUREMENT,
     start=api_rate.START_PER_S,
     ceiling=spec.DEFAULT_CEILING_PER_S,
+    # The bound on its backlog keeps a level above the limit from building a queue.
+    skipped_rises=3,
     is_only_ramp=True,
     build_limits=build_limits,
     achieved_metric=api_rate.OFFERED,

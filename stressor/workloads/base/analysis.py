@@ -112,6 +112,8 @@ class StepEvidence:
     measured_until_s: float | None = None
     is_cut_short: bool = False
     """The controller killed the step's load early, and the run went on."""
+    is_repeat: bool = False
+    """The step was planned as a spare one."""
 
     def get_facts(self, topic: str) -> list[Mapping[str, object]]:
         """Return the data of the facts on a topic, in time order."""

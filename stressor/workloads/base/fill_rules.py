@@ -8,7 +8,7 @@ from collections.abc import Mapping
 
 from stressor.model import Verdict
 from stressor.workloads.base.paced_pods import PodPacing, StepFault, find_image_fault
-from stressor.workloads.base.pod_fill import STUCK_AFTER_S, estimate_wind_down_s, find_node_margin
+from stressor.workloads.base.pod_fill import STUCK_AFTER_S, estimate_wind_down_s, find_node_margin, is_node_stuck
 from stressor.workloads.base.pod_ledger import PacedJob, PacedPod, PodLedger
 
 READY_METRIC = "pods_ready_count"
@@ -21,7 +21,7 @@ _NORMAL_EXIT_CODES = (0, 124)
 
 
 def find_hold_back_reason(ledger: PodLedger, node: str, size: int, at_s: float) -> str:
-    if any(job.is_abandoned for job in ledger.iter_node_jobs(node)):
+    if is_node_stuck(ledger, node):
         return f"a pod on {node} was not ready within {STUCK_AFTER_S:g} s"
     return ""
 
@@ -68,7 +68,7 @@ def find_fault(ledger: PodLedger, at_s: float) -> StepFault | None:
 def _find_empty_node(ledger: PodLedger) -> StepFault | None:
     for node in ledger.step.nodes:
         jobs = list(ledger.iter_node_jobs(node))
-        if jobs and all(job.is_abandoned for job in jobs):
+        if is_node_stuck(ledger, node) and all(job.is_abandoned for job in jobs):
             return StepFault(Verdict.FAIL, f"no pod on {node} was ready within {STUCK_AFTER_S:g} s", jobs[0])
     return None
 

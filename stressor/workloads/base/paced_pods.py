@@ -4,7 +4,7 @@
 """
 
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from stressor import wire
 from stressor.common.results import Finding, PhaseResult
@@ -27,7 +27,12 @@ PACED_TOPIC = "paced_pods"
 SANDBOX_FAILURE = "FailedCreatePodSandBox"
 """The reason of the kubelet's event when the network plug-in or the runtime cannot set a pod up."""
 SANDBOX_COMPONENT = "network plug-in or container runtime"
+NODE_COMPONENT = f"kubelet, {SANDBOX_COMPONENT}"
 JOB_CONTROLLER = "Job controller"
+SLOT_SHARE = 0.8
+"""Of a node's free slots. The rest stays free for the cluster's own pods."""
+EARLIER_PODS_LIMIT_S = 25.0
+"""How long a step waits for the pods of earlier steps to go. Well within the controller's limit for a start."""
 STARTUP_ALLOWANCE_S = 75.0
 """A step first waits for the previous one's pods to go, and its last pod may start late."""
 IDLE_POD = LoadRequirements(
@@ -64,12 +69,13 @@ class PodObstacle:
     is_node_full: bool = False
 
 
-@wire.names(optional=["is_node_full"])
+@wire.names(optional=["is_node_full", "metrics"])
 @dataclass(frozen=True, slots=True)
 class NodeOutcome:
     """One node's part of a step. `pods` count for the answer. `shortfall` says why it got fewer than planned.
 
     `component`, `reason` and `is_node_full` are those of the `PodObstacle` of a pod that was late or never started.
+    `metrics` are those of its result, if the fill itself was measured.
     """
 
     node: str
@@ -78,6 +84,7 @@ class NodeOutcome:
     component: str = ""
     reason: str = ""
     is_node_full: bool = False
+    metrics: Mapping[str, float] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -88,8 +95,6 @@ class PodPacing:
     """Whether a list of the pods every second is too coarse for its timings."""
     needs_free_slots: bool
     needs_node_checks: bool
-    drains_at_fill_pace: bool = True
-    """If not, a drain has only the fill's limits: its Jobs a second, and the pods in progress on a node."""
     find_hold_back_reason: Callable[[PodLedger, str, int, float], str]
     """Returns why a granted Job with that node and size must not be created, or ""."""
     compute_run_s: Callable[[PodLedger, str, float], float]
@@ -150,7 +155,7 @@ def find_obstacle(ledger: PodLedger, job: PacedJob) -> PodObstacle:
             return PodObstacle(
                 SANDBOX_COMPONENT, f"{SANDBOX_FAILURE}: {message}", pod_causes.is_address_shortage(message)
             )
-        return PodObstacle(f"kubelet, {SANDBOX_COMPONENT}", reason)
+        return PodObstacle(NODE_COMPONENT, reason)
     # A pod that started late no longer shows where it waited.
     return PodObstacle("" if job.has_started else JOB_CONTROLLER)
 

@@ -3,7 +3,7 @@
 import math
 
 from stressor.model import Verdict
-from stressor.workloads.base.paced_pods import StepFault
+from stressor.workloads.base.paced_pods import SLOT_SHARE, StepFault
 from stressor.workloads.base.pod_ledger import PodLedger
 
 MAX_PODS_IN_PROGRESS = 4
@@ -17,6 +17,10 @@ MAX_JOBS_PER_S = 3.0
 """Each pod has its own Job. With its default rate limit, the Job controller keeps up with this many."""
 STUCK_AFTER_S = 20.0
 """A pod that is not ready this long after its Job was requested is given up. By then a kubelet has tried again."""
+LONE_PODS = 4
+"""A fill that measures a node's rate starts these one by one, to learn how long a start takes without a queue."""
+QUEUE_S = 10.0
+"""It then keeps as many pods in flight as the node starts in this time, so that none is given up in its queue."""
 
 
 def estimate_warm_up_s(pods: float) -> float:
@@ -32,17 +36,41 @@ def is_job_wanted(ledger: PodLedger, node: str) -> bool:
     """Return whether to use a grant for this node."""
     if ledger.filled_s is not None or _has_all_jobs(ledger, node):
         return False
-    return _count_pending_pods(ledger, node) < MAX_PODS_IN_PROGRESS
+    return _count_pending_pods(ledger, node) < _count_allowed_pending_pods(ledger, node)
+
+
+def _count_allowed_pending_pods(ledger: PodLedger, node: str) -> int:
+    if ledger.schedule.is_held:
+        return MAX_PODS_IN_PROGRESS
+    pods = [pod for job in ledger.iter_node_jobs(node) for pod in job.pods.values()]
+    started_s = sorted(pod.started_s for pod in pods if pod.started_s is not None)
+    if len(started_s) < LONE_PODS:
+        return 1
+    recent_s = started_s[-MAX_PODS_IN_PROGRESS - 1 :]
+    period_s = (recent_s[-1] - recent_s[0]) / (len(recent_s) - 1)
+    return MAX_PODS_IN_PROGRESS if period_s * MAX_PODS_IN_PROGRESS <= QUEUE_S else math.ceil(QUEUE_S / period_s)
+
+
+def is_node_stuck(ledger: PodLedger, node: str) -> bool:
+    """Return whether the node gets no more pods. One stuck pod says that it is full, but not how fast it is."""
+    stuck = sum(job.is_abandoned for job in ledger.iter_node_jobs(node))
+    return stuck > (0 if ledger.schedule.is_held else 1)
+
+
+def count_wanted_pods(ledger: PodLedger, node: str) -> int:
+    planned = ledger.schedule.jobs // len(ledger.step.nodes)
+    if node not in ledger.free_slots:
+        return planned
+    return min(planned, math.floor(SLOT_SHARE * ledger.free_slots[node]))
 
 
 def is_fill_done(ledger: PodLedger, at_s: float) -> bool:
     # The pods' deadlines allow no later hold (I2).
-    if at_s >= ledger.warm_up_end_s:
+    if at_s >= ledger.latest_fill_end_s:
         return True
     has_grants = ledger.granted < ledger.schedule.grants
     for node in ledger.step.nodes:
-        has_stuck_pod = any(job.is_abandoned for job in ledger.iter_node_jobs(node))
-        may_get_more = has_grants and not has_stuck_pod and not _has_all_jobs(ledger, node)
+        may_get_more = has_grants and not is_node_stuck(ledger, node) and not _has_all_jobs(ledger, node)
         if may_get_more or _count_pending_pods(ledger, node):
             return False
     return True
@@ -60,10 +88,12 @@ def end_fill(ledger: PodLedger, at_s: float) -> None:
     """Begin the hold, and record why a node has too few pods."""
     ledger.filled_s = at_s
     for node in ledger.step.nodes:
-        if _has_all_jobs(ledger, node):
+        if not count_wanted_pods(ledger, node):
+            ledger.held_back[node] = "it has no free pod slots"
+        elif _has_all_jobs(ledger, node):
             # A later grant has made up for any Job that was left out.
             ledger.held_back.pop(node, None)
-        elif not any(job.is_abandoned for job in ledger.iter_node_jobs(node)):
+        elif ledger.schedule.is_held and not is_node_stuck(ledger, node):
             reason = f"it started no more within the warm-up of {ledger.step.warm_up_s:g} s; raise `warm_up`"
             ledger.held_back.setdefault(node, reason)
 
@@ -103,7 +133,7 @@ def find_node_margin(ledger: PodLedger) -> StepFault | None:
 
 
 def _has_all_jobs(ledger: PodLedger, node: str) -> bool:
-    return len(list(ledger.iter_node_jobs(node))) >= ledger.schedule.jobs // len(ledger.step.nodes)
+    return len(list(ledger.iter_node_jobs(node))) >= count_wanted_pods(ledger, node)
 
 
 def _count_pending_pods(ledger: PodLedger, node: str) -> int:

@@ -102,13 +102,19 @@ class PodLedger:
     filled_s: float | None = None
 
     @property
-    def warm_up_end_s(self) -> float:
-        return math.inf if self.began_s is None else self.began_s + self.step.warm_up_s
+    def latest_fill_end_s(self) -> float:
+        """By then, every pod of a fill is either ready or given up."""
+        if self.began_s is None:
+            return math.inf
+        if self.schedule.fill_s is None:
+            return self.began_s + self.step.warm_up_s
+        return self.began_s + self.schedule.fill_s + self.schedule.start_within_s
 
     @property
     def hold_end_s(self) -> float:
         """Until a fill is done, this is the latest end of its hold."""
-        return (self.warm_up_end_s if self.filled_s is None else self.filled_s) + self.step.hold_s
+        filled_s = self.latest_fill_end_s if self.filled_s is None else self.filled_s
+        return filled_s + self.step.hold_s if self.schedule.is_held else filled_s
 
     def remove_job(self, job: PacedJob) -> None:
         del self.jobs[job.name]

@@ -14,11 +14,12 @@ from stressor.common.search_results import (
     SearchLimit,
     SearchSummary,
     SearchTrial,
+    TrialOutcome,
     TrialPurpose,
     list_good_trials_since_miss,
 )
 from stressor.common.text import format_name_list
-from stressor.controller.capacity.rule import list_good_rises
+from stressor.controller.capacity.rule import is_fill, list_good_rises
 from stressor.controller.capacity.trial_limits import CONFIRMING_PURPOSES, count_needed_requests, get_provable_share
 from stressor.controller.ramps.ramp import format_level
 from stressor.model import Ramp, RampStop, RampStopReason, Verdict
@@ -29,10 +30,10 @@ from stressor.workloads.base.search_spec import SearchSpec
 from stressor.workloads.base.spec import Params
 
 SEARCH_SOURCE = "capacity search"
-SLOW_LONE_POD = "pod-start-slow-alone"
 BELOW_LOWEST_LEVEL = "capacity-below-lowest-level"
 FEW_REQUESTS = "capacity-requests-few"
-FEW_POD_STARTS = "pod-starts-few"
+MAX_STALL_CHANCE = 0.01
+"""Stalls follow the level if those at random times would all fall into its trials less often than this."""
 _LIMITS = {
     RampStopReason.BRACKETED: SearchLimit.OBJECTIVE,
     RampStopReason.NEAR_GATE: SearchLimit.MARGIN,
@@ -41,7 +42,7 @@ _LIMITS = {
     RampStopReason.SHORTFALL: SearchLimit.GENERATOR,
     RampStopReason.INVALID_STEP: SearchLimit.NOT_MEASURED,
 }
-_CLUSTER_LIMITS = (SearchLimit.OBJECTIVE, SearchLimit.MARGIN, SearchLimit.SATURATED)
+CLUSTER_LIMITS = (SearchLimit.OBJECTIVE, SearchLimit.MARGIN, SearchLimit.SATURATED)
 _FAILURE_CODES = {
     RampStopReason.BRACKETED: BELOW_LOWEST_LEVEL,
     RampStopReason.NEAR_GATE: BELOW_LOWEST_LEVEL,
@@ -59,8 +60,9 @@ def evaluate_search(phase: PhaseEvidence, spec: SearchSpec) -> PhaseResult:
     assert phase.ramp is not None
     ramp, stop = phase.ramp, phase.ramp_stop
     judged = RequestType.WRITES if phase.has_probe_writes else RequestType.READS
-    summary = SearchSummary(None, judged, phase.trials)
-    scope = f"on {format_name_list(phase.steps[0].nodes)}"
+    nodes = phase.steps[0].nodes
+    summary = SearchSummary(None, judged, phase.trials, node=nodes[0] if len(nodes) == 1 else "")
+    scope = f"on {format_name_list(nodes)}"
     capacity = Capacity(spec.resource, ramp.unit, scope, None, None, ramp.available, search=summary)
     curve, gaps = _build_curve(phase.trials)
     result = PhaseResult(phase.phase, phase.kind, Verdict.UNKNOWN, "", capacity=capacity, curve=curve, curve_gaps=gaps)
@@ -76,7 +78,7 @@ def evaluate_search(phase: PhaseEvidence, spec: SearchSpec) -> PhaseResult:
 
 def _find_component(phase: PhaseEvidence, spec: SearchSpec) -> LimitingComponent:
     """Join what the load and the signals show. A slow etcd slows the load too, so the load's view must not hide it."""
-    if _is_limit_one_disturbance(phase):
+    if _is_limit_a_disturbance(phase):
         return LimitingComponent()
     confirmed = next(iter(list_confirmations(phase)), None)
     is_write_rate = spec.is_write_rate(cast(Params, phase.steps[0].params))
@@ -88,6 +90,13 @@ def _find_component(phase: PhaseEvidence, spec: SearchSpec) -> LimitingComponent
 def set_scope(result: PhaseResult, scope: str) -> PhaseResult:
     assert result.capacity is not None
     return replace(result, capacity=replace(result.capacity, scope=scope))
+
+
+def set_node(result: PhaseResult, node: str) -> PhaseResult:
+    """Name the node that the answer is about, if that is not the load's. An empty name means none or several."""
+    assert result.capacity is not None
+    assert result.capacity.search is not None
+    return replace(result, capacity=replace(result.capacity, search=replace(result.capacity.search, node=node)))
 
 
 def _set_component(result: PhaseResult, component: LimitingComponent) -> PhaseResult:
@@ -180,15 +189,30 @@ def find_limit_trial(phase: PhaseEvidence) -> SearchTrial | None:
     return next((trial for trial in phase.trials if step is not None and trial.step == step), None)
 
 
-def _is_limit_one_disturbance(phase: PhaseEvidence) -> bool:
-    """Return whether the search ended on a stall or slow fsync that it could not repeat. That shows no limit (I12)."""
+def _is_limit_a_disturbance(phase: PhaseEvidence) -> bool:
+    """Return whether the search ended on stalls or a slow fsync that need not come from its load (I12)."""
     limit = find_limit_trial(phase)
+    if limit is not None and _can_chance_explain_stalls(phase, limit):
+        return True
     if limit is None or not limit.is_transient:
         return False
     for trial in phase.trials:
         if trial is not limit and trial.level == limit.level and (trial.shortfall or not trial.is_good):
             return False
     return True
+
+
+def _can_chance_explain_stalls(phase: PhaseEvidence, limit: SearchTrial) -> bool:
+    """A fill has few trials, and each is long. A cluster that stalls by itself can fail several of them."""
+    stalled = [trial for trial in phase.trials if trial.has_stall]
+    is_from_probe = limit.is_transient or (limit.outcome is TrialOutcome.MISSED and bool(limit.total_missed))
+    if phase.ramp is None or not is_fill(phase.ramp) or not stalled or not is_from_probe:
+        return False
+    if any(trial.level < limit.level for trial in stalled):
+        return True
+    at_limit_s = sum(trial.to_s - trial.from_s for trial in phase.trials if trial.level >= limit.level)
+    total_s = sum(trial.to_s - trial.from_s for trial in phase.trials)
+    return total_s <= 0 or (at_limit_s / total_s) ** len(stalled) > MAX_STALL_CHANCE
 
 
 def _add_totals(summary: SearchSummary, confirmations: Sequence[SearchTrial]) -> SearchSummary:
@@ -216,7 +240,7 @@ def _add_answer(phase: PhaseEvidence, ramp: Ramp, stop: RampStop, spec: SearchSp
     achieved = [trial.achieved for trial in confirmations if trial.achieved is not None]
     carried = min((confirmations[0].value, *achieved))
     ended_by, limit_trial = _LIMITS[stop.reason], find_limit_trial(phase)
-    is_bounded = ended_by in _CLUSTER_LIMITS and not _is_limit_one_disturbance(phase)
+    is_bounded = ended_by in CLUSTER_LIMITS and not _is_limit_a_disturbance(phase)
     exceeded = limit_trial.value if limit_trial is not None and is_bounded else None
     p99s_s = [trial.p99_s for trial in confirmations if trial.p99_s is not None]
     # 0.2 called a search disturbed only after its long hold. Its trials have no totals.
@@ -258,7 +282,9 @@ def _note_few_requests(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult
     if sent == 0 or sent >= needed:
         return result
     text = f"the answer rests on {sent} requests; a claim of {share * 100:g}% needs {needed}"
-    note = Finding(Verdict.PASS, text, "raise the phase's `hold`", code=FEW_REQUESTS)
+    # A node that is full ends a self-paced fill, whatever the hold.
+    advice = "" if capacity.search.start_times else "raise the phase's `hold`"
+    note = Finding(Verdict.PASS, text, advice, code=FEW_REQUESTS)
     return replace(result, findings=(*result.findings, note))
 
 
@@ -279,8 +305,11 @@ def _add_missing_answer(phase: PhaseEvidence, ramp: Ramp, result: PhaseResult) -
     if stop.reason not in _FAILURE_CODES:
         return replace(result, reasons=(stop.detail,))
     code = _FAILURE_CODES[stop.reason]
-    finding = Finding(Verdict.FAIL, stop.detail, _FAILURE_ADVICE[code], code=code)
-    return replace(result, verdict=Verdict.FAIL, bottleneck=stop.detail, findings=(finding,))
+    cause, limit = stop.detail, find_limit_trial(phase)
+    if limit is not None and _can_chance_explain_stalls(phase, limit):
+        cause = f"the API stalled, and not only at high levels, so the load need not be the cause: {limit.detail}"
+    finding = Finding(Verdict.FAIL, cause, _FAILURE_ADVICE[code], code=code)
+    return replace(result, verdict=Verdict.FAIL, bottleneck=cause, findings=(finding,))
 
 
 def _find_highest_unrefuted(trials: Sequence[SearchTrial]) -> SearchTrial | None:

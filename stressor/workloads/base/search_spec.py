@@ -10,6 +10,8 @@ from stressor.workloads.base.limiting_component import LimitingComponent
 from stressor.workloads.base.scaling import LoadScale, UsableResources
 from stressor.workloads.base.spec import Params
 
+DEFAULT_REPEAT_SPREAD = 0.2
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SearchSpec:
@@ -22,6 +24,12 @@ class SearchSpec:
     start: ParamValue | None
     """None: the search fills the node up to the ceiling. After a miss, its levels are quarters of that."""
     ceiling: ParamValue
+    skipped_rises: int = 0
+    """Without a written `from`, the search begins this many rises above `start`. It can still go as low."""
+    is_self_paced: bool = False
+    """Becomes `SearchRules.is_self_paced`. The lower levels of such a fill are close together, instead of quarters."""
+    repeat_spread: float = DEFAULT_REPEAT_SPREAD
+    """Searches of an unchanged cluster differ by less than this share, so only a larger change counts."""
     is_only_ramp: bool = False
     """Whether the kind has no ramp by latency, so that every `ramp` of it is a capacity search."""
     scale: LoadScale | None = None
@@ -40,8 +48,6 @@ class SearchSpec:
     """Safety margins besides those of every search."""
     compute_default_budget: Callable[[Params], float | None] = lambda params: None
     """Returns the `load_budget` of a search that planning gave none."""
-    count_confirm_steps: Callable[[float, float], int] = lambda amount, hold_s: 1
-    """Returns how many holds confirm an amount, if the load's own objective needs more samples than one gives."""
     is_write_rate: Callable[[Params], bool] = lambda params: False
     """Returns whether the load is a rate of requests of which some wait for etcd's commits."""
     find_component: Callable[[PhaseEvidence], LimitingComponent] = lambda phase: LimitingComponent()

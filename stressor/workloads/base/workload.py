@@ -50,8 +50,8 @@ class Workload:
     """Whether a pod that exits with 0 has printed nothing, so that its log is not read."""
     pacing: PodPacing | None = None
     """Judges pods that are created one after another. It goes with `schedule_pods` in the traits."""
-    fill_pacing: PodPacing | None = None
-    """Takes the place of `pacing` in a step that is a fill."""
+    choose_fill_pacing: Callable[[Params], PodPacing | None] = lambda params: None
+    """Returns what takes the place of `pacing` in a step that is a fill."""
 
     # Safety. These have no default, so that a new kind cannot leave one out.
     traits: KindTraits

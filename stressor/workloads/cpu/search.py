@@ -130,6 +130,7 @@ SEARCH = SearchSpec(
     measurement="capacity_cores",
     start="25%",
     ceiling="100%",
+    skipped_rises=2,
     achieved_metric=spec.BUSY_CORES_METRIC,
     fit_params=fit_request,
     complete_result=complete_result,

@@ -5,8 +5,9 @@ A network phase is evaluated in this way if it writes an `objective`.
 
 from collections.abc import Sequence
 from dataclasses import replace
+from itertools import pairwise
 
-from stressor.common.results import Capacity, Measurement, PhaseResult
+from stressor.common.results import Capacity, Finding, Measurement, PhaseResult
 from stressor.model import Verdict
 from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence, find_invalid_reasons, sort_findings
 from stressor.workloads.base.requests import describe_first_outage
@@ -23,12 +24,17 @@ _SHARED_LINK_ADVICE = "check whether the control plane shares a link or a hyperv
 
 
 def evaluate_phase(phase: PhaseEvidence) -> PhaseResult:
+    stalled = [step for step, following in pairwise(phase.steps) if following.is_repeat]
+    phase = replace(phase, steps=tuple(step for step in phase.steps if step not in stalled))
     blocked = host_port.list_blocked_steps(phase.steps)
     if phase.is_objective_written:
-        has_pod_steps = len(blocked) < len(phase.steps)
+        has_pod_steps = not all(map(_is_host_step, phase.steps))
         result = _evaluate_capacity(phase, blocked if has_pod_steps else ())
     else:
         result = analysis.evaluate_network_phase(phase)
+    for step in stalled:
+        text = f"the API stalled once during step {step.index}, so only its repeat counts"
+        result = replace(result, findings=(*result.findings, Finding(Verdict.PASS, text, code="network-step-repeated")))
     if not blocked:
         return result
     severity = Verdict.UNKNOWN if result.verdict is Verdict.UNKNOWN else Verdict.PASS
@@ -36,12 +42,18 @@ def evaluate_phase(phase: PhaseEvidence) -> PhaseResult:
     return replace(result, findings=sort_findings((finding, *result.findings)))
 
 
+def _is_host_step(step: StepEvidence) -> bool:
+    return step.params.get("path") == "host"
+
+
 def _evaluate_capacity(phase: PhaseEvidence, blocked: Sequence[StepEvidence]) -> PhaseResult:
     """Evaluate the phase without its `blocked` host steps."""
     # Blocked steps sent nothing. Requests from that idle time would dilute the misses under load.
     loaded = replace(phase, steps=tuple(step for step in phase.steps if step not in blocked))
-    variants = tuple(map(_accept_most_pairs, analysis.evaluate_variants(loaded)))
-    result = analysis.build_result(loaded, variants)
+    # The other host steps would leave too few pairs for a share.
+    compared = replace(loaded, steps=tuple(step for step in loaded.steps if not (blocked and _is_host_step(step))))
+    variants = tuple(map(_accept_most_pairs, analysis.evaluate_variants(compared)))
+    result = analysis.build_result(compared, variants)
     result = replace(result, capacity=Capacity(RESOURCE, UNIT, "between pods", None, None))
     check = check_objective(loaded, "network load", _SHARED_LINK_ADVICE, code="network-load-misses-objective")
     stops = [reason for step in phase.steps if step.stopped for reason in find_invalid_reasons(phase, step)]

@@ -29,12 +29,8 @@ def is_missing_reference(plan: Plan, step: Step, results: Sequence[LoadResult]) 
 
 
 def list_blocked_steps(steps: Iterable[StepEvidence]) -> list[StepEvidence]:
-    """Return all host steps if none could connect. If one could, the others failed for another reason."""
-    host_steps = [step for step in steps if step.params.get("path") == "host"]
-    for step in host_steps:
-        if step.stopped or step.is_cut_short or not is_port_closed(step, step.results):
-            return []
-    return host_steps
+    """Return the host steps that could not connect. A firewall may change during the phase."""
+    return [step for step in steps if not step.stopped and not step.is_cut_short and is_port_closed(step, step.results)]
 
 
 def format_ports(blocked: Iterable[StepEvidence]) -> str:

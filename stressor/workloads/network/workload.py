@@ -13,7 +13,12 @@ WORKLOAD = Workload(
     get_requirements=spec.get_requirements,
     build_command=spec.build_command,
     parse_result=spec.parse_result,
-    traits=KindTraits(origin=LoadOrigin.PODS, is_repeatable=False, is_missing_reference=host_port.is_missing_reference),
+    traits=KindTraits(
+        origin=LoadOrigin.PODS,
+        is_repeatable=True,
+        repeats_only_after_stall=True,
+        is_missing_reference=host_port.is_missing_reference,
+    ),
     touches_storage=False,
     writes_to_etcd=False,
     judges_written_objective=lambda params: True,

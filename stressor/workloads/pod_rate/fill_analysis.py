@@ -17,13 +17,13 @@ from stressor.workloads.pod_rate.fill_timings import (
     MEAN_ERROR_METRIC,
     MEAN_METRIC,
     MEDIAN_METRIC,
+    NEAR_RATE_LIMIT,
     RATE_METRIC,
     SLOWEST_METRIC,
 )
 
 _SOURCE = "a fill of one node"
 """It identifies a series in the history, so it names no host."""
-_NEAR_RATE_LIMIT = 0.9
 
 
 def evaluate_fill_phase(phase: PhaseEvidence) -> PhaseResult:
@@ -95,7 +95,7 @@ def _describe_fill(step: StepEvidence, pods: int, measurements: Sequence[Measure
     if fill.has_few_writes(step.params):
         clauses.append(f"paced at {fill.get_rate_limit(step.params):g} a second")
     elif rate_per_s := values[RATE_METRIC]:
-        is_capped = rate_per_s >= _NEAR_RATE_LIMIT * fill.get_rate_limit(step.params)
+        is_capped = rate_per_s >= NEAR_RATE_LIMIT * fill.get_rate_limit(step.params)
         clauses.append(f"{'at least ' if is_capped else ''}{rate_per_s:.2g} starts a second")
     clauses.append(f"mean start {format_duration(values[MEAN_METRIC] or 0.0)}")
     if cpu_s := values["kubelet_cpu_per_start_s"]:

@@ -4,6 +4,7 @@ import math
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from statistics import fmean, median, stdev
+from typing import NamedTuple
 
 from stressor.stats.inference import find_critical_t, split_into_batches
 from stressor.workloads.base import fill_rules
@@ -15,15 +16,26 @@ RATE_METRIC, MEAN_METRIC, MEAN_ERROR_METRIC = "pod_starts_per_s", "startup_mean_
 MEDIAN_METRIC, SLOWEST_METRIC = "startup_p50_s", "startup_max_s"
 EDGE_SHARE = 0.1
 """The rate leaves out this share of the pods at either end, where fewer than four start together."""
+NEAR_RATE_LIMIT = 0.9
+"""From this share of its limit on, a rate shows only that limit."""
 
 
-def build_metrics(ledger: PodLedger, node: str) -> Mapping[str, float]:
+class PodStart(NamedTuple):
+    at_s: float
+    took_s: float
+
+
+def list_starts(ledger: PodLedger, node: str) -> list[PodStart]:
     starts = []
     for job in ledger.iter_node_jobs(node):
         for pod in job.pods.values():
             if pod.started_s is not None and not job.is_abandoned:
-                starts.append((pod.started_s, pod.started_s - pod.created_s))
-    starts.sort()
+                starts.append(PodStart(pod.started_s, pod.started_s - pod.created_s))
+    return sorted(starts)
+
+
+def build_metrics(ledger: PodLedger, node: str) -> Mapping[str, float]:
+    starts = list_starts(ledger, node)
     metrics = {fill_rules.READY_METRIC: float(len(starts))}
     if len(starts) < MIN_PODS:
         return metrics
@@ -34,12 +46,12 @@ def build_metrics(ledger: PodLedger, node: str) -> Mapping[str, float]:
         MEDIAN_METRIC: median(durations_s),
         SLOWEST_METRIC: max(durations_s),
     }
-    if rate_per_s := _compute_rate_per_s([at_s for at_s, _ in starts]):
+    if rate_per_s := compute_rate_per_s([at_s for at_s, _ in starts]):
         metrics[RATE_METRIC] = rate_per_s
     return {name: round(value, 4) for name, value in metrics.items()}
 
 
-def _compute_rate_per_s(started_s: Sequence[float]) -> float | None:
+def compute_rate_per_s(started_s: Sequence[float]) -> float | None:
     """Return None if all were seen together, as after a stalled watch."""
     edge = math.floor(EDGE_SHARE * len(started_s))
     middle_s = started_s[edge : len(started_s) - edge]
@@ -53,5 +65,4 @@ def _estimate_mean_error_s(durations_s: Sequence[float]) -> float:
     return find_critical_t(0.95, len(means_s) - 1) * stdev(means_s) / math.sqrt(len(means_s))
 
 
-# The node's own speed already limits a fast fill, and it limits the drain in the same way.
-PACING = replace(fill_rules.PACING, needs_watch=True, drains_at_fill_pace=False, build_metrics=build_metrics)
+PACING = replace(fill_rules.PACING, needs_watch=True, build_metrics=build_metrics)

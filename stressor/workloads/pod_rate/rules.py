@@ -1,4 +1,4 @@
-"""Judge the pods of a `pod_rate` step while it runs.
+"""Judge the pods of a `pod_rate` step at a fixed level while it runs.
 
 A start is timed from the pod's creation, as upstream does. The Job controller's delay before that must not hide a
 backlog. So no Job is added while it is behind, which lowers the reported rate, and a pod that it creates too late is a
@@ -9,9 +9,11 @@ import math
 from collections.abc import Mapping
 
 from stressor.model import Verdict
-from stressor.workloads.base.paced_pods import PodPacing, StepFault, find_image_fault
+from stressor.workloads.base.paced_pods import SLOT_SHARE, PodPacing, StepFault, find_image_fault
 from stressor.workloads.base.pod_ledger import PacedJob, PodLedger
-from stressor.workloads.pod_rate.spec import POD_LIFE_S, RATE_METRIC, SLOT_SHARE, START_LIMIT_S, get_start_limit_s
+from stressor.workloads.pod_rate.fill_timings import RATE_METRIC
+from stressor.workloads.pod_rate.spec import POD_LIFE_S
+from stressor.workloads.pod_rate.start_rate import START_LIMIT_S, get_start_limit_s
 
 MAX_CREATION_DELAY_S = 2.0
 """An idle Job controller creates a pod within a tenth of that."""
@@ -39,7 +41,6 @@ def find_fault(ledger: PodLedger, at_s: float) -> StepFault | None:
         return fault
     for job in ledger.open_jobs:
         if miss := _describe_miss(job, at_s, get_start_limit_s(ledger.step.params)):
-            # A search must not repeat a level at which the node evicted or killed a pod.
             was_terminated = any(pod.facts.reason in ("Evicted", "OOMKilled") for pod in job.pods.values())
             return StepFault(Verdict.FAIL, miss, job, is_margin=was_terminated)
         for pod in job.pods.values():

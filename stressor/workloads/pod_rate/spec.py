@@ -3,15 +3,13 @@
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
-from stressor.common.search_results import TrialPurpose
 from stressor.common.units import parse_plain_number
-from stressor.controller.capacity.trial_limits import compute_trial_s
 from stressor.controller.pod_schedule import PodSchedule, round_up
 from stressor.kube.job import LoadRequirements
-from stressor.model import Comparison, Inventory, LoadLimit, Objective, ParamValue, Phase, Plan, Step
+from stressor.model import Inventory, ParamValue, Phase, Plan, Step
 from stressor.storage.isolation import check_bystanders_declared
 from stressor.workloads.base.etcd_space import MIN_POD_START_SPACE_BYTES, add_size_margin, compute_usable_bytes
-from stressor.workloads.base.paced_pods import IDLE_POD, build_sleep_command
+from stressor.workloads.base.paced_pods import IDLE_POD, SLOT_SHARE, build_sleep_command
 from stressor.workloads.base.scaling import LoadScale
 from stressor.workloads.base.spec import (
     ParamError,
@@ -21,17 +19,15 @@ from stressor.workloads.base.spec import (
     parse_int_param,
     require_range,
 )
-from stressor.workloads.pod_rate import fill
+from stressor.workloads.pod_rate import fill, start_rate
+from stressor.workloads.pod_rate.start_rate import LIMIT_PARAM, START_LIMIT_S, get_start_limit_s
 
 KIND = "pod_rate"
 PARAM = "starts_per_s"
 MIN_RATE_PER_S, MAX_RATE_PER_S = 0.1, 20.0
 DEFAULT_RATE_PER_S = 0.5
-RATE_RESOLUTION_PER_S = 0.01
 DEFAULTS: Params = {PARAM: DEFAULT_RATE_PER_S}
-START_LIMIT_S = 5.0
-"""The upstream SLO for pod startup. It is also the time in which the Job controller must create a pod."""
-LIMIT_PARAM, MAX_START_LIMIT_S = "ready_within_s", 10
+MAX_START_LIMIT_S = 10
 """With a longer limit, a queue that grows throughout a hold of 120 s could pass a rate well above the node's."""
 POD_LIFE_S = 5.0
 """Several of a guard's scans, which are 1 s apart."""
@@ -39,12 +35,6 @@ _START_MARGIN_S = 2.0
 MAX_JOBS_PER_S = 2.0
 """Above this rate, pods share a Job. The Job controller may send 20 requests a second by default, and needs about six
 for each Job and three for each pod."""
-SLOT_SHARE = 0.8
-CONFIRMING_STARTS = 299
-"""With one miss in a hundred, so many starts without a miss have a chance of under 5%."""
-MAX_CONFIRM_STEPS = 2
-MIN_ACHIEVED_SHARE = 0.9
-RATE_METRIC = "pod_starts_per_s"
 
 
 def parse_rate(value: ParamValue) -> float:
@@ -79,21 +69,19 @@ def get_rate(params: Params) -> float:
     return parse_rate({**DEFAULTS, **params}[PARAM])
 
 
-def get_start_limit_s(params: Params) -> float:
-    return float(params.get(LIMIT_PARAM, START_LIMIT_S))
-
-
 def get_requirements(params: Params) -> LoadRequirements:
     return replace(IDLE_POD, pods=fill.count_pods(params)) if fill.is_fill(params) else IDLE_POD
 
 
 def build_command(params: Params, run_s: float) -> tuple[str, ...]:
     """At a steady rate, every pod lives equally long, whatever the step's length."""
-    return build_sleep_command(params, run_s if fill.is_fill(params) else POD_LIFE_S)
+    is_fill = fill.is_fill(params) or start_rate.is_self_paced(params)
+    return build_sleep_command(params, run_s if is_fill else POD_LIFE_S)
 
 
 def build_schedule(step: Step) -> PodSchedule:
-    """A higher rate or a longer step never has fewer Jobs or pods, so the quota of the ceiling covers every level."""
+    if start_rate.is_self_paced(step.params):
+        return start_rate.build_schedule(step)
     if fill.is_fill(step.params):
         return fill.build_schedule(step)
     rate = get_rate(step.params)
@@ -117,7 +105,7 @@ def fit_to_etcd_space(phase: Phase, size_bytes: int, quota_bytes: int) -> Phase 
 
 
 def validate_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
-    """Check the bystanders, and that even the smallest step has a pod for every node."""
+    """Check the bystanders, and that a step has a pod for every node."""
     steps = [step for step in plan.steps if step.kind == KIND]
     if not all(fill.has_few_writes(step.params) for step in steps):
         # Every start is synced many times to a disk that another cluster's etcd may share.
@@ -126,19 +114,18 @@ def validate_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
         if fill.is_fill(step.params):
             yield from fill.validate_step(step, plan)
             continue
-        smallest = step
-        if ramp := plan.ramps.get(step.phase):
-            hold_s = compute_trial_s(TrialPurpose.RISE, step.hold_s)
-            smallest = replace(step, params=ramp.levels[0].params, hold_s=hold_s)
-        jobs = build_schedule(smallest).jobs
+        jobs = build_schedule(step).jobs
         if jobs < len(step.nodes):
             yield (
-                f"phase {step.phase}: at {get_rate(smallest.params):g} pods a second, a step of {smallest.hold_s:g} s "
+                f"phase {step.phase}: at {get_rate(step.params):g} pods a second, a step of {step.hold_s:g} s "
                 f"reaches only {jobs} of its {len(step.nodes)} nodes: use fewer nodes, or a longer `hold`"
             )
 
 
 def describe_step(step: Step) -> Iterator[str]:
+    if start_rate.is_self_paced(step.params):
+        yield from start_rate.describe_step(step)
+        return
     if fill.is_fill(step.params):
         yield from fill.describe_step(step)
         return
@@ -147,25 +134,6 @@ def describe_step(step: Step) -> Iterator[str]:
         f"pods: {get_rate(step.params):g} a second in all, {schedule.count_pods()} in {schedule.jobs} Jobs, "
         f"in at most {SLOT_SHARE:.0%} of a node's free slots"
     )
-
-
-def count_confirm_steps(rate_per_s: float, hold_s: float) -> int:
-    """A second hold is worth its time only if it completes the starts for a claim of 99%."""
-    needed = round_up(CONFIRMING_STARTS / (rate_per_s * hold_s))
-    return needed if needed <= MAX_CONFIRM_STEPS else 1
-
-
-def compute_lowest_rate(phase: Phase) -> float:
-    """Return the lowest rate at which a rise has a pod for every node. It never raises the search's start."""
-    rise_s = phase.warm_up_s + compute_trial_s(TrialPurpose.RISE, phase.hold_s)
-    return min(DEFAULT_RATE_PER_S, (len(phase.nodes) - 1) / rise_s + RATE_RESOLUTION_PER_S)
-
-
-def build_limits(params: Params, objective: Objective) -> tuple[LoadLimit, ...]:
-    """A late start needs no limit here, because it fails the node's result."""
-    title = "pods started a second in all, as reported"
-    limit = LoadLimit(RATE_METRIC, title, Comparison.BELOW, MIN_ACHIEVED_SHARE, is_share_of_level=True)
-    return (replace(limit, is_shortfall=True),)
 
 
 SCALE = LoadScale(
@@ -178,5 +146,4 @@ SCALE = LoadScale(
     minimum=MIN_RATE_PER_S,
     maximum=MAX_RATE_PER_S,
     default_ceiling=MAX_RATE_PER_S,
-    compute_search_floor=compute_lowest_rate,
 )

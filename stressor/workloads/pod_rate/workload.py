@@ -1,11 +1,24 @@
 """The definition of the `pod_rate` workload."""
 
+from dataclasses import replace
+
 from stressor.controller.traits import KindTraits, LoadOrigin
 from stressor.stats.changepoint import WorseDirection
-from stressor.workloads.base import paced_pods
+from stressor.workloads.base import paced_pods, pod_fill
 from stressor.workloads.base.search_spec import SearchSpec
+from stressor.workloads.base.spec import Params
 from stressor.workloads.base.workload import Workload
-from stressor.workloads.pod_rate import analysis, fill, fill_timings, rules, spec
+from stressor.workloads.pod_rate import analysis, fill, fill_timings, rules, spec, start_rate, start_rate_analysis
+
+_MIN_RATE_CHANGE = 0.28
+"""Healthy fills of one node differ by less."""
+
+
+def _choose_fill_pacing(params: Params) -> paced_pods.PodPacing | None:
+    if start_rate.is_self_paced(params):
+        return start_rate.PACING
+    return fill_timings.PACING if fill.is_fill(params) else None
+
 
 WORKLOAD = Workload(
     kind=spec.KIND,
@@ -15,7 +28,7 @@ WORKLOAD = Workload(
     build_command=spec.build_command,
     parse_result=paced_pods.parse_sleep_result,
     pacing=rules.PACING,
-    fill_pacing=fill_timings.PACING,
+    choose_fill_pacing=_choose_fill_pacing,
     traits=KindTraits(origin=LoadOrigin.PODS, is_repeatable=True, schedule_pods=spec.build_schedule),
     touches_storage=False,
     # Every start writes a Job, a pod and their events, many times a second.
@@ -23,22 +36,23 @@ WORKLOAD = Workload(
     has_few_writes=fill.has_few_writes,
     reduce_writes=fill.reduce_writes,
     judges_written_objective=fill.is_fill,
-    planned_params=(fill.MAX_PODS_PARAM, fill.LIMIT_PARAM),
+    planned_params=(fill.MAX_PODS_PARAM, fill.LIMIT_PARAM, start_rate.PARAM),
     startup_allowance_s=paced_pods.STARTUP_ALLOWANCE_S,
     scale=spec.SCALE,
     fill_scale=fill.SCALE,
     search=SearchSpec(
         resource="Pod starts",
         measurement="capacity_pod_starts_per_s",
-        start=spec.DEFAULT_RATE_PER_S,
-        ceiling=spec.MAX_RATE_PER_S,
+        start=None,
+        ceiling=pod_fill.MAX_JOBS_PER_S,
         is_only_ramp=True,
-        build_limits=spec.build_limits,
-        achieved_metric=spec.RATE_METRIC,
-        is_rate=True,
-        count_confirm_steps=spec.count_confirm_steps,
-        find_component=analysis.find_late_stage,
-        complete_result=analysis.complete_result,
+        is_self_paced=True,
+        scale=replace(spec.SCALE, maximum=pod_fill.MAX_JOBS_PER_S),
+        fit_params=lambda params, nodes: {start_rate.PARAM: True},
+        achieved_metric=fill_timings.RATE_METRIC,
+        repeat_spread=_MIN_RATE_CHANGE,
+        find_component=start_rate_analysis.find_component,
+        complete_result=start_rate_analysis.complete_result,
     ),
     fit_to_etcd_space=spec.fit_to_etcd_space,
     validate_plan=spec.validate_plan,
@@ -53,7 +67,7 @@ WORKLOAD = Workload(
         "(kubelet|runtime)_memory_bytes",
     ),
     # A healthy kubelet's memory grows by 40 % over its first dozen fills.
-    min_change_ratios={"pod_starts_per_s|startup_mean_s": 0.28, ".+_cpu_per_start_s|.+_memory_bytes": 0.5},
+    min_change_ratios={"pod_starts_per_s|startup_mean_s": _MIN_RATE_CHANGE, ".+_cpu_per_start_s|.+_memory_bytes": 0.5},
     speed_measurements=("kubelet_cpu_per_start_s", "runtime_cpu_per_start_s"),
     worse_directions={"memory_bytes": WorseDirection.HIGHER, "fill_reached_ratio": WorseDirection.LOWER},
 )

@@ -47,7 +47,9 @@ def _describe_shortfall(outcome: NodeOutcome) -> str:
 def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
     """Add the scope, and what kept a node from holding more."""
     assert result.capacity is not None
-    capacity = replace(result.capacity, scope=f"per worker ({format_name_list(phase.steps[0].nodes)})")
+    capacity, nodes = result.capacity, phase.steps[0].nodes
+    if len(nodes) > 1:
+        capacity = replace(capacity, scope=f"on each of {format_name_list(nodes)}")
     trial = find_limit_trial(phase)
     if trial is None or not trial.shortfall or capacity.carried is None:
         return replace(result, capacity=capacity)

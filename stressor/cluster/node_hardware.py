@@ -1,7 +1,7 @@
 """Read a node's hardware from a run's configuration snapshot, so that it can be compared with another node."""
 
 import math
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from stressor.cluster.config_snapshot import ConfigSnapshot, ConfigTopic
 from stressor.common.units import parse_quantity, try_parse_size
@@ -37,3 +37,22 @@ def parse_hardware(snapshot: ConfigSnapshot, node: str) -> NodeHardware | None:
     if cpu_cores is None or memory_bytes is None:
         return None
     return NodeHardware(cpu_cores, memory_bytes, tuple(map(settings.get, ("architecture", "instance type", "cpu"))))
+
+
+def count_like_nodes(snapshot: ConfigSnapshot, node: str) -> int | None:
+    """Count the other nodes with this node's hardware and role. Return None if any node's size is unknown."""
+    names = {name for group in snapshot if group.topic is ConfigTopic.NODE for name in group.nodes}
+    control_plane = {name for group in snapshot if group.topic is ConfigTopic.API_SERVER for name in group.nodes}
+    hardware = parse_hardware(snapshot, node)
+    if hardware is None:
+        return None
+    count = 0
+    for name in names - {node}:
+        other = parse_hardware(snapshot, name)
+        if other is None:
+            return None
+        # Only a guarded host has its CPU model recorded.
+        if other.model[-1] is None:
+            other = replace(other, model=(*other.model[:-1], hardware.model[-1]))
+        count += hardware.is_like(other) and (name in control_plane) == (node in control_plane)
+    return count
