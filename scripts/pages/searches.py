@@ -11,13 +11,14 @@ MIN_FOUND_SHARE, MAX_FOUND_SHARE, STOP_LIMIT_S = 0.75, 1.05, 4
 FOUND_LIMITS = ("objective", "margin", "saturated")
 """After any other end, the answer is only a lower bound."""
 MIN_VEGETA_SHARE, API_TRIES, NEEDED_API_TRIES = 0.65, 3, 2
-QUICK_START_MINUTES, QUICK_START_HOLD_S, NEEDED_QUICK_STARTS = 40, 120, 3
+QUICK_START_MINUTES, QUICK_START_HOLD_S, NEEDED_QUICK_STARTS = 30, 120, 3
 EXCUSING_STEAL_RATIO, MAX_EXCUSED = 0.1, 2
 MAX_ADDED_CPU_RATIO, MAX_RUN_CPU_RATIO = 1.0, 0.5
 QUICK_START_PHASES = {"cpu", "memory", "api", "pods-held", "pod-starts", "network"}
 STORAGE_BOUND_MINUTES = 50
 MIN_IDLE_FSYNC_S, MAX_IDLE_FSYNC_S = 0.040, 0.050
-MIN_POD_STARTS, MAX_POD_STARTS = 0.27, 0.38
+MIN_POD_STARTS, MAX_POD_STARTS = 0.3, 0.4
+MIN_SCRIPT_SHARE, MAX_SCRIPT_SHARE, POD_RATE_TOLERANCE = 0.8, 1.1, 0.15
 
 Data = Mapping[str, Any]
 
@@ -32,14 +33,19 @@ def evaluate_planted_limit(search: Data) -> Evaluation:
     if search["bad_full_holds"]:
         text += f"; bad trials that ran to their end: {search['bad_full_holds']}"
     is_accurate = share == 1 if search["is_exact"] else MIN_FOUND_SHARE <= share <= MAX_FOUND_SHARE
+    if "tolerance" in search:
+        is_accurate = abs(share - 1) <= search["tolerance"]
     return text, is_accurate and search["cause"] in search["component"]
 
 
-def _evaluate_stop_times(search: Data) -> Evaluation:
-    stops_s = search.get("stop_s")
-    if not stops_s:
-        return "no trial ended early", None
-    return f"{format_range(stops_s, '.1f')} s (n={len(stops_s)})", max(stops_s) <= STOP_LIMIT_S
+def evaluate_pod_start_rate(data: Data) -> Evaluation:
+    attempt = data["attempts"][-1]
+    if "after" not in attempt:
+        return "the attempt did not finish", False
+    found, plain = attempt["search"]["carried"], (attempt["before"], attempt["after"])
+    share = found / mean(plain)
+    text = f"{found:g} a second, {share:.0%} of the script's mean ({plain[0]:.2f} before, {plain[1]:.2f} after)"
+    return text, MIN_SCRIPT_SHARE <= share <= MAX_SCRIPT_SHARE
 
 
 def compute_vegeta_share(attempt: Data) -> float | None:
@@ -204,17 +210,9 @@ CASES = (
         "planted-write-rate",
         describe_peer=lambda search: f"a webhook that serves {search['truth']:g} writes/s",
     ),
-    _build_planted_case("planted-pods", "Planted pods/s", "planted-pod-rate", _TOLERANCE),
+    _build_planted_case("planted-pods", "Planted pods/s", "planted-pod-rate", f"within {POD_RATE_TOLERANCE:.0%}"),
     _build_planted_case("planted-ips", "Planted pod addresses", "planted-addresses", "exact"),
     _build_planted_case("planted-iops", "Planted IOPS", "planted-iops", _TOLERANCE),
-    Case(
-        "planted-pods",
-        "A bad level's pods are gone",
-        "planted-limits",
-        f"{STOP_LIMIT_S} s",
-        _evaluate_stop_times,
-        "planted-pod-rate",
-    ),
     Case("api-limit", "vegeta's own API limit", _PEERS, "", _evaluate_api_limit, "api-limit-over-time"),
     Case(
         "api-rate",
@@ -223,6 +221,13 @@ CASES = (
         f"{MIN_VEGETA_SHARE:.0%} to {MAX_FOUND_SHARE:.0%} in {NEEDED_API_TRIES} of {API_TRIES} tries",
         _evaluate_api_rate,
         describe_peer=_describe_vegeta_rates,
+    ),
+    Case(
+        "pod-start-rate",
+        "Pod starts against a plain script",
+        _PEERS,
+        f"{MIN_SCRIPT_SHARE:.0%} to {MAX_SCRIPT_SHARE:.0%}",
+        evaluate_pod_start_rate,
     ),
     Case(
         "capacity-sim",

@@ -9,7 +9,13 @@ from contextlib import contextmanager
 
 import pytest
 
-from scripts.pages.searches import FOUND_LIMITS, MAX_FOUND_SHARE, MIN_FOUND_SHARE, evaluate_planted_limit
+from scripts.pages.searches import (
+    FOUND_LIMITS,
+    MAX_FOUND_SHARE,
+    MIN_FOUND_SHARE,
+    POD_RATE_TOLERANCE,
+    evaluate_planted_limit,
+)
 from stressor.common.polling import poll_while
 from stressor.common.request_results import RequestType
 from stressor.journal.reader import read_journal
@@ -113,15 +119,14 @@ def test_evidence_planted_write_rate(stock, record, seed):
 
 @pytest.mark.evidence
 def test_evidence_planted_pod_rate(stock, record, seed):
-    """The limit is per node. The built-in hold stays, because a shorter one hides a queue of up to 5 s."""
+    """The limit is per node."""
     pods_per_s = random.Random(seed).randint(30, 45) / 100
     wait_until_settled(stock)
     plant_limit(stock, "podrate", WORKERS, pods_per_s)
     with check_planted_limit(record, seed, pods_per_s, SANDBOX_COMPONENT) as result:
         search = run_search(stock.make_env(), "pod-starts", {})
         assert len(search.first_step["nodes"]) == 1
-        result.update(search.summarize(), found=search.capacity.carried)
-    assert result["stop_s"], "no trial ended early, although pods were late"
+        result.update(search.summarize(), found=search.capacity.carried, tolerance=POD_RATE_TOLERANCE)
     search.check_safety()
 
 

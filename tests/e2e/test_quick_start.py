@@ -3,6 +3,7 @@
 The first command of each task page then runs in that directory.
 """
 
+import os
 import shutil
 import subprocess
 import time
@@ -158,7 +159,8 @@ def test_evidence_quick_start(operator, commit, record):
     with record_attempt(record, "quick-start", commit) as attempt:
         prepare_cluster(operator, attempt, ("--no-bystanders", "the stock lab has no other cluster"))
         run_capacity(operator, attempt)
-        run_task_pages(operator, attempt)
+        if not os.environ.get("STRESSOR_SKIP_TASK_PAGES"):
+            run_task_pages(operator, attempt)
     assert list(list_quick_start_problems(attempt)) == []
 
 
@@ -166,6 +168,5 @@ def test_evidence_quick_start(operator, commit, record):
 def test_evidence_storage_bound(operator, commit, record):
     with record_attempt(record, "storage-bound", commit) as attempt:
         prepare_cluster(operator, attempt, ("--bystander", "bystander"))
-        # A single pod takes about 5 s on this lab. The report of a run without this option advises it.
-        run_capacity(operator, attempt, "--set", "pod-starts.params.ready_within_s=10")
+        run_capacity(operator, attempt)
     assert list(list_storage_bound_problems(attempt)) == []

@@ -1,15 +1,17 @@
-"""With nothing planted, the API search agrees with stand-alone vegeta."""
+"""With nothing planted, the searches agree with stand-alone vegeta and with a plain script."""
 
 import time
 from statistics import mean
 
 import pytest
 
-from scripts.pages.searches import compute_vegeta_share, is_near_vegeta
-from tests.e2e.access import CONTROL_PLANE, start_stock_lab
+from scripts.pages.searches import compute_vegeta_share, evaluate_pod_start_rate, is_near_vegeta
+from stressor.lab.paths import resolve_lab_paths
+from tests.e2e.access import CONTROL_PLANE, WORKERS, start_stock_lab
 from tests.e2e.attempts import install_commit, record_attempt, resolve_commit
 from tests.e2e.capacity import limit_cpu
 from tests.e2e.cpu_speed import sample_loop_times
+from tests.e2e.plain_fill import measure_plain_rate
 from tests.e2e.searches import SEARCH_LIMIT_S, get_api_load, run_search, wait_until_settled
 from tests.e2e.vegeta_alone import MAX_MISS_SHARE, find_highest_rate, meets_objective, open_vegeta
 
@@ -23,6 +25,7 @@ ALONE_HOLD_S, ALONE_PAUSE_S = 30, 5
 """In this hold, a rate that is 4% too high builds a queue of over 1 s."""
 TRACKING_HOLDS, TRACKING_START_PER_S, TRACKING_STEP, TRACKING_PAUSE_S = 20, 250, 1.12, 10
 WRITE_SHARE = 0.3
+FILL_PODS = 88
 
 
 @pytest.fixture
@@ -64,6 +67,24 @@ def test_evidence_api_rate(tmp_path, record):
         assert (len(servers), write_share) == (1, WRITE_SHARE)
         attempt["after"] = measure_vegeta_limit(lab, tmp_path)
     assert is_near_vegeta(attempt), f"the answer is {compute_vegeta_share(attempt):.0%} of vegeta's rate"
+
+
+def test_evidence_pod_start_rate(tmp_path, record):
+    lab = start_stock_lab()
+
+    def measure_plain_fill():
+        wait_until_settled(lab)
+        return measure_plain_rate(resolve_lab_paths().kubeconfig, WORKERS[0], lab.inventory.load_image, FILL_PODS)
+
+    with record_attempt(record, "pod-start-rate", resolve_commit()) as attempt:
+        attempt["before"] = measure_plain_fill()
+        wait_until_settled(lab)
+        search = run_search(lab.make_env(), "pod-starts", {}, folder=tmp_path)
+        assert (search.first_step["nodes"], search.capacity.search.pod_starts) == ([WORKERS[0]], FILL_PODS)
+        attempt["search"] = search.summarize()
+        attempt["after"] = measure_plain_fill()
+    text, is_met = evaluate_pod_start_rate({"attempts": [attempt]})
+    assert is_met, text
 
 
 def test_evidence_api_limit_over_time(stock, tmp_path, record):

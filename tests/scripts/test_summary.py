@@ -32,7 +32,7 @@ BAD_VALUES = {
     "Planted pods/s": ("found", 1),
     "Planted pod addresses": ("found", 1),
     "Planted IOPS": ("found", 1),
-    "A bad level's pods are gone": ("stop_s", [4.1]),
+    "Pod starts against a plain script": ("attempts", -1, "before", 100),
     API_RATE: ("attempts", [FAR, FAR]),
     "Simulated searches": ("rows", 0, "gates", 1),
     "How much CPU does watching the cluster cost?": ("added_ratio", 1.01),
