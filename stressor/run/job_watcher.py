@@ -144,6 +144,8 @@ class JobWatcher:
                 self._stopping.wait(get_poll_delay_s(error))
 
     def is_poll_due(self) -> bool:
+        if self.monitor.is_measuring_fill():
+            return self.trigger.is_list_old()
         return self._has_pending_work or self.monitor.needs_regular_lists() or self.trigger.is_list_due()
 
     def list_expected_jobs(self) -> dict[str, JobProgress]:

@@ -36,8 +36,10 @@ class PodListTrigger:
 
     def is_list_due(self) -> bool:
         """Return whether the last list may be out of date. Without an open watch, it always may."""
-        is_old = self.clock.now_s() - self._listed_s >= RESYNC_PERIOD_S
-        return is_old or self._changed.is_set() or not self._is_watching
+        return self.is_list_old() or self._changed.is_set() or not self._is_watching
+
+    def is_list_old(self) -> bool:
+        return self.clock.now_s() - self._listed_s >= RESYNC_PERIOD_S
 
     def begin_list(self) -> None:
         """Call before the request, so that a change during it causes another list."""

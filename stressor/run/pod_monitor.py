@@ -208,6 +208,13 @@ class PodMonitor:
             return None
         return state.load_since_s + state.step.deadline_s
 
+    def is_measuring_fill(self) -> bool:
+        """Return whether a fill's own watch times its pods and checks their marks. A list a second would slow it."""
+        state = self._state
+        if state is None or state.stage is not Stage.LOADING or state.unseen or state.is_draining:
+            return False
+        return state.is_fill_measured and state.filled_s is None
+
     def needs_regular_lists(self) -> bool:
         """Return whether the pods must be listed every second, even if a watch reports no change.
 
@@ -219,7 +226,7 @@ class PodMonitor:
             return True
         if state.stage is Stage.LOADING and state.filled_s is not None and not state.is_draining:
             # Held pods rarely change, and a list of all of them is large.
-            return self.clock.now_s() >= state.filled_s + state.step.hold_s
+            return state.is_fill_measured or self.clock.now_s() >= state.filled_s + state.step.hold_s
         for step in (state.step, *state.upcoming_steps):
             if step.kind in POD_STARTUP_KINDS or get_workload(step.kind).pacing is not None:
                 return True

@@ -9,19 +9,29 @@ NAMESPACE, IN_FLIGHT, LIMIT_S = "plain-fill", 4, 300
 
 
 def build_job(number, node, image):
-    resources = {"limits": {"cpu": "500m", "memory": "64Mi"}, "requests": {"cpu": "1m", "memory": "16Mi"}}
-    container = {"name": "idle", "image": image, "command": ["sleep", str(LIMIT_S)], "resources": resources}
+    """The pod costs a node what stressor's does: the image's entry point, a scratch volume and the restricted level."""
+    end_by = str(int(time.time()) + LIMIT_S)
+    env = {"STRESSOR_RUN": "plain", "STRESSOR_START_BY": end_by, "STRESSOR_END_BY": end_by}
+    container = {
+        "name": "idle",
+        "image": image,
+        "command": ["/usr/local/bin/stressor-entry", "sleep", str(LIMIT_S)],
+        "env": [{"name": name, "value": value} for name, value in env.items()],
+        "resources": {"limits": {"cpu": "500m", "memory": "64Mi"}, "requests": {"cpu": "1m", "memory": "16Mi"}},
+        "securityContext": {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}},
+        "volumeMounts": [{"name": "scratch", "mountPath": "/stressor"}],
+    }
     pod = {
-        "containers": [{**container, "imagePullPolicy": "Never"}],
+        "containers": [container],
         "nodeSelector": {"kubernetes.io/hostname": node},
         "restartPolicy": "Never",
-        "terminationGracePeriodSeconds": 1,
+        "terminationGracePeriodSeconds": 2,
         "automountServiceAccountToken": False,
+        "securityContext": {"runAsUser": 65534, "seccompProfile": {"type": "RuntimeDefault"}},
+        "volumes": [{"name": "scratch", "emptyDir": {}}],
     }
-    return {
-        "metadata": {"name": f"idle-{number}"},
-        "spec": {"activeDeadlineSeconds": LIMIT_S, "template": {"spec": pod}},
-    }
+    spec = {"activeDeadlineSeconds": LIMIT_S, "template": {"spec": pod}}
+    return {"metadata": {"name": f"idle-{number}"}, "spec": spec}
 
 
 def measure_plain_rate(kubeconfig, node, image, pods):
