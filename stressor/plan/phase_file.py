@@ -549,6 +549,10 @@ class _SuiteValidator:
         hold_s = _parse_duration_or_none(phase.get("hold")) or 0.0
         has_turns = isinstance(placement, dict) and placement.get("turns") is not None
         extension = Extension(*(durations_s.get(key, 0.0) for key in ("baseline", "hold", "cool_down")))
+        workload = WORKLOADS_BY_KIND.get(str(phase.get("kind")))
+        if extension.hold_s and workload is not None and workload.traits.repeats_only_after_stall:
+            text = f"steps of kind `{workload.kind}` are repeated only after a stall: remove `hold` under `extend`"
+            yield self._make_error((*location, "hold"), text)
         for key, text in validate_extension(extension, hold_s, has_turns=has_turns):
             yield self._make_error((*location, key), text)
 

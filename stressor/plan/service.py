@@ -699,6 +699,14 @@ def _describe_phase_file_changes(plan: PlanFile, inventory: Inventory) -> Iterab
     # Planning pins parameters too, and earlier releases pinned fewer. A changed value still shows.
     pinned = {phase.name: phase.pinned_params for phase in saved.phases}
     phases = tuple(replace(phase, pinned_params=pinned.get(phase.name, ())) for phase in phases)
+    # Up to release 0.3, planning gave the network phase no spare steps.
+    extensions = {phase.name: phase.extension for phase in saved.phases}
+    phases = tuple(
+        replace(phase, extension=extensions.get(phase.name))
+        if get_workload(phase.kind).traits.repeats_only_after_stall
+        else phase
+        for phase in phases
+    )
     for difference in detect_suite_drift(saved, replace(suite, phases=phases)):
         yield f"{path} has changed; using the saved steps: {difference}"
 

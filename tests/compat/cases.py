@@ -83,13 +83,19 @@ def plan_phase_files(workspace):
     return {name: summarize_plan(workspace.parse_output(*result)) for name, result in zip(names, results, strict=True)}
 
 
+def undo_self_paced_fill(step):
+    """The fill that replaced the search for the pod start rate has a lower default ceiling."""
+    is_default_fill = step["params"] == {"self_paced": True, "starts_per_s": 3.0}
+    return {**step, "params": {"starts_per_s": 20.0}} if is_default_fill else step
+
+
 def summarize_plan(output):
-    """Leave out the spare steps of a capacity search: their number is not part of the interface."""
+    """Leave out the spare steps of a capacity search and of `network`: their number is not part of the interface."""
     searches = {phase for phase, ramp in output["plan"].get("ramps", {}).items() if "rules" in ramp}
     steps = []
     for step in output["plan"]["steps"]:
-        if not (step.get("spare") and step["phase"] in searches):
-            steps.append({key: step[key] for key in STEP_KEYS})
+        if not (step.get("spare") and (step["phase"] in searches or step["kind"] == "network")):
+            steps.append({key: undo_self_paced_fill(step)[key] for key in STEP_KEYS})
     return {"exit_code": output["process_exit_code"], "step_count": len(steps), "steps": steps}
 
 

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.compat.cases import STEP_KEYS
+from tests.compat.cases import STEP_KEYS, undo_self_paced_fill
 from tests.compat.workspace import RELEASES
 
 pytestmark = pytest.mark.slow
@@ -34,8 +34,9 @@ def test_plan_file_has_no_false_drift(workspace, plan_file):
     assert result.returncode == 0, result.stderr
     output = json.loads(result.stdout)
     assert f"was saved by stressor {released['stressor_version']}" in output["notes"][0]
+    assert not [note for note in output["notes"] if "extension" in note]
     assert output["plan"]["image"] == released["image"]
-    steps = [step for step in output["plan"]["steps"] if not step.get("spare")]
+    steps = [undo_self_paced_fill(step) for step in output["plan"]["steps"] if not step.get("spare")]
     released_steps = [step for step in released["steps"] if not step.get("spare")]
     for key in (*STEP_KEYS, "gates"):
         assert [step[key] for step in steps] == [step[key] for step in released_steps]

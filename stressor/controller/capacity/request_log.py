@@ -11,6 +11,8 @@ from stressor.objective.windows import Span, count_requests
 
 STALL_MISSES, STALL_SPAN_S = 3, 2.5
 """So many missed requests, on any servers, in seconds that start this close together, are a stall or a queue."""
+LONGEST_STALL_S = 5.0
+"""A longer one reaches the margin on /readyz."""
 QUEUE_SLOW_REQUESTS = 2
 SLOW_SHARE, SLOW_SECONDS = 0.5, 4
 """The safety margin: most requests take over this share of the objective's time, for this many seconds in a row. A
@@ -57,6 +59,11 @@ class RequestLog:
     @property
     def has_stall(self) -> bool:
         return bool(self._find_burst()) and not self.has_queue
+
+    @property
+    def has_only_one_stall(self) -> bool:
+        times_s = [at_s for log in self.servers.values() for at_s in log.miss_times_s]
+        return self.has_stall and max(times_s) - min(times_s) <= LONGEST_STALL_S
 
     @property
     def has_queue(self) -> bool:

@@ -227,11 +227,11 @@ def _decide_repeat_after_stall(state: RunState, hold: LatencyLog) -> tuple[RunSt
     """One stall need not come from the load. After a second one, or a sustained margin, no load is added."""
     step, search, spare = state.step, state.search, list_spare_steps(state)
     requests = open_request_log(state.plan, step.phase, hold.from_s).add_windows(hold.list_probe_windows(), hold.to_s)
-    is_harmful = (
-        search.has_leader_changed or search.outages.outage or (search.near_gate and not search.is_near_gate_transient)
-    )
-    if requests.has_stall and spare and search.stalled_phase != step.phase and not is_harmful:
-        state = replace(state, search=replace(search, stalled_phase=step.phase))
+    has_margin = bool(search.near_gate) and not search.is_near_gate_transient
+    is_harmful = has_margin or search.has_leader_changed or bool(search.outages.outage)
+    may_repeat = bool(spare) and search.stalled_phase != step.phase and state.verdicts[-1] is not Verdict.FAIL
+    if requests.has_only_one_stall and may_repeat and not is_harmful:
+        state = replace(_accept_load_verdict(state), search=replace(search, stalled_phase=step.phase))
         return state, fx.RecordDecision(step.phase, "the API stalled once; repeating the step")
     text = f"{requests.total_misses} {requests.judged} missed the objective during the step"
     return drop_steps(state, spare), fx.RecordDecision(step.phase, text, len(spare))

@@ -91,7 +91,7 @@ def describe_search_end(capacity: Capacity, search: SearchSummary) -> str:
     if _is_node_full(capacity, search):
         return "that is all the CPU that was free"
     if search.ended_by is SearchLimit.GENERATOR and search.start_times:
-        return f"limited by {search.component}, not by the node"
+        return f"limited by {search.component}"
     if is_ended_by_disturbance(capacity, search):
         return "a stall or slow fsync ended the search, and need not come from this load"
     if search.ended_by is SearchLimit.SATURATED and search.start_times:

@@ -14,7 +14,6 @@ from stressor.common.search_results import (
     SearchLimit,
     SearchSummary,
     SearchTrial,
-    TrialOutcome,
     TrialPurpose,
     list_good_trials_since_miss,
 )
@@ -204,10 +203,13 @@ def _is_limit_a_disturbance(phase: PhaseEvidence) -> bool:
 
 def _can_chance_explain_stalls(phase: PhaseEvidence, limit: SearchTrial) -> bool:
     """A fill has few trials, and each is long. A cluster that stalls by itself can fail several of them."""
-    stalled = [trial for trial in phase.trials if trial.has_stall]
-    is_from_probe = limit.is_transient or (limit.outcome is TrialOutcome.MISSED and bool(limit.total_missed))
-    if phase.ramp is None or not is_fill(phase.ramp) or not stalled or not is_from_probe:
+    ramp = phase.ramp
+    # A self-paced fill writes to the API all the time, so its stalls are the API's limit.
+    if ramp is None or ramp.rules is None or not is_fill(ramp) or ramp.rules.is_self_paced:
         return False
+    if not (limit.has_stall and limit.is_transient):
+        return False
+    stalled = [trial for trial in phase.trials if trial.has_stall]
     if any(trial.level < limit.level for trial in stalled):
         return True
     at_limit_s = sum(trial.to_s - trial.from_s for trial in phase.trials if trial.level >= limit.level)
@@ -307,7 +309,7 @@ def _add_missing_answer(phase: PhaseEvidence, ramp: Ramp, result: PhaseResult) -
     code = _FAILURE_CODES[stop.reason]
     cause, limit = stop.detail, find_limit_trial(phase)
     if limit is not None and _can_chance_explain_stalls(phase, limit):
-        cause = f"the API stalled, and not only at high levels, so the load need not be the cause: {limit.detail}"
+        cause = f"the API stalled even at the lowest level, so the load need not be the cause: {limit.detail}"
     finding = Finding(Verdict.FAIL, cause, _FAILURE_ADVICE[code], code=code)
     return replace(result, verdict=Verdict.FAIL, bottleneck=cause, findings=(finding,))
 

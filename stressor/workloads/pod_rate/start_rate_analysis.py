@@ -106,8 +106,11 @@ def _add_limit_of_fill(capacity: Capacity, trial: SearchTrial, metrics: Mapping[
     elif creation_s > MAX_CREATION_S:
         cause = f"it took {format_duration(creation_s)} to create a pod; see kube-controller-manager's --kube-api-qps"
         component = "the Job controller"
+    elif metrics[start_rate.STUCK_METRIC] > 1:
+        cause = f"pods were not ready within {pod_fill.STUCK_AFTER_S:g} s, which ended the fill"
+        component = "pods that did not start"
     else:
-        cause = f"stressor starts at most {pod_fill.MAX_PODS_IN_PROGRESS} pods at a time, and they formed no queue"
+        cause = f"no queue formed with up to {pod_fill.MAX_PODS_IN_PROGRESS} of them; a slow node gets fewer"
         component = "the pods in flight"
     summary = replace(capacity.search, ended_by=SearchLimit.GENERATOR, component=component)
     return replace(capacity, limited_by=cause, search=summary)

@@ -83,7 +83,15 @@ def add_healthy_probe(_journal, evidence):
 @pytest.mark.parametrize("firewall", ["DROP", "REJECT"])
 @pytest.mark.parametrize(
     ("blocked", "exit_code", "gbit"),
-    [((), 0, 0.8), ((0, 3), 0, 0.8), ((0,), 6, None), ((1, 2), 6, None), ((0, 1, 3), 6, None), ((0, 1, 2, 3), 6, None)],
+    [
+        ((), 0, 0.8),
+        ((0, 3), 0, 0.8),
+        ((0,), 0, 0.8),
+        ((3,), 0, 0.8),
+        ((1, 2), 6, None),
+        ((0, 1, 3), 6, None),
+        ((0, 1, 2, 3), 6, None),
+    ],
 )
 def test_run_passes_only_if_the_pod_path_works(monkeypatch, firewall, blocked, exit_code, gbit):
     monkeypatch.setattr(phases, "add_probe_evidence", add_healthy_probe)

@@ -1,0 +1,79 @@
+"""Stalls of the API that the load did not cause: the network phase repeats a step, and memory is not blamed."""
+
+import math
+import random
+from dataclasses import replace
+
+import pytest
+
+from stressor.controller import effects as fx
+from stressor.lab.simulation.api_models import ApiModel, Curve
+from stressor.lab.simulation.capacity_cluster import CapacityCluster
+from stressor.lab.simulation.capacity_runs import make_capacity_plan, make_memory_search
+from stressor.model import Verdict
+from stressor.report.builder import build_report
+from stressor.report.search.headline import build_resource_line, describe_limit
+from tests.sim.test_search import to_journal
+from tests.support import suite_run
+from tests.support.suite_clusters import LARGE
+
+
+def run_network_phase(monkeypatch, folder, stalls):
+    """`stalls` has, by the number of the load, the seconds of its hold in which every request times out."""
+
+    class StallingRun(suite_run.SuiteRun):
+        def _draw_latency_s(self, verb, slot):
+            starts = self.list_effects(fx.StartLoad)
+            is_stalled = starts and math.floor(self.clock.now_s() - starts[-1][0]) in stalls.get(len(starts), ())
+            return 1.5 if is_stalled else super()._draw_latency_s(verb, slot)
+
+    monkeypatch.setattr(suite_run, "SuiteRun", StallingRun)
+    return suite_run.simulate_command(LARGE, "stressor run capacity --phases network", folder)
+
+
+@pytest.mark.parametrize(
+    ("stalls", "steps", "verdict"),
+    [
+        ({}, 4, Verdict.PASS),
+        ({1: (6, 7)}, 5, Verdict.PASS),
+        ({4: (6, 7)}, 5, Verdict.PASS),
+        ({2: (6, 7), 3: (6, 7)}, 5, Verdict.FAIL),
+        ({1: (6, 7), 4: (6, 7)}, 5, Verdict.FAIL),
+        ({2: (5, 11)}, 4, Verdict.FAIL),
+    ],
+)
+def test_only_one_stall_repeats_a_network_step(monkeypatch, tmp_path, stalls, steps, verdict):
+    report = run_network_phase(monkeypatch, tmp_path, stalls)
+    (phase,) = report.phases
+    assert (len(report.steps), phase.verdict, report.verdict) == (steps, verdict, verdict)
+    assert ("network-step-repeated" in [finding.code for finding in phase.findings]) == (steps == 5)
+    if verdict is Verdict.PASS:
+        assert "of host throughput" in phase.measured
+
+
+def search_memory(api, seed):
+    plan = make_capacity_plan(make_memory_search(16))
+    sim = CapacityCluster(seed, random.Random(seed), plan, api=api)
+    sim.run()
+    return build_report(to_journal(sim)).phases[0]
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_i12_memory_is_not_named_as_the_cause_of_random_stalls():
+    api = ApiModel(Curve.FLAT, stall_period_s=150.0)
+    results = [search_memory(api, seed) for seed in range(12)]
+    passed = [result for result in results if result.verdict is Verdict.PASS]
+    lowered = [result for result in passed if result.capacity.search.ended_by != "ceiling"]
+    assert lowered
+    for result in lowered:
+        assert (result.capacity.exceeded, describe_limit(result)) == (None, "")
+        assert "need not come from this load" in build_resource_line(result).detail
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("curve", [Curve.SHARP, Curve.SOFT])
+def test_memory_is_named_if_the_misses_follow_the_level(curve):
+    result = search_memory(replace(ApiModel(curve), knee=0.7), seed=1)
+    assert result.capacity.carried < result.capacity.exceeded
+    assert describe_limit(result).startswith("Memory at ")
