@@ -192,7 +192,7 @@ def test_i2_early_end_withdraws_the_requests_that_are_already_granted():
     *_, last_grant, withdrawal = scenario.list_effects(fx.GrantRequests)
     grants = RequestGrants(lambda: last_grant.until_s - 0.5, threading.Event(), end_s=1e9)
     grants.add_grant(last_grant)
-    assert (last_grant.count, grants.acquire_request()) == (50, 0)
+    assert (last_grant.count, grants.acquire_request()) == (98, 0)
     grants.add_grant(withdrawal)
     assert grants.acquire_request() is None
     assert scenario.prove_early_end().run_seconds(5).list_effects(fx.GrantRequests)[-1] is withdrawal

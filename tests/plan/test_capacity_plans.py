@@ -42,20 +42,20 @@ def test_short_hold_is_warned_of_by_the_writes_to_all_servers(cluster):
     assert "SEARCH memory: one fill to a ceiling of 75% of spare memory" in text
 
 
-def test_expected_time_on_large_nodes_is_at_most_45_minutes(cluster):
+def test_expected_time_on_large_nodes_is_at_most_40_minutes(cluster):
     cluster.cores, cluster.memory_mib, cluster.available_mib = 8, 131072, 120000
     for name in ("cp1", "cp2", "cp3", "w1", "w2"):
         cluster.get_node(name)["status"]["allocatable"] |= {"cpu": "8", "memory": "128Gi"}
     times = re.findall(r"(\d+)m(\d\d)s", "\n".join(render_phase_table(cluster.fit().source.plan)))
     assert len(times) == 7
     total_minutes = sum(int(minutes) + int(seconds) / 60 for minutes, seconds in times)
-    assert 40 <= total_minutes <= 45
+    assert 30 <= total_minutes <= 40
 
 
 def test_the_short_plan_has_each_ceiling_and_a_realistic_time(cluster):
     result = run_plan("capacity")
     assert (result.exit_code, cluster.kube.api.requests) == (0, [])
-    assert "SEARCH cpu: from 25% to a ceiling of 100% of usable CPU" in join_lines(result)
+    assert "SEARCH cpu: from 39% to a ceiling of 100% of usable CPU" in join_lines(result)
     assert result.stdout.count("SEARCH") == 6
     minutes = [int(text) for text in re.findall(r"up to \d+ +(\d+)m\d\ds", result.stdout)]
     assert len(minutes) == 6

@@ -40,9 +40,9 @@ def get_start_and_ceiling(ramp):
 
 
 @pytest.mark.parametrize("cores", [1.9, 2, 3.92, 16, 63.5, 128])
-def test_cpu_rises_from_a_quarter_to_all_cores_by_at_most_the_growth(plan_search, cores):
+def test_cpu_rises_from_two_fifths_to_all_cores_by_at_most_the_growth(plan_search, cores):
     ramp = plan_search("cpu", cores=cores)
-    assert get_start_and_ceiling(ramp) == (pytest.approx(cores / 4, rel=0.03), cores)
+    assert get_start_and_ceiling(ramp) == (pytest.approx(0.39 * cores, rel=0.03), cores)
     rises = [ramp.levels[level].value for level in list_rises(ramp)]
     assert max(high / low for low, high in pairwise(rises)) <= 1.28
     assert len(rises) <= 9
@@ -62,7 +62,7 @@ def test_memory_starts_at_its_ceiling_and_can_fall_by_quarters(plan_search, gib)
     [
         (("ramp.to=4",), 2, 4),
         (("ramp.to=20%",), 1.6, 3.2),
-        (("ramp.to=64",), 4, 16),
+        (("ramp.to=64",), 6.23, 16),
         (("ramp.from=2", "ramp.to=50%"), 2, 8),
         (("ramp.from=50%", "ramp.to=12"), 8, 12),
         (("ramp.from=50%", "ramp.to=4"), 4, 4),
@@ -77,7 +77,7 @@ def test_a_written_range_never_exceeds_its_ceiling_or_the_node(plan_search, sett
 @pytest.mark.parametrize(
     ("phase", "settings", "unit", "start", "ceiling"),
     [
-        ("cpu", (), "%", 25, 100),
+        ("cpu", (), "%", 39, 100),
         ("memory", (), "%", 75, 75),
         ("cpu", ("ramp.to=4",), "cores", 2, 4),
         ("cpu", ("ramp.from=1", "ramp.to=4"), "cores", 1, 4),

@@ -96,7 +96,7 @@ def run_command(cluster, command=COMMAND, *, pod_per_s=math.inf, cores=32, growt
 
 @pytest.mark.parametrize(
     ("pod_per_s", "limit", "ending"),
-    [(2200, ApiLimit.CEILING, "ended at the ceiling"), (1100, ApiLimit.GENERATOR, "ended at the generator's limit")],
+    [(2200, ApiLimit.CEILING, "no more was tried"), (1100, ApiLimit.GENERATOR, "could not produce more load")],
 )
 def test_one_printed_command_finds_the_servers_limit(cluster, pod_per_s, limit, ending):
     first, text, command = run_command(cluster, pod_per_s=pod_per_s)
@@ -107,7 +107,7 @@ def test_one_printed_command_finds_the_servers_limit(cluster, pod_per_s, limit, 
 
     second, text, command = run_command(cluster, command, pod_per_s=pod_per_s)
     assert '"api_limit": "server"' in json.dumps(encode_value(second))
-    assert "ended at the server's limit" in text
+    assert "the server cannot keep up with more" in text
     assert 0.8 * SERVER_PER_S <= second.capacity.carried <= SERVER_PER_S < second.capacity.exceeded
     lowest = min(trial.value for trial in second.capacity.search.trials if trial.step is not None)
     assert lowest == pytest.approx(first.capacity.carried, abs=1)

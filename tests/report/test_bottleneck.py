@@ -17,6 +17,7 @@ from stressor.report.json import render_json_report
 from stressor.report.markdown import render_markdown_report
 from stressor.report.model import IdleFsyncFact
 from stressor.report.screen import render_screen_report
+from stressor.report.text import render_text_report
 from stressor.workloads.registry import evaluate_phase
 from tests.report.test_search_report import flatten
 from tests.support.search_evidence import LIMIT_STEP, add_series, build_search, change_trial
@@ -108,11 +109,11 @@ def test_refused_disk_has_the_members_weighted_idle_fsync_time():
     records = [rules, plan, *(build_sample(*sample) for sample in idle), *others, after_load]
     journal = build_search_journal("reads", unmeasured=[NO_DISK], records=records)
     report = build_report(journal)
-    texts = (render_screen_report(report), render_run_end(report), render_markdown_report(report))
+    texts = (render_text_report(report), render_markdown_report(report))
     for text in map(flatten, (*texts, html.render_html_report(journal))):
         assert "idle fsync: mean 43 ms (guideline" in text
         assert "unknown on b" in text
-    assert "etcd's idle fsync time is unknown" in render_screen_report(replace(report, idle_fsyncs=()))
+    assert "etcd's idle fsync time is unknown" in render_text_report(replace(report, idle_fsyncs=()))
 
 
 @pytest.mark.parametrize(("kind", "cell"), [("density", "pod slots, at 110 pods"), ("network", "cause unknown")])

@@ -4,8 +4,10 @@ from dataclasses import replace
 
 import pytest
 
+from stressor.cluster.config_snapshot import ConfigTopic, SettingsGroup
+from stressor.cluster.node_hardware import count_like_nodes
 from stressor.common.request_results import RequestType
-from stressor.common.results import Capacity, Finding, PhaseResult
+from stressor.common.results import Capacity, PhaseResult
 from stressor.common.search_results import SearchLimit, SearchSummary, SearchTrial, TrialOutcome, TrialPurpose
 from stressor.journal.records import JournalRecord, RecordKind
 from stressor.journal.writer import encode_value
@@ -16,7 +18,7 @@ from stressor.report.screen import render_screen_report
 from stressor.report.search.advice import add_search_advice
 from stressor.report.search.headline import build_resource_line
 from stressor.report.search.text import describe_trial
-from stressor.workloads.base.search_result import FEW_POD_STARTS
+from stressor.workloads.base.pod_fill import MAX_JOBS_PER_S
 from tests.support.fitting_cluster import FittingCluster
 from tests.support.search_runs import build_search_journal, build_search_report
 
@@ -41,23 +43,42 @@ def test_api_rate_gives_its_hold_throughput_and_all_writes(before, after, reache
         "requests/s", 210, 298, SearchLimit.SATURATED, reached_before=before, reached_after=after, **writes
     )
     assert render_answer(phase) == (
-        f"Load 210 requests/s on cp-1; 298 not served in full held 210 requests/s for 120 s; {reached}"
-        "2 of 660 missed, p99 240 ms; the load's own p99 310 ms; 68.5 writes/s, including the probe's 5.5"
+        f"Load 210 requests/s on cp-1; the server cannot keep up with more held 210 requests/s for 120 s; "
+        f"{reached}"
+        "2 of 660 missed, p99 240 ms; the load's own p99 310 ms; 68.5 writes/s, including the probe's 5.5; "
+        "298 requests/s not served in full"
     )
 
 
-def test_few_pod_starts_are_counted_and_the_next_level_is_not_confirmed():
-    phase = build_answer("pods/s", 0.2, 0.25, SearchLimit.OBJECTIVE, pod_starts=48)
-    text = render_answer(replace(phase, findings=(Finding(Verdict.PASS, "", code=FEW_POD_STARTS),)))
-    assert "; 0.25 not confirmed" in text
-    assert text.endswith("48 pods started; too few pod starts to claim 99%")
-
-
-def test_full_node_gives_its_level_and_what_the_load_got():
+@pytest.mark.parametrize(
+    ("available", "row"),
+    [(1.0, "0.503 cores on cp-1; that is all the CPU that was free"), (2.0, "at least 0.503 cores on cp-1; no more")],
+)
+def test_cpu_row_starts_with_what_the_load_got(available, row):
     trial = SearchTrial(TrialPurpose.CONFIRM, 9, 1.0, TrialOutcome.GOOD, achieved=0.503)
-    text = render_answer(build_answer("cores", 0.503, None, SearchLimit.CEILING, trials=(trial,)))
-    assert text.startswith("Load filled to 1 core on cp-1; the objective held")
-    assert text.endswith("the load got 0.503 cores")
+    phase = build_answer("cores", 0.503, None, SearchLimit.CEILING, trials=(trial,))
+    assert render_answer(replace(phase, capacity=replace(phase.capacity, available=available))).startswith(
+        f"Load {row}"
+    )
+
+
+def build_node(name, cores):
+    return SettingsGroup(ConfigTopic.NODE, (name,), (("allocatable cpu", cores), ("allocatable memory", "8GiB")))
+
+
+@pytest.mark.parametrize(
+    ("others", "words"),
+    [
+        ({"w2": "4", "w3": "4", "big": "16", "cp": "4"}, "(this node only; 2 others are like it)"),
+        ({"w2": "4"}, "(this node only; 1 other is like it)"),
+        ({"cp": "4"}, "(this node only; no other is like it)"),
+        ({"w2": "4", "unread": ""}, "(this node only);"),
+    ],
+)
+def test_figure_of_one_node_says_how_many_have_its_size_and_role(others, words):
+    nodes = [build_node(name, cores) for name, cores in {"w1": "4", **others}.items()]
+    like_nodes = count_like_nodes((*nodes, SettingsGroup(ConfigTopic.API_SERVER, ("cp",), ())), "w1")
+    assert words in render_answer(build_answer("pods", 88, None, SearchLimit.CEILING, node="w1", like_nodes=like_nodes))
 
 
 @pytest.mark.parametrize("purpose", TrialPurpose)
@@ -70,7 +91,10 @@ def build_report_at_ceilings(plan):
     """Return a report in which every search of the plan held its ceiling."""
     kinds, phases = {step.phase: step.kind for step in plan.steps}, []
     for name, ramp in plan.ramps.items():
-        answer = build_answer(ramp.unit, ramp.levels[-1].value, None, SearchLimit.CEILING)
+        # A fill at its highest cap is limited by the Job controller.
+        is_at_job_limit = ramp.rules.is_self_paced and ramp.levels[-1].value == MAX_JOBS_PER_S
+        ended_by = SearchLimit.GENERATOR if is_at_job_limit else SearchLimit.CEILING
+        answer = build_answer(ramp.unit, ramp.levels[-1].value, None, ended_by)
         phases.append(replace(answer, phase=name, kind=kinds[name]))
     journal = build_search_journal("reads", records=[JournalRecord(0.0, RecordKind.PLAN, encode_value(plan))])
     return add_search_advice(replace(build_search_report("reads"), phases=tuple(phases)), journal)
@@ -88,7 +112,7 @@ def cluster(tmp_path, monkeypatch):
 
 @pytest.mark.slow
 def test_advised_settings_raise_each_ceiling_until_none_is_advised(cluster):
-    overrides = {"cpu": "ramp.to=50%", "pod-starts": "ramp.to=8"}
+    overrides = {"cpu": "ramp.to=50%", "pod-starts": "ramp.to=1"}
     previous, advised, raised = None, {}, set()
     for _ in range(4):
         plan = cluster.fit(*(f"{phase}.{setting}" for phase, setting in overrides.items())).source.plan

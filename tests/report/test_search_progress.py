@@ -108,14 +108,14 @@ def test_every_kind_has_a_provisional_answer_from_its_journal_records(tmp_path, 
         tracker.apply_effect(fx.RecordDecision(phase, "", stop=stop, trial=trial), 1.0)
         tracker.apply_effect(fx.RecordDecision(phase, "", trial=idle), 2.0)
         is_capped = phase == "api" and not has_vegeta
-        at_ceiling = "the objective held" if phase in ("cpu", "memory", "pods-held") else "ended at the ceiling"
-        assert ("generator's limit" if is_capped else at_ceiling) in search.describe_answer()
+        at_ceiling = "all the CPU that was free" if phase == "cpu" else "no more was tried"
+        assert ("could not produce more" if is_capped else at_ceiling) in search.describe_answer()
 
 
 def test_status_shows_the_trial_and_not_the_spare_steps():
     report = build_report(build_search_journal("limited", records=list_records_until(35.0)))
     text = " ".join(render_status_text(report, 35.0).split())
-    assert "cpu: trial 2: rising to 2.49 cores; good at 2 cores, ceiling 8 cores; about" in text
+    assert "cpu: trial 2: rising to 3.92 cores; good at 3.12 cores, ceiling 8 cores; about" in text
     assert "at most" not in text
     assert not build_search_report("limited").search_status
 

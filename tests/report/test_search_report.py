@@ -24,7 +24,7 @@ from stressor.report.junit import render_junit_report
 from stressor.report.markdown import render_markdown_report
 from stressor.report.screen import MAX_LINES, render_screen_report
 from stressor.report.search.advice import add_search_advice
-from stressor.report.search.text import describe_search_end
+from stressor.report.search.text import describe_confirmation
 from stressor.report.text import render_text_report
 from stressor.run.notifications import build_end_notification
 from tests.support.search_runs import NO_DISK, build_search_journal, build_search_report, list_records, replace_search
@@ -43,9 +43,13 @@ def test_answer_has_its_limit_and_confirmation_and_no_incident():
     assert rows == ["VERDICT", "RUN", "ANSWER", "CPU", "Memory", "LIMIT", "FIX", "SAFETY", "NEXT"]
     assert f"keep pod CPU usage there below {cpu.carried:g} cores" in flatten(text)
     assert f"CPU {cpu.carried:g} cores on " in flatten(text)
-    assert re.search(r"confirmed for 24 s: 0 of \d+ missed, p99 \d+ ms; too few requests", render_text_report(report))
+    assert re.search(
+        r"confirmed for 24 s: 0 of \d+ missed, p99 \d+ ms; 4.9 cores reached a safety margin; too few",
+        flatten(render_text_report(report)),
+    )
     assert "too few requests" in flatten(text)
-    assert f"CPU at {cpu.exceeded:g} cores: {cpu.limited_by}" in flatten(text)
+    assert f"LIMIT CPU: {cpu.limited_by}" in flatten(text)
+    assert f"CPU at {cpu.exceeded:g} cores: {cpu.limited_by}" in flatten(render_text_report(report))
     assert "at least" not in text
     assert "IDLE      met the objective before and after each search" in render_text_report(report)
 
@@ -54,7 +58,7 @@ def test_answer_has_its_limit_and_confirmation_and_no_incident():
 def test_limit_of_starved_cpu_load_is_marked_as_offered(share, prefix):
     cpu = build_search_report("limited").phases[0].capacity
     trials = tuple(replace(trial, achieved=share * trial.value) for trial in cpu.search.trials)
-    assert describe_search_end(cpu, replace(cpu.search, trials=trials)).startswith(f"{prefix}{cpu.exceeded:g} ")
+    assert f"; {prefix}{cpu.exceeded:g} cores" in describe_confirmation(cpu, replace(cpu.search, trials=trials))
 
 
 def test_expected_misses_reach_no_notification_or_junit_but_stay_in_the_details():
@@ -92,8 +96,7 @@ def test_ceiling_on_reads_is_labelled_and_gives_no_advice():
     advice = Finding(Verdict.PASS, "slow", "tune it", code="node-eviction-config")
     phase = replace(report.phases[0], findings=(advice,))
     text = flatten(render_screen_report(replace(report, phases=(phase,))))
-    assert "CPU filled to 8 cores" in text
-    assert "the objective held" in text
+    assert "CPU 8 cores" in text
     assert "judged on reads" in text
     assert "FIX" not in text
     on_writes = replace(build_search_report("limited").phases[0], findings=(advice,))
@@ -106,9 +109,9 @@ def test_level_that_was_not_measured_is_not_blamed_on_the_generator():
     cause = "the probe measured only 3 of 90 writes to cp-1"
     cpu = replace(cpu, capacity=replace(cpu.capacity, exceeded=None, limited_by=cause))
     text = flatten(render_screen_report(replace(report, phases=(cpu,))))
-    assert "a higher level could not be measured" in text
+    assert "more load could not be measured" in text
     assert cause in text
-    assert "generator" not in text
+    assert "could not produce" not in text
 
 
 def test_generator_component_and_stalls_are_named():
@@ -119,8 +122,8 @@ def test_generator_component_and_stalls_are_named():
     memory = replace(memory, capacity=replace(memory.capacity, exceeded=None))
     text = flatten(render_screen_report(replace(report, phases=(cpu, memory))))
     assert "limited by etcd's disk" in text
-    assert "; disturbed; too few requests Memory at least 24 GiB" in text
-    assert "ended at the generator's limit" in text
+    assert "stalled at this load or below; too few requests Memory at least 24 GiB" in text
+    assert "stressor could not produce more load" in text
 
 
 def test_html_answer_at_a_ceiling_has_the_command_that_raises_it():
@@ -146,7 +149,7 @@ def test_seven_resources_with_long_texts_keep_every_cause_whole():
     without_causes = re.sub(r"(?ms)^LIMIT.*?(?=^FIX)", "", text)
     assert len(without_causes.splitlines()) <= MAX_LINES
     assert flatten(text).count(f"cp-3: {cpu.capacity.limited_by}") == 7
-    assert flatten(text).count("on leader control-plane-1, with a request of 50m;") == 7
+    assert flatten(text).count("on leader control-plane-1, with a request of 50m (this") == 7
 
 
 def test_long_limit_keeps_its_end_where_there_is_room():
@@ -206,7 +209,11 @@ def test_i12_unmeasured_resource_narrows_the_pass_in_every_format():
     journal = build_search_journal("reads", unmeasured=[NO_DISK])
     report = build_report(journal)
     assert report.verdict is Verdict.PASS
-    texts = (render_screen_report(report), render_markdown_report(report))
+    summary = render_screen_report(report)
+    row = re.search(r"(?ms)^Disk.*?(?=^\S)", summary)[0]
+    assert len(row.splitlines()) <= 2
+    assert flatten(row) == f"Disk not measured: {NO_DISK['reason']}; see `stressor report -v`"
+    texts = (render_text_report(report), render_markdown_report(report))
     for text in (*texts, render_html_report(journal), render_json_report(report)):
         for words in ("1 of 2 resources measured", "Disk", "not measured", NO_DISK["reason"], NO_DISK["command"]):
             assert words in text
@@ -226,6 +233,8 @@ def test_resumed_run_keeps_the_searches_of_the_earlier_run():
 def test_charts_show_the_objective_and_answer_and_break_at_a_level_without_p99():
     cpu = build_search_report("limited").phases[0]
     trials = list(cpu.capacity.search.trials)
+    # The search begins two rises below its limit, so it gets two lower ones.
+    trials[1:1] = [replace(trials[1], value=share * trials[1].value) for share in (0.6, 0.8)]
     trials[2] = replace(trials[2], p99_s=None, outcome=TrialOutcome.MISSED)
     latency, misses = build_phase_charts(replace_search(cpu, trials=tuple(trials)))
     points = {point.x: point for point in latency.lines[0][1]}

@@ -13,7 +13,7 @@ from stressor.controller.pod_grants import CLOCK_MARGIN_S
 from stressor.controller.state import Stage
 from stressor.errors import ExitCode
 from stressor.kube.job import has_run_marker
-from stressor.model import RampRange, StopReason, Verdict
+from stressor.model import StopReason, Verdict
 from stressor.run.launcher import LoadLauncher
 from stressor.run.pacing.paced_step import PacerContext
 from stressor.run.pacing.pod_pacer import PodPacer
@@ -169,7 +169,7 @@ def test_i2_job_that_admission_changed_stops_the_run():
 
 @pytest.mark.parametrize("model", [ClusterModel(setups_per_s=0.4), ClusterModel(addresses=0)], ids=["slow", "full"])
 def test_i5_early_end_withdraws_the_grants_deletes_the_queue_and_waits_for_late_pods(model):
-    run = PacedRun("pod_rate", model, hold_s=120.0, deadline_s=240.0, ramp_range=RampRange(2, growth="25%"))
+    run = PacedRun("pod_rate", model, hold_s=120.0, deadline_s=240.0, params={"starts_per_s": 2})
     run.run_until(lambda: run.state.stage is Stage.ENDING).run_for(1.0)
     (miss,) = run.list_events(ev.LoadMissed)
     end_s, last_grant = run.list_effects(fx.GrantRequests)[-1]

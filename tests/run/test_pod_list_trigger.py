@@ -131,3 +131,14 @@ def test_cleanup_searches_the_whole_cluster_only_once():
     assert {leftover.kind for leftover in kube.delete_run("r1", deadline_s=0.5).remaining} == {"Pod"}
     searches = [request.path for request in kube.api.requests if request.query.get("labelSelector")]
     assert searches.count("/api/v1/pods") == 1
+
+
+@pytest.mark.parametrize(("changes", "is_due"), [({}, False), ({"filled_s": 1.0}, True), ({"is_draining": True}, True)])
+def test_fill_that_measures_the_rate_is_listed_rarely_until_it_ends(changes, is_due):
+    step = make_step(kind="pod_rate", params={"self_paced": True}, hold_s=120.0, deadline_s=240.0)
+    harness = WatcherHarness(make_plan(step))
+    enter_stage(harness, Stage.LOADING, **changes)
+    harness.poll_once()
+    assert harness.watcher.is_poll_due() is is_due
+    harness.clock.advance(RESYNC_PERIOD_S)
+    assert harness.watcher.is_poll_due()

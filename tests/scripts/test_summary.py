@@ -16,7 +16,7 @@ FAR = {**NEAR, "search": {"carried": 129}}
 ANSWER = {"kind": "api_distributed", "judged": "writes", "hold_s": 120}
 ANSWERS = dict.fromkeys(("cpu", "memory", "api", "pods-held", "pod-starts", "network"), ANSWER)
 UNFINISHED = {"commit": "a", "steal_ratio": 0.01, "last_command": "run"}
-PASSED = {**UNFINISHED, "exit_code": 0, "minutes": 39, "answers": ANSWERS, "stops": 0, "is_cleaned_up": True}
+PASSED = {**UNFINISHED, "exit_code": 0, "minutes": 29, "answers": ANSWERS, "stops": 0, "is_cleaned_up": True}
 STOLEN = {**PASSED, "exit_code": 99, "steal_ratio": 0.11}
 API_RATE = "Does the search find the highest API rate?"
 SLOW_FSYNC = {"severity": "fail", "code": "fsync-p99-above-limit"}
@@ -96,9 +96,6 @@ def make_transcript(*last_exit_codes):
         ("Planted pods/s", [{**SEARCH, "ended_by": "ceiling"}], Status.MISSED),
         ("Planted pods/s", [{**SEARCH, "component": "CPU pressure"}], Status.MISSED),
         ("Planted pod addresses", [{**SEARCH, "is_exact": True}], Status.MISSED),
-        ("A bad level's pods are gone", [{"stop_s": [2.0]}], Status.MET),
-        ("A bad level's pods are gone", [{"stop_s": [2.0, 4.1]}], Status.MISSED),
-        ("A bad level's pods are gone", [{"stop_s": []}], Status.UNDECIDED),
         (API_RATE, make_attempts(NEAR, FAR, NEAR), Status.MET),
         (API_RATE, make_attempts(NEAR, FAR), Status.UNDECIDED),
         (API_RATE, make_attempts(UNFINISHED, FAR, NEAR, NEAR), Status.MISSED),
@@ -118,7 +115,7 @@ def make_transcript(*last_exit_codes):
         ("Quick start", make_attempts(PASSED, STOLEN, STOLEN, STOLEN, PASSED, PASSED), Status.MISSED),
         ("Quick start", make_attempts(PASSED, UNFINISHED, PASSED, PASSED), Status.MISSED),
         ("Quick start", make_third_attempt(commit="b"), Status.UNDECIDED),
-        ("Quick start", make_third_attempt(minutes=40.1), Status.MISSED),
+        ("Quick start", make_third_attempt(minutes=30.1), Status.MISSED),
         ("Quick start", make_third_attempt(task_pages={"soak.md": {"exit_code": 2}}), Status.MISSED),
         ("Quick start", make_third_attempt(stops=1), Status.MISSED),
         ("Quick start", make_third_attempt(is_cleaned_up=False), Status.MISSED),

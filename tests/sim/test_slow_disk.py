@@ -44,10 +44,10 @@ def test_load_is_not_blamed_for_a_disk_that_was_beyond_its_gate_at_idle(tmp_path
 
 
 @pytest.mark.slow
-def test_row_of_a_node_that_is_late_with_a_single_pod_has_the_command_that_gets_its_rate(tmp_path):
-    text = render_screen_report(simulate_phases("pod-starts", tmp_path, pod_starts_per_s=0.23))
-    row = text.partition("Pod starts ")[2].partition("\nSAFETY")[0]
-    assert "stressor run capacity --phases pod-starts --set pod-starts.params.ready_within_s=10" in row
+def test_node_that_is_late_with_a_single_pod_gets_its_rate_with_no_option(tmp_path):
+    report = simulate_phases("pod-starts", tmp_path, pod_starts_per_s=0.23)
+    assert report.phases[0].capacity.carried == pytest.approx(0.23, rel=0.05)
+    assert "0 of " in render_screen_report(report).partition("Pod starts ")[2]
 
 
 def test_network_phase_has_the_probe_rate_of_a_search(tmp_path):

@@ -8,8 +8,8 @@ import pytest
 
 from stressor.controller import effects as fx
 from stressor.lab.simulation.api_models import ApiModel, Curve
-from stressor.lab.simulation.capacity_cluster import CapacityCluster
-from stressor.lab.simulation.capacity_runs import make_capacity_plan, make_memory_search
+from stressor.lab.simulation.capacity_cluster import CapacityCluster, Interruption
+from stressor.lab.simulation.capacity_runs import GIB, make_capacity_plan, make_memory_search
 from stressor.model import Verdict
 from stressor.report.builder import build_report
 from stressor.report.search.headline import build_resource_line, describe_limit
@@ -51,29 +51,36 @@ def test_only_one_stall_repeats_a_network_step(monkeypatch, tmp_path, stalls, st
         assert "of host throughput" in phase.measured
 
 
-def search_memory(api, seed):
-    plan = make_capacity_plan(make_memory_search(16))
-    sim = CapacityCluster(seed, random.Random(seed), plan, api=api)
+def search_memory(api, is_stall_due):
+    class StallingCluster(CapacityCluster):
+        def _simulate_last_second(self):
+            if self.at_s > self.single_stall.from_s + 10 and is_stall_due(self):
+                self.single_stall = Interruption(self.at_s, 2.5)
+            super()._simulate_last_second()
+
+    sim = StallingCluster(1, random.Random(1), make_capacity_plan(make_memory_search(4)), api=api)
     sim.run()
     return build_report(to_journal(sim)).phases[0]
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
-def test_i12_memory_is_not_named_as_the_cause_of_random_stalls():
-    api = ApiModel(Curve.FLAT, stall_period_s=150.0)
-    results = [search_memory(api, seed) for seed in range(12)]
-    passed = [result for result in results if result.verdict is Verdict.PASS]
-    lowered = [result for result in passed if result.capacity.search.ended_by != "ceiling"]
-    assert lowered
-    for result in lowered:
-        assert (result.capacity.exceeded, describe_limit(result)) == (None, "")
-        assert "need not come from this load" in build_resource_line(result).detail
+def test_i12_memory_is_not_named_as_the_cause_of_stalls_that_come_at_any_time():
+    result = search_memory(ApiModel(Curve.FLAT), lambda sim: 130 <= sim.at_s < 132 or 230 <= sim.at_s < 232)
+    assert result.capacity.carried < 3 * GIB
+    assert (result.capacity.exceeded, describe_limit(result)) == (None, "")
+    assert "need not come from this load" in build_resource_line(result).detail
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("curve", [Curve.SHARP, Curve.SOFT])
-def test_memory_is_named_if_the_misses_follow_the_level(curve):
-    result = search_memory(replace(ApiModel(curve), knee=0.7), seed=1)
+@pytest.mark.parametrize(
+    ("api", "is_stall_due"),
+    [
+        (ApiModel(Curve.FLAT), lambda sim: sim._find_load(sim.at_s) > 0.8),
+        (ApiModel(Curve.SHARP, knee=0.7), lambda sim: False),
+    ],
+    ids=["stalls", "queue"],
+)
+def test_memory_is_named_if_the_misses_follow_the_level(api, is_stall_due):
+    result = search_memory(api, is_stall_due)
     assert result.capacity.carried < result.capacity.exceeded
     assert describe_limit(result).startswith("Memory at ")

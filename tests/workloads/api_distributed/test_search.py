@@ -106,7 +106,7 @@ def test_suites_phase_plans_an_open_loop_from_10_to_2000_requests(tmp_path):
     plan = plan_phase(phase)
     ramp = plan.ramps["api"]
     assert list_errors(phase) == []
-    assert [ramp.levels[index].value for index in (0, ramp.rules.first_level, -1)] == [10, 50, 2000]
+    assert [ramp.levels[index].value for index in (0, ramp.rules.first_level, -1)] == [10, 98, 2000]
     assert {limit.limit for limit in ramp.rules.limits if limit.metric.endswith("p99_s")} == {0.5}
     command = " ".join(spec.build_command(plan.steps[0].params, 120.0))
     assert "-rate=140000/100s -max-workers=2800 -max-connections=29 " in command
@@ -141,7 +141,7 @@ def test_i12_stall_that_was_not_repeated_is_neither_a_bound_nor_a_cause():
     single = evaluate_search(change_trial(phase, LIMIT_STEP, is_transient=True), search.SEARCH).capacity
     assert (sustained.exceeded, sustained.search.component) == (300, "etcd's disk (fsync)")
     assert (single.carried, single.exceeded, single.search.component) == (200, None, "")
-    assert describe_search_end(single, single.search) == "one stall or slow fsync ended the search"
+    assert describe_search_end(single, single.search).startswith("a stall or slow fsync ended the search")
 
 
 def test_i12_answer_names_a_margin_that_its_recheck_reached():

@@ -70,8 +70,8 @@ def test_caps_are_advised_only_after_writes_missed(phase, is_advised):
     ("params", "free_cores", "first", "last"),
     [
         ("{}", 3.0, 0.05, 0.05),
-        ("{request_level: true}", 3.0, 1.0, 2.7),
-        ("{request_level: true, max_request: 2}", 3.0, 1.0, 2.0),
+        ("{request_level: true}", 3.0, 1.56, 2.7),
+        ("{request_level: true, max_request: 2}", 3.0, 1.56, 2.0),
         ("{request_level: true}", None, 0.05, 0.05),
     ],
 )

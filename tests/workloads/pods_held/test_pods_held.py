@@ -69,7 +69,7 @@ def find_shortest_gap_s(times_s):
 def test_healthy_nodes_hold_the_ceiling():
     run, capacity = search(ClusterModel(slots=10))
     assert (capacity.carried, capacity.exceeded, capacity.search.ended_by) == (8, None, SearchLimit.CEILING)
-    assert (run.api.most_on_a_node, capacity.scope) == (8, "per worker (n1, n2)")
+    assert (run.api.most_on_a_node, capacity.scope) == (8, "on each of n1, n2")
 
 
 @pytest.mark.parametrize("addresses", [3, 13])
@@ -232,7 +232,7 @@ def test_provisional_answer_is_that_of_the_report():
         tracker.apply_record(record)
     answer = tracker.searches["p"].describe_answer()
     assert answer.startswith(f"3 pods; {describe_search_end(capacity, capacity.search)};")
-    assert "4 not confirmed" in answer
+    assert "4 pods not confirmed" in answer
 
 
 def test_progress_line_has_the_answer_of_the_report():
@@ -246,7 +246,7 @@ def test_progress_line_has_the_answer_of_the_report():
             at_s, fact = facts.pop(0)
             printer.observe_fact(fact["step"], fact["topic"], fact["data"], at_s)
         printer.observe_event(state, ev.Tick(effect_s, 0.0), (effect,))
-    assert "ANSWER p (provisional): 3 pods; 4 not confirmed" in output.getvalue()
+    assert "ANSWER p (provisional): 3 pods; more load failed" in output.getvalue()
 
 
 def test_i12_too_few_pods_without_a_reason_are_only_a_lower_bound():
