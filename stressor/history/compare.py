@@ -29,6 +29,7 @@ from stressor.history.search_answers import (
     is_latency_higher,
     is_lower_bound,
     is_search_answer,
+    is_within_api_spread,
     list_caveats,
 )
 from stressor.history.variation import (
@@ -267,6 +268,8 @@ def _compare_search_answers(
     if latency := describe_ceiling_latency(old_search, new_search):
         status, result = DifferenceStatus.NONE, f"{result}; {latency}"
     caveats = list_caveats(old_search, new_search)
+    if status is DifferenceStatus.PROVEN and is_within_api_spread(old, new):
+        caveats.append("the API rate of an unchanged cluster can differ as much, so repeat that search")
     if caveats and status is DifferenceStatus.PROVEN:
         status = DifferenceStatus.UNPROVEN
     is_lower = status is DifferenceStatus.PROVEN and (difference.ratio or 0.0) < 0

@@ -11,6 +11,7 @@ from stressor.history.model import AnswerRange, SearchConditions, SearchMethod, 
 from stressor.objective.render import format_objective
 from stressor.report.capacity import format_amount
 from stressor.report.search.text import NODE_UNITS
+from stressor.workloads.base import api_rate
 from stressor.workloads.base.search_result import SEARCH_SOURCE
 from stressor.workloads.base.search_spec import DEFAULT_REPEAT_SPREAD
 from stressor.workloads.pod_rate import start_rate
@@ -34,6 +35,12 @@ def get_repeat_spread(measurement: str) -> float:
     searches = [workload.search for workload in WORKLOADS if workload.search]
     spreads = [search.repeat_spread for search in searches if search.measurement == measurement]
     return max(spreads, default=DEFAULT_REPEAT_SPREAD)
+
+
+def is_within_api_spread(old: Measurement, new: Measurement) -> bool:
+    """Such a difference is neither proven nor dismissed, so that a real loss still does not pass."""
+    lower, higher = sorted((old.value or 0.0, new.value or 0.0))
+    return new.name == api_rate.MEASUREMENT and lower >= (1 - api_rate.UNPROVEN_LOSS) * higher
 
 
 def is_lower_bound(answer: Measurement) -> bool:

@@ -128,7 +128,10 @@ def _list_phase_gaps(
             text = f"{old.phase}/{entry.name} {values} rests on too few samples: run the phase for longer"
             yield ComparisonGap(text, is_blocking=True)
         elif is_search_answer(entry.source) and entry.status is DifferenceStatus.UNPROVEN and (entry.ratio or 0.0) < 0:
-            yield ComparisonGap(f"{old.phase}: the capacity is lower, but the searches differ", is_blocking=True)
+            yield ComparisonGap(
+                f"{old.phase}: the capacity is lower, but that may have another cause: repeat the search",
+                is_blocking=True,
+            )
 
 
 def _list_speed_gaps(phase: str, measurements: Sequence[MeasurementDifference]) -> Iterator[ComparisonGap]:

@@ -122,6 +122,12 @@ def test_confirmation_rests_on_the_mean_of_both_saturated_tries():
     assert LEVELS[choose_next_trial(RATE, HOLD_S, trials).level].value == pytest.approx(0.9 * 250, rel=0.02)
 
 
+def test_confirmation_that_fell_far_behind_is_followed_by_one_below_its_throughput():
+    trials, choice = follow_script(SATURATED, RATE)
+    trials.append(make_trial(RATE, choice, "saturated", 4, achieved=160))
+    assert LEVELS[choose_next_trial(RATE, HOLD_S, trials).level].value == pytest.approx(0.9 * 160, rel=0.03)
+
+
 def test_shortage_during_a_stall_is_not_the_answer():
     first = choose_next_trial(QUARTERS, HOLD_S, ())
     trial = make_trial(QUARTERS, first, "short", 0, has_stall=True, is_transient=True)

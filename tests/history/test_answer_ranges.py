@@ -17,6 +17,7 @@ from stressor.regression.detect import evaluate_regressions
 from stressor.regression.model import evaluate_history
 from stressor.regression.sources import read_suite_history
 from stressor.stats.changepoint import DetectionRules
+from stressor.workloads.base import api_rate
 from stressor.workloads.base.search_result import SEARCH_SOURCE
 from tests.support.stored_runs import build_phase, build_run
 
@@ -110,6 +111,45 @@ def test_search_that_measured_differently_starts_a_new_series(tmp_path, before, 
 def test_answers_at_the_ceiling_compare_their_median_latency(before_s, after_s, text):
     (difference,) = compare_runs(build_answer(2000, p50_s=before_s), build_answer(2000, p50_s=after_s, p99_s=0.4))
     assert text in difference.note
+
+
+def name_as_api_rate(run):
+    (stored,) = run.phases[0].measurements
+    stored = replace(stored, measurement=replace(stored.measurement, name=api_rate.MEASUREMENT))
+    return replace(run, phases=(replace(run.phases[0], measurements=(stored,)),))
+
+
+@pytest.mark.parametrize(
+    ("rate", "status"), [(350, DifferenceStatus.NONE), (112, DifferenceStatus.UNPROVEN), (90, DifferenceStatus.PROVEN)]
+)
+def test_loss_of_api_rate_within_the_labs_spread_is_neither_worse_nor_the_same(rate, status):
+    runs = [name_as_api_rate(build_answer(held, 1.1 * held)) for held in (389, rate)]
+    (difference,) = compare_runs(*runs)
+    assert (difference.status, difference.is_worse) == (status, status is DifferenceStatus.PROVEN)
+
+
+def build_pod_starts(rate, params):
+    run = build_answer(rate, rate, unit="pods/s", ceiling=3.0)
+    search = replace(run.conditions.searches["api"], params=params)
+    trial = SearchTrial(TrialPurpose.CONFIRM, 0, 3.0, TrialOutcome.GOOD, total_sent=330)
+    summary = SearchSummary(SearchLimit.SATURATED, RequestType.WRITES, (trial,))
+    search = add_search_result(search, Capacity("Pod starts", "pods/s", "", rate, rate), summary)
+    answer = Measurement("capacity_pod_starts_per_s", rate, SEARCH_SOURCE, low=rate, high=rate)
+    phase = build_phase(StoredMeasurement(answer, SEARCH_SOURCE), name="api")
+    return replace(build_run(0, phase), conditions=replace(run.conditions, searches={"api": search}))
+
+
+@pytest.mark.parametrize(
+    ("params", "rate", "is_worse", "note"),
+    [
+        ({"self_paced": "True"}, 1.2, False, "only a change of over 28% counts"),
+        ({"self_paced": "True"}, 1.0, True, "33% lower"),
+        ({}, 0.6, False, "search method changed from fill to saturation"),
+    ],
+)
+def test_pod_start_rate_has_its_own_floor_and_series(params, rate, is_worse, note):
+    (difference,) = compare_runs(build_pod_starts(1.5, {"self_paced": "True"}), build_pod_starts(rate, params))
+    assert (difference.is_worse, note in difference.note) == (is_worse, True)
 
 
 def test_answers_at_different_loads_show_ranges_and_no_latency():
