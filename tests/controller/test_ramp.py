@@ -172,7 +172,7 @@ def replace_lowest_level(plan: Plan, **params) -> Plan:
         (lambda plan: replace(plan, steps=plan.steps[:3]), "needs 14 planned steps"),
         (lambda plan: replace(plan, extensions={"cpu": Extension(cool_down_s=9000.0)}), "does not cover"),
         (lambda plan: replace(plan, extensions={"cpu": Extension(float("nan"))}), "must be finite"),
-        (lambda plan: replace(plan, steps=tuple(replace(s, kind="density") for s in plan.steps)), "cannot be repeated"),
+        (lambda plan: replace(plan, steps=tuple(replace(s, kind="soak") for s in plan.steps)), "cannot be repeated"),
     ],
 )
 def test_damaged_ramp_in_a_plan_is_refused(damage: Callable[[Plan], Plan], message: str) -> None:

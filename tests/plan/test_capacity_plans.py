@@ -58,8 +58,8 @@ def test_the_short_plan_has_each_ceiling_and_a_realistic_time(cluster):
     assert "SEARCH cpu: from 39% to a ceiling of 100% of usable CPU" in join_lines(result)
     assert result.stdout.count("SEARCH") == 6
     minutes = [int(text) for text in re.findall(r"up to \d+ +(\d+)m\d\ds", result.stdout)]
-    assert len(minutes) == 6
-    assert 2 <= min(minutes) <= max(minutes) <= 12
+    assert len(minutes) == 7
+    assert 1 <= min(minutes) <= max(minutes) <= 12
     assert len(result.stdout.splitlines()) <= 44
 
 

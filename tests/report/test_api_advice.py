@@ -134,7 +134,7 @@ def test_quota_that_allows_no_higher_ceiling_gives_figures_and_no_command(cluste
     result, text, command = run_command(cluster, growth_mib=growth_mib)
     search = result.capacity.search
     assert (search.ended_by, search.api_limit, command) == (SearchLimit.CEILING, limit, "")
-    assert ("the highest rate that etcd's quota allows" in text) is (limit is ApiLimit.ETCD_QUOTA)
+    assert ("etcd's quota allows no higher rate" in text) is (limit is ApiLimit.ETCD_QUOTA)
     assert "1 GiB of etcd's quota of 2 GiB is free, enough to search up to 1,213 requests/s" in text
     assert "--quota-backend-bytes" in text
 

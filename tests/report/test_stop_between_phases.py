@@ -45,7 +45,7 @@ def test_breach_after_the_last_idle_check_leaves_the_answer():
     assert report.exit_code == 99
     assert (first.verdict, was_stopped(first), second.verdict) == (Verdict.PASS, False, Verdict.UNKNOWN)
     text = " ".join(render_screen_report(report).split())
-    assert "CPU 4 cores" in text
+    assert "4 cores on" in text
     assert "STOPPED at" not in text
     assert "ramp.to" not in text
 

@@ -167,13 +167,15 @@ def test_i2_job_that_admission_changed_stops_the_run():
     assert len(run.api.created_jobs) == 5
 
 
-@pytest.mark.parametrize("model", [ClusterModel(setups_per_s=0.4), ClusterModel(addresses=0)], ids=["slow", "full"])
+@pytest.mark.parametrize("model", [ClusterModel(setups_per_s=0.4), ClusterModel(addresses=1)], ids=["slow", "full"])
 def test_i5_early_end_withdraws_the_grants_deletes_the_queue_and_waits_for_late_pods(model):
-    run = PacedRun("pod_rate", model, hold_s=120.0, deadline_s=240.0, params={"starts_per_s": 2})
-    run.run_until(lambda: run.state.stage is Stage.ENDING).run_for(1.0)
-    (miss,) = run.list_events(ev.LoadMissed)
+    run = PacedRun("pod_rate", model, hold_s=120.0, deadline_s=240.0, ramp_range=RampRange(growth="25%"))
+    run.run_until(lambda: len(run.api.starts_s) >= 2).writes_s = [0.6] * 6
+    run.run_until(lambda: run.state.stage is Stage.ENDING).writes_s = [0.015] * 6
+    margin_s = run.clock.now_s()
+    run.run_for(3.0)
     end_s, last_grant = run.list_effects(fx.GrantRequests)[-1]
-    assert (last_grant.count, end_s) == (0, pytest.approx(miss.at_s, abs=0.3))
+    assert (last_grant.count, end_s) == (0, pytest.approx(margin_s, abs=0.3))
     assert run.list_objects("Job") + run.list_objects("Pod") == []
     run.run_until(lambda: run.state.stage is Stage.PROVING or run.state.stage is Stage.COOLING)
     assert max(at_s for at_s, _ in run.api.created_jobs) <= end_s

@@ -344,9 +344,9 @@ class PacedStep:
         return self.is_closed and self.ledger.schedule.is_fill and not has_margin
 
     def _advance_drain(self, at_s: float) -> None:
-        # The node's own speed limits a drain as it did the fill. But a fault may be the first sign of overload, so the
-        # drain after it is never faster than the fill was.
-        pod_fill.release_due_jobs(self.ledger, at_s, keeps_fill_pace=self._fault is not None)
+        # A fault may be the first sign of overload, so its drain is never faster than the fill was.
+        keeps_fill_pace = self.pacing.drains_at_fill_pace or self._fault is not None
+        pod_fill.release_due_jobs(self.ledger, at_s, keeps_fill_pace=keeps_fill_pace)
         if self._fault is None or not self.ledger.open_jobs:
             return
         # A miss can be the first sign of a failing node, which must not keep its pods for a whole drain.

@@ -95,6 +95,8 @@ class PodPacing:
     """Whether a list of the pods every second is too coarse for its timings."""
     needs_free_slots: bool
     needs_node_checks: bool
+    drains_at_fill_pace: bool = True
+    """If not, a drain has only the fill's limits: its Jobs a second, and the pods in progress on a node."""
     find_hold_back_reason: Callable[[PodLedger, str, int, float], str]
     """Returns why a granted Job with that node and size must not be created, or ""."""
     compute_run_s: Callable[[PodLedger, str, float], float]

@@ -65,4 +65,5 @@ def _estimate_mean_error_s(durations_s: Sequence[float]) -> float:
     return find_critical_t(0.95, len(means_s) - 1) * stdev(means_s) / math.sqrt(len(means_s))
 
 
-PACING = replace(fill_rules.PACING, needs_watch=True, build_metrics=build_metrics)
+# The node's own speed already limits a fast fill, and it limits the drain in the same way.
+PACING = replace(fill_rules.PACING, needs_watch=True, drains_at_fill_pace=False, build_metrics=build_metrics)

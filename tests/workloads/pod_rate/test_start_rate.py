@@ -10,7 +10,9 @@ from stressor.common.search_results import SearchLimit, TrialOutcome
 from stressor.controller.schedule import validate_plan
 from stressor.model import RampRange, Verdict
 from stressor.report.search.headline import build_resource_line, describe_limit
+from stressor.report.search.progress import SearchTracker
 from stressor.workloads.registry import TRAITS_BY_KIND
+from tests.support.journals import build_journal
 from tests.support.paced_cluster import ClusterModel, PacedRun, plan_paced_phase
 
 SEARCH = {"hold_s": 120.0, "deadline_s": 240.0, "ramp_range": RampRange(growth="25%"), "nodes": ("n1",)}
@@ -101,6 +103,14 @@ def test_fast_node_gives_at_least_and_names_the_limit(model, ceiling, low, high,
     assert low <= result.capacity.carried <= high
     assert describe_row(result).startswith("at least ")
     assert cause in describe_row(result)
+
+
+def test_provisional_answer_is_that_of_the_report():
+    run = start_search(ClusterModel(setups_per_s=1.0, slots=30))
+    capacity, tracker = finish(run).capacity, SearchTracker()
+    for record in build_journal(run.items).digest.records:
+        tracker.apply_record(record)
+    assert tracker.searches["p"].describe_answer().startswith(f"{capacity.carried:g} pods/s; the node starts no more")
 
 
 def test_one_stuck_pod_decides_nothing():
