@@ -12,9 +12,9 @@ from stressor.objective.render import format_objective
 from stressor.report.capacity import format_amount
 from stressor.report.search.text import NODE_UNITS
 from stressor.workloads.base import api_rate
+from stressor.workloads.base.paced_pods import SELF_PACED_PARAM
 from stressor.workloads.base.search_result import SEARCH_SOURCE
 from stressor.workloads.base.search_spec import DEFAULT_REPEAT_SPREAD
-from stressor.workloads.pod_rate import start_rate
 from stressor.workloads.registry import WORKLOADS
 
 CEILING_TOLERANCE = 0.1
@@ -58,7 +58,7 @@ def add_search_result(conditions: SearchConditions, capacity: Capacity, search: 
         return replace(conditions, method=None)
     if all(trial.total_sent is None for trial in search.trials):
         return conditions
-    method = SearchMethod.FILL if start_rate.PARAM in conditions.params else SearchMethod.SATURATION
+    method = SearchMethod.FILL if SELF_PACED_PARAM in conditions.params else SearchMethod.SATURATION
     conditions = replace(conditions, method=method)
     if capacity.carried is None:
         return conditions

@@ -44,7 +44,7 @@ from stressor.plan.silence import SILENCE_MAX_S, SILENCE_MIN_S, SILENCE_RANGE
 from stressor.plan.turns import validate_phase_turns
 from stressor.plan.workers_only import NO_RECOVERY, describe_unsupported_phase
 from stressor.signals.registry import SIGNALS
-from stressor.workloads.pod_rate.start_rate import is_self_paced
+from stressor.workloads.base.paced_pods import is_self_paced
 from stressor.workloads.registry import WORKLOADS_BY_KIND, plan_step_costs
 
 SCHEMAS = (1, 2, 3, 4, 5, 6, 7, 8, 9)

@@ -11,7 +11,7 @@ from stressor.model import Phase, Step, Suite
 from stressor.plan.drift import PlanInputs
 from stressor.plan.levels import resolve_levels
 from stressor.plan.search_ranges import is_capacity_search
-from stressor.workloads.pod_rate import fill, start_rate
+from stressor.workloads.base.paced_pods import SELF_PACED_PARAM, is_self_paced
 from stressor.workloads.registry import get_workload
 
 
@@ -65,10 +65,12 @@ def accept_self_paced_fills(saved: Sequence[Step], current: Sequence[Step]) -> t
     """Return the saved steps with the fill's parameters, where that is no faster than the ceiling that was reviewed."""
     steps = list(saved)
     for index, (old, new) in enumerate(zip(saved, current, strict=False)):
-        rate_per_s = fill.get_rate_limit(new.params)
-        is_replaced = start_rate.is_self_paced(new.params) and not start_rate.is_self_paced(old.params)
-        if is_replaced and rate_per_s <= fill.get_rate_limit(old.params):
-            steps[index] = replace(old, params={**old.params, start_rate.PARAM: True, fill.RATE_PARAM: rate_per_s})
+        scale = get_workload(new.kind).scale
+        if scale is None or old.kind != new.kind or is_self_paced(old.params) or not is_self_paced(new.params):
+            continue
+        if scale.measure_params(new.params) <= scale.measure_params(old.params):
+            params = {**old.params, SELF_PACED_PARAM: True, scale.param: new.params[scale.param]}
+            steps[index] = replace(old, params=params)
     return tuple(steps)
 
 

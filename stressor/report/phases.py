@@ -27,9 +27,9 @@ from stressor.report.soak.text import describe_tolerated_silence
 from stressor.report.verdict import OBJECTIVE_RULES, UNATTENDED_RULES
 from stressor.workloads.base import analysis
 from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, Silence, StepEvidence, TimeWindow
+from stressor.workloads.base.paced_pods import is_self_paced
 from stressor.workloads.cpu import analysis as cpu_analysis
 from stressor.workloads.memory import spec as memory_spec
-from stressor.workloads.pod_rate.start_rate import is_self_paced
 from stressor.workloads.registry import SOAK_KINDS, WORKLOADS_BY_KIND
 from stressor.workloads.soak.inherited_levels import CPU, CPU_SHARE, MEMORY
 from stressor.workloads.soak.levels import derive_capacity_share, derive_search_load

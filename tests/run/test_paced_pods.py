@@ -13,7 +13,7 @@ from stressor.controller.pod_grants import CLOCK_MARGIN_S
 from stressor.controller.state import Stage
 from stressor.errors import ExitCode
 from stressor.kube.job import has_run_marker
-from stressor.model import StopReason, Verdict
+from stressor.model import RampRange, StopReason, Verdict
 from stressor.run.launcher import LoadLauncher
 from stressor.run.pacing.paced_step import PacerContext
 from stressor.run.pacing.pod_pacer import PodPacer

@@ -24,6 +24,8 @@ from stressor.workloads.base.spec import Params
 
 PACED_TOPIC = "paced_pods"
 """The fact topic of a `NodeOutcome`."""
+SELF_PACED_PARAM = "self_paced"
+"""Planning adds it to the steps of a search whose load the node paces."""
 SANDBOX_FAILURE = "FailedCreatePodSandBox"
 """The reason of the kubelet's event when the network plug-in or the runtime cannot set a pod up."""
 SANDBOX_COMPONENT = "network plug-in or container runtime"
@@ -111,6 +113,10 @@ class PodPacing:
     count_pods: Callable[[PodLedger, str], int]
     """Returns the pods of a node that count for the answer."""
     build_metrics: Callable[[PodLedger, str], Mapping[str, float]]
+
+
+def is_self_paced(params: Mapping[str, object]) -> bool:
+    return params.get(SELF_PACED_PARAM) is True
 
 
 def build_sleep_command(params: Params, run_s: float) -> tuple[str, ...]:

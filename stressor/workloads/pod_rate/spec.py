@@ -9,7 +9,7 @@ from stressor.kube.job import LoadRequirements
 from stressor.model import Inventory, ParamValue, Phase, Plan, Step
 from stressor.storage.isolation import check_bystanders_declared
 from stressor.workloads.base.etcd_space import MIN_POD_START_SPACE_BYTES, add_size_margin, compute_usable_bytes
-from stressor.workloads.base.paced_pods import IDLE_POD, SLOT_SHARE, build_sleep_command
+from stressor.workloads.base.paced_pods import IDLE_POD, SLOT_SHARE, build_sleep_command, is_self_paced
 from stressor.workloads.base.scaling import LoadScale
 from stressor.workloads.base.spec import (
     ParamError,
@@ -75,12 +75,12 @@ def get_requirements(params: Params) -> LoadRequirements:
 
 def build_command(params: Params, run_s: float) -> tuple[str, ...]:
     """At a steady rate, every pod lives equally long, whatever the step's length."""
-    is_fill = fill.is_fill(params) or start_rate.is_self_paced(params)
+    is_fill = fill.is_fill(params) or is_self_paced(params)
     return build_sleep_command(params, run_s if is_fill else POD_LIFE_S)
 
 
 def build_schedule(step: Step) -> PodSchedule:
-    if start_rate.is_self_paced(step.params):
+    if is_self_paced(step.params):
         return start_rate.build_schedule(step)
     if fill.is_fill(step.params):
         return fill.build_schedule(step)
@@ -123,7 +123,7 @@ def validate_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
 
 
 def describe_step(step: Step) -> Iterator[str]:
-    if start_rate.is_self_paced(step.params):
+    if is_self_paced(step.params):
         yield from start_rate.describe_step(step)
         return
     if fill.is_fill(step.params):

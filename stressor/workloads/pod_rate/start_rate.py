@@ -15,8 +15,6 @@ from stressor.workloads.base.pod_ledger import PodLedger
 from stressor.workloads.pod_rate import fill, fill_timings
 from stressor.workloads.pod_rate.fill_timings import MEDIAN_METRIC, RATE_METRIC, SLOWEST_METRIC
 
-PARAM = "self_paced"
-"""Planning adds it to the steps of a search."""
 LIMIT_PARAM, START_LIMIT_S = "ready_within_s", 5.0
 """The upstream SLO for pod startup."""
 STARTED_METRIC, TIMELY_METRIC, STUCK_METRIC = "pods_started_count", "pods_timely_count", "pods_stuck_count"
@@ -26,10 +24,6 @@ _RESERVED_S = EARLIER_PODS_LIMIT_S + pod_fill.STUCK_AFTER_S + fill_rules.END_BY_
 """Of a step's deadline: to wait for earlier pods, for the last start, and for the last pod's end."""
 _MAX_FILL_SHARE = 2 / 3
 """Of the rest of the deadline. The pods expire in turn in what remains."""
-
-
-def is_self_paced(params: Mapping[str, object]) -> bool:
-    return params.get(PARAM) is True
 
 
 def get_start_limit_s(params: Mapping[str, object]) -> float:

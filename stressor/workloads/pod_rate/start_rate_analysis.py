@@ -10,7 +10,7 @@ from stressor.model import Verdict
 from stressor.workloads.base import pod_fill
 from stressor.workloads.base.analysis import PhaseEvidence
 from stressor.workloads.base.limiting_component import LimitingComponent
-from stressor.workloads.base.paced_pods import NODE_COMPONENT, list_step_outcomes
+from stressor.workloads.base.paced_pods import NODE_COMPONENT, is_self_paced, list_step_outcomes
 from stressor.workloads.base.search_result import find_limit_trial, list_confirmations, withdraw_answer
 from stressor.workloads.pod_rate import start_rate
 from stressor.workloads.pod_rate.fill_timings import MEDIAN_METRIC, NEAR_RATE_LIMIT, SLOWEST_METRIC
@@ -35,7 +35,7 @@ def find_component(phase: PhaseEvidence) -> LimitingComponent:
     trial = find_limit_trial(phase)
     if trial is None or trial.is_good:
         return LimitingComponent()
-    if trial.total_missed and start_rate.is_self_paced(phase.steps[0].params):
+    if trial.total_missed and is_self_paced(phase.steps[0].params):
         return LimitingComponent(("the API",))
     stages = [outcome.component for outcome in list_step_outcomes(phase, trial.step) if outcome.component]
     return LimitingComponent(tuple(stages[:1]))
@@ -49,7 +49,7 @@ def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
     starts = sum(outcome.pods for trial in confirmations for outcome in list_step_outcomes(phase, trial.step))
     summary = replace(capacity.search, pod_starts=starts)
     limit_s = start_rate.get_start_limit_s(phase.steps[0].params)
-    if not start_rate.is_self_paced(phase.steps[0].params):
+    if not is_self_paced(phase.steps[0].params):
         # Up to release 0.3, a search rose until one pod was late.
         scope = f"{capacity.scope}, each within {limit_s:g} s"
         return replace(result, capacity=replace(capacity, scope=scope, search=summary))

@@ -15,7 +15,7 @@ _MIN_RATE_CHANGE = 0.28
 
 
 def _choose_fill_pacing(params: Params) -> paced_pods.PodPacing | None:
-    if start_rate.is_self_paced(params):
+    if paced_pods.is_self_paced(params):
         return start_rate.PACING
     return fill_timings.PACING if fill.is_fill(params) else None
 
@@ -36,7 +36,7 @@ WORKLOAD = Workload(
     has_few_writes=fill.has_few_writes,
     reduce_writes=fill.reduce_writes,
     judges_written_objective=fill.is_fill,
-    planned_params=(fill.MAX_PODS_PARAM, fill.LIMIT_PARAM, start_rate.PARAM),
+    planned_params=(fill.MAX_PODS_PARAM, fill.LIMIT_PARAM, paced_pods.SELF_PACED_PARAM),
     startup_allowance_s=paced_pods.STARTUP_ALLOWANCE_S,
     scale=spec.SCALE,
     fill_scale=fill.SCALE,
@@ -48,7 +48,7 @@ WORKLOAD = Workload(
         is_only_ramp=True,
         is_self_paced=True,
         scale=replace(spec.SCALE, maximum=pod_fill.MAX_JOBS_PER_S),
-        fit_params=lambda params, nodes: {start_rate.PARAM: True},
+        fit_params=lambda params, nodes: {paced_pods.SELF_PACED_PARAM: True},
         achieved_metric=fill_timings.RATE_METRIC,
         repeat_spread=_MIN_RATE_CHANGE,
         find_component=start_rate_analysis.find_component,
