@@ -137,7 +137,11 @@ def build_resource_line(phase: PhaseResult) -> CapacityLine:
 def list_finding_caveats(phase: PhaseResult) -> list[str]:
     """Notes appear only with --verbose, but these weaken the answer itself."""
     codes = {finding.code for finding in phase.findings}
-    caveats = ["too few requests"] if FEW_REQUESTS in codes else []
+    search = get_search(phase)
+    # A fast node is full within a minute. That weakens nothing but the claim about the API.
+    is_fill = search is not None and search.start_times is not None
+    few_requests = "too short to prove the API's objective" if is_fill else "too few requests"
+    caveats = [few_requests] if FEW_REQUESTS in codes else []
     return caveats + [finding.advice for finding in phase.findings if finding.code == OBSTACLE_CODE]
 
 
