@@ -20,6 +20,7 @@ nav:
       - capacity.md
       - capacity-method.md
       - soak.md
+      - health-checks.md
       - running.md
       - results.md
       - Phases:

@@ -31,6 +31,8 @@ RUN_ID_PATTERN = "[a-z0-9][a-z0-9-]{0,62}"
 """Must match `is_run_id` in guard/lib.sh."""
 API_ENDPOINT_SOURCE = "api-endpoint"
 """The source of the API signals in workers-only mode, where they are read from the kubeconfig's endpoint."""
+HEALTH_SIGNAL = "health_check_ok"
+"""Its sources are the names of the inventory's health checks."""
 
 
 class Role(StrEnum):
@@ -203,7 +205,24 @@ class MetadataEntry:
     value: str
 
 
-@wire.names(optional=["workers_only", "pull_secret", "excluded_nodes", "object_metadata"])
+@wire.names(optional=["query"])
+@dataclass(frozen=True, slots=True)
+class HealthCheck:
+    """A URL of one of the operator's own services. Its bearer token is in `token_file` or in the variable `token_env`.
+
+    `url` may be shown and stored. Its `query` is kept apart, because that may hold a secret.
+    """
+
+    name: str
+    url: str
+    timeout_s: float
+    ca_file: str | None = None
+    token_file: str | None = None
+    token_env: str | None = None
+    query: str = field(default="", repr=False)
+
+
+@wire.names(optional=["workers_only", "pull_secret", "excluded_nodes", "object_metadata", "health_checks"])
 @dataclass(frozen=True, slots=True)
 class Inventory:
     """The hosts of one cluster and its bystanders, read from an Ansible inventory.
@@ -236,6 +255,7 @@ class Inventory:
     pull_secret: str | None = None
     excluded_nodes: tuple[ExcludedNode, ...] = ()
     object_metadata: tuple[MetadataEntry, ...] = ()
+    health_checks: tuple[HealthCheck, ...] = ()
 
     def list_hosts_with_role(self, role: Role) -> tuple[Host, ...]:
         """Return the hosts with `role`, in inventory order."""
@@ -280,16 +300,20 @@ class Gate:
     action: GateAction = GateAction.STOP
 
 
+HEALTH_GATE = Gate(HEALTH_SIGNAL, Comparison.BELOW, 1.0, hold_s=5.0)
+
+
 class SignalSubject(StrEnum):
     """The component that a signal measures, which determines the hosts that must report it.
 
-    ETCD includes the bystanders' etcd, and CLUSTER_ETCD does not.
+    ETCD includes the bystanders' etcd, and CLUSTER_ETCD does not. HEALTH_CHECK comes from no host.
     """
 
     ETCD = "etcd"
     CLUSTER_ETCD = "cluster_etcd"
     APISERVER = "apiserver"
     HOST = "host"
+    HEALTH_CHECK = "health_check"
 
 
 @dataclass(frozen=True, slots=True)

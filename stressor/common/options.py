@@ -37,6 +37,9 @@ pull_secret_option = click.option(
 soak_for_option = click.option(
     "--for", "soak_for", metavar="DURATION", help="Hold the load of each soak for this long, like 8h."
 )
+churn_option = click.option(
+    "--churn", type=float, metavar="RATE", help="Replace this many pods a second in each soak, up to 2, like 0.2."
+)
 tolerate_silence_option = click.option(
     "--tolerate-silence",
     metavar="DURATION",

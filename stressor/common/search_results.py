@@ -37,7 +37,9 @@ class TrialOutcome(StrEnum):
     INVALID = "invalid"
 
 
-@wire.names(optional=["unknown", "total_sent", "total_missed", "p50_s", "is_saturated", "is_transient"])
+@wire.names(
+    optional=["unknown", "total_sent", "total_missed", "p50_s", "is_saturated", "is_transient", "failed_service"]
+)
 @dataclass(frozen=True, slots=True)
 class SearchTrial:
     """One step of a capacity search, or one check of the idle cluster, which has IDLE_LEVEL and no `step`.
@@ -55,6 +57,7 @@ class SearchTrial:
     `total_sent` and `total_missed` count the requests to all servers, and `p50_s` is the slowest server's median.
     Journals of 0.2 lack them. `is_saturated`: the shortfall is the cluster's, because the load was waiting for answers.
     `is_transient`: one stall or one slow fsync can explain why the trial was not good.
+    `failed_service` names the health check that failed during it.
     """
 
     purpose: TrialPurpose
@@ -80,6 +83,7 @@ class SearchTrial:
     p50_s: float | None = None
     is_saturated: bool = False
     is_transient: bool = False
+    failed_service: str = ""
 
     @property
     def is_good(self) -> bool:

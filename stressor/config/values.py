@@ -201,6 +201,18 @@ def parse_metadata(section: str, value: object) -> dict[str, str]:
     return dict(entries)
 
 
+def require_health_check_mapping(value: object) -> dict[str, object]:
+    """`inventory.health_checks` parses the entries. The error does not quote the value, which may hold a secret."""
+    if not isinstance(value, dict):
+        raise ValueError("must be a mapping of names to URLs, such as {shop: https://shop.example/healthz}")
+    for entry in value.values():
+        settings = entry.values() if isinstance(entry, dict) else (entry,)
+        if not all(isinstance(setting, str | int | float) for setting in settings):
+            raise ValueError("each entry needs a URL, and its settings must be plain text: no lists or vault values")
+    return value
+
+
+HEALTH_CHECKS_VARIABLE = "stressor_health_checks"
 HOST_VARIABLES: Mapping[str, ValueParser] = {
     "ansible_host": parse_host_address,
     "ansible_port": parse_port,
@@ -240,6 +252,7 @@ CLUSTER_VARIABLES: Mapping[str, ValueParser] = {
     "protected": parse_bool,
     "stressor_recover_unattended": parse_bool,
     "stressor_workers_only": parse_bool,
+    HEALTH_CHECKS_VARIABLE: require_health_check_mapping,
     **{name: partial(parse_metadata, section) for name, (_, section) in METADATA_VARIABLES.items()},
 }
 _KEYS_ONLY = "passwords are not supported: use an SSH key and passwordless sudo (`sudo -n`)"

@@ -38,19 +38,20 @@ class StartLoad:
     issued_at_s: float
 
 
-@wire.names(tag="GrantRequests")
+@wire.names(tag="GrantRequests", optional=["is_churn"])
 @dataclass(frozen=True, slots=True)
 class GrantRequests:
     """Allow up to `count` requests to each API server that step `step` loads, or that many of its paced Jobs.
 
     Requests not started by `until_s` are dropped, so a hung controller stops the load. `last` marks the final grant.
-    A `count` of 0 withdraws all earlier grants.
+    A `count` of 0 withdraws all earlier grants. `is_churn`: it is for the step's paced part, and for no other load.
     """
 
     step: int
     count: int
     until_s: float
     last: bool = False
+    is_churn: bool = False
 
 
 @wire.names(tag="GrantProbe", optional=["rate_per_s"])

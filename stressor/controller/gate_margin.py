@@ -25,7 +25,7 @@ from stressor.controller.thresholds import (
     evaluate_gate,
     get_last_valid_s,
 )
-from stressor.model import Comparison, Gate, GateAction, Plan, Sample, Step, Trip
+from stressor.model import HEALTH_SIGNAL, Comparison, Gate, GateAction, Plan, Sample, Step, Trip
 
 NEAR_SHARE = 0.5
 IDLE_SAMPLES = 9
@@ -80,11 +80,14 @@ def record_idle_value(idle: IdleValues, sample: Sample) -> IdleValues:
 def build_margin_monitors(
     plan: Plan, step: Step, monitors: Iterable[GateMonitor], idle: IdleValues
 ) -> MonitorSet[MarginMonitor]:
-    """Return a monitor for each stopping gate among `monitors`, and for each guard limit that has a signal."""
+    """Return a monitor for each stopping gate among `monitors`, and for each guard limit that has a signal.
+
+    `controller.health_checks` has the margin of a health check.
+    """
     gates = (
         _build_margin_monitor(monitor, "the gate", step, idle)
         for monitor in monitors
-        if monitor.gate.action is GateAction.STOP
+        if monitor.gate.action is GateAction.STOP and monitor.gate.signal != HEALTH_SIGNAL
     )
     trips = (_build_margin_monitor(monitor, "the guard", step, idle) for monitor in _list_trip_monitors(plan))
     margins: list[MarginMonitor] = []

@@ -15,6 +15,7 @@ from stressor.common.verdict import merge_load_result
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller import (
+    health_checks,
     leader_transfer,
     pod_coverage,
     pod_grants,
@@ -158,11 +159,13 @@ def _handle_sample(state: RunState, sample: Sample, at_s: float) -> Decision:
     would be quadratic in the number of hosts."""
     leader_state, sample = leader_transfer.discount_requested_change(state.leader_state, sample)
     monitors, updated = apply_sample_to_all(state.monitors, sample)
-    return _evaluate_gates(state.with_changes(leader_state=leader_state, monitors=monitors), updated, at_s)
+    state = health_checks.record_sample(state.with_changes(leader_state=leader_state, monitors=monitors), sample)
+    return _evaluate_gates(state, updated, at_s)
 
 
 def _evaluate_gates(state: RunState, monitors: Iterable[GateMonitor], at_s: float) -> Decision:
     breaches = silence.detect_breaches(state, monitors, at_s)
+    breaches = [breach for breach in breaches if not health_checks.is_excused(state, breach)]
     if not breaches:
         return state, ()
     stops = [b for b in breaches if b.gate.action is GateAction.STOP]
@@ -188,6 +191,7 @@ def _handle_tick(state: RunState, event: ev.Tick) -> Decision:
         advice = silence.suggest_option(state.plan, state.traits)
         detail = f"no answer from the guard of {', '.join(silent)} for {silence_limit_s:g} s{advice}"
         return stop_run(state, event.at_s, StopReason.GUARD_LOST, detail)
+    state = health_checks.record_margin(state, event.at_s)
     state, warnings = _evaluate_gates(state, state.monitors, event.at_s)
     if state.stage in STOPPED_STAGES:
         return state, warnings
@@ -247,6 +251,8 @@ def _has_all_gate_samples(state: RunState, at_s: float) -> bool:
     """Return whether every stopping gate has a valid sample from each source. Load must not start before that."""
     if state.plan.tolerate_silence_s is not None and silence.list_current_gaps(state, at_s):
         # Samples from before a gap do not count: it may hide a breach, so no step starts and no run passes (I1, I4).
+        return False
+    if not health_checks.are_services_healthy(state, at_s):
         return False
     stopping = (monitor for monitor in state.monitors if monitor.gate.action is GateAction.STOP)
     return all(monitor.last_good_s is not None for monitor in stopping)
@@ -316,7 +322,7 @@ def _start_load(state: RunState, at_s: float) -> Decision:
     is_granted = rate_limit.is_request_load(state.step, state.traits) or state.is_paced
     until_s = None if is_granted else at_s + stop.START_BY_S
     state = replace(state, pods=1, granted=0, paced_since_s=None, arrivals_until_s=until_s)
-    state = replace(state, filled_s=None, is_draining=False)
+    state = replace(state, filled_s=None, is_draining=False, churn_due=0, is_churn_over=False)
     return search.watch_load(state.monitor_gates(state.step.gates, at_s)), (fx.StartLoad(state.step, at_s),)
 
 
@@ -352,6 +358,8 @@ def _supervise_load(state: RunState, at_s: float) -> Decision:
         state = replace(state, arrivals_until_s=None)
     grant_load = pod_grants.grant_due_jobs if state.is_paced else rate_limit.grant_part_requests
     state, grants = grant_load(state, at_s)
+    state, churn_grants = pod_grants.grant_churn_jobs(state, at_s)
+    grants += churn_grants
     period_s = LOADING_SCAN_PERIOD_S if state.stage is Stage.LOADING else proving.SCAN_PERIOD_S
     if state.last_scan_s is not None and at_s - state.last_scan_s < period_s:
         return state, grants

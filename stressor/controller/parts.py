@@ -7,6 +7,7 @@ checked by the code of that kind.
 from collections.abc import Iterable
 from dataclasses import replace
 
+from stressor.controller.traits import TraitsByKind
 from stressor.model import Step
 
 _SEPARATOR = "/"
@@ -29,6 +30,11 @@ def list_part_steps(step: Step) -> tuple[Step, ...]:
         for part in step.parts
         if part.nodes
     )
+
+
+def find_paced_part(step: Step, traits: TraitsByKind) -> Step | None:
+    """Return the part whose pods are created one after another: the churn of a soak."""
+    return next((part for part in list_part_steps(step) if traits[part.kind].schedule_pods is not None), None)
 
 
 def expand_parts(steps: Iterable[Step]) -> tuple[Step, ...]:

@@ -4,11 +4,14 @@ No Job is created without a grant, so a hung controller creates nothing (I2). A 
 of its grant, however long its creation takes. So the controller knows it without any answer from the API (I5).
 """
 
+import math
 from dataclasses import replace
 
 from stressor.controller.effects import GrantRequests
+from stressor.controller.parts import find_paced_part
 from stressor.controller.rate_limit import GRANT_LIFETIME_S
-from stressor.controller.state import RunState
+from stressor.controller.silence import list_current_gaps
+from stressor.controller.state import RunState, Stage
 
 CLOCK_MARGIN_S = 3.0
 """A node's clock may be 2 s behind (`preflight.checks.clock_skew`), and the entry point compares whole seconds."""
@@ -35,3 +38,34 @@ def grant_due_jobs(state: RunState, at_s: float) -> tuple[RunState, tuple[GrantR
         arrivals_until_s=grant.until_s + schedule.start_within_s + CLOCK_MARGIN_S,
     )
     return state, (grant,)
+
+
+def grant_churn_jobs(state: RunState, at_s: float) -> tuple[RunState, tuple[GrantRequests, ...]]:
+    """Grant the Jobs of a soak's churn. It begins when the guards have seen the step's own load on every node."""
+    part = None if state.is_churn_over else find_paced_part(state.step, state.traits)
+    if part is None or state.stage is not Stage.LOADING:
+        return state, ()
+    schedule_pods = state.traits[part.kind].schedule_pods
+    assert schedule_pods is not None
+    schedule, elapsed_s = schedule_pods(part), at_s - state.stage_since_s
+    if state.churn_due >= schedule.grants and elapsed_s >= part.hold_s + GRANT_LIFETIME_S:
+        return end_churn(state, at_s)
+    due = schedule.count_due_jobs(elapsed_s)
+    # What fell due during a tolerated stall is dropped. A burst would be more load than was planned.
+    count = min(due - state.churn_due, math.ceil(schedule.jobs_per_s * GRANT_LIFETIME_S))
+    if count <= 0:
+        return state, ()
+    state = replace(state, churn_due=due)
+    # No new load may start while a guard or a gate is out of contact (I1).
+    if state.plan.tolerate_silence_s is not None and list_current_gaps(state, at_s):
+        return state, ()
+    grant = GrantRequests(state.step.index, count, at_s + GRANT_LIFETIME_S, is_churn=True)
+    start_by_s = grant.until_s + schedule.start_within_s + CLOCK_MARGIN_S
+    return replace(state, arrivals_until_s=max(start_by_s, state.arrivals_until_s or 0.0)), (grant,)
+
+
+def end_churn(state: RunState, at_s: float) -> tuple[RunState, tuple[GrantRequests, ...]]:
+    """Withdraw the grants of the step's churn, if it has one."""
+    if state.is_churn_over or find_paced_part(state.step, state.traits) is None:
+        return state, ()
+    return replace(state, is_churn_over=True), (GrantRequests(state.step.index, 0, at_s, last=True, is_churn=True),)

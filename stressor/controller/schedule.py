@@ -24,6 +24,7 @@ from stressor.controller.stop import ABORT_BUDGET_S
 from stressor.controller.traits import TraitsByKind
 from stressor.model import (
     API_ENDPOINT_SOURCE,
+    HEALTH_GATE,
     Extension,
     Gate,
     GateAction,
@@ -64,7 +65,9 @@ def build_plan(
 ) -> Plan:
     """Build the plan. `safety_gates` apply to every phase and `kind_gates` to phases of that kind, unless the phase has
     a gate with the same signal and action. `slow_fsync_s` is half of etcd's election timeout (default 1 s)."""
-    specs = tuple(signals)
+    specs = tuple(spec for spec in signals if inventory.health_checks or spec.subject is not SignalSubject.HEALTH_CHECK)
+    if inventory.health_checks:
+        safety_gates = (*safety_gates, HEALTH_GATE)
     members = tuple(host.name for host in list_etcd_hosts(inventory.hosts))
     placements = [(phase, placement) for phase in suite.phases for placement in _list_placements(phase, members)]
     guarded = list_guarded_hosts(inventory, (node for _, placement in placements for node in placement.nodes))
@@ -182,9 +185,14 @@ def list_guarded_hosts(inventory: Inventory, load_nodes: Iterable[str]) -> tuple
 def map_signal_sources(
     signals: Iterable[SignalSpec], inventory: Inventory, guarded: tuple[str, ...]
 ) -> Mapping[str, tuple[str, ...]]:
-    """Return the guarded hosts that must report each signal. In workers-only mode, the API endpoint is a source too."""
+    """Return the guarded hosts and health checks that must report each signal.
+
+    In workers-only mode, the API endpoint is a source too.
+    """
     hosts = [host for host in inventory.hosts if host.name in guarded]
-    endpoints = {SignalSubject.APISERVER: (API_ENDPOINT_SOURCE,)} if inventory.workers_only else {}
+    endpoints = {SignalSubject.HEALTH_CHECK: tuple(check.name for check in inventory.health_checks)}
+    if inventory.workers_only:
+        endpoints[SignalSubject.APISERVER] = (API_ENDPOINT_SOURCE,)
     return {
         spec.name: (*endpoints.get(spec.subject, ()), *(h.name for h in hosts if _is_signal_source(h, spec.subject)))
         for spec in signals
@@ -360,6 +368,8 @@ def _is_signal_source(host: Host, subject: SignalSubject) -> bool:
             return host.apiserver_url is not None
         case SignalSubject.HOST:
             return True
+        case SignalSubject.HEALTH_CHECK:
+            return False
 
 
 @dataclass(frozen=True, slots=True)

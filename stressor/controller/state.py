@@ -16,7 +16,7 @@ from stressor.controller.proof_order import ScanTime, has_survivors
 from stressor.controller.ramps.state import SearchState
 from stressor.controller.thresholds import GateMonitor, build_monitors
 from stressor.controller.traits import TraitsByKind
-from stressor.model import PROVEN, Gate, HostProof, LoadResult, PendingPod, Plan, Step, StopReason, Verdict
+from stressor.model import PROVEN, Gate, HostProof, LoadResult, PendingPod, Plan, Sample, Step, StopReason, Verdict
 
 
 class Stage(StrEnum):
@@ -69,6 +69,7 @@ class RunState:
     `traits`: those of every kind in the plan. `start_run` refuses a plan with any other kind.
     `started`: a StartLoad was issued, so only proof can show that no load exists.
     `last_gaps`: each guard's latest tolerated silence that has ended.
+    `health_samples`: the latest results of each health check.
     `seen`: nodes of this step whose guard saw the load; all of its nodes for API load.
     `finished`: this step's results. `verdicts`: one per step so far, UNKNOWN if skipped.
     `proofs_since_s`: proofs requested earlier do not cover the current load.
@@ -76,6 +77,7 @@ class RunState:
     `arrivals_until_s`: load may still start until then. None if all was seen or none was created.
     `pods`: pods per node in this step. `granted`: requests granted per server so far, or paced Jobs.
     `paced_since_s`: when this step's first paced Job was granted.
+    `churn_due`: the Jobs of the step's churn that were granted or passed over. `is_churn_over`: no more follow.
     `filled_s`: when its fill was done. `is_draining`: the fill missed, and its pods are being deleted in turn.
     `has_unfinished_pods`: the last PodsListed. It only delays a trial, and is no evidence of load (I5).
     `pending_pods`: the API's last report on pods that have not started.
@@ -98,6 +100,7 @@ class RunState:
     last_ack_s: PersistentMap[str, float] = field(default_factory=PersistentMap)
     last_gaps: PersistentMap[str, RecordSilence] = field(default_factory=PersistentMap)
     monitors: MonitorSet[GateMonitor] = field(default_factory=MonitorSet)
+    health_samples: Mapping[str, tuple[Sample, ...]] = field(default_factory=dict)
     warned: frozenset[tuple[str, str]] = frozenset()
     load_since_s: float | None = None
     last_scan_s: float | None = None
@@ -116,6 +119,8 @@ class RunState:
     unseen_load: Mapping[str, UnseenLoad] = field(default_factory=dict)
     granted: int = 0
     paced_since_s: float | None = None
+    churn_due: int = 0
+    is_churn_over: bool = False
     filled_s: float | None = None
     is_draining: bool = False
     has_unfinished_pods: bool = False
@@ -159,7 +164,7 @@ class RunState:
     @property
     def has_several_pods(self) -> bool:
         """Whether a pod may start on a node after its guard has seen another."""
-        return self.pods > 1 or self.is_paced
+        return self.pods > 1 or self.is_paced or self.churn_due > 0
 
     @property
     def next_step_index(self) -> int:

@@ -7,7 +7,7 @@ Without one, it takes the stop path, as does every breach during this stage.
 from dataclasses import replace
 
 from stressor.controller import effects as fx
-from stressor.controller import proving, rate_limit
+from stressor.controller import pod_grants, proving, rate_limit
 from stressor.controller.state import RunState, Stage
 from stressor.controller.stop import Decision, stop_run
 from stressor.model import HostProof, StopReason, Verdict
@@ -21,7 +21,8 @@ def end_step(state: RunState, at_s: float, reason: str) -> Decision:
         state = replace(state, capacity=replace(state.capacity, early_end_s=at_s))
     state, kills = _kill_on_all_nodes(state, at_s, reason)
     if not rate_limit.is_request_load(state.step, state.traits) and not state.is_paced:
-        return state, kills
+        state, withdrawals = pod_grants.end_churn(state, at_s)
+        return state, (*withdrawals, *kills)
     return state, (fx.GrantRequests(state.step.index, 0, at_s, last=True), *kills)
 
 

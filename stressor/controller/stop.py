@@ -16,7 +16,7 @@ from stressor.common.verdict import (
 )
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
-from stressor.controller import pod_coverage, silence
+from stressor.controller import health_checks, pod_coverage, silence
 from stressor.controller.parts import expand_parts
 from stressor.controller.proof_order import has_survivors
 from stressor.controller.slow_disk import describe_idle_breach
@@ -88,8 +88,9 @@ def stop_on_breach(state: RunState, at_s: float, breach: Breach) -> Decision:
     """Stop because a gate fired or went stale."""
     reason = StopReason.STALE if breach.stale else StopReason.THRESHOLD
     slow_disk = "" if state.started else describe_idle_breach(breach, state.search.idle_values)
-    detail = slow_disk or _describe_breach(breach, at_s)
-    if breach.stale:
+    failed_service = health_checks.describe_breach(state, breach)
+    detail = failed_service or slow_disk or _describe_breach(breach, at_s)
+    if breach.stale and not failed_service:
         detail += silence.explain_stale_stop(state, breach.source, at_s)
     return stop_run(state, at_s, reason, detail, breach)
 

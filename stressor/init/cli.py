@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import shlex
 import sys
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
     from stressor.init.answer import BystanderAnswer
+    from stressor.init.bystanders import BystanderRecorder
     from stressor.init.discovery import InitOptions
     from stressor.kube.model import Kube, KubeLogin
 
@@ -76,9 +78,15 @@ _NEW_INVENTORY_OPTIONS = (
 )
 @click.option("--no-bystanders", metavar="REASON", help="Declare that no other cluster shares the storage, and why.")
 @click.option(
+    "--health-check",
+    multiple=True,
+    metavar="NAME=URL",
+    help="A service of your own that must keep answering, or the load stops. Repeatable.",
+)
+@click.option(
     "--inventory",
     type=click.Path(path_type=Path),
-    help="The existing inventory to change with --refresh, --bystander or --no-bystanders.",
+    help="The existing inventory to change with --refresh, --bystander, --no-bystanders or --health-check.",
 )
 @click.option("--refresh", is_flag=True, help="Update the inventory to the cluster's nodes, and show the difference.")
 @click.option("--out", type=click.Path(path_type=Path), default=".", help="Output directory. Default: the current one.")
@@ -105,25 +113,30 @@ def init(output: str, **option_values: Any) -> None:
       stressor init --user ops --key ~/.ssh/staging --jump bastion.example.com
       stressor init --no-bystanders "local disks on bare metal"
       stressor init --inventory inventory.yaml --bystander mgmt1.example.com
+      stressor init --inventory inventory.yaml --health-check shop=https://shop.example/healthz
       stressor init --refresh
     """
     with announce_startup():
         from stressor.init.answer import parse_answer_options
         from stressor.init.discovery import InitOptions
+        from stressor.init.health_checks import parse_health_options
 
     options = InitOptions(**option_values)
+    health_urls = parse_health_options(options.health_check)
     answer = parse_answer_options(options.bystander, options.no_bystanders)
     if options.refresh:
         _refresh_inventory(options, output)
     elif options.inventory is None:
-        _create_files(options, answer, output)
+        _create_files(options, answer, health_urls, output)
     else:
-        _update_inventory(options.inventory, options, answer, output)
+        _update_inventory(options.inventory, options, answer, health_urls, output)
 
 
-def _create_files(options: InitOptions, answer: BystanderAnswer | None, output: str) -> None:
+def _create_files(
+    options: InitOptions, answer: BystanderAnswer | None, health_urls: Mapping[str, str], output: str
+) -> None:
     from stressor.init import question, service
-    from stressor.init.inventory_file import replace_inventory
+    from stressor.init.health_checks import add_health_checks
     from stressor.init.render import INVENTORY_NAME, SETTINGS_NAME
     from stressor.playbooks import find_ansible
     from stressor.ssh.connect import connect_with_fallback
@@ -133,6 +146,8 @@ def _create_files(options: InitOptions, answer: BystanderAnswer | None, output: 
     ansible = find_ansible(sys.executable, os.environ.get("PATH"))
     run_ansible = None if ansible is None else ansible.run_program
     generated = service.generate_files(options, os.environ, _connect_to_api, run_ansible, connect_with_fallback)
+    text, health_rows = add_health_checks(options.out / INVENTORY_NAME, generated.inventory, health_urls)
+    generated = replace(generated, inventory=text, summary=(*generated.summary, *health_rows))
     recorder = service.build_recorder(generated, options, os.environ, connect_with_fallback)
     uses_stderr = options.dry_run or output == "json"
     _print_rows(generated.summary, err=uses_stderr)
@@ -154,37 +169,52 @@ def _create_files(options: InitOptions, answer: BystanderAnswer | None, output: 
         _print_paths("WRITTEN", written)
     # The question comes after the files are written, so that Ctrl-C at the prompt loses nothing.
     if is_undeclared and output == "text" and question.is_operator_present(os.environ):
-        typed = question.ask_for_bystanders(recorder)
-        if typed is not None:
-            _print_rows(typed.summary, err=False)
-            replace_inventory(recorder.path, recorder.text, typed.text)
-            _print_paths("UPDATED", (recorder.path,))
-            is_undeclared = False
+        is_undeclared = not _record_typed_answer(recorder)
     undeclared_notes = _list_undeclared_notes(recorder.path) if is_undeclared else ()
     _print_notes(undeclared_notes)
     next_command = _build_preflight_command(recorder.path) if generated.has_ssh else "stressor psi estimate"
     _print_next_step(next_command, written, (*generated.notes, *undeclared_notes), output)
 
 
-def _update_inventory(path: Path, options: InitOptions, answer: BystanderAnswer | None, output: str) -> None:
+def _record_typed_answer(recorder: BystanderRecorder) -> bool:
+    """Ask for the bystanders. Return whether the operator answered."""
+    from stressor.init import question
+    from stressor.init.inventory_file import replace_inventory
+
+    typed = question.ask_for_bystanders(recorder)
+    if typed is None:
+        return False
+    _print_rows(typed.summary, err=False)
+    replace_inventory(recorder.path, recorder.text, typed.text)
+    _print_paths("UPDATED", (recorder.path,))
+    return True
+
+
+def _update_inventory(
+    path: Path, options: InitOptions, answer: BystanderAnswer | None, health_urls: Mapping[str, str], output: str
+) -> None:
     from stressor.init import service
+    from stressor.init.health_checks import add_health_checks
     from stressor.init.inventory_file import replace_inventory
     from stressor.ssh.connect import connect_with_fallback
 
-    _reject_options(_NEW_INVENTORY_OPTIONS, "is for a new inventory, but --inventory only adds bystanders")
-    if answer is None:
-        remedy = "pass --bystander HOST, --no-bystanders REASON or --refresh"
+    _reject_options(_NEW_INVENTORY_OPTIONS, "is for a new inventory, but --inventory only adds to an existing one")
+    if answer is None and not health_urls:
+        remedy = "pass --bystander HOST, --no-bystanders REASON, --health-check NAME=URL or --refresh"
         raise ConfigError((f"--inventory needs the answer to add, or another change: {remedy}",))
     recorder = service.load_recorder(path, options, os.environ, _connect_to_api, connect_with_fallback)
-    answered = recorder.add_answer(answer)
-    _print_rows(answered.summary, err=options.dry_run or output == "json")
+    text, rows = add_health_checks(path, recorder.text, health_urls)
+    if answer is not None:
+        answered = replace(recorder, text=text).add_answer(answer)
+        text, rows = answered.text, [*rows, *answered.summary]
+    _print_rows(rows, err=options.dry_run or output == "json")
     if options.dry_run:
-        click.echo(answered.text, nl=False)
+        click.echo(text, nl=False)
         click.echo("nothing was written", err=True)
         return
     written: tuple[Path, ...] = ()
-    if answered.text != recorder.text:
-        replace_inventory(path, recorder.text, answered.text)
+    if text != recorder.text:
+        replace_inventory(path, recorder.text, text)
         written = (path,)
     if output != "json":
         _print_paths("UPDATED", written)
@@ -197,7 +227,7 @@ def _refresh_inventory(options: InitOptions, output: str) -> None:
     from stressor.ssh.connect import connect_with_fallback
 
     _reject_options(_NEW_INVENTORY_OPTIONS, "is for a new inventory, but --refresh takes its settings from the old one")
-    _reject_options(("bystander", "no_bystanders"), "needs a command of its own, without --refresh")
+    _reject_options(("bystander", "no_bystanders", "health_check"), "needs a command of its own, without --refresh")
     _reject_options(("offline",), "contradicts --refresh, which reads the nodes from the API")
     path = options.inventory or load_settings(os.environ).inventory_path
     refreshed = refresh_inventory(path, options, os.environ, _connect_to_api, connect_with_fallback)

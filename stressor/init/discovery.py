@@ -51,6 +51,7 @@ class InitOptions:
     workers_only: bool = False
     bystander: tuple[str, ...] = ()
     no_bystanders: str | None = None
+    health_check: tuple[str, ...] = ()
     inventory: Path | None = None
     refresh: bool = False
     out: Path = Path()

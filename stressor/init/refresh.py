@@ -27,6 +27,7 @@ from stressor.init.service import parse_new_host_login
 from stressor.init.summary import list_host_key_notes, list_host_notes
 from stressor.init.survey import HostSurvey, SurveyedHost
 from stressor.init.yaml_comment_out import comment_out_entries
+from stressor.inventory.health_checks import mask_queries
 from stressor.inventory.loader import open_inventory
 from stressor.inventory.parse import read_groups
 from stressor.inventory.schema import ROLES, build_inventory
@@ -55,7 +56,7 @@ class RefreshedInventory:
         """Return a unified diff, which is empty if nothing changed."""
         old_lines, new_lines = self.old_text.splitlines(), self.new_text.splitlines()
         lines = difflib.unified_diff(old_lines, new_lines, str(self.path), str(self.path), lineterm="")
-        return "".join(f"{line}\n" for line in lines)
+        return "".join(f"{mask_queries(line)}\n" for line in lines)
 
 
 def refresh_inventory(

@@ -17,6 +17,7 @@ from stressor.common.framing import format_host_port
 from stressor.common.metrics_url import DEFAULT_URL
 from stressor.config.object_metadata import METADATA_VARIABLES
 from stressor.config.settings import ELECTION_TIMEOUT_S
+from stressor.config.values import HEALTH_CHECKS_VARIABLE
 from stressor.config.yaml_loader import parse_yaml
 from stressor.etcd.model import Distro
 from stressor.init.distros import API_PORT, ETCD_DEFAULTS
@@ -36,7 +37,7 @@ def format_yaml_value(value: object) -> str:
     match value:
         case bool():
             return "true" if value else "false"
-        case int():
+        case int() | float():
             return str(value)
         case str():
             return _quote_if_needed(value)
@@ -220,7 +221,7 @@ def _render_cluster_vars(draft: InventoryDraft) -> Iterator[str]:
         if name in draft.cluster_variables:
             yield from render_comment(description, 4)
             yield from render_entry(4, name, draft.cluster_variables[name])
-    for name in METADATA_VARIABLES:
+    for name in (*METADATA_VARIABLES, HEALTH_CHECKS_VARIABLE):
         if name in draft.cluster_variables:
             yield from render_entry(4, name, draft.cluster_variables[name])
 

@@ -9,6 +9,7 @@ from pathlib import Path
 from stressor.common.bystanders import format_init_command
 from stressor.common.fs import write_atomically
 from stressor.common.text import escape_to_ascii, format_name_list
+from stressor.config.values import HEALTH_CHECKS_VARIABLE
 from stressor.errors import ConfigError
 from stressor.init.answer import BystanderAnswer
 from stressor.init.bystanders import BystanderRecorder
@@ -25,6 +26,7 @@ from stressor.init.discovery import (
     resolve_cluster_uid,
 )
 from stressor.init.distros import detect_distro, detect_unsupported_distro
+from stressor.init.health_checks import suggest_rancher_check
 from stressor.init.hosts import HostEntry
 from stressor.init.inventory_file import read_editable_inventory
 from stressor.init.login import Connect
@@ -106,6 +108,9 @@ def generate_files(
     validate_draft(draft, text, options.out.absolute())
     host_notes = list_host_notes(hosts) if draft.has_ssh else ()
     notes = (*source.notes, *notes, *host_notes, *_list_manual_steps(draft, api))
+    has_health_checks = bool(options.health_check) or HEALTH_CHECKS_VARIABLE in source.cluster
+    if api.kubeconfig is not None and api.is_rancher_proxy and not has_health_checks:
+        notes += suggest_rancher_check(api.kubeconfig.cluster.server, options.out / INVENTORY_NAME)
     # Notes contain names from the API or from files, and are printed to a terminal.
     notes = tuple(map(escape_to_ascii, (*notes, *_describe_vars_dirs(options.out))))
     summary = tuple((label, escape_to_ascii(row)) for label, row in summarize_draft(draft, api, hosts))
@@ -129,7 +134,8 @@ def load_recorder(
 ) -> BystanderRecorder:
     """Return the recorder that adds bystanders to the existing inventory at `path`. Raises ConfigError."""
     login = parse_new_host_login(options, env)
-    text = read_editable_inventory(path, _DECLARE_BY_HAND)
+    has_answer = bool(options.bystander) or options.no_bystanders is not None
+    text = read_editable_inventory(path, _DECLARE_BY_HAND if has_answer else f"set {HEALTH_CHECKS_VARIABLE} yourself")
     inventory = read_inventory(path, None)
     nodes: tuple[NodeFacts, ...] = ()
     if options.bystander:

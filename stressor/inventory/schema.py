@@ -15,6 +15,7 @@ from stressor.config.load_image import split_secret_reference
 from stressor.config.object_metadata import list_metadata_entries
 from stressor.config.values import (
     CLUSTER_VARIABLES,
+    HEALTH_CHECKS_VARIABLE,
     RESTRICTED_VARIABLES,
     UNSUPPORTED_VARIABLES,
     ValueParser,
@@ -25,12 +26,13 @@ from stressor.config.values import (
 from stressor.config.yaml_loader import FileError, did_you_mean, raise_if_errors
 from stressor.inventory import host_routes, routes
 from stressor.inventory.files import VARS_FOLDERS
+from stressor.inventory.health_checks import parse_health_checks
 from stressor.inventory.parse import InventoryGroups, InventoryVariable, describe_unsafe_name
 from stressor.inventory.route_settings import RouteSettings, build_literal_routes
 from stressor.inventory.routes import ALL_HOST_VARIABLES, CephPools
 from stressor.inventory.variables import KNOWN_VARIABLES, describe_misspelling
 from stressor.inventory.workers_only import WORKERS_ONLY, validate_cluster_roles
-from stressor.model import Host, Inventory, Role, Transport
+from stressor.model import HealthCheck, Host, Inventory, Role, Transport
 
 ROLES: Mapping[str, Role] = {
     "control_plane": Role.CONTROL_PLANE,
@@ -62,6 +64,7 @@ def build_inventory_with_ssh_settings(
     }
     hosts = tuple(builder.build_host(name, variables[name], settings[name]) for name in settings)
     errors += _validate_hosts(groups, hosts, cluster)
+    health_checks = builder.build_health_checks(cluster.get(HEALTH_CHECKS_VARIABLE), errors)
     raise_if_errors(str(path), errors)
     config_path = host_routes.resolve_config_path(cluster.get(host_routes.SSH_CONFIG_VARIABLE), builder.resolve_path)
     inventory = Inventory(
@@ -81,6 +84,7 @@ def build_inventory_with_ssh_settings(
         workers_only=cluster.get(WORKERS_ONLY) is True,
         pull_secret=builder.resolve_pull_secret(cluster.get("stressor_pull_secret")),
         object_metadata=list_metadata_entries(cluster),
+        health_checks=health_checks,
     )
     return inventory, host_routes.InventorySshSettings(settings, config_path, builder.list_bastions())
 
@@ -112,6 +116,16 @@ class _InventoryBuilder:
         if "ansible_host" not in variables:
             parsed["ansible_host"] = self._parse_name_as_address(name, errors)
         return {"ansible_host": "", **parsed}
+
+    def build_health_checks(self, entries: object, errors: list[FileError]) -> tuple[HealthCheck, ...]:
+        if not isinstance(entries, dict):
+            return ()
+        try:
+            return parse_health_checks(entries, self.groups.host_lines, self.resolve_path)
+        except ValueError as error:
+            line = self.groups.global_vars[HEALTH_CHECKS_VARIABLE].line
+            errors += (FileError(line, f"`{HEALTH_CHECKS_VARIABLE}`: {text}") for text in list_error_messages(error))
+            return ()
 
     def list_bastions(self) -> tuple[str, ...]:
         candidates = self.groups.list_members(host_routes.BASTION) | {host_routes.BASTION}

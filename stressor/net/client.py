@@ -7,6 +7,8 @@ never contain a token or a path: a webhook URL is a secret.
 import ipaddress
 import socket
 import ssl
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -15,14 +17,27 @@ from stressor.common import userfile
 from stressor.common.concurrency import Deadline, DeadlineExceeded, TimedCall
 from stressor.common.units import format_number
 from stressor.errors import RemoteError
-from stressor.net.http import HttpError, HttpResponse, build_bearer_headers, http_request, is_visible_ascii
+from stressor.net.http import (
+    HttpError,
+    HttpResponse,
+    build_bearer_headers,
+    http_request,
+    is_visible_ascii,
+    request_status,
+)
 from stressor.net.tls import create_verifying_context
 from stressor.ssh.base import SocketStream
 
 MAX_RESPONSE_BYTES = 16 * 2**20
 """Size limit of one response: an hour of 4,000 series at a 30 s step."""
+MAX_DISCARDED_BYTES = 2**16
+"""Of a response whose status alone matters."""
 DEFAULT_PORTS = {"http": 80, "https": 443}
 _INVALID_URL = "not a valid URL: write it like https://server.example:9090"
+
+
+class NoResponseError(RemoteError):
+    """No complete response arrived in time."""
 
 
 class UntrustedServerError(RemoteError):
@@ -69,12 +84,36 @@ class WebClient:
         """Like `get`, but send DELETE."""
         return self._send_request("DELETE", path, b"", deadline_s)
 
+    def fetch_status(self, deadline: Deadline) -> int:
+        """GET the base URL and return only the status. Raises RemoteError.
+
+        It starts no thread, so a slow name lookup blocks the caller. Repeated requests cannot use up the threads that
+        a kill needs.
+        """
+        with (
+            self._translate_errors(deadline.at_s - deadline.started_s),
+            closing(SocketStream(self._open_socket(deadline), lambda: None)) as stream,
+        ):
+            return request_status(
+                stream,
+                self.address.path or "/",
+                host=self.address.netloc,
+                deadline=deadline,
+                limit_bytes=MAX_DISCARDED_BYTES,
+                headers=build_bearer_headers(self.token),
+            )
+
     def _send_request(self, method: str, path: str, body: bytes, deadline_s: float) -> HttpResponse:
         deadline = Deadline.after(deadline_s)
-        try:
+        with self._translate_errors(deadline_s):
             return TimedCall(lambda: self._connect_and_send(method, path, body, deadline)).wait(deadline)
+
+    @contextmanager
+    def _translate_errors(self, deadline_s: float) -> Iterator[None]:
+        try:
+            yield
         except (DeadlineExceeded, TimeoutError) as error:
-            raise RemoteError(f"{self.name} did not respond within {format_number(deadline_s, 3)} s") from error
+            raise NoResponseError(f"{self.name} did not respond within {format_number(deadline_s, 3)} s") from error
         except ssl.SSLCertVerificationError as error:
             reason = error.verify_message.replace(f"'{self.address.host}'", "its address")
             raise UntrustedServerError(f"{self.name} is not trusted: {reason}") from error

@@ -73,6 +73,26 @@ def http_request(
     return read_response(io.BufferedReader(reader, _CHUNK_BYTES), limit_bytes=limit_bytes)
 
 
+def request_status(
+    stream: Stream, path: str, *, host: str, deadline: Deadline, limit_bytes: int, headers: Headers = ()
+) -> int:
+    """Send a GET and return its status. The body is discarded, and not read beyond `limit_bytes`.
+
+    Raises as `http_request` does.
+    """
+    _write_request(stream, "GET", path, b"", host, max(0.001, deadline.remaining_s()), headers)
+    response = _create_response(io.BufferedReader(_StreamReader(stream, deadline)))
+    try:
+        response.begin()
+        if len(response.read(limit_bytes)) < limit_bytes:
+            _require_complete_body(response)
+        return response.status
+    except (http.client.HTTPException, ValueError) as error:
+        raise HttpError(f"incomplete HTTP response: {error!r}") from error
+    finally:
+        response.close()
+
+
 def stream_post_lines(
     stream: Stream, path: str, body: bytes, *, host: str, silence_s: float
 ) -> Generator[bytes, None, None]:

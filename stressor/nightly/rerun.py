@@ -22,6 +22,7 @@ from stressor.history.service import load_run_from_journal
 from stressor.history.store import open_store
 from stressor.nightly.options import DEFAULT_SUITE, RERUN_OPTION
 from stressor.nightly.result import NightlyResult, RerunCheck
+from stressor.plan.churn import list_churn_settings
 from stressor.plan.includes import expand_includes
 from stressor.plan.overrides import NO_OVERRIDES, SuiteOverrides, apply_overrides, parse_overrides
 from stressor.plan.plan_file import is_plan_file
@@ -69,9 +70,9 @@ def build_rerun_phase_file(path: Path, phase_names: Collection[str], overrides: 
 
 
 _NOT_INHERITED = frozenset(
-    {"phasefile", "phases", "max_duration", "resume", "reason", "output", "soak_for", "overrides"}
+    {"phasefile", "phases", "max_duration", "resume", "reason", "output", "soak_for", "churn", "overrides"}
 )
-"""Parameters of `run` that the rerun does not inherit. The values of --for and --set are in its phase file."""
+"""Parameters of `run` that the rerun does not inherit. The values of --for, --churn and --set are in its phase file."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,7 +100,8 @@ def parse_rerun_options(run_args: Sequence[str], within: str) -> RerunOptions | 
         return None
     if is_plan_file(path):
         raise ConfigError((f"{path}: {RERUN_OPTION} needs a phase file: a plan is run as a whole",))
-    overrides = parse_overrides(context.params.get("soak_for"), context.params.get("overrides") or ())
+    settings = (*(context.params.get("overrides") or ()), *list_churn_settings(context.params.get("churn"), path))
+    overrides = parse_overrides(context.params.get("soak_for"), settings)
     return RerunOptions(path, tuple(_list_inherited_args(context)), within, overrides)
 
 
@@ -128,6 +130,8 @@ def list_plan_args(run_args: Sequence[str]) -> tuple[str, ...]:
     options = [(f"--{name}", params[name]) for name in ("inventory", "image", "phases") if params.get(name)]
     if params.get("soak_for"):
         options.append(("--for", params["soak_for"]))
+    if params.get("churn") is not None:
+        options.append(("--churn", str(params["churn"])))
     if params.get("tolerate_silence"):
         options.append(("--tolerate-silence", params["tolerate_silence"]))
     options += [("--set", text) for text in params.get("overrides") or ()]

@@ -8,6 +8,7 @@ from pathlib import Path
 import click
 
 from stressor.common.options import (
+    churn_option,
     exclude_node_option,
     output_option,
     overrides_option,
@@ -32,6 +33,7 @@ from stressor.plan.suites import PHASE_FILE
     help=f"etcd election timeout, in seconds or like 500ms. Default: {ELECTION_TIMEOUT_S:g}s.",
 )
 @soak_for_option
+@churn_option
 @tolerate_silence_option
 @overrides_option
 @exclude_node_option
@@ -49,6 +51,7 @@ def plan(
     image: str | None,
     election_timeout: float | None,
     soak_for: str | None,
+    churn: float | None,
     tolerate_silence: str | None,
     overrides: tuple[str, ...],
     exclude_nodes: tuple[str, ...],
@@ -79,7 +82,7 @@ def plan(
     options = PlanOptions(
         inventory, image, election_timeout, phases, max_duration, levels_from, soak_for=soak_for, overrides=overrides
     )
-    options = replace(options, exclude_nodes=exclude_nodes, tolerate_silence=tolerate_silence)
+    options = replace(options, exclude_nodes=exclude_nodes, tolerate_silence=tolerate_silence, churn=churn)
     source = load_plan_source(phasefile, options, os.environ)
     if dry_run is None:
         preview = preview_plan(source, options, fit_to_cluster=None, out=out, force=force)

@@ -12,7 +12,7 @@ from stressor.controller.capacity.idle_check import is_check_reusable
 from stressor.controller.parts import expand_parts
 from stressor.controller.probe_grants import add_probe_baselines
 from stressor.controller.state import sum_planned_s
-from stressor.model import Inventory, Plan, Role, Step, UnmeasuredPhase
+from stressor.model import HEALTH_GATE, HEALTH_SIGNAL, Inventory, Plan, Role, Step, UnmeasuredPhase
 from stressor.plan.objective_rows import render_objectives
 from stressor.plan.search_ranges import has_search
 from stressor.plan.silence import render_tolerated_silence
@@ -102,8 +102,17 @@ def render_risks(plan: Plan, inventory: Inventory) -> Iterator[str]:
     if plan.probe_rate_per_s or plan.probe_note:
         yield from format_row("PROBE", describe_probe(plan))
     yield from render_objectives(plan, inventory)
+    yield from render_health_checks(plan, inventory)
     if plan.members:
         yield from format_row("LEADER", describe_leader_moves(plan))
+
+
+def render_health_checks(plan: Plan, inventory: Inventory) -> Iterator[str]:
+    if HEALTH_SIGNAL not in plan.sources:
+        return
+    yield from format_row("HEALTH", f"one GET a second to each; failing for {HEALTH_GATE.hold_s:g} s stops the run")
+    for check in inventory.health_checks:
+        yield from format_row("", f"{check.name}: {check.url} within {check.timeout_s:g} s")
 
 
 def _describe_etcd_hosts_among_workers(plan: Plan, loaded_etcd_hosts: Sequence[str]) -> Iterator[str]:

@@ -32,6 +32,7 @@ from stressor.config.schema import (
     WITHIN_MIN_S,
     describe_recover_not_allowed,
 )
+from stressor.controller.parts import find_paced_part
 from stressor.controller.quorum import can_recover_unattended
 from stressor.errors import ConfigError
 from stressor.model import Host, Inventory, Phase, Role, Suite
@@ -45,7 +46,7 @@ from stressor.plan.turns import validate_phase_turns
 from stressor.plan.workers_only import NO_RECOVERY, describe_unsupported_phase
 from stressor.signals.registry import SIGNALS
 from stressor.workloads.base.paced_pods import is_self_paced
-from stressor.workloads.registry import WORKLOADS_BY_KIND, plan_step_costs
+from stressor.workloads.registry import TRAITS_BY_KIND, WORKLOADS_BY_KIND, plan_step_costs
 
 SCHEMAS = (1, 2, 3, 4, 5, 6, 7, 8, 9)
 """Version 2 adds tolerations; version 3 adds the etcd role, `no_etcd_reason` and
@@ -53,8 +54,8 @@ SCHEMAS = (1, 2, 3, 4, 5, 6, 7, 8, 9)
 version 5 adds the latency probe, ramps, extensions and relative levels; version 6 adds objectives, --for and --set;
 version 7 adds capacity searches, optional phases, excluded nodes, nodes that the cluster decides, labels and
 annotations; version 8 adds the probe's budget in searches, the limits kept from an earlier saved plan, and
---tolerate-silence; version 9 adds fills and the costs of processes. A plan is written with the lowest version that can
-hold it."""
+--tolerate-silence; version 9 adds fills, the costs of processes, health checks and churn. A plan is written with the
+lowest version that can hold it."""
 MARKER = "stressor_plan"
 _DIGEST = "sha256"
 _PLAN_PREFIX = re.compile(rb'\s*\{\s*"stressor_plan"\s*:')
@@ -143,12 +144,10 @@ def _has_taints_or_pod_addresses(inputs: PlanInputs) -> bool:
 
 
 def _choose_schema(plan: PlanFile) -> int:
-    steps = plan.inputs.steps
-    return (
-        9
-        if any(plan_step_costs(step) or is_self_paced(step.params) for step in steps)
-        else _choose_schema_up_to_8(plan)
-    )
+    for step in plan.inputs.steps:
+        if plan_step_costs(step) or is_self_paced(step.params) or find_paced_part(step, TRAITS_BY_KIND):
+            return 9
+    return 9 if plan.inputs.inventory.health_checks else _choose_schema_up_to_8(plan)
 
 
 def _choose_schema_up_to_8(plan: PlanFile) -> int:

@@ -35,7 +35,13 @@ from stressor.plan.drift import PlannedCluster
 from stressor.plan.level_summary import render_level_rows
 from stressor.plan.levels import UsableByHost, has_relative_level
 from stressor.plan.objective_rows import render_objectives
-from stressor.plan.overview import describe_total, render_phase_table, render_risks, render_unmeasured
+from stressor.plan.overview import (
+    describe_total,
+    render_health_checks,
+    render_phase_table,
+    render_risks,
+    render_unmeasured,
+)
 from stressor.plan.part_rows import render_parts
 from stressor.plan.search_ranges import has_search
 from stressor.plan.silence import render_tolerated_silence
@@ -190,6 +196,8 @@ def render_plan_json(preview: PlanPreview) -> str:
         "undo_command": "stressor cleanup --run RUN",
         "plan": encode_value(plan),
     }
+    if checks := preview.inventory.health_checks:
+        facts["health_checks"] = [{"name": c.name, "url": c.url, "timeout_s": c.timeout_s} for c in checks]
     verdict = "refused" if preview.is_refused else "pass"
     return render_json_document(verdict, preview.exit_code, preview.next_command, facts)
 
@@ -245,6 +253,7 @@ def _render_lines(preview: PlanPreview) -> Iterator[str]:
     yield from _render_steps(preview)
     yield from render_parts(plan, preview.inventory)
     yield from render_objectives(plan, preview.inventory)
+    yield from render_health_checks(plan, preview.inventory)
     yield from render_level_rows(preview.phases, preview.usable, verbose=True)
     for text in describe_soak_levels(plan):
         yield from format_row("LEVEL", text)

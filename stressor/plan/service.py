@@ -29,8 +29,9 @@ from stressor.inventory.resolution import DEFAULT_RESOLVE_OPTIONS, ResolveOption
 from stressor.journal.reader import read_journal
 from stressor.kube.model import Kube, NodeFacts
 from stressor.kube.nodes import match_nodes
-from stressor.model import ExcludedNode, Host, Inventory, Phase, Plan, Route, Step, Suite
+from stressor.model import ExcludedNode, HealthCheck, Host, Inventory, Phase, Plan, Route, Step, Suite
 from stressor.plan.advised_options import FixableRefusal, PlacementError, add_settings
+from stressor.plan.churn import list_churn_settings
 from stressor.plan.drift import (
     PlanDifference,
     PlanInputs,
@@ -206,11 +207,13 @@ def collect_plan_inputs(
 
     Discovered values are left out: they are read again before each run, and count only if they change the steps.
     """
+    # These inputs are saved. A query string may hold a secret, and a token may stand where its name should.
+    health_checks = tuple(HealthCheck(check.name, check.url, check.timeout_s) for check in inventory.health_checks)
     return PlanInputs(
         stressor_version=__version__,
         election_timeout_s=election_timeout_s,
         image=plan.image,
-        inventory=strip_discovered_hosts(inventory),
+        inventory=replace(strip_discovered_hosts(inventory), health_checks=health_checks),
         known_hosts=_read_known_hosts(inventory),
         suite=suite,
         steps=plan.steps,
@@ -331,10 +334,12 @@ class PlanOptions:
     exclude_nodes: tuple[str, ...] = ()
     unavailable_nodes: tuple[ExcludedNode, ...] = ()
     tolerate_silence: str | None = None
+    churn: float | None = None
 
     @property
     def has_overrides(self) -> bool:
-        return self.soak_for is not None or self.tolerate_silence is not None or bool(self.overrides)
+        soak_options = (self.soak_for, self.tolerate_silence, self.churn)
+        return any(option is not None for option in soak_options) or bool(self.overrides)
 
     def to_args(self) -> tuple[str, ...]:
         """Return the options that affect the plan as command-line arguments."""
@@ -344,6 +349,7 @@ class PlanOptions:
             "--phases": self.phases,
             "--max-duration": self.max_duration,
             "--for": self.soak_for,
+            "--churn": self.churn,
             "--tolerate-silence": self.tolerate_silence,
         }
         runs = (("--levels-from", run) for run in self.levels_from)
@@ -455,7 +461,9 @@ def _build_too_few_nodes_refusal(
 
 def _load_phase_file(path: Path, options: PlanOptions, config: Settings, inventory: Inventory) -> PlanSource:
     phase_names = parse_phase_names(options.phases)
-    overrides = parse_overrides(options.soak_for, options.overrides)
+    churn_settings = list_churn_settings(options.churn, path)
+    settings = (*(text for text in options.overrides if text not in churn_settings), *churn_settings)
+    overrides = parse_overrides(options.soak_for, settings)
     suite = select_phases(load_suite(path, inventory=inventory, selected=phase_names, overrides=overrides), phase_names)
     suite = replace(suite, tolerate_silence_s=parse_tolerated_silence(options.tolerate_silence))
     suite = apply_levels_from_runs(options.levels_from, suite, inventory.cluster)
@@ -469,7 +477,7 @@ def _load_phase_file(path: Path, options: PlanOptions, config: Settings, invento
         raise ConfigError((*error.problems, f"choose the nodes A and B, then run: {command}")) from error
     source = _drop_probe_to_fit(source)
     notes = (*config.notes, *_describe_unused_overrides(overrides, suite), *source.notes)
-    return replace(source, notes=notes, levels_from=options.levels_from, overrides=options.overrides)
+    return replace(source, notes=notes, levels_from=options.levels_from, overrides=settings)
 
 
 def _describe_unused_overrides(overrides: SuiteOverrides, suite: Suite) -> Iterator[str]:
@@ -660,6 +668,7 @@ def _reject_fixed_options(path: Path, options: PlanOptions) -> None:
         "--phases": options.phases,
         "--levels-from": options.levels_from or None,
         "--for": options.soak_for,
+        "--churn": options.churn,
         "--tolerate-silence": options.tolerate_silence,
         "--set": options.overrides or None,
         "--exclude-node": options.exclude_nodes or None,

@@ -46,7 +46,8 @@ def refuse_unsafe_silence(suite: Suite, plan: Plan) -> None:
         elif workload.touches_storage:
             reasons[phase.name] = "has disk load"
     for step in expand_parts(plan.steps):
-        if get_workload(step.kind).has_etcd_writes(step.params):
+        # Churn writes too, but little, and nothing of it is granted during a gap.
+        if get_workload(step.kind).has_etcd_writes(step.params) and get_workload(step.kind).pacing is None:
             reasons.setdefault(step.phase, "writes to etcd with `requests_per_s`")
     if not reasons:
         return

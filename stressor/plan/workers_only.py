@@ -8,7 +8,7 @@ from stressor.controller.rate_limit import is_apiserver_load
 from stressor.controller.traits import LoadOrigin
 from stressor.model import Inventory, Phase, Plan, Step
 from stressor.workloads.registry import TRAITS_BY_KIND, WORKLOADS_BY_KIND, get_workload
-from stressor.workloads.soak.parts import REQUESTS_PER_S
+from stressor.workloads.soak.parts import CHURN_PER_S, REQUESTS_PER_S
 
 UNWATCHED_ETCD_CHECK = "unwatched-etcd"
 ACCEPT_OPTION = f"--accept '{UNWATCHED_ETCD_CHECK}=REASON'"
@@ -45,13 +45,14 @@ def _needs_written_reason(item: Phase | Step) -> bool:
 
 
 def list_phases_needing_reason(phases: Iterable[Phase | Step]) -> tuple[str, ...]:
-    needing = (item for item in phases if _needs_written_reason(item) or _has_api_part(item))
+    needing = (item for item in phases if _needs_written_reason(item) or _has_writing_part(item))
     return tuple(dict.fromkeys(item.phase if isinstance(item, Step) else item.name for item in needing))
 
 
-def _has_api_part(item: Phase | Step) -> bool:
+def _has_writing_part(item: Phase | Step) -> bool:
     overrides = item.steps if isinstance(item, Phase) else ()
-    return get_workload(item.kind).is_soak and any(REQUESTS_PER_S in params for params in (item.params, *overrides))
+    names = {name for params in (item.params, *overrides) for name in params}
+    return get_workload(item.kind).is_soak and not names.isdisjoint((REQUESTS_PER_S, CHURN_PER_S))
 
 
 def describe_workers_only_plan(plan: Plan) -> Iterator[str]:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 import click
 
 from stressor.common.options import (
+    churn_option,
     exclude_node_option,
     output_option_with,
     overrides_option,
@@ -60,6 +61,7 @@ _print_note = partial(click.echo, err=True)
 @click.option("--image", help="Load image. Default: stressor_load_image in the inventory.")
 @pull_secret_option
 @soak_for_option
+@churn_option
 @tolerate_silence_option
 @overrides_option
 @exclude_node_option
@@ -83,6 +85,7 @@ def preflight(
     image: str | None,
     pull_secret: str | None,
     soak_for: str | None,
+    churn: float | None,
     tolerate_silence: str | None,
     overrides: tuple[str, ...],
     exclude_nodes: tuple[str, ...],
@@ -133,7 +136,7 @@ def preflight(
     options = PlanOptions(
         inventory, image, election_timeout, phases, resolve=resolve, soak_for=soak_for, overrides=overrides
     )
-    options = replace(options, exclude_nodes=exclude_nodes, tolerate_silence=tolerate_silence)
+    options = replace(options, exclude_nodes=exclude_nodes, tolerate_silence=tolerate_silence, churn=churn)
     argument = None if phasefile is None else format_phase_file_argument(phasefile)
     secret_args = ("--pull-secret", pull_secret) if pull_secret else ()
     invocation = Invocation(

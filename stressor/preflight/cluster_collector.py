@@ -176,7 +176,7 @@ class ClusterChecker:
             api_pod_writes=needs_writer_role(needs),
             ceph=self.inventory.ceph_conf_path is not None,
             pod_watch=any(kind in POD_STARTUP_KINDS for kind in kinds),
-            needs_pod_watch=not POD_WATCH_KINDS.isdisjoint(kinds),
+            needs_pod_watch=any(load.kind in POD_WATCH_KINDS for load in loads),
             rancher=RANCHER_GROUP in groups,
             sccs=sccs if openshift.SCC_GROUP in groups else (),
         )

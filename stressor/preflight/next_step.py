@@ -16,7 +16,7 @@ _RAMP_STEPS = 4
 _COMMAND_BY_CODE = {"snapshot-required": ("etcd", "snapshot")}
 _AREAS_UNRELATED_TO_PREPARATION = (Area.WORKLOAD, Area.STORAGE, Area.IMAGE, Area.DRILL)
 _CHECKS_UNRELATED_TO_PREPARATION = frozenset(
-    {"rbac", "journal-room", "probe-pace", "etcdctl", "selinux", "unwatched-etcd"}
+    {"rbac", "journal-room", "probe-pace", "etcdctl", "selinux", "unwatched-etcd", "health-check"}
 )
 
 

@@ -53,7 +53,7 @@ from stressor.plan.service import (
     list_storage_kinds,
     load_plan_source,
 )
-from stressor.preflight import cluster_collector, etcd_access, host_identity, profile_access
+from stressor.preflight import cluster_collector, etcd_access, health_checks, host_identity, profile_access
 from stressor.preflight.api_credentials import check_api_credentials
 from stressor.preflight.checks import (
     admission,
@@ -135,6 +135,7 @@ CLUSTER_CHECK_NAMES = (
     api_checks.API_CHECK,
     credentials.NAME,
     profile_access.NAME,
+    health_checks.NAME,
     stored_routes.LIFELINE_CHECK,
     *cluster_collector.API_CHECK_NAMES,
     host_identity.NAME,
@@ -222,7 +223,9 @@ def load_request(
     elif options.phases is not None:
         raise ConfigError(("--phases needs a phase file: add PHASEFILE to the command",))
     elif options.has_overrides:
-        raise ConfigError(("--for, --set and --tolerate-silence need a phase file: add PHASEFILE, such as soak",))
+        raise ConfigError(
+            ("--for, --churn, --set and --tolerate-silence need a phase file: add PHASEFILE, such as soak",)
+        )
     else:
         flags = {"election_timeout": options.election_timeout_s, "image": options.image}
         source, settings = None, load_settings(os.environ, inventory_flag=options.inventory, flags=flags)
@@ -499,6 +502,7 @@ ACCEPTABLE_CHECKS = (
     credentials.NAME,
     cold_abort.AGENT_CHECK,
     workers_only.NAME,
+    health_checks.NAME,
     # Its dry runs use a substitute namespace. The run repeats them in its own, and no option skips that.
     admission.ADMISSION_CHECK,
 )
@@ -568,6 +572,7 @@ def _build_cluster_checks(request: PreflightRequest) -> Mapping[str, ClusterChec
         api_checks.API_CHECK: lambda: _check_api_servers(request),
         credentials.NAME: lambda: _check_api_credentials(request),
         profile_access.NAME: lambda: profile_access.check_profiles(request.plan, inventory, request.api_servers),
+        health_checks.NAME: lambda: health_checks.check_services(inventory.health_checks, os.environ),
     }
 
 

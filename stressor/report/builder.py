@@ -10,6 +10,7 @@ from itertools import pairwise
 from stressor.journal.reader import Journal
 from stressor.model import Plan
 from stressor.report.advice import add_advice_commands
+from stressor.report.health_checks import summarize_health_checks
 from stressor.report.model import (
     RunReport,
 )
@@ -45,6 +46,7 @@ def describe_leader_moves(plan: Plan) -> str:
 def build_report(journal: Journal) -> RunReport:
     """Build the report. Records of unknown kinds are listed and otherwise ignored."""
     report = summarize_run(journal, evaluate_phases(journal))
+    report = replace(report, health_checks=tuple(summarize_health_checks(journal)))
     report = add_search_advice(add_advice_commands(report, journal), journal)
     if is_capacity_run(report, list_all_phases(report)):
         report = replace(report, idle_fsyncs=measure_idle_fsyncs(journal))

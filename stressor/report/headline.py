@@ -8,7 +8,7 @@ from stressor.common.text import format_name_list
 from stressor.common.verdict import exit_code_to_verdict
 from stressor.controller.effects import Finish
 from stressor.errors import COMPLETED_CODES, NOT_STARTED_CODES, ExitCode
-from stressor.model import OperatorStop, StopReason, Verdict
+from stressor.model import HEALTH_SIGNAL, OperatorStop, StopReason, Verdict
 from stressor.report.capacity import (
     build_capacity_lines,
     find_first_bottleneck,
@@ -22,6 +22,7 @@ from stressor.report.headline_requests import (
     describe_soaks,
     has_light_load,
 )
+from stressor.report.health_checks import describe_health_checks
 from stressor.report.model import Fix, Headline, LeaderOutcome, Outcome, RunReport, StopFact
 from stressor.report.operator_stop import classify_operator_stop, describe_earlier_problems
 from stressor.report.phase_progress import list_inherited_phases
@@ -68,6 +69,7 @@ def build_headline(report: RunReport, *, is_provisional: bool = False) -> Headli
         misses=describe_phase_misses(phases),
         soak=describe_soaks(phases),
         is_soak=_is_soak(phases),
+        health=describe_health_checks(report.health_checks),
     )
     if is_capacity_run(report, phases):
         headline = add_search_answers(headline, report, phases)
@@ -162,9 +164,9 @@ def _has_result(phase: PhaseResult) -> bool:
 
 
 def _explain_breach(report: RunReport) -> tuple[str, tuple[Fix, ...]]:
-    """Return the bottleneck and the fix that a breach shows. A stale signal shows neither."""
+    """Return the bottleneck and the fix that a breach shows. A stale signal shows neither, unless a service hangs."""
     breach = get_breach(report.stop)
-    if breach is None or breach.stale or not report.steps:
+    if breach is None or (breach.stale and breach.signal != HEALTH_SIGNAL) or not report.steps:
         return "", ()
     phase, (component, advice) = report.steps[-1].phase, describe_breached_component(breach)
     has_finished = any(other.phase == phase and not was_stopped(other) for other in report.phases)

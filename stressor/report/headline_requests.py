@@ -101,7 +101,7 @@ def _describe_soak(phase: PhaseResult, with_load: bool) -> list[str]:
     if phase.soak is not None:
         sentences.extend(describe_soak_parts(phase.soak, _MAX_PART_SENTENCES))
     for finding in phase.findings:
-        if finding.code in ("soak-gaps", "soak-silence-tolerated"):
+        if finding.code in ("soak-gaps", "soak-silence-tolerated", "soak-churn"):
             sentences.append(finding.text)
     if events := [event for event in phase.events if event.kind is not EventKind.SILENCE]:
         sentences.append(_summarize_events(events))

@@ -27,6 +27,7 @@ def render_headline(headline: Headline) -> Iterator[str]:
             yield from format_row("" if index else "ANSWER", format_capacity(line))
     yield from render_limits(headline.limits)
     yield from render_rows("SEARCH", [headline.expected_misses])
+    yield from render_rows("HEALTH", [headline.health])
     yield from render_rows("IDLE", [headline.idle])
     yield from render_rows("SAFETY", [headline.safety])
     yield from render_rows("SOAK", headline.soak)

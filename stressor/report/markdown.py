@@ -83,7 +83,8 @@ def _render_headline(headline: Headline) -> Iterator[str]:
     for line in headline.capacities:
         yield from _render_resource(line)
     yield from _render_list("Limits", headline.limits)
-    for label, text in (("Search", headline.expected_misses), ("Idle", headline.idle), ("Safety", headline.safety)):
+    rows = {"Search": headline.expected_misses, "Health": headline.health, "Idle": headline.idle}
+    for label, text in (*rows.items(), ("Safety", headline.safety)):
         if text:
             yield from ("", f"**{label}:** {escape_markdown(text)}")
     yield from _render_list("Soak", headline.soak)

@@ -281,6 +281,28 @@ class IdleFsyncFact:
     slow_count: int = 0
 
 
+@wire.names()
+@dataclass(frozen=True, slots=True)
+class HealthFailure:
+    """`requests` health checks in a row that failed. The first one's `status` is None without an HTTP answer."""
+
+    at_unix_s: float
+    requests: int
+    status: int | None
+    is_timeout: bool
+
+
+@wire.names()
+@dataclass(frozen=True, slots=True)
+class HealthFact:
+    """The requests of one health check during the whole run, with and without load."""
+
+    name: str
+    requests: int
+    failed: int
+    longest_failure: HealthFailure | None
+
+
 class NextAction(StrEnum):
     """What the operator should do after a run."""
 
@@ -304,6 +326,7 @@ class NextAction(StrEnum):
         "leader_note",
         "verified_unix_s",
         "has_finished",
+        "health_checks",
     ],
 )
 @dataclass(frozen=True, slots=True)
@@ -354,6 +377,7 @@ class RunReport:
     leader_note: str = ""
     verified_unix_s: float | None = None
     has_finished: bool = False
+    health_checks: tuple[HealthFact, ...] = ()
 
     @property
     def has_started_load(self) -> bool:
@@ -445,6 +469,7 @@ class Fix:
         "safety",
         "next_command",
         "cluster_limit",
+        "health",
     ],
 )
 @dataclass(frozen=True, slots=True)
@@ -454,6 +479,7 @@ class Headline:
     `objective` says what the probe's requests were judged by. `request_limit` is only for JSON, and also covers the
     phases in which it merely says which requests are slow. `misses` are a few sentences on the failed and slow
     requests of all phases. `soak` has each soak's windows, parts and events. `is_soak`: every phase is a soak.
+    `health` says how the operator's services answered.
 
     The other fields are set only in a capacity run. `limits` say what ended each search, and `expected_misses` counts
     the misses that the searches caused on purpose, which `misses` leaves out. Its `bottleneck` is `cluster_limit` as a
@@ -479,6 +505,7 @@ class Headline:
     next_command: str = ""
     cluster_limit: ClusterLimit | None = None
     request_limit: str = ""
+    health: str = ""
 
     @property
     def heading(self) -> str:

@@ -186,7 +186,7 @@ class _EvidenceBuilder:
         """API load starts with its first request; guards cannot see it."""
         index = records.get_int(record.data, "step")
         step = None if index is None else self.steps.get(index)
-        if index is None or step is None or step.held is not None:
+        if index is None or step is None or step.held is not None or record.data.get("is_churn") is True:
             return
         info = self.step_info[index]
         workload = WORKLOADS_BY_KIND.get(info.kind)

@@ -113,6 +113,7 @@ def _render_summary(report: RunReport, headline: Headline, note: str, commands: 
         soak,
         limits,
         misses,
+        render_rows("HEALTH", [headline.health], max_lines=3),
         render_rows("IDLE", [headline.idle]),
         warnings,
         _render_reboots(report),

@@ -3,6 +3,7 @@
 from stressor.common.signal_titles import SIGNAL_TITLES
 from stressor.common.text import format_compact, format_signal_value
 from stressor.common.units import format_duration
+from stressor.model import HEALTH_SIGNAL
 from stressor.report.model import BreachFact, SlowFsyncFact
 
 _COMPONENTS = (
@@ -22,6 +23,9 @@ def get_signal_title(signal: str) -> str:
 
 def describe_breach(breach: BreachFact, slow_fsync: SlowFsyncFact | None = None) -> str:
     """Describe the value and its limit in one sentence, without a full stop."""
+    if breach.signal == HEALTH_SIGNAL:
+        problem = "did not answer" if breach.stale else "failed"
+        return f"The service {breach.source} {problem} its health check{_describe_length(breach)}"
     subject = f"{get_signal_title(breach.signal)} on {breach.source}"
     if breach.stale:
         return f"{subject} could no longer be measured"
@@ -29,16 +33,22 @@ def describe_breach(breach: BreachFact, slow_fsync: SlowFsyncFact | None = None)
         return _describe_slow_fsync(breach, slow_fsync)
     if breach.value == 0 and breach.signal in ("etcd_has_leader", "apiserver_ready"):
         state = "etcd on {} had no leader" if breach.signal == "etcd_has_leader" else "The API server on {} was unready"
-        has_times = breach.at_s is not None and breach.since_s is not None
-        lasted = f" for {format_duration((breach.at_s or 0.0) - (breach.since_s or 0.0))}" if has_times else ""
-        return f"{state.format(breach.source)}{lasted}"
+        return f"{state.format(breach.source)}{_describe_length(breach)}"
     value, limit = (format_signal_value(breach.signal, number) for number in (breach.value, breach.limit))
     verb = "fell to" if breach.comparison == "below" else "reached"
     return f"{subject} {verb} {value}, {breach.comparison} the limit of {limit}"
 
 
+def _describe_length(breach: BreachFact) -> str:
+    if breach.at_s is None or breach.since_s is None:
+        return ""
+    return f" for {format_duration(breach.at_s - breach.since_s)}"
+
+
 def describe_breached_component(breach: BreachFact) -> tuple[str, str]:
     """Return what reached its limit and what to do about it. The advice is empty for an unknown signal."""
+    if breach.signal.startswith("health_check"):
+        return f"the service {breach.source}", f"read the log of {breach.source} for that time, or lower the load"
     for prefix, component, advice in _COMPONENTS:
         if breach.signal.startswith(prefix):
             return f"{component} on {breach.source}", advice.format(breach.source)

@@ -177,8 +177,9 @@ class _ReportBuilder:
         self._update_step(step, lambda s: replace(s, created_s=record.t))
         self._enter_stage("appearing")
 
-    def on_granted(self, _: JournalRecord) -> None:
-        self._enter_stage("loading")
+    def on_granted(self, record: JournalRecord) -> None:
+        if record.data.get("is_churn") is not True:
+            self._enter_stage("loading")
 
     def on_dropped(self, record: JournalRecord) -> None:
         reason, created = records.get_text(record.data, "reason"), records.get_int(record.data, "created")

@@ -6,6 +6,7 @@ from typing import Any
 import click
 
 from stressor.common.options import (
+    churn_option,
     exclude_node_option,
     output_option,
     overrides_option,
@@ -58,6 +59,7 @@ To stop the load, press Ctrl-C, or run `stressor abort` in any terminal.
     help=f"etcd election timeout, in seconds or like 500ms. Default: {ELECTION_TIMEOUT_S:g}s.",
 )
 @soak_for_option
+@churn_option
 @tolerate_silence_option
 @overrides_option
 @exclude_node_option

@@ -35,6 +35,7 @@ from stressor.run.post_run import PostRunRecovery, SpaceReclaimer
 from stressor.run.progress import describe_late_load_killers
 from stressor.run.recorder import RunRecorder
 from stressor.run.step_profiler import StepProfiler
+from stressor.signals.health_reader import THREADS_PER_CHECK
 from stressor.ssh.connect import preload_abort_modules
 from stressor.state.lifeline import RunEntry, get_journal_path, get_state_dir, record_run
 from stressor.state.mark_ended import mark_runs_ended
@@ -188,6 +189,8 @@ def _start_components(request: RunRequest, clock: BootClock, components: RunComp
         components.api_driver.observe_queues,
         request.plan.periods_s,
     )
+    for reader in request.health_readers:
+        components.sampler.start_in_turns(f"health-{reader.check.name}", reader.read, THREADS_PER_CHECK)
     components.job_watcher.start()
 
 

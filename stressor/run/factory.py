@@ -51,6 +51,7 @@ from stressor.run.progress import ProgressPrinter
 from stressor.run.recorder import PrintingRecorder, RunRecorder
 from stressor.run.step_profiler import StepProfiler
 from stressor.run.subcommand import SubcommandResult, run_subcommand
+from stressor.signals.health_reader import HealthReader
 from stressor.signals.sampler import Sampler
 from stressor.ssh.connect import connect, connect_with_fallback
 from stressor.ssh.dialer import try_start_thread
@@ -108,6 +109,7 @@ class RunRequest:
     reservation: Reservation | None = None
     """Of the run that may follow this one."""
     saved_plan_args: tuple[str, ...] = ()
+    health_readers: tuple[HealthReader, ...] = ()
     events: EventQueue = field(default_factory=queue.SimpleQueue)
     observer: EtcdHealthObserver = field(default_factory=EtcdHealthObserver)
     cleanup: CleanupObserver = field(default_factory=CleanupObserver)
@@ -154,7 +156,8 @@ def build_components(
     launcher = _build_launcher(request, recorder, output, guards)
     api_driver = _connect_request_drivers(request, launcher, output.record_fact)
     profiler = StepProfiler(plan, request.inventory, request.api.servers, request.api.kube, launcher.halted)
-    job_watcher = _connect_job_watcher(launcher, output.record_note, output.record_fact, profiler)
+    soak_events = _build_soak_collector(request, clock, output.record_fact)
+    job_watcher = _connect_job_watcher(launcher, output, profiler, soak_events)
     executor = _build_executor(request, output, guards, launcher, killer, probe)
     probe.attach(clock, launcher, partial(output.record_note, "probe"))
     verdict.sync_journal, verdict.print_line = recorder.journal.sync, output.print_line
@@ -170,7 +173,7 @@ def build_components(
         control.observe_event,
         request.observer.observe_event,
         request.cleanup.observe_event,
-        _build_soak_observer(request, clock, output.record_fact),
+        soak_events.observe_event,
         _build_miss_observer(request, output),
         request.notifier.observe_event,
         verdict.observe_event,
@@ -240,14 +243,13 @@ def _connect_request_drivers(request: RunRequest, launcher: LoadLauncher, record
 
 
 def _connect_job_watcher(
-    launcher: LoadLauncher, note: Callable[[str, str], None], record_fact: FactRecorder, profiler: StepProfiler
+    launcher: LoadLauncher, output: PrintingRecorder, profiler: StepProfiler, soak_events: SoakEventCollector
 ) -> JobWatcher:
     """Build the job watcher, and give the launcher the parts that depend on its pod lists."""
     shared = (launcher.plan, launcher.clock, launcher.events, launcher.kube, launcher.hostname)
-    pacer = PodPacer(
-        PacerContext(*shared, record_fact, launcher.halted, try_start_thread, profiler.profile_second_half)
-    )
-    job_watcher = JobWatcher(*shared, note, record_fact, pacer.add_list)
+    reporters = (profiler.profile_second_half, soak_events.add_ended_pod)
+    pacer = PodPacer(PacerContext(*shared, output.record_fact, launcher.halted, try_start_thread, *reporters))
+    job_watcher = JobWatcher(*shared, output.record_note, output.record_fact, pacer.add_list)
     launcher.pod_pacer = pacer
     launcher.open_watch = job_watcher.startup_watcher.open_watch
     return job_watcher
@@ -280,12 +282,11 @@ def _build_executor(
     )
 
 
-def _build_soak_observer(request: RunRequest, clock: BootClock, record_fact: FactRecorder) -> RunObserver:
+def _build_soak_collector(request: RunRequest, clock: BootClock, record_fact: FactRecorder) -> SoakEventCollector:
     hosts = {host.name: host for host in request.inventory.hosts}
-    collector = SoakEventCollector(
+    return SoakEventCollector(
         hosts, request.hostnames, request.api.kube, connect_with_fallback, clock, record_fact, SOAK_KINDS
     )
-    return collector.observe_event
 
 
 def _build_miss_observer(request: RunRequest, output: PrintingRecorder) -> RunObserver:

@@ -144,7 +144,7 @@ class JobWatcher:
                 self._stopping.wait(get_poll_delay_s(error))
 
     def is_poll_due(self) -> bool:
-        if self.monitor.is_measuring_fill():
+        if self.monitor.has_own_watch():
             return self.trigger.is_list_old()
         return self._has_pending_work or self.monitor.needs_regular_lists() or self.trigger.is_list_due()
 

@@ -19,7 +19,7 @@ from stressor.common.clock import Clock
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.events import EventQueue
-from stressor.controller.parts import expand_parts, list_part_steps
+from stressor.controller.parts import expand_parts, find_paced_part, list_part_steps
 from stressor.controller.rate_limit import is_gateway_client
 from stressor.controller.schedule import START_MARGIN_S, compute_load_bounds_unix_s
 from stressor.errors import KubeError
@@ -42,7 +42,7 @@ from stressor.kube.throttling import get_poll_delay_s, repeat_while_throttled
 from stressor.model import Plan, Step, Taint
 from stressor.run.load_creation import CreationAttempts, PacedOrder, split_batches
 from stressor.ssh.dialer import NO_THREAD, try_start_thread
-from stressor.workloads.registry import count_step_jobs, count_step_pods, get_workload, is_podless_step
+from stressor.workloads.registry import TRAITS_BY_KIND, count_step_jobs, count_step_pods, get_workload, is_podless_step
 
 START_AGE_LIMIT_S = 2.0
 """An older start effect is dropped, because the state that it was based on may have changed."""
@@ -139,7 +139,8 @@ class LoadLauncher:
 
     def grant(self, effect: fx.GrantRequests) -> None:
         """Forward a request grant without blocking."""
-        for driver in (self.api_load, self.etcd_write_load, self.pod_pacer):
+        drivers = (self.pod_pacer,) if effect.is_churn else (self.api_load, self.etcd_write_load, self.pod_pacer)
+        for driver in drivers:
             if driver is not None and not self.halted.is_set():
                 driver.grant(effect)
 
@@ -194,9 +195,11 @@ class LoadLauncher:
     def _count_pods_per_node(self, effect: fx.StartLoad) -> int:
         """Return 1 only if no pod can start on a node after its guard has seen load.
 
-        A guard cannot tell the parts apart, so the API must show that all their pods have started.
+        A guard cannot tell the parts apart, so the API must show that all their pods have started. The controller
+        itself tracks until when a paced part's may start.
         """
-        loads = [load for load in expand_parts((effect.step,)) if not is_podless_step(load)]
+        churn = find_paced_part(effect.step, TRAITS_BY_KIND)
+        loads = [load for load in expand_parts((effect.step,)) if not is_podless_step(load) and load != churn]
         if len(loads) <= 1:
             return _count_pods(effect.step)
         if self._wait_for_pods(loads, effect.issued_at_s + PARTS_LIMIT_S):

@@ -35,6 +35,7 @@ class RunOptions:
     debug_hang_after: float | None
     pull_secret: str | None = None
     soak_for: str | None = None
+    churn: float | None = None
     tolerate_silence: str | None = None
     overrides: tuple[str, ...] = ()
     exclude_nodes: tuple[str, ...] = ()
@@ -59,6 +60,7 @@ def build_plan_options(options: RunOptions, soak: StoppedSoak | None) -> PlanOpt
         overrides=options.overrides,
         exclude_nodes=options.exclude_nodes,
         tolerate_silence=options.tolerate_silence,
+        churn=options.churn,
     )
     if soak is not None and not is_plan_file(options.phasefile):
         plan_options = inherit_options(plan_options, soak.latest.inputs)
@@ -75,6 +77,7 @@ def build_invocation(options: RunOptions) -> Invocation:
         overrides=options.overrides,
         exclude_nodes=options.exclude_nodes,
         tolerate_silence=options.tolerate_silence,
+        churn=options.churn,
     )
     given = {
         "--reason": options.reason,

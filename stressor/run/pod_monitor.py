@@ -4,7 +4,7 @@ Pod status comes from the caller's pod list. Jobs and events are listed only whi
 start costs no further request (I10).
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 
@@ -70,7 +70,7 @@ class PodChecker:
         by_job: dict[str, list[PodFacts]] = {}
         main_jobs = self._map_part_jobs(state)
         for pod in pods:
-            name = _get_checked_name(state, pod.job)
+            name = _get_checked_name(state, pod.job, main_jobs)
             self.jobs_with_pods.add(name)
             if pod.is_owned_by_job:
                 by_job.setdefault(main_jobs.get(name, name), []).append(pod)
@@ -158,9 +158,10 @@ class PodChecker:
             self.events.put(check)
 
 
-def _get_checked_name(state: RunState, job: str) -> str:
+def _get_checked_name(state: RunState, job: str, part_jobs: Container[str] = ()) -> str:
     """All paced Jobs of a node count as one, because the node gets one finding."""
-    return strip_job_number(job) if state.is_paced else job
+    name = strip_job_number(job)
+    return name if state.is_paced or name in part_jobs else job
 
 
 def describe_unmarked_pod(pod: PodFacts) -> str:
@@ -208,12 +209,13 @@ class PodMonitor:
             return None
         return state.load_since_s + state.step.deadline_s
 
-    def is_measuring_fill(self) -> bool:
-        """Return whether a fill's own watch times its pods and checks their marks. A list a second would slow it."""
+    def has_own_watch(self) -> bool:
+        """Return whether a fill or a churn times its pods and checks their marks. A list a second would slow it."""
         state = self._state
         if state is None or state.stage is not Stage.LOADING or state.unseen or state.is_draining:
             return False
-        return state.is_fill_measured and state.filled_s is None
+        is_churning = state.churn_due > 0 and not state.is_churn_over
+        return is_churning or (state.is_fill_measured and state.filled_s is None)
 
     def needs_regular_lists(self) -> bool:
         """Return whether the pods must be listed every second, even if a watch reports no change.

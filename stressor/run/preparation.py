@@ -18,7 +18,7 @@ from stressor.common.log import Logger
 from stressor.common.process import print_stderr
 from stressor.controller.dependencies import ResumedRun
 from stressor.controller.election_timeout import compute_slow_fsync_s
-from stressor.errors import Refused
+from stressor.errors import ConfigError, Refused
 from stressor.kube.client import connect_cluster as connect_kube
 from stressor.kube.kubeconfig import build_login
 from stressor.kube.model import Kube, NodeFacts
@@ -37,6 +37,7 @@ from stressor.plan.service import (
     refuse_cluster_drift,
     refuse_unmet_requirements,
 )
+from stressor.preflight import health_checks
 from stressor.preflight.cluster_collector import IsolationResult
 from stressor.preflight.etcd_access import require_etcdctls, require_gateways
 from stressor.preflight.fit_service import fetch_unavailable_workers
@@ -62,6 +63,7 @@ from stressor.run.soak_resume import (
     find_stopped_soak,
 )
 from stressor.run.storage_check import check_storage_isolation
+from stressor.signals.health_reader import HealthReader, build_health_reader
 from stressor.state.lifeline import Lifeline, check_file_permissions, get_lifeline_path, get_state_dir
 from stressor.state.protection import refuse_protected
 from stressor.storage import isolation as storage_isolation
@@ -111,10 +113,11 @@ def prepare_request(options: RunOptions, screen: NonBlockingStream, log: Logger)
     lifeline = _prepare_cluster(loaded.inventory, loaded.soak, log)
     discovery = DiscoverySession()
     loaded = _reload_if_hosts_changed(options, loaded, discovery)
+    loaded, dropped_checks = _drop_health_checks_if_accepted(loaded, reasons)
     preflight = _run_preflight(options, loaded, lifeline, discovery, reasons, log)
     loaded = replace(loaded, source=preflight.source)
     cluster = _verify_cluster(loaded, preflight.api_servers, log)
-    plan = _build_plan(options, loaded, preflight, cluster.kube, reasons)
+    plan = _build_plan(options, loaded, preflight, cluster.kube, reasons).add_accepted_failures(dropped_checks)
     request = _build_request(options, loaded, preflight, cluster, plan, screen)
     log.info("plan built", run=plan.run, steps=len(plan.steps), image=plan.image, deadline_s=plan.deadline_s)
     print_plan(plan, loaded.source, loaded.resumed_from, preflight.request.invocation)
@@ -186,6 +189,19 @@ def _reload_if_hosts_changed(options: RunOptions, loaded: _LoadedSuite, discover
     source, resumed_from = _select_remaining_phases(options, source, soak)
     inventory = override_pull_secret(source.inventory, options.pull_secret)
     return replace(loaded, source=source, inventory=inventory, resumed_from=resumed_from)
+
+
+def _drop_health_checks_if_accepted(
+    loaded: _LoadedSuite, reasons: Mapping[str, str]
+) -> tuple[_LoadedSuite, tuple[AcceptedFailure, ...]]:
+    """The report says that the services were not watched, whether or not they would have answered (I12)."""
+    reason = reasons.get(health_checks.NAME)
+    if reason is None or not loaded.inventory.health_checks:
+        return loaded, ()
+    names = ", ".join(check.name for check in loaded.inventory.health_checks)
+    note = f"cluster: {health_checks.NAME}: {names} not watched; accepted: {reason}"
+    inventory = replace(loaded.inventory, health_checks=())
+    return replace(loaded, inventory=inventory), (AcceptedFailure(health_checks.NAME, reason, note),)
 
 
 def _run_preflight(
@@ -312,7 +328,19 @@ def _build_request(
         soak_inputs=soak_inputs,
         notifier=options.notifier,
         verbose=options.verbose,
+        health_readers=_build_health_readers(inventory),
     )
+
+
+def _build_health_readers(inventory: Inventory) -> tuple[HealthReader, ...]:
+    """Raises ConfigError if a file has changed since preflight read it."""
+    readers = []
+    for check in inventory.health_checks:
+        try:
+            readers.append(build_health_reader(check, os.environ))
+        except ValueError as error:
+            raise ConfigError((f"health check {check.name}: {error}",)) from error
+    return tuple(readers)
 
 
 def _add_cluster_facts(request: RunRequest, cluster: _VerifiedCluster, config_collector: ConfigCollector) -> RunRequest:

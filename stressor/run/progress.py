@@ -237,7 +237,7 @@ class ProgressPrinter:
                 self.print_line(at_s, f"abort  Jobs may still start: final check in {wait_s:.0f} s")
             if state.stage in (Stage.ENDING, Stage.PROVING) and state.arrivals_until_s is not None:
                 wait_s = max(0.0, state.arrivals_until_s - at_s)
-                load = "the last pods" if state.is_paced else "not all load was seen; it"
+                load = "the last pods" if state.is_paced or state.churn_due else "not all load was seen; it"
                 self.print_line(at_s, f"wait   {load} may still start within {wait_s:.0f} s")
             if state.stage is Stage.BASELINE:
                 self.print_line(at_s, f"ARMED  all guards; baseline {format_number(state.plan.baseline_s)} s")

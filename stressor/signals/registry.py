@@ -6,13 +6,14 @@ Each signal source has one parser module in this package and one folder of recor
 from dataclasses import replace
 
 from stressor.model import SignalSpec, Suite
-from stressor.signals import apiserver, apiserver_metrics, etcd, psi
+from stressor.signals import apiserver, apiserver_metrics, etcd, health_checks, psi
 
 SIGNALS: tuple[SignalSpec, ...] = (
     *etcd.ETCD_SIGNALS,
     *apiserver.READYZ_SIGNALS,
     *apiserver_metrics.LATENCY_SIGNALS,
     *psi.PSI_SIGNALS,
+    *health_checks.HEALTH_SIGNALS,
 )
 
 

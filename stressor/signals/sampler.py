@@ -3,9 +3,10 @@
 A read error becomes a sample with a reason and no value. The controller handles missing data (I4).
 """
 
+import math
 import threading
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from stressor.common.clock import Clock
 from stressor.common.metrics_url import find_metrics_problem
@@ -194,6 +195,13 @@ class Sampler:
         """Call `read` after `delay_s`, and then about once a second until `stop`."""
         threading.Thread(target=self._sample_periodically, args=(read, delay_s), name=name, daemon=True).start()
 
+    def start_in_turns(self, name: str, read: SampleReader, thread_count: int) -> None:
+        """Call `read` once a second, from threads that take turns. A slow call then does not delay the next."""
+        start_s = float(math.ceil(self.clock.now_s()))
+        for turn in range(thread_count):
+            args = (read, start_s + turn * SCRAPE_PERIOD_S, thread_count * SCRAPE_PERIOD_S)
+            threading.Thread(target=self._sample_in_turn, args=args, name=name, daemon=True).start()
+
     def stop(self) -> None:
         """Ask the daemon threads to stop, without waiting."""
         self.stopping.set()
@@ -202,9 +210,22 @@ class Sampler:
         due_s = self.clock.now_s() + delay_s
         self.stopping.wait(delay_s)
         while not self.stopping.is_set():
-            samples = read(self.clock.now_s())
-            arrived_s = self.clock.now_s()
-            for sample in samples:
-                self.events.put(ev.SampleTaken(arrived_s, sample))
+            arrived_s = self._queue_samples(read(self.clock.now_s()))
             due_s = max(due_s + SCRAPE_PERIOD_S, arrived_s)
             self.stopping.wait(due_s - arrived_s)
+
+    def _sample_in_turn(self, read: SampleReader, due_s: float, period_s: float) -> None:
+        while not self.stopping.wait(max(0.0, due_s - self.clock.now_s())):
+            samples = read(due_s)
+            # They get the second in which they arrived: a slow answer is not stale, and never overtakes a newer one.
+            second_s = float(math.floor(self.clock.now_s()))
+            arrived_s = self._queue_samples(tuple(replace(sample, at_s=second_s) for sample in samples))
+            # A call that overran loses its next turns, so that no two threads come to share a second.
+            due_s += period_s * max(1, math.ceil((arrived_s - due_s) / period_s))
+
+    def _queue_samples(self, samples: tuple[Sample, ...]) -> float:
+        """Return when they arrived."""
+        arrived_s = self.clock.now_s()
+        for sample in samples:
+            self.events.put(ev.SampleTaken(arrived_s, sample))
+        return arrived_s

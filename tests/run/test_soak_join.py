@@ -8,7 +8,7 @@ from stressor.common.soak_results import EventKind, TimelineEvent
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.journal.reader import read_journal
-from stressor.model import StopReason, Verdict
+from stressor.model import HEALTH_GATE, Breach, StopReason, Verdict
 from stressor.report.phases import collect_evidence
 from stressor.report.soak.parts import list_soak_parts
 from stressor.state.lookup import find_journal
@@ -60,9 +60,18 @@ def test_i11_outage_is_excused_only_by_lost_contact(soak, silent, disconnected, 
     assert soak.run("r1").exit_code == exit_code
 
 
+@pytest.mark.parametrize("reason", [StopReason.THRESHOLD, StopReason.STALE])
+@pytest.mark.parametrize(("silent", "verdict"), [((WORKER,), Verdict.FAIL), ((CONTROL_PLANE, WORKER), Verdict.PASS)])
+def test_failed_health_check_is_excused_only_if_every_host_was_silent(soak, reason, silent, verdict):
+    breach = Breach(STOP_S, HEALTH_GATE, "shop", 0.0, STOP_S - 5, stale=reason is StopReason.STALE)
+    stop = fx.StopLoad(reason, "shop failed", breach, silent_hosts=silent, last_contact_s=STOP_S - 5)
+    soak.run(soak_for="3m", end=stop, after_s=60)
+    assert soak.run("r1").verdict is verdict
+
+
 def test_i12_part_without_the_probe_narrows_the_joined_headline(part):
     without_probe = replace(part, result=replace(part.result, requests=None))
-    assert "judged on health checks only" in join_parts([without_probe, part]).measured
+    assert "judged on /readyz only" in join_parts([without_probe, part]).measured
     assert join_parts([part, part]).measured.endswith("in 2 parts, node sizes unknown")
 
 

@@ -1,6 +1,7 @@
 """A small loopback HTTP server that records requests and returns scripted responses."""
 
 import json
+import ssl
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -37,7 +38,9 @@ class HttpRecorder:
 
 
 @contextmanager
-def serve_recorder(respond: Callable[[HttpRecorder, RecordedRequest], bytes] | None = None) -> Iterator[HttpRecorder]:
+def serve_recorder(
+    respond: Callable[[HttpRecorder, RecordedRequest], bytes] | None = None, tls: ssl.SSLContext | None = None
+) -> Iterator[HttpRecorder]:
     """Serve the raw response from `respond`, or 200, for the duration of the block."""
     recorder = HttpRecorder()
 
@@ -63,7 +66,9 @@ def serve_recorder(respond: Callable[[HttpRecorder, RecordedRequest], bytes] | N
             """Do not log."""
 
     with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
-        recorder.url = f"http://127.0.0.1:{server.server_port}"
+        recorder.url = f"{'https' if tls else 'http'}://127.0.0.1:{server.server_port}"
+        if tls:
+            server.socket = tls.wrap_socket(server.socket, server_side=True)
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         try:
             yield recorder

@@ -158,7 +158,9 @@ class KubeletApi(MemoryApi):
             self.end_pod(pod, 78)
             return
         end_by_s = int(env["STRESSOR_END_BY"]) - self.clock.epoch_s
-        pod.is_running, pod.end_s = True, min(self.clock.now_s() + int(container["command"][-1]), end_by_s)
+        command = container["command"]
+        run_s = command[command.index("--timeout") + 1].rstrip("s") if "--timeout" in command else command[-1]
+        pod.is_running, pod.end_s = True, min(self.clock.now_s() + int(run_s), end_by_s)
         self.starts_s.append(self.clock.now_s())
         self._set_status(pod, "Running", {"running": {}})
 

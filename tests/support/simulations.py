@@ -21,11 +21,13 @@ from tests.support.seeded_clusters import (
     create_seeded_search,
 )
 from tests.support.simulated_abort import simulate_abort
+from tests.support.simulated_services import create_churning_soak, create_service_search
 
 SEARCH_EVERY = 8
 """One seed in so many runs ramps and extensions, which take more simulated time."""
 MEMORY_RAMP_EVERY = 16
 CAPACITY_EVERY = 16
+HEALTH_CHECK_EVERY = 16
 
 
 def run_seed(seed: int, sim: SimCluster | None = None) -> SimCluster:
@@ -49,6 +51,10 @@ def run_seed(seed: int, sim: SimCluster | None = None) -> SimCluster:
 def _create_simulation(seed: int) -> SimCluster:
     if seed % SEARCH_EVERY == SEARCH_EVERY - 1:
         return create_seeded_search(seed)
+    if seed % HEALTH_CHECK_EVERY == 2:
+        return create_churning_soak(seed)
+    if seed % HEALTH_CHECK_EVERY == 10:
+        return create_service_search(seed)
     if seed % CAPACITY_EVERY == 14:
         return create_seeded_capacity_run(seed)
     return create_seeded_memory_ramp(seed) if seed % MEMORY_RAMP_EVERY == 6 else create_seeded_cluster(seed)

@@ -38,6 +38,9 @@ HEALTHY = {
     "memory_noise": (0.0, 0.03),  # invented: a standard deviation that lasts about 20 minutes
     "cache_growth": (0.0, 1.0),  # invented
     "cache_full_after_h": (0.25, 5),  # invented: 95% full
+    "node_program_mib": (20, 150),  # invented: a kubelet or a runtime before the soak's pods arrive
+    "node_program_growth": (0.0, 2.0),  # invented: while they arrive
+    "node_program_level_after_h": (0.05, 1),  # invented: 95% of it
     "latency_scale": (0.15, 1),  # invented: faster machines
     "morning_write_rise_s": (0.0, 0.008),  # invented
     "morning_fsync_rise_s": (0.0, 0.003),  # invented
@@ -55,7 +58,7 @@ def plan_night(folder):
     return replace(plan, sources=sources, periods_s=periods_s, guarded=(*MEMBERS, WORKER, BYSTANDER))
 
 
-def evaluate_night(plan, seed, *, has_leak=False, rules=RULES_VERSION):
+def evaluate_night(plan, seed, *, has_leak=False, has_kubelet_leak=False, rules=RULES_VERSION):
     rng = Random(seed)
     items = [(0, RecordKind.PLAN, plan), (0, RecordKind.VERDICT_RULES, {"version": rules})]
     items += [build_event_item(ev.GuardArmed(0.0, host, ())) for host in plan.guarded]
@@ -66,6 +69,7 @@ def evaluate_night(plan, seed, *, has_leak=False, rules=RULES_VERSION):
     for signal in trends.PRESSURE_RESOURCES:
         items += _sample_signal(signal, WORKER, lambda _: rng.uniform(0.0, 0.05))
     items += [*_draw_bystander(rng), *_draw_memory_facts(rng, has_leak), *_end_run(plan, None, END_S)]
+    items += _draw_node_memory_facts(rng, has_kubelet_leak)
     with TemporaryDirectory() as folder:
         path = Path(folder, "journal.jsonl")
         _write_journal(path, replace(HEADER, schema=PACKED_SCHEMA), plan, items)
@@ -110,7 +114,7 @@ def _draw_bystander(rng):
     yield from _sample_signal("etcd_is_leader", BYSTANDER, lambda at_s: float(at_s > event_s))
     kill = polls.PolledEvent(event_s, polls.Cause.NODE_OOM_KILL, polls.HostScope.TESTED, BYSTANDER, "java was killed")
     gap = polls.CoverageGap("OOM kills", BYSTANDER, END_S - 300, END_S, "the host did not respond")
-    yield _build_fact(START_S, polls.HOSTS_TOPIC, {"unloaded": []})
+    yield _build_fact(START_S, polls.HOSTS_TOPIC, {"unloaded": [], "reads_node_programs": True})
     yield _build_fact(END_S, polls.API_POLL_TOPIC, polls.Poll(END_S))
     yield _build_fact(END_S, polls.HOST_POLL_TOPIC, polls.Poll(END_S, (kill,), pending=(gap,)))
 
@@ -123,6 +127,23 @@ def _draw_memory_facts(rng, has_leak):
     for index in range(MAX_MEMORY_RECORDS):
         fact = trends.build_resident_bytes_fact({key: curve[index] for key, curve in curves.items()})
         yield _build_fact(START_S + (index + 1) * NIGHT_S / MAX_MEMORY_RECORDS, trends.RESIDENT_BYTES_TOPIC, fact)
+
+
+def _draw_node_memory_facts(rng, has_kubelet_leak):
+    """The leak is steady, from 100 to 300 MiB."""
+    curves = {program: _draw_node_program_curve(rng) for program in trends.NODE_PROGRAMS}
+    if has_kubelet_leak:
+        curves["kubelet"] = lambda at_s: 100 + 200 * at_s / NIGHT_S
+    swing = _draw(rng, "gc_swing")
+    for at_s in range(0, NIGHT_S, int(polls.POLL_PERIOD_S)):
+        sizes = {(name, WORKER): 2**20 * curve(at_s) * (1 + swing * rng.random()) for name, curve in curves.items()}
+        yield _build_fact(START_S + at_s, trends.RESIDENT_BYTES_TOPIC, trends.build_resident_bytes_fact(sizes))
+
+
+def _draw_node_program_curve(rng):
+    first_mib, growth = _draw(rng, "node_program_mib"), _draw(rng, "node_program_growth")
+    level_s = 3600 * _draw(rng, "node_program_level_after_h")
+    return lambda at_s: first_mib * (1 + growth * (1 - math.exp(-3 * at_s / level_s)))
 
 
 def _replay_night(curve):

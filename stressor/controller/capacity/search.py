@@ -10,6 +10,7 @@ from stressor.controller.capacity.backlog import MAX_IN_FLIGHT, compute_max_in_f
 from stressor.controller.capacity.rule import NextTrial, choose_next_trial
 from stressor.controller.capacity.state import QUIET_LIMIT_S, QUIET_S, CapacityState
 from stressor.controller.capacity.trial import describe_probe_silence, judge_step, plan_trial
+from stressor.controller.health_checks import are_services_healthy
 from stressor.controller.latency_log import LatencyLog
 from stressor.controller.proving import prepare_next_step
 from stressor.controller.ramps.ramp import format_level
@@ -51,6 +52,9 @@ def decide_next_step(state: RunState, ramp: Ramp, at_s: float) -> Decision:
     # The next step can wait only briefly for these pods, and is not measured if they remain.
     is_draining = state.is_paced and state.has_unfinished_pods
     if (is_draining or not is_quiet) and at_s - state.stage_since_s < QUIET_LIMIT_S:
+        return state, ()
+    # This ends within the service's time to recover, because its gate then stops the run.
+    if not are_services_healthy(state, at_s):
         return state, ()
     trial = judge_step(state, ramp, capacity.running)
     trials = (*capacity.trials, trial)

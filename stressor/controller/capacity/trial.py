@@ -212,7 +212,7 @@ def judge_step(state: RunState, ramp: Ramp, running: RunningTrial) -> SearchTria
     if margin := _describe_margin(state):
         signal = LEADER_CHANGES_SIGNAL if state.search.has_leader_changed else state.search.near_signal
         trial = replace(trial, outcome=TrialOutcome.MARGIN, detail=margin, margin_signal=signal)
-        return replace(trial, is_transient=_is_margin_transient(state))
+        return replace(trial, is_transient=_is_margin_transient(state), failed_service=state.search.failed_service)
     if miss := _describe_miss(state, running):
         return replace(trial, outcome=TrialOutcome.MISSED, detail=miss, is_transient=trial.has_stall)
     if state.capacity.probe_silence:

@@ -1,5 +1,6 @@
 """What the controller remembers for ramps and extensions. It covers only the current phase, so its size is bounded."""
 
+import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
@@ -30,6 +31,7 @@ class SearchState:
     `level`: the index of the current or next step's level. `is_pending`: the step has started and is not yet evaluated.
     `first_seen_s`: when its load was first seen. `leaders`: the last etcd_is_leader sample of each member during it.
     `is_near_gate_transient`: `near_gate` describes one slow fsync or stall, and no sustained margin was reached.
+    `failed_service`: the health check that failed during the step. Its gate is excused until `recover_by_s`.
     `probe_until_s`: the end of the last probe window of each server.
     `quiet_since_s`: when latency was last still high after a load. The next baseline starts there.
     `checked_s`: when latencies were last compared. `announced`: the extensions of this idle period in the journal.
@@ -52,6 +54,8 @@ class SearchState:
     near_gate: str = ""
     near_signal: str = ""
     is_near_gate_transient: bool = False
+    failed_service: str = ""
+    recover_by_s: float = -math.inf
     probe_until_s: Mapping[str, float] = field(default_factory=dict)
     quiet_since_s: float = 0.0
     checked_s: float = -1.0

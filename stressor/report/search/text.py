@@ -4,6 +4,7 @@ from stressor.common.request_results import RequestType
 from stressor.common.results import Capacity, PhaseResult
 from stressor.common.search_results import ApiLimit, SearchLimit, SearchSummary, SearchTrial, TrialOutcome, TrialPurpose
 from stressor.common.units import format_duration, format_number
+from stressor.model import HEALTH_SIGNAL
 from stressor.report.capacity import format_amount
 from stressor.workloads.base.pod_fill import STUCK_AFTER_S
 from stressor.workloads.base.search_result import CLUSTER_LIMITS
@@ -92,11 +93,22 @@ def describe_search_end(capacity: Capacity, search: SearchSummary) -> str:
         return "that is all the CPU that was free"
     if search.ended_by is SearchLimit.GENERATOR and search.start_times:
         return f"limited by {search.component}"
+    service = _find_limiting_service(search)
     if is_ended_by_disturbance(capacity, search):
-        return "a stall or slow fsync ended the search, and need not come from this load"
+        cause = f"one failure of the service {service}" if service else "a stall or slow fsync"
+        return f"{cause} ended the search, and need not come from this load"
+    if service:
+        return f"the service {service} fails under more load"
     if search.ended_by is SearchLimit.SATURATED and search.start_times:
         return "the node starts no more"
     return "" if search.ended_by is None else _ENDS[search.ended_by]
+
+
+def _find_limiting_service(search: SearchSummary) -> str:
+    """Return the health check whose failure was the search's last margin, or ""."""
+    margins = [trial for trial in search.trials if trial.outcome is TrialOutcome.MARGIN]
+    is_limit = search.ended_by is SearchLimit.MARGIN and margins and margins[-1].margin_signal == HEALTH_SIGNAL
+    return margins[-1].failed_service if is_limit else ""
 
 
 def describe_start_times(search: SearchSummary) -> str:

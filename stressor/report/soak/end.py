@@ -11,7 +11,7 @@ from stressor.common.verdict import is_operator_request
 from stressor.controller.trip_reasons import describe_trip_reason, is_contact_trip, is_limit_trip
 from stressor.journal.reader import Journal
 from stressor.journal.records import JournalRecord, RecordKind
-from stressor.model import StopReason, Verdict
+from stressor.model import HEALTH_SIGNAL, StopReason, Verdict
 from stressor.objective.render import format_time
 from stressor.objective.windows import WINDOW_S
 from stressor.report import records
@@ -75,11 +75,11 @@ def _classify_stop(journal: Journal, stop: JournalRecord, trips: list[JournalRec
     reason, detail = records.get_text(stop.data, "reason"), records.get_text(stop.data, "detail")
     last_contact_s = records.get_number(stop.data, "last_contact_s")
     contact_end_s = (stop.t if last_contact_s is None else last_contact_s) - CONTACT_MARGIN_S
-    if reason == StopReason.THRESHOLD:
-        # A lost connection gives no value, so it cannot cross a limit.
-        return EarlyEnd(f"a gate fired: {detail}", finding=_report_stop(Verdict.FAIL, detail))
     if _is_contact_lost(journal, stop, trips):
         return _classify_lost_contact(journal, stop, EarlyEnd(f"lost contact: {detail}", contact_end_s))
+    if reason == StopReason.THRESHOLD or _is_health_check_stop(stop):
+        # Some host was in reach, so a service that gives no answer has failed too.
+        return EarlyEnd(f"a gate fired: {detail}", finding=_report_stop(Verdict.FAIL, detail))
     # Whatever the reason, the time in which a guard was silent is not known to be loaded (I4).
     until_s = math.inf if last_contact_s is None else contact_end_s
     if reason in _CONTROLLER_REASONS or is_operator_request(reason, is_automatic=stop.data.get("is_automatic") is True):
@@ -89,11 +89,16 @@ def _classify_stop(journal: Journal, stop: JournalRecord, trips: list[JournalRec
     return EarlyEnd(f"stopped: {detail}", until_s, _report_stop(Verdict.UNKNOWN, detail))
 
 
+def _is_health_check_stop(stop: JournalRecord) -> bool:
+    return records.get_mapping(records.get_mapping(stop.data, "breach"), "gate").get("signal") == HEALTH_SIGNAL
+
+
 def _is_contact_lost(journal: Journal, stop: JournalRecord, trips: list[JournalRecord]) -> bool:
     reason = records.get_text(stop.data, "reason")
     if reason == StopReason.GUARD_TRIPPED:
         return bool(trips) and is_contact_trip(records.get_text(trips[0].data, "reason"))
-    if reason != StopReason.STALE:
+    # A lost connection gives no value, so it cannot cross a limit. But it can fail a health check at once.
+    if reason != StopReason.STALE and not _is_health_check_stop(stop):
         return reason in _CONTACT_REASONS
     silent_hosts = set(records.get_texts(stop.data, "silent_hosts"))
     source = records.get_text(records.get_mapping(stop.data, "breach"), "source")

@@ -256,7 +256,8 @@ class DashboardState:
             self._update_load({host: f"{count} running"}, record.t)
 
     def on_granted(self, record: JournalRecord) -> None:
-        self._update_load(dict.fromkeys(self.step.nodes if self.step else (), "sending"), record.t)
+        if record.data.get("is_churn") is not True:
+            self._update_load(dict.fromkeys(self.step.nodes if self.step else (), "sending"), record.t)
 
     def _update_load(self, load: Mapping[str, str], at_s: float) -> None:
         self.load |= load

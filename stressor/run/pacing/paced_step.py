@@ -69,9 +69,11 @@ class PacerContext:
     start_thread: ThreadStarter
     report_half_filled: Callable[[Step, float], None] = lambda step, took_s: None
     """Called once in a fill, with the time that its first half took. It must not block."""
+    report_ended_pod: Callable[[str, str], None] = lambda node, uid: None
+    """Called for each pod of a soak's churn."""
 
 
-@dataclass(slots=True)
+@dataclass
 class PacedStep:
     """Sends LoadMissed as soon as a miss is known, and LoadFinished for each node once the API shows no pod running.
 
@@ -201,7 +203,8 @@ class PacedStep:
         start_by_s = until_s + ledger.schedule.start_within_s
         run_s = self.pacing.compute_run_s(ledger, node, at_s)
         end_by_s = self.pacing.compute_end_by_s(ledger, node, at_s)
-        name = build_job_name(self.context.plan.run, ledger.step.index, self.context.hostname(node), number=number)
+        step, hostname = ledger.step, self.context.hostname(node)
+        name = build_job_name(self.context.plan.run, step.index, hostname, step.part, number=number)
         job = PacedJob(name, node, size, at_s, end_by_s)
         ledger.add_job(job)
         order = PacedOrder(number, node, size, run_s, start_by_s, end_by_s)
@@ -234,7 +237,7 @@ class PacedStep:
             except KubeError as error:
                 # Only the first answer can show that the Job does not exist, so a refusal is not repeated.
                 first_error = first_error or error
-                if _is_refused(error):
+                if is_refused(error):
                     break
             else:
                 self._inbox.put(partial(self._record_stored_job, job, stored))
@@ -254,7 +257,7 @@ class PacedStep:
 
     def _handle_failed_creation(self, job: PacedJob, error: KubeError) -> None:
         self._close(StepFault(Verdict.UNKNOWN, f"a Job for {job.node} could not be created: {error}"))
-        if _is_refused(error):
+        if is_refused(error):
             self.ledger.remove_job(job)
 
     def _report_nodes_without_jobs(self) -> None:
@@ -442,5 +445,5 @@ class PacedStep:
         return LoadResult(node, Verdict.PASS, self.pacing.build_metrics(ledger, node))
 
 
-def _is_refused(error: KubeError) -> bool:
+def is_refused(error: KubeError) -> bool:
     return isinstance(error, KubeRefused) and is_final_refusal(error)

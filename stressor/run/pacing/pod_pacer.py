@@ -11,10 +11,13 @@ from stressor.controller import events as ev
 from stressor.errors import KubeError
 from stressor.kube.job import Manifest
 from stressor.kube.model import PodFacts
+from stressor.kube.throttling import get_poll_delay_s
 from stressor.kube.watch import PodEventDecoder
 from stressor.model import Step
 from stressor.run.load_creation import PacedOrder
+from stressor.run.pacing.churn_step import ChurnStep
 from stressor.run.pacing.paced_step import API_DEADLINE_S, PacedStep, PacerContext
+from stressor.run.pod_list_trigger import REOPEN_PAUSE_S
 from stressor.ssh.dialer import NO_THREAD
 from stressor.workloads.base.paced_pods import EARLIER_PODS_LIMIT_S, count_free_slots
 from stressor.workloads.base.pod_ledger import PodLedger
@@ -24,6 +27,8 @@ from stressor.workloads.registry import get_workload, schedule_paced_pods
 ADVANCE_PERIOD_S = 0.05
 DRAIN_PERIOD_S = 1.0
 WATCH_OPEN_S = 3.0
+CHURN_WATCH_S, WATCH_REOPEN_S = 300.0, 1.0
+"""No connection lasts a night, and one that a proxy has dropped may only fall silent."""
 
 
 class UnmeasurableStepError(Exception):
@@ -45,18 +50,26 @@ class PodPacer:
 
     def start(self, step: Step, build_manifest: Callable[[PacedOrder], Manifest]) -> str | None:
         """Prepare the step, which creates nothing until it is granted. Return an error message, or None."""
-        paced = self.prepare_step(step, build_manifest)
+        try:
+            paced = self.prepare_step(step, build_manifest)
+        except (UnmeasurableStepError, KubeError) as error:
+            return f"the churn cannot start: {error}"
         return None if self.context.start_thread(partial(self._advance_until_done, paced), "pods") else NO_THREAD
 
     def prepare_step(self, step: Step, build_manifest: Callable[[PacedOrder], Manifest]) -> PacedStep:
-        """Return the step without a thread to advance it. If it cannot be measured, that becomes its result."""
+        """Return the step without a thread to advance it. If it cannot be measured, that becomes its result.
+
+        A soak must not go on for hours without its churn, so that raises UnmeasurableStepError or KubeError instead.
+        """
         schedule, workload = schedule_paced_pods(step), get_workload(step.kind)
         assert schedule is not None
         pacing = workload.choose_fill_pacing(step.params) or workload.pacing
         assert pacing is not None
-        paced = PacedStep(self.context, PodLedger(step, schedule), pacing, build_manifest)
+        step_class = ChurnStep if step.part else PacedStep
+        paced = step_class(self.context, PodLedger(step, schedule), pacing, build_manifest)
         try:
-            self._wait_for_earlier_pods()
+            if not step.part:
+                self._wait_for_earlier_pods()
             if pacing.needs_free_slots:
                 paced.ledger.free_slots = self._read_free_slots(step)
             if pacing.needs_node_checks:
@@ -64,13 +77,17 @@ class PodPacer:
             if pacing.needs_watch:
                 self._open_watch(paced)
         except (UnmeasurableStepError, KubeError) as error:
+            if step.part:
+                raise
             paced.add_problem(str(error))
         self._steps = (*(earlier for earlier in self._steps if not earlier.is_done), paced)
         return paced
 
     def grant(self, effect: fx.GrantRequests) -> None:
         for paced in self._steps:
-            if paced.ledger.step.index == effect.step and not paced.is_done:
+            step = paced.ledger.step
+            # A soak's API load has grants with the same step.
+            if step.index == effect.step and bool(step.part) == effect.is_churn and not paced.is_done:
                 paced.add_grant(effect)
 
     def add_list(self, at_s: float, pods: Sequence[PodFacts]) -> None:
@@ -137,24 +154,43 @@ class PodPacer:
         return frozenset(ready)
 
     def _open_watch(self, paced: PacedStep) -> None:
-        plan, step = self.context.plan, paced.ledger.step
-        stream = self.context.kube.watch_pods(
-            plan.run, plan.namespace, step.index, duration_s=step.deadline_s, deadline_s=WATCH_OPEN_S
-        )
-        if not self.context.start_thread(partial(self._read_watch, paced, stream), "pod-watch"):
+        stream = self._watch_pods(paced.ledger.step)
+        follow = self._follow_churn if paced.ledger.step.part else self._follow_step
+        if not self.context.start_thread(partial(follow, paced, stream), "pod-watch"):
             stream.close()
             raise UnmeasurableStepError(NO_THREAD)
 
-    def _read_watch(self, paced: PacedStep, stream: Generator[bytes]) -> None:
-        decoder, problem = PodEventDecoder(), "the API server ended the watch of the pods"
-        with closing(stream):
+    def _watch_pods(self, step: Step) -> Generator[bytes]:
+        plan, duration_s = self.context.plan, CHURN_WATCH_S if step.part else step.deadline_s
+        kube = self.context.kube
+        return kube.watch_pods(plan.run, plan.namespace, step.index, duration_s=duration_s, deadline_s=WATCH_OPEN_S)
+
+    def _follow_step(self, paced: PacedStep, stream: Generator[bytes]) -> None:
+        problem = "the API server ended the watch of the pods"
+        try:
+            self._read_watch(paced, stream)
+        except KubeError as error:
+            problem = str(error)
+        if not paced.is_done:
+            paced.add_problem(problem)
+
+    def _follow_churn(self, paced: PacedStep, stream: Generator[bytes] | None) -> None:
+        """Open the watch again whenever it ends. Meanwhile, the lists still show which pods have started."""
+        while not paced.is_done and not self.context.halted.is_set():
             try:
-                for chunk in stream:
-                    if paced.is_done:
-                        return
-                    at_s = self.context.clock.now_s()
-                    for pod in decoder.decode_chunk(chunk):
-                        paced.add_watched_pod(at_s, pod)
+                self._read_watch(paced, stream or self._watch_pods(paced.ledger.step))
+                self.context.halted.wait(WATCH_REOPEN_S)
             except KubeError as error:
-                problem = str(error)
-        paced.add_problem(problem)
+                self.context.halted.wait(max(REOPEN_PAUSE_S, get_poll_delay_s(error)))
+            stream = None
+
+    def _read_watch(self, paced: PacedStep, stream: Generator[bytes]) -> None:
+        """Return when the watch or the step ends. Raises KubeError."""
+        decoder = PodEventDecoder()
+        with closing(stream):
+            for chunk in stream:
+                if paced.is_done:
+                    return
+                at_s = self.context.clock.now_s()
+                for pod in decoder.decode_chunk(chunk):
+                    paced.add_watched_pod(at_s, pod)

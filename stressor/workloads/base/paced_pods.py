@@ -24,6 +24,8 @@ from stressor.workloads.base.spec import Params
 
 PACED_TOPIC = "paced_pods"
 """The fact topic of a `NodeOutcome`."""
+CHURN_TOPIC = "churn"
+"""That of a `ChurnRecord`."""
 SELF_PACED_PARAM = "self_paced"
 """Planning adds it to the steps of a search whose load the node paces."""
 SANDBOX_FAILURE = "FailedCreatePodSandBox"
@@ -87,6 +89,21 @@ class NodeOutcome:
     reason: str = ""
     is_node_full: bool = False
     metrics: Mapping[str, float] = field(default_factory=dict)
+
+
+@wire.names(optional=["failed", "problem", "held_back"])
+@dataclass(frozen=True, slots=True)
+class ChurnRecord:
+    """The pods of a soak's churn that ended on `node` since its last record. Each start is a time and a duration.
+
+    `failed` pods did not start in time, the last because of `problem`. `held_back` says why some were not created.
+    """
+
+    node: str
+    starts: tuple[tuple[float, float], ...]
+    failed: int = 0
+    problem: str = ""
+    held_back: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from stressor import wire
-from stressor.common.framing import build_script_argv, parse_facts, parse_unsigned_int
+from stressor.common.framing import ScriptFacts, build_script_argv, parse_facts, parse_unsigned_int
 
 
 class Program(StrEnum):
@@ -38,8 +38,10 @@ _NODE_PROGRAMS = frozenset({Program.KUBELET, Program.RUNTIME})
 _TICKS_PER_S = 100
 """USER_HZ, the unit of the times in /proc/PID/stat."""
 _SCRIPT_NAME = "process-counters"
-_SCRIPT = """\
+_UPTIME_SCRIPT = """\
 sed 's/ .*//; s/^/uptime=/' /proc/uptime </dev/null
+"""
+PROCESSES_SCRIPT = """\
 for comm in $(grep -lsxF "$@" /proc/[0-9]*/comm </dev/null); do
     folder=${comm%/comm} memory= depth=1
     read -r stat <"$folder/stat" || continue
@@ -52,6 +54,7 @@ for comm in $(grep -lsxF "$@" /proc/[0-9]*/comm </dev/null); do
     echo "process=${memory:--} $depth $stat"
 done 2>/dev/null
 """
+PROCESSES_ARGS = tuple(word for name in PROGRAMS_BY_PROCESS for word in ("-e", name))
 _FIRST_FIELD_AFTER_NAME, _USER_FIELD, _SYSTEM_FIELD, _START_FIELD = 3, 14, 15, 22
 """The numbers of the fields of /proc/PID/stat, in proc(5)."""
 
@@ -85,15 +88,16 @@ class HostCounters:
 
 
 def build_counters_command() -> tuple[str, ...]:
-    patterns = [word for name in PROGRAMS_BY_PROCESS for word in ("-e", name)]
-    return build_script_argv(_SCRIPT_NAME, _SCRIPT, *patterns)
+    return build_script_argv(_SCRIPT_NAME, _UPTIME_SCRIPT + PROCESSES_SCRIPT, *PROCESSES_ARGS)
 
 
 def parse_counters(output: str) -> HostCounters | None:
-    """Return None if the output is incomplete or malformed: a process that is left out would lower a sum (I4)."""
     facts = parse_facts(_SCRIPT_NAME, output)
-    if facts is None:
-        return None
+    return None if facts is None else parse_counter_facts(facts)
+
+
+def parse_counter_facts(facts: ScriptFacts) -> HostCounters | None:
+    """Return None if the output is incomplete or malformed: a process that is left out would lower a sum (I4)."""
     try:
         uptime_s = float(facts.get_last("uptime") or "")
         lines = [line.split() for line in facts.get_all("process")]

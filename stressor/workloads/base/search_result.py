@@ -21,7 +21,7 @@ from stressor.common.text import format_name_list
 from stressor.controller.capacity.rule import is_fill, list_good_rises
 from stressor.controller.capacity.trial_limits import CONFIRMING_PURPOSES, count_needed_requests, get_provable_share
 from stressor.controller.ramps.ramp import format_level
-from stressor.model import Ramp, RampStop, RampStopReason, Verdict
+from stressor.model import HEALTH_SIGNAL, Ramp, RampStop, RampStopReason, Verdict
 from stressor.workloads.base.analysis import PhaseEvidence
 from stressor.workloads.base.limiting_component import LimitingComponent, find_limiting_component
 from stressor.workloads.base.requests import describe_first_outage, describe_outage_during
@@ -79,9 +79,13 @@ def _find_component(phase: PhaseEvidence, spec: SearchSpec) -> LimitingComponent
     """Join what the load and the signals show. A slow etcd slows the load too, so the load's view must not hide it."""
     if _is_limit_a_disturbance(phase):
         return LimitingComponent()
+    limit = find_limit_trial(phase)
+    if limit is not None and limit.margin_signal == HEALTH_SIGNAL:
+        # Whatever else was busy, the answer is the load at which this service still answers.
+        return LimitingComponent((f"the service {limit.failed_service}",))
     confirmed = next(iter(list_confirmations(phase)), None)
     is_write_rate = spec.is_write_rate(cast(Params, phase.steps[0].params))
-    from_signals = find_limiting_component(phase, find_limit_trial(phase), confirmed, is_write_rate=is_write_rate)
+    from_signals = find_limiting_component(phase, limit, confirmed, is_write_rate=is_write_rate)
     from_load = spec.find_component(phase)
     return replace(from_signals, names=(*from_load.names, *from_signals.names), advice=from_load.advice)
 

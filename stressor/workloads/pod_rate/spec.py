@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
 from stressor.common.units import parse_plain_number
+from stressor.controller.parts import expand_parts
 from stressor.controller.pod_schedule import PodSchedule, round_up
 from stressor.kube.job import LoadRequirements
 from stressor.model import Inventory, ParamValue, Phase, Plan, Step
@@ -106,7 +107,7 @@ def fit_to_etcd_space(phase: Phase, size_bytes: int, quota_bytes: int) -> Phase 
 
 def validate_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
     """Check the bystanders, and that a step has a pod for every node."""
-    steps = [step for step in plan.steps if step.kind == KIND]
+    steps = [step for step in expand_parts(plan.steps) if step.kind == KIND]
     if not all(fill.has_few_writes(step.params) for step in steps):
         # Every start is synced many times to a disk that another cluster's etcd may share.
         yield from check_bystanders_declared(inventory)

@@ -9,7 +9,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from stressor.common.results import Finding, Measurement, PhaseResult
-from stressor.common.units import format_duration, format_number
 from stressor.common.verdict import merge_verdicts
 from stressor.model import Verdict
 from stressor.objective.render import format_length
@@ -38,10 +37,12 @@ from stressor.workloads.base.readiness import (
 from stressor.workloads.base.requests import add_requests, summarize_requests
 from stressor.workloads.memory import analysis as memory_analysis
 from stressor.workloads.soak import part_results, probe_drift, trends
+from stressor.workloads.soak.churn import evaluate_churn
 from stressor.workloads.soak.events import SoakEvents, evaluate_events, has_polls, is_unloaded_worker
 from stressor.workloads.soak.events_model import EVENT_TTL_S
 from stressor.workloads.soak.events_signals import describe_election_times
 from stressor.workloads.soak.gaps import drop_unanswered_in_gaps, report_gaps
+from stressor.workloads.soak.health_checks import report_failing_services
 from stressor.workloads.soak.light_load import evaluate_load_size
 from stressor.workloads.soak.objective import evaluate_objective
 from stressor.workloads.soak.trends import LatencyDrift, get_outer_thirds, measure_drift
@@ -68,6 +69,9 @@ class _SignalDrift:
     @property
     def subject(self) -> str:
         return DRIFT_SIGNALS[self.signal].format(self.drift.source)
+
+    def describe(self) -> str:
+        return trends.describe_drift(self.subject, self.drift)
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,16 +106,18 @@ def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
     trend_findings = dict.fromkeys(finding for entry in usage for finding in entry.findings)
     requests = summarize_requests(phase, is_soak=True)
     objective = evaluate_objective(phase, requests)
-    events, load_note = evaluate_events(phase), evaluate_load_size(phase)
+    events, load_note, churn = evaluate_events(phase), evaluate_load_size(phase), evaluate_churn(phase)
     # Once the objective has answered, a doubt about relative slowdown is only a note.
     doubt_notes, doubt_reasons = _report_latency_doubts(drifts, probed, recoveries, as_notes=objective.is_decided)
     findings = (
         *objective.findings,
+        *report_failing_services(phase),
         *gap_findings,
         *probe_drift.report_probe_drifts(probed),
         *_report_instability(phase, drifts),
         *load_note.findings,
         *events.findings,
+        *churn.findings,
         *dict.fromkeys(finding for step in phase.steps for finding in part_results.report_parts(step)),
         *ready.findings,
         *_collect_notes(phase, all_drifts),
@@ -125,6 +131,7 @@ def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
     )
     reasons = (*_collect_reasons(phase, signals, events), *objective.reasons, *doubt_reasons, *ready.reasons)
     reasons += tuple(finding.text for finding in gap_findings if finding.severity is Verdict.UNKNOWN)
+    reasons += churn.reasons
     has_failure = any(entry.severity is Verdict.FAIL for entry in findings)
     verdict = merge_verdicts(
         (Verdict.FAIL if has_failure else Verdict.PASS, Verdict.UNKNOWN if reasons else Verdict.PASS)
@@ -142,6 +149,7 @@ def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
             *probe_drift.list_drift_measurements(probed),
             *_collect_measurements(phase, all_drifts, ready),
             *(measurement for entry in usage for measurement in entry.measurements),
+            *churn.measurements,
             *api_latency.measure_recovery_time(recoveries),
         ),
         reasons=reasons,
@@ -293,17 +301,10 @@ def _explain_unknown_drifts(drifts: Sequence[_SignalDrift]) -> Iterator[str]:
     unknown: dict[tuple[str, str], list[str]] = {}
     for signal_drift in drifts:
         if signal_drift.drift.verdict is Verdict.UNKNOWN:
-            reason = _explain_unknown_drift(signal_drift.drift)
+            reason = trends.explain_unknown_drift(signal_drift.drift)
             unknown.setdefault((signal_drift.signal, reason), []).append(signal_drift.drift.source)
     for (signal, reason), sources in unknown.items():
         yield f"{DRIFT_SIGNALS[signal].format(', '.join(sources))}: {reason}"
-
-
-def _explain_unknown_drift(result: LatencyDrift) -> str:
-    if result.ratio is None:
-        return result.reason
-    low, high = result.ratio.low, result.ratio.high
-    return f"{format_number(low, 2)} to {format_number(high, 2)} times as long at the end, which is inconclusive"
 
 
 def _has_readiness_gaps(phase: PhaseEvidence) -> bool:
@@ -319,7 +320,7 @@ def _report_instability(phase: PhaseEvidence, drifts: Sequence[_SignalDrift]) ->
     for signal_drift in drifts:
         if signal_drift.drift.verdict is Verdict.FAIL:
             limit = trends.describe_drift_limit(signal_drift.drift.harmless_s)
-            text = f"{_describe_drift(signal_drift)}, under the same load ({limit})"
+            text = f"{signal_drift.describe()}, under the same load ({limit})"
             yield Finding(Verdict.FAIL, text, trends.DRIFT_ADVICE, code="latency-drift")
     for step in phase.steps:
         if step.held is not None and (leader_change := describe_leader_change(phase, step.held)):
@@ -336,18 +337,6 @@ def _report_instability(phase: PhaseEvidence, drifts: Sequence[_SignalDrift]) ->
         )
 
 
-def _describe_drift(signal_drift: _SignalDrift) -> str:
-    ratio, first, last = signal_drift.drift.ratio, signal_drift.drift.first, signal_drift.drift.last
-    if ratio is None or first is None or last is None:
-        return signal_drift.subject
-    interval = f"{format_number(ratio.low, 2)} to {format_number(ratio.high, 2)}"
-    return (
-        f"{signal_drift.subject} took {format_number(ratio.ratio, 2)} times"
-        " as long in the last third as in the first "
-        f"({interval}; {format_duration(first)}, then {format_duration(last)})"
-    )
-
-
 def _collect_notes(phase: PhaseEvidence, drifts: Sequence[_SignalDrift]) -> Iterator[Finding]:
     """Report drifts within the limit, and what could not be observed."""
     if phase.workers_only:
@@ -355,9 +344,9 @@ def _collect_notes(phase: PhaseEvidence, drifts: Sequence[_SignalDrift]) -> Iter
         yield Finding(Verdict.PASS, text, "see the provider's monitoring", code="control-plane-not-watched")
     for entry in drifts:
         if entry.drift.has_increased and entry.drift.source in phase.context_hosts:
-            yield _report_bystander(_describe_drift(entry))
+            yield _report_bystander(entry.describe())
         elif entry.drift.has_increased and entry.drift.verdict is Verdict.PASS:
-            yield Finding(Verdict.PASS, _describe_drift(entry), trends.LONGER_HOLD_ADVICE, code="latency-drift-minor")
+            yield Finding(Verdict.PASS, entry.describe(), trends.LONGER_HOLD_ADVICE, code="latency-drift-minor")
     if any(entry.held and entry.held.length_s > EVENT_TTL_S and not has_polls(phase, entry) for entry in phase.steps):
         text = "evictions are known only for the last hour, because older events expire"
         yield Finding(

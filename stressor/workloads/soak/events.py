@@ -41,6 +41,12 @@ _RESTART = Finding(
     "to find the cause, run `kubectl logs --previous`",
     code="apiserver-restarted",
 )
+_NODE_RESTART = Finding(
+    Verdict.FAIL,
+    "a kubelet or container runtime was restarted",
+    "to find the cause, read its log with `journalctl` on that node",
+    code="node-program-restarted",
+)
 _UNIDENTIFIED = Finding(
     Verdict.UNKNOWN, "OOM kills have an unknown cause", "run `journalctl -k` on the host", code="soak-events-unknown"
 )
@@ -65,6 +71,7 @@ _RULES = {
     Cause.NOT_READY: (EventKind.NODE_CONDITION, _NOT_READY),
     Cause.EARLIER_CONDITION: (EventKind.NODE_CONDITION, _UNRELATED),
     Cause.API_SERVER_RESTART: (EventKind.RESTART, _RESTART),
+    Cause.NODE_PROGRAM_RESTART: (EventKind.RESTART, _NODE_RESTART),
 }
 """Each cause's kind, and its finding on a tested host."""
 

@@ -1,8 +1,9 @@
-"""Poll for a soak's events at its start, every five minutes and at its end.
+"""Poll for a soak's events at its start, at least every five minutes and at its end.
 
 Each poll runs in a thread and writes one journal record, so a stopped or killed run keeps what it has collected.
 """
 
+import math
 import threading
 import time
 from collections import Counter
@@ -21,10 +22,12 @@ from stressor.model import Host, Step, StopReason
 from stressor.ssh.base import Remote
 from stressor.workloads.base.collector_threads import start_collector
 from stressor.workloads.base.driver import FactRecorder
+from stressor.workloads.pod_rate import spec as pod_rate_spec
 from stressor.workloads.soak import events_model as model
 from stressor.workloads.soak.events_api import ApiPoller
 from stressor.workloads.soak.events_hosts import HostPoller, is_control_plane_or_etcd
 from stressor.workloads.soak.light_load import sum_node_sizes
+from stressor.workloads.soak.node_state import NodeRecorder, compute_poll_period_s
 
 MAX_EVENTS_PER_CAUSE = 50
 """Per step, cause, scope and tested host, so that a flood of harmless events never displaces one that counts."""
@@ -38,6 +41,8 @@ class _PollRunner:
 
     poll: Callable[[Callable[[], bool]], model.Poll]
     record: Callable[[Mapping[str, object]], None]
+    period_s: float
+    due_s: float = field(default=-math.inf, init=False)
     lock: threading.Lock = field(default_factory=threading.Lock, init=False)
     _counts: Counter[tuple[model.Cause, model.HostScope, str]] = field(default_factory=Counter, init=False)
 
@@ -71,7 +76,6 @@ class _PollRunner:
 class _StepPolls:
     api: _PollRunner
     hosts: _PollRunner
-    due_s: float
 
 
 @dataclass(slots=True)
@@ -87,6 +91,11 @@ class SoakEventCollector:
     soak_kinds: frozenset[str]
     _polls: _StepPolls | None = field(default=None, init=False)
     _stopped: threading.Event = field(default_factory=threading.Event, init=False)
+    _ended_uids: dict[str, set[str]] = field(default_factory=dict, init=False)
+
+    def add_ended_pod(self, node: str, uid: str) -> None:
+        """Whatever a pod of the churn still has on its node is a leftover from now on."""
+        self._ended_uids.setdefault(node, set()).add(uid)
 
     def observe_event(self, state: RunState, event: ev.Event, _effects: tuple[fx.Effect, ...]) -> None:
         if state.stop is not None:
@@ -102,10 +111,10 @@ class SoakEventCollector:
             self._polls = None
 
     def _poll_if_due(self, polls: _StepPolls, at_s: float) -> None:
-        if at_s < polls.due_s:
-            return
-        polls.due_s = at_s + model.POLL_PERIOD_S
         for runner in (polls.api, polls.hosts):
+            if at_s < runner.due_s:
+                continue
+            runner.due_s = at_s + runner.period_s
             if not runner.lock.locked():
                 runner.start_poll(self._stopped.is_set)
 
@@ -128,14 +137,17 @@ class SoakEventCollector:
             record(model.SIZES_TOPIC, sum_node_sizes(nodes, step.nodes))
 
         tested = self._list_tested_hosts(step)
-        record(model.HOSTS_TOPIC, {"unloaded": sorted(set(guarded) - tested)})
+        record(model.HOSTS_TOPIC, {"unloaded": sorted(set(guarded) - tested), "reads_node_programs": True})
         hosts_by_label = {label: name for name, label in self.hostnames.items()}
         api = ApiPoller(self.kube, self.clock, at_s, tested, hosts_by_label, record_sizes)
-        hosts = HostPoller([self.hosts[name] for name in guarded if name in tested], self.connect, self.clock, at_s)
+        churn_nodes = {node for part in step.parts if part.kind == pod_rate_spec.KIND for node in part.nodes}
+        nodes = NodeRecorder(frozenset(step.nodes), frozenset(churn_nodes), record, self._ended_uids)
+        polled = [self.hosts[name] for name in guarded if name in tested]
+        hosts = HostPoller(polled, self.connect, self.clock, at_s, nodes)
+        host_period_s = compute_poll_period_s(step.hold_s, len(polled), has_churn=bool(churn_nodes))
         return _StepPolls(
-            api=_PollRunner(api.poll, partial(record, model.API_POLL_TOPIC)),
-            hosts=_PollRunner(hosts.poll, partial(record, model.HOST_POLL_TOPIC)),
-            due_s=at_s,
+            api=_PollRunner(api.poll, partial(record, model.API_POLL_TOPIC), model.POLL_PERIOD_S),
+            hosts=_PollRunner(hosts.poll, partial(record, model.HOST_POLL_TOPIC), host_period_s),
         )
 
     def _list_tested_hosts(self, step: Step) -> frozenset[str]:

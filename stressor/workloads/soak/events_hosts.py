@@ -1,4 +1,4 @@
-"""Poll the tested hosts over SSH for OOM kills and API server restarts, with one login per host and poll."""
+"""Poll the tested hosts over SSH for OOM kills, restarts and the loaded nodes' state: one login per host and poll."""
 
 import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -12,8 +12,11 @@ from stressor.model import Host, Role
 from stressor.ssh.base import Completed, Remote
 from stressor.ssh.dialer import try_start_thread
 from stressor.workloads.base.driver import API_PROCESS_SCRIPT, PROCESS_QUERY_TIMEOUT_S
+from stressor.workloads.base.process_counters import PROCESSES_ARGS, PROCESSES_SCRIPT, HostCounters, parse_counter_facts
 from stressor.workloads.memory import kernel_log
 from stressor.workloads.soak.events_model import Cause, CoverageGap, HostScope, Poll, PolledEvent, clamp_time
+from stressor.workloads.soak.leftovers import LEFTOVERS_SCRIPT, Leftover
+from stressor.workloads.soak.node_state import NodeRecorder, list_restarts
 
 MAX_LOGINS = 16
 """At the same time. Key exchanges share a core with the controller."""
@@ -44,13 +47,18 @@ class _OomKill:
 
 @dataclass(frozen=True, slots=True)
 class _HostReading:
-    """`kill_count` counts from `boot_s`. Each of the `api_servers` is a pid and a start time."""
+    """`kill_count` counts from `boot_s`. Each of the `api_servers` is a pid and a start time.
+
+    Only a loaded node has `counters`, and only one with churn has `leftovers`.
+    """
 
     at_s: float
     boot_s: float
     kill_count: int
     kills: tuple[_OomKill, ...]
     api_servers: tuple[str, ...]
+    counters: HostCounters | None
+    leftovers: set[Leftover] | None
 
     def get_kill_time(self, kill: _OomKill) -> float | None:
         return None if kill.uptime_s is None else self.boot_s + kill.uptime_s
@@ -64,6 +72,7 @@ class HostPoller:
     connect: Callable[[Host], Remote]
     clock: Clock
     started_s: float
+    nodes: NodeRecorder = field(default_factory=NodeRecorder)
     _readings: dict[str, _HostReading] = field(default_factory=dict, init=False)
     _explained_counts: dict[str, int] = field(default_factory=dict, init=False)
     _has_polled: bool = field(default=False, init=False)
@@ -82,11 +91,14 @@ class HostPoller:
                 continue
             if problem := self._explain_lost_kills(previous, reading):
                 lost.append(CoverageGap(SUBJECT, name, since_s, reading.at_s, problem))
-            for event_s, cause, text in (*self._find_kills(name, reading), *self._find_restart(previous, reading)):
+            restarts = (*self._find_restart(previous, reading), *self._find_node_restarts(previous, reading))
+            for event_s, cause, text in (*self._find_kills(name, reading), *restarts):
                 events.append(
                     PolledEvent(clamp_time(event_s, since_s, reading.at_s), cause, HostScope.TESTED, name, text)
                 )
             self._readings[name] = reading
+            self.nodes.add_reading(name, reading.at_s, reading.counters, reading.leftovers)
+        self.nodes.record_memory()
         self._has_polled = True
         server_count = sum(bool(reading.api_servers) for reading in self._readings.values())
         return Poll(at_s, tuple(events), lost=tuple(lost), pending=tuple(pending), api_server_count=server_count)
@@ -113,10 +125,15 @@ class HostPoller:
 
     def _read_host(self, host: Host) -> _HostReading | str:
         """Return the reading, or why there is none."""
-        if host.apiserver_url is None:
-            argv = build_script_argv(SCRIPT_NAME, _SCRIPT)
-        else:
-            argv = build_script_argv(SCRIPT_NAME, _SCRIPT + API_PROCESS_SCRIPT)
+        is_loaded, has_churn = host.name in self.nodes.loaded, host.name in self.nodes.with_churn
+        scripts = {
+            _SCRIPT: True,
+            API_PROCESS_SCRIPT: host.apiserver_url is not None,
+            PROCESSES_SCRIPT: is_loaded,
+            LEFTOVERS_SCRIPT: has_churn,
+        }
+        body = "".join(script for script, is_needed in scripts.items() if is_needed)
+        argv = build_script_argv(SCRIPT_NAME, body, *PROCESSES_ARGS)
         with closing(self.connect(host)) as remote:
             outcome = remote.run(argv, deadline_s=PROCESS_QUERY_TIMEOUT_S)
         output = outcome.stdout.decode("utf-8", "replace") if isinstance(outcome, Completed) else ""
@@ -127,8 +144,13 @@ class HostPoller:
         kill_count = parse_unsigned_int(facts.get_last("kills") or "")
         if uptime_s is None or kill_count is None:
             return "the kernel reports no uptime or no oom_kill counter"
+        counters = parse_counter_facts(facts) if is_loaded else None
+        if is_loaded and counters is None:
+            return "the host's list of processes is malformed"
         now_s, kills = self.clock.now_s(), tuple(_parse_kills(host, facts.get_all(kernel_log.LOG_KEY)))
-        return _HostReading(now_s, now_s - uptime_s, kill_count, kills, tuple(facts.get_all("apiserver")))
+        api_servers = facts.get_all("apiserver")
+        leftovers = self.nodes.find_leftovers(host.name, facts) if has_churn else None
+        return _HostReading(now_s, now_s - uptime_s, kill_count, kills, api_servers, counters, leftovers)
 
     def _explain_lost_kills(self, previous: _HostReading | None, reading: _HostReading) -> str:
         if previous is not None:
@@ -180,6 +202,17 @@ class HostPoller:
         if has_exited or (previous is None and self._is_since_start(start_s, reading)):
             text = "the API server had exited" if start_s is None else "the API server restarted"
             yield start_s, Cause.API_SERVER_RESTART, text
+
+    def _find_node_restarts(
+        self, previous: _HostReading | None, reading: _HostReading
+    ) -> Iterator[tuple[float | None, Cause, str]]:
+        if reading.counters is None:
+            return
+        for name, ticks in list_restarts(previous.counters if previous else None, reading.counters):
+            start_s = None if ticks is None else reading.boot_s + ticks / _TICKS_PER_S
+            if previous is not None or self._is_since_start(start_s, reading):
+                text = f"{name} had exited" if start_s is None else f"{name} restarted"
+                yield start_s, Cause.NODE_PROGRAM_RESTART, text
 
 
 def is_control_plane_or_etcd(host: Host) -> bool:

@@ -29,6 +29,7 @@ class Cause(StrEnum):
     NOT_READY = "not_ready"
     EARLIER_CONDITION = "earlier_condition"
     API_SERVER_RESTART = "api_server_restart"
+    NODE_PROGRAM_RESTART = "node_program_restart"
 
 
 class HostScope(StrEnum):

@@ -100,7 +100,7 @@ def _summarize_result(result: PhaseResult, summary: SoakSummary, parts: Sequence
     if result.requests is not None and result.requests.judged is RequestType.READS:
         scopes.append("judged on reads only")
     if any(part.summary.loaded_s and part.result.requests is None for part in parts):
-        scopes.append("judged on health checks only")
+        scopes.append("judged on /readyz only")
     return _join_distinct((text, *scopes), ", ")
 
 

@@ -53,7 +53,7 @@ def _evaluate_without_probe(phase: PhaseEvidence) -> ObjectiveResult:
         return ObjectiveResult(reasons=(reason,))
     # The joined result of a resumed soak takes its scope from the findings of its parts (I12).
     note = Finding(Verdict.PASS, "the latency probe was off, so no requests were judged", code="objective-not-judged")
-    return ObjectiveResult(findings=(note,) if phase.is_resumable else (), scope="judged on health checks only")
+    return ObjectiveResult(findings=(note,) if phase.is_resumable else (), scope="judged on /readyz only")
 
 
 def _select_servers(phase: PhaseEvidence, window: ObjectiveWindow) -> list[ServerRequests]:

@@ -1,18 +1,34 @@
-"""The optional parts of a soak: idle pods, network traffic and API load. Each is a load of its own kind."""
+"""The optional parts of a soak: idle pods, network traffic, API load and churn. Each is a load of its own kind."""
 
 from collections.abc import Iterable, Iterator, Mapping
 
 from stressor.common.phase_change import PhaseChange
 from stressor.common.units import format_duration_literal, format_number
-from stressor.model import Inventory, Plan, Role, Step, StepPart
+from stressor.model import Inventory, ParamValue, Plan, Role, Step, StepPart
 from stressor.workloads.api import spec as api_spec
 from stressor.workloads.base.spec import ParamValidator, parse_int_param, require_range
 from stressor.workloads.density import spec as density_spec
 from stressor.workloads.network import spec as network_spec
+from stressor.workloads.pod_rate import spec as pod_rate_spec
+from stressor.workloads.pod_rate.start_rate import LIMIT_PARAM
 
 IDLE_PODS, NETWORK_MBPS, REQUESTS_PER_S = "idle_pods", "network_mbps", "requests_per_s"
 MAX_IDLE_PODS, MAX_NETWORK_MBPS, MAX_REQUESTS_PER_S = 100, 10_000, 100
+CHURN_PER_S = "churn_per_s"
+MIN_CHURN_PER_S, MAX_CHURN_PER_S, MAX_CHURN_NODES = 0.01, pod_rate_spec.MAX_JOBS_PER_S, 3
+CHURN_LEAD_S = 30.0
+"""The churn ends this much before the step's own load, so that its last pods need no later deadline (I2)."""
+MIN_CHURN_HOLD_S = 2 * CHURN_LEAD_S
+
+
+def validate_churn_rate(value: ParamValue) -> str | None:
+    if not isinstance(value, bool | str) and MIN_CHURN_PER_S <= value <= MAX_CHURN_PER_S:
+        return None
+    return f"must be {MIN_CHURN_PER_S:g} to {MAX_CHURN_PER_S:g} pods a second: {value!r}"
+
+
 CHECKS: Mapping[str, ParamValidator] = {
+    CHURN_PER_S: validate_churn_rate,
     IDLE_PODS: require_range(parse_int_param, "1", str(MAX_IDLE_PODS)),
     NETWORK_MBPS: require_range(parse_int_param, "1", str(MAX_NETWORK_MBPS)),
     REQUESTS_PER_S: require_range(parse_int_param, "1", str(MAX_REQUESTS_PER_S)),
@@ -21,6 +37,7 @@ PART_TITLES: Mapping[str, str] = {
     density_spec.KIND: "idle pods",
     network_spec.KIND: "network traffic",
     api_spec.KIND: "API load",
+    pod_rate_spec.KIND: "churn",
 }
 IDLE_POD_LEAD_S = 10.0
 """Idle pods start before the other parts, so they sleep this much longer."""
@@ -50,6 +67,19 @@ def _iter_parts(step: Step, inventory: Inventory) -> Iterator[StepPart]:
         servers = _select_api_nodes(step, inventory)
         reason = "" if servers else "no control-plane host has an `apiserver_url`: run `stressor preflight`"
         yield StepPart(api_spec.KIND, servers, {REQUESTS_PER_S: step.params[REQUESTS_PER_S]}, duration_s, reason)
+    if CHURN_PER_S in step.params:
+        yield _plan_churn(step, inventory, max(CHURN_LEAD_S, duration_s - CHURN_LEAD_S))
+
+
+def _plan_churn(step: Step, inventory: Inventory, duration_s: float) -> StepPart:
+    """Pod starts are synced to the node's disk, so an etcd host gets them only if no other worker is loaded."""
+    rate_per_s = pod_rate_spec.parse_rate(step.params[CHURN_PER_S])
+    workers = [name for name in step.nodes if Role.WORKER in inventory.get_host(name).roles]
+    plain_workers = [name for name in workers if inventory.get_host(name).roles == {Role.WORKER}]
+    node_count = min(MAX_CHURN_NODES, max(1, int(rate_per_s * duration_s)))
+    params = {pod_rate_spec.PARAM: rate_per_s, LIMIT_PARAM: pod_rate_spec.MAX_START_LIMIT_S}
+    reason = "" if workers else "it needs a worker, and the phase loads none: place it on a worker"
+    return StepPart(pod_rate_spec.KIND, tuple((plain_workers or workers)[:node_count]), params, duration_s, reason)
 
 
 def _select_api_nodes(step: Step, inventory: Inventory) -> tuple[str, ...]:
@@ -80,7 +110,11 @@ def _find_timing_errors(plan: Plan) -> Iterator[tuple[str, PhaseChange]]:
     for step in plan.steps:
         label = f"step {step.index} ({step.phase})"
         needed_s = step.warm_up_s + step.hold_s + STARTUP_ALLOWANCE_S
-        if any(part.nodes for part in step.parts) and step.deadline_s < needed_s:
+        running_kinds = {part.kind for part in step.parts if part.nodes}
+        if pod_rate_spec.KIND in running_kinds and step.hold_s < MIN_CHURN_HOLD_S:
+            error = f"{label}: the hold is {format_number(step.hold_s)} s, but churn needs {MIN_CHURN_HOLD_S:g} s"
+            yield error, PhaseChange(step.phase, soak_for_s=MIN_CHURN_HOLD_S)
+        if running_kinds - {pod_rate_spec.KIND} and step.deadline_s < needed_s:
             error = (
                 f"{label}: `deadline` is {format_number(step.deadline_s)} s, but its parts "
                 f"start one after another: set it to {format_number(needed_s)} s or more"
@@ -103,6 +137,8 @@ def describe_part(part: StepPart) -> str:
         return f"{title}: left out, because {part.omission_reason}"
     if part.kind == density_spec.KIND:
         return f"{title}: {part.params['pods']} on each node"
+    if part.kind == pod_rate_spec.KIND:
+        return f"{title}: {part.params[pod_rate_spec.PARAM]:g} new pods a second in all, on {', '.join(part.nodes)}"
     if part.kind == network_spec.KIND:
         return f"{title}: {part.params['rate_mbps']} Mbit/s from {part.nodes[1]} to {part.nodes[0]}"
     return f"{title}: {part.params[REQUESTS_PER_S]} requests/s to each API server"

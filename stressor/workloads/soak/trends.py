@@ -32,7 +32,9 @@ from stressor.workloads.base.analysis import (
     describe_missing_readings,
     get_number,
 )
+from stressor.workloads.base.process_counters import Program
 from stressor.workloads.base.spec import FSYNC_P99_LIMIT_S
+from stressor.workloads.soak.events_model import HOSTS_TOPIC
 
 LONGER_HOLD_ADVICE = "soak for longer to see if it continues"
 DRIFT_ADVICE = "reduce the load, or find what is being exhausted: disk burst credit, a cache, a database"
@@ -86,6 +88,24 @@ def compute_harmless_latency_s(phase: PhaseEvidence, signal: str = "") -> float:
 def describe_drift_limit(harmless_s: float) -> str:
     limit = f"limit {SLO_RATIO:g} times"
     return f"{limit}, once above {format_duration(harmless_s)}" if harmless_s else limit
+
+
+def describe_drift(subject: str, drift: LatencyDrift) -> str:
+    ratio, first, last = drift.ratio, drift.first, drift.last
+    if ratio is None or first is None or last is None:
+        return subject
+    interval = f"{format_number(ratio.low, 2)} to {format_number(ratio.high, 2)}"
+    return (
+        f"{subject} took {format_number(ratio.ratio, 2)} times as long in the last third as in the first "
+        f"({interval}; {format_duration(first)}, then {format_duration(last)})"
+    )
+
+
+def explain_unknown_drift(result: LatencyDrift) -> str:
+    if result.ratio is None:
+        return result.reason
+    low, high = result.ratio.low, result.ratio.high
+    return f"{format_number(low, 2)} to {format_number(high, 2)} times as long at the end, which is inconclusive"
 
 
 def get_outer_thirds(held: TimeWindow) -> tuple[TimeWindow, TimeWindow]:
@@ -206,12 +226,14 @@ def _detect_rise(series: SignalSeries, held: TimeWindow) -> PressureRise | None:
     )
 
 
-# Leaks in etcd and the API servers. Go's memory use rises and falls with garbage collection, so the floor is
-# evaluated: the minimum in each interval of the time.
+# Leaks in etcd, the API servers, the kubelets and the runtimes. Go's memory use rises and falls with garbage
+# collection, so the floor is evaluated: the minimum in each interval of the time.
 
 RESIDENT_BYTES_TOPIC = "resident_bytes"
 ETCD_PROGRAM, APISERVER_PROGRAM = "etcd", "apiserver"
-_PROGRAM_SOURCES = {ETCD_PROGRAM: "the etcd on {}", APISERVER_PROGRAM: "the API server on {}"}
+NODE_PROGRAMS = {Program.KUBELET.value: "the kubelet", Program.RUNTIME.value: "the container runtime"}
+_CONTROL_PLANE_PROGRAMS = {ETCD_PROGRAM: "the etcd", APISERVER_PROGRAM: "the API server"}
+_PROGRAM_TITLES: Mapping[str, str] = {**_CONTROL_PLANE_PROGRAMS, **NODE_PROGRAMS}
 LEAK_INTERVALS, MAX_LEAK_INTERVALS = 6, 24
 """A long soak has more intervals, because a leak that starts late raises only the last of six floors."""
 MIN_LEAK_INTERVAL_S = 300.0
@@ -249,7 +271,7 @@ class MemoryTrend:
 
     @property
     def subject(self) -> str:
-        return _PROGRAM_SOURCES[self.program].format(self.host)
+        return f"{_PROGRAM_TITLES[self.program]} on {self.host}"
 
     @property
     def ratio(self) -> float | None:
@@ -317,15 +339,18 @@ def _compute_fast_leak_bytes(first_floor: float) -> float:
 
 def build_resident_bytes_fact(minimums: Mapping[tuple[str, str], float]) -> Mapping[str, object]:
     """Build the fact of minimum resident bytes by program and host."""
-    return {
-        program: {host: int(size) for (owner, host), size in minimums.items() if owner == program}
-        for program in _PROGRAM_SOURCES
-    }
+    sizes = defaultdict[str, dict[str, int]](dict)
+    for (program, host), size in minimums.items():
+        sizes[program][host] = int(size)
+    return dict(sizes)
 
 
 def measure_memory_trends(phase: PhaseEvidence, step: StepEvidence, held: TimeWindow) -> tuple[MemoryTrend, ...]:
-    """Return the trend of each program that has records in the window."""
+    """Return the trend of each program that has records in the window, or that the run meant to read on a node."""
     by_process = defaultdict[tuple[str, str], list[tuple[float, float]]](list)
+    # Runs up to release 0.3 read no node's programs.
+    if step.get_first_fact(HOSTS_TOPIC).get("reads_node_programs") is True:
+        by_process.update({(program, node): [] for program in NODE_PROGRAMS for node in step.nodes})
     for fact in step.facts:
         if fact.topic == RESIDENT_BYTES_TOPIC and held.from_s <= fact.at_s < held.to_s:
             elapsed_share = (fact.at_s - held.from_s) / held.length_s
@@ -352,9 +377,9 @@ def report_memory_trends(trends: Sequence[MemoryTrend], *, needs_all_programs: b
         else:
             yield Finding(Verdict.PASS, describe_growth(trend), LONGER_HOLD_ADVICE, code="memory-growth-minor")
     unknown = [trend.subject for trend in trends if not trend.floors]
-    unread = {trend.program for trend in trends}.symmetric_difference(_PROGRAM_SOURCES)
+    unread = _CONTROL_PLANE_PROGRAMS.keys() - {trend.program for trend in trends}
     if needs_all_programs:
-        unknown += (_PROGRAM_SOURCES[program].format("any host") for program in sorted(unread))
+        unknown += (f"{_PROGRAM_TITLES[program]} on any host" for program in sorted(unread))
     if unknown:
         text = f"could not check {', '.join(unknown)} for memory leaks: metrics are missing"
         yield Finding(
@@ -364,6 +389,8 @@ def report_memory_trends(trends: Sequence[MemoryTrend], *, needs_all_programs: b
 
 def report_leak(trend: MemoryTrend) -> Finding:
     advice = "find what accumulates (objects, watches, etcd's database), or take a heap profile"
+    if trend.program in NODE_PROGRAMS:
+        advice = "take a heap profile, and look for a known leak in its release notes"
     return Finding(Verdict.FAIL, describe_growth(trend), advice, code="memory-leak")
 
 
@@ -391,7 +418,7 @@ def measure_memory_growth(trends: Sequence[MemoryTrend]) -> Iterator[Measurement
 
 def _parse_resident_sizes(data: Mapping[str, object]) -> Iterator[tuple[tuple[str, str], float]]:
     """The API endpoint is skipped: a load balancer may send each scrape to a different process."""
-    for program in _PROGRAM_SOURCES:
+    for program in _PROGRAM_TITLES:
         hosts = data.get(program)
         if isinstance(hosts, Mapping):
             sizes = ((host, get_number(hosts, host) or 0.0) for host in hosts if host != API_ENDPOINT_SOURCE)

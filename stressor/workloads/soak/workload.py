@@ -25,5 +25,7 @@ WORKLOAD = Workload(
     param_advice={"soak-requests-failed": ("requests_per_s", 0.5), "soak-throughput-low": ("network_mbps", 0.5)},
     evaluates_api_recovery=lambda phase: True,
     worse_directions={"resident_bytes": WorseDirection.HIGHER},
-    deciding_measurements=(r"last third: \w+_s", r"\w+_drift_ratio", r"\w+_resident_bytes"),
+    deciding_measurements=(r"last third: \w+_s", r"\w+_drift_ratio", "(etcd|apiserver)_resident_bytes"),
+    # As in a fill: healthy pod starts of one node differ by less.
+    min_change_ratios={"last third: pod_start_s": 0.28},
 )

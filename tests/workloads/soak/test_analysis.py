@@ -124,7 +124,7 @@ def test_unchanged_cluster_is_stable() -> None:
     result = evaluate_phase(build_soak())
     assert (result.verdict, result.reasons) == (Verdict.PASS, ())
     assert [entry.code for entry in result.findings] == ["soak-too-short"]
-    assert result.measured == "stable over 180 s, judged on health checks only"
+    assert result.measured == "stable over 180 s, judged on /readyz only"
     assert result.confidence == "4 of 4 latencies compared"
     measurements = {(entry.name, entry.source): entry for entry in result.measurements}
     drift_ratio = measurements["apiserver_readyz_drift_ratio", "answers of the API on n1"]
@@ -143,7 +143,7 @@ def test_unchanged_cluster_is_stable() -> None:
 def test_latency_that_quadruples_fails(signal: str, base_s: float, subject: str) -> None:
     result = evaluate_phase(build_soak(build_noisy_series(signal, "n2", build_drift(4.0, base_s))))
     assert (result.verdict, result.bottleneck) == (Verdict.FAIL, subject)
-    assert result.measured == "not stable over 180 s, judged on health checks only"
+    assert result.measured == "not stable over 180 s, judged on /readyz only"
     (text,) = list_failure_texts(result)
     assert text.startswith(f"{subject} took 2.5 times as long in the last third as in the first")
 

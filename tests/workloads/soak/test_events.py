@@ -45,6 +45,7 @@ class Soak:
     def __init__(self):
         self.at_s, self.facts, self.logins, self.parts = START_S, [], [], ()
         self.kube, self.silent, self.api_server = FakeKube(), set(), "7 100"
+        self.hold_s = 30.0
         self.kill_counts, self.logs = dict.fromkeys(HOSTS, 0), {name: [] for name in HOSTS}
         for name, label in HOSTNAMES.items():
             self.kube.api.add_node(label, control_plane=name == "cp")
@@ -75,7 +76,8 @@ class Soak:
 
     def run_until(self, end_s):
         state = self.story.state
-        step, plan = replace(state.step, parts=self.parts), replace(state.plan, guarded=tuple(HOSTS))
+        step = replace(state.step, parts=self.parts, hold_s=self.hold_s)
+        plan = replace(state.plan, guarded=tuple(HOSTS))
         for at_s in range(self.at_s, end_s + 1, 5):
             self.at_s = at_s
             self.observe(SimpleNamespace(stop=None, stage=state.stage, step=step, plan=plan))

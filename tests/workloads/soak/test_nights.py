@@ -53,6 +53,14 @@ def test_95_of_100_leaks_fail(plan):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("seed", SEEDS[:10])
+def test_kubelet_that_grows_from_100_to_300_mib_fails(plan, seed):
+    findings = evaluate_night(plan, seed, has_kubelet_leak=True).findings
+    (failure,) = [finding for finding in findings if finding.severity is Verdict.FAIL]
+    assert (failure.code, "the kubelet on n1" in failure.text) == ("memory-leak", True)
+
+
+@pytest.mark.slow
 def test_busy_bystander_counts_only_in_a_stored_run_with_disk_load_or_without_members(plan):
     result = evaluate_night(plan, 0)
     assert result.verdict is Verdict.PASS

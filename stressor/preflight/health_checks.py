@@ -1,0 +1,56 @@
+"""Request each of the inventory's health checks, as a run will."""
+
+import time
+from collections.abc import Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+
+from stressor.common.checks import Check, CheckFinding
+from stressor.common.concurrency import Deadline, DeadlineExceeded, TimedCall
+from stressor.common.units import format_duration
+from stressor.model import HealthCheck
+from stressor.signals.health_reader import HealthReader, build_health_reader
+
+NAME = "health-check"
+ATTEMPTS, RETRY_DELAY_S = 3, 0.5
+"""One failed request stops no run, so it refuses none either."""
+_CHECK = Check(NAME)
+_OR_ACCEPT = f"or run without health checks: --accept '{NAME}=REASON'"
+
+
+def check_services(checks: Sequence[HealthCheck], env: Mapping[str, str]) -> tuple[CheckFinding, ...]:
+    if not checks:
+        return (_CHECK.skip("the inventory lists no health checks"),)
+    with ThreadPoolExecutor(max_workers=len(checks), thread_name_prefix="health") as pool:
+        return tuple(pool.map(partial(_check_service, env=env), checks))
+
+
+def _check_service(check: HealthCheck, env: Mapping[str, str]) -> CheckFinding:
+    try:
+        reader = build_health_reader(check, env)
+    except ValueError as error:
+        remedy = f"correct it in `stressor_health_checks`, {_OR_ACCEPT}"
+        return _CHECK.fail(f"{check.name}: {error}", remedy, code="health-check-unusable")
+    finding = _send_request(reader)
+    for _ in range(ATTEMPTS - 1):
+        if finding.code:
+            time.sleep(RETRY_DELAY_S)
+            finding = _send_request(reader)
+    return finding
+
+
+def _send_request(reader: HealthReader) -> CheckFinding:
+    check = reader.check
+    remedy = f"check {check.url}, and its `ca_file`, token and `timeout` in the inventory, {_OR_ACCEPT}"
+    try:
+        result, status, latency = TimedCall(partial(reader.read, 0.0)).wait(Deadline.after(check.timeout_s))
+    except DeadlineExceeded:
+        text = f"{check.name} did not respond within {check.timeout_s:g} s; its name lookup may be slow"
+        return _CHECK.fail(text, remedy, code="health-check-failing")
+    if result.value == 1.0:
+        return _CHECK.ok(f"{check.name} answered in {format_duration(latency.value or 0.0)}")
+    if status.value is not None and 300 <= status.value < 400:
+        # The target is not shown: a login page's address may carry a secret.
+        text = f"{result.detail}, and redirects are not followed"
+        return _CHECK.fail(text, f"set its `url` to the final address, {_OR_ACCEPT}", code="health-check-redirect")
+    return _CHECK.fail(result.detail, remedy, code="health-check-failing")

@@ -1,0 +1,73 @@
+"""Sample the operator's health checks: one GET a second to each URL, on a new connection.
+
+As with /readyz, no answer in time gives no value. It counts as a failed request, and makes the gate stale (I4).
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from stressor.common.concurrency import Deadline
+from stressor.errors import RemoteError
+from stressor.model import HEALTH_SIGNAL, HealthCheck, Sample
+from stressor.net.client import NoResponseError, WebClient, create_trust_context, parse_server_url, read_secret
+from stressor.net.http import is_visible_ascii
+from stressor.signals.health_checks import HEALTH_SIGNALS, LATENCY_SIGNAL, STATUS_SIGNAL
+from stressor.signals.unknown import build_unknown_samples
+
+THREADS_PER_CHECK = 6
+"""A request is then sent every second, even while one waits 5 s for its answer or for a lost DNS packet."""
+
+
+@dataclass(frozen=True, slots=True)
+class HealthReader:
+    """Sends the requests of one health check. Several threads may use it."""
+
+    check: HealthCheck
+    client: WebClient
+
+    def read(self, at_s: float) -> tuple[Sample, ...]:
+        """Return a sample of each of HEALTH_SIGNALS. A name lookup can block the calling thread beyond the limit."""
+        name, deadline = self.check.name, Deadline.after(self.check.timeout_s)
+        try:
+            status = self.client.fetch_status(deadline)
+        except NoResponseError as error:
+            return build_unknown_samples(HEALTH_SIGNALS, name, at_s, str(error))
+        except RemoteError as error:
+            failed = Sample(at_s, HEALTH_SIGNAL, name, 0.0, 1, str(error))
+            return failed, *build_unknown_samples(HEALTH_SIGNALS[1:], name, at_s, "")
+        is_good = 200 <= status < 300
+        return (
+            Sample(at_s, HEALTH_SIGNAL, name, float(is_good), 1, "" if is_good else f"{name} returned HTTP {status}"),
+            Sample(at_s, STATUS_SIGNAL, name, float(status), 1),
+            Sample(at_s, LATENCY_SIGNAL, name, deadline.elapsed_s(), 1),
+        )
+
+
+def build_health_reader(check: HealthCheck, env: Mapping[str, str]) -> HealthReader:
+    """Read the token and the CA file now, so that no request waits for a disk. Raises ValueError."""
+    server = parse_server_url(check.url, "")
+    if check.query:
+        server = replace(server, path=f"{server.path or '/'}?{check.query}")
+    tls = None
+    if server.scheme == "https":
+        try:
+            tls = create_trust_context(None if check.ca_file is None else Path(check.ca_file))
+        except ValueError as error:
+            raise ValueError(f"`ca_file` {check.ca_file}: {error}") from error
+    return HealthReader(check, WebClient(check.name, server, tls, _read_token(check, env)))
+
+
+def _read_token(check: HealthCheck, env: Mapping[str, str]) -> str:
+    """The errors name neither the file nor the variable, because the token itself may stand in their place."""
+    if check.token_file is not None:
+        try:
+            return read_secret(Path(check.token_file), "token")
+        except ValueError as error:
+            raise ValueError(f"`token_file`: {error}") from error
+    if check.token_env is None:
+        return ""
+    token = env.get(check.token_env, "").strip()
+    if not token or not is_visible_ascii(token):
+        raise ValueError("the variable that `token_env` names is not set, or is not one ASCII word")
+    return token

@@ -1,0 +1,130 @@
+"""A soak's churn on the stock lab: a healthy hour, planted leftovers, and an abort without the API."""
+
+import json
+import os
+import subprocess
+import time
+from contextlib import contextmanager
+from statistics import median
+
+import pytest
+
+from stressor.lab.host import build_enter_prefix, run_in_host
+from stressor.workloads.soak.trends import NODE_PROGRAMS, RESIDENT_BYTES_TOPIC
+from tests.e2e.access import WORKERS, start_profile, start_stock_lab
+from tests.e2e.health_service import Service, watch_service
+from tests.e2e.test_long_soak import read_usage
+from tests.e2e.test_soak_objective import change_lab, run_soak
+from tests.e2e.test_soak_silence import read_run_journal
+
+pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.timeout(600, func_only=True)]
+
+HOUR_S, PERIOD_S, SETTLED_PERIODS, MAX_MEMORY_GROWTH = 3600, 300, 2, 1.1
+LEAVE_SHIMS = """\
+import ctypes, glob, os, sys, time
+end_s, seen = time.monotonic() + 300, set()
+while time.monotonic() < end_s and not os.path.exists(sys.argv[1]):
+    pods = set(glob.glob("/var/log/pods/stressor-*"))
+    for _ in seen - pods:
+        if not os.fork():
+            ctypes.CDLL(None).prctl(15, b"containerd-shim")
+            while time.monotonic() < end_s and not os.path.exists(sys.argv[1]):
+                time.sleep(1)
+            os._exit(0)
+    seen = pods
+    time.sleep(1)
+"""
+"""An imitation of a runtime that leaks: a process named as a shim stays for each pod that has gone."""
+
+
+@pytest.fixture(scope="module")
+def stock():
+    return start_stock_lab()
+
+
+def read_phase(lab, run):
+    (phase,) = json.loads(lab.stressor("report", run.name, "-o", "json").stdout)["phases"]
+    print(lab.stressor("report", run.name).stdout)
+    return phase
+
+
+def list_texts(phase, *codes):
+    return [finding["text"] for finding in phase["findings"] if finding["code"] in codes]
+
+
+def count_jobs(lab, run):
+    return len(lab.kubectl("get", "jobs", "-n", f"stressor-{run.name}", "-o", "name").split())
+
+
+def test_i3_abort_during_churn_is_verified_and_no_pod_starts_load_later(stock, tmp_path):
+    with run_soak(stock, tmp_path, 180, "--churn", "1") as run:
+        assert count_jobs(stock, run) > len(WORKERS)
+        change_lab(stock, "break", "apiserver", "all", "--frozen")
+        abort = stock.stressor("abort", "--run", run.name)
+        assert (abort.returncode, run.wait_for_exit(120.0)) == (0, 99), abort.stdout + run.read_output()
+        assert "proven dead on 5 of 5 guarded hosts" in " ".join(run.read_output().split())
+        # The kubelets now learn of the pods that were stored before the freeze.
+        change_lab(stock, "heal")
+        until_s = time.monotonic() + 30.0
+        while time.monotonic() < until_s:
+            assert [stock.list_marked_processes(host, run.name) for host in WORKERS] == [(), ()]
+        stock.wait_until_ready()
+
+
+@contextmanager
+def leave_shims(name):
+    lab, stop_file = start_profile("stock"), f"/run/stop-shims-{os.getpid()}"
+    host = lab.get_host(name)
+    with subprocess.Popen((*build_enter_prefix(lab.state, host), "python3", "-c", LEAVE_SHIMS, stop_file)):
+        try:
+            yield
+        finally:
+            run_in_host(lab.state, host, ("touch", stop_file))
+
+
+@pytest.mark.evidence
+def test_evidence_churn_leftovers(stock, tmp_path, record):
+    """The other worker is the healthy control."""
+    with leave_shims("worker-a"), run_soak(stock, tmp_path, 200, "--churn", "0.4") as run:
+        exit_code, phase = run.wait_for_exit(300.0), read_phase(stock, run)
+    failures = [finding["text"] for finding in phase["findings"] if finding["severity"] != "pass"]
+    record({"exit_code": exit_code, "failures": failures, "notes": list_texts(phase, "soak-churn", "pod-leftovers")})
+    assert (exit_code, [text.partition(":")[0] for text in failures]) == (
+        7,
+        ["ended pods keep leaving shims on worker-a"],
+    )
+
+
+def measure_period(lab, run, until_s):
+    samples = []
+    while time.monotonic() < until_s:
+        assert run.process.poll() is None, run.read_output()
+        samples.append((read_usage(run.process.pid)[0], count_jobs(lab, run)))
+        time.sleep(10.0)
+    memory_bytes, jobs = zip(*samples, strict=True)
+    return {"memory_bytes": median(memory_bytes), "most_jobs": max(jobs)}
+
+
+def read_node_memory_mib(journal):
+    facts = [record.data for record in journal.filter_records(("note.Fact",))]
+    curves = {program: {host: [] for host in WORKERS} for program in NODE_PROGRAMS}
+    for sizes in (fact["data"] for fact in facts if fact["topic"] == RESIDENT_BYTES_TOPIC):
+        for program in sizes.keys() & curves.keys():
+            for host, size_bytes in sizes[program].items():
+                curves[program][host].append(round(size_bytes / 2**20, 1))
+    return curves
+
+
+@pytest.mark.evidence
+@pytest.mark.timeout(HOUR_S + 600, func_only=True)
+def test_evidence_churn_hour(stock, tmp_path, record):
+    with watch_service(stock, tmp_path, Service()) as lab, run_soak(lab, tmp_path, HOUR_S, "--churn", "0.2") as run:
+        started_s = time.monotonic()
+        usage = [measure_period(lab, run, started_s + at_s - 10) for at_s in range(PERIOD_S, HOUR_S + 1, PERIOD_S)]
+        exit_code, phase = run.wait_for_exit(300.0), read_phase(lab, run)
+    result = {"exit_code": exit_code, "usage": usage, "notes": list_texts(phase, "soak-churn", "pod-leftovers")}
+    record({**result, "node_memory_mib": read_node_memory_mib(read_run_journal(stock, run))})
+    assert exit_code == 0, run.read_output()
+    settled = usage[SETTLED_PERIODS]
+    assert max(period["memory_bytes"] for period in usage) <= MAX_MEMORY_GROWTH * settled["memory_bytes"]
+    assert max(period["most_jobs"] for period in usage) <= settled["most_jobs"] + 2

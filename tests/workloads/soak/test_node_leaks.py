@@ -1,0 +1,143 @@
+"""What a soak reads on its loaded nodes, and its rule for health checks. The hosts are imitated."""
+
+import uuid
+from dataclasses import replace
+
+import pytest
+
+from stressor.common.framing import parse_facts
+from stressor.model import HEALTH_SIGNAL, StepPart, Verdict
+from stressor.workloads.base.analysis import Silence, TimeWindow
+from stressor.workloads.registry import evaluate_phase
+from stressor.workloads.soak.health_checks import report_failing_services
+from stressor.workloads.soak.leftovers import LeftoverKind, parse_leftovers
+from tests.support.phase_evidence import build_series
+from tests.workloads.soak.test_analysis import build_soak
+from tests.workloads.soak.test_events import START_S, UPTIME_S, soak
+
+__all__ = ["soak"]
+CHURN = (StepPart("pod_rate", ("n1",), {"starts_per_s": 0.2}, 570.0),)
+HOLD_END_S = 630
+
+
+def describe_pod(number, *, runs=("pause", "load"), keeps=tuple(LeftoverKind), is_systemd=False):
+    """Return the host's lines for a pod that has the processes `runs`."""
+    uid, sandbox = str(uuid.UUID(int=number + 2**127)), f"{number:064x}"
+    cgroup = f"kubepods-burstable-pod{uid.replace('-', '_')}.slice" if is_systemd else f"pod{uid}"
+    lines = []
+    if "pause" in runs:
+        lines += [f"member=/proc/{number}1/cgroup:0::/kubepods/{cgroup}/{sandbox}", f"pause=/proc/{number}1/comm"]
+    if "load" in runs:
+        lines.append(f"member=/proc/{number}2/cgroup:0::/kubepods/{cgroup}/{'f' * 64}")
+        lines.append(f"mount=/var/lib/kubelet/pods/{uid}/volumes/kubernetes.io~projected/token")
+    by_kind = {
+        LeftoverKind.SHIMS: [f"shim=/proc/{number}0/cmdline", f"shim_id=/proc/{number}0/cmdline:{sandbox}"],
+        LeftoverKind.CGROUPS: [f"cgroup={cgroup}"],
+        LeftoverKind.MOUNTS: [f"mount=/run/containerd/io.containerd.runtime.v2.task/k8s.io/{sandbox}/rootfs"],
+    }
+    return lines + [line for kind in keeps for line in by_kind[kind]]
+
+
+def find_kinds(lines):
+    found = parse_leftovers(parse_facts("x", "\n".join(("stressor-facts x", *lines, "end x\n"))), set())
+    return None if found is None else sorted(kind for kind, _ in found)
+
+
+@pytest.mark.parametrize("is_systemd", [False, True])
+@pytest.mark.parametrize(("runs", "is_left"), [(("pause", "load"), False), (("pause",), True), ((), True)])
+def test_only_what_belongs_to_no_running_pod_is_left_over(runs, is_left, is_systemd):
+    lines = [*describe_pod(1, is_systemd=is_systemd), *describe_pod(2, runs=runs, is_systemd=is_systemd)]
+    assert find_kinds(lines) == (sorted(LeftoverKind) if is_left else [])
+
+
+def test_i4_host_that_shows_no_pod_has_no_count():
+    assert find_kinds(describe_pod(1, runs=())) is None
+
+
+def run_churn(soak, list_lines):
+    """Return the findings on leftovers. `list_lines` takes the number of pods that have ended."""
+    soak.parts, soak.hold_s = CHURN, 600.0
+    for at_s in range(START_S, HOLD_END_S, 5):
+        soak.logs["n1"] = [*describe_pod(1), *list_lines((at_s - START_S) // 5)]
+        soak.run_until(at_s)
+    soak.finish(HOLD_END_S)
+    findings = evaluate_phase(soak.build_evidence(parts=CHURN)).findings
+    return [(finding.severity, finding.text) for finding in findings if finding.code.startswith("pod-leftovers")]
+
+
+def describe_pods(numbers, **options):
+    return [line for number in numbers for line in describe_pod(number + 10, **options)]
+
+
+@pytest.mark.parametrize("kind", LeftoverKind)
+@pytest.mark.parametrize(("first", "every"), [(0, 1), (0, 10), (70, 1)], ids=["each pod", "one in ten", "late"])
+def test_leftovers_that_keep_growing_fail_and_are_named(soak, kind, first, every):
+    failure, _ = run_churn(soak, lambda ended: describe_pods(range(first, ended, every), runs=(), keeps=[kind]))
+    assert failure[0] is Verdict.FAIL
+    assert failure[1].startswith(f"ended pods keep leaving {kind.replace('_', ' ')} on n1")
+
+
+@pytest.mark.parametrize(
+    "list_lines",
+    [
+        pytest.param(lambda ended: describe_pods(range(ended)), id="another team scales up"),
+        pytest.param(lambda ended: describe_pods(range(max(0, ended - 12), ended), runs=()), id="late collection"),
+        pytest.param(lambda ended: describe_pods(range(30), runs=()), id="there before"),
+        pytest.param(lambda ended: describe_pods(range(30 if ended > 60 else 0), runs=()), id="one event"),
+    ],
+)
+def test_healthy_node_passes(soak, list_lines):
+    assert [severity for severity, _ in run_churn(soak, list_lines)] == [Verdict.PASS]
+
+
+def test_process_that_each_ended_pod_leaves_in_its_cgroup_does_not_make_it_look_alive(soak):
+    def list_lines(ended):
+        soak.collector.add_ended_pod("n1", str(uuid.UUID(int=ended + 10 + 2**127)))
+        soak.collector.add_ended_pod("n1", str(uuid.uuid4()))
+        return describe_pods(range(ended + 1))
+
+    assert [severity for severity, _ in run_churn(soak, list_lines)] == [Verdict.FAIL] * 3 + [Verdict.PASS]
+    assert len(soak.collector._ended_uids["n1"]) <= (HOLD_END_S - START_S) // 5
+
+
+def describe_process(name, pid, started_s):
+    stat = " ".join(("S", *["0"] * 18, str(round((UPTIME_S + started_s) * 100))))
+    return f"process=102400 1 {pid} ({name}) {stat}"
+
+
+@pytest.mark.parametrize(
+    ("later", "expected"),
+    [
+        ([("kubelet", 7, -500), ("containerd", 8, -500), ("kubelet", 99, 90)], []),
+        ([("kubelet", 70, 90), ("containerd", 8, -500)], ["kubelet restarted"]),
+        ([("kubelet", 7, -500), ("containerd", 80, 90)], ["containerd restarted"]),
+        ([("containerd", 8, -500)], ["kubelet had exited"]),
+    ],
+)
+def test_restart_of_a_kubelet_or_runtime_fails(soak, later, expected):
+    soak.logs["n1"] = [describe_process("kubelet", 7, -500), describe_process("containerd", 8, -500)]
+    soak.run_until(100)
+    soak.logs["n1"] = [describe_process(*process) for process in later]
+    result = evaluate_phase(soak.finish())
+    assert [event.text for event in result.events] == expected
+    assert result.verdict is (Verdict.FAIL if expected else Verdict.PASS)
+
+
+@pytest.mark.parametrize(
+    ("hold_s", "failed", "is_failure"),
+    [(300, 3, False), (300, 4, True), (100, 2, False), (100, 3, True), (3000, 4, True)],
+)
+@pytest.mark.parametrize("bad_value", [0.0, None])
+def test_service_must_answer_99_percent_of_each_window(hold_s, failed, is_failure, bad_value):
+    values = {30.5 + second: bad_value if second in range(0, 9 * failed, 9) else 1.0 for second in range(hold_s)}
+    phase = build_soak(build_series(HEALTH_SIGNAL, "shop", values), held=TimeWindow(30.0, 30.0 + hold_s))
+    codes = [finding.code for finding in evaluate_phase(phase).findings if finding.severity is Verdict.FAIL]
+    assert codes == ["health-check-missed"] * is_failure
+
+
+@pytest.mark.parametrize(("silent_hosts", "is_failure"), [(["n1"], True), (["n1", "n2"], False)])
+def test_failures_while_every_host_is_silent_are_not_the_services(silent_hosts, is_failure):
+    values = {30.5 + second: float(second not in range(70, 74)) for second in range(180)}
+    silences = tuple(Silence(host, 100.0, 104.0) for host in silent_hosts)
+    phase = replace(build_soak(build_series(HEALTH_SIGNAL, "shop", values)), silences=silences)
+    assert len(list(report_failing_services(phase))) == is_failure
