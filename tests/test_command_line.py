@@ -22,7 +22,7 @@ from tests.support.child_process import run_isolated
 NUMBERS_WITHOUT_TIME = {
     "cores",
     *("--blocks", "--churned", "--containers", "--last", "--limit", "--loops", "--max-p", "--metrics", "--nodes"),
-    *("--mounts", "--pods", "--port", "--processes", "--rate", "--repeats", "--seed", "--verbose"),
+    *("--churn", "--mounts", "--pods", "--port", "--processes", "--rate", "--repeats", "--seed", "--verbose"),
 }
 SECONDS_PER_BARE_NUMBER = {"--ms": 0.001, "--period": 0.001, "--missing-after": 3600}
 HEAVY_LIBRARIES = {

@@ -7,7 +7,18 @@ from bench.abort import table as abort_table
 from bench.changepoint import page as changepoint_page
 from bench.section import replace_section
 from scripts import ROOT
-from scripts.pages import abort, benchmarks, capacity, diagnosis, recovery, regression, searches, sections, stop_times
+from scripts.pages import (
+    abort,
+    benchmarks,
+    capacity,
+    diagnosis,
+    recovery,
+    regression,
+    searches,
+    sections,
+    services,
+    stop_times,
+)
 from scripts.pages.machine import render_machine
 from scripts.pages.results import load_benchmark, load_results
 from scripts.pages.summary import build_row, describe_later_failure, render_subject, render_summary
@@ -18,6 +29,7 @@ CASES = (
     *abort.CASES,
     *searches.CASES,
     *capacity.CASES,
+    *services.CASES,
     *diagnosis.CASES,
     *recovery.CASES,
     *regression.CASES,

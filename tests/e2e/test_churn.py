@@ -9,6 +9,7 @@ from statistics import median
 
 import pytest
 
+from scripts.pages.services import evaluate_churn_hour, evaluate_leftovers
 from stressor.lab.host import build_enter_prefix, run_in_host
 from stressor.workloads.soak.trends import NODE_PROGRAMS, RESIDENT_BYTES_TOPIC
 from tests.e2e.access import WORKERS, start_profile, start_stock_lab
@@ -19,7 +20,7 @@ from tests.e2e.test_soak_silence import read_run_journal
 
 pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.timeout(600, func_only=True)]
 
-HOUR_S, PERIOD_S, SETTLED_PERIODS, MAX_MEMORY_GROWTH = 3600, 300, 2, 1.1
+HOUR_S, PERIOD_S = 3600, 300
 LEAVE_SHIMS = """\
 import ctypes, glob, os, sys, time
 end_s, seen = time.monotonic() + 300, set()
@@ -88,11 +89,9 @@ def test_evidence_churn_leftovers(stock, tmp_path, record):
     with leave_shims("worker-a"), run_soak(stock, tmp_path, 200, "--churn", "0.4") as run:
         exit_code, phase = run.wait_for_exit(300.0), read_phase(stock, run)
     failures = [finding["text"] for finding in phase["findings"] if finding["severity"] != "pass"]
-    record({"exit_code": exit_code, "failures": failures, "notes": list_texts(phase, "soak-churn", "pod-leftovers")})
-    assert (exit_code, [text.partition(":")[0] for text in failures]) == (
-        7,
-        ["ended pods keep leaving shims on worker-a"],
-    )
+    result = {"exit_code": exit_code, "failures": failures, "notes": list_texts(phase, "soak-churn", "pod-leftovers")}
+    record(result)
+    assert evaluate_leftovers(result)[1], result
 
 
 def measure_period(lab, run, until_s):
@@ -124,7 +123,5 @@ def test_evidence_churn_hour(stock, tmp_path, record):
         exit_code, phase = run.wait_for_exit(300.0), read_phase(lab, run)
     result = {"exit_code": exit_code, "usage": usage, "notes": list_texts(phase, "soak-churn", "pod-leftovers")}
     record({**result, "node_memory_mib": read_node_memory_mib(read_run_journal(stock, run))})
-    assert exit_code == 0, run.read_output()
-    settled = usage[SETTLED_PERIODS]
-    assert max(period["memory_bytes"] for period in usage) <= MAX_MEMORY_GROWTH * settled["memory_bytes"]
-    assert max(period["most_jobs"] for period in usage) <= settled["most_jobs"] + 2
+    text, is_met = evaluate_churn_hour(result)
+    assert is_met, text

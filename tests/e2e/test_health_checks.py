@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from scripts.pages.services import evaluate_service_limit, evaluate_service_stops
 from stressor.state.lifeline import get_state_dir
 from tests.e2e.access import WORKERS, start_stock_lab
 from tests.e2e.health_service import SECRET, Service, watch_service
@@ -17,7 +18,6 @@ from tests.e2e.searches import run_search, wait_until_settled
 
 pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.timeout(1200, func_only=True)]
 
-MAX_STOP_S, MIN_FOUND_SHARE, MAX_FOUND_SHARE = 10.0, 0.7, 1.05
 FAULTS = {
     "503": lambda service: setattr(service, "find_status", lambda _: 503),
     "hang": lambda service: setattr(service, "find_status", lambda _: None),
@@ -38,7 +38,7 @@ def write_short_soak(folder, hold_s):
 
 
 def break_service_in_soak(stock, folder, fault):
-    """Return the seconds from the fault until the run had verified every host, and until it had exited."""
+    """Return the seconds from the fault until the run had exited."""
     service = Service()
     with watch_service(stock, folder, service) as lab:
         run = lab.start(write_short_soak(folder, 60), log=folder / "run.log", nodes=tuple(WORKERS))
@@ -58,7 +58,8 @@ def break_service_in_soak(stock, folder, fault):
     assert "Health check latency" in outputs["html"]
     assert SECRET not in text + "".join(outputs.values())
     assert list_files_with_secret(get_state_dir(lab.make_env())) == []
-    return {"verified_s": round(report["verified_unix_s"] - broken_unix_s, 1), "exit_s": round(exit_s, 1)}
+    assert (report["stop"]["breach"]["signal"], report["verdict"]) == ("health_check_ok", "fail")
+    return round(exit_s, 1)
 
 
 def list_files_with_secret(state):
@@ -68,7 +69,7 @@ def list_files_with_secret(state):
 
 @pytest.mark.ci
 def test_failing_service_stops_a_soak_and_its_token_is_stored_nowhere(stock, tmp_path):
-    assert break_service_in_soak(stock, tmp_path, "503")["verified_s"] >= 5.0
+    assert break_service_in_soak(stock, tmp_path, "503") >= 5.0
 
 
 @pytest.mark.evidence
@@ -78,9 +79,10 @@ def test_evidence_health_check_stops(stock, tmp_path, record):
         runs = [lab.stressor("run", str(write_short_soak(tmp_path, 25)), "-o", "json") for _ in range(10)]
     exit_codes = [run.returncode for run in runs]
     failed = sum(json.loads(run.stdout)["health_checks"][0]["failed"] for run in runs)
-    record({"stops": stops, "exit_codes": exit_codes, "failed_requests": failed})
-    assert max(stop["exit_s"] for stop in stops.values()) <= MAX_STOP_S
-    assert (exit_codes, failed > 0) == ([0] * 10, True), [run.stdout for run in runs if run.returncode]
+    result = {"exit_s": stops, "exit_codes": exit_codes, "failed_requests": failed}
+    record(result)
+    text, is_met = evaluate_service_stops(result)
+    assert is_met, (text, [run.stdout for run in runs if run.returncode])
 
 
 class CpuMeter:
@@ -108,7 +110,8 @@ def test_evidence_health_check_limit(stock, tmp_path, record):
     wait_until_settled(stock)
     with watch_service(stock, tmp_path, Service(lambda _: 503 if meter.measure_cores() > limit_cores else 200)) as lab:
         search = run_search(lab.make_env(), "cpu", {})
-    record({"truth": limit_cores, **search.summarize()})
-    assert MIN_FOUND_SHARE <= search.capacity.carried / limit_cores <= MAX_FOUND_SHARE
-    assert search.capacity.search.component == "the service shop"
+    result = {"truth": limit_cores, **search.summarize()}
+    record(result)
+    text, is_met = evaluate_service_limit(result)
+    assert is_met, text
     search.check_safety()

@@ -21,6 +21,7 @@ ALLOWED_SCRIPTS = {
     ("etcd/probes/scripts.py", "name"): "one of two literals",
     ("etcd/probes/scripts.py", "frame"): "the name of a preflight check",
     ("preflight/host_collector.py", "self.NAME"): "the name of a preflight check",
+    ("workloads/soak/events_hosts.py", "body"): "up to four constants, joined",
     ("net/tunnel.py", "script"): "one of two constants",
     ("psi/reboot/policy.py", "_REQUIRE_SAME_BOOT + setting"): "a constant with 0 or 1 substituted",
     ("kubelet/parse.py", "prelude + load_scripts('stressor.kubelet', 'node_config')"): "a constant, and a file",
