@@ -4,7 +4,8 @@ Context names and addresses get reused, but the UID of the kube-system namespace
 it in the inventory prevents a wrong context from sending load to another cluster.
 """
 
-from collections.abc import Collection, Iterator, Sequence
+import re
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 from stressor.common.bystanders import describe_bystander_remedy
@@ -51,6 +52,8 @@ def check_cluster_uid(
     return (CheckFinding(PIN_CHECK, "", CheckLevel.PASS, f"cluster UID matches the pinned UID {actual}"),)
 
 
+NEWEST_TESTED_MINOR_VERSION = 34
+"""Of Kubernetes: the newest on which the experiment `versions` has passed."""
 NODES_CHECK = "nodes"
 BYSTANDERS_CHECK = "bystanders"
 
@@ -94,6 +97,17 @@ def check_nodes(
     linux_count = sum(not node.is_windows for node in nodes)
     text = f"all {linux_count} {'' if linux_count == len(nodes) else 'Linux '}nodes are in the inventory and Ready"
     return findings or (CheckFinding(NODES_CHECK, "", CheckLevel.PASS, text),)
+
+
+def check_kubernetes_version(kubelet_versions: Iterable[str]) -> tuple[CheckFinding, ...]:
+    """Warn once if a node is newer than every tested release."""
+    matches = (re.match(r"v?1\.(\d{1,4})\.", version) for version in kubelet_versions)
+    newest = max((int(match[1]) for match in matches if match), default=0)
+    if newest <= NEWEST_TESTED_MINOR_VERSION:
+        return ()
+    text = f"Kubernetes 1.{newest} is newer than 1.{NEWEST_TESTED_MINOR_VERSION}, the newest tested release"
+    remedy = "start with `stressor run smoke`"
+    return (CheckFinding(NODES_CHECK, "", CheckLevel.WARN, text, remedy, code="kubernetes-version-untested"),)
 
 
 def _find_unlisted_nodes(inventory: Inventory, nodes: Sequence[ClusterNode]) -> Iterator[CheckFinding]:

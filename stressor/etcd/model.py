@@ -260,7 +260,7 @@ RESET_FLAG_REMEDY = (
 class DatabaseSummary:
     """What an etcd database says about itself.
 
-    `revision` is that of its newest key, and 0 without keys. `version` is etcd's cluster version, or empty.
+    `revision` is that of its newest key, and 0 without keys. `version` is the oldest etcd that opens it, or empty.
     `cluster_uid` is the UID of the namespace kube-system. `lacks_namespace` is True only if every key was read.
     """
 
@@ -292,10 +292,10 @@ class DataKind(StrEnum):
     UNKNOWN = "unknown"
 
 
-@wire.names()
+@wire.names(optional=["version"])
 @dataclass(frozen=True, slots=True)
 class MemberData:
-    """A member's data. The probes read it, and `classify_members` sets `kind` and the last two fields.
+    """A member's data. The probes read it, and `classify_members` sets `kind` and the two fields about its origin.
 
     `revision` is 0 without keys, and None if unread. `cluster_uid` is that of kube-system.
     """
@@ -309,6 +309,8 @@ class MemberData:
     needs_set_aside: bool = False
     is_origin_checked: bool = False
     """True if `cluster_uid` was compared with the known cluster's, and not only with the other members'."""
+    version: str = ""
+    """The oldest etcd that opens the db. It is read only from a member that serves nothing."""
 
     @property
     def is_lost(self) -> bool:
@@ -361,6 +363,7 @@ def format_set_aside_args(hosts: Iterable[str]) -> tuple[str, ...]:
         "is_scan_missing",
         "data",
         "pod_data_dir",
+        "installed_version",
     ]
 )
 @dataclass(frozen=True, slots=True)
@@ -461,6 +464,8 @@ class MemberFacts:
     data: MemberData = MemberData()
     pod_data_dir: str | None = None
     """etcd's `--data-dir`, if the manifest mounts the host's `data_dir` at this other path."""
+    installed_version: str = ""
+    """The version that the next start would run, from kubeadm's manifest or the unit's program. Empty if unknown."""
 
     @property
     def is_restart_safe(self) -> bool:
@@ -608,6 +613,7 @@ class CauseKind(StrEnum):
     DAMAGED_DATA = "damaged_data"
     CANNOT_JOIN = "cannot_join"
     BAD_CONFIGURATION = "bad_configuration"
+    VERSION_TOO_OLD = "version_too_old"
     CRASH_LOOP = "crash_loop"
     FORCE_NEW_CLUSTER = "force_new_cluster"
     PEER_PATH_DOWN = "peer_path_down"

@@ -20,7 +20,7 @@ print_tool_versions() {
     if [ "$runtime" = containerd ]; then
         # ctr 1.6 has no --user, and takes the image's user.
         set --
-        if run_client run --help | grep -q -e '--user value'; then set -- --user 65534:65534; fi
+        if run_client run --help | grep -Eq -e '^ *--user[ ,]'; then set -- --user 65534:65534; fi
         run_client run --rm --read-only "$@" "$image" "stressor-versions-$$" /bin/sh -c "$script"
     else
         run_client run --rm --read-only --user 65534:65534 --pull=never --network=none --entrypoint=/bin/sh \

@@ -20,6 +20,7 @@ from stressor.common.concurrency import Deadline
 from stressor.common.fs import create_memory_file
 from stressor.common.supervisor import CANNOT_START, build_prefix
 from stressor.kube.kubeconfig import read_pem
+from stressor.kube.kuberc import describe_plugin_denial
 from stressor.kube.model import Credential, CredentialError, KubeLogin
 
 PLUGIN_DEADLINE_S = 30.0
@@ -38,6 +39,8 @@ def describe_plugin(login: KubeLogin) -> str:
 
 def run_plugin(login: KubeLogin, *, may_prompt: bool) -> Credential:
     """Run the plugin of `login`. With `may_prompt` it may use the terminal, if there is one. Raises CredentialError."""
+    if denial := describe_plugin_denial(login.user["exec"]["command"], os.environ):
+        raise CredentialError(f"{describe_plugin(login)} was not run: {denial}")
     try:
         return parse_exec_credential(_read_plugin_output(login, may_prompt), login.user["exec"]["apiVersion"])
     except (OSError, ValueError) as error:

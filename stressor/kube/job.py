@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from stressor import wire
+from stressor.kube import restart_rules
 from stressor.kube.images import select_pull_policy
 from stressor.model import Step, Toleration
 
@@ -366,7 +367,7 @@ def _build_resources(needs: LoadRequirements) -> Manifest:
 
 
 # Admission may add sidecars, variables and tolerations, or use an image mirror. It must not change deadlines, markers,
-# the command or the node (I2, I5).
+# the command or the node (I2, I5). `restart_rules` judges the fields that it adds.
 
 _PROTECTED_JOB_FIELDS = ("activeDeadlineSeconds", "backoffLimit", "completions", "parallelism")
 _PROTECTED_POD_FIELDS = ("activeDeadlineSeconds", "restartPolicy", "nodeSelector")
@@ -379,7 +380,10 @@ def describe_admission_changes(submitted: Mapping[str, Any], stored: Mapping[str
     if kind not in ("Job", "Pod"):
         return ""
     parts = _iter_protected_fields(submitted) if kind == "Job" else _iter_protected_pod_fields(submitted)
-    names = ", ".join(dict.fromkeys(name for name, part in parts if not _is_superset(stored, part)))
+    changed = [name for name, part in parts if not _is_superset(stored, part)]
+    list_unsafe_fields = restart_rules.list_unsafe_job_fields if kind == "Job" else restart_rules.list_unsafe_pod_fields
+    changed += list_unsafe_fields(submitted["spec"], restart_rules.get_spec(stored))
+    names = ", ".join(dict.fromkeys(changed))
     remedy = f"exempt objects with the label {RUN_LABEL} from that webhook or policy"
     return names and f"admission rewrites the {kind}'s {names}: {remedy}"
 

@@ -32,6 +32,7 @@ from stressor.kube.model import (
     RunNamespace,
     StorageClassFacts,
 )
+from stressor.kube.pod_requests import sum_pod_requests
 from stressor.model import Taint
 
 ApiObject = Mapping[str, Any]
@@ -434,8 +435,8 @@ def sum_node_requests(node: str, pods: Sequence[ApiObject]) -> NodeRequests:
     """Sum the requests of one node's pods."""
     return NodeRequests(
         node=node,
-        cpu_cores=_sum_pod_requests(pods, "cpu"),
-        memory_bytes=_sum_pod_requests(pods, "memory"),
+        cpu_cores=sum_pod_requests(pods, "cpu"),
+        memory_bytes=sum_pod_requests(pods, "memory"),
         pods=len(pods),
         addresses=sum(not (pod.get("spec") or {}).get("hostNetwork") for pod in pods),
         containers=sum(_count_long_running(pod.get("spec") or {}) for pod in pods),
@@ -466,51 +467,6 @@ def _count_long_running(spec: Mapping[str, Any]) -> int:
     init_containers = spec.get("initContainers") or []
     sidecars = [container for container in init_containers if container.get("restartPolicy") == "Always"]
     return len(sidecars) + len(spec.get("containers") or [])
-
-
-def _sum_pod_requests(pods: Sequence[ApiObject], resource: str) -> float | None:
-    return _sum_or_none(_get_pod_request(pod.get("spec") or {}, resource) for pod in pods)
-
-
-def _get_pod_request(spec: Mapping[str, Any], resource: str) -> float | None:
-    """Compute a pod's request as the scheduler does (k8s.io/component-helpers/resource).
-
-    It is the pod-level request if set, or else the larger of containers plus sidecars and the largest init container
-    plus the sidecars before it. Overhead is always added.
-    """
-    pod_level = ((spec.get("resources") or {}).get("requests") or {}).get(resource)
-    overhead = (spec.get("overhead") or {}).get(resource, "0")
-    requested = parse_quantity(pod_level) if pod_level is not None else _sum_container_requests(spec, resource)
-    return _sum_or_none((requested, parse_quantity(overhead)))
-
-
-def _sum_container_requests(spec: Mapping[str, Any], resource: str) -> float | None:
-    sidecars: float | None = 0.0
-    peaks: list[float | None] = []
-    for container in spec.get("initContainers") or []:
-        requested = _get_container_request(container, resource)
-        if container.get("restartPolicy") == "Always":
-            sidecars = _sum_or_none((sidecars, requested))
-        else:
-            peaks.append(_sum_or_none((sidecars, requested)))
-    main = (_get_container_request(main_container, resource) for main_container in spec.get("containers") or [])
-    known = [peak for peak in (*peaks, _sum_or_none((sidecars, *main))) if peak is not None]
-    return max(known) if len(known) == len(peaks) + 1 else None
-
-
-def _get_container_request(container: Mapping[str, Any], resource: str) -> float | None:
-    requests = (container.get("resources") or {}).get("requests") or {}
-    return parse_quantity(requests.get(resource, "0"))
-
-
-def _sum_or_none(values: Iterable[float | None]) -> float | None:
-    """Return the sum, or None if any value is None."""
-    total = 0.0
-    for value in values:
-        if value is None:
-            return None
-        total += value
-    return total
 
 
 def _parse_quantities(quantities: object) -> Mapping[str, float | None]:

@@ -50,7 +50,10 @@ _FIX_PLACEMENT = "check the node's labels and conditions (`kubectl describe node
 _FIX_IMAGE = (
     "check the image name (--image or stressor_load_image) and that the node can pull it; test with `stressor pull`"
 )
-_FIX_LOCAL_IMAGE = "import the image with `stressor image load`"
+_FIX_LOCAL_IMAGE = (
+    "import the image with `stressor image load`. If the node has it, the kubelet's "
+    "imagePullCredentialsVerificationPolicy may forbid imported images: `stressor preflight` checks that"
+)
 _FIX_REGISTRY_LOGIN = "the registry wants a login: set stressor_pull_secret or --pull-secret; test with `stressor pull`"
 _REGISTRY_LOGIN = re.compile(r"no basic auth credentials|401 Unauthorized|authentication required|authorization failed")
 _FIX_CONTAINER = (

@@ -28,6 +28,10 @@ _CONTAINERS: Shape = (
         "securityContext": _SECURITY_CONTEXT,
     },
 )
+_CURRENT_SIZE: Mapping[str, Shape] = {"allocatedResources": dict, "resources": {"requests": dict}}
+_CONTAINER_STATUSES: Shape = (
+    {"name": str, **_CURRENT_SIZE, "state": {ANY_KEY: {**_make_string_fields("reason message"), "exitCode": int}}},
+)
 _OBJECT: Mapping[str, Shape] = {
     **_make_string_fields("kind reason message provisioner volumeBindingMode reclaimPolicy"),
     "count": int,
@@ -68,7 +72,9 @@ _OBJECT: Mapping[str, Shape] = {
         "addresses": (_make_string_fields("type address"),),
         "images": ({"names": (str,)},),
         "conditions": (_make_string_fields("type status reason message"),),
-        "containerStatuses": ({"state": {ANY_KEY: {**_make_string_fields("reason message"), "exitCode": int}}},),
+        **_CURRENT_SIZE,
+        "containerStatuses": _CONTAINER_STATUSES,
+        "initContainerStatuses": _CONTAINER_STATUSES,
     },
 }
 RESPONSE_SHAPE: Shape = {**_OBJECT, "items": (_OBJECT,), "groups": (dict,)}

@@ -8,11 +8,13 @@ docs/running.md lists the serious findings.
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
+from fnmatch import fnmatchcase
 from types import MappingProxyType
 
 from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
 from stressor.common.units import parse_quantity
 from stressor.etcd.model import Distro
+from stressor.kube.images import parse_reference
 
 # One-line fixes for each distribution, from the kubeadm, k3s, OpenShift and Talos documentation.
 #
@@ -131,6 +133,10 @@ class KubeletConfig:
     fail_swap_on: bool = True
     swap_behavior: str = ""
     merges_default_eviction: bool = False
+    image_verification: str = ""
+    """imagePullCredentialsVerificationPolicy."""
+    unverified_images: tuple[str, ...] = ()
+    """preloadedImagesVerificationAllowlist."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -303,6 +309,22 @@ def check_node_config(host: str, config: NodeConfig, live: KubeletConfig | None 
         return (CheckFinding(NODE_CONFIG_CHECK, host, CheckLevel.SKIP, "no kubelet runs here"),)
     effective = config if live is None else replace(config, kubelet=live)
     return tuple(_to_check_finding(host, finding) for finding in audit_node_config(effective))
+
+
+def check_imported_image(host: str, kubelet: KubeletConfig, image: str) -> tuple[CheckFinding, ...]:
+    """Warn if the kubelet starts no pod from `image`, which is in no registry (pkg/kubelet/images/pullmanager)."""
+    reference = parse_reference(image)
+    name = f"{reference.registry}/{reference.repository}"
+    is_listed = any(fnmatchcase(name, pattern) for pattern in kubelet.unverified_images)
+    policy = kubelet.image_verification
+    if policy != "AlwaysVerify" and (policy != "NeverVerifyAllowlistedImages" or is_listed):
+        return ()
+    text = f"imagePullCredentialsVerificationPolicy is {policy}, so the kubelet starts no pod from the imported {image}"
+    fix = (
+        "use a registry (`stressor image push`), or set the policy NeverVerifyAllowlistedImages "
+        f"and add {name} to preloadedImagesVerificationAllowlist"
+    )
+    return (CheckFinding(NODE_CONFIG_CHECK, host, CheckLevel.WARN, text, fix, code="imported-image-untrusted"),)
 
 
 def _to_check_finding(host: str, finding: SettingFinding) -> CheckFinding:

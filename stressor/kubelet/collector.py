@@ -9,6 +9,7 @@ from stressor.cluster.config_snapshot import ConfigTopic
 from stressor.common.checks import CheckFinding, HostReading
 from stressor.common.concurrency import Deadline
 from stressor.errors import KubeError
+from stressor.kube.images import is_local_image
 from stressor.kube.model import AccessQuery, Kube
 from stressor.kube.nodes import match_nodes
 from stressor.kubelet import audit, parse
@@ -26,11 +27,12 @@ SettingsRecorder = Callable[[ConfigTopic, str, Mapping[str, str] | None], None]
 class NodeConfigCheck:
     """The node-config host check. If `get_live_config` returns None for a host, its files are used.
 
-    With `record`, the host is also queried for the settings that a run records.
+    With `record`, the host is also queried for the settings that a run records. `image` is the load image.
     """
 
     get_live_config: Callable[[str], KubeletConfig | None] = lambda _: None
     record: SettingsRecorder | None = None
+    image: str = ""
     NAME = audit.NODE_CONFIG_CHECK
 
     def build_command(self, host: Host) -> tuple[str, ...]:
@@ -44,9 +46,12 @@ class NodeConfigCheck:
         if self.record is not None:
             for topic, values in config_snapshot.parse_host_settings(reading.facts).items():
                 self.record(topic, reading.host, values)
-        return audit.check_node_config(
-            reading.host, parse.parse_node_config(reading.facts), self.get_live_config(reading.host)
-        )
+        config, live = parse.parse_node_config(reading.facts), self.get_live_config(reading.host)
+        findings = audit.check_node_config(reading.host, config, live)
+        kubelet = live or config.kubelet
+        if kubelet is not None and is_local_image(self.image):
+            findings += audit.check_imported_image(reading.host, kubelet, self.image)
+        return findings
 
 
 def fetch_kubelet_configs(

@@ -82,12 +82,22 @@ def _list_cpu_limits(files: CgroupFiles) -> Iterator[float]:
 
 
 def _parse_host_memory(facts: ScriptFacts) -> tuple[int, int]:
-    """Return total and available bytes. Unlike the kernel, the kubelet counts the active page cache as used."""
+    """Return total and available bytes.
+
+    Unlike the kernel, the kubelet counts the active page cache as used. From 1.37 it subtracts the huge pages as well.
+    """
     fields = dict(line.replace(":", " ").split()[:2] for line in facts.get_all("meminfo"))
     total, available, *working_set = (
         1024 * _parse_count(fields[name]) for name in ("MemTotal", "MemAvailable", "Active", "Inactive(anon)")
     )
-    return total, min(available, total - sum(working_set))
+    return total, min(available, total - sum(working_set) - _parse_huge_page_bytes(fields))
+
+
+def _parse_huge_page_bytes(meminfo: Mapping[str, str]) -> int:
+    """`Hugetlb` covers every page size. Before Linux 4.16, only the pages of the default size are listed."""
+    if "Hugetlb" in meminfo:
+        return 1024 * _parse_count(meminfo["Hugetlb"])
+    return 1024 * _parse_count(meminfo.get("HugePages_Total", "0")) * _parse_count(meminfo.get("Hugepagesize", "0"))
 
 
 def _list_memory_pools(files: CgroupFiles, total_bytes: int) -> Iterator[tuple[int, int]]:

@@ -209,6 +209,8 @@ def _build_kubelet_config(settings: Mapping[str, Any]) -> KubeletConfig:
         fail_swap_on=settings.get("failSwapOn") is not False,
         swap_behavior=_get_string_map(settings, "memorySwap").get("swapBehavior", ""),
         merges_default_eviction=settings.get("mergeDefaultEvictionSettings") is True,
+        image_verification=str(settings.get("imagePullCredentialsVerificationPolicy") or ""),
+        unverified_images=tuple(map(str, settings.get("preloadedImagesVerificationAllowlist") or ())),
     )
 
 

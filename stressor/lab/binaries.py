@@ -12,7 +12,7 @@ from stressor.lab.errors import LabError, LabRefused
 from stressor.lab.golang import GoProgram, get_binary_path
 from stressor.lab.paths import BINARIES_VARIABLE, LabPaths
 from stressor.lab.process import run_checked, run_unchecked
-from stressor.lab.versions import COMPILED_KUBERNETES_RELEASE, CONDA_PINS, CondaPin, get_minor_version, parse_version
+from stressor.lab.versions import COMPILED_KUBERNETES_RELEASES, CONDA_PINS, CondaPin, get_minor_version, parse_version
 
 _RELEASE = r"v\d+\.\d+\.\d+"
 _VERSION_LIMIT_S = 20.0
@@ -95,13 +95,14 @@ def _is_release_cached(paths: LabPaths, release: str) -> bool:
 
 def is_compilable(version: str) -> bool:
     """Return whether the lab has Go pins for this minor version of Kubernetes."""
-    return version == get_minor_version(COMPILED_KUBERNETES_RELEASE)
+    return version in COMPILED_KUBERNETES_RELEASES
 
 
 def find_cached_release(paths: LabPaths, version: str) -> str | None:
     """Return a complete release of this minor version of Kubernetes: the compiled one, or else the newest."""
-    if is_compilable(version) and _is_release_cached(paths, COMPILED_KUBERNETES_RELEASE):
-        return COMPILED_KUBERNETES_RELEASE
+    compiled = COMPILED_KUBERNETES_RELEASES.get(version)
+    if compiled and _is_release_cached(paths, compiled):
+        return compiled
     releases = []
     for folder in (paths.cache / "lab").glob(f"kubernetes-v{version}.*"):
         match = re.search(_RELEASE, folder.name)
@@ -118,9 +119,7 @@ def read_directory_release(directory: Path, version: str) -> str:
         raise LabRefused(f"{error}: name a directory that has {_PROGRAM_NAMES}") from error
     release = output.strip()
     if not re.fullmatch(_RELEASE, release):
-        raise LabRefused(
-            f"{directory}/kubeadm reports {release!r}: use an upstream release, such as {COMPILED_KUBERNETES_RELEASE}"
-        )
+        raise LabRefused(f"{directory}/kubeadm reports {release!r}: use an upstream release, such as v{version}.0")
     if get_minor_version(release) != version:
         raise LabRefused(
             f"{directory} has Kubernetes {release}, not {version}: change --kubernetes-version, "
@@ -151,6 +150,8 @@ def obtain_kubernetes(paths: LabPaths, version: str, progress: Callable[[str], N
         return release
     if cached_release := find_cached_release(paths, version):
         return cached_release
+    if version not in CONDA_PINS:
+        return COMPILED_KUBERNETES_RELEASES[version]
     pin = CONDA_PINS[version]
     try:
         download_release(paths, pin, progress)
@@ -158,7 +159,9 @@ def obtain_kubernetes(paths: LabPaths, version: str, progress: Callable[[str], N
         reason = f"Kubernetes {version} could not be taken from conda-forge ({error})"
         remedy = f"provide a working micromamba, or name a directory of binaries in --binaries or {BINARIES_VARIABLE}"
         if not is_compilable(version):
-            raise LabRefused(f"{reason}, and only {COMPILED_KUBERNETES_RELEASE} can be compiled: {remedy}") from error
-        progress(f"{reason}, so {COMPILED_KUBERNETES_RELEASE} will be compiled. To save that time, {remedy}")
-        return COMPILED_KUBERNETES_RELEASE
+            compilable = " and ".join(COMPILED_KUBERNETES_RELEASES.values())
+            raise LabRefused(f"{reason}, and only {compilable} can be compiled: {remedy}") from error
+        compiled = COMPILED_KUBERNETES_RELEASES[version]
+        progress(f"{reason}, so {compiled} will be compiled. To save that time, {remedy}")
+        return compiled
     return pin.release

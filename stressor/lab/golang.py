@@ -1,4 +1,4 @@
-"""Build Kubernetes, etcd and vegeta from Go modules, pinned by the go.sum files in `golang/`."""
+"""Build Kubernetes, etcd, containerd and vegeta from Go modules, pinned by the go.sum files in `golang/`."""
 
 import hashlib
 import os
@@ -14,18 +14,22 @@ from stressor.image.model import VEGETA_VERSION
 from stressor.lab.errors import LabError, LabRefused
 from stressor.lab.paths import LabPaths
 from stressor.lab.process import run_checked, run_unchecked
-from stressor.lab.versions import COMPILED_KUBERNETES_RELEASE, ETCD_RELEASES, LabReleases
+from stressor.lab.versions import COMPILED_KUBERNETES_RELEASES, CONTAINERD_RELEASE, ETCD_RELEASES, LabReleases
 
 _PINS_DIR = Path(__file__).with_name("golang")
 _BUILD_LIMIT_S = 3600.0
 """The longest single build took 326 s on 2 cores; a slow machine may need ten times that."""
 _VERSIONS = {
-    "kubernetes": COMPILED_KUBERNETES_RELEASE,
+    "kubernetes": COMPILED_KUBERNETES_RELEASES["1.34"],
+    "kubernetes-1.37": COMPILED_KUBERNETES_RELEASES["1.37"],
+    "containerd": CONTAINERD_RELEASE,
+    "etcd-3.7": ETCD_RELEASES["3.7"],
     "etcd": ETCD_RELEASES["3.6"],
     "etcd-3.5": ETCD_RELEASES["3.5"],
     "vegeta": VEGETA_VERSION,
 }
-_ETCD_MODULES = {"3.5": "etcd-3.5", "3.6": "etcd"}
+_ETCD_MODULES = {"3.5": "etcd-3.5", "3.6": "etcd", "3.7": "etcd-3.7"}
+_KUBERNETES_MODULES = {version: module for module, version in _VERSIONS.items() if module.startswith("kubernetes")}
 _VERSION_PACKAGE = "k8s.io/component-base/version"
 
 
@@ -56,6 +60,16 @@ def _define_etcd_program(name: str, folder: str, *version: str) -> GoProgram:
     return GoProgram(name, "etcd", f"go.etcd.io/etcd/{folder}/v3", version, "10-20 s")
 
 
+def _define_containerd_program(name: str, typical_duration: str, version_option: str = "--version") -> GoProgram:
+    package = f"github.com/containerd/containerd/v2/cmd/{name}"
+    return GoProgram(name, "containerd", package, (version_option,), typical_duration)
+
+
+CONTAINERD_PROGRAMS = (
+    _define_containerd_program("containerd", "1-2 min"),
+    _define_containerd_program("containerd-shim-runc-v2", "10 s", "-v"),
+    _define_containerd_program("ctr", "10 s"),
+)
 VEGETA = GoProgram("vegeta", "vegeta", "github.com/tsenart/vegeta/v12", ("--version",), "10 s")
 KUBERNETES_PROGRAMS = (
     _define_kubernetes_program("kube-apiserver", "5-6 min"),
@@ -73,8 +87,8 @@ _ETCD_PROGRAMS = (
 
 
 def list_kubernetes_programs(release: str) -> tuple[GoProgram, ...]:
-    if release == COMPILED_KUBERNETES_RELEASE:
-        return KUBERNETES_PROGRAMS
+    if module := _KUBERNETES_MODULES.get(release):
+        return tuple(replace(program, module=module) for program in KUBERNETES_PROGRAMS)
     return tuple(replace(program, prebuilt_version=release) for program in KUBERNETES_PROGRAMS)
 
 
@@ -85,13 +99,16 @@ def list_etcd_programs(version: str) -> tuple[GoProgram, ...]:
 
 def list_programs(releases: LabReleases) -> tuple[GoProgram, ...]:
     """Return every program that a lab needs."""
-    return (*list_kubernetes_programs(releases.kubernetes), *list_etcd_programs(releases.versions.etcd), VEGETA)
+    programs = (*list_kubernetes_programs(releases.kubernetes), *list_etcd_programs(releases.versions.etcd), VEGETA)
+    return (*programs, *CONTAINERD_PROGRAMS) if releases.has_compiled_containerd else programs
 
 
 def _build_link_flags(program: GoProgram) -> str:
     if program is VEGETA:
         return f"-s -w -X main.Version={program.version}"
-    if program.module != "kubernetes":
+    if program in CONTAINERD_PROGRAMS:
+        return f"-s -w -X github.com/containerd/containerd/v2/version.Version={program.version}"
+    if program.module not in _KUBERNETES_MODULES.values():
         return "-s -w"
     major, minor = program.version.lstrip("v").split(".")[:2]
     stamps = {"gitVersion": program.version, "gitMajor": major, "gitMinor": minor, "gitTreeState": "clean"}

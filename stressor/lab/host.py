@@ -11,6 +11,7 @@ from stressor.common.polling import poll_while
 from stressor.lab import cgroups, host_files
 from stressor.lab.build import LabArtifacts
 from stressor.lab.errors import LabError
+from stressor.lab.golang import CONTAINERD_PROGRAMS
 from stressor.lab.launch import launch_recorded
 from stressor.lab.paths import ETCD_DATA, FREEZABLE_DIR, SCRATCH_DIR, LabHost, LabPaths
 from stressor.lab.presets import FlavourLayout
@@ -168,6 +169,9 @@ def _build_bind_args(paths: LabPaths, host: LabHost, artifacts: LabArtifacts, la
         writable[paths.get_freezable_mount(host)] = FREEZABLE_DIR
         for name in ("kubelet", "kubeadm", "kubectl"):
             read_only[artifacts.programs[name]] = f"/usr/bin/{name}"
+        if artifacts.releases.has_compiled_containerd:
+            for program in CONTAINERD_PROGRAMS:
+                read_only[artifacts.programs[program.name]] = f"/usr/bin/{program.name}"
     return [
         *(f"--bind-ro={source}:{target}" for source, target in read_only.items()),
         *(f"--bind={source}:{target}" for source, target in writable.items()),

@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 import click
 
 from stressor.lab.paths import BINARIES_VARIABLE
-from stressor.lab.versions import CONDA_PINS, DEFAULT_ETCD, DEFAULT_KUBERNETES, ETCD_RELEASES
+from stressor.lab.versions import DEFAULT_ETCD, DEFAULT_KUBERNETES, ETCD_RELEASES, KUBERNETES_VERSIONS
 
 _F = TypeVar("_F", bound=Callable[..., Any])
 
@@ -16,7 +16,7 @@ def add_version_options(function: _F) -> _F:
     """Add the parameters `kubernetes_version`, `etcd_version` and `binaries`, each None unless it is given."""
     kubernetes_option = click.option(
         "--kubernetes-version",
-        type=click.Choice(list(CONDA_PINS)),
+        type=click.Choice(KUBERNETES_VERSIONS),
         help=f"Minor version of Kubernetes. Default: the running lab's, or {DEFAULT_KUBERNETES}.",
     )
     etcd_option = click.option(

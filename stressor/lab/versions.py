@@ -10,10 +10,13 @@ from types import MappingProxyType
 DEFAULT_KUBERNETES = "1.34"
 DEFAULT_ETCD = "3.6"
 
-COMPILED_KUBERNETES_RELEASE = "v1.34.4"
-"""The only release of Kubernetes that has Go pins."""
-ETCD_RELEASES: Mapping[str, str] = MappingProxyType({"3.5": "3.5.37", "3.6": "3.6.16"})
-"""Both have Go pins. conda-forge's etcd is too old."""
+COMPILED_KUBERNETES_RELEASES: Mapping[str, str] = MappingProxyType({"1.34": "v1.34.4", "1.37": "v1.37.2"})
+"""The releases of Kubernetes that have Go pins."""
+ETCD_RELEASES: Mapping[str, str] = MappingProxyType({"3.5": "3.5.37", "3.6": "3.6.16", "3.7": "3.7.4"})
+"""All have Go pins. conda-forge's etcd is too old."""
+CONTAINERD_RELEASE = "v2.4.2"
+_CONTAINERD_SINCE = (1, 35)
+"""Later kubelets are meant for containerd 2. Earlier ones run on Debian's 1.6, which needs no compiler."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +41,7 @@ CONDA_PINS: Mapping[str, CondaPin] = MappingProxyType(
         "1.34": CondaPin("1.34.3", "h6950dcc_0"),
     }
 )
+KUBERNETES_VERSIONS = tuple(sorted({*CONDA_PINS, *COMPILED_KUBERNETES_RELEASES}))
 """Every minor version of Kubernetes that the lab can run."""
 
 
@@ -64,12 +68,16 @@ class LabVersions:
 class LabReleases:
     """The releases that a lab runs, as the programs report them."""
 
-    kubernetes: str = COMPILED_KUBERNETES_RELEASE
+    kubernetes: str = COMPILED_KUBERNETES_RELEASES[DEFAULT_KUBERNETES]
     etcd: str = ETCD_RELEASES[DEFAULT_ETCD]
 
     @property
     def versions(self) -> LabVersions:
         return LabVersions(get_minor_version(self.kubernetes), get_minor_version(self.etcd))
+
+    @property
+    def has_compiled_containerd(self) -> bool:
+        return parse_version(self.kubernetes) >= _CONTAINERD_SINCE
 
     @property
     def etcd_image_tag(self) -> str:

@@ -144,7 +144,8 @@ class ClusterChecker:
     def _check_nodes(self, kube: Kube) -> tuple[CheckFinding, ...]:
         nodes = kube.list_nodes(deadline_s=API_DEADLINE_S)
         members = tuple(map(cluster_checks.to_cluster_node, nodes))
-        return cluster_checks.check_nodes(self.inventory, members, self.unused_workers)
+        findings = cluster_checks.check_nodes(self.inventory, members, self.unused_workers)
+        return (*findings, *cluster_checks.check_kubernetes_version(node.kubelet_version for node in nodes))
 
     def _check_scheduling(self, kube: Kube) -> tuple[CheckFinding, ...]:
         """Check the plan's nodes or, without a plan, the workers."""

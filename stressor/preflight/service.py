@@ -25,6 +25,7 @@ from stressor.common.checks import Check, CheckFinding, CheckLevel, sort_by_host
 from stressor.common.excluded_nodes import describe_excluded_nodes
 from stressor.common.text import format_next_step
 from stressor.common.workers_only import ETCD_NOT_WATCHED
+from stressor.config.load_image import select_load_image
 from stressor.config.settings import ELECTION_TIMEOUT_S, load_settings
 from stressor.controller.election_timeout import compute_slow_fsync_s, resolve_slow_fsync_s
 from stressor.controller.quorum import list_etcd_hosts
@@ -379,7 +380,7 @@ def _run_checks(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckFin
             request.inventory.disposable,
             request.get_guard_limits(),
             (
-                NodeConfigCheck(partial(_get_live_kubelet, kubelets), request.record_settings),
+                NodeConfigCheck(partial(_get_live_kubelet, kubelets), request.record_settings, _get_image(request)),
                 memory_check,
                 *selinux.build_checks(request.plan),
                 EtcdMetricsCheck(request.inventory, request.discovery.hosts, 2 * request.slow_fsync_s),
@@ -426,6 +427,10 @@ def _run_checks(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckFin
             passed = (stored_routes.LIFELINE_UP_TO_DATE,) if request.is_selected(stored_routes.LIFELINE_CHECK) else ()
             cluster_findings = (*cluster_findings, *(list_findings(update) or passed))
         yield "", cluster_findings
+
+
+def _get_image(request: PreflightRequest) -> str:
+    return select_load_image(None, request.inventory) if request.plan is None else request.plan.image
 
 
 def _identify_hosts(

@@ -3,7 +3,13 @@
 import pytest
 
 from stressor.cluster.api_checks import ReadyzResult, check_api_servers
-from stressor.cluster.checks import ClusterNode, check_bystanders, check_nodes
+from stressor.cluster.checks import (
+    NEWEST_TESTED_MINOR_VERSION,
+    ClusterNode,
+    check_bystanders,
+    check_kubernetes_version,
+    check_nodes,
+)
 from stressor.common.checks import CheckFinding, CheckLevel
 from stressor.model import Host, Inventory, Role, Route
 
@@ -93,3 +99,11 @@ def test_undeclared_bystanders_warn_or_fail_when_required() -> None:
     assert [(finding.level, finding.text) for finding in check_bystanders(reason)] == [
         (CheckLevel.PASS, "none: own disks")
     ]
+
+
+def test_release_that_is_newer_than_any_tested_is_one_warning():
+    newest = NEWEST_TESTED_MINOR_VERSION
+    assert check_kubernetes_version((f"v1.{newest}.9+rke2r1", "v1.9.0", "")) == ()
+    (finding,) = check_kubernetes_version((f"v1.{newest + 1}.0", f"v1.{newest + 2}.1-eks"))
+    assert finding.level is CheckLevel.WARN
+    assert f"1.{newest + 2} is newer" in finding.text

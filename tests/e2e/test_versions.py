@@ -1,4 +1,4 @@
-"""The demo, an abort and a quorum recovery on the oldest and the newest versions that the lab runs."""
+"""The demo, an abort and a quorum recovery on the oldest and the default versions of the lab."""
 
 import json
 import signal

@@ -19,11 +19,11 @@ DEFAULT_KUBELET = KubeletConfig({"memory.available": "100Mi"})
 def read_host(tmp_path):
     """Read a host with 8 CPUs and 10 GiB, of which 8 GiB are available."""
 
-    def read(cgroup_files, active_gib=1):
+    def read(cgroup_files, active_gib=1, more_meminfo=""):
         sizes = {"MemTotal": 10, "MemAvailable": 8, "Active": active_gib, "Inactive(anon)": 1}
         files = {
             "proc/stat": "cpu  1 2\n" + "".join(f"cpu{number} 1 2\n" for number in range(8)) + "intr 3",
-            "proc/meminfo": "\n".join(f"{name}:  {gib * MIB} kB" for name, gib in sizes.items()),
+            "proc/meminfo": "\n".join(f"{name}:  {gib * MIB} kB" for name, gib in sizes.items()) + more_meminfo,
             **{f"cgroup/{name}": value for name, value in cgroup_files.items()},
         }
         for name, value in files.items():
@@ -103,3 +103,16 @@ def test_real_node_with_the_systemd_driver_is_limited_by_its_pods_slice():
     assert limits.compute_cpu_cores(facts) == 2
     fillable_mib = limits.compute_fillable_bytes(facts, DEFAULT_KUBELET) // MIB
     assert fillable_mib == total_mib - system_mib - used_mib - reserve_mib - threshold_mib
+
+
+@pytest.mark.parametrize(
+    "huge_pages",
+    [
+        # Hugetlb also has the pages of 1 GiB, which are not the default size.
+        f"\nHugePages_Total: 512\nHugepagesize: 2048 kB\nHugetlb: {2 * MIB} kB",
+        "\nHugePages_Total: 1024\nHugepagesize: 2048 kB",
+    ],
+)
+def test_huge_pages_are_subtracted_as_well_as_the_active_cache(read_host, huge_pages):
+    without = limits.compute_fillable_bytes(read_host(V2, active_gib=4), DEFAULT_KUBELET)
+    assert limits.compute_fillable_bytes(read_host(V2, 4, huge_pages), DEFAULT_KUBELET) == without - 2 * GIB

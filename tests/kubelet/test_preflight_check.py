@@ -1,5 +1,7 @@
 """The node-config preflight check: at most warnings, and the live configuration takes precedence."""
 
+import pytest
+
 from stressor.common.checks import CheckLevel
 from stressor.etcd.model import Distro
 from stressor.kubelet.audit import (
@@ -7,8 +9,10 @@ from stressor.kubelet.audit import (
     KubeletConfig,
     KubeletConfigSource,
     NodeConfig,
+    check_imported_image,
     check_node_config,
 )
+from stressor.kubelet.parse import parse_configz
 
 SYSCTLS = {"vm.overcommit_memory": 2, "vm.panic_on_oom": 0, "kernel.panic": 10}
 BAD = NodeConfig(1, KubeletConfig({"nodefs.available": "5%"}), KubeletConfigSource(Distro.RKE2), 0, SYSCTLS)
@@ -38,3 +42,20 @@ def test_host_without_kubelet_is_skipped() -> None:
     assert [finding.level for finding in check_node_config("db1", none)] == [CheckLevel.SKIP]
     unseen = NodeConfig(None, problem="found 0 kubelets")
     assert check_node_config("db1", unseen)[0].unknown
+
+
+@pytest.mark.parametrize(
+    ("policy", "allowlist", "is_usable"),
+    [
+        (None, None, True),
+        ("NeverVerifyPreloadedImages", None, True),
+        ("AlwaysVerify", None, False),
+        ("NeverVerifyAllowlistedImages", ["registry.example/*", "localhost/other"], False),
+        ("NeverVerifyAllowlistedImages", ["localhost/load"], True),
+        ("NeverVerifyAllowlistedImages", ["localhost/*"], True),
+    ],
+)
+def test_kubelet_that_distrusts_imported_images_is_named(policy, allowlist, is_usable):
+    settings = {"imagePullCredentialsVerificationPolicy": policy, "preloadedImagesVerificationAllowlist": allowlist}
+    findings = check_imported_image("n1", parse_configz({"kubeletconfig": settings}), "localhost/load:1")
+    assert [finding.code for finding in findings] == ([] if is_usable else ["imported-image-untrusted"])

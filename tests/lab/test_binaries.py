@@ -8,7 +8,7 @@ import pytest
 from stressor.lab import binaries, golang, images
 from stressor.lab.errors import LabRefused
 from stressor.lab.paths import resolve_lab_paths
-from stressor.lab.versions import COMPILED_KUBERNETES_RELEASE, CONDA_PINS
+from stressor.lab.versions import COMPILED_KUBERNETES_RELEASES, CONDA_PINS
 
 COPY = shutil.which("cp")
 MAKE_DIRECTORY = shutil.which("mkdir")
@@ -103,7 +103,7 @@ def test_without_conda_forge_only_the_pinned_release_is_compiled(paths, tmp_path
         write_script(tmp_path / "path/micromamba", client)
         write_release(tmp_path / "path/micromamba.packages", "v0.0.0")
     messages = []
-    assert binaries.obtain_kubernetes(paths, "1.34", messages.append) == COMPILED_KUBERNETES_RELEASE
+    assert binaries.obtain_kubernetes(paths, "1.34", messages.append) == COMPILED_KUBERNETES_RELEASES["1.34"]
     assert reason in messages[-1]
     assert "will be compiled" in messages[-1]
     with pytest.raises(LabRefused, match=reason):
@@ -112,11 +112,11 @@ def test_without_conda_forge_only_the_pinned_release_is_compiled(paths, tmp_path
 
 
 def test_compiled_cache_is_preferred_and_an_incomplete_one_is_passed_over(paths):
-    for release in (COMPILED_KUBERNETES_RELEASE, CONDA_PINS["1.34"].release, "v1.34.10"):
+    for release in (COMPILED_KUBERNETES_RELEASES["1.34"], CONDA_PINS["1.34"].release, "v1.34.10"):
         for program in golang.list_kubernetes_programs(release):
             write_script(golang.get_binary_path(paths, program), "")
     messages = []
-    assert binaries.obtain_kubernetes(paths, "1.34", messages.append) == COMPILED_KUBERNETES_RELEASE
+    assert binaries.obtain_kubernetes(paths, "1.34", messages.append) == COMPILED_KUBERNETES_RELEASES["1.34"]
     assert messages == []
     (paths.cache / "lab" / golang.compute_cache_key("kubernetes") / "kubelet").unlink()
     assert binaries.find_cached_release(paths, "1.34") == "v1.34.10"

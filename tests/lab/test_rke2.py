@@ -28,7 +28,7 @@ def test_etcd_is_started_from_a_config_file_with_its_gateway_on_2382():
     ]
     flags = parse_etcd_config(config)
     assert str(find_gateway(flags)) == "127.0.0.1:2382"
-    assert (flags.election_timeout_s, flags.initial_corrupt_check) == (5.0, True)
+    assert (flags.election_timeout_s, flags.has_initial_corrupt_check()) == (5.0, True)
     assert flags.get("initial-cluster") == "node1=https://10.203.77.11:2380"
     for name in ("cert-file", "key-file", "trusted-ca-file"):
         for prefix in ("", "peer-"):

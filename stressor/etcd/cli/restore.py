@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from stressor.etcd.restore.render import RestoreResult
 
 _ALLOWED_OPTIONS = {
-    "--rehearse": {"--snapshot", "--work-dir"},
+    "--rehearse": {"--snapshot", "--work-dir", "--accept"},
     "--verify": {"--powered-off"},
     "--abandon": {"--confirm"},
     "a restore": {
@@ -151,7 +151,7 @@ def restore(
     if location is not None and not location.host and re.match(r"[A-Za-z][\w+.-]*://", snapshot or ""):
         result = _refuse_url(target, choice, rehearse, work_dir)
     elif rehearse or target is None:
-        result = _rehearse(target, location, work_dir)
+        result = _rehearse(target, choice, work_dir)
     else:
         collect_facts = partial(collect_member_facts, cluster_uid=target.cluster_uid)
         options = target.create_recovery_options()
@@ -186,6 +186,8 @@ def _check_options(context: click.Context) -> None:
             raise ConfigError((f"{first} and {second} cannot be used together. Remove one of them.",))
     if "--abandon" in given and "--confirm" not in given:
         raise ConfigError(("--abandon needs --confirm CLUSTER",))
+    if "--rehearse" in given and not all(option.startswith("checksum=") for option in context.params["accept"]):
+        raise ConfigError(("--accept cannot be used with --rehearse, except as checksum=REASON. Remove it.",))
     copy_dir = context.params["copy_dir"]
     if copy_dir is not None and not copy_dir.startswith("/"):
         raise ConfigError((f"--copy-dir {copy_dir} is a relative path. Give its absolute path on the members.",))
@@ -231,7 +233,7 @@ def _parse_location(text: str, target: EtcdTarget | None) -> "FileLocation":
     return FileLocation("", str(Path(text).absolute()))
 
 
-def _rehearse(target: EtcdTarget | None, location: "FileLocation | None", work_dir: Path | None) -> "RestoreResult":
+def _rehearse(target: EtcdTarget | None, choice: "RestoreChoice", work_dir: Path | None) -> "RestoreResult":
     from stressor.etcd.diagnose.collector import connect_host
     from stressor.etcd.maintenance.snapshot import get_snapshot_dir
     from stressor.etcd.restore.connections import HostConnections
@@ -239,7 +241,10 @@ def _rehearse(target: EtcdTarget | None, location: "FileLocation | None", work_d
     from stressor.etcd.restore.sources import SourceFinder
 
     if target is None:
-        return rehearse_restore(SourceFinder(HostConnections((), connect_host), None), location, None, work_dir)
+        finder = SourceFinder(HostConnections((), connect_host), None)
+        return rehearse_restore(finder, choice.snapshot, None, work_dir, (), choice.checksum_reason)
     connections = HostConnections((*target.hosts, *target.other_hosts), connect_host)
     finder = SourceFinder(connections, get_snapshot_dir(get_state_dir(os.environ), target.cluster), target.cluster_uid)
-    return rehearse_restore(finder, location, target.cluster_uid, work_dir, target.cli_args)
+    return rehearse_restore(
+        finder, choice.snapshot, target.cluster_uid, work_dir, target.cli_args, choice.checksum_reason
+    )

@@ -31,6 +31,7 @@ from stressor.etcd.model import (
     describe_reset_flags,
     format_member_id,
 )
+from stressor.etcd.versions import describe_version, is_older
 
 CRASH_LOOP_RESTARTS = 3
 """Reboots and upgrades also count as restarts, so one or two are not significant."""
@@ -208,6 +209,9 @@ def _find_start_failure(member: MemberFacts, state: MemberState, has_quorum: boo
     # Before the log: a wiped member also logs that it cannot join, although its flags are right.
     if member.data.is_lost and not is_described:
         return _describe_lost_data(member, has_quorum)
+    # Also for a wedged member: its process may be newer than the program that a restart would run.
+    if cause := _find_old_version(member, state):
+        return cause
     if state is not MemberState.DOWN:
         return None
     if log.is_disk_full(member):
@@ -219,6 +223,21 @@ def _find_start_failure(member: MemberFacts, state: MemberState, has_quorum: boo
             step = f"correct etcd's flags on {host} as its log line says, then start it"
             return Cause(kind, f"{host}: {problem}", (host,), None, step)
     return None
+
+
+def _find_old_version(member: MemberFacts, state: MemberState) -> Cause | None:
+    """Report a member whose program cannot open its data, as after a manifest was rolled back."""
+    host, installed, stored = member.host, member.installed_version, member.data.version
+    if is_older(installed, stored):
+        needed = describe_version(stored)
+        message = f"{host} has {describe_version(installed)} installed, which is older than its data from {needed}"
+    elif state is MemberState.DOWN and log.find_line(member, log.VERSION_TOO_OLD):
+        needed = describe_version(stored) if stored else "the etcd release that its log line names"
+        message = f"{host}: its etcd is older than its data or its cluster"
+    else:
+        return None
+    step = f"install {needed} on {host}; no restart helps before that. Then: stressor diagnose"
+    return Cause(CauseKind.VERSION_TOO_OLD, message, (host,), None, step)
 
 
 def _describe_lost_data(member: MemberFacts, has_quorum: bool) -> Cause:

@@ -234,7 +234,7 @@ class HostCollector:
             for max_leaves in (0, search_leaves):
                 db = read_database(read, size_bytes, max_leaves, wanted_uid)
                 data = MemberData(revision=db.revision, cluster_uid=db.cluster_uid, lacks_namespace=db.lacks_namespace)
-                self.store.update(stored_data=data)
+                self.store.update(stored_data=replace(data, version=db.version))
         except RemoteError as error:
             self.store.append("problems", str(error))
         except EmptyDatabaseError:

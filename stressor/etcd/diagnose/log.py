@@ -29,6 +29,9 @@ BAD_CONFIGURATION = re.compile(
     r"|conflicting environment variable",
     re.IGNORECASE,
 )
+VERSION_TOO_OLD = re.compile(
+    r'version \\?"3\.\d+\.\d+\\?" is not supported|is lower than determined cluster version', re.IGNORECASE
+)
 DISK_FULL = re.compile(r"no space left on device|disk quota exceeded", re.IGNORECASE)
 MIN_FREE_BYTES = 128 * 2**20
 """etcd preallocates two WAL segments of 64 MB each."""
@@ -84,7 +87,7 @@ def find_exit_reason(member: MemberFacts) -> str | None:
     """Return the line that best explains why the member is not running; else its last line."""
     lines = _get_lines_since_ready(member)
     etcd_lines = [line for line in _drop_stack_frames(lines) if not _SYSTEMD.search(line)]
-    for pattern in (REMOVED, WRONG_CLUSTER, DAMAGED_DATA, BAD_CONFIGURATION, DISK_FULL):
+    for pattern in (REMOVED, WRONG_CLUSTER, DAMAGED_DATA, VERSION_TOO_OLD, BAD_CONFIGURATION, DISK_FULL):
         if line := _find_last(etcd_lines, pattern):
             return line
     if reason := _find_crash_reason(etcd_lines):

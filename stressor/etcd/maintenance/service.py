@@ -36,6 +36,7 @@ from stressor.etcd.maintenance.snapshot import (
     SnapshotDownloader,
     SnapshotProgress,
     get_snapshot_dir,
+    read_snapshot_version,
     record_snapshot,
     require_unused_path,
 )
@@ -58,6 +59,7 @@ from stressor.etcd.recover.service import RecoveryRequest, print_stage_result, s
 from stressor.etcd.recover.step_runner import SshStepRunner
 from stressor.etcd.recover.target import EtcdTarget
 from stressor.etcd.recover.verdict import render_failed_steps, serialize_decision
+from stressor.etcd.versions import describe_version, is_older
 from stressor.journal.writer import encode_value
 from stressor.model import Host
 from stressor.ssh.connect import connect_with_fallback
@@ -262,6 +264,10 @@ def save_snapshot(target: EtcdTarget, out: Path | None, as_json: bool) -> ExitCo
         print_progress("interrupted: no snapshot was saved")
         return ExitCode.INTERRUPTED
     require_cluster_snapshot(saved, target.cluster_uid)
+    version = read_snapshot_version(Path(saved.path))
+    if older_hosts := [member.host for member in facts if is_older(member.installed_version, version)]:
+        hosts, needed = ", ".join(older_hosts), describe_version(version)
+        print_progress(f"NOTE      the etcd on {hosts} is too old for this snapshot: install {needed} before a restore")
     try:
         record_snapshot(records_dir, saved)
     except OSError as error:

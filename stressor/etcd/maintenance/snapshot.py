@@ -28,8 +28,10 @@ from stressor.etcd.probes.api import (
     is_valid_snapshot_size,
     parse_snapshot_chunk,
 )
+from stressor.etcd.probes.database import DatabaseError, read_local_database
 from stressor.etcd.recover.step_runner import LOCAL_HOST
 from stressor.etcd.tls import load_client_tls, resolve_host_paths
+from stressor.etcd.versions import is_older
 from stressor.model import Host
 from stressor.net.tunnel import HostEndpoint, stream_endpoint_lines
 from stressor.ssh.base import Completed, Remote
@@ -42,6 +44,7 @@ CHUNK_TIMEOUT_S = 60.0
 """Time limit between two chunks. A download that advances has no other limit."""
 ETCDUTL_TIMEOUT_S = 900.0
 """Time limit for `etcdutl snapshot status`, which reads every key."""
+VERSION_TIMEOUT_S = 10.0
 _CHUNK_BYTES = 2**20
 
 
@@ -170,8 +173,30 @@ class SnapshotDownloader:
             status = json.loads(outcome.stdout)
             return int(status["revision"]), int(status["totalKey"])
         except (ValueError, KeyError, TypeError) as error:
+            # The checksum matches, so a good backup is not thrown away for a tool that is too old to judge it.
+            if is_older(read_tool_version(self.etcdutl), read_snapshot_version(part)):
+                return None, None
             detail = get_last_line(outcome.stderr) or f"exit {outcome.returncode}"
             raise NoSnapshot(f"etcdutl rejects the snapshot: {detail}") from error
+
+
+def read_tool_version(program: str) -> str:
+    """Return the version of etcd, etcdctl or etcdutl on this machine, or an empty string."""
+    option = "--version" if Path(program).name == "etcd" else "version"
+    # An ETCD_ variable of the operator's shell can make the program exit with an error.
+    outcome = LocalRemote(LOCAL_HOST).run(("env", "-i", program, option), deadline_s=VERSION_TIMEOUT_S)
+    if not isinstance(outcome, Completed):
+        return ""
+    first_line = outcome.stdout.decode("utf-8", "replace").partition("\n")[0]
+    return first_line.rpartition(" ")[2]
+
+
+def read_snapshot_version(path: Path) -> str:
+    """Return the oldest version of etcd that opens the snapshot, or an empty string."""
+    try:
+        return read_local_database(path, max_leaves=0).version
+    except (OSError, DatabaseError):
+        return ""
 
 
 def require_unused_path(path: Path) -> None:
@@ -189,13 +214,19 @@ def verify_snapshot(path: Path) -> tuple[int, str]:
     """
     size_bytes = path.stat().st_size
     require_snapshot_size(size_bytes)
-    digest, remaining = hashlib.sha256(), size_bytes - CHECKSUM_BYTES
     with path.open("rb") as file:
-        while remaining > 0 and (data := file.read(min(remaining, _CHUNK_BYTES))):
-            digest.update(data)
-            remaining -= len(data)
-        require_matching_checksum(file.read(), digest.hexdigest())
-    return size_bytes, digest.hexdigest()
+        digest = hash_prefix(file, size_bytes - CHECKSUM_BYTES)
+        require_matching_checksum(file.read(), digest)
+    return size_bytes, digest
+
+
+def hash_prefix(file: BinaryIO, size_bytes: int) -> str:
+    """Return the SHA-256 of the next `size_bytes`."""
+    digest, remaining = hashlib.sha256(), size_bytes
+    while remaining > 0 and (data := file.read(min(remaining, _CHUNK_BYTES))):
+        digest.update(data)
+        remaining -= len(data)
+    return digest.hexdigest()
 
 
 def require_snapshot_size(size_bytes: int) -> None:

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from stressor.common.varint import parse_varint
 from stressor.etcd.model import Alarm, DatabaseSummary, ListedMember
+from stressor.etcd.versions import select_newest
 
 ReadBytes = Callable[[int, int], bytes]
 """Returns the bytes at an offset, up to a length."""
@@ -166,7 +167,9 @@ def _summarize(tree: _Tree, max_leaves: int | None, wanted_uid: str | None) -> D
     def read_small_bucket(name: bytes) -> dict[bytes, bytes]:
         return tree.list_entries(tree.open_bucket(buckets[name])) if name in buckets else {}
 
-    version = read_small_bucket(b"cluster").get(b"clusterVersion", b"").decode()
+    cluster_version = read_small_bucket(b"cluster").get(b"clusterVersion", b"").decode()
+    storage_version = read_small_bucket(b"meta").get(b"storageVersion", b"").decode()
+    version = select_newest((storage_version, cluster_version))
     members = tuple(map(_parse_member, read_small_bucket(b"members").values()))
     keys = tree.open_bucket(buckets[b"key"])
     revision = 0

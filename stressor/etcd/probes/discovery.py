@@ -18,6 +18,7 @@ from stressor.etcd.probes.datastore import ApiDatastore, parse_api_datastore, se
 from stressor.etcd.probes.flags import EtcdFlags, parse_etcd_args, parse_etcd_config
 from stressor.etcd.probes.host import DataDirInfo, ProcessScan, ScannedEtcd
 from stressor.etcd.probes.start_config import FORCE_NEW_CLUSTER
+from stressor.etcd.versions import get_image_tag
 
 RKE2_MANIFEST = "/var/lib/rancher/rke2/agent/pod-manifests/etcd.yaml"
 OPENSHIFT_MANIFEST = "/etc/kubernetes/manifests/etcd-pod.yaml"
@@ -69,6 +70,16 @@ class EtcdInstallation:
     """The etcd flags in the API server's manifest."""
     host_paths: Mapping[str, str] = field(default_factory=dict)
     """The `hostPath` of each volume in etcd's manifest, by the path at which the pod mounts it."""
+    image: str = ""
+    """The first image in etcd's manifest."""
+    unit_version: str = ""
+    """The version of the program that etcd.service starts."""
+
+    def get_installed_version(self, distro: Distro | None, unit: str | None) -> str:
+        """Return the version of the member's next start. RKE2 rewrites its manifest first, so its tag says nothing."""
+        if distro is Distro.KUBEADM:
+            return get_image_tag(self.image)
+        return self.unit_version if unit == DISTRO_UNITS[Distro.SYSTEMD] else ""
 
     def resolve_host_path(self, pod_path: str) -> str:
         """Return where the host has a path of etcd's pod. A path outside the pod's volumes is returned unchanged."""
@@ -107,6 +118,8 @@ def parse_installation(text: str) -> EtcdInstallation | None:
         dict(line.partition("=")[::2] for line in facts.get_all("setting")),
         facts.get_all("api-flag"),
         _parse_host_paths(facts.get_all("volume")),
+        next(iter(facts.get_all("image")), "").strip(),
+        facts.get_last("version") or "",
     )
 
 

@@ -142,6 +142,7 @@ def build_member_facts(host: str, responses: HostResponses) -> MemberFacts:
     rescan = _find_same_process(responses.rescan, main)
     files = None if responses.client_files is None else replace(responses.client_files, root=identity.root)
     certificates = list_client_certificates(identity.flags)
+    installed_version = installation.get_installed_version(distro, responses.unit)
     return MemberFacts(
         host,
         has_login_error=responses.has_login_error,
@@ -185,7 +186,7 @@ def build_member_facts(host: str, responses: HostResponses) -> MemberFacts:
         uptime_ticks=None if responses.scan is None else convert_to_ticks(responses.scan.uptime_s),
         election_timeout_s=identity.flags.election_timeout_s,
         heartbeat_s=identity.flags.heartbeat_s,
-        initial_corrupt_check=identity.flags.initial_corrupt_check,
+        initial_corrupt_check=identity.flags.has_initial_corrupt_check(installed_version),
         restarts=_count_restarts(responses, unit.restarts if unit is not None else None),
         shim=None if main is None else main.shim,
         apiserver=None if responses.scan is None else responses.scan.apiserver,
@@ -209,6 +210,7 @@ def build_member_facts(host: str, responses: HostResponses) -> MemberFacts:
         is_scan_missing=responses.has_logged_in and scan is None,
         data=_build_member_data(responses, identity),
         pod_data_dir=identity.pod_data_dir,
+        installed_version=installed_version,
     )
 
 

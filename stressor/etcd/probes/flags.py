@@ -11,6 +11,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from urllib.parse import SplitResult, urlsplit
 
+from stressor.etcd.versions import is_older
+
 _LINE = re.compile(r"""^( *)([a-z][a-z0-9-]*):\s*(?:"([^"]*)"|'([^']*)'|(.*?))\s*(?:(?<=\s)#.*)?$""")
 _SECTIONS = {"client-transport-security": "", "peer-transport-security": "peer-"}
 _FALSE = ("", "false", "f", "0", "no", "off")
@@ -56,12 +58,13 @@ class EtcdFlags:
         """The heartbeat interval; None if the flags are unknown."""
         return self._get_duration_s("heartbeat-interval", DEFAULT_HEARTBEAT_MS)
 
-    @property
-    def initial_corrupt_check(self) -> bool | None:
-        """Whether the initial corruption check is on: a flag until 3.5, a feature gate since 3.6."""
+    def has_initial_corrupt_check(self, version: str = "") -> bool | None:
+        """Whether the initial corruption check is on: by a feature gate since 3.6, or by a flag until 3.6."""
         if not self.values:
             return None
         gate = "initialcorruptcheck=true" in self.get("feature-gates").casefold()
+        if is_older("3.6.0", version):
+            return gate
         return gate or self.get("experimental-initial-corrupt-check").casefold() == "true"
 
     def _get_duration_s(self, name: str, default_ms: float) -> float | None:

@@ -14,6 +14,7 @@ for manifest in /var/lib/rancher/rke2/agent/pod-manifests/etcd.yaml \
     [ -r "$manifest" ] || continue
     echo "manifest=$manifest"
     sed -n "s/^ *- *[\"']\\{0,1\\}\\(--[a-z].*\\)\$/flag=\\1/p" "$manifest" 2>/dev/null </dev/null
+    sed -n 's/^[ -]*image: */image=/p' "$manifest" 2>/dev/null </dev/null | tr -d "\"'"
     # The start of each list item, and the keys of volumes and their mounts.
     grep -Eos '^[ -]*(name|mountPath|subPath|hostPath|path):.*|^ *- ' "$manifest" </dev/null | sed 's/^/volume=/'
 done
@@ -36,6 +37,11 @@ case $units in *Id=etcd.service*)
     etcd_unit=$($limit systemctl show --no-pager -p ExecStart,EnvironmentFiles -- etcd.service 2>/dev/null </dev/null)
     ;;
 esac
+server=$(printf '%s\n' "$etcd_unit" | sed -n 's|^ExecStart={ path=\([^ ]*/etcd\) .*|\1|p' | head -n 1)
+# A wrapper script may start the member itself, whatever its arguments.
+if [ -n "$server" ] && [ "$($limit head -c 4 "$server" 2>/dev/null </dev/null | tail -c 3)" = ELF ]; then
+    $limit env -i "$server" --version 2>/dev/null </dev/null | sed -n '1s/.* /version=/p'
+fi
 # One flag per line, as --name=value. A value with a variable is unknown.
 printf '%s\n' "$etcd_unit" | sed -n 's|^ExecStart=.* argv\[\]=[^ ]*/etcd\( [^;]*\) ;.*|\1|p' |
     sed 's/ -/;-/g' | tr ';' '\n' | grep -Ev '^[^ =]*(token|password|secret)|\$' |

@@ -46,6 +46,7 @@ from stressor.etcd.recover.model import (
 from stressor.etcd.recover.restore_steps.cluster_reset import format_join_setting
 from stressor.etcd.recover.restore_steps.commands import build_move_contents
 from stressor.etcd.recover.steps import START_S, StepBuilder, build_gateway_args, build_serving_stage, plan_abort
+from stressor.etcd.versions import describe_version, is_older, select_oldest
 
 SNAPSHOT_S = 1800.0
 """8 GiB, etcd's suggested maximum db size, at 5 MiB/s."""
@@ -224,6 +225,8 @@ def _decide_replacement(view: ClusterView, member: MemberView, cause: str) -> Re
         # The manual steps would start the member too.
         reason = f"{member.host} is not replaced: {describe_restart_risk(member.facts)}"
         return RecoveryRefusal((summary, reason), describe_safe_start_step(view, member), code="restart-unsafe")
+    if refusal := _refuse_old_version(view, member, summary):
+        return refusal
     if not view.options.yes:
         return RecoveryRefusal((summary,), "stressor recover --yes", code=REPLACEMENT_NEEDS_YES)
     if view.options.abort and not view.was_attempted(RecoveryLevel.ABORT):
@@ -251,6 +254,19 @@ def _decide_replacement(view: ClusterView, member: MemberView, cause: str) -> Re
         next_step = shlex.join(("stressor", "recover", "--set-aside", member.host))
         return RecoveryRefusal((summary, reason), next_step, code=SET_ASIDE_REQUIRED)
     return _build_plan(view, member, inputs, summary)
+
+
+def _refuse_old_version(view: ClusterView, member: MemberView, summary: str) -> RecoveryRefusal | None:
+    """Once the member is removed, the cluster takes the oldest version of the others. An older etcd cannot join it."""
+    installed = member.facts.installed_version
+    running = [other.facts.status[-1].version for other in view.members if other is not member and other.facts.status]
+    cluster_version = select_oldest(running)
+    if not is_older(installed, cluster_version):
+        return None
+    needed = describe_version(cluster_version)
+    reason = f"{member.host} has {describe_version(installed)} installed, which cannot join members that run {needed}"
+    next_step = f"install {needed} on {member.host}. Then: stressor diagnose"
+    return RecoveryRefusal((summary, reason), next_step, code="version-too-old")
 
 
 def _refuse_deleted_files(view: ClusterView, member: MemberView, summary: str) -> RecoveryRefusal | None:

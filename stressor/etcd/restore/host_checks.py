@@ -1,6 +1,5 @@
 """Decide whether the hosts can be restored, and with which tools. Each problem says what the operator does."""
 
-import re
 from collections.abc import Iterator
 from pathlib import PurePosixPath
 
@@ -10,19 +9,12 @@ from stressor.etcd.recover.restore_steps.control_plane import API_SERVER, CONTRO
 from stressor.etcd.recover.restore_steps.etcdutl import IMAGE_TOOLS_DIR
 from stressor.etcd.recover.restore_steps.model import ApiHost, EtcdTools, RestoreMember
 from stressor.etcd.restore.model import HostInspection, RestoreSource
-
-Version = tuple[int, int]
+from stressor.etcd.versions import Version, get_image_tag, parse_minor_version
 
 PERFORMED_DISTROS = (Distro.KUBEADM, Distro.SYSTEMD)
 """The steps of RKE2 and k3s are only printed, because they are not tested on the real programs."""
 _MANUAL_ADVICE = "`stressor recover --majority-gone --confirm CLUSTER` prints steps that you can complete"
 _MIB = 2**20
-
-
-def parse_minor_version(text: str) -> Version | None:
-    """Return (3, 5) for `3.5.21`, `v3.5.21` or `3.5.21-0`."""
-    match = re.match(r"v?(\d+)\.(\d+)\.\d", text)
-    return None if match is None else (int(match[1]), int(match[2]))
 
 
 def find_etcd_version(inspection: HostInspection, stored_version: str = "") -> Version | None:
@@ -31,8 +23,7 @@ def find_etcd_version(inspection: HostInspection, stored_version: str = "") -> V
     `stored_version` is the database's. It stands in if the image's name has none, as with a digest.
     """
     if inspection.image is not None:
-        tag = inspection.image.partition("@")[0].rpartition(":")[2]
-        return parse_minor_version(tag) or parse_minor_version(stored_version)
+        return parse_minor_version(get_image_tag(inspection.image)) or parse_minor_version(stored_version)
     server = inspection.tools.get("etcd")
     return None if server is None else parse_minor_version(server.version)
 

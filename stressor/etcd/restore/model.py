@@ -31,7 +31,7 @@ class RestoreSource:
 
     `database` is None if the file was not read, and `problem` then says why. `digest` is set once a snapshot's
     checksum is verified. `is_recorded`: `stressor etcd snapshot` took this very file from a host of this cluster.
-    `is_database_only`: etcd cannot run on the member's data, so its database is restored without the WAL.
+    `is_database_only`: it is a database without a WAL or checksum: a copy, or that of a member whose etcd cannot run.
     `lacks_cluster_data`: it is empty or another cluster's, so its revision says nothing about lost writes.
     """
 

@@ -19,8 +19,9 @@ from stressor.etcd.recover.restore_steps.model import (
 from stressor.etcd.recover.restore_steps.planner import build_restore_inputs, list_survivors
 from stressor.etcd.recover.restore_steps.services import KUBELET_UNIT
 from stressor.etcd.restore import host_checks, refusals
-from stressor.etcd.restore.host_checks import PERFORMED_DISTROS, parse_minor_version
+from stressor.etcd.restore.host_checks import PERFORMED_DISTROS
 from stressor.etcd.restore.model import HostInspection, RestoreChoice, RestorePlan, RestoreRefused, RestoreSource
+from stressor.etcd.versions import describe_version, format_version, is_older, select_oldest
 
 
 @dataclass(frozen=True, slots=True)
@@ -158,6 +159,8 @@ def plan_restore(survey: ClusterSurvey, source: RestoreSource, choice: RestoreCh
     _require_usable_members(survey, inputs)
     refusals.require_known_origin(source, survey.cluster_uid, (*inputs.members, *inputs.dropped), choice, target_args)
     refusals.require_checksum_reason(source, choice, target_args)
+    versions = _find_member_versions(survey, inputs, source.database.version)
+    _require_readable_version(source, versions)
 
     etcd_hosts = [member.host for member in view.members]
     absent_names = [member.host for member in inputs.lost]
@@ -193,9 +196,8 @@ def plan_restore(survey: ClusterSurvey, source: RestoreSource, choice: RestoreCh
     inputs = _fit_to_source(inputs, source, max(known_revisions) + REVISION_BUMP)
     _require_ready_hosts(survey, inputs, source)
 
-    version = host_checks.find_etcd_version(survey.inspections[members[0].host], source.database.version)
-    etcd_version = "" if version is None else f"{version[0]}.{version[1]}.0"
-    _require_readable_version(source, etcd_version)
+    # A source that replaces this one halfway must fit the oldest member too.
+    etcd_version = select_oldest(versions.values())
     warnings = (
         *_describe_loss(source, survey.sources, choice),
         *_describe_unlisted_data(survey, source),
@@ -214,7 +216,8 @@ def switch_to_snapshot(
     refusals.require_known_origin(
         source, cluster_uid, members, choice, options.target_args, "--confirm", options.cluster
     )
-    _require_readable_version(source, plan.etcd_version)
+    refusals.require_checksum_reason(source, choice, options.target_args, "--confirm", options.cluster)
+    _require_readable_version(source, {"the oldest member": plan.etcd_version})
     inputs = replace(plan.inputs, has_survivor=False, snapshot=choice.snapshot)
     warnings = list(_describe_loss(source, (), choice))
     if plan.revision > source.database.revision:
@@ -344,12 +347,27 @@ def _list_control_plane_problems(survey: ClusterSurvey, inputs: RestoreInputs) -
             yield f"{api_host.host} needs kubectl, and /etc/kubernetes/admin.conf or /root/.kube/config"
 
 
-def _require_readable_version(source: RestoreSource, etcd_version: str) -> None:
+def _find_member_versions(survey: ClusterSurvey, inputs: RestoreInputs, stored_version: str) -> dict[str, str]:
+    """Return the version that each member will start, if it is known."""
+    versions = {}
+    for member in inputs.members:
+        if version := host_checks.find_etcd_version(survey.inspections[member.host], stored_version):
+            versions[member.host] = f"{format_version(version)}.0"
+    return versions
+
+
+def _require_readable_version(source: RestoreSource, versions: Mapping[str, str]) -> None:
+    """An older member would crash only after the API servers were stopped and the data was swapped."""
     assert source.database is not None
-    stored, installed = parse_minor_version(source.database.version), parse_minor_version(etcd_version)
-    if stored is not None and installed is not None and stored > installed:
-        reason = f"{source.location} is from etcd {stored[0]}.{stored[1]}, which etcd {etcd_version[:-2]} cannot read"
-        raise RestoreRefused("source-too-new", reason, next_step="choose another source, or upgrade etcd")
+    stored = source.database.version
+    older = {host: version for host, version in versions.items() if is_older(version, stored)}
+    if not older:
+        return
+    needed = describe_version(stored)
+    members = ", ".join(f"{host} has {describe_version(version)}" for host, version in older.items())
+    reason = f"{source.location} is from {needed}, which an older etcd cannot read: {members}"
+    next_step = f"install {needed} on {', '.join(older)}, or choose another source"
+    raise RestoreRefused("source-too-new", reason, next_step=next_step)
 
 
 def _describe_loss(source: RestoreSource, sources: Sequence[RestoreSource], choice: RestoreChoice) -> Iterator[str]:

@@ -213,17 +213,21 @@ def require_usable_source(source: RestoreSource, cluster_uid: str | None) -> Non
         )
 
 
-def require_checksum_reason(source: RestoreSource, choice: RestoreChoice, target_args: Sequence[str]) -> None:
+def require_checksum_reason(
+    source: RestoreSource, choice: RestoreChoice, target_args: Sequence[str], *more: str
+) -> None:
     """Refuse a database without its WAL, unless it has a written reason. Only a snapshot has a checksum."""
     if not source.is_database_only or choice.checksum_reason:
         return
     host = source.location.host
     obstacle = f"{host} is a learner" if source.is_learner else f"etcd may not start on the data of {host}"
+    if not source.is_member:
+        obstacle = "the file is a copy of a member's db"
     raise RestoreRefused(
         "checksum-missing",
         f"{obstacle}, so only its database can be restored, at revision {source.revision}. That file has no checksum: "
         "etcdutl checks its structure, but a damaged value would go unnoticed",
-        command=format_restore_command(target_args, replace(choice, checksum_reason=obstacle)),
+        command=format_restore_command(target_args, replace(choice, checksum_reason=obstacle), *more),
     )
 
 

@@ -10,15 +10,17 @@ from tempfile import TemporaryDirectory
 from stressor.common.host_scripts import load_scripts
 from stressor.errors import ExitCode
 from stressor.etcd.diagnose.log import MIN_FREE_BYTES
+from stressor.etcd.maintenance.snapshot import read_tool_version
 from stressor.etcd.output import print_progress
 from stressor.etcd.recover.restore_steps.model import FileLocation
 from stressor.etcd.recover.step_runner import LOCAL_HOST
 from stressor.etcd.restore import refusals
 from stressor.etcd.restore.connections import describe_failure
-from stressor.etcd.restore.model import RestoreChoice, RestoreRefused
+from stressor.etcd.restore.model import RestoreChoice, RestoreRefused, RestoreSource
 from stressor.etcd.restore.render import RestoreResult
 from stressor.etcd.restore.scratch import ScratchSpace
 from stressor.etcd.restore.sources import SourceFinder, VerifiedSnapshot
+from stressor.etcd.versions import describe_version, is_older
 from stressor.ssh.base import Completed
 from stressor.ssh.local import LocalRemote
 
@@ -33,6 +35,7 @@ def rehearse_restore(
     cluster_uid: str | None,
     work_dir: Path | None,
     target_args: Sequence[str] = (),
+    checksum_reason: str = "",
 ) -> RestoreResult:
     """Rehearse `location`, or else the newest snapshot that stressor took. The cluster is left alone."""
     try:
@@ -43,25 +46,45 @@ def rehearse_restore(
         print_progress(f"REHEARSE  {location} in {scratch.folder}")
         with closing(finder.connections), finder.open_snapshot(location, scratch, needs_local_copy=True) as snapshot:
             refusals.require_usable_source(snapshot.source, cluster_uid)
+            _require_current_tools(snapshot.source, tools)
+            choice = RestoreChoice(snapshot=location, checksum_reason=checksum_reason)
+            refusals.require_checksum_reason(snapshot.source, choice, target_args, *_list_options(work_dir))
             scratch.require_space(snapshot.source.size_bytes + MIN_FREE_BYTES)
             with TemporaryDirectory(prefix="stressor-rehearsal-", dir=scratch.folder) as folder:
                 return _run_temporary_etcd(folder, snapshot, tools, cluster_uid)
     except RestoreRefused as refusal:
-        next_step = _format_next_step(refusal, location, work_dir, target_args)
+        choice = RestoreChoice(snapshot=location, checksum_reason=checksum_reason)
+        next_step = refusal.next_step if refusal.command else _format_next_step(refusal, choice, work_dir, target_args)
         return RestoreResult(ExitCode.REFUSED, "not rehearsed", next_step, refusal.code, refusal.reasons)
 
 
 def _format_next_step(
-    refusal: RestoreRefused, location: FileLocation | None, work_dir: Path | None, target_args: Sequence[str]
+    refusal: RestoreRefused, choice: RestoreChoice, work_dir: Path | None, target_args: Sequence[str]
 ) -> str:
     """End the advice with the command to retry, in which a placeholder replaces what was refused."""
     if refusal.code in refusals.SOURCE_FAULT_CODES:
-        location = FileLocation("", "FILE")
+        choice = RestoreChoice(snapshot=FileLocation("", "FILE"))
     if refusal.code in ("no-space", "no-memory-dir"):
         work_dir = Path("DIR")
-    options = () if work_dir is None else ("--work-dir", str(work_dir))
-    command = refusals.format_restore_command(target_args, RestoreChoice(snapshot=location), "--rehearse", *options)
+    command = refusals.format_restore_command(target_args, choice, *_list_options(work_dir))
     return f"{refusal.next_step}, then: {command}"
+
+
+def _list_options(work_dir: Path | None) -> tuple[str, ...]:
+    return ("--rehearse",) if work_dir is None else ("--rehearse", "--work-dir", str(work_dir))
+
+
+def _require_current_tools(source: RestoreSource, tools: Sequence[str]) -> None:
+    """An older etcd would crash, and a good backup would get the blame."""
+    assert source.database is not None
+    stored = source.database.version
+    server, _, restorer = tools
+    for tool in (server, restorer):
+        version = read_tool_version(tool)
+        if is_older(version, stored):
+            needed = describe_version(stored)
+            reason = f"{source.location} is from {needed}, which {tool} of version {version} cannot read"
+            raise RestoreRefused("tool-too-old", reason, next_step=f"put the programs of {needed} first on PATH")
 
 
 def _find_tools() -> list[str]:
@@ -87,9 +110,10 @@ def _run_temporary_etcd(
     # An ETCD_ variable of the operator's shell could add a listener or a data directory.
     clean_env = ("env", "-i", "PATH=/usr/bin:/bin")
     shell = ("sh", "-c", load_scripts("stressor.etcd.restore", "rehearse"), "stressor-rehearsal")
-    argv = (*clean_env, *shell, folder, str(snapshot.path.absolute()), *tools)
-    outcome = LocalRemote(LOCAL_HOST).run(argv, deadline_s=DATA_LIMIT_S)
     source = snapshot.source
+    hash_option = f"--skip-hash-check={str(source.is_database_only).lower()}"
+    argv = (*clean_env, *shell, folder, str(snapshot.path.absolute()), *tools, hash_option)
+    outcome = LocalRemote(LOCAL_HOST).run(argv, deadline_s=DATA_LIMIT_S)
     if not isinstance(outcome, Completed) or outcome.returncode != 0:
         verdict, problems = "the snapshot could not be restored", (describe_failure(outcome),)
         return RestoreResult(ExitCode.FAILED, verdict, code="rehearsal-failed", problems=problems, sources=(source,))
@@ -98,6 +122,8 @@ def _run_temporary_etcd(
     scope = ["one member on this machine: the time on the cluster's disks will differ"]
     if not refusals.is_origin_proven(source, cluster_uid):
         scope.append("nothing proves which cluster the snapshot is from")
+    if source.is_database_only:
+        scope.append("the file has no checksum, so a damaged value would go unnoticed")
     return RestoreResult(
         ExitCode.PASS,
         f"rehearsed: revision {revision}, {key_count} keys, restored and served in {outcome.took_s:.1f} s",

@@ -14,6 +14,7 @@ from pathlib import Path
 from stressor.errors import NoSnapshot, RemoteError
 from stressor.etcd.maintenance.snapshot import (
     EtcdSnapshot,
+    hash_prefix,
     list_recorded_snapshots,
     require_matching_checksum,
     require_snapshot_size,
@@ -34,6 +35,8 @@ QUICK_LEAVES = 16
 """The pages that a listing searches for the cluster's UID. The namespace is usually among the oldest keys."""
 HOST_LEAVES = 64
 """The same for the chosen snapshot on a host. Each page can cost an SSH command."""
+DATABASE_PAGE_BYTES = 4096
+"""The smallest page size of bbolt. The others are multiples of it."""
 _HEADER_BYTES = 512
 _PACKED_FORMATS = (
     (0, b"\x1f\x8b", "gzip", "gunzip -k"),
@@ -48,7 +51,7 @@ _PACKED_FORMATS = (
 
 @dataclass(frozen=True, slots=True)
 class VerifiedSnapshot:
-    """A snapshot whose checksum matches. `path` is the file or its copy on this machine, or None if there is none."""
+    """A snapshot whose checksum matches, or a database without one. `path` is the file or its copy here, if any."""
 
     source: RestoreSource
     path: Path | None
@@ -156,7 +159,12 @@ class SourceFinder:
             age_s = time.time() - path.stat().st_mtime
         if is_archive:
             path = _unpack_snapshot(path, create_file)
-        size_bytes, digest = verify_snapshot(path)
+        size_bytes = path.stat().st_size
+        if _is_bare_database(size_bytes):
+            with path.open("rb") as file:
+                digest = hash_prefix(file, size_bytes)
+        else:
+            size_bytes, digest = verify_snapshot(path)
         database = read_local_database(path, wanted_uid=self.cluster_uid)
         return VerifiedSnapshot(self._build_source(location, size_bytes, age_s, database, digest), path)
 
@@ -176,15 +184,19 @@ class SourceFinder:
 
     def _verify_on_host(self, location: FileLocation, size_bytes: int, age_s: float) -> RestoreSource | None:
         """Return None if the first pages do not show which cluster the snapshot is from."""
-        require_snapshot_size(size_bytes)
+        if not _is_bare_database(size_bytes):
+            require_snapshot_size(size_bytes)
         read = self.connections.open_reader(location)
         database = self._drop_other_uid(read_database(read, size_bytes, HOST_LEAVES, self.cluster_uid))
         if database.cluster_uid is None and not database.lacks_namespace:
             # A later page may prove that it is another cluster's, so the whole file must be searched.
             return None
-        database_bytes = size_bytes - CHECKSUM_BYTES
-        digest = hash_file(self.connections, location, database_bytes)
-        require_matching_checksum(read(database_bytes, CHECKSUM_BYTES), digest)
+        if _is_bare_database(size_bytes):
+            digest = hash_file(self.connections, location, size_bytes)
+        else:
+            database_bytes = size_bytes - CHECKSUM_BYTES
+            digest = hash_file(self.connections, location, database_bytes)
+            require_matching_checksum(read(database_bytes, CHECKSUM_BYTES), digest)
         return self._build_source(location, size_bytes, age_s, database, digest)
 
     def _build_source(
@@ -194,13 +206,19 @@ class SourceFinder:
         if records:
             # A file's own time may be that of a copy.
             age_s = time.time() - records[0].at_unix_s
-        return RestoreSource(location, False, size_bytes, max(0.0, age_s), database, "", digest, bool(records))
+        source = RestoreSource(location, False, size_bytes, max(0.0, age_s), database, "", digest, bool(records))
+        return replace(source, is_database_only=_is_bare_database(size_bytes))
 
     def _read_size_and_age(self, location: FileLocation) -> tuple[int, float]:
         argv = ("sh", "-c", 'stat -L -c "%s %Y" -- "$1" && date +%s', "sh", location.path)
         output = self.connections.read_output(location.host, argv, READ_LIMIT_S)
         size_bytes, written_unix_s, now_unix_s = map(int, output.split())
         return size_bytes, now_unix_s - written_unix_s
+
+
+def _is_bare_database(size_bytes: int) -> bool:
+    """A copy of a member's db is whole pages, with no checksum after them. Reading it shows whether any are missing."""
+    return size_bytes > 0 and size_bytes % DATABASE_PAGE_BYTES == 0
 
 
 def _unpack_snapshot(archive_path: Path, create_file: Callable[[int], Path]) -> Path:

@@ -151,7 +151,7 @@ def test_comment_after_a_config_value_is_ignored():
 @pytest.mark.parametrize("text", ['{"name": "n1"', '{"a":' * 100_000], ids=["cut", "deep"])
 def test_unparsable_config_is_unknown_and_has_no_defaults(text):
     flags = parse_etcd_config(text)
-    assert (flags.election_timeout_s, flags.initial_corrupt_check) == (None, None)
+    assert (flags.election_timeout_s, flags.has_initial_corrupt_check()) == (None, None)
 
 
 @pytest.mark.parametrize("url", ["https://[fd00::1:2379", "https://10.0.0.1:23799x"])

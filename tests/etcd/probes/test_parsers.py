@@ -47,8 +47,8 @@ def test_json_config_file_is_parsed() -> None:
 
 def test_unknown_flags_have_no_defaults() -> None:
     none, some = EtcdFlags(), EtcdFlags({"name": "n"})
-    assert (none.election_timeout_s, none.initial_corrupt_check) == (None, None)
-    assert (some.election_timeout_s, some.initial_corrupt_check) == (1.0, False)
+    assert (none.election_timeout_s, none.has_initial_corrupt_check()) == (None, None)
+    assert (some.election_timeout_s, some.has_initial_corrupt_check()) == (1.0, False)
 
 
 def test_http_client_url_is_preferred_on_rke2() -> None:

@@ -155,7 +155,7 @@ def test_unknown_origin_needs_a_reason_or_a_record(stored_uid, cluster_uid):
         ({"free_bytes": 100 * 2**20}, "100 MiB free, and the restore needs 130 MiB"),
         ({"free_bytes": None}, "could not be read"),
         ({"tools": {}}, "lacks etcd, etcdctl and etcdutl"),
-        ({"image": "example.test/etcd:3.5.21-0"}, "Found: etcd 3.6.5"),
+        ({"image": "example.test/etcd:3.7.21-0"}, "Found: etcd 3.6.5"),
         ({"has_data_dir": False}, "has no directory /var/lib/etcd"),
         ({"is_data_dir_in_manifest": False}, "does not mount"),
         ({"has_api_manifest": False}, "no API server was found"),
@@ -331,3 +331,37 @@ def test_i12_restored_node_status_alone_is_not_ready():
         )
     nodes = [watch.find_node(host, [host]) for host in ("10.0.0.1", "dead", "broken", "new")]
     assert [bool(watch.describe_problem(node)) for node in nodes] == [False, True, True, True]
+
+
+def plan_with_images(source, **tags):
+    inspections = {
+        host: replace(INSPECTION, image=f"example.test:5000/etcd:{tag}", is_image_cached=True)
+        for host, tag in tags.items()
+    }
+    return plan(source=source, known={"inspections": inspections})
+
+
+def test_every_member_must_be_able_to_open_the_source():
+    with pytest.raises(RestoreRefused) as caught:
+        plan_with_images(change_database(version="3.7.0"), n1="3.7.4-0", n2="3.6.16-0", n3="3.6.16-0")
+    assert caught.value.code == "source-too-new"
+    assert caught.value.next_step.startswith("install etcd 3.7 on n2, n3,")
+
+
+def test_source_cannot_change_to_one_that_the_oldest_member_cannot_open():
+    mixed = plan_with_images(SNAPSHOT, n1="3.7.4-0", n2="3.6.16-0", n3="3.7.4-0")
+    with pytest.raises(RestoreRefused) as caught:
+        planner.switch_to_snapshot(mixed, change_database(version="3.7.0"), mixed.choice, "uid", OPTIONS)
+    assert caught.value.code == "source-too-new"
+
+
+@pytest.mark.parametrize(("distro", "word"), [(Distro.KUBEADM, "--skip-hash-check"), (Distro.RKE2, "openssl")])
+def test_copy_of_a_database_needs_a_reason_and_is_then_restored_without_a_checksum(distro, word):
+    facts, copy = [emptied(host, distro) for host in HOSTS], replace(SNAPSHOT, is_database_only=True)
+    inspection = replace(INSPECTION, has_server_program=True, has_server_token=True)
+    refusal = get_refusal(facts, copy, inspection)
+    assert refusal.code == "checksum-missing"
+    assert "--accept 'checksum=" in refusal.command
+    for source in (copy, SNAPSHOT):
+        steps = build_restore_steps(plan(facts, source, inspection, checksum_reason="the only backup").inputs)
+        assert (word in str([step.commands for step in steps])) is source.is_database_only

@@ -515,3 +515,14 @@ def test_rancher_distributions_get_printed_steps_with_the_snapshot_that_was_foun
     marker.touch()
     assert "Restore through Rancher" in service.show_restore_plan(request, False).problems[0]
     assert read_keys(etcds) == [b"early", b"late"]
+
+
+def test_copy_of_a_members_database_is_restored_once_that_is_accepted(tmp_path):
+    with contextlib.ExitStack() as stack:
+        etcds, hosts = start_filled_cluster(stack, tmp_path)
+        shutil.copyfile(etcds.members[0].data / "member/snap/db", hosts.snapshot)
+        for member in etcds.members:
+            hosts.destroy(member)
+        assert restore(from_snapshot(hosts), ExitCode.REFUSED).code == "checksum-missing"
+        restore(from_snapshot(hosts, checksum_reason="the only backup"))
+        assert read_keys(etcds) == [b"early", b"late"]

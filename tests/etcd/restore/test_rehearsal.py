@@ -1,9 +1,11 @@
 """`stressor etcd restore --rehearse`, and the reader of etcd's database, on snapshots of real etcd."""
 
 import base64
+import hashlib
 import json
 import os
 import random
+import shlex
 import signal
 import subprocess
 import sys
@@ -133,3 +135,24 @@ def test_damaged_snapshot_fails_its_rehearsal(snapshot, version, tmp_path):
         result = json.load(rehearsal.stdout)
     assert (rehearsal.returncode, result["code"]) == (3, "snapshot-damaged")
     assert result["next_command"].endswith("stressor etcd restore --snapshot FILE --rehearse")
+
+
+def rehearse(version, tmp_path, *options):
+    process = start_rehearsal(version, tmp_path, *options)
+    return json.loads(process.communicate(timeout=120)[0])
+
+
+def test_database_without_a_checksum_is_rehearsed_with_the_printed_command(snapshot, version, tmp_path):
+    (tmp_path / "db").write_bytes(snapshot.read_bytes()[:-32])
+    refused = rehearse(version, tmp_path, "--snapshot", tmp_path / "db")
+    assert (refused["exit_code"], refused["code"]) == (3, "checksum-missing")
+    accepted = rehearse(version, tmp_path, *shlex.split(refused["next_command"])[3:])
+    assert (accepted["exit_code"], accepted["keys"]) == (0, KEY_COUNT)
+
+
+def test_snapshot_of_a_later_release_is_refused_without_blaming_it(snapshot, version, tmp_path):
+    later = snapshot.read_bytes()[:-32].replace(f"Version{version}.0".encode(), b"Version3.9.0")
+    (tmp_path / "later.db").write_bytes(later + hashlib.sha256(later).digest())
+    result = rehearse(version, tmp_path, "--snapshot", tmp_path / "later.db")
+    assert (result["exit_code"], result["code"]) == (3, "tool-too-old")
+    assert "etcd 3.9" in result["next_command"]

@@ -74,3 +74,14 @@ def test_packed_snapshot_is_unpacked_or_refused_with_the_command(snapshot, tmp_p
     shutil.make_archive(tmp_path / "a", "tar", snapshot.parent, snapshot.name)
     for name, command in (("a.db", "unzip"), ("a.gz", "gunzip -k"), ("a.tar", "tar -xf")):
         assert f"`{command} {tmp_path / name}`" in get_refusal(host, tmp_path / name).next_step
+
+
+@pytest.mark.parametrize("host", ["", "n1"])
+def test_database_without_a_checksum_is_a_source_unless_pages_are_missing(snapshot, tmp_path, host):
+    database, path = snapshot.read_bytes()[:-32], tmp_path / "db"
+    path.write_bytes(database)
+    with open_snapshot(host, path) as copy, open_snapshot(host, snapshot) as original:
+        assert (copy.source.is_database_only, original.source.is_database_only) == (True, False)
+        assert (copy.source.digest, copy.source.database) == (original.source.digest, original.source.database)
+    path.write_bytes(database[:12288])
+    assert "truncated" in get_refusal(host, path).reasons[0]

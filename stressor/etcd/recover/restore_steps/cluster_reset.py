@@ -188,10 +188,7 @@ def _build_reset_steps(inputs: RestoreInputs) -> Iterator[RestoreStep]:
     advice = "Add the other flags of its unit, if any. It is done when it asks for a restart without --cluster-reset"
     if inputs.has_survivor and inputs.is_database_only:
         path = f"{backup_dir}/snapshot.db"
-        # The reset has no --skip-hash-check. A snapshot is a database followed by its SHA-256.
-        script = '{ cat "$1" && openssl dgst -sha256 -binary "$1"; } >"$2"'
-        convert = build_shell_command(script, f"{backup_dir}/etcd/member/snap/db", path)
-        yield RestoreStep(RestoreAction.SAVE_SNAPSHOT, hosts, "turn the copied database into a snapshot", (convert,))
+        yield _build_checksum_step(hosts, f"{backup_dir}/etcd/member/snap/db", path)
         restore = (*reset, f"--cluster-reset-restore-path={path}", "--etcd-s3=false")
         description = f"restore it. Writes that are only in the WAL are lost. {advice}"
         yield RestoreStep(RestoreAction.RESET, hosts, description, (clear_flag, restore))
@@ -200,6 +197,9 @@ def _build_reset_steps(inputs: RestoreInputs) -> Iterator[RestoreStep]:
         yield RestoreStep(RestoreAction.RESET, hosts, description, (clear_flag, reset))
     if inputs.snapshot is not None:
         path = _get_snapshot_path(inputs, inputs.snapshot)
+        if inputs.is_database_only and not inputs.has_survivor:
+            database_path, path = path, f"{backup_dir}/with-checksum.db"
+            yield _build_checksum_step(hosts, database_path, path)
         restore = (*reset, f"--cluster-reset-restore-path={path}", "--etcd-s3=false")
         description = (
             f"restore the snapshot, given as the full path of a local file. {SNAPSHOT_WARNING}. Unless "
@@ -208,6 +208,13 @@ def _build_reset_steps(inputs: RestoreInputs) -> Iterator[RestoreStep]:
         )
         condition = StepCondition.PREVIOUS_FAILED if inputs.has_survivor else None
         yield RestoreStep(RestoreAction.RESET, hosts, description, (clear_flag, restore), condition)
+
+
+def _build_checksum_step(hosts: tuple[str, ...], database_path: str, snapshot_path: str) -> RestoreStep:
+    """The reset has no --skip-hash-check. A snapshot is a database followed by its SHA-256."""
+    script = '{ cat "$1" && openssl dgst -sha256 -binary "$1"; } >"$2"'
+    convert = build_shell_command(script, database_path, snapshot_path)
+    return RestoreStep(RestoreAction.SAVE_SNAPSHOT, hosts, "turn the copied database into a snapshot", (convert,))
 
 
 def _build_rejoin_step(inputs: RestoreInputs, member: RestoreMember) -> RestoreStep:

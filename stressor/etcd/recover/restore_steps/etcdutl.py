@@ -264,7 +264,7 @@ def _build_stage_step(inputs: RestoreInputs, member: RestoreMember) -> RestoreSt
         "--mark-compacted",
     )
     # Only `snapshot save` appends a checksum. A snapshot that takes the survivor's place is still verified.
-    if inputs.has_survivor and inputs.is_database_only:
+    if inputs.is_database_only:
         flags += ("--skip-hash-check",)
     commands = (
         # An earlier attempt may have used another source.

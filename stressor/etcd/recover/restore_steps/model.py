@@ -181,7 +181,7 @@ class RestoreInputs:
     revision_bump: int = REVISION_BUMP
     has_quota_alarm: bool = False
     is_database_only: bool = False
-    """Whether the survivor's database is restored without its WAL."""
+    """Whether the source is a database without a WAL or checksum: the survivor's, or a copy in `snapshot`."""
     copy_dir: str = ""
 
     def get_work_dir(self, member: RestoreMember) -> str:

@@ -31,7 +31,9 @@ _UNUSABLE_STATES = frozenset(
     {MemberState.BAD_RAFT_LOG, MemberState.CORRUPT, MemberState.WEDGED_DISK, MemberState.UNKNOWN}
 )
 _UNUSABLE_CAUSES = frozenset({CauseKind.EMPTY_DATA_DIR, CauseKind.DAMAGED_DATA, CauseKind.CANNOT_JOIN})
-_REPAIRABLE_CAUSES = frozenset({CauseKind.DB_LOCKED, CauseKind.DISK_FULL, CauseKind.BAD_CONFIGURATION})
+_REPAIRABLE_CAUSES = frozenset(
+    {CauseKind.DB_LOCKED, CauseKind.DISK_FULL, CauseKind.BAD_CONFIGURATION, CauseKind.VERSION_TOO_OLD}
+)
 
 
 def list_viable_voters(view: ClusterView) -> list[str]:

@@ -1,0 +1,100 @@
+"""Find what admission has added to a Job or pod that could restart or prolong its load (I2, I3).
+
+Only known values pass. A field whose name suggests restarts or lifetimes, and which is not listed here, is refused, so
+that a later release of Kubernetes fails closed. The known fields are those of Kubernetes 1.37.
+"""
+
+import re
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any
+
+ValueCheck = Callable[[Any], bool]
+
+_LIFETIME_NAME = re.compile(r"restart|deadline|backoff|retry|grace|replacement|failure|lifetime", re.IGNORECASE)
+
+
+def _allow(*values: object) -> ValueCheck:
+    return lambda value: value in values
+
+
+def _allow_each(key: str, *values: object) -> ValueCheck:
+    """Return the check of a list of rules, each of which must have one of `values` at `key`."""
+
+    def check(rules: Any) -> bool:
+        return isinstance(rules, list) and all(isinstance(rule, dict) and rule.get(key) in values for rule in rules)
+
+    return check
+
+
+def _counts_every_failure(policy: Any) -> bool:
+    """`Ignore` replaces a killed pod, whatever the backoffLimit."""
+    return isinstance(policy, dict) and _allow_each("action", "FailJob", "FailIndex", "Count")(policy.get("rules", []))
+
+
+def _has_only_pre_stop(lifecycle: Any) -> bool:
+    """The grace period bounds a preStop hook. A postStart hook that hangs keeps the kubelet from ending the pod."""
+    return isinstance(lifecycle, dict) and lifecycle.keys() <= {"preStop"}
+
+
+_JOB_CHECKS: Mapping[str, ValueCheck] = {
+    "backoffLimitPerIndex": _allow(0),
+    "podFailurePolicy": _counts_every_failure,
+    # With a backoffLimit of 0, neither replaces a pod.
+    "podReplacementPolicy": _allow("TerminatingOrFailed", "Failed"),
+    # Another controller need not enforce the deadline, or suspend the Job.
+    "managedBy": _allow("kubernetes.io/job-controller"),
+}
+_LOAD_CHECKS: Mapping[str, ValueCheck] = {
+    "restartPolicy": _allow("Never"),
+    "restartPolicyRules": _allow([]),
+    "resizePolicy": _allow_each("restartPolicy", "NotRequired"),
+    "lifecycle": _has_only_pre_stop,
+}
+_SIDECAR_CHECKS: Mapping[str, ValueCheck] = {
+    "restartPolicy": _allow("Never", "OnFailure", "Always"),
+    # A sidecar may restart itself. `RestartAllContainers` would restart the load too.
+    "restartPolicyRules": _allow_each("action", "Restart"),
+}
+
+
+def list_unsafe_job_fields(submitted: Mapping[str, Any], stored: Mapping[str, Any]) -> Iterator[str]:
+    """Yield the names of the fields. Both arguments are a Job's spec."""
+    yield from _list_unsafe_fields(submitted, stored, _JOB_CHECKS)
+    yield from list_unsafe_pod_fields(submitted["template"]["spec"], get_spec(stored.get("template")))
+
+
+def list_unsafe_pod_fields(submitted: Mapping[str, Any], stored: Mapping[str, Any]) -> Iterator[str]:
+    """Yield the names of the fields. Both arguments are a pod's spec."""
+    grace_s = submitted["terminationGracePeriodSeconds"]
+    pod_checks = {"terminationGracePeriodSeconds": _allow(*range(grace_s))}
+    yield from _list_unsafe_fields(submitted, stored, pod_checks)
+    (load,) = submitted["containers"]
+    for container in _list_containers(stored):
+        if container.get("name") == load["name"]:
+            yield from _list_unsafe_fields(load, container, _LOAD_CHECKS)
+        else:
+            yield from _list_unsafe_fields({}, container, _SIDECAR_CHECKS)
+
+
+def get_spec(resource: object) -> Mapping[str, Any]:
+    """Return no fields for a malformed response, in which the caller then misses the protected ones."""
+    spec = resource.get("spec") if isinstance(resource, Mapping) else None
+    return spec if isinstance(spec, Mapping) else {}
+
+
+def _list_containers(pod_spec: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
+    for key in ("initContainers", "containers"):
+        containers = pod_spec.get(key)
+        if isinstance(containers, list):
+            yield from (container for container in containers if isinstance(container, Mapping))
+
+
+def _list_unsafe_fields(
+    submitted: Mapping[str, Any], stored: Mapping[str, Any], checks: Mapping[str, ValueCheck]
+) -> Iterator[str]:
+    for name, value in stored.items():
+        if value is None or value == submitted.get(name):
+            continue
+        is_allowed = checks[name](value) if name in checks else not _LIFETIME_NAME.search(name)
+        if not is_allowed:
+            yield name
