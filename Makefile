@@ -114,7 +114,7 @@ audit: $(TOOLS)/mkdocs ## Known vulnerabilities of what requirements.lock pins; 
 	$(TOOLS)/pip-audit --strict --disable-pip --requirement requirements.lock || { \
 		echo "audit: not passed. Without a table of vulnerabilities above, it is UNKNOWN" >&2; exit 1; }
 
-dist: venv $(TOOLS)/mkdocs ## Into dist/: sdist, wheel, all that it needs with hashes, an SBOM
+dist: venv $(TOOLS)/mkdocs ## Into dist/: sdist, wheel, all that it needs with hashes, an SBOM, the load image
 	sh scripts/dist.sh
 
 bench-abort: setup ## Kill load on 3 to 200 hosts, beside ssh, pdsh, clush, Ansible …; writes docs/benchmarks.md

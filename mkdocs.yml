@@ -11,6 +11,7 @@ nav:
       - getting-started.md
       - concepts.md
       - access.md
+      - closed-networks.md
   - Assess:
       - environments.md
       - limitations.md

@@ -26,4 +26,9 @@ done >dist/requirements.txt
 "$tools/pip" --python build/release/venv/bin/python install -q --no-compile --no-index \
     --find-links dist/wheelhouse --require-hashes -r dist/requirements.txt
 "$tools/cyclonedx-py" environment --output-reproducible -o dist/sbom.cdx.json build/release/venv
+
+# The load image needs a builder, a Debian mirror and a Go proxy. STRESSOR_IMAGE_BASE replaces its base image.
+build/release/venv/bin/stressor image build --output dist/stressor-load.tar.gz \
+    ${STRESSOR_IMAGE_BASE:+--base "$STRESSOR_IMAGE_BASE"} >/dev/null ||
+    echo "dist: dist/ has no load image, for the reason above. The rest of it is complete" >&2
 ls dist

@@ -205,7 +205,7 @@ class MetadataEntry:
     value: str
 
 
-@wire.names(optional=["query"])
+@wire.names(optional=["query", "uses_proxy"])
 @dataclass(frozen=True, slots=True)
 class HealthCheck:
     """A URL of one of the operator's own services. Its bearer token is in `token_file` or in the variable `token_env`.
@@ -220,9 +220,12 @@ class HealthCheck:
     token_file: str | None = None
     token_env: str | None = None
     query: str = field(default="", repr=False)
+    uses_proxy: bool = False
 
 
-@wire.names(optional=["workers_only", "pull_secret", "excluded_nodes", "object_metadata", "health_checks"])
+@wire.names(
+    optional=["workers_only", "pull_secret", "excluded_nodes", "object_metadata", "health_checks", "load_image_file"]
+)
 @dataclass(frozen=True, slots=True)
 class Inventory:
     """The hosts of one cluster and its bystanders, read from an Ansible inventory.
@@ -256,6 +259,8 @@ class Inventory:
     excluded_nodes: tuple[ExcludedNode, ...] = ()
     object_metadata: tuple[MetadataEntry, ...] = ()
     health_checks: tuple[HealthCheck, ...] = ()
+    load_image_file: str | None = None
+    """An archive from which the load image is imported, so that no builder is needed."""
 
     def list_hosts_with_role(self, role: Role) -> tuple[Host, ...]:
         """Return the hosts with `role`, in inventory order."""

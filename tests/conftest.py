@@ -10,6 +10,7 @@ import pytest
 from hypothesis import settings
 
 from stressor.model import Host, Role, Route
+from stressor.ssh.refusals import REFUSALS
 from stressor.state import lifeline
 from stressor.state.lifeline import Lifeline
 from tests.e2e.harness import LabHarness
@@ -72,3 +73,9 @@ def state(tmp_path: Path) -> Path:
     role = frozenset({Role.CONTROL_PLANE})
     lifeline.write_lifeline(tmp_path, Lifeline("c", 1.0, (Host("cp1", (Route("127.0.0.1", 1),), role),)))
     return tmp_path
+
+
+@pytest.fixture(autouse=True)
+def forget_refused_logins():
+    """Tests reuse host names, and each stands for a new process."""
+    REFUSALS.clear()

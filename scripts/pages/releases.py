@@ -1,4 +1,4 @@
-"""The targets and the results of the experiment `versions` on the newest releases."""
+"""The targets and the results of the experiments on the newest releases."""
 
 from collections.abc import Callable, Mapping
 from typing import Any
@@ -39,6 +39,13 @@ def evaluate_recovery(data: Data) -> Evaluation:
     return text, data["is_quorum_recovered"] and data["is_restored"] and is_refused
 
 
+def evaluate_closed_network(data: Data) -> Evaluation:
+    refusals = max(data["refused_logins"].values())
+    image = "kept" if data["is_image_kept"] else "collected"
+    is_met = data["api_load"] == "api_distributed" and data["is_image_kept"] and 0 < refusals <= 2
+    return f"refused logins per host: {refusals}; the image was {image}", is_met
+
+
 def _define_case(evidence: str, title: str, target: str, evaluate: Callable[[Data], Evaluation]) -> Case:
     return Case("versions", title, "the-newest-releases", target, evaluate, evidence)
 
@@ -49,4 +56,5 @@ CASES = (
     _define_case("current-stops", "Stops with the API frozen on 1.37", "every host verified", evaluate_stops),
     _define_case("current-restart-rule", "A policy that restarts the load", "refused", evaluate_restart_rule),
     _define_case("current-recovery", "Recovery on etcd 3.7", "only an older member is refused", evaluate_recovery),
+    Case("closed-network", "No internet, five keys", "the-newest-releases", "2; kept", evaluate_closed_network),
 )

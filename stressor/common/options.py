@@ -143,3 +143,13 @@ def _print_converted(text: str, dump: Callable[[object], str]) -> None:
     with suppress(json.JSONDecodeError):
         text = dump(json.loads(text))
     click.echo(text, nl=False)
+
+
+prometheus_proxy_option = click.option(
+    "--prometheus-proxy", is_flag=True, help="Reach Prometheus through $https_proxy or $http_proxy, minding $no_proxy."
+)
+image_file_option = click.option(
+    "--image-file",
+    type=click.Path(exists=True, dir_okay=False, resolve_path=True),
+    help="Import the load image from this file of `image build --output`. Default: stressor_load_image_file.",
+)

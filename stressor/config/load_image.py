@@ -2,6 +2,7 @@
 
 import hashlib
 import re
+from dataclasses import replace
 from functools import cache
 from pathlib import Path
 
@@ -31,6 +32,11 @@ def compute_default_image() -> str:
 def select_load_image(setting: str | None, inventory: Inventory) -> str:
     """Return the image of load pods. `setting` comes from --image, STRESSOR_IMAGE or the settings file."""
     return setting or inventory.load_image or compute_default_image()
+
+
+def override_image_file(inventory: Inventory, path: str | None) -> Inventory:
+    """Return the inventory with the file of --image-file, if that was given."""
+    return inventory if path is None else replace(inventory, load_image_file=path)
 
 
 def read_default_base() -> str:

@@ -243,6 +243,7 @@ CLUSTER_VARIABLES: Mapping[str, ValueParser] = {
     "stressor_ssh_config": parse_text,
     "stressor_cluster_uid": parse_cluster_uid,
     "stressor_load_image": parse_text,
+    "stressor_load_image_file": parse_text,
     "stressor_pull_secret": parse_text,
     "stressor_bystanders_none": parse_text,
     "stressor_ceph_conf": parse_text,

@@ -1,12 +1,25 @@
-"""Build the load image unless the builder's store already has it."""
+"""Build the load image unless the builder's store already has it, and write it to a file."""
 
+import os
 import platform
+import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
 
+from stressor.common.fs import write_atomically
 from stressor.config.load_image import compute_default_image, read_default_base
 from stressor.errors import ConfigError
-from stressor.image.builder import VEGETA_SUFFIX, Builder, compute_base_name, find_local_base
+from stressor.image.archive import ImageArchive, compute_checksum, get_checksum_path
+from stressor.image.builder import (
+    OFFLINE_ADVICE,
+    VEGETA_SUFFIX,
+    Builder,
+    compute_base_name,
+    find_local_base,
+    read_base_architecture,
+)
 from stressor.image.model import ImageError
 from stressor.image.parse import normalize_architecture
 from stressor.kube.images import is_valid_image_name, parse_reference
@@ -44,6 +57,9 @@ def build_if_needed(
     The image gets vegeta if that can be built. `with_vegeta` requires it. Raises ConfigError or ImageError.
     """
     root = None if base is None else find_local_base(base)
+    if root is not None and (found := read_base_architecture(root)) not in (None, architecture):
+        remedy = f"make it with `debootstrap --arch={architecture}`, or pass --arch {found}"
+        raise ConfigError((f"--base {base} has programs for {found}, but the image is for {architecture}: {remedy}",))
     base_image = base if root is None else compute_base_name(root, architecture)
     plain_recipe = parse_reference(compute_default_image()).tag
     full_recipe = plain_recipe + VEGETA_SUFFIX
@@ -90,4 +106,37 @@ def _build_with_advice(
             )
         if architecture != get_local_architecture():
             lines.append(f"Building for {architecture} on {get_local_architecture()} needs qemu-user-static.")
+        lines.append(f"If this machine reaches no Debian mirror, set http_proxy and https_proxy, or {OFFLINE_ADVICE}.")
         raise ImageError("\n".join(lines)) from error
+
+
+@contextmanager
+def export_checked_image(builder: Builder, image: str, architecture: str) -> Iterator[ImageArchive]:
+    """Yield a temporary archive. Raises ImageError unless its programs fit: the label only repeats what was asked."""
+    with tempfile.TemporaryDirectory(prefix="stressor-image-") as folder:
+        archive = builder.export_image(image, Path(folder))
+        if problem := archive.describe_wrong_architecture(architecture):
+            remedy = f"Build it again with --force, on a base for {architecture}"
+            raise ImageError(f"{image} is labelled {architecture}, but {problem}. {remedy}")
+        yield archive
+
+
+def require_new_file(path: Path) -> None:
+    """Raise ConfigError before the build if its result could not be written."""
+    for target in (path, get_checksum_path(path)):
+        if os.path.lexists(target):
+            raise ConfigError((f"{target} exists and is not overwritten: remove it, or name another --output",))
+    if not (path.parent.is_dir() and os.access(path.parent, os.W_OK)):
+        raise ConfigError((f"--output {path}: {path.parent} is not a directory that you can write to",))
+
+
+def save_archive(archive: ImageArchive, path: Path) -> None:
+    """Write the archive, and beside it its checksum for `sha256sum -c`. Raises ImageError."""
+    try:
+        write_atomically(path, archive.path.read_bytes(), overwrite=False)
+        write_atomically(get_checksum_path(path), f"{compute_checksum(path)}  {path.name}\n".encode(), overwrite=False)
+        for written in (path, get_checksum_path(path)):
+            # They hold no secret, and are carried to other users.
+            written.chmod(0o644)
+    except OSError as error:
+        raise ImageError(f"{path} cannot be written: {error.strerror}") from error

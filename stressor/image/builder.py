@@ -9,13 +9,14 @@ import subprocess
 import tarfile
 import tempfile
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 from stressor.common.supervisor import build_prefix
 from stressor.config.load_image import get_build_context_dir, get_containerfile_path
 from stressor.errors import ConfigError, Refused
+from stressor.image.archive import ELF_HEADER_BYTES, ArchiveError, ImageArchive, parse_elf_architecture, read_archive
 from stressor.image.model import VEGETA_VERSION, ImageError
 from stressor.kube.images import is_valid_image_name
 
@@ -28,6 +29,12 @@ VEGETA_SUFFIX = "-vegeta"
 _VEGETA_OPTIONS = (f"--build-arg=VEGETA={VEGETA_VERSION}", "--build-arg=GOPROXY")
 RECIPE_LABEL = "dev.stressor.recipe"
 _ERROR_LINES = 12
+_PROXY_VARIABLES = ("http_proxy", "https_proxy", "no_proxy", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY")
+_BASE_PROGRAM = "usr/bin/apt-get"
+OFFLINE_ADVICE = (
+    "run `stressor image build --output FILE` on another machine, and pass that file with --image-file "
+    "(`stressor docs closed-networks`)"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,14 +44,6 @@ class StoredImage:
     architecture: str
     base: str
     recipe: str
-
-
-@dataclass(frozen=True, slots=True)
-class ImageArchive:
-    """A gzipped docker-archive, the format that every runtime imports. `image_bytes` is its uncompressed size."""
-
-    path: Path
-    image_bytes: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,6 +76,8 @@ class Builder:
             f"--platform=linux/{architecture}",
             f"--build-arg=BASE={base}",
             *(_VEGETA_OPTIONS if recipe.endswith(VEGETA_SUFFIX) else ()),
+            # docker takes none of them from the shell. Only the name is passed, because a value may hold a password.
+            *(f"--build-arg={name}" for name in _PROXY_VARIABLES if os.environ.get(name)),
             f"--label={BASE_LABEL}={base}",
             f"--label={RECIPE_LABEL}={recipe}",
             f"--file={get_containerfile_path()}",
@@ -107,9 +108,11 @@ class Builder:
             self._run_checked(("save", f"--output={plain}", image))
         with plain.open("rb") as source, gzip.open(packed, "wb", compresslevel=1) as target:
             shutil.copyfileobj(source, target)
-        archive = ImageArchive(packed, plain.stat().st_size)
         plain.unlink()
-        return archive
+        try:
+            return read_archive(packed)
+        except ArchiveError as error:
+            raise ImageError(f"the export of {image} by {self.program} is unusable: {error}") from error
 
     def push_image(self, image: str, target: str, *, auth_file: Path | None, verify_tls: bool) -> None:
         """Push `image` as `target`. Without `auth_file`, the builder uses its own login."""
@@ -171,7 +174,9 @@ def select_builder(name: str | None, image: str) -> Builder:
         else:
             working.append(builder)
     if not working:
-        remedy = "Install podman, docker or buildah, or set stressor_load_image to an image in a registry."
+        remedy = (
+            f"Install podman, docker or buildah, set stressor_load_image to a registry's image, or {OFFLINE_ADVICE}."
+        )
         raise Refused("\n".join(("REFUSED: no image builder works.", *problems, remedy)), code="no-image-builder")
     return working[0]
 
@@ -180,8 +185,8 @@ def find_local_base(base: str) -> Path | None:
     """Return the directory or tarball that `base` names, or None for an image name. Raises ConfigError."""
     path = Path(base)
     if path.is_dir():
-        if not (path / "usr/bin/apt-get").exists():
-            raise ConfigError((f"--base {base}: not a Debian root filesystem: it has no usr/bin/apt-get",))
+        if not (path / _BASE_PROGRAM).exists():
+            raise ConfigError((f"--base {base}: not a Debian root filesystem: it has no {_BASE_PROGRAM}",))
         return path.absolute()
     if path.is_file():
         if not os.access(path, os.R_OK) or not tarfile.is_tarfile(path):
@@ -190,6 +195,20 @@ def find_local_base(base: str) -> Path | None:
     is_path = base.startswith(".") or base.endswith((".tar", ".tar.gz", ".tgz", ".tar.xz"))
     if is_path or not is_valid_image_name(base):
         raise ConfigError((f"--base {base}: no such file or directory, and not an image name",))
+    return None
+
+
+def read_base_architecture(root: Path) -> str | None:
+    """Return the architecture of a root filesystem's programs. None if it is unknown: the built image then shows it."""
+    with suppress(OSError, EOFError, tarfile.TarError):
+        if root.is_dir():
+            with (root / _BASE_PROGRAM).open("rb") as file:
+                return parse_elf_architecture(file.read(ELF_HEADER_BYTES))
+        with tarfile.open(root) as archive:
+            for entry in archive:
+                if entry.isfile() and entry.name.removeprefix("./") == _BASE_PROGRAM:
+                    program = archive.extractfile(entry)
+                    return None if program is None else parse_elf_architecture(program.read(ELF_HEADER_BYTES))
     return None
 
 

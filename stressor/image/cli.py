@@ -11,7 +11,7 @@ import click
 
 from stressor import wire
 from stressor.common.excluded_nodes import describe_excluded_nodes
-from stressor.common.options import output_option
+from stressor.common.options import image_file_option, output_option
 from stressor.common.process import handle_signals, print_stderr
 from stressor.common.startup import announce_startup
 from stressor.common.text import RULE, escape_to_ascii, format_row, render_json_document
@@ -26,6 +26,7 @@ from stressor.plan.suites import PHASE_FILE
 _builder_option = click.option(
     "--builder", type=click.Choice(BUILDERS), help="Program that builds and stores images. Default: one that works."
 )
+_ARCHITECTURES = click.Choice(("amd64", "arm64", "ppc64le", "s390x"))
 
 
 @click.group("image")
@@ -43,16 +44,23 @@ def image_group() -> None:
 @image_group.command()
 @click.option("--image", help="Name of the result. Default: the local name that runs use if no image is set.")
 @click.option("--base", help="Debian base: an image name, or a root filesystem as a directory or tarball.")
-@click.option(
-    "--arch",
-    type=click.Choice(("amd64", "arm64", "ppc64le", "s390x")),
-    help="Architecture of the nodes. Default: this machine's.",
-)
+@click.option("--arch", type=_ARCHITECTURES, help="Architecture of the nodes. Default: this machine's.")
 @click.option("--force", is_flag=True, help="Build even if the image is up to date, without cached layers.")
 @click.option("--with-vegeta", is_flag=True, help="Fail if vegeta cannot be built, and end the tag in -vegeta.")
+@click.option(
+    "--output",
+    type=click.Path(dir_okay=False, path_type=Path),
+    help="Also write the image, with vegeta, to this .tar.gz file for --image-file, and its checksum beside it.",
+)
 @_builder_option
 def build(
-    image: str | None, base: str | None, arch: str | None, force: bool, with_vegeta: bool, builder: str | None
+    image: str | None,
+    base: str | None,
+    arch: str | None,
+    force: bool,
+    with_vegeta: bool,
+    output: Path | None,
+    builder: str | None,
 ) -> None:
     """Build the load image on this machine, and print its name.
 
@@ -61,19 +69,37 @@ def build(
     \b
     Example:
       stressor image build --base ./trixie-rootfs
+      stressor image build --output stressor-load.tar.gz
     """
     with announce_startup():
         from stressor.config.load_image import compute_default_image
-        from stressor.image.build import build_if_needed, get_local_architecture, require_tagged_name
+        from stressor.image.build import (
+            build_if_needed,
+            export_checked_image,
+            get_local_architecture,
+            require_new_file,
+            require_tagged_name,
+            save_archive,
+        )
 
     name = image or compute_default_image() + (VEGETA_SUFFIX if with_vegeta else "")
     require_tagged_name(name)
     if base is not None:
         find_local_base(base)
-    architecture = arch or get_local_architecture()
+    if output is not None:
+        require_new_file(output)
+    architecture, needs_vegeta = arch or get_local_architecture(), with_vegeta or output is not None
     selected = select_builder(builder, name)
-    if not build_if_needed(selected, name, architecture, print_stderr, base=base, force=force, with_vegeta=with_vegeta):
+    if not build_if_needed(
+        selected, name, architecture, print_stderr, base=base, force=force, with_vegeta=needs_vegeta
+    ):
         print_stderr(f"{name} is up to date")
+    with export_checked_image(selected, name, architecture) as archive:
+        if output is not None:
+            save_archive(archive, output)
+            print_stderr(
+                f"wrote {output} for {architecture}; to use it: stressor preflight --prepare --image-file FILE"
+            )
     click.echo(name)
 
 
@@ -86,8 +112,13 @@ def build(
     help="Docker config file with the registry's password. Default: the builder's own login.",
 )
 @click.option("--no-tls-verify", is_flag=True, help="Allow plain HTTP and unverified certificates.")
+@click.option(
+    "--arch", type=_ARCHITECTURES, help="Architecture of the nodes. Default: the built image's, or this machine's."
+)
 @_builder_option
-def push(target: str, image: str | None, authfile: Path | None, no_tls_verify: bool, builder: str | None) -> None:
+def push(
+    target: str, image: str | None, authfile: Path | None, no_tls_verify: bool, arch: str | None, builder: str | None
+) -> None:
     """Push the load image to a registry as TARGET, and print that name.
 
     \b
@@ -96,7 +127,12 @@ def push(target: str, image: str | None, authfile: Path | None, no_tls_verify: b
     """
     with announce_startup():
         from stressor.config.load_image import compute_default_image
-        from stressor.image.build import build_if_needed, get_local_architecture, require_tagged_name
+        from stressor.image.build import (
+            build_if_needed,
+            export_checked_image,
+            get_local_architecture,
+            require_tagged_name,
+        )
         from stressor.kube.images import is_local_image, parse_reference
 
     name = image or compute_default_image()
@@ -105,13 +141,18 @@ def push(target: str, image: str | None, authfile: Path | None, no_tls_verify: b
     if parse_reference(target).is_short or is_local_image(target):
         raise ConfigError((f"{target} names no registry: use REGISTRY/NAME:TAG",))
     selected = select_builder(builder, name)
-    if selected.inspect_image(name) is None:
+    stored = selected.inspect_image(name)
+    # An earlier `image build --arch` has chosen, unless this command does.
+    architecture = arch or (get_local_architecture() if stored is None else stored.architecture)
+    if stored is None or stored.architecture != architecture:
         if name != compute_default_image():
-            message = f"REFUSED: {selected.program} has no image {name}. Run: stressor image build --image {name}"
+            command = f"stressor image build --image {name} --arch {architecture}"
+            message = f"REFUSED: {selected.program} has no image {name} for {architecture}. Run: {command}"
             raise Refused(message, code="image-not-built")
-        build_if_needed(selected, name, get_local_architecture(), print_stderr)
-    selected.push_image(name, target, auth_file=authfile, verify_tls=not no_tls_verify)
-    print_stderr(f"pushed {name}; to use it, set stressor_load_image: {target}")
+        build_if_needed(selected, name, architecture, print_stderr)
+    with export_checked_image(selected, name, architecture):
+        selected.push_image(name, target, auth_file=authfile, verify_tls=not no_tls_verify)
+    print_stderr(f"pushed {name} for {architecture} nodes; to use it, set stressor_load_image: {target}")
     click.echo(target)
 
 
@@ -119,6 +160,7 @@ def push(target: str, image: str | None, authfile: Path | None, no_tls_verify: b
 @click.argument("phasefile", required=False, type=PHASE_FILE, help="Phase file, saved plan, or a built-in suite.")
 @click.option("--inventory", help="Ansible inventory file (YAML). Default: $STRESSOR_INVENTORY.")
 @click.option("--image", help="Image to load. Default: the one that a run would use.")
+@image_file_option
 @click.option("--host", multiple=True, metavar="NAME", help="Inventory host to load it on. Repeatable.")
 @click.option(
     "--rate",
@@ -134,6 +176,7 @@ def load(
     phasefile: Path | None,
     inventory: str | None,
     image: str | None,
+    image_file: str | None,
     host: tuple[str, ...],
     rate: int,
     builder: str | None,
@@ -142,7 +185,7 @@ def load(
     """Import the load image into each node's container runtime over SSH.
 
     It goes to the load nodes of PHASEFILE, or else to the workers, one at a time. A breach of etcd's gates stops it.
-    Departed and Windows workers are passed over. The default image is built first if necessary.
+    Departed and Windows workers are passed over. The default image is built first, unless a file has it.
 
     Exit codes: 0 every node has the image; 99 a gate or an abort stopped the import; 4 a node failed.
 
@@ -154,7 +197,7 @@ def load(
         from stressor.cluster.connect import open_cluster
         from stressor.cluster.identity import verify_cluster_identity
         from stressor.cluster.lifeline_update import publish_inventory
-        from stressor.config.load_image import select_load_image
+        from stressor.config.load_image import override_image_file, select_load_image
         from stressor.discovery.service import refresh_discovery
         from stressor.image.build import require_tagged_name
         from stressor.image.load import ImageLoader
@@ -184,7 +227,16 @@ def load(
     targets = ImageTargets(host) if host else select_image_targets(cluster, source, PlanOptions(inventory, image), kube)
     nodes = fetch_load_nodes(cluster, targets.hosts, kube)
     discovery = refresh_discovery(cluster, settings.state_dir, lambda h, route: connect_with_fallback(h, route=route))
-    loader = ImageLoader(discovery.inventory, kube, nodes, name, timeout_s, print_stderr, builder, rate * MIB)
+    loader = ImageLoader(
+        override_image_file(discovery.inventory, image_file),
+        kube,
+        nodes,
+        name,
+        timeout_s,
+        print_stderr,
+        builder,
+        rate * MIB,
+    )
     echo, results = partial(click.echo, err=output != "text"), list[LoadResult]()
     with handle_signals(dict.fromkeys((signal.SIGTERM, signal.SIGHUP), signal.default_int_handler)):
         for result in loader.load_on_nodes():

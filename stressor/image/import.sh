@@ -62,4 +62,6 @@ if [ "$status" -ne 0 ]; then
     [ "$runtime" = containerd ] && run_client images rm "$image" >/dev/null 2>&1
     fail "the import exited with $status: $(tail -n 1 "$work/log")"
 fi
+# The kubelet's garbage collection spares a pinned image. Older runtimes ignore the label, and the image works without it.
+[ "$runtime" != containerd ] || run_client images label "$image" io.cri-containerd.pinned=pinned >/dev/null 2>&1
 echo "done"

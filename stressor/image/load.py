@@ -1,7 +1,6 @@
 """Import the load image into the nodes' container runtimes, one node at a time, while watching etcd."""
 
 import secrets
-import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -12,8 +11,9 @@ from pathlib import Path
 from stressor.cluster.lock import MAX_PARALLEL_HOSTS, ClusterLock, get_lock_holder_id, verify_hosts_unlocked
 from stressor.config.load_image import compute_default_image
 from stressor.errors import Refused
-from stressor.image.build import build_if_needed, require_tagged_name
-from stressor.image.builder import ImageArchive, select_builder
+from stressor.image.archive import ArchiveError, ImageArchive, verify_image_file
+from stressor.image.build import build_if_needed, export_checked_image, require_tagged_name
+from stressor.image.builder import select_builder
 from stressor.image.etcd_watch import EtcdWatch, GateBreached, list_watched_members, watch_etcd
 from stressor.image.model import (
     DEFAULT_RATE_BYTES,
@@ -86,8 +86,10 @@ class ImageLoader:
             return
         members = list_watched_members(self.inventory)
         with ExitStack() as stack:
-            folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="stressor-image-")))
-            archives = self._export_archives(sorted({state.architecture for state in missing.values()}), folder)
+            if self.inventory.load_image_file:
+                archives = self._read_image_file(Path(self.inventory.load_image_file), missing)
+            else:
+                archives = self._export_archives(sorted({state.architecture for state in missing.values()}), stack)
             verify_hosts_unlocked(self.inventory.hosts, connect_with_fallback)
             lock = ClusterLock.acquire(
                 self.kube, get_lock_holder_id(), self.run, lambda _, text: self.echo(f"lock {text}")
@@ -98,7 +100,24 @@ class ImageLoader:
             watch = stack.enter_context(watch_etcd(members, self.election_timeout_s))
             yield from self._import_in_turn(missing, archives, watch)
 
-    def _export_archives(self, architectures: Sequence[str], folder: Path) -> dict[str, ImageArchive]:
+    def _read_image_file(self, path: Path, nodes: Mapping[str, RuntimeState]) -> dict[str, ImageArchive]:
+        """Check the whole file against every node, before the first one gets it. Raises Refused."""
+        try:
+            archive = verify_image_file(path, self.image)
+        except ArchiveError as error:
+            remedy = "Copy it again, or write it with this release of stressor: stressor image build --output FILE"
+            raise Refused(f"REFUSED: {path} is not imported: {error}. {remedy}", code="image-file-unusable") from error
+        for host, state in nodes.items():
+            if problem := archive.describe_wrong_architecture(state.architecture):
+                raise Refused(
+                    f"REFUSED: {path} is not imported: {problem}, and {host} is {state.architecture}. Write a file "
+                    f"for it with `stressor image build --arch {state.architecture} --output FILE`, and pass each "
+                    "file to `stressor image load` with its nodes in --host",
+                    code="image-architecture-differs",
+                )
+        return {state.architecture: archive for state in nodes.values()}
+
+    def _export_archives(self, architectures: Sequence[str], stack: ExitStack) -> dict[str, ImageArchive]:
         """Only the default image is built here. Another name may be an image that its owner has customized."""
         builder, archives = select_builder(self.builder, self.image), dict[str, ImageArchive]()
         for architecture in architectures:
@@ -110,8 +129,7 @@ class ImageLoader:
                     f"{builder.program}, or run: stressor image build --image {self.image} --arch {architecture}",
                     code="image-not-built",
                 )
-            (folder / architecture).mkdir()
-            archives[architecture] = builder.export_image(self.image, folder / architecture)
+            archives[architecture] = stack.enter_context(export_checked_image(builder, self.image, architecture))
         return archives
 
     def _import_in_turn(

@@ -41,6 +41,16 @@ class RuntimeState:
     total_bytes: int | None = None
     tool_versions: Mapping[str, str] = field(default_factory=dict)
     last_abort: str = ""
+    image_architectures: tuple[str, ...] = ()
+    """Those that the image declares. Empty if they are unknown."""
+    start_error: str = ""
+    """The runtime's last error while it ran the tools."""
+
+    @property
+    def has_other_architecture(self) -> bool:
+        """The kernel's refusal of a program counts too, because an image's label may be wrong."""
+        is_declared_other = bool(self.image_architectures) and self.architecture not in self.image_architectures
+        return is_declared_other or "exec format error" in self.start_error.lower()
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,5 +1,8 @@
 """Parse the output of `query.sh`, and decide whether an import fits on the node."""
 
+import re
+from dataclasses import replace
+
 from stressor.common.framing import parse_facts
 from stressor.image.model import OPTIONAL_TOOL, TOOLS, RuntimeState, RuntimeUnknown
 
@@ -23,7 +26,9 @@ def parse_runtime_state(text: str) -> RuntimeState | RuntimeUnknown:
     versions = {tool: line for tool in (*TOOLS, OPTIONAL_TOOL) for line in facts.get_all(tool)}
     free_bytes, total_bytes = _parse_kib(facts.get_last("free_kib")), _parse_kib(facts.get_last("total_kib"))
     last_abort = facts.get_last("last_abort") or ""
-    return RuntimeState(normalize_architecture(machine), image_id, free_bytes, total_bytes, versions, last_abort)
+    state = RuntimeState(normalize_architecture(machine), image_id, free_bytes, total_bytes, versions, last_abort)
+    architectures = tuple(re.findall(r"linux/(\w+)", facts.get_last("platforms") or ""))
+    return replace(state, image_architectures=architectures, start_error=facts.get_last("start_error") or "")
 
 
 def normalize_architecture(machine: str) -> str:

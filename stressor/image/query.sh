@@ -13,6 +13,14 @@ print_image_id() {
     fi
 }
 
+print_platforms() {
+    if [ "$runtime" = containerd ]; then
+        run_client images ls "name==\"$image\"" | awk -v name="$image" '$1 == name && $6 ~ /\// { print "platforms=" $6 }'
+    else
+        run_client image inspect --format 'platforms=linux/{{.Architecture}}' "$image" 2>/dev/null | grep ^platforms=
+    fi
+}
+
 print_tool_versions() {
     # shellcheck disable=SC2016 # expanded in the container
     script='for t in fio stress-ng iperf3 $(command -v vegeta); do
@@ -39,8 +47,13 @@ else
     echo "id=$id"
     if [ -z "$id" ]; then
         df -Pk "$(print_store_dir)" | awk 'NR == 2 { print "total_kib=" $2; print "free_kib=" $4 }'
-    elif [ -n "$read_tools" ]; then
-        case " $* " in *" $id "*) ;; *) print_tool_versions </dev/null ;; esac
+    else
+        print_platforms
+    fi
+    case " $* " in *" $id "*) read_tools='' ;; esac
+    if [ -n "$id" ] && [ -n "$read_tools" ]; then
+        # The versions go to stdout, and the runtime's last line of errors follows them.
+        { print_tool_versions </dev/null 2>&1 >&3 | sed -n '$s/^/start_error=/p'; } 3>&1
     fi
 fi
 echo "end image"

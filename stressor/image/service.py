@@ -130,7 +130,7 @@ def deliver_image(
     election_timeout_s: float,
     echo: Callable[[str], None],
 ) -> None:
-    """Put `image` on `hosts`: build and import a local image, or have the nodes pull one from its registry.
+    """Put `image` on `hosts`: import a local image or a file, or have the nodes pull it from its registry.
 
     Takes the cluster lock. `echo` receives progress lines. Raises a StressorError unless every host has the image.
     """
@@ -138,7 +138,7 @@ def deliver_image(
     kube = open_cluster(inventory)
     verify_cluster_identity(state_dir, inventory, kube)
     nodes = fetch_load_nodes(inventory, hosts, kube)
-    if is_local_image(image):
+    if is_local_image(image) or inventory.load_image_file:
         problems = []
         for result in ImageLoader(inventory, kube, nodes, image, election_timeout_s, echo).load_on_nodes():
             if result.has_image:

@@ -53,6 +53,11 @@ _NEW_INVENTORY_OPTIONS = (
 @click.option("--user", help="SSH user for hosts that do not set one.")
 @click.option("--key", help="SSH private key for hosts that do not set one.")
 @click.option(
+    "--key-dir",
+    type=click.Path(exists=True, file_okay=False, path_type=Path),
+    help="Directory with a key for each node, named NODE/id_rsa or NODE.pem. Other hosts use --key.",
+)
+@click.option(
     "--become/--no-become",
     default=None,
     help="Use `sudo -n` on hosts that do not set ansible_become. Default: if needed.",
@@ -199,6 +204,7 @@ def _update_inventory(
     from stressor.ssh.connect import connect_with_fallback
 
     _reject_options(_NEW_INVENTORY_OPTIONS, "is for a new inventory, but --inventory only adds to an existing one")
+    _reject_options(("key_dir",), "has the keys of nodes, but this adds no node")
     if answer is None and not health_urls:
         remedy = "pass --bystander HOST, --no-bystanders REASON, --health-check NAME=URL or --refresh"
         raise ConfigError((f"--inventory needs the answer to add, or another change: {remedy}",))

@@ -43,6 +43,7 @@ class InitOptions:
     worker_group: tuple[str, ...] = ()
     user: str | None = None
     key: str | None = None
+    key_dir: Path | None = None
     become: bool | None = None
     ssh_config: str | None = None
     jump: tuple[str, ...] = ()

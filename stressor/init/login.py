@@ -15,7 +15,8 @@ from stressor.discovery.collector import DISCOVERY_DEADLINE_S, discover_host
 from stressor.discovery.model import HostDiscovery
 from stressor.init.matching import DraftHost
 from stressor.model import Host, Transport
-from stressor.ssh.base import Remote, TimedOut, Unreachable, UnreachableReason
+from stressor.ssh.base import Remote, TimedOut, Unreachable, UnreachableReason, list_hops
+from stressor.ssh.start_advice import PENALTY_ADVICE, describe_start_failure, suggest_start_remedy
 
 LOGIN_DEADLINE_S = 10.0
 _SCRIPT_NAME = "init"
@@ -27,7 +28,11 @@ for comm in $(grep -lsx kube-apiserver /proc/[0-9]*/comm </dev/null); do
 done
 """
 _REMEDIES = {
-    UnreachableReason.AUTH: "load the key with ssh-add, or pass --user and --key",
+    UnreachableReason.AUTH: (
+        "load the key with ssh-add, or pass --user and --key. If each node has its own key, as with Rancher, "
+        "pass their directory with --key-dir"
+    ),
+    UnreachableReason.LOST: f"check the VPN and sshd; {PENALTY_ADVICE}",
     UnreachableReason.KEY_UNKNOWN: "verify the host key of the host and of its jump hosts, and add it to known_hosts",
     UnreachableReason.KEY_CHANGED: "find out why the host key changed before you trust the new one",
     UnreachableReason.SUDO: "allow this user sudo without a password (NOPASSWD)",
@@ -67,6 +72,8 @@ def inspect_host(host: DraftHost, become: bool | None, connect: Connect, deadlin
 def _inspect_as_root(host: DraftHost, remote: Remote, deadline: Deadline) -> LoginResult:
     argv = build_script_argv(_SCRIPT_NAME, _SCRIPT)
     outcome = remote.run(argv, deadline_s=min(LOGIN_DEADLINE_S, deadline.remaining_s()))
+    if isinstance(outcome, Unreachable | TimedOut) and outcome.host_line:
+        return LoginResult(describe_start_failure(outcome.host_line), suggest_start_remedy(outcome.host_line))
     if isinstance(outcome, Unreachable):
         return LoginResult(outcome.detail, _REMEDIES.get(outcome.reason, _NETWORK_REMEDY), outcome.reason)
     facts = (
@@ -99,11 +106,14 @@ def _parse_apiserver_port(facts: ScriptFacts) -> int | None:
 def _build_host(host: DraftHost) -> Host:
     assert host.route is not None
     values = {name: value for name, value in host.variables.items() if isinstance(value, str)}
+    # OpenSSH offers the key file and the agent's keys in one login, which leaves a second one for another user.
+    may_need_agent = any(hop.is_agent_optional for hop in list_hops(host.route))
+    default_transport = Transport.OPENSSH if may_need_agent else Transport.PARAMIKO
     return Host(
         host.name,
         (host.route,),
         host.roles,
-        transport=Transport(values.get("stressor_transport", Transport.PARAMIKO)),
+        transport=Transport(values.get("stressor_transport", default_transport)),
         etcd_metrics_url=values.get("etcd_metrics_url"),
         etcd_data_dir=values.get("etcd_data_dir"),
         etcd_ca_file=values.get("etcd_ca_file"),

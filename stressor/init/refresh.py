@@ -19,6 +19,7 @@ from stressor.init.discovery import ApiDiscovery, InitOptions, OpenApi, query_in
 from stressor.init.distros import API_PORT
 from stressor.init.inventory_file import read_editable_inventory
 from stressor.init.inventory_text import add_hosts, build_group_resolver, list_group_locations
+from stressor.init.key_directory import add_keys
 from stressor.init.login import Connect
 from stressor.init.matching import DraftHost, add_default_variables, draft_node_hosts
 from stressor.init.node_changes import DEPARTED_MARK, compare_nodes
@@ -70,7 +71,7 @@ def refresh_inventory(
     nodes = _require_nodes_of_cluster(inventory, api, get_state_dir(env))
     changes = compare_nodes(inventory.hosts, nodes, old_text)
 
-    new_hosts = _draft_new_hosts(changes.joined, inventory)
+    new_hosts, key_notes = add_keys(_draft_new_hosts(changes.joined, inventory), options.key_dir)
     text = old_text
     surveyed_hosts: list[SurveyedHost] = []
     # Hosts with the same roles inherit the same variables.
@@ -95,6 +96,7 @@ def refresh_inventory(
     notes = (
         *changes.notes,
         *list_host_notes(surveyed_hosts),
+        *key_notes,
         *list_host_key_notes(item.host for item in surveyed_hosts),
         *_describe_consequences(added, changes.departed),
     )

@@ -29,6 +29,7 @@ from stressor.init.distros import detect_distro, detect_unsupported_distro
 from stressor.init.health_checks import suggest_rancher_check
 from stressor.init.hosts import HostEntry
 from stressor.init.inventory_file import read_editable_inventory
+from stressor.init.key_directory import add_keys
 from stressor.init.login import Connect
 from stressor.init.matching import (
     convert_nodes_to_entries,
@@ -100,6 +101,8 @@ def generate_files(
     api = query_api(options, source, env, open_api)
     entries = _resolve_entries(_list_entries(source, api, jumps), source, api, resolver)
     draft, notes = _build_draft(options, source, api, entries, resolver)
+    with_keys, key_notes = add_keys(draft.hosts, options.key_dir)
+    draft, notes = replace(draft, hosts=with_keys), (*notes, *key_notes)
     # Report invalid input before any login.
     validate_draft(draft, render_inventory(draft), options.out.absolute())
     hosts = HostSurvey(resolver, connect if draft.has_ssh else None).survey_hosts(draft.hosts)

@@ -88,8 +88,9 @@ class HostSurvey:
             attempts.append(SurveyedHost(choice, result))
             if result.reason not in _USER_SPECIFIC_REASONS:
                 return SurveyedHost(self._apply_default_user(host), result)
-        # A user who can log in only lacks sudo.
-        return next((a for a in attempts if a.login is not None and a.login.needs_sudo), attempts[0])
+        # A user who can log in only lacks sudo, or has been told why not.
+        logged_in = [a for a in attempts if a.login and (a.login.needs_sudo or a.login.reason is None)]
+        return next(iter(logged_in), attempts[0])
 
     def _list_user_choices(self, host: DraftHost) -> tuple[DraftHost, ...]:
         """A key without a user has always meant root, so root then comes first."""

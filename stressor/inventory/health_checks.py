@@ -17,7 +17,7 @@ MAX_HEALTH_CHECKS = 10
 DEFAULT_TIMEOUT_S, MIN_TIMEOUT_S, MAX_TIMEOUT_S = 2.0, 0.01, 5.0
 """A service that gives no good answer for 5 s stops the run, so a longer limit could not apply."""
 CREDENTIALS_HINT = "give a bearer token with `token_file` or `token_env`"
-_KEYS = ("url", "timeout", "ca_file", "token_file", "token_env")
+_KEYS = ("url", "timeout", "ca_file", "token_file", "token_env", "proxy")
 _NAME = re.compile(r"[A-Za-z0-9][-A-Za-z0-9_.]{0,39}")
 _VARIABLE_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _QUERY = re.compile(r"(https?://[^\s?]*)\?[^\s\"']+")
@@ -73,6 +73,7 @@ def _parse_entry(name: str, entry: object, resolve_path: PathResolver) -> Health
         token_file=resolve_path(values.get("token_file")),
         token_env=values.get("token_env"),
         query=query,
+        uses_proxy=values.get("proxy", False),
     )
 
 
@@ -83,7 +84,9 @@ def _validate_keys(values: Mapping[str, object]) -> None:
             raise ValueError(f"unknown key `{key}`{hint}")
         if is_unresolved(value):
             raise ValueError(f"`{key}` is a template or a vault value, which is not supported: use a literal value")
-        if key != "timeout" and not (isinstance(value, str) and value.strip() and value.isprintable()):
+        if key == "proxy" and not isinstance(value, bool):
+            raise ValueError("`proxy` must be true or false: its address comes from https_proxy or http_proxy")
+        if key not in ("timeout", "proxy") and not (isinstance(value, str) and value.strip() and value.isprintable()):
             raise ValueError(f"`{key}` must be one line of text")
     if "url" not in values:
         raise ValueError("`url` is missing")

@@ -85,6 +85,7 @@ def build_inventory_with_ssh_settings(
         pull_secret=builder.resolve_pull_secret(cluster.get("stressor_pull_secret")),
         object_metadata=list_metadata_entries(cluster),
         health_checks=health_checks,
+        load_image_file=builder.resolve_path(cluster.get("stressor_load_image_file")),
     )
     return inventory, host_routes.InventorySshSettings(settings, config_path, builder.list_bastions())
 

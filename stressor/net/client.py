@@ -1,7 +1,7 @@
-"""An HTTP client for servers that are reached directly, with an optional bearer token.
+"""An HTTP client for servers that are reached without SSH, with an optional bearer token.
 
-Redirects are not followed, because credentials would go with them, and proxy environment variables are ignored. Errors
-never contain a token or a path: a webhook URL is a secret.
+Redirects are not followed, because credentials would go with them. Errors never contain a token or a path: a webhook
+URL is a secret.
 """
 
 import ipaddress
@@ -9,7 +9,8 @@ import socket
 import ssl
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from http import HTTPStatus
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -18,6 +19,7 @@ from stressor.common.concurrency import Deadline, DeadlineExceeded, TimedCall
 from stressor.common.units import format_number
 from stressor.errors import RemoteError
 from stressor.net.http import (
+    Headers,
     HttpError,
     HttpResponse,
     build_bearer_headers,
@@ -25,6 +27,7 @@ from stressor.net.http import (
     is_visible_ascii,
     request_status,
 )
+from stressor.net.proxy import Proxy, ProxyError, get_proxy_url, parse_proxy_url
 from stressor.net.tls import create_verifying_context
 from stressor.ssh.base import SocketStream
 
@@ -62,12 +65,33 @@ class ServerUrl:
 
 @dataclass(frozen=True, slots=True)
 class WebClient:
-    """A client for one server. Errors refer to it as `name`. If `tls` is None it uses plain HTTP."""
+    """A client for one server. Errors refer to it as `name`. If `tls` is None it uses plain HTTP.
+
+    `connection_advice` follows the error of a failed connection.
+    """
 
     name: str
     address: ServerUrl
     tls: ssl.SSLContext | None = None
     token: str = field(default="", repr=False)
+    proxy: Proxy | None = None
+    connection_advice: str = ""
+
+    def apply_proxy_choice(self, uses_proxy: bool, setting: str) -> "WebClient":
+        """Return the client with the environment's proxy, or with the advice to opt in by `setting`.
+
+        Raises ValueError for an invalid variable.
+        """
+        address, variable = self.address, f"{self.address.scheme}_proxy"
+        # Plain HTTP may carry a token only because it stays on this machine.
+        is_local = address.scheme == "http" and is_loopback(address.host)
+        url = "" if is_local else get_proxy_url(address.scheme, address.netloc)
+        if not url:
+            return self
+        if not uses_proxy:
+            return replace(self, connection_advice=f"; to use {variable}, {setting} (`stressor docs closed-networks`)")
+        proxy = parse_proxy_url(url, variable)
+        return replace(self, proxy=proxy, connection_advice=f", through {proxy}")
 
     def get(self, path: str, deadline_s: float) -> HttpResponse:
         """GET `path`, relative to the base URL, and return the response whatever its status.
@@ -94,14 +118,33 @@ class WebClient:
             self._translate_errors(deadline.at_s - deadline.started_s),
             closing(SocketStream(self._open_socket(deadline), lambda: None)) as stream,
         ):
-            return request_status(
+            status = request_status(
                 stream,
-                self.address.path or "/",
+                self._build_target(""),
                 host=self.address.netloc,
                 deadline=deadline,
                 limit_bytes=MAX_DISCARDED_BYTES,
-                headers=build_bearer_headers(self.token),
+                headers=self._build_headers(),
             )
+            self._require_proxy_login(status)
+            return status
+
+    @property
+    def _forwarding_proxy(self) -> Proxy | None:
+        """The proxy, if it gets the request itself. With TLS it only opens a tunnel."""
+        return self.proxy if self.tls is None else None
+
+    def _build_target(self, path: str) -> str:
+        target = self.address.path + path or "/"
+        return target if self._forwarding_proxy is None else f"http://{self.address.netloc}{target}"
+
+    def _build_headers(self) -> Headers:
+        proxy = self._forwarding_proxy
+        return (*build_bearer_headers(self.token), *(() if proxy is None else proxy.headers))
+
+    def _require_proxy_login(self, status: int) -> None:
+        if self._forwarding_proxy is not None and status == HTTPStatus.PROXY_AUTHENTICATION_REQUIRED:
+            raise self._forwarding_proxy.explain_status(status)
 
     def _send_request(self, method: str, path: str, body: bytes, deadline_s: float) -> HttpResponse:
         deadline = Deadline.after(deadline_s)
@@ -113,7 +156,10 @@ class WebClient:
         try:
             yield
         except (DeadlineExceeded, TimeoutError) as error:
-            raise NoResponseError(f"{self.name} did not respond within {format_number(deadline_s, 3)} s") from error
+            problem = f"{self.name} did not respond within {format_number(deadline_s, 3)} s"
+            raise NoResponseError(problem + self.connection_advice) from error
+        except ProxyError as error:
+            raise RemoteError(f"{self.name}: {error}") from error
         except ssl.SSLCertVerificationError as error:
             reason = error.verify_message.replace(f"'{self.address.host}'", "its address")
             raise UntrustedServerError(f"{self.name} is not trusted: {reason}") from error
@@ -122,27 +168,32 @@ class WebClient:
             reason = "incomplete HTTP response" if error.__cause__ else str(error)
             raise RemoteError(f"{self.name}: {reason}") from None
         except OSError as error:
-            raise RemoteError(f"{self.name}: {error.strerror or error}") from error
+            raise RemoteError(f"{self.name}: {error.strerror or error}{self.connection_advice}") from error
 
     def _connect_and_send(self, method: str, path: str, body: bytes, deadline: Deadline) -> HttpResponse:
         stream = SocketStream(self._open_socket(deadline), lambda: None)
         try:
-            return http_request(
+            response = http_request(
                 stream,
                 method,
-                self.address.path + path or "/",
+                self._build_target(path),
                 body,
                 host=self.address.netloc,
                 deadline_s=deadline.remaining_s(),
                 limit_bytes=MAX_RESPONSE_BYTES,
-                headers=build_bearer_headers(self.token),
+                headers=self._build_headers(),
             )
         finally:
             stream.close()
+        self._require_proxy_login(response.status)
+        return response
 
     def _open_socket(self, deadline: Deadline) -> socket.socket:
         address = (self.address.host, self.address.port)
-        raw = socket.create_connection(address, timeout=_get_socket_timeout_s(deadline))
+        if self.proxy is None:
+            raw = socket.create_connection(address, timeout=_get_socket_timeout_s(deadline))
+        else:
+            raw = self.proxy.connect(deadline) if self.tls is None else self.proxy.open_tunnel(*address, deadline)
         if self.tls is None:
             return raw
         try:

@@ -20,7 +20,7 @@ from stressor.state.lifeline import get_journal_path, get_state_dir
 
 QUERIES_TIMEOUT_S = 300.0
 """For all queries of a run together; the default of `stressor metrics`."""
-_DEPENDENT_OPTIONS = ("prometheus", "metrics_phase", "step", "token_file", "ca_file")
+_DEPENDENT_OPTIONS = ("prometheus", "metrics_phase", "step", "token_file", "ca_file", "prometheus_proxy")
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +45,9 @@ def parse_metrics_options(options: Mapping[str, Any]) -> NightlyMetricsOptions |
         raise click.UsageError("--metrics needs --prometheus")
     return NightlyMetricsOptions(
         load_metrics_profile(options["metrics"], parse_assignments(options["set"]), options["step"]),
-        create_prometheus_client(options["prometheus"], options["token_file"], options["ca_file"]),
+        create_prometheus_client(
+            options["prometheus"], options["token_file"], options["ca_file"], options["prometheus_proxy"]
+        ),
         tuple(dict.fromkeys(options["metrics_phase"])),
     )
 

@@ -4,6 +4,7 @@ from pathlib import Path
 
 import click
 
+from stressor.common.options import prometheus_proxy_option
 from stressor.common.parameters import Duration, combine_options
 from stressor.profiling.model import MAX_RECORDING_S, KubeComponent
 
@@ -27,6 +28,7 @@ metrics_options = combine_options(
     click.option("--step", metavar="DURATION", help="Query resolution, such as 15s."),
     click.option("--token-file", type=_PATH, help="File with a bearer token for Prometheus."),
     click.option("--ca-file", type=_PATH, help="CA bundle that verifies Prometheus."),
+    prometheus_proxy_option,
 )
 profile_options = combine_options(
     click.option(

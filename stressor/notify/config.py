@@ -15,6 +15,7 @@ from pydantic import AfterValidator, BaseModel, BeforeValidator, Field, Validati
 
 from stressor.config.schema import Name, StrictModel, describe_validation_error
 from stressor.config.yaml_loader import YamlPath, raise_if_errors, read_yaml
+from stressor.errors import ConfigError
 from stressor.net.client import ServerUrl, WebClient, create_trust_context, parse_server_url, read_secret
 from stressor.net.http import is_visible_ascii
 from stressor.notify.silence_rules import (
@@ -147,6 +148,7 @@ class WebhookEntry(StrictModel):
     format: Annotated[WebhookFormat, BeforeValidator(_parse_format)]
     url: Annotated[ServerUrl, BeforeValidator(_parse_webhook_url), Field(repr=False)]
     ca_file: CaFile = None
+    proxy: bool = False
 
 
 class SilenceEntry(StrictModel):
@@ -157,6 +159,7 @@ class SilenceEntry(StrictModel):
     protect: list[Condition] = Field(default_factory=list)
     token: Secret = ""
     ca_file: CaFile = None
+    proxy: bool = False
 
 
 class AnnotationsEntry(StrictModel):
@@ -165,6 +168,7 @@ class AnnotationsEntry(StrictModel):
     grafana: ValidatedServerUrl
     token: Secret
     ca_file: CaFile = None
+    proxy: bool = False
 
 
 class NotifyEntry(StrictModel):
@@ -197,7 +201,10 @@ def load_notify_config(path: Path, env: Mapping[str, str]) -> NotifyConfig:
     else:
         errors += [document.make_error(location, text) for location, text in _validate_sections(entry)]
     raise_if_errors(document.path, errors)
-    return _build_config(entry)
+    try:
+        return _build_config(entry)
+    except ValueError as error:
+        raise ConfigError((f"{document.path}: `proxy`: {error}",)) from error
 
 
 def _validate_sections(entry: NotifyEntry) -> Iterator[tuple[YamlPath, str]]:
@@ -229,17 +236,21 @@ def _validate_silence(entry: SilenceEntry) -> Iterator[tuple[YamlPath, str]]:
 
 def _build_config(entry: NotifyEntry) -> NotifyConfig:
     webhooks = tuple(
-        Webhook(hook.format, _build_client(f"webhook {hook.name}", hook.url, hook.ca_file)) for hook in entry.webhooks
+        Webhook(hook.format, _build_client(f"webhook {hook.name}", hook.url, hook)) for hook in entry.webhooks
     )
     section = entry.annotations
-    grafana = None if section is None else _build_client("Grafana", section.grafana, section.ca_file, section.token)
+    grafana = None if section is None else _build_client("Grafana", section.grafana, section, section.token)
     return NotifyConfig(webhooks, None if entry.silence is None else _build_silence_config(entry.silence), grafana)
 
 
 def _build_silence_config(entry: SilenceEntry) -> SilenceConfig:
-    web = _build_client("Alertmanager", entry.alertmanager, entry.ca_file, entry.token)
+    web = _build_client("Alertmanager", entry.alertmanager, entry, entry.token)
     return SilenceConfig(web, build_silence_matchers(entry.matchers, (*PROTECTED_ALERTS, *entry.protect)))
 
 
-def _build_client(name: str, url: ServerUrl, ca_file: Path | None, token: str = "") -> WebClient:
-    return WebClient(name, url, create_trust_context(ca_file) if url.scheme == "https" else None, token)
+def _build_client(
+    name: str, url: ServerUrl, entry: WebhookEntry | SilenceEntry | AnnotationsEntry, token: str = ""
+) -> WebClient:
+    """Raises ValueError for an invalid proxy variable."""
+    tls = create_trust_context(entry.ca_file) if url.scheme == "https" else None
+    return WebClient(name, url, tls, token).apply_proxy_choice(entry.proxy, "add `proxy: true` to its entry")

@@ -213,7 +213,8 @@ def collect_plan_inputs(
         stressor_version=__version__,
         election_timeout_s=election_timeout_s,
         image=plan.image,
-        inventory=replace(strip_discovered_hosts(inventory), health_checks=health_checks),
+        # How the image reaches the nodes does not change the load.
+        inventory=replace(strip_discovered_hosts(inventory), health_checks=health_checks, load_image_file=None),
         known_hosts=_read_known_hosts(inventory),
         suite=suite,
         steps=plan.steps,

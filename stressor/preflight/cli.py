@@ -16,6 +16,7 @@ import click
 from stressor.common.options import (
     churn_option,
     exclude_node_option,
+    image_file_option,
     output_option_with,
     overrides_option,
     pull_secret_option,
@@ -59,6 +60,7 @@ _print_note = partial(click.echo, err=True)
     "the value inventory. Default: stressor_ssh_config in the inventory.",
 )
 @click.option("--image", help="Load image. Default: stressor_load_image in the inventory.")
+@image_file_option
 @pull_secret_option
 @soak_for_option
 @churn_option
@@ -83,6 +85,7 @@ def preflight(
     inventory: str | None,
     ssh_config: str | None,
     image: str | None,
+    image_file: str | None,
     pull_secret: str | None,
     soak_for: str | None,
     churn: float | None,
@@ -115,14 +118,14 @@ def preflight(
     """
     with announce_startup():
         from stressor.cluster.pull_secret import override_pull_secret
+        from stressor.config.load_image import override_image_file
         from stressor.inventory.resolution import ResolveOptions
         from stressor.plan.service import PlanOptions
         from stressor.preflight import audit, render, service
         from stressor.preflight.checks.host_audit import build_audit_commands
         from stressor.preflight.next_step import Invocation
 
-    if prepare and (only or script or answers is not None):
-        raise click.UsageError("--prepare needs every check: leave out --only, --script and --answers")
+    _check_prepare_options(prepare, image_file, is_partial=bool(only or script or answers is not None))
     if replace_cluster and (phasefile is not None or script or answers is not None):
         raise click.UsageError("--replace-cluster acts on the inventory: leave out PHASEFILE, --script and --answers")
     if script:
@@ -138,10 +141,9 @@ def preflight(
     )
     options = replace(options, exclude_nodes=exclude_nodes, tolerate_silence=tolerate_silence, churn=churn)
     argument = None if phasefile is None else format_phase_file_argument(phasefile)
-    secret_args = ("--pull-secret", pull_secret) if pull_secret else ()
     invocation = Invocation(
         argument,
-        (*options.to_args(), *secret_args),
+        (*options.to_args(), *(("--pull-secret", pull_secret) if pull_secret else ())),
         inventory,
         only,
         accepts_overrides=argument in list_builtin_suites(),
@@ -155,7 +157,8 @@ def preflight(
         request = _load_request_to_prepare(phasefile, options)
     else:
         request = service.load_request(phasefile, options, frozenset(only), _print_note)
-    request = replace(request, invocation=invocation, inventory=override_pull_secret(request.inventory, pull_secret))
+    cluster = override_image_file(override_pull_secret(request.inventory, pull_secret), image_file)
+    request = replace(request, invocation=invocation, inventory=cluster)
     _announce_checks(request)
     if prepare:
         result = _prepare_or_exit(request, run_checks, echo, for_builtin_suites=phasefile is None)
@@ -163,6 +166,13 @@ def preflight(
         result = run_checks(request)
     click.echo(_render_result(result, output, show_all=show_all), nl=False)
     sys.exit(int(result.exit_code))
+
+
+def _check_prepare_options(prepare: bool, image_file: str | None, *, is_partial: bool) -> None:
+    if prepare and is_partial:
+        raise click.UsageError("--prepare needs every check: leave out --only, --script and --answers")
+    if image_file and not prepare:
+        raise click.UsageError("--image-file needs --prepare, which imports the image")
 
 
 def _prepare_or_exit(

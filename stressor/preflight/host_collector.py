@@ -294,7 +294,7 @@ def _time_login(remote: Remote, attempt_template: ssh.LoginAttempt, budget: Host
     """Time a login and `sudo -n`."""
     first, login_s = budget.run(remote, ("true",), KILL_DEADLINE_S)
     if not isinstance(first, Completed):
-        return replace(attempt_template, reason=_describe_outcome(first))
+        return replace(attempt_template, reason=_describe_outcome(first), host_line=first.host_line)
     second, took_s = budget.run(remote, ("true",), KILL_DEADLINE_S)
     command_s = took_s if isinstance(second, Completed) else None
     attempt = replace(attempt_template, login_s=login_s, command_s=command_s, noise_bytes=first.noise_bytes)
@@ -305,8 +305,9 @@ def _time_sudo(remote: Remote, attempt: ssh.LoginAttempt, budget: HostBudget) ->
     outcome, took_s = budget.run(remote, (*SUDO, "true"), KILL_DEADLINE_S)
     if isinstance(outcome, Completed) and outcome.returncode == 0:
         return replace(attempt, sudo_s=took_s)
-    refused = isinstance(outcome, Completed)
-    return replace(attempt, reason=UnreachableReason.SUDO.value if refused else _describe_outcome(outcome))
+    if isinstance(outcome, Completed):
+        return replace(attempt, reason=UnreachableReason.SUDO.value, host_line=get_last_line(outcome.stderr))
+    return replace(attempt, reason=_describe_outcome(outcome), host_line=outcome.host_line)
 
 
 def _is_limits_ack(message: protocol.GuardMessage) -> TypeGuard[protocol.Ack]:

@@ -1,6 +1,6 @@
 """Collect the facts for the `images` check: from the API, and over SSH from the nodes' container runtimes."""
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -40,28 +40,54 @@ class RuntimeInspector:
         return {host: bool(state.image_id) for host, state in states.items() if isinstance(state, RuntimeState)}
 
     def check_tools(self, image: str, nodes: Mapping[str, NodeFacts], plan: Plan | None) -> tuple[CheckFinding, ...]:
-        """Check and record the tool versions. `nodes` have the image.
+        """Check the architecture, and check and record the tool versions. `nodes` have the image.
 
         Two builds of one name can differ in the optional tool, so each build is read on a node that will run that tool.
         """
+        known = {host: node for host, node in nodes.items() if node.runtime}
+        states = query_runtimes(self.inventory, known, image, QUERY_DEADLINE_S)
+        if mismatches := tuple(self._find_wrong_architectures(image, known, states)):
+            return mismatches
         users = image_tools.list_hosts_using_tool(plan, OPTIONAL_TOOL)
-        using_nodes = {host: node for host, node in nodes.items() if host in users and node.runtime}
         nodes_by_image_id: dict[str, dict[str, NodeFacts]] = {}
-        for host, state in query_runtimes(self.inventory, using_nodes, image, QUERY_DEADLINE_S).items():
-            image_id = state.image_id if isinstance(state, RuntimeState) else ""
-            nodes_by_image_id.setdefault(image_id, {})[host] = nodes[host]
+        for host, state in states.items():
+            if host in users:
+                image_id = state.image_id if isinstance(state, RuntimeState) else ""
+                nodes_by_image_id.setdefault(image_id, {})[host] = nodes[host]
         findings: list[CheckFinding] = []
         for same_build in nodes_by_image_id.values() or (nodes,):
             findings += self._check_one_build(image, same_build, plan)
         return tuple(dict.fromkeys(findings))
 
+    def _find_wrong_architectures(
+        self, image: str, nodes: Mapping[str, NodeFacts], states: Mapping[str, RuntimeState | RuntimeUnknown]
+    ) -> Iterator[CheckFinding]:
+        """Compare each node with the image's label, and start each build's programs once on each architecture."""
+        hosts_by_state: dict[tuple[str, str], list[str]] = {}
+        for host, state in states.items():
+            if isinstance(state, RuntimeState) and state.image_id:
+                hosts_by_state.setdefault((state.image_id, state.architecture), []).append(host)
+        for hosts in hosts_by_state.values():
+            state = states[hosts[0]]
+            if isinstance(state, RuntimeState) and not state.has_other_architecture:
+                state = self._read_tools(image, hosts[0], nodes[hosts[0]])
+            if isinstance(state, RuntimeState) and state.has_other_architecture:
+                yield from (image_tools.report_wrong_architecture(image, host, state) for host in hosts)
+
+    def _read_tools(self, image: str, host: str, node: NodeFacts) -> RuntimeState | RuntimeUnknown:
+        with open_runtime(self.inventory, host, node, QUERY_DEADLINE_S) as runtime:
+            return read_tool_versions(runtime, image, self.state_dir, may_start_container=not self._is_protected)
+
+    @property
+    def _is_protected(self) -> bool:
+        return any(host.protected for host in self.inventory.hosts)
+
     def _check_one_build(
         self, image: str, nodes: Mapping[str, NodeFacts], plan: Plan | None
     ) -> tuple[CheckFinding, ...]:
-        is_protected, reasons = any(host.protected for host in self.inventory.hosts), list[str]()
+        reasons = list[str]()
         for host in [host for host, node in nodes.items() if node.runtime][:MAX_TOOL_HOSTS]:
-            with open_runtime(self.inventory, host, nodes[host], QUERY_DEADLINE_S) as runtime:
-                state = read_tool_versions(runtime, image, self.state_dir, may_start_container=not is_protected)
+            state = self._read_tools(image, host, nodes[host])
             if isinstance(state, RuntimeUnknown):
                 # The login check reports an unreachable host.
                 reasons += () if state.is_unreachable else (f"{host}: {state.reason}",)
@@ -72,10 +98,10 @@ class RuntimeInspector:
                 return image_tools.check_tool_versions(state.tool_versions, plan)
             elif not state.image_id:
                 reasons.append(f"{host}: the Node lists the image, but its runtime does not")
-            elif is_protected:
+            elif self._is_protected:
                 return (_IMAGES.skip("tool versions were not read: no container is started on a protected cluster"),)
             else:
-                reasons.append(f"{host}: the runtime did not start the image")
+                reasons.append(f"{host}: the runtime did not start the image: {state.start_error or 'no reason given'}")
         return (image_tools.report_unknown_versions(reasons[0]),) if reasons else ()
 
 

@@ -51,7 +51,9 @@ class PrometheusClient:
             raise RemoteError(f"{error}; pass its CA with --ca-file") from error
 
 
-def create_prometheus_client(url: str, token_file: Path | None = None, ca_file: Path | None = None) -> PrometheusClient:
+def create_prometheus_client(
+    url: str, token_file: Path | None = None, ca_file: Path | None = None, uses_proxy: bool = False
+) -> PrometheusClient:
     """Raises ConfigError for an invalid URL, unreadable files, or a token that would be sent unencrypted."""
     option = "--prometheus"
     try:
@@ -62,11 +64,13 @@ def create_prometheus_client(url: str, token_file: Path | None = None, ca_file: 
         tls = create_trust_context(ca_file) if server_url.scheme == "https" else None
         option = f"--token-file {token_file}"
         token = "" if token_file is None else read_secret(token_file, "token")
+        option = "--prometheus-proxy"
+        web = WebClient(server_url.netloc, server_url, tls, token).apply_proxy_choice(uses_proxy, f"add {option}")
     except ValueError as error:
         raise ConfigError((f"{option}: {error}",)) from error
     if token and not server_url.is_private:
         raise ConfigError(("--token-file: the token would be sent unencrypted: use https://",))
-    return PrometheusClient(WebClient(server_url.netloc, server_url, tls, token))
+    return PrometheusClient(web)
 
 
 QUERY_TIMEOUT_S = 30.0

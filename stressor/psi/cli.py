@@ -232,6 +232,7 @@ def estimate_command(
     metrics: int,
     churned: int | None,
     url: str | None,
+    prometheus_proxy: bool,
     token_file: Path | None,
     ca_file: Path | None,
     inventory: str | None,
@@ -259,7 +260,8 @@ def estimate_command(
         from stressor.prometheus.client import create_prometheus_client
         from stressor.psi.collector import query_stored_counts
 
-        stored, head_series = query_stored_counts(create_prometheus_client(url, token_file, ca_file), timeout)
+        server = create_prometheus_client(url, token_file, ca_file, prometheus_proxy)
+        stored, head_series = query_stored_counts(server, timeout)
         churned = head_series if churned is None else churned
     if pods is not None and containers is not None:
         counts = SeriesCounts(metrics, pods=pods, containers=containers)

@@ -7,6 +7,7 @@ from typing import Any, TypeVar
 
 import click
 
+from stressor.common.options import prometheus_proxy_option
 from stressor.common.parameters import CommandFunction, combine_options
 from stressor.common.units import parse_duration
 
@@ -37,6 +38,7 @@ class MetricsSourceOptions:
     profile: Path | None
     overrides: tuple[str, ...]
     step: str | None
+    prometheus_proxy: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,6 +121,7 @@ def prometheus_options(*, required: bool) -> Callable[[CommandFunction], Command
         click.option("--prometheus", "url", required=required, metavar="URL", help="Prometheus base URL."),
         click.option("--token-file", type=_PATH_TYPE, help="File with a bearer token. The token is never printed."),
         click.option("--ca-file", type=_PATH_TYPE, help="CA certificates (PEM) for an https URL."),
+        prometheus_proxy_option,
     )
 
 

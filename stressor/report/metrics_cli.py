@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from stressor.common.options import output_option, parse_timestamp
+from stressor.common.options import output_option, parse_timestamp, prometheus_proxy_option
 from stressor.common.parameters import Duration, run_argument
 from stressor.errors import ConfigError
 
@@ -31,6 +31,7 @@ _PATH = click.Path(path_type=Path)
 @click.option("--step", metavar="DURATION", help="Query resolution, such as 15s.  [default: from FILE]")
 @click.option("--token-file", type=_PATH, help="File with a bearer token, which is never printed.")
 @click.option("--ca-file", type=_PATH, help="CA bundle (PEM) that verifies an https URL.")
+@prometheus_proxy_option
 @click.option(
     "--timeout",
     default=300.0,
@@ -47,6 +48,7 @@ def metrics_command(
     end: str | None,
     assignments: tuple[str, ...],
     step: str | None,
+    prometheus_proxy: bool,
     token_file: Path | None,
     ca_file: Path | None,
     timeout: float,
@@ -66,7 +68,7 @@ def metrics_command(
     from stressor.prometheus.render import MetricsReport, render_metrics_json, render_metrics_text
 
     loaded = load_metrics_profile(profile, parse_assignments(assignments), step)
-    server = create_prometheus_client(url, token_file, ca_file)
+    server = create_prometheus_client(url, token_file, ca_file, prometheus_proxy)
     name, spans = _resolve_spans(run, start, end)
     collected = MetricsReport(loaded.name, url, name, spans, run_queries(loaded, spans, server, timeout))
     sys.stdout.write(render_metrics_json(collected) if output == "json" else render_metrics_text(collected))

@@ -55,7 +55,8 @@ def build_health_reader(check: HealthCheck, env: Mapping[str, str]) -> HealthRea
             tls = create_trust_context(None if check.ca_file is None else Path(check.ca_file))
         except ValueError as error:
             raise ValueError(f"`ca_file` {check.ca_file}: {error}") from error
-    return HealthReader(check, WebClient(check.name, server, tls, _read_token(check, env)))
+    client = WebClient(check.name, server, tls, _read_token(check, env))
+    return HealthReader(check, client.apply_proxy_choice(check.uses_proxy, "add `proxy: true` to its entry"))
 
 
 def _read_token(check: HealthCheck, env: Mapping[str, str]) -> str:

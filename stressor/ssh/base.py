@@ -58,20 +58,28 @@ class Completed:
 
 @dataclass(frozen=True, slots=True)
 class Unreachable:
-    """The host could not be reached, so its state is unknown."""
+    """The host could not be reached, so its state is unknown.
+
+    `host_line` is the last line that the host printed, if the login worked and the command did not start.
+    """
 
     host: str
     reason: UnreachableReason
     detail: str
+    host_line: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class TimedOut:
-    """The deadline passed after the command was sent. It may have run, or may still be running."""
+    """The deadline passed after the command was sent. It may have run, or may still be running.
+
+    `host_line` is the last line that the host printed, if the command was not seen to start.
+    """
 
     host: str
     after_s: float
     stdout: bytes = b""
+    host_line: str = ""
 
 
 CommandOutcome = Completed | Unreachable | TimedOut
@@ -168,15 +176,22 @@ class Remote(Protocol):
 
 
 class SshError(RemoteError):
-    """A connection failure inside a backend. Callers receive it as Unreachable."""
+    """A connection failure inside a backend. Callers receive it as Unreachable.
 
-    def __init__(self, reason: UnreachableReason, detail: str) -> None:
+    `refused_address` is set if an sshd refused the login: the address of that hop, or empty if that is unknown.
+    """
+
+    def __init__(
+        self, reason: UnreachableReason, detail: str, *, host_line: str = "", refused_address: str | None = None
+    ) -> None:
         super().__init__(f"{reason}: {detail}")
         self.reason = reason
         self.detail = detail
+        self.host_line = host_line
+        self.refused_address = refused_address
 
     def to_unreachable(self, host: Host) -> Unreachable:
-        return Unreachable(host.name, self.reason, self.detail)
+        return Unreachable(host.name, self.reason, self.detail, self.host_line)
 
 
 @contextmanager

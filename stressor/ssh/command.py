@@ -100,21 +100,27 @@ def build_outcome(host: Host, result: ProcessResult, took_s: float) -> CommandOu
     """Build the outcome of a session that exited or timed out."""
     stdout = extract_command_output(result.stdout)
     if result.returncode is None:
-        return TimedOut(host.name, took_s, stdout or b"")
+        host_line = _get_login_line(result.stdout, result.stderr) if stdout is None else ""
+        return TimedOut(host.name, took_s, stdout or b"", host_line)
     if stdout is None:
-        return explain_start_failure(host, result.returncode, result.stderr).to_unreachable(host)
+        return explain_start_failure(host, result.returncode, result.stderr, result.stdout).to_unreachable(host)
     command_err = extract_command_output(result.stderr)
     stderr = result.stderr[:OUTPUT_LIMIT_BYTES] if command_err is None else command_err
     return Completed(result.returncode, stdout, stderr, took_s, noise_bytes=result.stdout.index(BEGIN))
 
 
-def explain_start_failure(host: Host, returncode: int, err: bytes) -> SshError:
+def explain_start_failure(host: Host, returncode: int, err: bytes, out: bytes = b"") -> SshError:
     """Explain why a session exited before the command started: sudo, or else the login shell."""
-    error_line = get_last_line(err)
+    line = _get_login_line(out, err)
     if host.become:
-        return SshError(UnreachableReason.SUDO, error_line or f"sudo -n exited {returncode}")
+        return SshError(UnreachableReason.SUDO, line or f"sudo -n exited {returncode}", host_line=line)
     problem = f"the login shell exited {returncode} before the command started"
-    return SshError(UnreachableReason.PROTOCOL, f"{problem}: {error_line}" if error_line else problem)
+    return SshError(UnreachableReason.PROTOCOL, f"{problem}: {line}" if line else problem, host_line=line)
+
+
+def _get_login_line(out: bytes, err: bytes) -> str:
+    """sshd and sudo give their reasons on stderr. nologin and the forced command of a cloud image use stdout."""
+    return get_last_line(err) or get_last_line(out)
 
 
 def explain_stream_end(stderr: bytes) -> ChannelClosed:

@@ -28,6 +28,7 @@ from stressor.ssh.base import (
 from stressor.ssh.command import FileTransferMixin
 from stressor.ssh.dialer import HandshakeLimiter
 from stressor.ssh.handshake_limit import HandshakeLimited, grant_slot_immediately
+from stressor.ssh.refusals import REFUSALS
 
 # Kills and guards choose and record their transport in `ssh.routing`. All other callers use this fallback, so that one
 # unsupported cipher does not end a test.
@@ -179,7 +180,14 @@ def _get_transport(host: Host, route: int) -> Transport:
 
 
 def connect_with_fallback(host: Host, *, route: int = 0) -> Remote:
-    """Like `connect`, but use OpenSSH if paramiko cannot log in."""
+    """Like `connect`, but use OpenSSH if paramiko cannot log in, and stop before refusals earn a lockout."""
+    remote = _create_fallback_remote(host, route)
+    if isinstance(remote, HandshakeLimited):
+        remote.handshake_slot = REFUSALS.limit_slot(host.name, remote.handshake_slot)
+    return remote
+
+
+def _create_fallback_remote(host: Host, route: int) -> Remote:
     if _get_transport(host, route) is not Transport.PARAMIKO:
         return connect(host, route=route)
 

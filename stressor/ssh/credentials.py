@@ -71,7 +71,8 @@ class LoginContext:
     def explain_failure(self, error: SshError, output: str = "") -> SshError:
         """Add the likely cause and its remedy to a failed login. `output` is the proxy command's last message."""
         if error.reason is UnreachableReason.AUTH:
-            return self._explain_refusal(error)
+            explained = self._explain_refusal(error)
+            return SshError(explained.reason, explained.detail, refused_address=error.refused_address)
         proxies = [get_proxy_program(hop.proxy_command) for hop in list_hops(self.route) if hop.proxy_command]
         causes = []
         if proxies and error.reason in (UnreachableReason.SILENT, UnreachableReason.LOST):

@@ -39,7 +39,14 @@ def find_log_error(log: str) -> SshError | None:
     for pattern, reason in _ERROR_PATTERNS:
         error_line = next((line for line in lines if pattern.search(line)), None)
         if error_line is not None:
-            return SshError(reason, error_line)
+            return SshError(reason, error_line, refused_address=_find_refusing_address(lines))
+    return None
+
+
+def _find_refusing_address(lines: list[str]) -> str | None:
+    for line in lines:
+        if refusal := re.search(r"(?:@(\S+): )?Permission denied \(|Too many authentication failures", line):
+            return refusal[1] or ""
     return None
 
 

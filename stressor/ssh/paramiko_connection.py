@@ -347,24 +347,25 @@ def _log_in(transport: paramiko.Transport, hop: Route, keys: PrivateKeys, deadli
     if hop.key_path is None:
         raise SshError(UnreachableReason.AUTH, f"no key_path for {hop.user}@{hop.address}")
     transport.auth_timeout = max(deadline.remaining_s(), 0.001)
-    login = f"{hop.user}@{hop.address}"
     try:
         further_methods = transport.auth_publickey(hop.user, keys[hop.key_path])
     except PARAMIKO_ERRORS as error:
-        failure = _classify_auth_error(error, login, transport, deadline)
+        failure = _classify_auth_error(error, hop, transport, deadline)
         if failure.reason is UnreachableReason.AUTH and (expiry := describe_expired_certificate(hop)):
-            failure = SshError(failure.reason, f"{expiry} ({failure.detail})")
+            failure = SshError(failure.reason, f"{expiry} ({failure.detail})", refused_address=hop.address)
         raise failure from error
     if further_methods:
-        raise SshError(UnreachableReason.AUTH, f"{login}: further authentication is required ({further_methods})")
+        detail = f"{hop.user}@{hop.address}: further authentication is required ({further_methods})"
+        raise SshError(UnreachableReason.AUTH, detail, refused_address=hop.address)
 
 
-def _classify_auth_error(error: Exception, login: str, transport: paramiko.Transport, deadline: Deadline) -> SshError:
+def _classify_auth_error(error: Exception, hop: Route, transport: paramiko.Transport, deadline: Deadline) -> SshError:
+    login = f"{hop.user}@{hop.address}"
     if deadline.is_expired():
         return SshError(UnreachableReason.SILENT, f"{login}: login timed out")
     if not transport.is_active() and not isinstance(error, paramiko.BadAuthenticationType):
         return SshError(UnreachableReason.LOST, f"{login}: connection closed during login: {error}")
-    return SshError(UnreachableReason.AUTH, f"{login}: {error}")
+    return SshError(UnreachableReason.AUTH, f"{login}: {error}", refused_address=hop.address)
 
 
 def _classify_open_error(error: Exception, kind: str) -> SshError:

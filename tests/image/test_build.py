@@ -12,6 +12,7 @@ from stressor.image.builder import BASE_LABEL, RECIPE_LABEL, Builder, StoredImag
 from stressor.image.model import ImageError
 from stressor.kube.images import select_pull_policy
 from stressor.model import Inventory
+from tests.image.archives import build_elf_header, pack_tar
 
 IMAGE = compute_default_image()
 RECIPE = IMAGE.rpartition(":")[2]
@@ -137,3 +138,22 @@ def test_failed_build_gets_advice_only_on_possible_causes(has_base, is_foreign):
 def test_containerfile_has_no_option_that_dockers_classic_builder_rejects():
     options = re.findall(r"(?m)^(?:ADD|COPY|RUN) +--([a-z-]+)", get_containerfile_path().read_text())
     assert set(options) == {"from"}
+
+
+def test_base_of_another_architecture_is_refused_before_the_build(tmp_path):
+    (tmp_path / "usr/bin").mkdir(parents=True)
+    (tmp_path / "usr/bin/apt-get").write_bytes(build_elf_header("amd64"))
+    (tmp_path / "base.tar").write_bytes(pack_tar({"./usr/bin/apt-get": build_elf_header("amd64")}))
+    for base in (tmp_path, tmp_path / "base.tar"):
+        with pytest.raises(ConfigError, match="programs for amd64, but the image is for arm64"):
+            build_if_needed(RecordingBuilder(None), IMAGE, "arm64", lambda _: None, base=str(base))
+        assert build_if_needed(RecordingBuilder(None), IMAGE, "amd64", lambda _: None, base=str(base))
+
+
+def test_proxy_variables_reach_the_builder_by_name_alone(isolated_path, monkeypatch):
+    install_program(isolated_path, "docker", 'echo "$*" >"$0.args"')
+    monkeypatch.setenv("HTTPS_PROXY", "http://ops:hunter2@proxy.example:3128")
+    Builder("docker").build_image(IMAGE, "debian", "amd64", RECIPE, use_cache=True)
+    arguments = (isolated_path / "docker.args").read_text()
+    assert "--build-arg=HTTPS_PROXY " in arguments
+    assert "hunter2" not in arguments

@@ -10,7 +10,8 @@ import pytest
 from stressor.controller.events import EventQueue, SampleTaken
 from stressor.errors import LockHeld, Refused
 from stressor.image import load
-from stressor.image.builder import ImageArchive, StoredImage
+from stressor.image.archive import ImageArchive
+from stressor.image.builder import StoredImage
 from stressor.image.etcd_watch import EtcdWatch, GateBreached, list_watched_members
 from stressor.image.model import LoadStatus
 from stressor.image.service import fetch_load_nodes, list_load_hosts
@@ -18,6 +19,7 @@ from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.model import Host, Inventory, Role, Sample
 from stressor.workloads.base.spec import build_safety_gates
 from tests.e2e.harness import wait_for
+from tests.image.archives import write_image_file
 from tests.image.fake_node import IMAGE, FakeNode
 from tests.support.fake_clock import ManualClock
 from tests.support.fake_kube import FakeKube
@@ -39,7 +41,7 @@ class FakeBuilder:
 
     def export_image(self, _image, folder):
         (folder / "image.gz").write_bytes(gzip.compress(b"image"))
-        return ImageArchive(folder / "image.gz", self.image_bytes)
+        return ImageArchive(folder / "image.gz", self.image_bytes, (IMAGE,), {})
 
 
 class Cluster:
@@ -50,9 +52,11 @@ class Cluster:
             self.kube.api.add_node(name)
         self.builder = FakeBuilder(self.nodes["w1"].open_runtime().query_image(IMAGE).architecture)
 
-    def load(self):
+    def load(self, image_file=None):
         nodes = fetch_load_nodes(INVENTORY, list(self.nodes), self.kube)
-        loader = load.ImageLoader(INVENTORY, self.kube, nodes, IMAGE, 1.0, lambda _: None)
+        loader = load.ImageLoader(
+            replace(INVENTORY, load_image_file=image_file), self.kube, nodes, IMAGE, 1.0, lambda _: None
+        )
         return {result.host: result.status for result in loader.load_on_nodes()}
 
     def list_importers(self):
@@ -195,3 +199,22 @@ def test_a_plan_limits_the_import_to_its_nodes():
     plan = make_plan(replace(make_step(kind="cpu", params={}), nodes=("w2",)))
     assert list_load_hosts(INVENTORY, plan) == ("w2",)
     assert list_load_hosts(INVENTORY, None) == ("w1", "w2", "w3")
+
+
+def test_file_is_imported_without_a_builder_and_pinned(cluster, tmp_path):
+    path = write_image_file(tmp_path / "load.tar.gz", cluster.builder.architecture)
+    cluster.builder = None
+    assert set(cluster.load(str(path)).values()) == {LoadStatus.LOADED}
+    assert (cluster.root / "w3/imported").read_bytes() == gzip.decompress(path.read_bytes())
+    assert f"images label {IMAGE} io.cri-containerd.pinned=pinned" in cluster.nodes["w3"].read_calls()
+
+
+def test_no_node_gets_a_truncated_file_or_one_for_another_processor(cluster, tmp_path):
+    other = "arm64" if cluster.builder.architecture == "amd64" else "amd64"
+    path = write_image_file(tmp_path / "load.tar.gz", other)
+    with pytest.raises(Refused, match=f"only on {other}, and w1 is {cluster.builder.architecture}"):
+        cluster.load(str(path))
+    path.write_bytes(write_image_file(path, cluster.builder.architecture).read_bytes()[:-4])
+    with pytest.raises(Refused, match="truncated"):
+        cluster.load(str(path))
+    assert cluster.list_importers() == []

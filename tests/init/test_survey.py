@@ -302,3 +302,18 @@ def test_init_without_options_logs_in_to_a_real_sshd(site: Site, monkeypatch: py
     assert "logged in to 1 of 1 hosts" in result.output
     assert result.stdout.splitlines()[-1] == "NEXT      stressor preflight --prepare"
     assert open_inventory(workspace.path / "inventory.yaml").get_host("cp1").routes[0].port == sshd.port
+
+
+def test_each_host_logs_in_once_with_the_key_that_has_its_name(site: Site) -> None:
+    keys = site.workspace.path / "keys"
+    for name in ("cp1/id_rsa", "w1.pem", "w1-old/id_rsa", "w1/id_rsa.pub"):
+        (keys / name).parent.mkdir(parents=True, exist_ok=True)
+        (keys / name).write_text("ssh-rsa AAAA" if name.endswith(".pub") else "-----BEGIN RSA PRIVATE KEY-----")
+    files = site.generate(key_dir=keys, user="root")
+    found = [read_variables(files, host)["ansible_ssh_private_key_file"] for host in ("cp1", "w1")]
+    assert found == [str(keys / "cp1/id_rsa"), str(keys / "w1.pem")]
+    assert sorted(site.logins) == ["192.0.2.1", "192.0.2.2"]
+    (keys / "w1.pem").unlink()
+    assert any("no private key for w1" in note for note in site.generate(key_dir=keys).notes)
+    with pytest.raises(ConfigError, match="no private key for cp1"):
+        site.generate(key_dir=keys / "w1-old")

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping
 
 from stressor.common.checks import Check, CheckFinding, CheckLevel
 from stressor.controller.parts import expand_parts
-from stressor.image.model import OPTIONAL_TOOL, TOOLS
+from stressor.image.model import OPTIONAL_TOOL, TOOLS, RuntimeState
 from stressor.model import Plan, Step
 from stressor.preflight.checks.images import IMAGES_CHECK
 from stressor.workloads.base.spec import parse_int_param
@@ -37,6 +37,16 @@ def list_hosts_using_tool(plan: Plan | None, tool: str) -> set[str]:
         if not step.is_spare and not is_podless_step(step) and _uses_tool(step, tool):
             hosts.update(step.nodes)
     return hosts
+
+
+def report_wrong_architecture(image: str, host: str, state: RuntimeState) -> CheckFinding:
+    found = state.start_error or f"it is for {' and '.join(state.image_architectures)}"
+    text = f"{image} cannot run on this node's architecture, {state.architecture}: {found}"
+    remedy = (
+        f"build or push it with --arch {state.architecture}, under a new name, because a node keeps the image that "
+        "it has (`stressor docs install`)"
+    )
+    return _IMAGES.fail(text, remedy, host, code="image-architecture-differs")
 
 
 def report_unknown_versions(reason: str) -> CheckFinding:

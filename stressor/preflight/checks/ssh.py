@@ -20,6 +20,7 @@ from stressor.common.checks import (
 )
 from stressor.common.framing import parse_unsigned_int
 from stressor.model import Host, Route
+from stressor.ssh.start_advice import PENALTY_ADVICE, describe_start_failure, suggest_start_remedy
 
 LOGIN_CHECK = "login"
 _LOGIN = Check(LOGIN_CHECK)
@@ -43,12 +44,12 @@ _LOGIN_FAILURES = {
     "refused": ("nothing listens on the port", "check that sshd is running and that the port is correct"),
     "no_route": ("no route to the address", "check the address and VPN; for a jump host, set stressor_jumps"),
     "silent": ("no answer in time", "check whether the host is down, a firewall drops SSH, or sshd hangs"),
-    "auth": ("the key was refused", "check authorized_keys and the key path, or wait for the route's back-off"),
+    "auth": ("the key was refused", "check the user, authorized_keys and the key path"),
     "key_changed": ("the host key has changed", "find out why before trusting the new key"),
     "key_unknown": ("the host key is not known", "set stressor_host_key or stressor_known_hosts"),
     "sudo": ("sudo asks for a password, or refuses", "set NOPASSWD in sudoers for this user"),
     "forbidden": ("sshd forbids the jump", f"{ALLOW_FORWARDING} on the jump host"),
-    "lost": ("the connection was lost", "check the network and sshd's MaxStartups"),
+    "lost": ("the connection was lost", f"check the network and sshd's MaxStartups; {PENALTY_ADVICE}"),
     "protocol": ("the SSH handshake failed", "check the port, the banner and the key exchange algorithms"),
 }
 
@@ -60,6 +61,7 @@ class LoginAttempt:
     `login_s` runs from connecting to the end of the first command. `command_s` times a no-op on that connection, and
     `sudo_s` the same under `sudo -n`. `noise_bytes` is output before the command's own. `reason` is an
     UnreachableReason value, KEY_LOCKED or AGENT_PROMPT if the attempt failed. `remedy` replaces the reason's usual one.
+    `host_line` is the host's last line before a command that did not start.
     """
 
     host: str
@@ -71,6 +73,7 @@ class LoginAttempt:
     reason: str | None = None
     become: bool = False
     remedy: str = ""
+    host_line: str = ""
 
 
 def suggest_remedy(reason: str | None, route: Route) -> str:
@@ -147,10 +150,11 @@ def _report_success(attempt: LoginAttempt) -> CheckFinding:
 def _report_failure(attempt: LoginAttempt, reason: str) -> CheckFinding:
     if reason not in _LOGIN_FAILURES:
         return _report_unknown(attempt, f"failed with {reason[:20]}", "try the login with `ssh -v`")
-    text, remedy = _LOGIN_FAILURES[reason]
-    return _LOGIN.fail(
-        f"{attempt.route}: {text}", attempt.remedy or remedy, attempt.host, code=f"login-{reason.replace('_', '-')}"
-    )
+    text, usual_remedy = _LOGIN_FAILURES[reason]
+    remedy = attempt.remedy or usual_remedy
+    if attempt.host_line:
+        text, remedy = describe_start_failure(attempt.host_line), suggest_start_remedy(attempt.host_line)
+    return _LOGIN.fail(f"{attempt.route}: {text}", remedy, attempt.host, code=f"login-{reason.replace('_', '-')}")
 
 
 def _report_unknown(attempt: LoginAttempt, reason: str, remedy: str) -> CheckFinding:

@@ -45,7 +45,9 @@ class ExperimentMonitor:
         """Sends no request. Raises ConfigError."""
         path = source.profile or Path(str(files("stressor.psi.experiment") / "psi-experiment.yaml"))
         profile = load_metrics_profile(path, parse_assignments(source.overrides), source.step)
-        return cls(create_prometheus_client(source.url, source.token_file, source.ca_file), profile)
+        return cls(
+            create_prometheus_client(source.url, source.token_file, source.ca_file, source.prometheus_proxy), profile
+        )
 
     def query_span(self, span: TimeSpan) -> tuple[QueryResult, ...]:
         """Run each query over each batch of `span`."""

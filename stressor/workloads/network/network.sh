@@ -29,6 +29,7 @@ under=$(device "$1")
 over=$(device "$2")
 echo "underlay=$under"
 echo "overlay=$over"
+[ -z "$2" ] || $limit ip -o route get "$2" 2>/dev/null </dev/null | sed -n 's/.* mtu [a-z ]*\([0-9]*\).*/route_mtu=\1/p'
 $limit ip -d -s -j link show 2>/dev/null </dev/null | json links
 $limit tc -s -j qdisc show 2>/dev/null </dev/null | json qdiscs
 {

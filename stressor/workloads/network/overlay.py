@@ -65,11 +65,11 @@ class Throughput:
     max_bps: float
 
 
-@wire.names()
+@wire.names(optional=["route_mtu"])
 @dataclass(frozen=True, slots=True)
 class NetworkDevice:
     """A network device. `kind` is as in `ip -d link`, and empty for a NIC. `features` uses ethtool's names. Missing
-    features and None values are unknown."""
+    features and None values are unknown. `route_mtu` is that of the route to the other node's pods, if it has one."""
 
     name: str
     kind: str = ""
@@ -77,6 +77,7 @@ class NetworkDevice:
     tx_queues: int | None = None
     features: Mapping[str, bool] = field(default_factory=dict)
     line_rate_bps: float | None = None
+    route_mtu: int | None = None
 
 
 @wire.names()
@@ -239,12 +240,17 @@ def _describe_unknown_offloads(node: NodeNetwork) -> Iterator[str]:
 def _describe_mtu_problem(node: NodeNetwork) -> Iterator[str]:
     """Report an MTU that causes fragmentation once the tunnel header is added."""
     nic, tunnel = node.underlay, node.overlay
-    if nic is None or tunnel is None or nic.mtu is None or tunnel.mtu is None:
+    if nic is None or tunnel is None or nic.mtu is None:
+        return
+    subject, mtu = tunnel.name, tunnel.mtu
+    if tunnel.route_mtu is not None:
+        subject, mtu = f"the route over {tunnel.name}", tunnel.route_mtu
+    elif tunnel.name.startswith("cilium_"):
+        # Cilium gives its tunnel the NIC's MTU on purpose, and puts the smaller one on its routes.
         return
     max_mtu = nic.mtu - TUNNELS[tunnel.kind].header_bytes
-    if tunnel.mtu > max_mtu:
-        message = f"{tunnel.name} has an MTU of {tunnel.mtu}; {nic.name} allows at most {max_mtu}"
-        yield f"{node.host}: {message}"
+    if mtu is not None and mtu > max_mtu:
+        yield f"{node.host}: {subject} has an MTU of {mtu}; {nic.name} allows at most {max_mtu}"
 
 
 def _describe_saturated_core(node: NodeNetwork) -> Iterator[str]:

@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from stressor.common.framing import ScriptFacts, build_script_argv, parse_facts
@@ -63,12 +63,15 @@ def _build_snapshot(host: str, facts: ScriptFacts, hypervisor: str | None, host_
     maker = " ".join(filter(None, (facts.get_last("sys_vendor"), facts.get_last("product_name"))))
     links = {str(row.get("ifname")): row for row in _parse_json_rows(facts.get_last("links"))}
     devices = {name: _parse_device(name, link, facts, virtual) for name, link in links.items()}
+    overlay, route_mtu = _find_overlay_device(devices, facts.get_last("overlay")), facts.get_last("route_mtu")
+    if overlay is not None and route_mtu:
+        overlay = replace(overlay, route_mtu=int(route_mtu))
     return NetworkSnapshot(
         host,
         float(facts.get_last("uptime") or ""),
         MachineIdentity(host, facts.get_last("boot"), virtual, hypervisor, host_id, maker),
         devices.get(facts.get_last("underlay") or ""),
-        _find_overlay_device(devices, facts.get_last("overlay")),
+        overlay,
         {name: _count_packets(link) for name, link in links.items() if "stats64" in link},
         dict(_parse_core_ticks(facts.get_all("core"))),
         dict(_parse_qdiscs(_parse_json_rows(facts.get_last("qdiscs")))),

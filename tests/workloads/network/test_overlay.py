@@ -179,3 +179,14 @@ def test_felix_setting_counts_only_without_ethtool_data() -> None:
 def test_i4_unread_felix_settings_are_unknown() -> None:
     cause, evidence = diagnose_with_felix(build_nodes({}, {}), None)
     assert (cause, evidence[2]) == (OverlayCause.UNKNOWN, "n2: Felix's settings are unknown")
+
+
+@pytest.mark.parametrize(("route_mtu", "is_blamed"), [(None, False), (1450, False), (1500, True)])
+def test_cilium_is_judged_by_the_mtu_of_its_routes(route_mtu, is_blamed) -> None:
+    tunnel = replace(TUNNEL, name="cilium_vxlan", mtu=1500, route_mtu=route_mtu)
+    slow = Throughput(2e9, 2e9, 2e9)
+    diagnosis = diagnose_overlay(
+        Throughput(1e10, 1e10, 1e10), slow, [replace(end, overlay=tunnel) for end in NO_NIC_OFFLOAD]
+    )
+    assert any("MTU" in line for line in diagnosis.evidence) is is_blamed
+    assert (diagnosis.cause is OverlayCause.OFFLOAD) is not is_blamed

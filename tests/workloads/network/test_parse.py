@@ -151,3 +151,17 @@ def test_script_output_parses_in_every_shell(shell: str) -> None:
     result = parse_network_snapshot("n1", done.stdout)
     assert result is not None
     assert result.cores
+
+
+@pytest.mark.parametrize(("cache", "route_mtu"), [("", None), ("mtu 1450", 1450), ("expires 9sec mtu lock 1400", 1400)])
+def test_mtu_of_the_route_to_pods_is_read(tmp_path, cache, route_mtu) -> None:
+    (tmp_path / "ip").write_text(f"""#!/bin/sh
+case $* in
+*'route get'*) echo '10.0.1.5 dev cilium_vxlan src 10.0.0.1 uid 0 \\    cache {cache} ' ;;
+*-j*) echo '[{{"ifname": "cilium_vxlan", "mtu": 1500, "linkinfo": {{"info_kind": "vxlan"}}}}]' ;;
+esac
+""")
+    (tmp_path / "ip").chmod(0o755)
+    argv = network_parse.build_network_command("10.0.0.2", "10.0.1.5")
+    output = subprocess.check_output([part.replace("$limit ip ", f"{tmp_path}/ip ") for part in argv], text=True)
+    assert parse_network_snapshot("n1", output).overlay.route_mtu == route_mtu
