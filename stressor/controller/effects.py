@@ -162,12 +162,16 @@ class EndStep:
     reason: str = ""
 
 
-@wire.names(tag="ProveClean")
+@wire.names(tag="ProveClean", optional=["is_interim"])
 @dataclass(frozen=True, slots=True)
 class ProveClean:
-    """Have guards prove that no load of the run is left, killing nothing."""
+    """Have guards prove that no load of the run is left, killing nothing.
+
+    `is_interim`: a pod may still start, so the answers can show survivors but cannot complete the step.
+    """
 
     hosts: tuple[str, ...]
+    is_interim: bool = False
 
 
 @wire.names(tag="WarnOperator")

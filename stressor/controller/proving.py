@@ -107,7 +107,7 @@ def advance_proving(state: RunState, at_s: float) -> Decision:
         return request_proofs(state, at_s)
     # An empty scan is not proof (I4), so request real proofs around the deadline (I2).
     due = 0.0 <= at_s - _get_step_deadline_s(state) <= 2 * SCAN_PERIOD_S
-    return state, ((fx.ProveClean if due else fx.WatchLoad)(state.step.nodes),)
+    return state, (fx.ProveClean(state.step.nodes, is_interim=True) if due else fx.WatchLoad(state.step.nodes),)
 
 
 def get_proof_deadline_s(state: RunState) -> float:

@@ -1,9 +1,10 @@
 """The current state of a run from a compacted journal, and its Prometheus metrics."""
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from types import MappingProxyType
 
+from stressor.controller.state import Stage
 from stressor.errors import ExitCode
 from stressor.journal.reader import Journal, JournalHeader
 from stressor.journal.records import JournalRecord, RecordKind
@@ -13,15 +14,13 @@ from stressor.report.model import GuardFact, RecordData, RunReport
 from stressor.report.prometheus import SIGNAL_PREFIX, MetricFamilies, add_in_base_units, add_run_info, is_load_unproven
 from stressor.report.records import get_mapping, get_text
 from stressor.report.request_metrics import add_live_request_metrics
+from stressor.report.stages import CREATED, StageTracker
 from stressor.report.status import is_run_silent
 from stressor.report.verdict import prefer_recorded, read_verdict
 
 MAX_SAMPLE_AGE_S = 60.0
 """The slowest signals are sampled every 15 s, and less often on a large cluster (docs/reference/signals.md)."""
-STAGES = (
-    "created", "arming", "baseline", "starting", "appearing", "loading", "ending", "proving", "aborting",
-    "cleaning", "ended",
-)  # fmt: skip
+STAGES = (CREATED, *(stage.value for stage in Stage))
 """Every stage that a report can have."""
 _COMPACTION_KEYS: Mapping[str, tuple[tuple[str, ...], ...]] = MappingProxyType(
     {
@@ -63,11 +62,13 @@ class CompactedJournal:
         self._records: dict[tuple[object, ...], JournalRecord] = {}
         self._count = 0
         self._requests = LiveRequests()
+        self._stages = StageTracker()
 
     def apply_records(self, records: Iterable[JournalRecord]) -> None:
         for record in records:
             self._count += 1
             self._requests.apply_record(record)
+            self._stages.apply_record(record)
             key_paths = _COMPACTION_KEYS.get(record.kind)
             key = (self._count,) if key_paths is None else (record.kind, *_extract_key(record.data, key_paths))
             # Re-insert to keep the journal's order.
@@ -90,6 +91,8 @@ class CompactedJournal:
         provisional = [ExitCode.PASS, *([ExitCode.INCONCLUSIVE] if RecordKind.VERDICT_RULES in by_kind else [])]
         is_final = recorded is not None or code not in provisional
         report = build_report(Journal(header, records, is_truncated=False))
+        # The compacted records lack the scans that first saw the load.
+        report = replace(report, stage=self._stages.name)
         return LiveRunStatus(header, report, code, is_final, self._requests)
 
 
@@ -141,8 +144,9 @@ def _add_plan_metrics(
 def _add_current_metrics(
     families: MetricFamilies, run_labels: Mapping[str, str], report: RunReport, now_s: float
 ) -> None:
-    # Cleanup starts after the load is proven dead, or the proof has failed.
-    for step in report.steps[-1:] if report.stage != "cleaning" else ():
+    # The cleanup also starts after a proof has failed. Load that is not proven dead still counts as running (I5).
+    has_load_ended = report.stage == Stage.CLEANING and all(proof.proven for proof in report.proofs)
+    for step in () if has_load_ended else report.steps[-1:]:
         families.add("stressor_phase_running", 1, phase=step.phase, **run_labels)
     for guard in report.guards:
         families.add("stressor_guard_armed", _is_armed(guard), host=guard.host, **run_labels)

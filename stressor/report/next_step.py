@@ -57,6 +57,9 @@ def format_next_command(action: NextAction, report: RunReport, header: JournalHe
         case NextAction.RECOVER:
             assert report.recovery is not None
             command = report.recovery.next_command
+            if not report.recovery.verdict:
+                # The run's own recovery may still be at work, and a second one must not start beside it.
+                command = shlex.join(("stressor", "diagnose", "--cluster", report.cluster))
         case NextAction.RESUME:
             command = build_resume_command(report.run, report.suite, report.argv)
         case NextAction.CLEAN_UP:

@@ -6,6 +6,7 @@ from types import MappingProxyType
 from stressor.journal.records import JournalRecord, RecordKind
 from stressor.model import HostState
 from stressor.report.model import RecordData
+from stressor.report.proofs import describe_proof_detail
 from stressor.report.records import get_mapping, get_text, parse_breach, parse_host_proof, parse_load_result, parse_step
 from stressor.report.request_lines import MISSES_TOPIC
 from stressor.report.signal_text import describe_breach
@@ -36,7 +37,9 @@ def _describe_proof(data: RecordData) -> str | None:
     proof = parse_host_proof(get_mapping(data, "proof"), 0.0, via_new_connection=False)
     if proof.state is HostState.CLEAN:
         return None
-    detail = f"{proof.stopped} killed" if proof.proven else "; ".join(proof.survivors) or proof.detail
+    detail = (
+        f"{proof.stopped} killed" if proof.proven else "; ".join(proof.survivors) or describe_proof_detail(proof.detail)
+    )
     return f"proof {proof.host} {proof.state}: {detail}"
 
 

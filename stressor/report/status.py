@@ -13,6 +13,7 @@ from stressor.common.text import (
     format_row,
     format_seconds,
 )
+from stressor.controller.state import Stage
 from stressor.journal.writer import encode_value
 from stressor.report.model import GateFact, RunReport, SignalFact
 from stressor.report.operator_stop import classify_operator_stop, describe_earlier_problems, format_run_verdict
@@ -38,41 +39,54 @@ def is_run_silent(report: RunReport, now_s: float) -> bool:
 
 def _render_status_lines(report: RunReport, now_s: float, misses: Sequence[str]) -> Iterator[str]:
     yield from format_row("RUN", f"{report.run or '?'}  cluster {report.cluster or '?'}")
-    elapsed_s = now_s if report.exit_code is None else report.last_s
+    is_other_boot = now_s < (report.last_s or 0.0) - JOURNAL_SILENCE_S
+    elapsed_s = now_s if report.exit_code is None and not is_other_boot else report.last_s
     yield from format_row("stage", f"{report.stage}  elapsed {format_seconds(elapsed_s)}")
+    unproven = [proof.host for proof in report.proofs if not proof.proven]
+    if report.stage == Stage.CLEANING and unproven:
+        yield from format_row("", f"load is not proven dead on {', '.join(unproven)}")
+    # The clock starts again with each boot, so nothing tells how long ago such a record was written.
+    clock_s = None if is_other_boot else now_s
     for text in report.search_status:
         yield from format_row("search", text)
     if report.steps:
         step = report.steps[-1]
         total = f" of {'at most ' if report.plan.spare_steps else ''}{report.plan.steps}" if report.plan else ""
-        since = None if step.ordered_s is None else now_s - step.ordered_s
         number = step.index + 1 - (report.plan.dropped_before if report.plan else 0)
         if report.search_status:
             total = ""  # Most of a search's planned steps are never needed.
-        yield from format_row("step", f"{number}{total} {step.phase}, ordered {format_seconds(since)} ago")
+        yield from format_row("step", f"{number}{total} {step.phase}, ordered {_format_age(step.ordered_s, clock_s)}")
     for text in misses:
         yield from format_row("MISSED", text)
     for gate in report.plan.gates if report.plan else ():
-        yield from _render_gate_status(gate, report.signals, now_s)
+        yield from _render_gate_status(gate, report.signals, clock_s)
     for guard in report.guards:
-        ago = None if guard.last_ack_s is None else now_s - guard.last_ack_s
         problem = guard.lost or guard.tripped or guard.refused
-        yield from format_row("guard", f"{guard.host} answered {format_seconds(ago)} ago {problem or ''}")
+        yield from format_row(
+            "guard", f"{guard.host} answered {_format_age(guard.last_ack_s, clock_s)} {problem or ''}"
+        )
     yield from format_row("scope", "this run's journal only; hosts and other runs were not checked")
     yield RULE
-    yield from _render_status_end(report, now_s)
+    yield from _render_status_end(report, now_s, clock_s)
 
 
-def _render_gate_status(gate: GateFact, signals: tuple[SignalFact, ...], now_s: float) -> Iterator[str]:
+def _format_age(at_s: float | None, clock_s: float | None) -> str:
+    if clock_s is None:
+        return "in another boot"
+    return f"{format_seconds(None if at_s is None else max(0.0, clock_s - at_s))} ago"
+
+
+def _render_gate_status(gate: GateFact, signals: tuple[SignalFact, ...], clock_s: float | None) -> Iterator[str]:
     yield from format_row("gate", f"{gate.signal} {gate.action} {gate.comparison} {format_compact(gate.limit)}")
     matching = [signal for signal in signals if signal.signal == gate.signal]
     for signal in matching:
-        yield from format_item(f"{signal.source} {format_compact(signal.last)}, {now_s - signal.last_s:.1f} s ago", 10)
+        age = "in another boot" if clock_s is None else f"{max(0.0, clock_s - signal.last_s):.1f} s ago"
+        yield from format_item(f"{signal.source} {format_compact(signal.last)}, {age}", 10)
     if not matching:
         yield from format_item("no sample yet", 10)
 
 
-def _render_status_end(report: RunReport, now_s: float) -> Iterator[str]:
+def _render_status_end(report: RunReport, now_s: float, clock_s: float | None) -> Iterator[str]:
     if report.exit_code is not None:
         yield from format_row("ENDED", report.summary)
         if classify_operator_stop(report) is not None:
@@ -83,14 +97,15 @@ def _render_status_end(report: RunReport, now_s: float) -> Iterator[str]:
         yield from format_row("VERDICT", f"{format_run_verdict(report)}  exit code {report.exit_code}")
         yield from format_next_step(NextStep(report.next_command))
     elif is_run_silent(report, now_s):
-        ago = None if report.last_s is None else now_s - report.last_s
-        yield from format_row("SILENT", f"the process is gone or stopped: last record {format_seconds(ago)} ago")
+        yield from format_row(
+            "SILENT", f"the process is gone or stopped: last record {_format_age(report.last_s, clock_s)}"
+        )
         yield from format_row("", UNFINISHED_NOTE)
         if report.summary:
             yield from format_row("", report.summary)
         yield from format_next_step(NextStep(report.next_command))
     else:
-        yield from format_row("RUNNING", f"last record {format_seconds(now_s - (report.last_s or 0.0))} ago")
+        yield from format_row("RUNNING", f"last record {_format_age(report.last_s or 0.0, clock_s)}")
         yield from format_row("NEXT", "stressor abort   (stops it; safe to repeat)")
 
 

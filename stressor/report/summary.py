@@ -10,6 +10,7 @@ from stressor.controller.dependencies import ResumedRun
 from stressor.controller.events import LeaderMoved
 from stressor.controller.leader_transfer import LeaderState
 from stressor.controller.parts import is_part_source
+from stressor.controller.state import Stage
 from stressor.errors import ExitCode
 from stressor.journal.digest import SignalTotals
 from stressor.journal.reader import Journal
@@ -33,9 +34,9 @@ from stressor.report.next_step import add_next_step
 from stressor.report.phase_progress import list_inherited_phases
 from stressor.report.proofs import ProofTracker
 from stressor.report.search.progress import SearchTracker
+from stressor.report.stages import StageTracker
 from stressor.report.verdict import RunVerdict, evaluate_run, prefer_recorded, read_verdict
 
-_AFTER_STOP = frozenset({"cleaning", "ended"})
 MAX_UPTIME_DELAY_S = 60.0
 """An uptime may arrive late. A scan over a new connection is given up after 45 s."""
 
@@ -58,7 +59,7 @@ def summarize_run(
 class _ReportBuilder:
     """The state after the records applied so far."""
 
-    stage: str = "created"
+    stages: StageTracker = field(default_factory=StageTracker)
     plan: PlanFact | None = None
     steps: dict[int, StepFact] = field(default_factory=dict)
     step: int | None = None
@@ -86,17 +87,13 @@ class _ReportBuilder:
     searches: SearchTracker = field(default_factory=SearchTracker)
 
     def apply_record(self, record: JournalRecord) -> None:
+        self.stages.apply_record(record)
         self.searches.apply_record(record)
         handler = _HANDLERS.get(record.kind)
         if handler is not None:
             handler(self, record)
         elif record.kind not in _IGNORED_KINDS and not is_note(record.kind):
             self.unknown_kinds[record.kind] = None
-
-    def _enter_stage(self, stage: str) -> None:
-        """Enter a stage. An abort can only be followed by cleanup or the end (I3)."""
-        if self.stage != "aborting" or stage in _AFTER_STOP:
-            self.stage = stage
 
     def _update_guard(self, record: JournalRecord, **changes: Any) -> None:
         host = records.get_text(record.data, "host")
@@ -125,14 +122,10 @@ class _ReportBuilder:
 
     def on_arm(self, record: JournalRecord) -> None:
         self.guarded = self.guarded or records.get_texts(record.data, "hosts")
-        self._enter_stage("arming")
 
     def on_armed(self, record: JournalRecord) -> None:
         facts = records.get_texts(record.data, "facts")
         self._update_guard(record, armed_s=record.t, facts=facts)
-        armed = {guard.host for guard in self.guards.values() if guard.armed_s is not None}
-        if armed.issuperset(self.guarded) and self.stage == "arming":
-            self._enter_stage("baseline")
 
     def on_refused(self, record: JournalRecord) -> None:
         holder = records.get_text(record.data, "lock_holder")
@@ -149,7 +142,7 @@ class _ReportBuilder:
 
     def on_tripped(self, record: JournalRecord) -> None:
         """Ignore trips during cleanup: its tombstones trip every guard."""
-        if self.stage not in _AFTER_STOP:
+        if self.stages.stage not in (Stage.CLEANING, Stage.ENDED):
             self._update_guard(record, tripped=records.get_text(record.data, "reason"))
 
     def on_start(self, record: JournalRecord) -> None:
@@ -170,25 +163,15 @@ class _ReportBuilder:
             verdict=Verdict.UNKNOWN,
             ordered_s=record.t,
         )
-        self._enter_stage("starting")
 
     def on_created(self, record: JournalRecord) -> None:
         step = records.get_int(record.data, "step")
         self._update_step(step, lambda s: replace(s, created_s=record.t))
-        self._enter_stage("appearing")
-
-    def on_granted(self, record: JournalRecord) -> None:
-        if record.data.get("is_churn") is not True:
-            self._enter_stage("loading")
 
     def on_dropped(self, record: JournalRecord) -> None:
         reason, created = records.get_text(record.data, "reason"), records.get_int(record.data, "created")
         step = records.get_int(record.data, "step")
         self._update_step(step, lambda s: replace(s, dropped=reason, created=created))
-
-    def on_seen(self, record: JournalRecord) -> None:
-        if records.get_int(record.data, "processes") and self.stage == "appearing":
-            self._enter_stage("loading")
 
     def on_finished(self, record: JournalRecord) -> None:
         result = records.parse_load_result(records.get_mapping(record.data, "result"))
@@ -199,11 +182,9 @@ class _ReportBuilder:
         reason = records.get_text(record.data, "reason")
         if reason and self.searches.current is not None:
             self._update_step(self.step, lambda s: replace(s, ended_early=reason))
-        self._enter_stage("ending")
 
     def on_prove(self, record: JournalRecord) -> None:
         self.proofs.record_request(records.get_texts(record.data, "hosts") if self.stop else (), record.t)
-        self._enter_stage("proving")
 
     def on_warning(self, record: JournalRecord) -> None:
         breach = records.parse_breach(records.get_mapping(record.data, "breach"))
@@ -222,7 +203,6 @@ class _ReportBuilder:
         self.proofs.record_request(self.guarded, record.t)
         if breach is not None:
             self._update_step(self.step, lambda s: replace(s, breaches=(*s.breaches, breach)))
-        self._enter_stage("aborting")
 
     def _get_sample_time(self, breach: BreachFact | None) -> float | None:
         """Return when the breaching sample arrived; None for a stale signal."""
@@ -263,7 +243,6 @@ class _ReportBuilder:
 
     def on_cleaning(self, record: JournalRecord) -> None:
         self.suspend_only = record.data.get("suspend_only") is True
-        self._enter_stage("cleaning")
 
     def on_cleaned(self, record: JournalRecord) -> None:
         self.cleanup = CleanupFact(record.data.get("ok") is True, records.get_text(record.data, "detail"))
@@ -282,11 +261,9 @@ class _ReportBuilder:
 
     def on_end(self, record: JournalRecord) -> None:
         self.finish = read_verdict(record)
-        self._enter_stage("ended")
 
     def on_verdict(self, record: JournalRecord) -> None:
         self.recorded = read_verdict(record)
-        self._enter_stage("ended")
 
     def on_rules(self, record: JournalRecord) -> None:
         self.rules_version = records.get_int(record.data, "version") or 1
@@ -308,9 +285,7 @@ _HANDLERS: Mapping[str, Callable[[_ReportBuilder, JournalRecord], None]] = {
     RecordKind.START_LOAD: _ReportBuilder.on_start,
     RecordKind.RECORD_DECISION: _ReportBuilder.on_decision,
     RecordKind.LOAD_CREATED: _ReportBuilder.on_created,
-    RecordKind.GRANT_REQUESTS: _ReportBuilder.on_granted,
     RecordKind.START_DROPPED: _ReportBuilder.on_dropped,
-    RecordKind.LOAD_SEEN: _ReportBuilder.on_seen,
     RecordKind.LOAD_FINISHED: _ReportBuilder.on_finished,
     RecordKind.END_STEP: _ReportBuilder.on_step_ended,
     RecordKind.PROVE_CLEAN: _ReportBuilder.on_prove,
@@ -337,6 +312,8 @@ _IGNORED_KINDS = frozenset(
         RecordKind.PODS_FILLED,
         RecordKind.MEMORY_CHECKED,
         RecordKind.LOAD_MISSED,
+        RecordKind.LOAD_SEEN,
+        RecordKind.GRANT_REQUESTS,
         RecordKind.GRANT_PROBE,
         RecordKind.STOP_PROBE,
         RecordKind.SEND_HEARTBEAT,
@@ -395,7 +372,7 @@ def _finish_report(
         argv=header.argv if header else (),
         reason=header.reason if header else "",
         started_unix_s=header.anchor_unix_s if header else None,
-        stage=builder.stage,
+        stage=builder.stages.name,
         verdict=end.verdict if end else merge_verdicts((Verdict.UNKNOWN, *so_far)),
         exit_code=end.exit_code if end else None,
         summary="; ".join(filter(None, summary)),

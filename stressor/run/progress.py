@@ -25,6 +25,7 @@ from stressor.controller.thresholds import GateState, evaluate_gate
 from stressor.controller.trip_reasons import describe_trip_reason
 from stressor.model import PROVEN, Breach, LoadResult, Verdict
 from stressor.report.model import BreachFact
+from stressor.report.proofs import describe_proof_detail
 from stressor.report.search.progress import SearchTracker
 from stressor.report.signal_text import describe_breach, get_signal_title
 from stressor.run.pacing.slow_cleanup import has_paced_pods
@@ -343,8 +344,9 @@ def _format_proof(event: ev.HostProven, *, verbose: bool) -> str:
     count = f" {proof.stopped} process{'' if proof.stopped == 1 else 'es'}" if proof.stopped else ""
     line = f"proof  {proof.host} {proof.state}{count}{took}{route}"
     # A guard's clean proof only describes its scan. A new connection may also report a changed host key.
-    if proof.detail and (verbose or event.over_new_connection or proof.state not in PROVEN):
-        return f"{line}: {proof.detail}"
+    detail = describe_proof_detail(proof.detail)
+    if detail and (verbose or event.over_new_connection or proof.state not in PROVEN):
+        return f"{line}: {detail}"
     return line
 
 

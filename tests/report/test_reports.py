@@ -82,9 +82,9 @@ def test_verdict_and_next_command(name: str, verdict: Verdict, exit_code: int | 
     assert outcome == (verdict, exit_code, next_command)
 
 
-def test_recover_outranks_cleanup_as_next_command() -> None:
+def test_a_recovery_that_may_be_running_is_followed_by_a_diagnosis() -> None:
     interrupted = build_report(build_journal(build_recovered_run(ended=False)))
-    assert (interrupted.exit_code, interrupted.next_command) == (99, "stressor recover --cluster lab")
+    assert (interrupted.exit_code, interrupted.next_command) == (99, "stressor diagnose --cluster lab")
     assert "or was interrupted" in " ".join(text.render_text_report(interrupted).split())
     assert "or was interrupted" in " ".join(status.render_status_text(interrupted, 60.0).split())
     finished = build_report(build_journal(build_recovered_run()))

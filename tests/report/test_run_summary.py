@@ -279,7 +279,8 @@ def test_summary_from_memory_has_the_etcd_recovery():
     assert flatten(render_without_journal(finish, recovery=recovered)).endswith(
         "(n2, n3 without a leader); recovered R2 n2, n3: done NEXT stressor report 7f3a"
     )
-    assert render_without_journal(finish, recovery=LOST).endswith("NEXT      stressor recover --cluster c\n")
+    diagnosed = replace(LOST, verdict="no quorum")
+    assert render_without_journal(finish, recovery=diagnosed).endswith("NEXT      stressor recover --cluster c\n")
 
 
 def test_abort_outranks_recover_as_next_command():

@@ -173,7 +173,7 @@ END = fx.EndStep(0, ("n1",), "n1 ran out of memory")
     ("event", "line"),
     [
         (ev.GuardArmed(1.0, "n1", ("cgroup=v2",)), "guard  n1 armed: cgroup=v2"),
-        (CLEAN, "proof  n1 CLEAN: grep"),
+        (CLEAN, "proof  n1 CLEAN"),
         (ev.LoadFinished(1.0, 0, LoadResult("n1", Verdict.PASS, {"wall_s": 5.0})), "result n1: pass; wall_s=5"),
     ],
 )
@@ -188,7 +188,23 @@ def test_status_is_printed_once_a_minute():
 
 def test_clean_proof_is_printed_once_after_a_failed_one():
     failed = ev.HostProven(1.0, HostProof("n1", HostState.UNVERIFIED, detail="answer-cut"))
-    assert render_lines(failed, CLEAN, CLEAN) == ["proof  n1 UNVERIFIED: answer-cut", "proof  n1 CLEAN"]
+    lines = render_lines(failed, CLEAN, CLEAN)
+    assert lines == ["proof  n1 UNVERIFIED: the scan's answer was cut off", "proof  n1 CLEAN"]
+
+
+@pytest.mark.parametrize(
+    ("detail", "ending"),
+    [
+        ("grep", "(new connection)"),
+        ("builtin; route 2 has a changed host key", "(new connection): route 2 has a changed host key"),
+        ("grep,unsettled,unclear:41", ": processes were still starting or ending; process 41 could not be read"),
+        ("no proof, exit 255; 2 routes tried", ": no proof, exit 255; 2 routes tried"),
+    ],
+)
+def test_proof_line_has_none_of_the_guards_own_words(detail, ending):
+    proof = HostProof("n1", HostState.UNVERIFIED, detail=detail)
+    [line] = render_lines(ev.HostProven(1.0, proof, over_new_connection=True))
+    assert line.endswith(ending)
 
 
 def test_trips_are_printed_once_per_cause_and_lost_guards_always():

@@ -47,7 +47,7 @@ class ServiceRules:
     good_s: float | None = None
     is_failing: bool = True
     is_loaded: bool = False
-    is_over: bool = False
+    is_running: bool = False
 
     def observe_event(self, event: ev.Event) -> None:
         if isinstance(event, ev.SampleTaken) and event.sample.signal == HEALTH_SIGNAL:
@@ -60,8 +60,10 @@ class ServiceRules:
         if isinstance(effect, fx.StartLoad | fx.EndStep | fx.ProveClean | fx.CleanUp):
             self.is_loaded = isinstance(effect, fx.StartLoad)
         limit_s = STOP_AFTER_S + (0.0 if self.is_loaded else self.recovery_s) + SLACK_S
-        self.is_over = self.is_over or isinstance(effect, fx.StopLoad | fx.CleanUp)
-        if isinstance(effect, fx.SendHeartbeat) and not self.is_over and self.good_s and at_s - self.good_s > limit_s:
+        # No gate is watched while the guards are being armed. Until the first start, I1 is the rule.
+        if isinstance(effect, fx.StartLoad | fx.StopLoad | fx.CleanUp):
+            self.is_running = isinstance(effect, fx.StartLoad)
+        if isinstance(effect, fx.SendHeartbeat) and self.is_running and self.good_s and at_s - self.good_s > limit_s:
             yield f"the run continued {at_s - self.good_s:.1f} s after the service's last good answer (I4)"
 
 

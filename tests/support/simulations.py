@@ -5,12 +5,14 @@ import random
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.machine import handle_event, start_run
+from stressor.controller.state import Stage
 from stressor.errors import ExitCode
 from stressor.journal.reader import Journal
 from stressor.lab.simulation.cluster import SimCluster
 from stressor.lab.simulation.incident import to_journal_records
 from stressor.model import Verdict
 from stressor.report.builder import build_report
+from stressor.report.stages import StageTracker
 from stressor.workloads.registry import TRAITS_BY_KIND
 from tests.etcd.recover.test_simulated_clusters import plan_for_seed
 from tests.support.journals import HEADER
@@ -35,7 +37,7 @@ def run_seed(seed: int, sim: SimCluster | None = None) -> SimCluster:
     sim = sim or _create_simulation(seed)
     sim.run()
     try:
-        assert _is_replay_identical(sim), "replaying the events gave different effects (I9)"
+        _replay_events(sim)
         assert _is_reported(sim), "the report is better than the run (I8)"
         if sim.leftover_hosts:
             restart_run(sim)
@@ -71,14 +73,26 @@ def restart_run(sim: SimCluster) -> SimCluster:
     return second
 
 
-def _is_replay_identical(sim: SimCluster) -> bool:
+def _replay_events(sim: SimCluster) -> None:
+    """The same events give the same effects (I9), and after each a reader of the journal knows the stage."""
+    tracker, journal = StageTracker(), to_journal_records(sim)
+    tracker.apply_record(next(journal))
     state, first = start_run(sim.plan, TRAITS_BY_KIND)
     replayed = list(first)
-    for event in (item for _, item in sim.history if isinstance(item, ev.Event)):
-        state, effects = handle_event(state, event)
-        replayed += effects
+    for _, item in sim.history:
+        if isinstance(item, ev.Event):
+            assert tracker.stage is state.stage, f"the journal says {tracker.stage} in {state.stage}, before {item}"
+            if state.stage is Stage.CLEANING and state.list_unproven(sim.plan.guarded):
+                proofs = tracker.proofs.get_final_proofs(sim.plan.guarded, accepted=False)
+                assert not all(proof.proven for proof in proofs), "the journal says that the load has ended (I5)"
+            state, effects = handle_event(state, item)
+            replayed += effects
+        if not isinstance(item, ev.Tick | fx.SendHeartbeat | fx.GrantProbe):
+            tracker.apply_record(next(journal))
+    assert tracker.stage is state.stage, f"the journal ends in {tracker.stage}, the controller in {state.stage}"
     done = [item for kind, item in sim.history if kind == "effect" and item != fx.SendHeartbeat()]
-    return done == [effect for effect in replayed if effect != fx.SendHeartbeat()]
+    expected = [effect for effect in replayed if effect != fx.SendHeartbeat()]
+    assert done == expected, "replaying the events gave different effects (I9)"
 
 
 def _is_reported(sim: SimCluster) -> bool:

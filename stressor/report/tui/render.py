@@ -11,7 +11,7 @@ from enum import StrEnum
 from stressor.common.text import escape_to_ascii, format_compact, format_elapsed, format_signal_value, format_timestamp
 from stressor.common.workers_only import ETCD_NOT_WATCHED
 from stressor.controller.machine import SILENCE_LIMIT_S
-from stressor.controller.state import STOPPED_STAGES, Stage
+from stressor.controller.state import LOAD_STAGES, STOPPED_STAGES, Stage
 from stressor.controller.thresholds import GateMonitor, GateState, evaluate_gate
 from stressor.journal.reader import JournalHeader
 from stressor.journal.records import RecordKind
@@ -303,8 +303,9 @@ def _format_step_position(dashboard: DashboardState) -> str:
 
 def _render_safety_state(dashboard: DashboardState, now_s: float) -> ScreenLine:
     """Show GUARDS READY only while every guard responds."""
-    survived = dashboard.stage is Stage.CLEANING and any(proof.survivors for proof in dashboard.list_proofs())
-    if dashboard.ended_unproven or survived:
+    # An abort that has used up its time goes on to the cleanup without its proofs.
+    is_unproven = dashboard.stage is Stage.CLEANING and not all(proof.proven for proof in dashboard.list_proofs())
+    if dashboard.ended_unproven or is_unproven:
         return ScreenLine("NOT PROVEN DEAD", LineStyle.ERROR)
     if dashboard.finish is not None:
         return ScreenLine("STOPPED by the operator" if dashboard.finish.by_operator else "ENDED", LineStyle.HEADING)
@@ -386,7 +387,7 @@ def _format_columns(cells: Sequence[str], width: int) -> str:
 def _render_hosts(dashboard: DashboardState, now_s: float, width: int) -> Iterator[ScreenLine]:
     yield ScreenLine("")
     guarded = dashboard.plan.guarded
-    if dashboard.step is not None and dashboard.stage not in (Stage.STARTING, Stage.LOADING):
+    if dashboard.step is not None and dashboard.stage not in LOAD_STAGES:
         entries = [
             (proof.proven, f"{proof.host} {'not yet' if proof.at_s is None else proof.state}")
             for proof in dashboard.list_proofs()

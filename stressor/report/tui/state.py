@@ -15,26 +15,25 @@ from stressor.controller.election_timeout import adjust_gate
 from stressor.controller.events import LeaderMoved
 from stressor.controller.leader_transfer import LEADER_SETTLE_S
 from stressor.controller.machine import ARMING_LIMIT_S
-from stressor.controller.state import STOPPED_STAGES, RemainingTime, RunState, Stage
+from stressor.controller.state import LOAD_STAGES, RemainingTime, RunState, Stage
 from stressor.controller.thresholds import GateMonitor, apply_sample, build_monitors
 from stressor.errors import ExitCode
 from stressor.journal.records import JournalRecord, RecordKind
 from stressor.model import PROVEN, Gate, Plan, Sample, Step
 from stressor.report.live_requests import LiveRequests
 from stressor.report.model import BreachFact, ProofFact
-from stressor.report.proofs import ProofTracker
 from stressor.report.record_text import describe_record
 from stressor.report.records import (
     get_int,
     get_mapping,
     get_number,
     get_text,
-    get_texts,
     parse_breach,
     parse_plan,
     parse_step,
 )
 from stressor.report.search.progress import SearchTracker
+from stressor.report.stages import StageTracker
 from stressor.report.status import JOURNAL_SILENCE_S
 
 _GUARD_PROBLEM_LABELS: dict[str, str] = {
@@ -101,8 +100,7 @@ class DashboardState:
     """
 
     plan: Plan = field(default_factory=lambda: parse_plan({}))
-    stage: Stage = Stage.ARMING
-    since_s: float = 0.0
+    stages: StageTracker = field(default_factory=StageTracker)
     last_s: float | None = None
     step: Step | None = None
     finish: Finish | None = None
@@ -113,7 +111,6 @@ class DashboardState:
     guard_responses: dict[str, tuple[float, float | None]] = field(default_factory=dict)
     guard_problems: dict[str, str] = field(default_factory=dict)
     load: dict[str, str] = field(default_factory=dict)
-    proofs: ProofTracker = field(default_factory=ProofTracker)
     skipped: set[str] = field(default_factory=set)
     timings: StepTimings = field(default_factory=StepTimings)
     events: deque[DashboardEvent] = field(default_factory=lambda: deque(maxlen=MAX_EVENTS))
@@ -122,11 +119,20 @@ class DashboardState:
     searches: SearchTracker = field(default_factory=SearchTracker)
     _leadership: leader_transfer.LeaderState = field(default_factory=leader_transfer.LeaderState)
 
+    @property
+    def stage(self) -> Stage:
+        return self.stages.stage
+
+    @property
+    def since_s(self) -> float:
+        return self.stages.since_s
+
     def apply_records(self, records: Iterable[JournalRecord]) -> None:
         for record in records:
             self.last_s = record.t
             self.requests.apply_record(record)
             self.searches.apply_record(record)
+            self._follow_stage(record)
             if handler := _HANDLERS.get(record.kind):
                 handler(self, record)
             if self.finish is None and (text := self._describe_event(record)) and self._is_new_event(text):
@@ -149,7 +155,7 @@ class DashboardState:
     def list_proofs(self) -> tuple[ProofFact, ...]:
         """Return the current proof of each guarded host."""
         accepted = self.finish is not None and not self.ended_unproven
-        return self.proofs.get_final_proofs(self.plan.guarded, accepted=accepted)
+        return self.stages.proofs.get_final_proofs(self.plan.guarded, accepted=accepted)
 
     @property
     def upcoming(self) -> tuple[Step, ...]:
@@ -179,7 +185,7 @@ class DashboardState:
             if search is not None and search.is_over and search.build_answer() is not None:
                 return f"ANSWER {search.step.phase}: {search.describe_answer()}"
         if record.kind == RecordKind.HOST_PROVEN and self.stage is Stage.CLEANING:
-            proof = self.proofs.by_host[get_text(get_mapping(record.data, "proof"), "host")]
+            proof = self.stages.proofs.by_host[get_text(get_mapping(record.data, "proof"), "host")]
             return text if proof.at_s == record.t else None
         if record.kind == RecordKind.START_LOAD and self.step is not None:
             return f"{text}  {format_step_params(self.plan, self.step, only_varying=True)}".rstrip()
@@ -196,9 +202,13 @@ class DashboardState:
     def _is_new_event(self, text: str) -> bool:
         return not self.events or self.events[-1].text != text
 
-    def _enter_stage(self, stage: Stage, at_s: float) -> None:
-        if self.stage not in STOPPED_STAGES or stage in STOPPED_STAGES:
-            self.stage, self.since_s = stage, at_s
+    def _follow_stage(self, record: JournalRecord) -> None:
+        """Like the controller, watch the next step's gates while the cluster is idle."""
+        previous = self.stage
+        self.stages.apply_record(record)
+        if self.stage is not previous and self.stage in (Stage.BASELINE, Stage.COOLING):
+            finished = () if self.step is None else (self.step,)
+            self._watch_gates((*finished, *self.upcoming[:1]), record.t)
 
     def _watch_gates(self, steps: Iterable[Step], at_s: float) -> None:
         gates: dict[Gate, None] = dict.fromkeys(gate for step in steps for gate in step.gates)
@@ -214,9 +224,6 @@ class DashboardState:
     def on_guard_response(self, record: JournalRecord) -> None:
         took_s = get_number(record.data, "round_trip_s")
         self.guard_responses[get_text(record.data, "host")] = (record.t, took_s)
-        if self.stage is Stage.ARMING and self.guard_responses.keys() >= set(self.plan.guarded):
-            self._enter_stage(Stage.BASELINE, record.t)
-            self._watch_gates(self.upcoming[:1], record.t)
 
     def on_guard_problem(self, record: JournalRecord) -> None:
         """Ignore problems during cleanup, which trips every guard."""
@@ -244,45 +251,22 @@ class DashboardState:
         self._leadership = self._leadership.apply_result(LeaderMoved(record.t, *fields))
 
     def on_start(self, record: JournalRecord) -> None:
-        self.step, self.load, self.proofs = parse_step(get_mapping(record.data, "step")), {}, ProofTracker()
+        self.step, self.load = parse_step(get_mapping(record.data, "step")), {}
         self._leadership = self._leadership.finish_settling()
         self.timings.record_start(self.step, record.t)
-        self._enter_stage(Stage.STARTING, record.t)
         self._watch_gates((self.step,), record.t)
 
     def on_seen(self, record: JournalRecord) -> None:
         host, count = get_text(record.data, "host"), get_int(record.data, "processes")
-        if self.stage in (Stage.STARTING, Stage.LOADING) and (count or host in self.load):
-            self._update_load({host: f"{count} running"}, record.t)
+        if self.stage in LOAD_STAGES and (count or host in self.load):
+            self.load[host] = f"{count} running"
 
     def on_granted(self, record: JournalRecord) -> None:
         if record.data.get("is_churn") is not True:
-            self._update_load(dict.fromkeys(self.step.nodes if self.step else (), "sending"), record.t)
-
-    def _update_load(self, load: Mapping[str, str], at_s: float) -> None:
-        self.load |= load
-        if self.stage is Stage.STARTING and self.step and self.load.keys() >= set(self.step.nodes):
-            self._enter_stage(Stage.LOADING, at_s)
+            self.load |= dict.fromkeys(self.step.nodes if self.step else (), "sending")
 
     def on_finished(self, record: JournalRecord) -> None:
         self.load[get_text(get_mapping(record.data, "result"), "node")] = "ended"
-
-    def on_step_ended(self, record: JournalRecord) -> None:
-        if self.stage is not Stage.ENDING:
-            self._enter_stage(Stage.ENDING, record.t)
-
-    def on_prove(self, record: JournalRecord) -> None:
-        self.proofs.record_request(get_texts(record.data, "hosts"), record.t)
-        self._enter_stage(Stage.PROVING, record.t)
-
-    def on_proven(self, record: JournalRecord) -> None:
-        self.proofs.record_proof(record)
-        if self.stage is Stage.PROVING and self.step and not self.proofs.requested_s:
-            self._enter_stage(Stage.COOLING, record.t)
-            self._watch_gates((self.step, *self.upcoming[:1]), record.t)
-
-    def on_fallback_kill(self, record: JournalRecord) -> None:
-        self.proofs.record_fallback_kill(record)
 
     def on_skip(self, record: JournalRecord) -> None:
         self.skipped.add(get_text(record.data, "phase"))
@@ -296,21 +280,13 @@ class DashboardState:
         self._watch_gates((self.step, *self.upcoming[:1]), record.t)
 
     def on_stop(self, record: JournalRecord) -> None:
-        self.proofs, self.cause = ProofTracker(), parse_breach(get_mapping(record.data, "breach"))
+        self.cause = parse_breach(get_mapping(record.data, "breach"))
         is_automatic = record.data.get("is_automatic") is True
         self.is_operator_stop = is_operator_request(get_text(record.data, "reason"), is_automatic=is_automatic)
-        self.proofs.record_request(self.plan.guarded, record.t)
-        self._enter_stage(Stage.ABORTING, record.t)
-
-    def on_cleaning(self, record: JournalRecord) -> None:
-        """An abort suspends Jobs while it is still waiting for proofs."""
-        if self.stage is not Stage.ABORTING:
-            self._enter_stage(Stage.CLEANING, record.t)
 
     def on_end(self, record: JournalRecord) -> None:
         if (code := get_int(record.data, "exit_code")) is not None and not self.ended_unproven:
             self.finish = Finish(code, get_text(record.data, "summary"), record.data.get("by_operator") is True)
-            self._enter_stage(Stage.ENDED, record.t)
 
 
 _HANDLERS: Mapping[str, Callable[[DashboardState, JournalRecord], None]] = {
@@ -324,17 +300,12 @@ _HANDLERS: Mapping[str, Callable[[DashboardState, JournalRecord], None]] = {
     RecordKind.LEADER_MOVED: DashboardState.on_moved,
     RecordKind.LOAD_SEEN: DashboardState.on_seen,
     RecordKind.LOAD_FINISHED: DashboardState.on_finished,
-    RecordKind.HOST_PROVEN: DashboardState.on_proven,
-    RecordKind.KILL_OVER_SSH: DashboardState.on_fallback_kill,
     RecordKind.MOVE_LEADER: DashboardState.on_move,
     RecordKind.START_LOAD: DashboardState.on_start,
     RecordKind.GRANT_REQUESTS: DashboardState.on_granted,
-    RecordKind.END_STEP: DashboardState.on_step_ended,
-    RecordKind.PROVE_CLEAN: DashboardState.on_prove,
     RecordKind.SKIP_PHASE: DashboardState.on_skip,
     RecordKind.RECORD_DECISION: DashboardState.on_decision,
     RecordKind.STOP_LOAD: DashboardState.on_stop,
-    RecordKind.CLEAN_UP: DashboardState.on_cleaning,
     RecordKind.FINISH: DashboardState.on_end,
     RecordKind.VERDICT: DashboardState.on_end,
 }
