@@ -19,7 +19,6 @@ class TargetResult:
     goal: str
     measured: str
     met: bool | None
-    commit: str = ""
     baseline: str = ""
     question: str = ""
 
@@ -53,4 +52,4 @@ def evaluate_guard_cost(document: Document) -> Iterator[TargetResult]:
             yield TargetResult(label, goal, "not measured", None)
             continue
         value = cost["one_host"][key]
-        yield TargetResult(label, goal, template.format(value), value <= limit, cost["made"]["revision"])
+        yield TargetResult(label, goal, template.format(value), value <= limit)

@@ -31,7 +31,10 @@ class Comparison:
 
 @dataclass(frozen=True, slots=True)
 class RatioTarget:
-    """The highest acceptable ratio of a case to its baseline, if any. `QUESTION_CASE` answers the `question`."""
+    """The highest acceptable ratio of a case to its baseline, if any. `QUESTION_CASE` answers the `question`.
+
+    Without a `baseline` text, the ratio itself is the result.
+    """
 
     label: str
     baseline: str
@@ -50,7 +53,7 @@ TARGETS = {
     SpeedRow.CROWDED_COLD: RatioTarget("Cold abort, until verified", "on an empty host", 8.0),
     SpeedRow.CROWDED_ARMED: RatioTarget("Armed kill on a crowded host", "on an empty host"),
     SpeedRow.SCAN: RatioTarget("CPU of one scan", "on the smaller host"),
-    SpeedRow.STEADY: RatioTarget("A guard's steady CPU", "of elapsed time", GUARD_CORE_SHARE, "{:.2%} of a core"),
+    SpeedRow.STEADY: RatioTarget("A guard's steady CPU", "", GUARD_CORE_SHARE, "{:.2%} of a core"),
 }
 
 
@@ -66,7 +69,7 @@ def evaluate_speed_targets(document: Document) -> list[TargetResult]:
         for fields in recorded["comparisons"]:
             result = _evaluate_comparison(Comparison(**fields), target, goal)
             question = target.question if fields["case"] == QUESTION_CASE else ""
-            results.append(replace(result, commit=recorded["made"]["revision"], question=question))
+            results.append(replace(result, question=question))
     return results
 
 
@@ -80,6 +83,7 @@ def _evaluate_comparison(comparison: Comparison, target: RatioTarget, goal: str)
     measured_ms = median(value for value in comparison.measured_ms if value is not None)
     baseline_ms = median(value for value in comparison.baseline_ms if value is not None)
     ratio = measured_ms / baseline_ms
-    summary = f"{measured_ms:,.0f} ms ({target.ratio_format.format(ratio)}, n={trials})"
     is_met = None if target.limit is None else ratio <= target.limit
-    return TargetResult(label, goal, summary, is_met, baseline=f"{baseline_ms:,.0f} ms {target.baseline}")
+    if not target.baseline:
+        return TargetResult(label, goal, target.ratio_format.format(ratio), is_met)
+    return TargetResult(label, goal, f"{measured_ms:,.0f} ms", is_met, f"{baseline_ms:,.0f} ms {target.baseline}")

@@ -6,7 +6,8 @@ from typing import Any
 from bench.abort.judge import ARMED, COLD_ABORT, TargetResult, compute_worst_ms
 
 _KIND_ORDER = ("floor", "armed", "warm", "cold")
-_SHOWN_SIZES = ("3", "16", "64", "200")
+_SHOWN_SIZES = ("3", "200")
+"""The other sizes were recorded with guards that scanned before every host had the kill."""
 _STATUS = {True: "met", False: "missed", None: ""}
 _SCENARIO_LABELS = {"cpu_weight_64_to_1": "Starved", "throttled_fio": "Throttled"}
 
@@ -18,17 +19,13 @@ def render(document: Document) -> str:
     """Render the time until the load is gone, for each client by host count and by fault."""
     columns: dict[str, dict[str, Trials]] = {}
     kinds = {}
-    columns_by_commit: dict[str, list[str]] = {}
     for count in _SHOWN_SIZES:
         clients = document["sizes"].get(count, {})
         columns[count] = {name: client["trials"] for name, client in clients.items()}
         kinds |= {name: client["kind"] for name, client in clients.items()}
-        for commit in {client["made"]["revision"] for client in clients.values()}:
-            columns_by_commit.setdefault(commit, []).append(count)
     for name, label in _SCENARIO_LABELS.items():
         if scenario := document["scenarios"].get(name):
             columns[label] = scenario.get("clients", {})
-            columns_by_commit.setdefault(scenario["made"]["revision"], []).append(label)
     # The guard lifts fio's limit, so this is its equal in that scenario.
     kinds["floor, limit lifted"] = "floor"
 
@@ -41,9 +38,7 @@ def render(document: Document) -> str:
             rows.append(_format_client("until acknowledged", trials_by_column, "acked"))
         if name == COLD_ABORT:
             rows.append(_format_client("until verified", trials_by_column, "proven"))
-    table = _format_table(("Client, by hosts", *columns), rows)
-    commits = [f"`{commit}` ({', '.join(labels)})" for commit, labels in sorted(columns_by_commit.items())]
-    return f"{table}\n\nCommit by column: {'; '.join(commits)}.\n"
+    return _format_table(("Client, by hosts", *columns), rows) + "\n"
 
 
 def format_target(target: TargetResult) -> str:

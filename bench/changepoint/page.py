@@ -14,7 +14,6 @@ Document = Mapping[str, Any]
 def render(document: Document) -> str:
     """Render false alarms, detection delay and reruns. The text ends in a newline."""
     lines = [*_render_false_alarms(document), "", *_render_steps(document["power"])]
-    lines += ["", f"Commit: `{document['made']['revision']}`."]
     if "again" in document:
         lines += ["", *_render_reruns(document["again"])]
     return "\n".join(lines) + "\n"
@@ -59,4 +58,3 @@ def _render_reruns(results: Document) -> Iterator[str]:
     yield f"{'; '.join(texts)}."
     yield f"Counting reruns as nights would raise false confirmations from {results['confirmed']:.2f} to"
     yield f"{results['confirmed_if_counted']:.2f} per 100 nights, with one outlier night in 30."
-    yield f"Commit: `{results['made']['revision']}`."

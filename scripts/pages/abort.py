@@ -5,6 +5,7 @@ from statistics import median
 from typing import Any
 
 from scripts.pages.summary import Case, Evaluation
+from stressor.report.markdown import render_markdown_table
 
 _TRIGGER_LABELS = {
     "threshold": "gate breach",
@@ -36,10 +37,10 @@ def render(data: Mapping[str, Any]) -> Iterator[str]:
             times_by_trigger.setdefault(case["trigger"], []).append(case["dead_s"])
         else:
             failed.append(case)
-    texts = []
+    rows = []
     for trigger, times_s in times_by_trigger.items():
-        texts.append(f"{_TRIGGER_LABELS.get(trigger, trigger)} {median(times_s):.1f} ({max(times_s):.1f})")
-    yield f"Median (and slowest) seconds: {', '.join(texts) or 'none'}."
+        rows.append((_TRIGGER_LABELS.get(trigger, trigger), f"{median(times_s):.1f} s", f"{max(times_s):.1f} s"))
+    yield from render_markdown_table(("Trigger", "Median", "Slowest"), rows, format_cell=str)
     if failed:
         yield from ("", "Failed cases:", "")
     for case in failed:

@@ -27,9 +27,7 @@ def list_abort_rows(document: Document) -> Iterator[Row]:
         title, text, peer = result.label, result.format_comparison(), ""
         if result.question:
             title, text, peer = result.question, result.measured, result.baseline or "no result"
-        yield Row(
-            title, _ABORT_ANCHOR, text, result.goal, choose_status([result.met], result.goal), [result.commit], peer
-        )
+        yield Row(title, _ABORT_ANCHOR, text, result.goal, choose_status([result.met], result.goal), peer)
 
 
 def _describe_cannot_fork(scenario: Document) -> TargetResult:
@@ -40,10 +38,9 @@ def _describe_cannot_fork(scenario: Document) -> TargetResult:
             times_ms.append(time_ms)
         else:
             peers_by_result.setdefault(_format_times([time_ms]), []).append(name)
-    baseline = ". ".join(f"{result}: {'; '.join(names)}" for result, names in peers_by_result.items())
+    baseline = ". ".join(f"{' / '.join(names)}: {result}" for result, names in peers_by_result.items())
     question = "How fast does a run stop its load on hosts that cannot fork?"
-    commit = scenario["made"]["revision"]
-    return TargetResult(question, "", _format_times(times_ms), None not in times_ms, commit, baseline, question)
+    return TargetResult(question, "", _format_times(times_ms), None not in times_ms, baseline, question)
 
 
 def _describe_frozen_hosts(scenario: Document) -> TargetResult:
@@ -53,16 +50,16 @@ def _describe_frozen_hosts(scenario: Document) -> TargetResult:
         healthy_ms.append(compute_worst_ms(trials["all_well"]))
     label = f"Armed acknowledgement: 2 of {scenario['hosts']} hosts frozen"
     text = f"{_format_times(frozen_ms)} against {_format_times(healthy_ms)} with none frozen"
-    return TargetResult(label, "", text, None not in frozen_ms, scenario["made"]["revision"])
+    return TargetResult(label, "", text, None not in frozen_ms)
 
 
 def _describe_client_costs(cost: Document) -> Iterator[TargetResult]:
     for transport, entry in cost["all"].items():
         client = entry["client"]
-        text = f"{client['core_share']:.1%} of a core, {client['pss_mib']:.0f} MiB"
+        text = f"{client['pss_mib']:.0f} MiB"
         if client["answered"] < client["sent"]:
             text += f"; only {client['answered']} of {client['sent']} heartbeats were answered"
-        yield TargetResult(f"Client cost: {cost['hosts']} hosts, {transport}", "", text, None, cost["made"]["revision"])
+        yield TargetResult(f"Client's memory: {cost['hosts']} hosts, {transport}", "", text, None)
 
 
 def _format_times(times_ms: Sequence[float | None]) -> str:
@@ -71,23 +68,14 @@ def _format_times(times_ms: Sequence[float | None]) -> str:
 
 def list_changepoint_rows(document: Document) -> Iterator[Row]:
     cost = document["cost"]
-    title = f"Evaluating {cost['metrics']} metrics over {cost['runs']:,} runs"
-    commits = [document["made"]["revision"]]
-    result = f"{cost['anew_s']:.1f} s of CPU"
+    title = f"CPU to evaluate {cost['metrics']} metrics over {cost['runs']:,} runs"
+    result = f"{cost['anew_s']:.1f} s"
     if otava := document["otava"]:
-        result += f", Otava {otava['anew_s']:.1f} s"
-    if night := document.get("night"):
-        total_s = night["read_s"] + night["judge_s"] + night["keep_s"]
-        result += f"; adding a night {total_s:.1f} s, {night['memory_mib']:.0f} MiB"
-        commits.append(night["made"]["revision"])
-    yield Row(title, _CHANGEPOINT_ANCHOR, result, "", Status.NO_TARGET, commits)
+        result += f" against {otava['anew_s']:.1f} s with Otava"
+    yield Row(title, _CHANGEPOINT_ANCHOR, result, "", Status.NO_TARGET)
 
     if reading := document.get("reading"):
-        small, large = reading["small"], reading["large"]
         ratios = compute_ratios(reading)
-        title = f"Reading {large['runs']:,} kube-burner runs of {large['series']} series"
-        result = f"{large['cpu_s']:.1f} s of CPU, {large['memory_mib']:.0f} MiB: "
-        result += f"{format_range(ratios, '.1f')} times {small['runs']} runs"
-        target = f"{MAX_RATIO} times"
-        status = choose_status([max(ratios) <= MAX_RATIO], target)
-        yield Row(title, _CHANGEPOINT_ANCHOR, result, target, status, [reading["made"]["revision"]])
+        title = f"Cost of reading {reading['large']['runs']:,} kube-burner runs against {reading['small']['runs']}"
+        status = choose_status([max(ratios) <= MAX_RATIO], f"{MAX_RATIO} times")
+        yield Row(title, _CHANGEPOINT_ANCHOR, f"{max(ratios):.1f} times", f"{MAX_RATIO} times", status)

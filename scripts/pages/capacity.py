@@ -2,7 +2,6 @@
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from functools import partial
 from statistics import median
 from typing import Any
 
@@ -25,10 +24,7 @@ Data = Mapping[str, Any]
 
 
 def _describe_latencies(tool: str, data: Data) -> str:
-    texts = []
-    for condition, tools in data["conditions"].items():
-        texts.append(f"{condition} {tools[tool]['p50_ms']:.1f}/{tools[tool]['p99_ms']:.1f} ms")
-    return f"{tool}, p50/p99: {'; '.join(texts)}"
+    return f"p99 of {data['conditions']['saturated'][tool]['p99_ms']:.0f} ms"
 
 
 def _evaluate_probe(data: Data) -> Evaluation:
@@ -44,15 +40,12 @@ def _evaluate_probe(data: Data) -> Evaluation:
 def _evaluate_pod_growth(data: Data) -> Evaluation:
     steps = data["growth"]
     lowest_share = min(step["offered_per_s"] / step["planned_per_s"] for step in steps)
-    text = f"{lowest_share:.0%} of plan, up to {steps[-1]['planned_per_s']:,} requests/s from {steps[-1]['pods']} pods"
-    return text, lowest_share >= MIN_RATE_SHARE
+    return f"{lowest_share:.0%} of the planned rate", lowest_share >= MIN_RATE_SHARE
 
 
 def _evaluate_pod_throughput(data: Data) -> Evaluation:
     monitored_share = median(rates["pods"] / rates["monitored"] for rates in data["rounds"])
-    alone_share = median(rates["pods"] / rates["alone"] for rates in data["rounds"])
-    text = f"{monitored_share:.0%} of vegeta's rate ({alone_share:.0%} of its rate without monitoring)"
-    return text, monitored_share >= MIN_RATE_SHARE
+    return f"{monitored_share:.0%} of vegeta's rate", monitored_share >= MIN_RATE_SHARE
 
 
 def _evaluate_knee(data: Data) -> Evaluation:
@@ -64,13 +57,9 @@ def _evaluate_knee(data: Data) -> Evaluation:
     false_count = sum(run["value"] is not None for run in groups["light_load"])
     runs = [run for group in groups.values() for run in group]
     failed_count = sum(run["exit_code"] != ExitCode.PASS or run["took_s"] > KNEE_LIMIT_S for run in runs)
-    text = (
-        f"{format_range(knees, '.2f')} cores; {higher_knee:.2f} with more quota; {false_count} under light load; "
-        f"{len(runs) - failed_count} of {len(runs)} runs pass"
-    )
-    for run in runs:
-        if run["exit_code"] != ExitCode.PASS:
-            text += f"; one exits {run['exit_code']} ({_describe_causes(run.get('causes', ()))})"
+    text = f"{format_range(knees, '.2f')} cores"
+    if failed_count:
+        text += f"; {failed_count} of {len(runs)} runs did not pass"
     is_repeatable = max(knees) - min(knees) <= MAX_KNEE_SPREAD * data["quota_cores"]
     return text, is_repeatable and higher_knee > max(knees) and not false_count and not failed_count
 
@@ -80,10 +69,9 @@ def _evaluate_placement(data: Data) -> Evaluation:
     if failed_count := sum(run["exit_code"] != ExitCode.PASS for run in (*saturated, *idle)):
         return f"{failed_count} runs did not pass", False
     saturated_ratios = format_range((run["value"] for run in saturated), ".2f")
-    idle_ratios = format_range((run["value"] for run in idle), ".2f")
     is_found = sum(run["low"] > 1 for run in saturated) >= len(saturated) - 1
     is_absent_at_idle = all(run["low"] <= 1 <= run["high"] for run in idle)
-    return f"{saturated_ratios} times a follower; idle {idle_ratios}", is_found and is_absent_at_idle
+    return f"{saturated_ratios} times the latency beside a follower", is_found and is_absent_at_idle
 
 
 def _describe_causes(causes: Sequence[Data]) -> str:
@@ -101,7 +89,7 @@ def evaluate_healthy(data: Data) -> Evaluation:
     codes = Counter(code for suite in data.values() for code in suite["exit_codes"])
     passed, failed, inconclusive = codes[ExitCode.PASS], codes[ExitCode.FAILED], codes[ExitCode.INCONCLUSIVE]
     stopped = codes.total() - passed - failed - inconclusive
-    text = f"{passed} pass, {failed} fail, {inconclusive} inconclusive, {stopped} stopped"
+    text = f"{passed} of {codes.total()} runs pass"
     is_missed = inconclusive > 1 or stopped > 0
     for name, suite in data.items():
         exit_codes = [str(code) for code in suite["exit_codes"] if code != ExitCode.PASS]
@@ -115,13 +103,9 @@ def evaluate_healthy(data: Data) -> Evaluation:
     return text, None if failed else True
 
 
-def _list_suite_commits(result: Data) -> list[str]:
-    return [suite.get("commit", result["revision"]) for suite in result["figures"].values()]
-
-
 def evaluate_suite(data: Data) -> Evaluation:
     verdicts = Counter(phase["verdict"] for phase in data["phases"])
-    text = f"{data['took_s'] / 60:.0f} minutes; {verdicts['pass']} phases pass"
+    text = f"{verdicts['pass']} of {verdicts.total()} phases pass"
     expected_codes = (ExitCode.FAILED,) if verdicts["fail"] else (ExitCode.PASS, ExitCode.INCONCLUSIVE)
     is_missed = data["exit_code"] not in expected_codes
     if is_missed:
@@ -129,10 +113,9 @@ def evaluate_suite(data: Data) -> Evaluation:
     for phase in data["phases"]:
         causes = phase.get("causes", ())
         if phase["verdict"] == "unknown":
-            text += f"; UNKNOWN: {phase['phase']}"
             is_missed |= phase["phase"] not in UNDECIDABLE_PHASES
         elif phase["verdict"] == "fail":
-            text += f"; FAIL: {phase['phase']} ({_describe_causes(causes)})"
+            text += f"; {phase['phase']} fails ({_describe_causes(causes)})"
             is_missed |= not _has_only_slow_lab_failures(causes)
     if is_missed:
         return text, False
@@ -143,19 +126,15 @@ def _evaluate_soak_faults(data: Data) -> Evaluation:
     control, faulty = data["control"], data["faults"]
     failed_codes = {finding["code"] for finding in faulty["findings"] if finding["severity"] == "fail"}
     found_count = len(PLANTED_SOAK_CODES & failed_codes)
-    text = f"{found_count} of {len(PLANTED_SOAK_CODES)} found; control {control['verdict'].upper()}"
+    text = f"{found_count} of {len(PLANTED_SOAK_CODES)} faults found"
     return text, found_count == len(PLANTED_SOAK_CODES) and (control["verdict"], faulty["verdict"]) == ("pass", "fail")
 
 
 def _evaluate_pod_startup(data: Data) -> Evaluation:
-    quiet_times = format_range((night["startup_s"] for night in data["quiet"]), ".2f")
     false_count = sum(bool(night["regressions"]) for night in data["quiet"])
-    texts, statuses = [f"{quiet_times} s, {false_count} false alarms"], []
-    for night in data["delayed"]:
-        status = night["regressions"].get(STARTUP_METRIC, "undetected")
-        statuses.append(status)
-        texts.append(f"{night['startup_s']:.2f} s {status}")
-    return "; ".join(texts), not false_count and statuses == ["suspect", "confirmed"]
+    statuses = [night["regressions"].get(STARTUP_METRIC, "undetected") for night in data["delayed"]]
+    text = ", then ".join(statuses) + (f"; false alarms: {false_count}" if false_count else "")
+    return text, not false_count and statuses == ["suspect", "confirmed"]
 
 
 def _evaluate_in_use(data: Data) -> Evaluation:
@@ -166,8 +145,7 @@ def _evaluate_in_use(data: Data) -> Evaluation:
         subcommand = step["command"].split()[0]
         if subcommand in ("run", "nightly") and step["exit_code"] != ExitCode.REFUSED:
             exit_codes.append(step["exit_code"])
-    minutes = sum(step["took_s"] for step in commands) / 60
-    text = f"exit codes {', '.join(map(str, exit_codes))}; {len(commands)} commands in {minutes:.0f} minutes"
+    text = f"{exit_codes.count(ExitCode.PASS)} of {len(exit_codes)} runs exit 0"
     # Smoke, the CPU search and two nights.
     return text, exit_codes == [ExitCode.PASS] * 4
 
@@ -180,7 +158,7 @@ CASES = (
         "api-load",
         f"within {PROBE_TOLERANCE:.0%} or {PROBE_TOLERANCE_MS} ms",
         _evaluate_probe,
-        describe_peer=partial(_describe_latencies, "vegeta"),
+        describe_peer=lambda data: f"{_describe_latencies('vegeta', data)} with vegeta",
     ),
     Case("api-distributed", "Paced API load from pods", "api-load", _RATE_TARGET, _evaluate_pod_growth),
     Case(
@@ -198,13 +176,12 @@ CASES = (
         "whole-runs",
         "1 inconclusive, none failed or stopped",
         evaluate_healthy,
-        list_commits=_list_suite_commits,
     ),
     Case(
         "suite", "staging-full", "whole-runs", f"no FAIL; only {', '.join(UNDECIDABLE_PHASES)} UNKNOWN", evaluate_suite
     ),
     Case("long-soak", "A soak of two hours", "whole-runs", "PASS, memory +10%, descriptors +0", evaluate_long_soak),
-    Case("soak-faults", "Faults during a soak", "whole-runs", "all found", _evaluate_soak_faults),
+    Case("soak-faults", "Faults during a soak", "whole-runs", "all, and none in a control", _evaluate_soak_faults),
     Case("in-use", "A cluster in use", "whole-runs", "four runs exit 0", _evaluate_in_use),
     Case("pod-startup", "Slower pod starts", "change-detection", "confirmed on night 2", _evaluate_pod_startup),
 )

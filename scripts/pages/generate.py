@@ -18,11 +18,18 @@ from scripts.pages import (
     searches,
     sections,
     services,
+    simulated_searches,
     stop_times,
 )
-from scripts.pages.machine import render_machine
+from scripts.pages.machine import list_benchmark_origins, list_experiment_origins, render_origins
 from scripts.pages.results import load_benchmark, load_results
-from scripts.pages.summary import build_row, describe_later_failure, render_subject, render_summary
+from scripts.pages.summary import (
+    build_row,
+    describe_later_failure,
+    list_measured_commits,
+    render_subject,
+    render_summary,
+)
 
 PAGE = ROOT / "docs" / "benchmarks.md"
 CASES = (
@@ -39,7 +46,7 @@ CASES = (
     *sections.CASES,
 )
 """The experiments' rows in the tables of results."""
-RENDERERS = {"abort": abort.render, **sections.RENDERERS}
+RENDERERS = {"abort": abort.render, "capacity-sim": simulated_searches.render, **sections.RENDERERS}
 """By experiment. Each takes the recorded `figures` and yields the lines of the section `experiment-NAME`."""
 
 
@@ -68,7 +75,10 @@ def _render_sections() -> Iterator[tuple[str, str]]:
     yield "summary", _join_lines(render_summary(rows))
     for anchor in dict.fromkeys(row.anchor for row in rows):
         yield f"results-{anchor}", _join_lines(render_subject(rows, anchor))
-    yield "machine", _join_lines(render_machine(load_results("*"), abort_results, changepoint_results))
+    origins = list(list_benchmark_origins(abort_results, changepoint_results))
+    for result in load_results("*"):
+        origins += list_experiment_origins(result, list_measured_commits(result))
+    yield "origins", _join_lines(render_origins(origins))
     yield "abort", abort_table.render(abort_results)
     yield "changepoint", changepoint_page.render(changepoint_results)
     for name in RENDERERS:
@@ -82,8 +92,8 @@ def _render_experiment(name: str) -> Iterator[str]:
         return
     (result,) = results
     yield from RENDERERS[name](result["figures"])
-    failure = f"; **{describe_later_failure(result)}**" if "later_failure" in result else ""
-    yield from ("", f"Commit: `{result['revision']}`{failure}.")
+    if "later_failure" in result:
+        yield from ("", f"**Missed**: {describe_later_failure(result)}.")
     if name in sections.CHARTS:
         yield ""
         yield f"![Cost curves]({_get_chart_path(name)})"

@@ -31,6 +31,5 @@ def evaluate_long_soak(data: Mapping[str, Any]) -> Evaluation:
     attempt = data["attempts"][-1]
     if problems := list(list_long_soak_problems(attempt)):
         return ", ".join(problems), False
-    memory_growth, descriptor_growth = measure_growth(attempt)
-    events = f"{len(attempt['gaps_s'])} gaps and {attempt['token_count']} tokens"
-    return f"PASS with {events}; memory {memory_growth:+.1%}, descriptors {descriptor_growth:+g}", True
+    memory_growth, _ = measure_growth(attempt)
+    return f"{memory_growth:+.1%} memory", True

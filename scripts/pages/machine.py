@@ -1,37 +1,44 @@
-"""Name the machine of the results once, and then each result that does not record it."""
+"""The closing table of docs/benchmarks.md: on which machine, and at which commit, each result was measured."""
 
-from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, NamedTuple
+
+from stressor.report.markdown import render_markdown_table
 
 Document = Mapping[str, Any]
 
 
-def render_machine(results: Sequence[Document], abort: Document, changepoint: Document) -> Iterator[str]:
-    """`results` are the evidence files. The two benchmarks describe their machine in fields of their own."""
-    ((machine, _),) = Counter(result["machine"] for result in results).most_common(1)
-    yield f"The machine: {machine}."
+class Origin(NamedTuple):
+    machine: str
+    experiment: str
+    commit: str
 
-    exceptions: dict[str, list[str]] = {}
-    for result in results:
-        if result["machine"] != machine:
-            exceptions.setdefault(result["machine"], []).append(result["evidence"])
-    cores, cpu, kernel = (abort["machine"][key] for key in ("cores", "cpu", "kernel"))
-    if machine.startswith(f"{cores} cores") and machine.endswith(kernel):
-        yield f"Its CPU is {cpu}."
-    else:
-        exceptions[f"{cores} cores ({cpu}), Linux {kernel}"] = ["bench-abort"]
-    if changepoint["machine"]["cpu"] != cpu:
-        exceptions.setdefault(changepoint["machine"]["cpu"], []).append("bench-changepoint")
 
-    for description, names in exceptions.items():
-        listed = ", ".join(f"`{name}`" for name in sorted(names))
-        yield f"The machine of {listed}: {description}."
+def list_experiment_origins(result: Document, commits: Iterable[str]) -> Iterator[Origin]:
+    # The rest of the description is the memory and the operating system, which the evidence file keeps.
+    machine = result["machine"].partition(", ")[0]
+    return (Origin(machine, result["evidence"], commit) for commit in commits)
 
+
+def list_benchmark_origins(abort: Document, changepoint: Document) -> Iterator[Origin]:
     measurements = [*abort.get("speed", {}).values(), *abort["scenarios"].values()]
     for clients in abort["sizes"].values():
         measurements.extend(clients.values())
-    stamps = [measurement["made"] for measurement in measurements]
-    for revision, other_cpu in sorted({(stamp["revision"], stamp.get("cpu", cpu)) for stamp in stamps}):
-        if other_cpu != cpu:
-            yield f"The CPU of `bench-abort` at `{revision}`: {other_cpu}."
+    for measurement in measurements:
+        stamp = measurement["made"]
+        cpu = stamp.get("cpu", abort["machine"]["cpu"])
+        yield Origin(f"{abort['machine']['cores']} cores ({cpu})", "bench-abort", stamp["revision"])
+    for part in (changepoint, *changepoint.values()):
+        if isinstance(part, Mapping) and "made" in part:
+            yield Origin(changepoint["machine"]["cpu"], "bench-changepoint", part["made"]["revision"])
+
+
+def render_origins(origins: Iterable[Origin]) -> Iterator[str]:
+    commits: dict[str, dict[str, list[str]]] = {}
+    for origin in sorted(set(origins)):
+        commits.setdefault(origin.machine, {}).setdefault(origin.experiment, []).append(origin.commit)
+    rows = []
+    for machine, by_experiment in commits.items():
+        entries = [f"`{experiment}` {', '.join(revisions)}" for experiment, revisions in by_experiment.items()]
+        rows.append((machine, "; ".join(entries)))
+    yield from render_markdown_table(("Machine", "Results and their commits"), rows, format_cell=str)

@@ -5,54 +5,38 @@ from functools import partial
 from statistics import median
 from typing import Any
 
-from scripts.pages.summary import Case, Evaluation, format_range
+from scripts.pages.summary import Case, Evaluation
 
 QUORUM_S, MAX_RESTORE_RATIO, MAX_COMMANDS = 60, 1.5, 4
-_FLAVOUR_LABELS = {"rke2": "RKE2 imitation"}
 
 
 def evaluate_recovery(fault: str, data: Mapping[str, Any]) -> Evaluation:
-    """Give the time to quorum after one fault, on each cluster layout."""
-    runs = [run for run in data["recoveries"] if run["loss"] == fault and run["by"] == "recover"]
-    texts, outcomes = [], []
-    for flavour in dict.fromkeys(run["flavour"] for run in runs):
-        times_s = [run["quorum_s"] for run in runs if run["flavour"] == flavour]
-        texts.append(f"{_FLAVOUR_LABELS.get(flavour, flavour)} {_describe_times(times_s)}")
-        outcomes.append(None not in times_s and max(times_s) <= QUORUM_S)
-    if not texts:
+    """The slowest recovery decides, on any cluster layout."""
+    times_s = [run["quorum_s"] for run in data["recoveries"] if run["loss"] == fault and run["by"] == "recover"]
+    if not times_s:
         return "no result", None
-    return "; ".join(texts), all(outcomes)
+    return _describe_slowest(times_s), None not in times_s and max(times_s) <= QUORUM_S
 
 
 def describe_rolling_restart(data: Mapping[str, Any]) -> str:
-    texts = []
-    for run in data["recoveries"]:
-        if run["by"] != "recover":
-            flavour = _FLAVOUR_LABELS.get(run["flavour"], run["flavour"])
-            texts.append(f"{flavour} {_describe_times([run['quorum_s']])}")
-    return f"a rolling restart: {'; '.join(texts)}"
+    times_s = [run["quorum_s"] for run in data["recoveries"] if run["by"] != "recover"]
+    return f"{_describe_slowest(times_s)} with a rolling restart"
 
 
-def _describe_times(times_s: list[float | None]) -> str:
-    if None in times_s:
-        return "no quorum"
-    if len(times_s) == 1:
-        return f"{times_s[0]:.0f} s"
-    return f"{median(times_s):.0f} s (slowest {max(times_s):.0f})"
+def _describe_slowest(times_s: list[Any]) -> str:
+    return "no quorum" if None in times_s else f"up to {max(times_s):.0f} s"
 
 
 def _evaluate_lost_data(data: Mapping[str, Any]) -> Evaluation:
     if not data["is_recovered"]:
-        return f"{data['title']}: not recovered", False
+        return "not recovered", False
     count = len(data["commands"])
     total_s = sum(command["took_s"] for command in data["commands"])
-    return f"{data['title']}: {count} in {total_s:.0f} s", count <= MAX_COMMANDS
+    return f"{count} commands in {total_s:.0f} s", count <= MAX_COMMANDS
 
 
 def _evaluate_restore(data: Mapping[str, Any]) -> Evaluation:
-    size = f"{data['snapshot_bytes'] / 2**20:.1f} MiB"
-    text = f"{median(data['times_s']['stressor']):.0f} s ({data['ratio']:.2f} times) for {size}"
-    return text, data["ratio"] <= MAX_RESTORE_RATIO
+    return f"{median(data['times_s']['stressor']):.0f} s", data["ratio"] <= MAX_RESTORE_RATIO
 
 
 def _describe_restore_script(data: Mapping[str, Any]) -> str:
@@ -60,24 +44,21 @@ def _describe_restore_script(data: Mapping[str, Any]) -> str:
 
 
 def evaluate_copy_time(data: Mapping[str, Any]) -> Evaluation:
-    """Give the range over directions and transports. The slowest decides."""
-    copies = data["large"]["copies"]
-    ratios = [copy["time_s"] / copy["ssh_s"] for copy in copies]
-    times = format_range((copy["time_s"] for copy in copies), ".0f")
-    size_mib = data["large"]["snapshot_bytes"] / 2**20
-    text = f"{format_range(ratios, '.2f')} times plain ssh ({times} s) for {size_mib:,.0f} MiB"
-    return text, max(ratios) <= MAX_RESTORE_RATIO
+    """The slowest direction and transport decides."""
+    ratio = max(copy["time_s"] / copy["ssh_s"] for copy in data["large"]["copies"])
+    return f"{ratio:.2f} times", ratio <= MAX_RESTORE_RATIO
 
 
 def evaluate_copy_memory(data: Mapping[str, Any]) -> Evaluation:
     """Compare each copy of the large snapshot with the same copy of the small one."""
-    ratios, peaks_mib = [], []
-    for small, large in zip(data["small"]["copies"], data["large"]["copies"], strict=True):
-        ratios.append(large["memory_mib"] / small["memory_mib"])
-        peaks_mib.append(large["memory_mib"])
-    size_mib = data["small"]["snapshot_bytes"] / 2**20
-    text = f"{format_range(peaks_mib, '.0f')} MiB: {format_range(ratios, '.2f')} times that for {size_mib:.0f} MiB"
-    return text, max(ratios) <= MAX_RESTORE_RATIO
+    pairs = zip(data["small"]["copies"], data["large"]["copies"], strict=True)
+    ratio = max(large["memory_mib"] / small["memory_mib"] for small, large in pairs)
+    return f"{ratio:.2f} times", ratio <= MAX_RESTORE_RATIO
+
+
+def _define_lost_data_case(loss: str, members: str) -> Case:
+    title, target = f"Data lost on {members}", f"{MAX_COMMANDS} commands"
+    return Case("lost-data", title, "etcd-restore", target, _evaluate_lost_data, f"lost-data-{loss}")
 
 
 CASES = (
@@ -96,14 +77,11 @@ CASES = (
         f"{QUORUM_S} s",
         partial(evaluate_recovery, "every etcd dead, units stopped"),
     ),
-    Case(
-        "lost-data",
-        "Commands from lost data to a working cluster",
-        "etcd-restore",
-        f"{MAX_COMMANDS} commands",
-        _evaluate_lost_data,
-        "lost-data-*",
-    ),
+    _define_lost_data_case("all", "all members"),
+    _define_lost_data_case("first", "the first member"),
+    _define_lost_data_case("joined", "a member that joined"),
+    _define_lost_data_case("first-and-joined", "both of these"),
+    _define_lost_data_case("two-under-systemd", "two members under systemd"),
     Case(
         "restore",
         "How long does a restore from a snapshot take?",
@@ -112,6 +90,18 @@ CASES = (
         _evaluate_restore,
         describe_peer=_describe_restore_script,
     ),
-    Case("restore-copy", "Snapshot copy over 80 ms", "etcd-restore", f"{MAX_RESTORE_RATIO} times", evaluate_copy_time),
-    Case("restore-copy", "Snapshot copy's memory", "etcd-restore", f"{MAX_RESTORE_RATIO} times", evaluate_copy_memory),
+    Case(
+        "restore-copy",
+        "Time to copy 1 GiB, against plain ssh",
+        "etcd-restore",
+        f"{MAX_RESTORE_RATIO} times",
+        evaluate_copy_time,
+    ),
+    Case(
+        "restore-copy",
+        "Memory to copy 1 GiB, against 100 MiB",
+        "etcd-restore",
+        f"{MAX_RESTORE_RATIO} times",
+        evaluate_copy_memory,
+    ),
 )

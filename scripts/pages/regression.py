@@ -5,7 +5,7 @@ The first holds `nights` (each replayed with the evaluating commit), `incomplete
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from scripts.pages.summary import Case, Evaluation, format_range
@@ -59,50 +59,45 @@ def list_night_misses(data: Data) -> list[str]:
 
 def evaluate_nights(data: Data) -> Evaluation:
     misses = list_night_misses(data)
-    texts = misses or [f"{HEALTHY_NIGHTS} quiet nights, then one suspect, one confirmation and one resolution"]
-    return "; ".join([*texts, f"incomplete attempts: {len(data['incomplete'])}"]), not misses
+    return "; ".join(misses) or f"confirmed on its second night, after {HEALTHY_NIGHTS} quiet ones", not misses
 
 
 def evaluate_comparisons(data: Data) -> Evaluation:
-    texts, is_met = [], True
-    for mode, groups in data["comparisons"].items():
-        named = [
-            pair["exit_code"] == ExitCode.REGRESSION and has_function(pair["output"]) for pair in groups["regressed"]
-        ]
-        quiet = [pair["exit_code"] == ExitCode.PASS for pair in (*groups["same"], *groups["fixed"])]
-        worse = [pair["exit_code"] == ExitCode.REGRESSION for pair in groups["healthy"]]
-        has_all_pairs = all(len(groups[group]) == count for group, count in _PAIR_COUNTS.items())
-        is_met = is_met and has_all_pairs and all(named) and all(quiet)
-        texts.append(
-            f"{mode.replace('_', ' a ')}: function named in {sum(named)} of {len(named)} pairs, "
-            f"{sum(quiet)} of {len(quiet)} controls pass, {sum(worse)} of {len(worse)} healthy pairs worse"
-        )
-    return "; ".join(texts), is_met
+    """Each pair is compared with a history and without one."""
+    are_right, has_all_pairs = [], True
+    for groups in data["comparisons"].values():
+        for pair in groups["regressed"]:
+            are_right.append(pair["exit_code"] == ExitCode.REGRESSION and has_function(pair["output"]))
+        are_right += [pair["exit_code"] == ExitCode.PASS for pair in (*groups["same"], *groups["fixed"])]
+        has_all_pairs &= all(len(groups[group]) == count for group, count in _PAIR_COUNTS.items())
+    return f"right in {sum(are_right)} of {len(are_right)} pairs", has_all_pairs and all(are_right)
+
+
+def evaluate_healthy_pairs(data: Data) -> Evaluation:
+    pairs = [pair for groups in data["comparisons"].values() for pair in groups["healthy"]]
+    return f"{sum(pair['exit_code'] == ExitCode.REGRESSION for pair in pairs)} of {len(pairs)} pairs", None
 
 
 def evaluate_duration(data: Data) -> Evaluation:
     durations_s = [night["duration_s"] for night in data["nights"]]
     if not durations_s:
         return "no night is complete", False
-    coefficients = [entry["coefficient_of_variation"] for entry in data["variation"].values()]
-    measured = [coefficient for coefficient in coefficients if coefficient]
-    variation = f"{len(measured)} metrics vary by {format_range(measured, '.0%')}" if measured else "no metric"
-    return f"{format_range(durations_s, '.0f')} s; {variation}", max(durations_s) <= NIGHT_LIMIT_S
+    return f"{format_range(durations_s, '.0f')} s", max(durations_s) <= NIGHT_LIMIT_S
 
 
-def _describe_errors(counts: Data) -> str:
-    return (
-        f"of {counts['clusters']} clusters, {counts['failed']} ever exit 8 and {counts['inconclusive']} exit 6; "
-        f"{counts['confirmed']} slowdowns are confirmed; `compare` calls {counts['worse_without_history']} healthy "
-        f"pairs worse, and {counts['worse_with_history']} with a history"
-    )
+def _describe_false_alarms(counts: Data) -> str:
+    return f"{counts['failed']} of {counts['clusters']} clusters"
+
+
+def _describe_detections(counts: Data) -> str:
+    return f"{counts['confirmed']} of {counts['clusters']} slowdowns"
 
 
 def evaluate_error_rates(data: Data) -> Evaluation:
     counts = data["usual"]
     missed = counts["clusters"] - counts["confirmed"]
     errors = (counts["failed"], missed, counts["worse_without_history"], counts["worse_with_history"])
-    return _describe_errors(counts), max(errors) <= MAX_ERROR_RATIO * counts["clusters"]
+    return _describe_false_alarms(counts), max(errors) <= MAX_ERROR_RATIO * counts["clusters"]
 
 
 CASES = (
@@ -120,15 +115,24 @@ CASES = (
         "only 1.33.4 is worse",
         evaluate_comparisons,
     ),
+    Case("regression", "Healthy nights that `compare` calls worse", "change-detection", "", evaluate_healthy_pairs),
     Case("regression", "Duration of a night", "change-detection", "8 min", evaluate_duration),
 )
+
+
+def _define_simulated_case(title: str, variation: str, describe: Callable[[Data], str]) -> Case:
+    return Case("nightly-error-rates", title, "change-detection", "", lambda data: (describe(data[variation]), None))
+
+
 SIMULATED_CASES = (
-    Case("nightly-error-rates", "90 simulated nights", "change-detection", "5% of each error", evaluate_error_rates),
     Case(
         "nightly-error-rates",
-        "The same with 1.5 times the variation",
+        "A false alarm in 90 simulated nights",
         "change-detection",
-        "",
-        lambda data: (_describe_errors(data["noisier"]), None),
+        "5% of each error",
+        evaluate_error_rates,
     ),
+    _define_simulated_case("The same with 1.5 times the variation", "noisier", _describe_false_alarms),
+    _define_simulated_case("Confirmed on the second night", "usual", _describe_detections),
+    _define_simulated_case("Confirmed with 1.5 times the variation", "noisier", _describe_detections),
 )

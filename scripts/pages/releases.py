@@ -56,5 +56,11 @@ CASES = (
     _define_case("current-stops", "Stops with the API frozen on 1.37", "every host verified", evaluate_stops),
     _define_case("current-restart-rule", "A policy that restarts the load", "refused", evaluate_restart_rule),
     _define_case("current-recovery", "Recovery on etcd 3.7", "only an older member is refused", evaluate_recovery),
-    Case("closed-network", "No internet, five keys", "the-newest-releases", "2; kept", evaluate_closed_network),
+    Case(
+        "closed-network",
+        "No internet, five keys",
+        "the-newest-releases",
+        "2 refused logins; the image is kept",
+        evaluate_closed_network,
+    ),
 )

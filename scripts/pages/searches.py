@@ -1,7 +1,7 @@
 """The checks of the capacity searches, for docs/benchmarks.md. The limits are those that the experiments assert."""
 
-from collections.abc import Iterator, Mapping
-from statistics import mean
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from statistics import mean, median
 from typing import Any
 
 from scripts.pages import simulated_searches
@@ -18,6 +18,7 @@ QUICK_START_PHASES = {"cpu", "memory", "api", "pods-held", "pod-starts", "networ
 STORAGE_BOUND_MINUTES = 50
 MIN_IDLE_FSYNC_S, MAX_IDLE_FSYNC_S = 0.040, 0.050
 MIN_POD_STARTS, MAX_POD_STARTS = 0.3, 0.4
+MAX_POD_START_SPREAD = 0.2
 MIN_SCRIPT_SHARE, MAX_SCRIPT_SHARE, POD_RATE_TOLERANCE = 0.8, 1.1, 0.15
 
 Data = Mapping[str, Any]
@@ -27,25 +28,23 @@ def evaluate_planted_limit(search: Data) -> Evaluation:
     if search["found"] is None:
         return f"no answer for {search['truth']:g}", False
     share = search["found"] / search["truth"]
-    text = f"{search['found']:.3g} for {search['truth']:g} ({share:.0%}); cause: {search['component'] or 'not named'}"
+    text = f"{share:.0%} of the limit"
     if search["ended_by"] not in FOUND_LIMITS:
         return f"{text}; ended by {search['ended_by']}", False
-    if search["bad_full_holds"]:
-        text += f"; bad trials that ran to their end: {search['bad_full_holds']}"
+    if search["cause"] not in search["component"]:
+        return f"{text}; its cause is given as {search['component'] or 'unknown'}", False
     is_accurate = share == 1 if search["is_exact"] else MIN_FOUND_SHARE <= share <= MAX_FOUND_SHARE
     if "tolerance" in search:
         is_accurate = abs(share - 1) <= search["tolerance"]
-    return text, is_accurate and search["cause"] in search["component"]
+    return text, is_accurate
 
 
 def evaluate_pod_start_rate(data: Data) -> Evaluation:
     attempt = data["attempts"][-1]
     if "after" not in attempt:
         return "the attempt did not finish", False
-    found, plain = attempt["search"]["carried"], (attempt["before"], attempt["after"])
-    share = found / mean(plain)
-    text = f"{found:g} a second, {share:.0%} of the script's mean ({plain[0]:.2f} before, {plain[1]:.2f} after)"
-    return text, MIN_SCRIPT_SHARE <= share <= MAX_SCRIPT_SHARE
+    share = attempt["search"]["carried"] / mean((attempt["before"], attempt["after"]))
+    return f"{share:.0%} of the script's rate", MIN_SCRIPT_SHARE <= share <= MAX_SCRIPT_SHARE
 
 
 def compute_vegeta_share(attempt: Data) -> float | None:
@@ -71,12 +70,8 @@ def _list_attempts_of_last_commit(data: Data) -> list[Data]:
 
 def _evaluate_api_rate(data: Data) -> Evaluation:
     """Only a commit's first tries count, so that more tries cannot turn a miss into a pass."""
-    texts = []
-    for attempt in _list_attempts_of_last_commit(data):
-        share = compute_vegeta_share(attempt)
-        result = "did not finish" if share is None else f"{attempt['search']['carried']:g} requests/s ({share:.0%})"
-        texts.append(result)
-    text = "; ".join(texts)
+    shares = [compute_vegeta_share(attempt) for attempt in _list_attempts_of_last_commit(data)]
+    text = ", ".join("unfinished" if share is None else f"{share:.0%}" for share in shares)
     outcomes = [is_near_vegeta(attempt) for attempt in _list_attempts_of_last_commit(data)[:API_TRIES]]
     if outcomes.count(True) >= NEEDED_API_TRIES:
         return text, True
@@ -85,21 +80,11 @@ def _evaluate_api_rate(data: Data) -> Evaluation:
     return text, None
 
 
-def _describe_vegeta_rates(data: Data) -> str:
-    texts = []
-    for attempt in _list_attempts_of_last_commit(data):
-        texts.append(f"{_compute_vegeta_rate(attempt):.0f} requests/s" if "after" in attempt else "no result")
-    return f"vegeta alone: {'; '.join(texts)}"
-
-
 def _evaluate_api_limit(data: Data) -> Evaluation:
-    met_per_s, missed_per_s, loops_ms = [], [], []
-    for hold in data["holds"]:
-        rates_per_s = met_per_s if hold["is_met"] else missed_per_s
-        rates_per_s.append(hold["offered_per_s"])
-        loops_ms.append(1000 * hold["loop_s"])
-    rates = f"met at up to {max(met_per_s):.0f} requests/s, missed from {min(missed_per_s):.0f}"
-    return f"{rates}; a fixed loop took {format_range(loops_ms, '.1f')} ms", None
+    """The limit was once below the lowest rate that missed the objective, and once above the highest that met it."""
+    highest_met = max(hold["offered_per_s"] for hold in data["holds"] if hold["is_met"])
+    lowest_missed = min(hold["offered_per_s"] for hold in data["holds"] if not hold["is_met"])
+    return f"{format_range((lowest_missed, highest_met), '.0f')} requests/s", None
 
 
 def list_quick_start_problems(attempt: Data, minutes: int = QUICK_START_MINUTES, exit_code: int = 0) -> Iterator[str]:
@@ -151,26 +136,38 @@ def list_storage_bound_problems(attempt: Data) -> Iterator[str]:
         yield "disk load not refused"
 
 
+def _describe_attempts(attempts: Sequence[Data], list_problems: Callable[[Data], Iterator[str]]) -> str:
+    minutes = [attempt["minutes"] for attempt in attempts if "minutes" in attempt]
+    times = [f"{format_range(minutes, '.1f')} minutes"] if minutes else []
+    problems = dict.fromkeys(problem for attempt in attempts for problem in list_problems(attempt))
+    return "; ".join((*times, *problems))
+
+
 def _evaluate_storage_bound(data: Data) -> Evaluation:
-    texts = []
-    for attempt in _list_attempts_of_last_commit(data):
-        parts = list(list_storage_bound_problems(attempt)) or ["passed"]
-        if pod_starts := attempt.get("answers", {}).get("pod-starts"):
-            parts += [f"{attempt['minutes']:.1f} minutes", f"{pod_starts['carried']:g} pod starts a second"]
-        texts.append(", ".join(parts))
-    has_failed = any(any(list_storage_bound_problems(attempt)) for attempt in _list_attempts_of_last_commit(data))
-    return "; ".join(texts), not has_failed
+    attempts = _list_attempts_of_last_commit(data)
+    has_failed = any(any(list_storage_bound_problems(attempt)) for attempt in attempts)
+    return _describe_attempts(attempts, list_storage_bound_problems), not has_failed
 
 
-def _describe_quick_start(attempt: Data) -> str:
-    parts = list(list_quick_start_problems(attempt)) or ["passed"]
-    if "minutes" in attempt:
-        parts.append(f"{attempt['minutes']:.1f} minutes")
-    return f"{', '.join(parts)}, {attempt['steal_ratio']:.0%} steal"
+def _evaluate_pod_start_spread(data: Data) -> Evaluation:
+    answers = [attempt.get("answers", {}).get("pod-starts") for attempt in _list_attempts_of_last_commit(data)]
+    rates = [answer["carried"] for answer in answers if answer]
+    if not rates:
+        return "no answer", False
+    text = f"{format_range(rates, '.2f')} pods/s"
+    if any(abs(rate / median(rates) - 1) > MAX_POD_START_SPREAD for rate in rates):
+        return text, False
+    return text, True if len(rates) >= NEEDED_QUICK_STARTS else None
+
+
+def _evaluate_api_spread(data: Data) -> Evaluation:
+    answers = [attempt.get("answers", {}).get("api") for attempt in _list_attempts_of_last_commit(data)]
+    rates = [answer["carried"] for answer in answers if answer]
+    return f"{format_range(rates, '.0f')} requests/s" if rates else "no answer", None
 
 
 def _evaluate_quick_start(data: Data) -> Evaluation:
-    text = "; ".join(map(_describe_quick_start, _list_attempts_of_last_commit(data)))
+    text = _describe_attempts(_list_attempts_of_last_commit(data), list_quick_start_problems)
     passed_in_a_row = excused = 0
     has_failed = False
     for attempt in _list_attempts_of_last_commit(data):
@@ -186,12 +183,12 @@ def _evaluate_quick_start(data: Data) -> Evaluation:
 
 
 def _evaluate_watch_cost(data: Data) -> Evaluation:
-    text = f"adds {data['added_ratio']:.2f} times the idle lab's {data['idle_cores']:.2f} cores"
+    text = f"{data['added_ratio']:.2f} times the idle lab's CPU"
     return text, data["added_ratio"] <= MAX_ADDED_CPU_RATIO
 
 
 def _evaluate_run_cost(data: Data) -> Evaluation:
-    text = f"{data['run_cores']:.1%} of a core, {data['run_ratio']:.2f} times that of release 0.2"
+    text = f"{data['run_ratio']:.2f} times that of release 0.2"
     return text, data["run_ratio"] <= MAX_RUN_CPU_RATIO
 
 
@@ -213,14 +210,14 @@ CASES = (
     _build_planted_case("planted-pods", "Planted pods/s", "planted-pod-rate", f"within {POD_RATE_TOLERANCE:.0%}"),
     _build_planted_case("planted-ips", "Planted pod addresses", "planted-addresses", "exact"),
     _build_planted_case("planted-iops", "Planted IOPS", "planted-iops", _TOLERANCE),
-    Case("api-limit", "vegeta's own API limit", _PEERS, "", _evaluate_api_limit, "api-limit-over-time"),
+    Case("api-limit", "The lab's API limit over 20 minutes", _PEERS, "", _evaluate_api_limit, "api-limit-over-time"),
     Case(
         "api-rate",
         "Does the search find the highest API rate?",
         _PEERS,
         f"{MIN_VEGETA_SHARE:.0%} to {MAX_FOUND_SHARE:.0%} in {NEEDED_API_TRIES} of {API_TRIES} tries",
         _evaluate_api_rate,
-        describe_peer=_describe_vegeta_rates,
+        describe_peer=lambda _: "the highest rate of vegeta alone",
     ),
     Case(
         "pod-start-rate",
@@ -242,7 +239,7 @@ CASES = (
         "other-costs",
         f"{MAX_ADDED_CPU_RATIO:.1f} times",
         _evaluate_watch_cost,
-        describe_peer=lambda data: f"release 0.2 adds {data['released_added_ratio']:.2f} times",
+        describe_peer=lambda data: f"{data['released_added_ratio']:.2f} times with release 0.2",
     ),
     Case("watch-cost", "CPU of `stressor run`", "other-costs", f"{MAX_RUN_CPU_RATIO:.1f} times", _evaluate_run_cost),
     Case(
@@ -252,6 +249,14 @@ CASES = (
         f"{len(QUICK_START_PHASES)} answers in {QUICK_START_MINUTES} minutes, {NEEDED_QUICK_STARTS} times in a row",
         _evaluate_quick_start,
     ),
+    Case(
+        "quick-start",
+        "Its pod start rates",
+        "whole-runs",
+        f"within {MAX_POD_START_SPREAD:.0%} of their median",
+        _evaluate_pod_start_spread,
+    ),
+    Case("quick-start", "Its API rates", "whole-runs", "", _evaluate_api_spread),
     Case(
         "storage-bound",
         "Quick start on slow, shared storage",

@@ -1,6 +1,7 @@
 """The results on cost, access and simulation, for docs/benchmarks.md."""
 
 from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 from statistics import median
 from typing import Any
 
@@ -16,42 +17,26 @@ def _evaluate_sim(data: dict[str, Any]) -> Evaluation:
     """A violation ends the experiment before it records a result, which `build_row` shows as a miss."""
     mutants = data["mutants"]
     caught_count = sum(map(bool, mutants.values()))
-    text = f"no violation in {data['seeds']:,} seeds; {caught_count} of {len(mutants)} planted bugs caught"
+    text = f"no violation in {data['seeds']:,} seeds"
     if caught_count < len(mutants):
-        return text, False
+        return f"only {caught_count} of {len(mutants)} planted bugs were caught", False
     return text, True if data["seeds"] >= SIM_SEEDS else None
 
 
-def _evaluate_report(data: dict[str, Any]) -> Evaluation:
-    texts, ratios = [], []
-    for key, format_cost in (("cpu_s", "{:.1f} s".format), ("memory_bytes", _format_mib)):
-        ratio = max(report["day"][key] / report["hour"][key] for report in data["reports"])
-        cost = max(report["day"][key] for report in data["reports"])
-        texts.append(f"{ratio:.2f} times, {format_cost(cost)}")
-        ratios.append(ratio)
-    cpu_ratio, memory_ratio = ratios
-    is_met = cpu_ratio <= MAX_REPORT_CPU_RATIO and memory_ratio <= MAX_REPORT_MEMORY_RATIO
-    journal = _format_mib(data["soaks"][-1]["day"]["journal_bytes"] / 24)
-    return f"CPU {texts[0]}; memory {texts[1]}; journal {journal}/h", is_met
+def _evaluate_report(key: str, limit: float, data: dict[str, Any]) -> Evaluation:
+    ratio = max(report["day"][key] / report["hour"][key] for report in data["reports"])
+    return f"{ratio:.2f} times", ratio <= limit
 
 
 def _evaluate_access(data: dict[str, list[dict[str, Any]]]) -> Evaluation:
-    times_by_subcommand: dict[str, list[float]] = {}
-    failures = []
-    for profile, steps in data.items():
-        for step in steps:
-            subcommand = step["command"].split()[0]
-            times_by_subcommand.setdefault(subcommand, []).append(step["took_s"])
-            if step["exit_code"]:
-                failures.append(f"`{subcommand}` exits {step['exit_code']} on {profile}")
-    slowest = [f"`{subcommand}` {max(times_s):.0f} s" for subcommand, times_s in times_by_subcommand.items()]
-    return "; ".join((*failures, f"slowest {', '.join(slowest)}")), not failures
+    failed = [profile for profile, steps in data.items() if any(step["exit_code"] for step in steps)]
+    return f"{len(data) - len(failed)} of {len(data)} profiles", not failed
 
 
 def _evaluate_help(data: dict[str, Any]) -> Evaluation:
     times_s = data["median_s"]
     ratio = max(times_s.values()) / times_s["abort"]
-    return f"{ratio:.1f} times that of `abort` ({times_s['abort']:.2f} s)", ratio <= MAX_HELP_RATIO
+    return f"{ratio:.1f} times that of `abort`", ratio <= MAX_HELP_RATIO
 
 
 def _evaluate_preflight(data: dict[str, Any]) -> Evaluation:
@@ -62,18 +47,11 @@ def _evaluate_preflight(data: dict[str, Any]) -> Evaluation:
 def _evaluate_soak(data: dict[str, Any]) -> Evaluation:
     first, last = data["sixths"][0], data["sixths"][-1]
     growth_mib = (last["memory_bytes"] - first["memory_bytes"]) / 2**20
-    text = f"{_format_mib(first['memory_bytes'])} {growth_mib:+.1f}"
-    for name in ("descriptors", "threads"):
-        text += f", {name} {last[name] - first[name]:+d}"
-    return text, growth_mib < MAX_SOAK_GROWTH_MIB
+    return f"{growth_mib:+.1f} MiB", growth_mib < MAX_SOAK_GROWTH_MIB
 
 
 def _evaluate_page(data: dict[str, Any]) -> Evaluation:
-    text = (
-        f"{data['size_bytes'] / 2**20:.2f} MiB, painted in {data['first_paint_s']:.2f} s; "
-        f"{len(data['requests'])} network requests, {len(data['violations'])} axe violations"
-    )
-    return text, None
+    return f"painted in {data['first_paint_s']:.2f} s", None
 
 
 def _render_hosts(data: list[dict[str, Any]]) -> Iterator[str]:
@@ -148,15 +126,20 @@ RENDERERS: Mapping[str, Callable[[Any], Iterator[str]]] = {
 _COSTS = "other-costs"
 CASES = (
     Case("access", "Access profiles", "whole-runs", "all exit 0", _evaluate_access),
+    Case("sim", "Fault simulation", "simulation", "none, and every planted bug caught", _evaluate_sim),
     Case(
-        "sim", "Fault simulation", "simulation", f"no violation in {SIM_SEEDS:,} seeds, all bugs caught", _evaluate_sim
+        "report",
+        "CPU to report a day, against an hour",
+        _COSTS,
+        f"{MAX_REPORT_CPU_RATIO} times",
+        partial(_evaluate_report, "cpu_s", MAX_REPORT_CPU_RATIO),
     ),
     Case(
         "report",
-        "Report of a day against an hour",
+        "Memory to report a day, against an hour",
         _COSTS,
-        f"{MAX_REPORT_CPU_RATIO} and {MAX_REPORT_MEMORY_RATIO} times",
-        _evaluate_report,
+        f"{MAX_REPORT_MEMORY_RATIO} times",
+        partial(_evaluate_report, "memory_bytes", MAX_REPORT_MEMORY_RATIO),
     ),
     Case("help", "Slowest `--help`", _COSTS, f"{MAX_HELP_RATIO} times", _evaluate_help),
     Case("preflight", "Preflight", _COSTS, "10 s", _evaluate_preflight),

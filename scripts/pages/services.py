@@ -14,20 +14,22 @@ MAX_EXTRA_JOBS = 2
 
 def evaluate_service_limit(data: Data) -> Evaluation:
     share = data["carried"] / data["truth"]
-    text = f"{share:.0%} of {data['truth']:g} cores; names {data['component'] or 'no cause'}"
+    text = f"{share:.0%} of the planted level"
     return text, MIN_FOUND_SHARE <= share <= MAX_FOUND_SHARE and data["component"] == "the service shop"
 
 
 def evaluate_service_stops(data: Data) -> Evaluation:
     passed, exits_s = data["exit_codes"].count(0), data["exit_s"].values()
-    text = f"exit 99 after {format_range(exits_s, '.1f')} s; {passed} of 10 runs with rare failures pass"
+    text = f"exit 99 after {format_range(exits_s, '.1f')} s"
+    if passed < 10:
+        text += f"; only {passed} of 10 runs with rare failures pass"
     return text, max(exits_s) <= MAX_STOP_S and passed == 10 and data["failed_requests"] > 0
 
 
 def evaluate_leftovers(data: Data) -> Evaluation:
     failures = [text.partition(":")[0] for text in data["failures"]]
     is_met = data["exit_code"] == 7 and failures == ["ended pods keep leaving shims on worker-a"]
-    return f"exit {data['exit_code']}: {'; '.join(failures) or 'no failure'}", is_met
+    return "; ".join(failures) or "no failure", is_met
 
 
 def evaluate_churn_hour(data: Data) -> Evaluation:
@@ -35,7 +37,7 @@ def evaluate_churn_hour(data: Data) -> Evaluation:
     growth = max(period["memory_bytes"] for period in later) / settled["memory_bytes"] - 1
     most_jobs = max(period["most_jobs"] for period in later)
     is_level = growth <= MAX_MEMORY_GROWTH and most_jobs <= settled["most_jobs"] + MAX_EXTRA_JOBS
-    text = f"exit {data['exit_code']}; memory {growth:+.1%}, at most {most_jobs} Jobs"
+    text = f"{growth:+.1%} memory" + (f"; exit {data['exit_code']}" if data["exit_code"] else "")
     return text, data["exit_code"] == 0 and is_level
 
 

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from scripts.pages.summary import Evaluation, format_range
+from scripts.pages.summary import Evaluation
 from stressor.lab.simulation.api_models import API_MODELS, Curve
 
 Row = Mapping[str, Any]
@@ -17,10 +17,7 @@ MIN_SHARES_OF_CAPACITY = {"api": 0.75, "cpu": 0.75, "memory": 0.5}
 """Memory has only four levels, and the first is half of the second."""
 LOWER_CONFIRMATION_SHARE = 0.8
 """What remains of an answer after one failed confirmation, with the rounding to a level."""
-TARGET = (
-    f"{MIN_ANSWERED_SHARE:.0%} answer, {MIN_UNAFFECTED_SHARE:.0%} unaffected, "
-    f"at most {max(MAX_FALSE_PASS_SHARES.values()):.0%} false passes, no gate"
-)
+TARGET = "all criteria"
 
 
 def compute_answer_bounds(model_name: str, resource: str) -> tuple[float, float]:
@@ -55,7 +52,7 @@ def list_unmet_criteria(data: Mapping[str, Sequence[Row]]) -> Iterator[str]:
         if share < MIN_UNAFFECTED_SHARE:
             yield f"one {name}: {share:.0%} of searches are unaffected (minimum {MIN_UNAFFECTED_SHARE:.0%})"
         if row["gates"]:
-            yield f"one {name}: a gate fired in {row['gates']} runs"
+            yield f"one {name}: a gate fired in {row['gates']} of {row['runs']} runs"
 
 
 def _compute_answered_share(rows: Sequence[Row]) -> float:
@@ -74,7 +71,7 @@ def _check_answer_count(name: str, rows: Sequence[Row]) -> Iterator[str]:
 def _check_answers(row: Row) -> Iterator[str]:
     name = f"{row['model']}, {row['resource']}"
     if row["gates"]:
-        yield f"{name}: a gate fired in {row['gates']} runs"
+        yield f"{name}: a gate fired in {row['gates']} of {row['runs']} runs"
     if row["share"] is None:
         return
     lowest, highest = compute_answer_bounds(row["model"], row["resource"])
@@ -85,13 +82,10 @@ def _check_answers(row: Row) -> Iterator[str]:
 
 
 def evaluate_simulation(data: Mapping[str, Sequence[Row]]) -> Evaluation:
-    if unmet := list(list_unmet_criteria(data)):
-        return "; ".join(unmet), False
-    rows = data["rows"]
-    medians = format_range((row["share"]["median"] for row in rows if row["share"]), ".0%")
-    parts = [f"{medians} of capacity by model"]
-    for row in data["disturbances"]:
-        parts.append(f"{row['unaffected']} of {row['runs']} unaffected by one {row['disturbance']}")
-    false_share = _compute_answered_share([row for row in rows if row["model"] == "stall every minute"])
-    parts.append(f"{false_share:.1%} false passes with a stall every minute")
-    return "; ".join(parts), True
+    unmet_count = len(list(list_unmet_criteria(data)))
+    return f"unmet criteria: {unmet_count}", not unmet_count
+
+
+def render(data: Mapping[str, Sequence[Row]]) -> Iterator[str]:
+    unmet = [f"- {criterion}" for criterion in list_unmet_criteria(data)]
+    yield from ("Not met:", "", *unmet) if unmet else ("Every criterion is met.",)

@@ -3,29 +3,24 @@
 from statistics import median
 from typing import Any
 
-from scripts.pages.summary import Case, Evaluation, format_range
+from scripts.pages.summary import Case, Evaluation
 
 VERDICT_S, QUORUM_S = 2, 15
 _ANCHOR = "stopping-load-on-the-lab"
 
 
 def _evaluate_abort_latency(data: dict[str, Any]) -> Evaluation:
-    times_s, exits_s = data["abort_latency_s"], data["load_exit_s"]
-    proof_s = median(total_s - exit_s for total_s, exit_s in zip(times_s, exits_s, strict=True))
-    text = f"{median(times_s):.2f} s ({format_range(times_s, '.2f')}), {proof_s:.2f} s of it after fio exits"
-    return text, None
+    return f"{median(data['abort_latency_s']):.2f} s", None
 
 
 def _evaluate_abort(data: dict[str, Any]) -> Evaluation:
-    pairs_s = data["abort_and_ssh_s"]
-    abort_s, ssh_s = map(median, zip(*pairs_s, strict=True))
-    ratio = median(abort / ssh for abort, ssh in pairs_s)
-    return f"{ratio:.1f} times ssh ({abort_s:.2f} against {ssh_s:.2f} s)", None
+    abort_s, ssh_s = map(median, zip(*data["abort_and_ssh_s"], strict=True))
+    return f"{abort_s:.2f} s against {ssh_s:.2f} s with ssh", None
 
 
 def _evaluate_verdict(data: dict[str, Any]) -> Evaluation:
-    result_s, cleanup_s = map(median, zip(*data["verdict_s"], strict=True))
-    return f"{result_s:.2f} s; cleanup ends after {cleanup_s:.0f} s", result_s <= VERDICT_S
+    result_s = median(result_s for result_s, _ in data["verdict_s"])
+    return f"{result_s:.2f} s", result_s <= VERDICT_S
 
 
 def _evaluate_recovery(data: dict[str, Any]) -> Evaluation:

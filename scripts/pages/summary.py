@@ -32,7 +32,6 @@ class Row:
     result: str
     target: str
     status: Status
-    commits: Sequence[str]
     peer: str = ""
     experiment: str = ""
 
@@ -42,14 +41,17 @@ def list_measured_commits(result: Mapping[str, Any]) -> list[str]:
     data = result["figures"]
     if "attempts" in data:
         return [data["attempts"][-1]["commit"]]
-    return [data.get("commit", result["revision"])]
+    if result["evidence"] == "healthy":
+        # Its suites can be measured again one by one.
+        return [suite.get("commit", result["revision"]) for suite in data.values()]
+    return [data["commit"] if "commit" in data else result["revision"]]
 
 
 @dataclass(frozen=True, slots=True)
 class Case:
     """A `Row` that an experiment measures.
 
-    `evaluate` and `describe_peer` get the `figures` of each evidence file, and `list_commits` the whole file.
+    `evaluate` and `describe_peer` get the `figures` of each evidence file. A result is one figure with its unit.
     `evidence` is a pattern for their names, by default the experiment's name.
     """
 
@@ -60,23 +62,21 @@ class Case:
     evaluate: Callable[[Any], Evaluation]
     evidence: str = ""
     describe_peer: Callable[[Any], str] | None = None
-    list_commits: Callable[[Any], list[str]] = list_measured_commits
 
 
 def build_row(case: Case) -> Row:
-    texts, outcomes, commits, peers = [], [], [], []
+    texts, outcomes, peers = [], [], []
     for result in load_results(case.evidence or case.experiment):
         text, is_met = case.evaluate(result["figures"])
         if "later_failure" in result:
             text, is_met = f"{text}; {describe_later_failure(result)}", False
         texts.append(text)
         outcomes.append(is_met)
-        commits += case.list_commits(result)
         if case.describe_peer:
             peers.append(case.describe_peer(result["figures"]))
     text = "; ".join(texts) or "no result"
     status = choose_status(outcomes, case.target)
-    return Row(case.title, case.anchor, text, case.target, status, commits, "; ".join(peers), case.experiment)
+    return Row(case.title, case.anchor, text, case.target, status, "; ".join(peers), case.experiment)
 
 
 def describe_later_failure(result: Mapping[str, Any]) -> str:
@@ -100,8 +100,8 @@ def render_summary(rows: Sequence[Row]) -> Iterator[str]:
     for row in rows:
         if row.peer:
             title = _format_link(row) + _format_experiment(row)
-            cells.append((title, row.result, row.peer, _format_target(row), _format_commits(row)))
-    head = ("Question", "stressor", "Compared with", "Target", "Commit")
+            cells.append((title, row.result, row.peer, _format_target(row)))
+    head = ("Question", "stressor", "Compared with", "Target")
     yield from render_markdown_table(head, cells, format_cell=str)
     for status in (Status.MISSED, Status.UNDECIDED, Status.NOT_MEASURED):
         links = [f"- {_format_link(row)}" for row in rows if row.status is status and not row.peer]
@@ -114,8 +114,8 @@ def render_subject(rows: Sequence[Row], anchor: str) -> Iterator[str]:
     cells = []
     for row in rows:
         if row.anchor == anchor and not row.peer:
-            cells.append((row.title + _format_experiment(row), row.result, _format_target(row), _format_commits(row)))
-    yield from render_markdown_table(("Case", "Result", "Target", "Commit"), cells, format_cell=str)
+            cells.append((row.title + _format_experiment(row), row.result, _format_target(row)))
+    yield from render_markdown_table(("Case", "Result", "Target"), cells, format_cell=str)
 
 
 def _format_link(row: Row) -> str:
@@ -129,10 +129,6 @@ def _format_experiment(row: Row) -> str:
 def _format_target(row: Row) -> str:
     status = "**MISSED**" if row.status is Status.MISSED else row.status
     return f"{status}: {row.target}" if row.target else status
-
-
-def _format_commits(row: Row) -> str:
-    return ", ".join(f"`{commit}`" for commit in dict.fromkeys(row.commits) if commit)
 
 
 def format_range(values: Iterable[float], number_format: str) -> str:

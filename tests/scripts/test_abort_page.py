@@ -20,7 +20,7 @@ BROKEN = {**HELD, "case": "etcd-stopped", "frozen": False, "problem": "load live
 
 def test_failed_case_is_listed_and_excluded_from_statistics() -> None:
     lines = list(render({"of": 80, "cases": [HELD, BROKEN]}))
-    assert lines[0].endswith("gate breach 1.2 (1.2).")
+    assert lines[2] == "| gate breach | 1.2 s | 1.2 s |"
     assert lines[-1] == "- `etcd-stopped`: load lived for 13.0 s"
 
 

@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from scripts.pages.diagnosis import evaluate_diagnosis
+from scripts.pages.diagnosis import evaluate_detection, evaluate_diagnosis
 from tests.support.diagnosis_runs import RUNS, WEDGED_INDEX, WEDGED_RUNS, Wedge, evaluate_states, list_cases
 from tests.support.etcd_loads import BOUNDS, LoadKind, draw_loads
 
@@ -26,15 +26,14 @@ FALSE_POSITIVE = {"host": "n1", "state": "wedged", "evidence": ["no answer"], "s
 WEDGED_RUN = {**HEALTHY_RUN, "wedge": "stopped", "named": False, "accused": [FALSE_POSITIVE], "run": "5: x"}
 
 
-def test_inconclusive_run_is_counted_separately() -> None:
-    text = "0 wrongly wedged, 1 inconclusive in 2 runs; 0 of 0 faults found; 19 s, slowest 30 s"
-    assert evaluate_diagnosis({"of": 2, "runs": [HEALTHY_RUN, STARVED]}) == (text, True)
+def test_inconclusive_run_accuses_no_member() -> None:
+    assert evaluate_diagnosis({"of": 2, "runs": [HEALTHY_RUN, STARVED]}) == ("0 in 2 runs", True)
 
 
 def test_false_positive_misses_the_target() -> None:
-    text, is_met = evaluate_diagnosis({"of": 2, "runs": [HEALTHY_RUN, WEDGED_RUN]})
-    assert text.startswith("1 wrongly wedged, 0 inconclusive in 2 runs; 0 of 1 faults found")
-    assert is_met is False
+    data = {"of": 2, "runs": [HEALTHY_RUN, WEDGED_RUN]}
+    assert evaluate_diagnosis(data) == ("1 in 2 runs", False)
+    assert evaluate_detection(data) == ("0 of 1 members", None)
 
 
 def test_incomplete_experiment_is_undecided() -> None:

@@ -7,13 +7,13 @@ def test_failed_rolling_restart_is_shown_as_no_quorum() -> None:
     ours = {"flavour": "rke2", "loss": "x", "by": "recover", "quorum_s": 9.6, "own_s": 3.0}
     other = {**ours, "by": "playbook", "quorum_s": None, "own_s": None, "rungs": []}
     figures = {"recoveries": [{**ours, "rungs": ["R2"]}, other]}
-    assert recovery_page.evaluate_recovery("x", figures) == ("RKE2 imitation 10 s", True)
-    assert recovery_page.describe_rolling_restart(figures) == "a rolling restart: RKE2 imitation no quorum"
+    assert recovery_page.evaluate_recovery("x", figures) == ("up to 10 s", True)
+    assert recovery_page.describe_rolling_restart(figures) == "no quorum with a rolling restart"
 
 
 def test_recovery_without_quorum_misses_the_target() -> None:
     run = {"flavour": "kubeadm", "loss": "x", "by": "recover", "quorum_s": None}
-    assert recovery_page.evaluate_recovery("x", {"recoveries": [run]}) == ("kubeadm no quorum", False)
+    assert recovery_page.evaluate_recovery("x", {"recoveries": [run]}) == ("no quorum", False)
 
 
 def test_worst_copy_decides_the_time_and_memory_targets() -> None:

@@ -28,9 +28,10 @@ def build_data() -> dict:
 
 def test_expected_result_meets_every_target() -> None:
     assert [case.evaluate(build_data()) for case in page.CASES] == [
-        ("14 quiet nights, then one suspect, one confirmation and one resolution; incomplete attempts: 1", True),
-        ("with a history: function named in 4 of 4 pairs, 10 of 10 controls pass, 0 of 182 healthy pairs worse", True),
-        ("240 s; 2 metrics vary by 4% to 11%", True),
+        ("confirmed on its second night, after 14 quiet ones", True),
+        ("right in 14 of 14 pairs", True),
+        ("0 of 182 pairs", None),
+        ("240 s", True),
     ]
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from scripts.pages.simulated_searches import DISTURBANCES, evaluate_simulation
+from scripts.pages.simulated_searches import DISTURBANCES, evaluate_simulation, render
 from stressor.lab.simulation.api_models import API_MODELS
 
 EXACT = {"p5": 1.0, "median": 1.0, "max": 1.0}
@@ -17,10 +17,8 @@ def build_result():
     return {"rows": rows, "disturbances": disturbances}
 
 
-def test_good_result_is_met_and_gives_the_rate_of_false_passes():
-    text, is_met = evaluate_simulation(build_result())
-    assert is_met
-    assert "0.0% false passes" in text
+def test_good_result_is_met():
+    assert evaluate_simulation(build_result()) == ("unmet criteria: 0", True)
 
 
 @pytest.mark.parametrize(
@@ -46,6 +44,5 @@ def test_one_bad_or_missing_row_is_not_met_and_is_named(name, changes):
     for row in (*result["rows"], *result["disturbances"]):
         if name in (row.get("model"), row.get("disturbance")):
             row.update(changes)
-    text, is_met = evaluate_simulation(result)
-    assert not is_met
-    assert name in text
+    assert evaluate_simulation(result)[1] is False
+    assert name in "".join(render(result))

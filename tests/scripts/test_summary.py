@@ -6,8 +6,8 @@ import pytest
 
 from scripts.pages import generate, regression, results
 from scripts.pages.benchmarks import list_abort_rows
-from scripts.pages.machine import render_machine
-from scripts.pages.summary import Row, Status, build_row, render_subject, render_summary
+from scripts.pages.machine import list_experiment_origins, render_origins
+from scripts.pages.summary import Row, Status, build_row, list_measured_commits, render_subject, render_summary
 
 PLANTED = {"truth": 1.0, "cause": "the disk", "is_exact": False, "found": None}
 SEARCH = {**PLANTED, "found": 0.9, "component": "the disk on a", "ended_by": "saturated", "bad_full_holds": 0}
@@ -24,7 +24,7 @@ RESTART = {"severity": "fail", "code": "apiserver-restarted"}
 NO_QUORUM = {"flavour": "kubeadm", "by": "recover", "quorum_s": None}
 
 BAD_VALUES = {
-    "90 simulated nights": ("usual", "failed", 6),
+    "A false alarm in 90 simulated nights": ("usual", "failed", 6),
     "Last proof to RESULT line": ("verdict_s", [[2.1, 9]]),
     "Recovery of three suspended members": ("quorum_s", [16]),
     "Does the load stop while Kubernetes is down?": ("cases", 0, "problem", "load survived"),
@@ -50,16 +50,28 @@ BAD_VALUES = {
     "Faults during a soak": ("control", "verdict", "fail"),
     "A cluster in use": ("commands", []),
     "Slower pod starts": ("delayed", 1, "regressions", {}),
-    "Diagnosis under load": ("runs", 0, "accused", ["n1"]),
+    "Healthy members called wedged": ("runs", 0, "accused", ["n1"]),
     "How soon is etcd's quorum back after a disk overload?": ("recoveries", [NO_QUORUM | {"loss": "incident-003"}]),
     "Quorum with all members down": ("recoveries", [NO_QUORUM | {"loss": "every etcd dead, units stopped"}]),
-    "Commands from lost data to a working cluster": ("is_recovered", False),
+    **{case.title: ("is_recovered", False) for case in generate.CASES if case.experiment == "lost-data"},
     "How long does a restore from a snapshot take?": ("ratio", 1.51),
-    "Snapshot copy over 80 ms": ("large", "copies", 0, "time_s", 1000),
-    "Snapshot copy's memory": ("large", "copies", 0, "memory_mib", 1000),
+    "Time to copy 1 GiB, against plain ssh": ("large", "copies", 0, "time_s", 1000),
+    "Memory to copy 1 GiB, against 100 MiB": ("large", "copies", 0, "memory_mib", 1000),
     "Access profiles": ("bastion", 0, "exit_code", 3),
     "Fault simulation": ("mutants", "a new bug", None),
-    "Report of a day against an hour": ("reports", 0, "day", "cpu_s", 1000),
+    "CPU to report a day, against an hour": ("reports", 0, "day", "cpu_s", 1000),
+    "Memory to report a day, against an hour": ("reports", 0, "day", "memory_bytes", 2**40),
+    "Its pod start rates": ("attempts", -1, "answers", "pod-starts", "carried", 0.5),
+    "A service as the limit": ("component", "CPU pressure"),
+    "A service that fails": ("exit_codes", [0] * 9 + [99]),
+    "Leftovers of pods": ("failures", []),
+    "An hour of churn": ("exit_code", 7),
+    "Quick start on 1.37": ("exit_code", 6),
+    "One night on 1.37": ("profiles", []),
+    "Stops with the API frozen on 1.37": ("verified_hosts", []),
+    "A policy that restarts the load": ("has_load", True),
+    "Recovery on etcd 3.7": ("mixed_versions", "are_api_servers_kept", False),
+    "No internet, five keys": ("is_image_kept", False),
     "Slowest `--help`": ("median_s", "run", 10),
     "Preflight": ("times_s", [10.1]),
     "Growth in 30 minutes": ("sixths", -1, "memory_bytes", 2**30),
@@ -137,8 +149,12 @@ def test_recorded_result_decides_the_status(title, figures, status, tmp_path, mo
     assert build_row(case).status is status
 
 
-CASES_WITH_TARGET = [case for case in generate.CASES if case.target and case not in regression.CASES]
-"""test_regression_page.py has the bad values of the experiment `regression`."""
+CASES_WITH_TARGET = [
+    case
+    for case in generate.CASES
+    if case.target and case not in regression.CASES and results.load_results(case.evidence or case.experiment)
+]
+"""test_regression_page.py has the bad values of the experiment `regression`. Without a result, no target is met."""
 
 
 @pytest.mark.parametrize("case", CASES_WITH_TARGET, ids=lambda case: case.title)
@@ -153,18 +169,18 @@ def test_every_target_is_missed_by_a_bad_value(case):
 
 def test_each_result_appears_once_and_the_summary_links_to_misses():
     rows = [
-        Row("How fast?", "stop", "1 s", "2 s", Status.MET, ["c1"], "4 s with ssh"),
-        Row("Scan", "stop", "3 s", "2 s", Status.MISSED, ["c2", "c2"], experiment="scan"),
-        Row("Help", "costs", "5 s", "", Status.NO_TARGET, ["c3"]),
+        Row("How fast?", "stop", "1 s", "2 s", Status.MET, "4 s with ssh"),
+        Row("Scan", "stop", "3 s", "2 s", Status.MISSED, experiment="scan"),
+        Row("Help", "costs", "5 s", "", Status.NO_TARGET),
     ]
     assert list(render_summary(rows))[2:] == [
-        "| [How fast?](#stop) | 1 s | 4 s with ssh | Met: 2 s | `c1` |",
+        "| [How fast?](#stop) | 1 s | 4 s with ssh | Met: 2 s |",
         "",
         "**Missed** in the sections below:",
         "",
         "- [Scan](#stop)",
     ]
-    assert list(render_subject(rows, "stop"))[2:] == ["| Scan (`scan`) | 3 s | **MISSED**: 2 s | `c2` |"]
+    assert list(render_subject(rows, "stop"))[2:] == ["| Scan (`scan`) | 3 s | **MISSED**: 2 s |"]
 
 
 def test_row_shows_only_the_attempts_and_the_commit_of_the_last_wheel(tmp_path, monkeypatch):
@@ -172,7 +188,7 @@ def test_row_shows_only_the_attempts_and_the_commit_of_the_last_wheel(tmp_path, 
     result = {"revision": "checkout", "figures": {"attempts": [FAR, NEAR | {"commit": "b"}]}}
     (tmp_path / "api-rate.json").write_text(json.dumps(result))
     (row,) = [build_row(case) for case in generate.CASES if case.title == API_RATE]
-    assert (row.result, row.peer, row.commits) == ("150 requests/s (75%)", "vegeta alone: 200 requests/s", ["b"])
+    assert (row.result, list_measured_commits(result)) == ("75%", ["b"])
 
 
 def test_benchmark_without_results_meets_no_target():
@@ -181,14 +197,10 @@ def test_benchmark_without_results_meets_no_target():
 
 
 def test_result_from_another_machine_is_named():
-    recorded = [{"evidence": name, "machine": "2 cores, Linux 6"} for name in ("abort", "knee")]
-    recorded.append({"evidence": "soak", "machine": "8 cores, Linux 7"})
-    benchmark = {"machine": {"cores": 4, "cpu": "EPYC", "kernel": "6"}, "sizes": {}, "scenarios": {}}
-    assert list(render_machine(recorded, benchmark, benchmark)) == [
-        "The machine: 2 cores, Linux 6.",
-        "The machine of `soak`: 8 cores, Linux 7.",
-        "The machine of `bench-abort`: 4 cores (EPYC), Linux 6.",
-    ]
+    origins = []
+    for name, machine in (("knee", "2 cores, Linux 6"), ("soak", "8 cores, Linux 7"), ("abort", "2 cores, Linux 7")):
+        origins += list_experiment_origins({"evidence": name, "machine": machine}, ["c1"])
+    assert list(render_origins(origins))[2:] == ["| 2 cores | `abort` c1; `knee` c1 |", "| 8 cores | `soak` c1 |"]
 
 
 def test_page_without_markers_is_an_error(tmp_path, monkeypatch):
