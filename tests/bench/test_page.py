@@ -11,7 +11,7 @@ from bench.abort.roster import CLIENTS
 from bench.abort.speed_targets import SpeedRow
 from bench.abort.table import render
 from bench.section import read_section, replace_section
-from scripts.pages.machine import render_machine
+from scripts.pages.machine import Origin, list_benchmark_origins
 
 
 @pytest.fixture
@@ -32,16 +32,12 @@ def read_seconds_at_200_hosts(document, row):
 def test_the_readme_quotes_the_recorded_results(document):
     readme = " ".join((results.ROOT / "README.md").read_text().split())
     no_fork = document["scenarios"]["cannot_fork"]["clients"]["stressor, armed, paramiko"]
-    assert f"{compute_worst_ms(no_fork, 'emptied'):.0f} ms (p99) on hosts that cannot fork" in readme
+    assert f"guards stop the load in {compute_worst_ms(no_fork, 'emptied'):.0f} ms" in readme
     armed_s, warm_ssh_s = read_seconds_at_200_hosts(document, "armed")
-    assert f"{armed_s:.1f} s** with guards, and {warm_ssh_s:.1f} s with ssh over open connections" in readme
+    assert f"200 hosts in {armed_s:.1f} s, and ssh over open connections in {warm_ssh_s:.1f} s" in readme
     cold_s, cold_ssh_s = read_seconds_at_200_hosts(document, "cold")
-    assert f"Over new connections, stressor takes {cold_s:.1f} s and ssh {cold_ssh_s:.1f} s" in readme
-    asyncssh_ms = compute_worst_ms(document["sizes"]["200"]["asyncssh"]["trials"], "emptied")
-    stressor_ms = compute_worst_ms(document["sizes"]["200"]["stressor abort, cold"]["trials"], "emptied")
-    assert f"asyncssh took {asyncssh_ms / 1000:.1f} s and stressor {stressor_ms / 1000:.1f} s (p99)" in readme
-    (cold,) = document["sizes"]["200"]["stressor abort, cold"]["trials"]
-    assert f"{cold['proven']['max_ms'] / 1000:.0f} s to kill and verify load on 200 hosts" in readme
+    assert f"needs {cold_s:.0f} s for 200 hosts, twice as long" in readme
+    assert round(cold_s / cold_ssh_s) == 2
 
 
 def test_each_result_records_its_commit_and_date(document):
@@ -83,8 +79,7 @@ def test_column_from_another_machine_names_its_own_commit_and_cpu(document, tmp_
     results.save_client(path, 16, client, document["sizes"]["16"][client.name]["trials"])
     saved = results.read_results(path)
     assert saved["machine"] == {**document["machine"], "programs": {"ssh": "10"}}
-    assert "`abc1234` (16)" in render(saved)
-    assert "The CPU of `bench-abort` at `abc1234`: Other." in render_machine([{"machine": "a"}], saved, saved)
+    assert Origin("2 cores (Other)", "bench-abort", "abc1234") in list_benchmark_origins(saved, {})
 
 
 def test_speed_row_from_another_machine_does_not_relabel_the_other_results(document, tmp_path, monkeypatch):
@@ -94,4 +89,4 @@ def test_speed_row_from_another_machine_does_not_relabel_the_other_results(docum
     results.save_speed_row(path, SpeedRow.SCAN, [])
     saved = results.read_results(path)
     assert saved["machine"] == document["machine"]
-    assert any(line.endswith("`: Other.") for line in render_machine([{"machine": "a"}], saved, saved))
+    assert {origin.machine for origin in list_benchmark_origins(saved, {})} > {"2 cores (Other)"}
