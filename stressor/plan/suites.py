@@ -15,7 +15,7 @@ _SUFFIX = ".yaml"
 SUITE_GROUPS = {
     "Main suites": (
         ("smoke", 2, "Does load start and stop on this cluster?"),
-        ("capacity", 40, "How much load can each resource carry?"),
+        ("capacity", 25, "How much load can each resource carry?"),
         ("soak", 6, "Does the cluster stay healthy under steady load?"),
         ("regression", 5, "Did the kubelet, the runtime or the API get slower?"),
     ),

@@ -19,6 +19,7 @@ POLL_S = 1.5
 """Time to poll two hosts over new connections on two busy cores."""
 
 
+@pytest.mark.ci
 def test_i2_sigkill_of_run_ends_load_within_heartbeat_timeout(bed: LabHarness, launch: Launch) -> None:
     run = launch("disk", jobs=2)
     run.wait_loading()
@@ -49,6 +50,7 @@ def wait_until_hung(run: RunProcess) -> float:
     raise AssertionError("the controller never fell silent")
 
 
+@pytest.mark.ci
 def test_i3_a_stopped_and_continued_run_starts_nothing(bed: LabHarness, launch: Launch) -> None:
     run = launch("cpu")
     run.wait_loading()
