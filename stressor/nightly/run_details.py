@@ -10,6 +10,7 @@ from stressor.controller.quorum import QuorumStatus
 from stressor.errors import ExitCode
 from stressor.model import PROVEN, ExcludedNode, OperatorStop, StopReason, Verdict
 from stressor.report import records
+from stressor.report.model import Fix
 from stressor.report.rerun_command import add_change, replace_option
 
 MAX_REFUSAL_LINES = 6
@@ -69,7 +70,7 @@ def _list_advised_changes(report: Mapping[str, object]) -> Iterator[PhaseChange]
         return
     inconclusive = {phase.phase for phase in parse_phases(report) if phase.verdict is Verdict.UNKNOWN}
     for data in records.get_mappings(records.get_mapping(report, "headline"), "fixes"):
-        change = records.parse_fix(data).change
+        change = records.decode_fields(Fix, data).change
         if change is not None and change.settings and change.phase in inconclusive:
             yield change
 

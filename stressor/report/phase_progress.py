@@ -7,6 +7,7 @@ from stressor.common.results import Finding, PhaseResult
 from stressor.common.search_results import IDLE_LEVEL, TrialPurpose
 from stressor.common.verdict import merge_verdicts
 from stressor.controller.dependencies import ResumedRun, select_runnable_phases
+from stressor.controller.effects import SkipPhase
 from stressor.journal.reader import Journal
 from stressor.journal.records import RecordKind
 from stressor.model import DeferredPhase, Verdict
@@ -74,7 +75,7 @@ class _PlanProgress:
         self.has_ended = True
 
     def on_plan(self, data: RecordData) -> None:
-        self.deferred = tuple(map(records.parse_deferred_phase, records.get_mappings(data, "later")))
+        self.deferred = records.decode_list(DeferredPhase, data, "later")
         levels = records.get_mapping(data, "levels")
         self.levels = {phase: records.get_texts(levels, phase) for phase in levels}
         for step in records.get_mappings(data, "steps"):
@@ -108,7 +109,7 @@ class _PlanProgress:
             self.last = ""
 
     def on_skip(self, data: RecordData) -> None:
-        skip = records.parse_skipped_phase(data)
+        skip = records.decode_fields(SkipPhase, data)
         self.skipped[skip.phase], self.kinds[skip.phase] = skip.reason, skip.kind
         if skip.has_failed:
             self.failed_at_idle.add(skip.phase)

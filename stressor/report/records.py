@@ -4,24 +4,15 @@ A missing or mistyped field is unknown, never an error: every readable journal m
 """
 
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
-from typing import TypeVar
+from enum import StrEnum
+from typing import Any, TypeVar, get_args, get_origin
 
+from stressor import wire
 from stressor.common.phase_change import PhaseChange
-from stressor.common.request_results import RequestSummary
-from stressor.common.results import (
-    Capacity,
-    CurveGap,
-    CurvePoint,
-    Finding,
-    LatencyChange,
-    Measurement,
-    PhaseResult,
-    SoakPart,
-)
-from stressor.common.search_results import SearchSummary
-from stressor.common.soak_results import SoakSegment, SoakSummary, TimelineEvent
+from stressor.common.results import Capacity, Finding, Measurement, PhaseResult, SoakPart
+from stressor.common.soak_results import SoakSegment, SoakSummary
 from stressor.controller.dependencies import ResumedRun, SustainedLoad
 from stressor.controller.effects import SkipPhase
 from stressor.controller.election_timeout import DEFAULT_TIMEOUT_S
@@ -47,7 +38,6 @@ from stressor.report import legacy_text
 from stressor.report.model import (
     BreachFact,
     CapacityLine,
-    ClusterLimit,
     Fix,
     GateFact,
     Headline,
@@ -101,6 +91,51 @@ def get_mappings(data: RecordData, key: str) -> tuple[RecordData, ...]:
     """Return the mappings in a list; empty if it is no list."""
     value = data.get(key)
     return tuple(item for item in value if isinstance(item, dict)) if isinstance(value, list) else ()
+
+
+def decode_fields(cls: type[T], data: RecordData) -> T:
+    """Build one of `_LENIENT_CLASSES` by its wire names. A damaged field loses only itself."""
+    return cls(
+        **{field.attribute: _decode_value(field.annotation, data.get(field.key)) for field in wire.get_fields(cls)}
+    )
+
+
+def _decode_value(annotation: Any, value: object) -> object:
+    """Return the value, or what stands for unknown in its type."""
+    holder = {"value": value}
+    kind = get_args(annotation)[0] if get_origin(annotation) else annotation
+    if get_origin(annotation) is tuple and kind is not str:
+        items = (_decode_value(kind, item) for item in get_mappings(holder, "value"))
+        return tuple(item for item in items if item is not None)
+    if annotation in _GETTERS:
+        return _GETTERS[annotation](holder, "value")
+    if issubclass(kind, StrEnum):
+        unknown = Verdict.UNKNOWN if kind is Verdict else None
+        return kind(value) if isinstance(value, str) and value in tuple(kind) else unknown
+    if not isinstance(value, dict):
+        return None
+    if kind in _LENIENT_CLASSES:
+        return decode_fields(kind, value) if value else None
+    # These records hold counts and times. One that is damaged is left out whole, because zero would be a result (I4).
+    return _try_decode(kind, value)
+
+
+_GETTERS: Mapping[object, Callable[[RecordData, str], object]] = {
+    str: get_text,
+    bool: lambda data, key: data.get(key) is True,
+    int | None: get_int,
+    float | None: get_number,
+    tuple[str, ...]: get_texts,
+}
+_LENIENT_CLASSES = frozenset(
+    {PhaseResult, Capacity, Measurement, Finding, PhaseChange, Headline, CapacityLine, Fix}
+    | {SkipPhase, DeferredPhase, SustainedLoad, GateFact, UnmeasuredFact, UnmeasuredPhase}
+)
+"""Each of their fields can be unknown."""
+
+
+def decode_list(cls: type[T], data: RecordData, key: str) -> tuple[T, ...]:
+    return tuple(decode_fields(cls, item) for item in get_mappings(data, key))
 
 
 def parse_breach(data: RecordData) -> BreachFact | None:
@@ -157,7 +192,7 @@ def parse_host_proof(data: RecordData, at_s: float, via_new_connection: bool) ->
 def parse_plan_summary(data: RecordData) -> PlanFact:
     """List each gate once, in step order."""
     steps = get_mappings(data, "steps")
-    gates = dict.fromkeys(_parse_gate_summary(gate) for step in steps for gate in get_mappings(step, "gates"))
+    gates = dict.fromkeys(gate for step in steps for gate in decode_list(GateFact, step, "gates"))
     return PlanFact(
         guarded=get_texts(data, "guarded"),
         steps=len(steps),
@@ -170,7 +205,7 @@ def parse_plan_summary(data: RecordData) -> PlanFact:
         workers_only=data.get("workers_only") is True,
         omitted_gates=get_texts(data, "omitted_gates"),
         spare_steps=sum(step.get("spare") is True for step in steps),
-        unmeasured=tuple(map(_parse_unmeasured, get_mappings(data, "unmeasured"))),
+        unmeasured=decode_list(UnmeasuredFact, data, "unmeasured"),
         excluded_nodes=parse_excluded_nodes(data),
         storage_overrides=_parse_storage_overrides(data),
         accepted_failures=_parse_accepted_failures(data),
@@ -204,10 +239,6 @@ def parse_excluded_nodes(data: RecordData) -> tuple[ExcludedNode, ...]:
     return tuple(nodes)
 
 
-def _parse_unmeasured(data: RecordData) -> UnmeasuredFact:
-    return UnmeasuredFact(*(get_text(data, key) for key in ("name", "kind", "reason", "command")))
-
-
 def parse_recovery_start(data: RecordData) -> RecoveryFact:
     return RecoveryFact(
         quorum=get_text(data, "quorum"),
@@ -231,30 +262,8 @@ def parse_recovery_end(begun: RecoveryFact, data: RecordData) -> RecoveryFact:
 
 def parse_phase_result(data: RecordData) -> PhaseResult:
     """Parse a phase result from a journal or a JSON report."""
-    events = [_try_decode(TimelineEvent, event) for event in get_mappings(data, "events")]
-    gaps = [_try_decode(CurveGap, gap) for gap in get_mappings(data, "curve_gaps")]
-    startup_limit_s = get_number(data, "startup_limit_s") or legacy_text.parse_startup_limit_s(get_text(data, "limit"))
-    return PhaseResult(
-        phase=get_text(data, "phase"),
-        kind=get_text(data, "kind"),
-        verdict=_parse_verdict(get_text(data, "verdict")),
-        measured=get_text(data, "measured"),
-        limit=get_text(data, "limit"),
-        bottleneck=get_text(data, "binds"),
-        confidence=get_text(data, "confidence"),
-        measurements=tuple(_parse_measurement(item) for item in get_mappings(data, "figures")),
-        reasons=get_texts(data, "reasons"),
-        findings=tuple(_parse_finding(item) for item in get_mappings(data, "findings")),
-        capacity=_parse_capacity(get_mapping(data, "capacity")),
-        curve=tuple(_parse_curve(get_mappings(data, "curve"))),
-        requests=_try_decode(RequestSummary, get_mapping(data, "requests")),
-        events=tuple(event for event in events if event is not None),
-        soak=_try_decode(SoakSummary, get_mapping(data, "soak")),
-        curve_gaps=tuple(gap for gap in gaps if gap is not None),
-        is_cpu_ramp=data.get("is_cpu_ramp") is True,
-        no_knee_up_to_cores=get_number(data, "no_knee_up_to_cores"),
-        startup_limit_s=startup_limit_s,
-    )
+    result = decode_fields(PhaseResult, data)
+    return replace(result, startup_limit_s=result.startup_limit_s or legacy_text.parse_startup_limit_s(result.limit))
 
 
 def _try_decode(cls: type[T], data: RecordData) -> T | None:
@@ -265,74 +274,9 @@ def _try_decode(cls: type[T], data: RecordData) -> T | None:
         return None
 
 
-def _parse_capacity(data: RecordData) -> Capacity | None:
-    if not data:
-        return None
-    resource, unit, scope = (get_text(data, key) for key in ("resource", "unit", "scope"))
-    carried, exceeded, available = (get_number(data, key) for key in ("carried", "exceeded", "available"))
-    return Capacity(
-        resource,
-        unit,
-        scope,
-        carried,
-        exceeded,
-        available,
-        limited_by=get_text(data, "limited_by"),
-        latency=_try_decode(LatencyChange, get_mapping(data, "latency")),
-        is_burst=data.get("is_burst") is True,
-        paced_at=get_number(data, "paced_at"),
-        search=_try_decode(SearchSummary, get_mapping(data, "search")),
-    )
-
-
-def _parse_curve(points: tuple[RecordData, ...]) -> Iterator[CurvePoint]:
-    for point in points:
-        load, value_s, low_s, high_s = (get_number(point, key) for key in ("load", "value_s", "low_s", "high_s"))
-        if load is not None and value_s is not None:
-            yield CurvePoint(get_text(point, "series"), load, value_s, low_s, high_s)
-
-
 def parse_headline(data: RecordData) -> Headline | None:
     """Parse the headline of a JSON report; None if it has none."""
-    if get_text(data, "outcome") not in tuple(Outcome):
-        return None
-    return Headline(
-        outcome=Outcome(get_text(data, "outcome")),
-        title=get_text(data, "title"),
-        sentences=get_texts(data, "sentences"),
-        capacities=tuple(map(_parse_capacity_line, get_mappings(data, "capacities"))),
-        bottleneck=get_text(data, "bottleneck"),
-        fixes=tuple(map(parse_fix, get_mappings(data, "fixes"))),
-        operator_stop=parse_operator_stop(get_text(data, "operator_stop")),
-        objective=get_text(data, "objective"),
-        misses=get_texts(data, "misses"),
-        soak=get_texts(data, "soak"),
-        is_soak=data.get("is_soak") is True,
-        is_capacity=data.get("is_capacity") is True,
-        limits=get_texts(data, "limits"),
-        expected_misses=get_text(data, "expected_misses"),
-        idle=get_text(data, "idle"),
-        safety=get_text(data, "safety"),
-        cluster_limit=_try_decode(ClusterLimit, get_mapping(data, "cluster_limit")),
-        next_command=get_text(data, "next_command"),
-    )
-
-
-def parse_fix(data: RecordData) -> Fix:
-    """Parse one of the fixes in the headline of a JSON report."""
-    return Fix(
-        phase=get_text(data, "phase"),
-        problem=get_text(data, "problem"),
-        action=get_text(data, "action"),
-        command=get_text(data, "command"),
-        change=_parse_phase_change(get_mapping(data, "change")),
-    )
-
-
-def _parse_phase_change(data: RecordData) -> PhaseChange | None:
-    if not data:
-        return None
-    return PhaseChange(get_text(data, "phase"), get_texts(data, "settings"), get_number(data, "soak_for_s"))
+    return decode_fields(Headline, data) if get_text(data, "outcome") in tuple(Outcome) else None
 
 
 def parse_operator_stop(value: str | None) -> OperatorStop | None:
@@ -340,27 +284,15 @@ def parse_operator_stop(value: str | None) -> OperatorStop | None:
     return OperatorStop(value) if value is not None and value in tuple(OperatorStop) else None
 
 
-def _parse_capacity_line(data: RecordData) -> CapacityLine:
-    phase, resource, amount, detail = (get_text(data, key) for key in ("phase", "resource", "amount", "detail"))
-    verdict = _parse_verdict(get_text(data, "verdict"))
-    evidence, command, note = (get_text(data, key) for key in ("evidence", "command", "note"))
-    return CapacityLine(phase, resource, verdict, amount, detail, evidence, command, note)
-
-
-def parse_skipped_phase(data: RecordData) -> SkipPhase:
-    has_failed = data.get("has_failed") is True
-    return SkipPhase(get_text(data, "phase"), get_text(data, "kind"), get_text(data, "why"), has_failed)
-
-
 def parse_resumed_run(data: RecordData) -> ResumedRun:
-    phases = tuple(parse_phase_result(item) for item in get_mappings(data, "phases"))
-    skipped_phases = tuple(map(parse_skipped_phase, get_mappings(data, "skipped")))
-    sustained = tuple(map(_parse_sustained_load, get_mappings(data, "borne")))
-    unmeasured = []
-    for fact in map(_parse_unmeasured, get_mappings(data, "unmeasured")):
-        unmeasured.append(UnmeasuredPhase(fact.name, fact.kind, fact.reason, fact.command))
-    resumed = ResumedRun(get_text(data, "run"), phases, skipped_phases, sustained, unmeasured=tuple(unmeasured))
-    return replace(resumed, excluded_nodes=parse_excluded_nodes(data))
+    return ResumedRun(
+        get_text(data, "run"),
+        tuple(parse_phase_result(item) for item in get_mappings(data, "phases")),
+        decode_list(SkipPhase, data, "skipped"),
+        decode_list(SustainedLoad, data, "borne"),
+        unmeasured=decode_list(UnmeasuredPhase, data, "unmeasured"),
+        excluded_nodes=parse_excluded_nodes(data),
+    )
 
 
 def parse_soak_parts(data: RecordData) -> tuple[SoakPart, ...]:
@@ -382,53 +314,6 @@ def parse_step_part(data: RecordData) -> StepPart:
     params = {k: v for k, v in get_mapping(data, "params").items() if isinstance(v, str | int | float)}
     duration_s, reason = get_number(data, "duration_s") or 0.0, get_text(data, "omission_reason")
     return StepPart(get_text(data, "kind"), get_texts(data, "nodes"), params, duration_s, reason)
-
-
-def parse_deferred_phase(data: RecordData) -> DeferredPhase:
-    return DeferredPhase(
-        get_text(data, "name"), get_text(data, "kind"), get_texts(data, "needs"), get_texts(data, "stands_on")
-    )
-
-
-def _parse_sustained_load(data: RecordData) -> SustainedLoad:
-    identity = (get_text(data, "run"), get_text(data, "phase"), get_text(data, "kind"))
-    amount, fraction = get_number(data, "amount"), get_number(data, "fraction")
-    return SustainedLoad(*identity, get_texts(data, "nodes"), amount, get_text(data, "why"), fraction)
-
-
-def _parse_measurement(data: RecordData) -> Measurement:
-    return Measurement(
-        name=get_text(data, "name"),
-        value=get_number(data, "value"),
-        source=get_text(data, "source"),
-        n=get_int(data, "n"),
-        expected=get_int(data, "expected"),
-        low=get_number(data, "low"),
-        high=get_number(data, "high"),
-    )
-
-
-def _parse_finding(data: RecordData) -> Finding:
-    severity = _parse_verdict(get_text(data, "severity"))
-    text, advice = get_text(data, "text"), get_text(data, "advice")
-    return Finding(
-        severity,
-        text,
-        advice,
-        code=get_text(data, "code"),
-        settings=get_texts(data, "settings"),
-        command=get_text(data, "command"),
-        change=_parse_phase_change(get_mapping(data, "change")),
-    )
-
-
-def _parse_gate_summary(data: RecordData) -> GateFact:
-    return GateFact(
-        signal=get_text(data, "signal"),
-        comparison=get_text(data, "comparison"),
-        limit=get_number(data, "limit"),
-        action=get_text(data, "action"),
-    )
 
 
 def _describe_survivor(data: Mapping[str, object]) -> str:
@@ -472,7 +357,7 @@ def parse_plan(data: RecordData) -> Plan:
         workers_only=data.get("workers_only") is True,
         omitted_gates=get_texts(data, "omitted_gates"),
         members=get_texts(data, "members"),
-        deferred=tuple(map(parse_deferred_phase, get_mappings(data, "later"))),
+        deferred=decode_list(DeferredPhase, data, "later"),
         election_timeout_s=_get_duration(data, "election_timeout_s") or DEFAULT_TIMEOUT_S,
         member_timeouts_s={name: _get_duration(timeouts_s, name) for name in timeouts_s},
         objectives=parse_objectives(data),

@@ -61,6 +61,7 @@ def render_final_summary(run: EndedRun, run_child: SubcommandRunner | None = Non
 
 
 def _fetch_summary(run: EndedRun, run_child: SubcommandRunner) -> tuple[str, OperatorStop | None] | None:
+    """The child that gave the verdict cannot give this too: it ran before the cleanup and any recovery of etcd."""
     finish = run.evaluation.finish
     if finish.exit_code == ExitCode.TERMINATED:
         return None  # SIGKILL may follow at any moment.

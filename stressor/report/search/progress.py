@@ -179,7 +179,7 @@ class SearchTracker:
         elif record.kind == RecordKind.FACT and (step := records.get_int(data, "step")) is not None:
             self.add_fact(step, records.get_text(data, "topic"), records.get_mapping(data, "data"), record.t)
         elif record.kind == RecordKind.SKIP_PHASE:
-            self.apply_effect(records.parse_skipped_phase(data), record.t)
+            self.apply_effect(records.decode_fields(fx.SkipPhase, data), record.t)
         elif record.kind in (RecordKind.STOP_LOAD, RecordKind.CLEAN_UP):
             self._end_current_search()
 
