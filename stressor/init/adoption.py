@@ -13,6 +13,7 @@ from types import MappingProxyType
 
 from stressor.config.values import (
     CLUSTER_VARIABLES,
+    HEALTH_CHECKS_VARIABLE,
     RESTRICTED_VARIABLES,
     UNSUPPORTED_VARIABLES,
     ValueParser,
@@ -235,18 +236,20 @@ class _InventoryImporter:
         if name in _PATH_VARIABLES or (name == SSH_CONFIG_VARIABLE and value not in SSH_CONFIG_WORDS):
             return self.make_absolute(str(value))
         if isinstance(value, list):
-            return [self._absolutize_hop(hop) for hop in value]
+            return [self._absolutize_entry(hop, _HOP_PATH_KEYS) for hop in value]
+        if name == HEALTH_CHECKS_VARIABLE and isinstance(value, dict):
+            return {check: self._absolutize_entry(entry, ("ca_file", "token_file")) for check, entry in value.items()}
         return value
 
-    def _absolutize_hop(self, hop: object) -> object:
-        if not isinstance(hop, dict):
-            return hop
-        resolved = dict(hop)
-        for key in _HOP_PATH_KEYS:
+    def _absolutize_entry(self, entry: object, path_keys: Iterable[str]) -> object:
+        if not isinstance(entry, dict):
+            return entry
+        resolved = dict(entry)
+        for key in path_keys:
             if key in resolved:
                 resolved[key] = self.make_absolute(str(resolved[key]))
         if isinstance(resolved.get("jumps"), list):
-            resolved["jumps"] = [self._absolutize_hop(inner) for inner in resolved["jumps"]]
+            resolved["jumps"] = [self._absolutize_entry(inner, path_keys) for inner in resolved["jumps"]]
         return resolved
 
     def make_absolute(self, path: str) -> str:

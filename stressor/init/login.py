@@ -15,7 +15,7 @@ from stressor.discovery.collector import DISCOVERY_DEADLINE_S, discover_host
 from stressor.discovery.model import HostDiscovery
 from stressor.init.matching import DraftHost
 from stressor.model import Host, Transport
-from stressor.ssh.base import Remote, TimedOut, Unreachable, UnreachableReason, list_hops
+from stressor.ssh.base import Remote, TimedOut, Unreachable, UnreachableReason
 from stressor.ssh.start_advice import PENALTY_ADVICE, describe_start_failure, suggest_start_remedy
 
 LOGIN_DEADLINE_S = 10.0
@@ -106,14 +106,11 @@ def _parse_apiserver_port(facts: ScriptFacts) -> int | None:
 def _build_host(host: DraftHost) -> Host:
     assert host.route is not None
     values = {name: value for name, value in host.variables.items() if isinstance(value, str)}
-    # OpenSSH offers the key file and the agent's keys in one login, which leaves a second one for another user.
-    may_need_agent = any(hop.is_agent_optional for hop in list_hops(host.route))
-    default_transport = Transport.OPENSSH if may_need_agent else Transport.PARAMIKO
     return Host(
         host.name,
         (host.route,),
         host.roles,
-        transport=Transport(values.get("stressor_transport", default_transport)),
+        transport=Transport(values.get("stressor_transport", Transport.PARAMIKO)),
         etcd_metrics_url=values.get("etcd_metrics_url"),
         etcd_data_dir=values.get("etcd_data_dir"),
         etcd_ca_file=values.get("etcd_ca_file"),

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from stressor.common.process import print_stderr
-from stressor.config.values import CLUSTER_VARIABLES
+from stressor.config.values import CLUSTER_VARIABLES, HEALTH_CHECKS_VARIABLE
 from stressor.config.yaml_loader import FileError, TaggedValue, raise_if_errors, read_yaml
 from stressor.errors import ConfigError
 from stressor.inventory.ansible_features import RESOLVED_VARIABLES, find_ansible_requirements, is_unresolved
@@ -71,9 +71,13 @@ def read_inventory(path: Path, run_ansible: AnsibleRunner | None, working_folder
 
 
 def _read_inventory(
-    path: Path, run_ansible: AnsibleRunner | None, working_folder: Path | None
+    path: Path, run_ansible: AnsibleRunner | None, working_folder: Path | None, *, is_emergency: bool = False
 ) -> tuple[Inventory, InventorySshSettings]:
     outline, groups, is_plain = _read_sources(path, run_ansible, working_folder)
+    if is_emergency:
+        # A mistake in a health check must not keep an abort from killing the load.
+        for variables in (*groups.host_vars.values(), *(group.variables for group in groups.groups.values())):
+            variables.pop(HEALTH_CHECKS_VARIABLE, None)
     lint_errors = [
         replace(error, path="") if error.path == str(path) else error
         for error in (*find_inline_comments(outline), *find_misspellings(outline))
@@ -332,5 +336,6 @@ def open_inventory_without_dns(path: Path, notify: Callable[[str], None]) -> Inv
 
 def _read_and_resolve(path: Path, notify: Callable[[str], None], options: ResolveOptions) -> Inventory:
     ansible = find_ansible(sys.executable, os.environ.get("PATH"))
-    inventory, settings = _read_inventory(path, None if ansible is None else ansible.run_program, None)
+    run_ansible = None if ansible is None else ansible.run_program
+    inventory, settings = _read_inventory(path, run_ansible, None, is_emergency=not options.uses_dns)
     return resolve_inventory(inventory, settings, os.environ, notify, options)

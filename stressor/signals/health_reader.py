@@ -37,8 +37,11 @@ class HealthReader:
             failed = Sample(at_s, HEALTH_SIGNAL, name, 0.0, 1, str(error))
             return failed, *build_unknown_samples(HEALTH_SIGNALS[1:], name, at_s, "")
         is_good = 200 <= status < 300
+        # Without TLS, the status may be the proxy's own.
+        route = "" if self.client.proxy is None else f" through {self.client.proxy}"
+        detail = "" if is_good else f"{name} returned HTTP {status}{route}"
         return (
-            Sample(at_s, HEALTH_SIGNAL, name, float(is_good), 1, "" if is_good else f"{name} returned HTTP {status}"),
+            Sample(at_s, HEALTH_SIGNAL, name, float(is_good), 1, detail),
             Sample(at_s, STATUS_SIGNAL, name, float(status), 1),
             Sample(at_s, LATENCY_SIGNAL, name, deadline.elapsed_s(), 1),
         )

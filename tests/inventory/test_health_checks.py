@@ -5,6 +5,7 @@ import json
 import pytest
 
 from stressor.errors import ConfigError
+from stressor.inventory.loader import open_inventory_without_dns
 from stressor.model import HealthCheck
 from tests.plan.test_cli import CPU, DISK, INVENTORY, run_plan
 from tests.support.inventories import load_inventory
@@ -73,3 +74,8 @@ def test_plan_lists_the_checks_without_their_query(tmp_path, output):
 def test_i11_health_check_replaces_no_bystander(tmp_path):
     code, text = run_plan(tmp_path, DISK, inventory=write_checks({"shop": URL}))
     assert (code != 0, "bystander" in text) == (True, True), text
+
+
+def test_bad_entry_does_not_block_an_abort(tmp_path):
+    (tmp_path / "inventory.yaml").write_text(write_checks({"shop": {"url": URL, "timeout": "9s"}}))
+    assert open_inventory_without_dns(tmp_path / "inventory.yaml", print).hosts

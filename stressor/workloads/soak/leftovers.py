@@ -19,6 +19,8 @@ MIN_AGE_S = 70.0
 """A kubelet collects ended containers and sandboxes once a minute."""
 MIN_HOLD_S = 180.0
 """In a shorter soak, too few leftovers reach that age to show growth."""
+MIN_READINGS = 4
+"""The first two always count 0: one is the baseline, and at the other nothing is old enough."""
 MIN_LEAKED_COUNT = 5
 """Our own choice. A few may belong to another team's pod that is stuck."""
 LEFTOVERS_SCRIPT = r"""
@@ -67,24 +69,27 @@ def parse_leftovers(facts: ScriptFacts, ended_uids: Set[str]) -> set[Leftover] |
     mounts = facts.get_all("mount")
     if not facts.get_all("member"):
         return None
-    live_ids = _find_live_ids(facts, set(map(_remove_separators, ended_uids)))
+    ended_uids = set(map(_remove_separators, ended_uids))
+    live_ids = _find_live_ids(facts, ended_uids)
     leftovers: set[Leftover] = set()
     working_shims = {_parse_pid(line) for line in facts.get_all("shim_id") if line.rpartition(":")[2] in live_ids}
     for pid in set(map(_parse_pid, facts.get_all("shim"))) - working_shims:
         leftovers.add((LeftoverKind.SHIMS, f"pid {pid}"))
+    # Another team's pod that waits for a Secret has a cgroup and volumes without a process too. So only ours count.
     for name in facts.get_all("cgroup"):
-        if (uid := _find_id(_POD_CGROUP, name)) and uid not in live_ids:
+        if _find_id(_POD_CGROUP, name) in ended_uids:
             leftovers.add((LeftoverKind.CGROUPS, name))
     for path in mounts:
-        owner = _find_id(_POD_MOUNT, path) or _find_id(_CONTAINER_MOUNT, path)
-        if owner and owner not in live_ids:
+        container = _find_id(_CONTAINER_MOUNT, path)
+        if _find_id(_POD_MOUNT, path) in ended_uids or (container and container not in live_ids):
             leftovers.add((LeftoverKind.MOUNTS, path))
     return leftovers
 
 
 def find_shown_uids(facts: ScriptFacts, uids: Set[str]) -> set[str]:
-    """Return those of `uids` that still have a process on the host."""
-    shown = {_find_id(_POD_CGROUP, line) for line in facts.get_all("member")}
+    """Return those of `uids` that still have a process, a cgroup or a volume on the host."""
+    shown = {_find_id(_POD_CGROUP, line) for line in (*facts.get_all("member"), *facts.get_all("cgroup"))}
+    shown |= {_find_id(_POD_MOUNT, path) for path in facts.get_all("mount")}
     return {uid for uid in uids if _remove_separators(uid) in shown}
 
 
@@ -156,10 +161,13 @@ def report_leftovers(step: StepEvidence, node: str) -> Iterator[Finding]:
     totals = []
     for kind in LeftoverKind:
         counts, title = _list_counts(step, node, kind), kind.replace("_", " ")
-        if len(counts) < 3:
+        if len(counts) < MIN_READINGS:
             if not step.stopped:
-                text = f"what ended pods left on {node} is unknown: it was read {len(counts)} times (minimum 3)"
-                yield Finding(Verdict.UNKNOWN, text, "run `stressor preflight`", code="pod-leftovers-unknown")
+                readings = f"it was read {len(counts)} times (minimum {MIN_READINGS})"
+                text = f"what ended pods left on {node} is unknown: {readings}"
+                yield Finding(
+                    Verdict.UNKNOWN, text, "run `stressor preflight`, or soak for longer", code="pod-leftovers-unknown"
+                )
             return
         totals.append(f"{counts[-1].count} {title}")
         if _is_growing([entry.count for entry in counts]):

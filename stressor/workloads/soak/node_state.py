@@ -65,7 +65,7 @@ class NodeRecorder:
     _trackers: dict[str, LeftoverTracker] = field(default_factory=dict, init=False)
 
     def find_leftovers(self, host: str, facts: ScriptFacts) -> set[Leftover] | None:
-        """It forgets the ended pods that have no process, so that their number does not grow all night."""
+        """It forgets the ended pods that have left nothing, so that their number does not grow all night."""
         ended = self.ended_uids.get(host, set())
         known = frozenset(ended)
         ended -= known - find_shown_uids(facts, known)

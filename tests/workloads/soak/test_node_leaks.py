@@ -22,7 +22,7 @@ HOLD_END_S = 630
 
 def describe_pod(number, *, runs=("pause", "load"), keeps=tuple(LeftoverKind), is_systemd=False):
     """Return the host's lines for a pod that has the processes `runs`."""
-    uid, sandbox = str(uuid.UUID(int=number + 2**127)), f"{number:064x}"
+    uid, sandbox = get_uid(number), f"{number:064x}"
     cgroup = f"kubepods-burstable-pod{uid.replace('-', '_')}.slice" if is_systemd else f"pod{uid}"
     lines = []
     if "pause" in runs:
@@ -38,8 +38,14 @@ def describe_pod(number, *, runs=("pause", "load"), keeps=tuple(LeftoverKind), i
     return lines + [line for kind in keeps for line in by_kind[kind]]
 
 
-def find_kinds(lines):
-    found = parse_leftovers(parse_facts("x", "\n".join(("stressor-facts x", *lines, "end x\n"))), set())
+def get_uid(number):
+    return str(uuid.UUID(int=number + 2**127))
+
+
+def find_kinds(lines, ended=()):
+    found = parse_leftovers(
+        parse_facts("x", "\n".join(("stressor-facts x", *lines, "end x\n"))), set(map(get_uid, ended))
+    )
     return None if found is None else sorted(kind for kind, _ in found)
 
 
@@ -47,7 +53,13 @@ def find_kinds(lines):
 @pytest.mark.parametrize(("runs", "is_left"), [(("pause", "load"), False), (("pause",), True), ((), True)])
 def test_only_what_belongs_to_no_running_pod_is_left_over(runs, is_left, is_systemd):
     lines = [*describe_pod(1, is_systemd=is_systemd), *describe_pod(2, runs=runs, is_systemd=is_systemd)]
-    assert find_kinds(lines) == (sorted(LeftoverKind) if is_left else [])
+    assert find_kinds(lines, ended=[2] * is_left) == (sorted(LeftoverKind) if is_left else [])
+
+
+def test_another_teams_pod_that_cannot_start_is_no_leftover():
+    waiting = [f"cgroup=pod{get_uid(2)}", f"mount=/var/lib/kubelet/pods/{get_uid(2)}/volumes/token"]
+    assert find_kinds([*describe_pod(1), *waiting]) == []
+    assert find_kinds([*describe_pod(1), *waiting], ended=[2]) == [LeftoverKind.MOUNTS, LeftoverKind.CGROUPS]
 
 
 def test_i4_host_that_shows_no_pod_has_no_count():
@@ -72,7 +84,11 @@ def describe_pods(numbers, **options):
 @pytest.mark.parametrize("kind", LeftoverKind)
 @pytest.mark.parametrize(("first", "every"), [(0, 1), (0, 10), (70, 1)], ids=["each pod", "one in ten", "late"])
 def test_leftovers_that_keep_growing_fail_and_are_named(soak, kind, first, every):
-    failure, _ = run_churn(soak, lambda ended: describe_pods(range(first, ended, every), runs=(), keeps=[kind]))
+    def list_lines(ended):
+        soak.collector.add_ended_pod("n1", get_uid(ended - 1 + 10))
+        return describe_pods(range(first, ended, every), runs=(), keeps=[kind])
+
+    failure, _ = run_churn(soak, list_lines)
     assert failure[0] is Verdict.FAIL
     assert failure[1].startswith(f"ended pods keep leaving {kind.replace('_', ' ')} on n1")
 
@@ -92,7 +108,7 @@ def test_healthy_node_passes(soak, list_lines):
 
 def test_process_that_each_ended_pod_leaves_in_its_cgroup_does_not_make_it_look_alive(soak):
     def list_lines(ended):
-        soak.collector.add_ended_pod("n1", str(uuid.UUID(int=ended + 10 + 2**127)))
+        soak.collector.add_ended_pod("n1", get_uid(ended + 10))
         soak.collector.add_ended_pod("n1", str(uuid.uuid4()))
         return describe_pods(range(ended + 1))
 
