@@ -31,6 +31,7 @@ from stressor.drill.model import (
     build_unverified_proof,
     evaluate_kill,
 )
+from stressor.drill.routes import find_refused_login
 from stressor.drill.workers import INTERRUPTED_DETAIL, DrillWorkers
 from stressor.errors import ChannelClosed, RemoteError
 from stressor.guard.cleanup import clean_up_host
@@ -185,7 +186,7 @@ class AbortDrill:
             self.clock,
             events,
             self.connect,
-            self.killer.verify_abort_route,
+            lambda host: find_refused_login(self.connect, host) or self.killer.verify_abort_route(host),
             build_guard_command(),
             self.holder,
             self.killer.dialer,

@@ -3,7 +3,8 @@
 An abort uses the first route that answers, so a broken fallback route stays unnoticed until it is needed.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import closing
 from dataclasses import dataclass, field, replace
 
 from stressor.abort.kill import SshKiller
@@ -14,6 +15,10 @@ from stressor.drill.records import format_route
 from stressor.drill.workers import INTERRUPTED_DETAIL, DrillWorkers
 from stressor.guard.cleanup import clean_up_host
 from stressor.model import Host, Transport
+from stressor.ssh.base import Remote, Unreachable, UnreachableReason
+
+LOGIN_DEADLINE_S = 5.0
+"""A refusal comes sooner. A host that is silent is left to the kill's own check."""
 
 
 def split_by_route(host: Host) -> tuple[Host, ...]:
@@ -21,6 +26,21 @@ def split_by_route(host: Host) -> tuple[Host, ...]:
     if host.transport is Transport.LOCAL:
         return ()
     return tuple(replace(host, routes=(route,)) for route in host.routes)
+
+
+def find_refused_login(connect: Callable[[Host], Remote], host: Host) -> str | None:
+    """Return the refusal, if every route gets one.
+
+    A kill tries all routes, with two transports. On such a host, that would make sshd block this machine.
+    """
+    detail = None
+    for single in split_by_route(host):
+        with closing(connect(single)) as remote:
+            outcome = remote.run(("id", "-u"), deadline_s=LOGIN_DEADLINE_S)
+        if not isinstance(outcome, Unreachable) or outcome.reason is not UnreachableReason.AUTH:
+            return None
+        detail = f"{outcome.reason}: {outcome.detail}"
+    return detail
 
 
 @dataclass(frozen=True, slots=True)

@@ -266,7 +266,7 @@ class PodFacts:
     marker (None if no containers are listed). `hostname` comes from the node selector. `job` comes from a label, which
     anyone can copy; `is_owned_by_job` means that an owner reference confirms it. `is_ready` is the Ready
     condition, or None if the pod has none. `has_live_sidecar`: an injected container has not terminated. Native
-    sidecars do not count, because the kubelet ends them.
+    sidecars do not count, because the kubelet ends them. `restart_fields` could restart or prolong the load.
 
     A pod's absence from the API proves nothing about its processes (I5).
     """
@@ -294,11 +294,17 @@ class PodFacts:
     is_owned_by_job: bool = False
     is_ready: bool | None = None
     has_live_sidecar: bool = False
+    restart_fields: tuple[str, ...] = ()
 
     @property
     def finished(self) -> bool:
         """Whether the API reports that none of the containers will run again."""
         return self.phase in ("Succeeded", "Failed")
+
+    @property
+    def can_evade_guard(self) -> bool:
+        """Whether a clean scan proves nothing about this pod: it lost its marks, or could come back (I3, I5)."""
+        return self.marked is False or bool(self.restart_fields)
 
     @property
     def is_held_by_sidecar(self) -> bool:

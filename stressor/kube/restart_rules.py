@@ -69,7 +69,12 @@ def list_unsafe_pod_fields(submitted: Mapping[str, Any], stored: Mapping[str, An
     pod_checks = {"terminationGracePeriodSeconds": _allow(*range(grace_s))}
     yield from _list_unsafe_fields(submitted, stored, pod_checks)
     (load,) = submitted["containers"]
-    for container in _list_containers(stored):
+    yield from list_unsafe_container_fields(load, stored)
+
+
+def list_unsafe_container_fields(load: Mapping[str, Any], pod_spec: Mapping[str, Any]) -> Iterator[str]:
+    """Yield the names of the fields. `load` is the load container as it was submitted, or only its name."""
+    for container in _list_containers(pod_spec):
         if container.get("name") == load["name"]:
             yield from _list_unsafe_fields(load, container, _LOAD_CHECKS)
         else:

@@ -99,7 +99,7 @@ class PodChecker:
         if previous is not None and previous.finding is not PodFinding.NO_POD:
             finding, detail = previous.finding, previous.detail
         if finding is not PodFinding.UNMARKED:
-            if unmarked := [pod for pod in pods if pod.marked is False]:
+            if unmarked := [pod for pod in pods if pod.can_evade_guard]:
                 finding, detail = PodFinding.UNMARKED, describe_unmarked_pod(unmarked[0])
             elif is_unseen and not detail and (detail := self._explain_invisible(state, node, pods)):
                 finding = PodFinding.INVISIBLE
@@ -165,10 +165,11 @@ def _get_checked_name(state: RunState, job: str, part_jobs: Container[str] = ())
 
 
 def describe_unmarked_pod(pod: PodFacts) -> str:
-    return (
-        f"admission removed STRESSOR_RUN and the run's volume from pod {pod.namespace}/{pod.name}. "
-        f"Exempt pods with the label {RUN_LABEL} from that webhook or policy"
-    )
+    change = "removed STRESSOR_RUN and the run's volume from"
+    if pod.marked is not False:
+        change = f"added {', '.join(pod.restart_fields)}, which could restart or prolong the load, to"
+    advice = f"Exempt pods with the label {RUN_LABEL} from that webhook or policy"
+    return f"admission {change} pod {pod.namespace}/{pod.name}. {advice}"
 
 
 @dataclass(slots=True)

@@ -181,13 +181,14 @@ def _get_transport(host: Host, route: int) -> Transport:
 
 def connect_with_fallback(host: Host, *, route: int = 0) -> Remote:
     """Like `connect`, but use OpenSSH if paramiko cannot log in, and stop before refusals earn a lockout."""
-    remote = _create_fallback_remote(host, route)
+    remote = connect_in_emergency(host, route)
     if isinstance(remote, HandshakeLimited):
         remote.handshake_slot = REFUSALS.limit_slot(host.name, remote.handshake_slot)
     return remote
 
 
-def _create_fallback_remote(host: Host, route: int) -> Remote:
+def connect_in_emergency(host: Host, route: int) -> Remote:
+    """Like `connect_with_fallback`, but try the login whatever was refused before."""
     if _get_transport(host, route) is not Transport.PARAMIKO:
         return connect(host, route=route)
 

@@ -1,7 +1,8 @@
 """Keep this process below the number of refused logins at which sshd blocks its address.
 
 OpenSSH 9.8 and later add a penalty of 5 s for each refused login, and block the address at 15 s (sshd_config(5),
-PerSourcePenalties). That would also block an abort. Kills and guards do not log in through here: they try every route.
+PerSourcePenalties). That would also block an abort. Kills, guards and the repair of etcd do not log in through
+here: they try every route.
 """
 
 import os
@@ -77,6 +78,8 @@ class RefusalRecord:
             first = self._first_jump_logins.setdefault(jumps[-1], own)
         if first is not own:
             first.wait(min(FIRST_JUMP_LOGIN_S, wait_s / 2))
+            # If the first host is silent, later logins must not wait for it again.
+            first.set()
         try:
             yield
         finally:

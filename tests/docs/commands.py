@@ -39,6 +39,7 @@ RUN_BY = {
 }
 """The test that runs each command, with different names and paths."""
 NOT_RUN = {
+    r"ssh (-t )?jump\.example\.com": "the experiment `closed-network` runs the same commands without the jump host",
     r"make test": "it is what runs the tests",
     r"podman build": f"no engine runs where tests do: {_DIST} builds the file with buildah",
     r"sudo systemctl daemon-reload": "it would change the machine that the tests run on",

@@ -44,6 +44,7 @@ def dist(tmp_path):
     """`make dist`, as on the machine that has internet."""
     env = {**os.environ, **prepare_builder_environment(resolve_lab_paths())}
     subprocess.run(("make", "dist"), cwd=ROOT, env=env, check=True, timeout=1800)
+    assert (ROOT / "dist/stressor-load.tar.gz").exists(), "make dist could not build the image"
     os.sync()
     return shutil.copytree(ROOT / "dist", tmp_path / "dist")
 
@@ -115,7 +116,7 @@ def test_evidence_closed_network(operator, tmp_path, record):
     assert "--image-file" in without_file.stdout + without_file.stderr
     operator.succeed("preflight", "--prepare", "--image-file", "dist/stressor-load.tar.gz")
     operator.succeed("run", "smoke")
-    operator.succeed("run", "capacity", "--phases", "api")
+    assert operator.run("run", "capacity", "--phases", "api", timeout_s=1800).returncode == 0
     (search,) = operator.read_report()["phases"]
 
     # The laptop's recipe: the run outlives the command that started it, and another login stops it.

@@ -117,9 +117,14 @@ def test_evidence_current_stops(operator, record):
     suite, result = operator.write_suite("cpu", "100s"), {}
     with operator.start_load(suite) as (process, run):
         wait_for(lambda: operator.list_loaded_hosts(run) or None, 60.0, lambda: "no load started")
+        # The run then orders no kill, so it is the guards that act, without their heartbeats.
+        process.send_signal(signal.SIGSTOP)
         freeze_api(operator)
         wait_for(lambda: not operator.list_loaded_hosts(run) or None, 30.0, lambda: "no guard killed the load")
+        process.send_signal(signal.SIGCONT)
+        process.wait(120)
         faults.heal_faults(operator.lab)
+        LabHarness.from_lab().wait_until_ready()
         result["guard_exit_code"] = process.wait(120)
     operator.succeed("cleanup", run)
 
@@ -206,7 +211,8 @@ def test_evidence_current_recovery(operator, members, tmp_path, record):
     set_etcd_tag(members[2], older_tag)
     time.sleep(WAIT_S)
     set_aside = [f"--set-aside={name}" for name in CONTROL_PLANE]
-    cluster = shlex.split(NEXT_COMMAND.findall(operator.run("diagnose").stdout)[-1])[-1]
+    next_command = shlex.split(NEXT_COMMAND.findall(operator.run("diagnose").stdout)[-1])
+    cluster = next_command[next_command.index("--cluster") + 1]
     refused = operator.run("etcd", "restore", "--snapshot", "backup.db", *set_aside, "--confirm", cluster, "-o", "json")
     refusal = json.loads(refused.stdout)
     manifests = [run_on(member, "ls", "/etc/kubernetes/manifests") for member in members]

@@ -97,6 +97,14 @@ def test_i11_pod_without_marks_stops_the_run_and_leaves_its_host_unproven():
     assert f"pod stressor-r1/{JOB}-pod" in proofs["n2"].detail
 
 
+def test_i3_restart_rule_that_no_dry_run_showed_leaves_its_host_unproven():
+    run = Run()
+    run.container["restartPolicyRules"] = [{"action": "Restart", "exitCodes": {"operator": "In", "values": [137]}}]
+    run.scenario.report_load_seen("n2")
+    assert "admission added restartPolicyRules" in run.poll(1).scenario.state.stop.detail
+    assert run.finish() == ExitCode.NOT_PROVEN_DEAD
+
+
 def test_i11_a_marked_pod_does_not_vouch_for_an_unmarked_one():
     run = Run()
     run.container["env"].append({"name": "STRESSOR_RUN", "value": "other"})

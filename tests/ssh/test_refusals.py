@@ -7,7 +7,11 @@ from dataclasses import replace
 
 import pytest
 
+from stressor.abort.factory import create_ssh_killer
 from stressor.abort.kill import SshKiller
+from stressor.common.clock import BootClock
+from stressor.drill.kill_methods import AbortDrill
+from stressor.etcd.diagnose.collector import connect_host
 from stressor.model import Host, Transport
 from stressor.preflight.host_collector import HostInspector
 from stressor.ssh import refusals
@@ -76,6 +80,16 @@ def test_i6_abort_still_tries_a_login_that_was_refused(sshd, tmp_path):
     assert log_in(host).reason is UnreachableReason.AUTH
     (tmp_path / "authorized").write_text((tmp_path / "wrong.pub").read_text())
     assert SshKiller(lambda host, route: connect(host, route=route)).verify_abort_route(host) is None
+    with closing(connect_host(host, 0)) as remote:
+        assert isinstance(remote.run(("true",), deadline_s=20), Completed), "diagnose and recover try it too"
+
+
+def test_drill_does_not_repeat_a_refused_login(sshd, tmp_path):
+    host = sshd.host(Transport.PARAMIKO, key_path=create_wrong_key(tmp_path))
+    assert log_in(host).reason is UnreachableReason.AUTH
+    drill = AbortDrill("d0", connect_with_fallback, create_ssh_killer(), BootClock.start(), "me", tmp_path / "abort.sh")
+    assert [result.proven for result in drill.run((host,))] == [False] * 3
+    assert count_refusals(tmp_path) == 1
 
 
 @pytest.mark.parametrize("transport", BACKENDS)

@@ -66,7 +66,7 @@ from stressor.etcd.probes.start_config import COMMAND_LIMITS_S, parse_start_conf
 from stressor.model import Host
 from stressor.net.http import TlsError, create_client_context
 from stressor.ssh.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable, UnreachableReason
-from stressor.ssh.connect import connect_with_fallback
+from stressor.ssh.connect import connect_in_emergency
 from stressor.ssh.dialer import STAGGER_S, HandshakeLimiter, RouteProgress, RouteRace
 from stressor.ssh.routing import RouteCandidate, list_direct_routes
 
@@ -501,7 +501,7 @@ def _wait_for_all(events: Sequence[Event], deadline: Deadline) -> None:
 
 def connect_host(host: Host, route: int) -> Remote:
     """Connect to `host` by route index. Falls back to OpenSSH if paramiko cannot log in."""
-    return connect_with_fallback(host, route=route)
+    return connect_in_emergency(host, route)
 
 
 def create_diagnoser(prove: bool, cluster_uid: str | None = None) -> EtcdDiagnoser:

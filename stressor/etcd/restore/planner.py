@@ -359,13 +359,17 @@ def _find_member_versions(survey: ClusterSurvey, inputs: RestoreInputs, stored_v
 def _require_readable_version(source: RestoreSource, versions: Mapping[str, str]) -> None:
     """An older member would crash only after the API servers were stopped and the data was swapped."""
     assert source.database is not None
-    stored = source.database.version
+    stored, origin = source.database.version, "is from"
+    own_version = versions.get(source.location.host, "")
+    if source.is_member and not source.is_database_only and is_older(stored, own_version):
+        # The member's own etcd reads its WAL as a cluster of one, and raises the data to its version.
+        stored, origin = own_version, "would be copied by"
     older = {host: version for host, version in versions.items() if is_older(version, stored)}
     if not older:
         return
     needed = describe_version(stored)
     members = ", ".join(f"{host} has {describe_version(version)}" for host, version in older.items())
-    reason = f"{source.location} is from {needed}, which an older etcd cannot read: {members}"
+    reason = f"{source.location} {origin} {needed}, whose data an older etcd cannot read: {members}"
     next_step = f"install {needed} on {', '.join(older)}, or choose another source"
     raise RestoreRefused("source-too-new", reason, next_step=next_step)
 

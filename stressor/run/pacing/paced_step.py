@@ -275,7 +275,7 @@ class PacedStep:
     # --- judging
 
     def _record_watched_pod(self, at_s: float, pod: PodFacts) -> None:
-        if self.ledger.add_pod(at_s, pod) is None or pod.marked is not False or pod.uid in self._unmarked_uids:
+        if self.ledger.add_pod(at_s, pod) is None or not pod.can_evade_guard or pod.uid in self._unmarked_uids:
             return
         # No list may ever show this pod, because its Job is deleted soon.
         self._unmarked_uids.add(pod.uid)

@@ -20,6 +20,7 @@ from stressor.ssh.base import CommandOutcome, Completed, TimedOut, Unreachable, 
 from stressor.ssh.connect import connect, connect_with_fallback
 from stressor.ssh.openssh import OpenSshRemote
 from stressor.ssh.options import SshOptions, build_hosts_from_options
+from stressor.ssh.refusals import REFUSALS
 from stressor.ssh.standby import keep_standby_connections
 from stressor.state import lifeline
 from tests.contract.remote.conftest import CountingServer
@@ -127,6 +128,7 @@ def test_user_certificate_works_until_it_expires(certified_sshd: tuple[Sshd, Pat
     expired = sign_key(authority, key, "root", "-V", "20200101Z:20200102Z")
     remedy = "expired at 2020-01-02T00:00:00Z: renew it"
     assert f"{expired} {remedy}" in require_failure(run_over(server.route(key_path=str(key))), UnreachableReason.AUTH)
+    REFUSALS.clear()
     with running_agent(str(key)) as agent:
         outcome = run_over(server.route(key_path=None, agent_socket=agent.socket_path))
     assert f"{agent.socket_path} {remedy}" in require_failure(outcome, UnreachableReason.AUTH)

@@ -348,6 +348,15 @@ def test_every_member_must_be_able_to_open_the_source():
     assert caught.value.next_step.startswith("install etcd 3.7 on n2, n3,")
 
 
+def test_member_whose_own_etcd_would_raise_the_data_above_the_others_is_refused():
+    tags = {"n1": "3.7.4-0", "n2": "3.6.16-0", "n3": "3.6.16-0"}
+    with pytest.raises(RestoreRefused, match=r"would be copied by etcd 3\.7") as caught:
+        plan_with_images(replace(SNAPSHOT, location=FileLocation("n1", "/db"), is_member=True), **tags)
+    assert caught.value.code == "source-too-new"
+    older_member = replace(SNAPSHOT, location=FileLocation("n2", "/db"), is_member=True)
+    planner._require_readable_version(older_member, tags)
+
+
 def test_source_cannot_change_to_one_that_the_oldest_member_cannot_open():
     mixed = plan_with_images(SNAPSHOT, n1="3.7.4-0", n2="3.6.16-0", n3="3.7.4-0")
     with pytest.raises(RestoreRefused) as caught:
