@@ -506,6 +506,7 @@ class ApiKube(ReadOnlyKube):
     def _wait_for_controller(
         self, path: str, is_ready: Callable[[Mapping[str, Any]], bool], budget: RequestBudget
     ) -> None:
+        has_answered = False
         while True:
             try:
                 if is_ready(self._request_json(KubeRequest("GET", path), budget)):
@@ -513,6 +514,11 @@ class ApiKube(ReadOnlyKube):
             except KubeRefused as error:
                 if error.status != NOT_FOUND:
                     raise
+            except KubeError:
+                # The last poll gets only what is left of the time. Its timeout must not blame the API server.
+                if not has_answered:
+                    raise
+            has_answered = True
             if not budget.wait_for_next_poll():
                 raise KubeError(
                     f"{budget.operation}: {path} not ready in {budget.deadline_s:g} s. Check that "

@@ -179,3 +179,11 @@ def wait_healthy(state: LabState, paths: LabPaths, kubectl_path: Path, hosts: tu
     """Wait until all nodes are Ready and all members healthy; raises LabUnhealthy after 90 s."""
     if problems := poll_while(lambda: find_cluster_problems(state, paths, kubectl_path, hosts), _READY_LIMIT_S, 0.5):
         raise LabUnhealthy("the lab did not become healthy: " + "; ".join(problems))
+
+
+def wait_for_controller_manager(paths: LabPaths, kubectl_path: Path) -> None:
+    """Wait until it replaces a service account. After a restart, it comes back well after the API. Raises LabError."""
+    account = ("serviceaccount", "default", "--namespace", "kube-public", "--ignore-not-found")
+    run_kubectl(paths, kubectl_path, "delete", *account, "--wait=false")
+    if poll_while(lambda: not run_kubectl(paths, kubectl_path, "get", *account).strip(), _READY_LIMIT_S, 0.5):
+        raise LabUnhealthy(f"the lab's controller manager did not start within {_READY_LIMIT_S:g} s")

@@ -169,6 +169,8 @@ def _start_cluster(
         rke2.convert_control_plane([LabNode(state, paths, node) for node in control_plane])
     progress("waiting until all nodes are Ready and all etcd members healthy")
     cluster.wait_healthy(state, paths, artifacts.programs["kubectl"], hosts)
+    if state.record.flavour == Flavour.RKE2:
+        cluster.wait_for_controller_manager(paths, artifacts.programs["kubectl"])
     # Not earlier: on a slow disk a join would take minutes.
     slow_disk.set_delay_ms(paths.slow_disk_delay_file, state.profile.flush_ms)
     _limit_cpu(state, nodes, cpu_quota.compute_default_cores(capacity.cpus, len(nodes), state.profile), progress)

@@ -2,7 +2,7 @@
 
 import re
 
-PENALTY_ADVICE = "after refused logins, sshd's PerSourcePenalties may block this machine for a minute or more"
+PENALTY_ADVICE = "after refused logins, sshd's PerSourcePenalties may block this machine"
 _ADVICE_BY_PATTERN = (
     (
         r"password (has )?expired|password change required|change your password",

@@ -142,7 +142,8 @@ def test_load_without_pods_needs_no_toleration_and_no_image(plan_phase):
     assert run_preflight(kube, plan, checks=("placement", "images")) == []
 
 
-def test_preflight_without_a_phase_file_passes_and_warns_of_a_tainted_worker():
+def test_preflight_without_a_phase_file_passes_and_warns_of_a_tainted_worker(monkeypatch):
+    monkeypatch.setattr("stressor.cluster.checks.NEWEST_TESTED_MINOR_VERSION", 99)
     checks = ("nodes", "placement", "images")
     # The image is missing on the control plane, which only some suites load.
     findings = run_preflight(make_cluster(), None, checks=checks)

@@ -3,6 +3,8 @@
 import lzma
 from pathlib import Path
 
+import pytest
+
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.journal.reader import parse_journal
@@ -37,6 +39,7 @@ def read_stages(items):
     return {build_report(journal).stage, dashboard.stage, compacted.build_status(HEADER).report.stage}
 
 
+@pytest.mark.slow
 def test_a_real_run_cools_down_once_every_host_is_proven():
     tracker = StageTracker()
     for record in parse_journal(lzma.decompress(QUICK_START.read_bytes()), "quick-start").digest.records:

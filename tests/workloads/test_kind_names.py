@@ -20,6 +20,7 @@ EXCEPTIONS = {
     "preflight/cluster_collector.py": "asks for the permission that the network collector needs",
     "preflight/etcd_access.py": "finds the keys that etcd write load left behind",
     "report/phases.py": "derives a soak's levels from CPU and memory results",
+    "report/stages.py": "knows that API requests start no process, without the registry that `status` must not load",
 }
 
 

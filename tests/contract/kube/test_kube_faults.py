@@ -185,7 +185,8 @@ def test_a_namespace_is_ready_when_pods_can_start_in_it(api: MemoryApi) -> None:
         build_namespace_manifests(run=RUN, namespace="n", jobs=1, host_path=False), deadline_s=2.0
     )
     assert len([r for r in api.requests if "serviceaccounts" in r.path]) == 3
-    api.inject_fault(ApiFault("GET", "serviceaccounts", status=404, times=99))
+    api.inject_fault(ApiFault("GET", "serviceaccounts", status=404))
+    api.inject_fault(ApiFault("GET", "serviceaccounts", times=99))
     with pytest.raises(KubeError, match=r"not ready in 0\.3 s\. Check that kube-controller-manager runs"):
         FakeKube(api).apply_namespace(
             build_namespace_manifests(run=RUN, namespace="m", jobs=1, host_path=False), deadline_s=0.3

@@ -33,7 +33,7 @@ def check_user(tmp_path, user):
     }
     (tmp_path / "kubeconfig").write_text(yaml.safe_dump(document))
     inventory = Inventory("c", (), str(tmp_path / "kubeconfig"))
-    plan = SimpleNamespace(deadline_s=HOUR_S, steps=(), limits=(), guarded=())
+    plan = SimpleNamespace(deadline_s=HOUR_S, steps=(), limits=(), guarded=(), image="load:1")
     only = frozenset({credentials.NAME})
     inspection = PreflightRequest(inventory, Lifeline("c", 0.0, ()), 0.5, only, plan=plan)
     (finding,) = (finding for _, findings in run_preflight(inspection) for finding in findings)
