@@ -21,6 +21,7 @@ from stressor.run.monitors import MAX_MEMORY_RECORDS
 from stressor.stats.latency import count_by_bucket
 from stressor.workloads.soak import events_model as polls
 from stressor.workloads.soak import trends
+from stressor.workloads.soak.node_state import compute_poll_period_s
 from tests.support.journals import HEADER, build_effect_item, build_event_item
 from tests.support.paths import ROOT
 from tests.support.soak_parts import ImitatedSoak, _end_run, _write_journal
@@ -135,7 +136,7 @@ def _draw_node_memory_facts(rng, has_kubelet_leak):
     if has_kubelet_leak:
         curves["kubelet"] = lambda at_s: 100 + 200 * at_s / NIGHT_S
     swing = _draw(rng, "gc_swing")
-    for at_s in range(0, NIGHT_S, int(polls.POLL_PERIOD_S)):
+    for at_s in range(0, NIGHT_S, int(compute_poll_period_s(NIGHT_S, len(MEMBERS) + 2, has_churn=False))):
         sizes = {(name, WORKER): 2**20 * curve(at_s) * (1 + swing * rng.random()) for name, curve in curves.items()}
         yield _build_fact(START_S + at_s, trends.RESIDENT_BYTES_TOPIC, trends.build_resident_bytes_fact(sizes))
 

@@ -18,6 +18,9 @@ from stressor.workloads.soak.leftovers import (
 
 READINGS_PER_HOLD = 60
 """Each interval of the leak rule then has at least two, so that one failed poll leaves no interval empty."""
+MAX_READING_PERIOD_S = 60.0
+"""An interval's minimum must fall near a garbage collection. With a reading every five minutes, 4% of simulated nights
+missed a steady leak."""
 MIN_POLL_PERIOD_S, MIN_PERIOD_PER_HOST_S = 15.0, 1.0
 """Each poll logs in, and key exchanges share a core with the controller (I10)."""
 
@@ -26,7 +29,8 @@ def compute_poll_period_s(hold_s: float, host_count: int, *, has_churn: bool) ->
     """Return how often to poll the hosts. Only leaks and leftovers need more than the usual polls."""
     if not has_churn and hold_s < trends.MIN_LEAK_HOLD_S:
         return POLL_PERIOD_S
-    period_s = max(hold_s / READINGS_PER_HOLD, MIN_POLL_PERIOD_S, MIN_PERIOD_PER_HOST_S * host_count)
+    wanted_s = min(hold_s / READINGS_PER_HOLD, MAX_READING_PERIOD_S)
+    period_s = max(wanted_s, MIN_POLL_PERIOD_S, MIN_PERIOD_PER_HOST_S * host_count)
     return min(POLL_PERIOD_S, period_s)
 
 
