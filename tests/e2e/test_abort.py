@@ -25,7 +25,8 @@ def disable_guards(bed: LabHarness, run: str) -> None:
             "kill -STOP $all; "
             'systemctl stop "stressor-$1.timer"; '
             "kill -9 $all; sleep 0.2; "
-            'if [ -d "/proc/$pid" ]; then echo alive; else echo dead; fi'
+            # sudo stops with its child, and then leaves it as a zombie.
+            'if grep -qs ") [^Z] " "/proc/$pid/stat"; then echo alive; else echo dead; fi'
         )
         output = bed.ssh(host.name, "sh", "-c", script, "sh", run).split()
         assert output == ["dead"], f"{host.name}: {output}"

@@ -58,7 +58,7 @@ def operator(tmp_path_factory):
     yield operator
     runs = get_runs_dir(get_state_dir(operator.env))
     if runs.exists():
-        shutil.copytree(runs, OUTPUT_DIR / "runs", dirs_exist_ok=True)
+        shutil.copytree(runs, OUTPUT_DIR / "runs", ignore=shutil.ignore_patterns("*.sock"), dirs_exist_ok=True)
     # Later tests would keep these versions.
     subprocess.run((*FROM_CHECKOUT, "lab", "down"), check=True, timeout=300)
 
