@@ -46,8 +46,10 @@ def _find_failing_service(state: RunState, at_s: float) -> tuple[str, str]:
             return name, f"{len(failed)} of the last {len(samples)} health checks failed: {failed[-1].detail}"
     # With a long time limit, the gate would be stale before a second request has timed out.
     for monitor in state.monitors:
+        if monitor.gate.signal != HEALTH_SIGNAL:
+            continue
         silent_s = at_s - get_last_valid_s(monitor)
-        if monitor.gate.signal == HEALTH_SIGNAL and silent_s > HEALTH_GATE.hold_s:
+        if silent_s > HEALTH_GATE.hold_s:
             return monitor.source, f"{monitor.source} did not answer its health check for {silent_s:.1f} s"
     return "", ""
 

@@ -91,7 +91,7 @@ def _read_entries(file: gzip.GzipFile) -> tuple[bytes, dict[str, dict[str, str]]
 def _read_layer_tools(content: IO[bytes]) -> dict[str, str]:
     """Return no tools for an entry that is no layer. Only the manifest, which may come last, says which are."""
     try:
-        layer = tarfile.open(fileobj=content, mode="r|*")  # noqa: SIM115
+        layer = tarfile.open(fileobj=content, mode="r|*")  # noqa: SIM115  `with layer` below closes it
     except tarfile.ReadError:
         return {}
     architectures = {}

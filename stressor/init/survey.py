@@ -88,7 +88,7 @@ class HostSurvey:
             attempts.append(SurveyedHost(choice, result))
             if result.reason not in _USER_SPECIFIC_REASONS:
                 return SurveyedHost(self._apply_default_user(host), result)
-        # A user who can log in only lacks sudo, or has been told why not.
+        # A user who can log in only lacks sudo, or the host said why it runs no command.
         logged_in = [a for a in attempts if a.login and (a.login.needs_sudo or a.login.reason is None)]
         return next(iter(logged_in), attempts[0])
 

@@ -89,6 +89,7 @@ def get_proxy_url(scheme: str, netloc: str) -> str:
     from urllib import request
 
     proxies = request.getproxies_environment()
+    # The type stubs lack this function. Unlike `proxy_bypass`, it reads only the variables on every system.
     is_bypassed = request.proxy_bypass_environment(netloc, proxies)  # type: ignore[attr-defined]
     return "" if is_bypassed else proxies.get(scheme, "")
 

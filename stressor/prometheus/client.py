@@ -64,8 +64,8 @@ def create_prometheus_client(
         tls = create_trust_context(ca_file) if server_url.scheme == "https" else None
         option = f"--token-file {token_file}"
         token = "" if token_file is None else read_secret(token_file, "token")
-        option = "--prometheus-proxy"
-        web = WebClient(server_url.netloc, server_url, tls, token).apply_proxy_choice(uses_proxy, f"add {option}")
+        direct = WebClient(server_url.netloc, server_url, tls, token)
+        web = direct.apply_proxy_choice(uses_proxy, "add --prometheus-proxy")
     except ValueError as error:
         raise ConfigError((f"{option}: {error}",)) from error
     if token and not server_url.is_private:

@@ -110,8 +110,7 @@ def _decode_value(annotation: Any, value: object) -> object:
     if annotation in _GETTERS:
         return _GETTERS[annotation](holder, "value")
     if issubclass(kind, StrEnum):
-        unknown = Verdict.UNKNOWN if kind is Verdict else None
-        return kind(value) if isinstance(value, str) and value in tuple(kind) else unknown
+        return kind(value) if isinstance(value, str) and value in tuple(kind) else None
     if not isinstance(value, dict):
         return None
     if kind in _LENIENT_CLASSES:
@@ -126,6 +125,7 @@ _GETTERS: Mapping[object, Callable[[RecordData, str], object]] = {
     int | None: get_int,
     float | None: get_number,
     tuple[str, ...]: get_texts,
+    Verdict: lambda data, key: _parse_verdict(get_text(data, key)),
 }
 _LENIENT_CLASSES = frozenset(
     {PhaseResult, Capacity, Measurement, Finding, PhaseChange, Headline, CapacityLine, Fix}
