@@ -35,12 +35,12 @@ venv: ## The virtual environment, as any user (at once when done before)
 setup: ## The lab's Debian packages and the virtual environment (root; seconds when done before)
 	@sh scripts/setup.sh
 
-check: ## Linters and fast tests, side by side: no root, no lab; time budget 3 minutes
+check: ## Linters and fast tests, side by side: no root, no lab; time budget 4 minutes
 	@$(MAKE) -j2 lint test-fast
 
 # Both run their tiers one after the other, also under -j: the later tiers need the machine to themselves.
 test: ONLY := ci
-test: ## What CI runs: check, then the tests marked `ci` of each tier that can run here; time budget 25 minutes
+test: ## What CI runs: check, then the tests marked `ci` of each tier that can run here; time budget 22 minutes
 	@# Exit code 3: packages cannot be installed here. The last step names the tiers that this rules out.
 	@sh scripts/setup.sh || test $$? -eq 3
 	@$(MAKE) check
@@ -48,7 +48,7 @@ test: ## What CI runs: check, then the tests marked `ci` of each tier that can r
 		if [ -n "$$targets" ]; then exec $(MAKE) -j1 ONLY=$(ONLY) $$targets; fi
 	@$(VENV)/python -m scripts.tiers report $(TIER_SELECTION) $(if $(filter true,$(REQUIRE_ALL_TIERS)),--require-all)
 
-test-all: lint-playbooks setup ## Every test once, except the experiments (root); time budget 150 minutes
+test-all: lint-playbooks setup ## Every test once, except the experiments (root); time budget 200 minutes
 	@$(MAKE) check
 	@$(MAKE) -j1 $(if $(ONLY),,--keep-going) ONLY=$(ONLY) test-system test-serial test-etcd test-lab
 
