@@ -331,11 +331,13 @@ def open_inventory(path: Path, options: ResolveOptions = DEFAULT_RESOLVE_OPTIONS
 
 def open_inventory_without_dns(path: Path, notify: Callable[[str], None]) -> Inventory:
     """Load the inventory for an emergency command, which may have no state directory. Raises ConfigError."""
-    return _read_and_resolve(path, notify, ResolveOptions(uses_dns=False))
+    return _read_and_resolve(path, notify, ResolveOptions(uses_dns=False), is_emergency=True)
 
 
-def _read_and_resolve(path: Path, notify: Callable[[str], None], options: ResolveOptions) -> Inventory:
+def _read_and_resolve(
+    path: Path, notify: Callable[[str], None], options: ResolveOptions, *, is_emergency: bool = False
+) -> Inventory:
     ansible = find_ansible(sys.executable, os.environ.get("PATH"))
     run_ansible = None if ansible is None else ansible.run_program
-    inventory, settings = _read_inventory(path, run_ansible, None, is_emergency=not options.uses_dns)
+    inventory, settings = _read_inventory(path, run_ansible, None, is_emergency=is_emergency)
     return resolve_inventory(inventory, settings, os.environ, notify, options)
