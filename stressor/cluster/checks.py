@@ -99,9 +99,9 @@ def check_nodes(
     return findings or (CheckFinding(NODES_CHECK, "", CheckLevel.PASS, text),)
 
 
-def check_kubernetes_version(kubelet_versions: Iterable[str]) -> tuple[CheckFinding, ...]:
-    """Warn once if a node is newer than every tested release."""
-    matches = (re.match(r"v?1\.(\d{1,4})\.", version) for version in kubelet_versions)
+def check_kubernetes_version(versions: Iterable[str]) -> tuple[CheckFinding, ...]:
+    """Warn once if the API server or a kubelet is newer than every tested release."""
+    matches = (re.match(r"v?1\.(\d{1,4})\.", version) for version in versions)
     newest = max((int(match[1]) for match in matches if match), default=0)
     if newest <= NEWEST_TESTED_MINOR_VERSION:
         return ()

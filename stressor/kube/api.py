@@ -83,6 +83,9 @@ from stressor.model import MetadataEntry
 MAX_CONCURRENT_REVIEWS = 4
 """Concurrent access reviews. Kept low because the cluster may be in use."""
 
+MAX_SILENCE_S = 1.0
+"""While waiting for a controller, a longer time without any answer is the API server's failure."""
+
 _REVIEW = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews"
 _ACTIVE_PODS_SELECTOR = ",".join(f"status.phase!={phase}" for phase in parse.FINISHED_PHASES)
 _REQUEST_TIMEOUT, _TOO_MANY, _SERVER_ERROR = 408, 429, 500
@@ -131,6 +134,10 @@ class ReadOnlyKube(ApiReader):
         path = f"/apis/{NETWORKING_GROUP}/v1/namespaces/{namespace}/networkpolicies"
         policies = self._list_items(path, "", RequestBudget("list network policies", deadline_s))
         return tuple(sorted(parse.get_metadata(policy).get("name", "") for policy in policies))
+
+    def read_version(self, *, deadline_s: float) -> str:
+        budget = RequestBudget("read the API server's version", deadline_s)
+        return str(self._request_json(KubeRequest("GET", "/version"), budget).get("gitVersion", ""))
 
     def list_api_groups(self, *, deadline_s: float) -> frozenset[str]:
         return self._list_groups(RequestBudget("list API groups", deadline_s))
@@ -506,19 +513,20 @@ class ApiKube(ReadOnlyKube):
     def _wait_for_controller(
         self, path: str, is_ready: Callable[[Mapping[str, Any]], bool], budget: RequestBudget
     ) -> None:
-        has_answered = False
+        answered_s: float | None = None
         while True:
             try:
                 if is_ready(self._request_json(KubeRequest("GET", path), budget)):
                     return
+                answered_s = time.monotonic()
             except KubeRefused as error:
                 if error.status != NOT_FOUND:
                     raise
+                answered_s = time.monotonic()
             except KubeError:
                 # The last poll gets only what is left of the time. Its timeout must not blame the API server.
-                if not has_answered:
+                if answered_s is None or time.monotonic() - answered_s > MAX_SILENCE_S:
                     raise
-            has_answered = True
             if not budget.wait_for_next_poll():
                 raise KubeError(
                     f"{budget.operation}: {path} not ready in {budget.deadline_s:g} s. Check that "

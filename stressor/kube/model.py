@@ -517,6 +517,10 @@ class Kube(Protocol):
         """Read a kubelet's /metrics/cadvisor, which is tens of MB for hundreds of pods."""
         ...
 
+    def read_version(self, *, deadline_s: float) -> str:
+        """Return the API server's release, such as `v1.37.2`, or "" if it names none."""
+        ...
+
     def list_api_groups(self, *, deadline_s: float) -> frozenset[str]:
         """List the API group names, except the core group."""
         ...

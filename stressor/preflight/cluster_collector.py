@@ -6,6 +6,7 @@ cause gives one finding.
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from stressor.cluster import api_checks
@@ -145,7 +146,11 @@ class ClusterChecker:
         nodes = kube.list_nodes(deadline_s=API_DEADLINE_S)
         members = tuple(map(cluster_checks.to_cluster_node, nodes))
         findings = cluster_checks.check_nodes(self.inventory, members, self.unused_workers)
-        return (*findings, *cluster_checks.check_kubernetes_version(node.kubelet_version for node in nodes))
+        versions = [node.kubelet_version for node in nodes]
+        # A managed control plane is upgraded before its nodes. The version only warns, so its absence refuses nothing.
+        with suppress(KubeError):
+            versions.append(kube.read_version(deadline_s=API_DEADLINE_S))
+        return (*findings, *cluster_checks.check_kubernetes_version(versions))
 
     def _check_scheduling(self, kube: Kube) -> tuple[CheckFinding, ...]:
         """Check the plan's nodes or, without a plan, the workers."""

@@ -38,6 +38,7 @@ METHOD_ARGS: Mapping[str, tuple[object, ...]] = {
     **dict.fromkeys(("list_jobs", "list_pods"), ("r1", "stressor-r1")),
     "list_leftovers": ("r1",),
     "list_run_namespaces": (),
+    "read_version": (),
     "list_cluster_quotas": ({},),
 }
 

@@ -11,7 +11,7 @@ from stressor.plan.preview import check_plan_on_server
 from stressor.plan.service import fetch_cluster_state, make_plan
 from stressor.preflight.checks.capacity import build_dry_run_manifests
 from stressor.preflight.cluster_collector import ClusterChecker
-from tests.support.fake_kube import FakeKube
+from tests.support.fake_kube import ApiFault, FakeKube
 
 IMAGE = "localhost/load:1"
 KUBEADM = "node-role.kubernetes.io/control-plane:NoSchedule"
@@ -151,6 +151,20 @@ def test_preflight_without_a_phase_file_passes_and_warns_of_a_tainted_worker(mon
     (warning,) = run_preflight(make_cluster(w2="k=v:NoSchedule"), None, checks=checks[:2])
     assert (warning.level, warning.host) == (CheckLevel.WARN, "w2")
     assert warning.remedy.endswith("""tolerations=[{key: "k", value: "v", effect: NoSchedule}]'""")
+
+
+def test_api_server_that_is_newer_than_its_nodes_and_every_tested_release_is_a_warning():
+    kube = make_cluster()
+    kube.api.objects["/version"] = {"gitVersion": "v1.99.0-gke.1"}
+    (warning,) = run_preflight(kube, None, checks=("nodes",))
+    assert (warning.level, warning.code) == (CheckLevel.WARN, "kubernetes-version-untested")
+    assert "1.99 is newer" in warning.text
+
+
+def test_version_that_cannot_be_read_refuses_nothing():
+    kube = make_cluster()
+    kube.api.inject_fault(ApiFault("GET", "/version", status=403))
+    assert CheckLevel.FAIL not in {finding.level for finding in run_preflight(kube, None, checks=("nodes",))}
 
 
 def test_advice_to_taint_a_worker_says_to_remove_it_from_the_workers_first():

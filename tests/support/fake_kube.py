@@ -251,6 +251,8 @@ class MemoryApi:
     def _handle_get(self, request: KubeRequest) -> tuple[int, Object]:
         if request.path in self.objects:
             return 200, self.objects[request.path]
+        if request.path == "/version":
+            return 200, {"gitVersion": "v1.34.4"}
         if request.path == "/apis":
             groups = [{"name": name} for name in sorted(self.groups)]
             return 200, {"kind": "APIGroupList", "groups": groups}

@@ -193,6 +193,16 @@ def test_a_namespace_is_ready_when_pods_can_start_in_it(api: MemoryApi) -> None:
         )
 
 
+@pytest.mark.slow
+def test_api_that_goes_silent_is_not_blamed_on_the_controller_manager(api: MemoryApi) -> None:
+    api.inject_fault(ApiFault("GET", "serviceaccounts", status=404))
+    api.inject_fault(ApiFault("GET", "serviceaccounts", times=99))
+    manifests = build_namespace_manifests(run=RUN, namespace="m", jobs=1, host_path=False)
+    with pytest.raises(KubeError) as raised:
+        FakeKube(api).apply_namespace(manifests, deadline_s=3.0)
+    assert "kube-controller-manager" not in str(raised.value)
+
+
 def test_an_expired_lock_is_free_by_the_servers_clock(kube: FakeKube, api: MemoryApi) -> None:
     first = acquire_lock(kube)
     assert first.expires_unix_s == api.unix_s + 30

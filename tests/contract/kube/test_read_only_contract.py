@@ -59,6 +59,10 @@ def test_the_quota_of_a_run_counts_in_base_units(cluster: Cluster) -> None:
     assert (matching.hard["pods"], matching.hard["services"], matching.scopes) == (5.0, 0.0, ())
 
 
+def test_version_is_a_release_of_kubernetes(cluster: Cluster) -> None:
+    assert cluster.kube.read_version(deadline_s=BUDGET_S).startswith("v1.")
+
+
 def test_absent_resources_give_empty_lists(cluster: Cluster) -> None:
     assert "batch" in cluster.kube.list_api_groups(deadline_s=BUDGET_S)
     assert cluster.kube.list_cluster_quotas({}, deadline_s=BUDGET_S) == ()

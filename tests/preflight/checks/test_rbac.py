@@ -44,7 +44,7 @@ ALL_PERMISSIONS = (
 )
 DIRECT_REQUESTS = (KubeRequest("GET", "/metrics"),)
 """`kube.apiserver` requests this from each API server directly."""
-NOT_A_RESOURCE = {"/apis"}
+NOT_A_RESOURCE = {"/apis", "/version"}
 """Granted to all users by system:discovery."""
 NEVER_REQUIRED = AccessQuery("get", "nodes", subresource="proxy", name="w-1")
 """Also allows running commands in pods, so it is used only if granted. Otherwise host files are read."""
@@ -107,6 +107,7 @@ CALLS: dict[str, Callable[[Kube, MemoryApi], object]] = {
     "list_network_policies": lambda kube, _: kube.list_network_policies(NAMESPACE, deadline_s=1.0),
     "read_configz": lambda kube, _: kube.read_configz("w-1", deadline_s=1.0),
     "read_cadvisor": lambda kube, _: kube.read_cadvisor("w-1", deadline_s=1.0),
+    "read_version": lambda kube, _: kube.read_version(deadline_s=1.0),
     "list_api_groups": lambda kube, _: kube.list_api_groups(deadline_s=1.0),
     "review_access": lambda kube, _: kube.review_access((AccessQuery("list", "pods"),), deadline_s=1.0),
     "dry_run": lambda kube, _: kube.dry_run(
