@@ -18,7 +18,8 @@ SOURCE = ROOT / "stressor"
 
 _INTRODUCTION = """\
 A refusal or finding has a stable `code` in the [JSON output](cli.md). In scripts, match on it, not on the text.
-This page explains each code that can refuse a command, fail a run or leave a result unknown.
+This page explains each code that can refuse a command, fail a run or leave a result unknown. Related codes share a
+row, so search the whole page.
 
 Read the message too: it has the host, the values and often the exact command. Severity can depend on the run. For
 example, most faults of a worker that gets no load are only warnings. `*` stands for a part that varies."""
@@ -41,7 +42,8 @@ class Explanation:
 class Area:
     title: str
     introduction: str
-    explained: dict[str, Explanation]
+    explained: dict[tuple[str, ...], Explanation]
+    """By the codes that share a row."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,10 +61,10 @@ def parse_table(text: str) -> CodeTable:
     areas = []
     for area in table["area"]:
         explained = {}
-        for code, entry in area["explained"].items():
+        for key, entry in area["explained"].items():
             if not entry.get("meaning") or not entry.get("action"):
-                raise ValueError(f"{code} lacks a meaning or an action. Give it both in {TABLE.name}.")
-            explained[code] = Explanation(**entry)
+                raise ValueError(f"{key} lacks a meaning or an action. Give it both in {TABLE.name}.")
+            explained[tuple(key.split())] = Explanation(**entry)
         areas.append(Area(area["title"], area["introduction"], explained))
     return CodeTable(areas, table["never_fails"], table["not_codes"])
 
@@ -121,7 +123,10 @@ def render_findings(table: CodeTable, codes: set[str]) -> str:
     _validate_table(table, codes - set(table.not_codes))
     paragraphs = ["# Finding codes", _INTRODUCTION]
     for area in table.areas:
-        rows = [(f"`{code}`", entry.meaning, entry.action) for code, entry in area.explained.items()]
+        rows = [
+            (", ".join(f"`{code}`" for code in row_codes), entry.meaning, entry.action)
+            for row_codes, entry in area.explained.items()
+        ]
         lines = render_markdown_table(("Code", "Meaning", "Action"), rows, format_cell=str)
         paragraphs += [f"## {area.title}", area.introduction, "\n".join(lines)]
     # One line for each code, so that changes to different codes merge without a conflict.
@@ -133,7 +138,8 @@ def render_findings(table: CodeTable, codes: set[str]) -> str:
 def _validate_table(table: CodeTable, codes: set[str]) -> None:
     listed = Counter(table.never_fails)
     for area in table.areas:
-        listed.update(area.explained.keys())
+        for row_codes in area.explained:
+            listed.update(row_codes)
     # The scan cannot tell a code's severity, so a new code is never assumed to be harmless.
     if missing := sorted(codes - set(listed)):
         raise ValueError(
