@@ -1,5 +1,6 @@
 """A soak's churn under the real controller, launcher and pacer, on an imitated API in virtual time."""
 
+import re
 from dataclasses import replace
 
 import pytest
@@ -98,6 +99,17 @@ def test_pods_that_stop_starting_fail_the_soak_without_stopping_it():
     run.run_to_end()
     assert [severity for severity, _ in run.find_texts("soak-churn-failed")] == [Verdict.FAIL] * 2
     assert run.list_effects(fx.StopLoad) == []
+
+
+def test_pods_that_a_dead_job_controller_never_creates_count_as_failed():
+    model = ClusterModel()
+    run = ChurnRun(1.0, model=model).run_for(20.0)
+    model.creations_per_s = 0.0
+    run.run_for(48.0)
+    model.creations_per_s = ClusterModel().creations_per_s
+    ((_, text),) = run.run_to_end().find_texts("soak-churn")
+    failed = int(re.search(r"(\d+) did not", text)[1])
+    assert 40 <= failed <= 52, text
 
 
 @pytest.mark.parametrize(("last_s", "failures"), [(1.0, 0), (2.0, 0), (5.0, 2)])

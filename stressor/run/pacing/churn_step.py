@@ -15,6 +15,7 @@ from stressor.model import LoadResult, Verdict
 from stressor.run.pacing.paced_step import PacedStep, is_refused
 from stressor.workloads.base.paced_pods import CHURN_TOPIC, ChurnRecord, StepFault, find_obstacle
 from stressor.workloads.base.pod_ledger import PacedJob
+from stressor.workloads.pod_rate.start_rate import START_LIMIT_S
 
 RECORD_PERIOD_S = 60.0
 MAX_ENDED_JOBS = 50
@@ -53,10 +54,20 @@ class ChurnStep(PacedStep):
 
     def _order_job(self, number: int, until_s: float) -> None:
         ledger = self.ledger
-        if len(ledger.jobs) - len(ledger.open_jobs) < MAX_ENDED_JOBS:
+        if self._is_job_controller_stalled():
+            # No Job is added then. If the pod did not count as failed, a long outage could pass (I12).
+            tally = self._tallies.setdefault(ledger.schedule.get_node(number), _NodeTally())
+            tally.failed += 1
+            tally.problem = f"the Job controller created no pod for over {START_LIMIT_S:g} s"
+        elif len(ledger.jobs) - len(ledger.open_jobs) < MAX_ENDED_JOBS:
             super()._order_job(number, until_s)
         else:
             ledger.held_back.setdefault(ledger.schedule.get_node(number), "finished Jobs could not be deleted")
+
+    def _is_job_controller_stalled(self) -> bool:
+        due_s = self.context.clock.now_s() - START_LIMIT_S
+        stored = [job for job in self.ledger.open_jobs if job.name in self._stored]
+        return any(not job.has_all_pods and job.requested_s < due_s for job in stored)
 
     def _handle_failed_creation(self, job: PacedJob, error: KubeError) -> None:
         """Unless it was refused, the Job may exist. It then stays open until its deadline, and is counted then."""
