@@ -25,7 +25,6 @@ MIN_LEAKED_COUNT = 5
 """Our own choice. A few may belong to another team's pod that is stuck."""
 LEFTOVERS_SCRIPT = r"""
 grep -sHE -m1 'pod[0-9a-f]{8}|[0-9a-f]{64}' /proc/[0-9]*/cgroup </dev/null | sed 's/^/member=/'
-grep -lsx pause /proc/[0-9]*/comm </dev/null | sed 's/^/pause=/'
 shims=$(grep -lsx -e containerd-shim -e conmon /proc/[0-9]*/comm </dev/null | sed 's/comm$/cmdline/')
 for shim in $shims; do echo "shim=$shim"; done
 grep -asoHE '[0-9a-f]{64}' $shims </dev/null | sed 's/^/shim_id=/'
@@ -94,21 +93,15 @@ def find_shown_uids(facts: ScriptFacts, uids: Set[str]) -> set[str]:
 
 
 def _find_live_ids(facts: ScriptFacts, ended_uids: Set[str]) -> set[str]:
-    """Return the UIDs of the pods that run, and the IDs of their containers.
+    """Return the IDs of the containers that have a process, except those of the churn's ended pods.
 
-    A pod with only its pause process is a leaked sandbox, unless the kubelet still mounts its volumes, as it does
-    between the restarts of a crashing container.
+    A lone pause process is no leaked sandbox: another team's pod that waits for its image looks the same.
     """
-    pause_pids = set(map(_parse_pid, facts.get_all("pause")))
-    mounted_uids = {_find_id(_POD_MOUNT, path) for path in facts.get_all("mount")}
-    members = [(_parse_pid(line), _find_id(_POD_CGROUP, line), line) for line in facts.get_all("member")]
-    live_uids = {uid for pid, uid, _ in members if pid not in pause_pids or uid in mounted_uids} - ended_uids
     live_ids: set[str] = set()
-    for _, uid, line in members:
-        # A container outside Kubernetes has no UID.
-        if not uid or uid in live_uids:
-            live_ids.update((uid, *_CONTAINER_ID.findall(line)))
-    return live_ids - {""}
+    for line in facts.get_all("member"):
+        if _find_id(_POD_CGROUP, line) not in ended_uids:
+            live_ids.update(_CONTAINER_ID.findall(line))
+    return live_ids
 
 
 def _parse_pid(line: str) -> str:
@@ -158,6 +151,10 @@ def _is_growing(counts: list[int]) -> bool:
 
 def report_leftovers(step: StepEvidence, node: str) -> Iterator[Finding]:
     """Report each kind that keeps growing, and the counts of all."""
+    if step.held is None or step.held.length_s < MIN_HOLD_S - 1.0:
+        text = f"the soak was too short to show what ended pods leave on {node}"
+        yield Finding(Verdict.PASS, text, f"soak for at least {MIN_HOLD_S:g} s", code="soak-too-short")
+        return
     totals = []
     for kind in LeftoverKind:
         counts, title = _list_counts(step, node, kind), kind.replace("_", " ")
@@ -174,10 +171,6 @@ def report_leftovers(step: StepEvidence, node: str) -> Iterator[Finding]:
             text = f"ended pods keep leaving {title} on {node}: {counts[-1].count} so far, such as {counts[-1].example}"
             advice = "compare it with `crictl pods` on that node, and read the logs of its kubelet and runtime"
             yield Finding(Verdict.FAIL, text, advice, code="pod-leftovers-growing")
-    if step.held is None or step.held.length_s < MIN_HOLD_S - 1.0:
-        text = f"the soak was too short to show what ended pods leave on {node}"
-        yield Finding(Verdict.PASS, text, f"soak for at least {MIN_HOLD_S:g} s", code="soak-too-short")
-        return
     text = f"left by ended pods on {node} for over {MIN_AGE_S:g} s: {', '.join(totals)}"
     yield Finding(Verdict.PASS, text, code="pod-leftovers")
 

@@ -2,6 +2,7 @@
 
 import uuid
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -10,7 +11,7 @@ from stressor.model import HEALTH_SIGNAL, StepPart, Verdict
 from stressor.workloads.base.analysis import Silence, TimeWindow
 from stressor.workloads.registry import evaluate_phase
 from stressor.workloads.soak.health_checks import report_failing_services
-from stressor.workloads.soak.leftovers import LeftoverKind, parse_leftovers
+from stressor.workloads.soak.leftovers import LeftoverKind, parse_leftovers, report_leftovers
 from tests.support.phase_evidence import build_series
 from tests.workloads.soak.test_analysis import build_soak
 from tests.workloads.soak.test_events import START_S, UPTIME_S, soak
@@ -26,7 +27,7 @@ def describe_pod(number, *, runs=("pause", "load"), keeps=tuple(LeftoverKind), i
     cgroup = f"kubepods-burstable-pod{uid.replace('-', '_')}.slice" if is_systemd else f"pod{uid}"
     lines = []
     if "pause" in runs:
-        lines += [f"member=/proc/{number}1/cgroup:0::/kubepods/{cgroup}/{sandbox}", f"pause=/proc/{number}1/comm"]
+        lines.append(f"member=/proc/{number}1/cgroup:0::/kubepods/{cgroup}/{sandbox}")
     if "load" in runs:
         lines.append(f"member=/proc/{number}2/cgroup:0::/kubepods/{cgroup}/{'f' * 64}")
         lines.append(f"mount=/var/lib/kubelet/pods/{uid}/volumes/kubernetes.io~projected/token")
@@ -60,6 +61,15 @@ def test_another_teams_pod_that_cannot_start_is_no_leftover():
     waiting = [f"cgroup=pod{get_uid(2)}", f"mount=/var/lib/kubelet/pods/{get_uid(2)}/volumes/token"]
     assert find_kinds([*describe_pod(1), *waiting]) == []
     assert find_kinds([*describe_pod(1), *waiting], ended=[2]) == [LeftoverKind.MOUNTS, LeftoverKind.CGROUPS]
+
+
+def test_another_teams_pod_that_waits_for_its_image_without_volumes_is_no_leftover():
+    assert find_kinds([*describe_pod(1), *describe_pod(2, runs=("pause",))]) == []
+
+
+def test_short_soak_with_too_few_readings_is_not_inconclusive():
+    step = SimpleNamespace(held=TimeWindow(0.0, 60.0), stopped=False, decode_facts=lambda *_: [])
+    assert [(item.severity, item.code) for item in report_leftovers(step, "n1")] == [(Verdict.PASS, "soak-too-short")]
 
 
 def test_i4_host_that_shows_no_pod_has_no_count():
