@@ -67,13 +67,14 @@ def test_nothing_is_rerouted_without_the_setting_and_a_failure_suggests_it(monke
         load_webhook(tmp_path, url, proxy=True).post("", b"{}", 5.0)
 
 
-def test_failing_proxy_is_named_without_its_password(monkeypatch, tmp_path):
-    with serve_recorder(lambda *_: build_response(407)) as proxy:
+@pytest.mark.parametrize("status", [407, 502])
+def test_failing_proxy_is_named_without_its_password(monkeypatch, status):
+    with serve_recorder(lambda *_: build_response(status)) as proxy:
         for proxy_url in (proxy.url, f"http://127.0.0.1:{free_port()}"):
             for scheme in ("http", "https"):
                 monkeypatch.setenv(f"{scheme}_proxy", add_login(proxy_url))
                 client = create_prometheus_client(f"{scheme}://prometheus.invalid", uses_proxy=True)
-                with pytest.raises(RemoteError, match=f"the proxy {proxy_url.removeprefix('http://')} ") as caught:
+                with pytest.raises(RemoteError, match=f"the proxy {proxy_url.removeprefix('http://')}") as caught:
                     client.request("/", {}, 5.0)
                 assert PASSWORD not in f"{caught.value} {client!r}"
 

@@ -33,6 +33,8 @@ from stressor.ssh.base import SocketStream
 
 MAX_RESPONSE_BYTES = 16 * 2**20
 """Size limit of one response: an hour of 4,000 series at a 30 s step."""
+PROXY_FAILURES = frozenset({403, 500, 502, 503, 504})
+"""What a proxy answers if it forbids the server or cannot reach it."""
 MAX_DISCARDED_BYTES = 2**16
 """Of a response whose status alone matters."""
 DEFAULT_PORTS = {"http": 80, "https": 443}
@@ -94,11 +96,14 @@ class WebClient:
         return replace(self, proxy=proxy, connection_advice=f", through {proxy}")
 
     def get(self, path: str, deadline_s: float) -> HttpResponse:
-        """GET `path`, relative to the base URL, and return the response whatever its status.
+        """GET `path`, relative to the base URL, and return the response, unless its status may be a proxy's failure.
 
         Raises RemoteError if no complete response arrives within `deadline_s`, including DNS and the handshake.
         """
-        return self._send_request("GET", path, b"", deadline_s)
+        response = self._send_request("GET", path, b"", deadline_s)
+        if self._forwarding_proxy is not None and response.status in PROXY_FAILURES:
+            raise RemoteError(f"{self.name} returned HTTP {response.status}{self.describe_route()}")
+        return response
 
     def post(self, path: str, body: bytes, deadline_s: float) -> HttpResponse:
         """Like `get`, but POST a JSON body."""
@@ -128,6 +133,10 @@ class WebClient:
             )
             self._require_proxy_login(status)
             return status
+
+    def describe_route(self) -> str:
+        """Return the words that follow an error status. Without TLS, that status may be the proxy's own."""
+        return "" if self._forwarding_proxy is None else f" through {self._forwarding_proxy}"
 
     @property
     def _forwarding_proxy(self) -> Proxy | None:

@@ -4,6 +4,7 @@ As with /readyz, no answer in time gives no value. It counts as a failed request
 """
 
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -28,27 +29,33 @@ class HealthReader:
 
     def read(self, at_s: float) -> tuple[Sample, ...]:
         """Return a sample of each of HEALTH_SIGNALS. A name lookup can block the calling thread beyond the limit."""
+        client = self._renew_token()
         name, deadline = self.check.name, Deadline.after(self.check.timeout_s)
         try:
-            status = self.client.fetch_status(deadline)
+            status = client.fetch_status(deadline)
         except NoResponseError as error:
             return build_unknown_samples(HEALTH_SIGNALS, name, at_s, str(error))
         except RemoteError as error:
             failed = Sample(at_s, HEALTH_SIGNAL, name, 0.0, 1, str(error))
             return failed, *build_unknown_samples(HEALTH_SIGNALS[1:], name, at_s, "")
         is_good = 200 <= status < 300
-        # Without TLS, the status may be the proxy's own.
-        route = "" if self.client.proxy is None else f" through {self.client.proxy}"
-        detail = "" if is_good else f"{name} returned HTTP {status}{route}"
+        detail = "" if is_good else f"{name} returned HTTP {status}{client.describe_route()}"
         return (
             Sample(at_s, HEALTH_SIGNAL, name, float(is_good), 1, detail),
             Sample(at_s, STATUS_SIGNAL, name, float(status), 1),
             Sample(at_s, LATENCY_SIGNAL, name, deadline.elapsed_s(), 1),
         )
 
+    def _renew_token(self) -> WebClient:
+        """A projected token expires within a soak. While its file cannot be read, the first token is sent."""
+        if self.check.token_file is not None:
+            with suppress(ValueError):
+                return replace(self.client, token=read_secret(Path(self.check.token_file), "token"))
+        return self.client
+
 
 def build_health_reader(check: HealthCheck, env: Mapping[str, str]) -> HealthReader:
-    """Read the token and the CA file now, so that no request waits for a disk. Raises ValueError."""
+    """Raises ValueError if the token or the CA file cannot be read."""
     server = parse_server_url(check.url, "")
     if check.query:
         server = replace(server, path=f"{server.path or '/'}?{check.query}")

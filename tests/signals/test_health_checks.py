@@ -73,6 +73,18 @@ def test_one_failed_request_does_not_fail_preflight():
         assert [finding.code for finding in preflight.check_services([make_check(server.url)], ENV)] == [""]
 
 
+def test_token_file_may_be_renewed_or_vanish_during_a_run(tmp_path):
+    path = tmp_path / "token"
+    path.write_text("first")
+    with serve_recorder() as server:
+        reader = build_health_reader(make_check(server.url, token_env=None, token_file=str(path)), {})
+        path.write_text("second")
+        reader.read(0.0)
+        path.unlink()
+        reader.read(1.0)
+    assert [request.authorization for request in server.requests] == ["Bearer second", "Bearer first"]
+
+
 def test_certificate_is_verified_before_the_token_is_sent(tmp_path):
     certificate = write_certificate(tmp_path / "shop.pem", "CN=shop", 3600)
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
