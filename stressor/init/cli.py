@@ -22,6 +22,7 @@ from stressor.common.text import format_name_list, format_row, render_json_docum
 from stressor.config.settings import load_settings
 from stressor.errors import ConfigError, ExitCode
 from stressor.init.distros import DISTROS_BY_NAME
+from stressor.inventory.health_checks import mask_queries
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -166,7 +167,7 @@ def _create_files(
     if options.dry_run:
         if is_undeclared:
             _print_notes((f"{_UNDECLARED_NOTE}: add --bystander HOST or --no-bystanders REASON",))
-        click.echo(f"# {INVENTORY_NAME}\n{inventory_text}\n# {SETTINGS_NAME}\n{generated.settings}")
+        click.echo(f"# {INVENTORY_NAME}\n{mask_queries(inventory_text)}\n# {SETTINGS_NAME}\n{generated.settings}")
         click.echo("nothing was written", err=True)
         return
     written = service.write_new_files(options.out, {INVENTORY_NAME: inventory_text, SETTINGS_NAME: generated.settings})
@@ -215,7 +216,7 @@ def _update_inventory(
         text, rows = answered.text, [*rows, *answered.summary]
     _print_rows(rows, err=options.dry_run or output == "json")
     if options.dry_run:
-        click.echo(text, nl=False)
+        click.echo(mask_queries(text), nl=False)
         click.echo("nothing was written", err=True)
         return
     written: tuple[Path, ...] = ()

@@ -30,7 +30,7 @@ done
 _REMEDIES = {
     UnreachableReason.AUTH: (
         "load the key with ssh-add, or pass --user and --key. If each node has its own key, as with Rancher, "
-        "pass their directory with --key-dir"
+        "pass --user, and their directory with --key-dir"
     ),
     UnreachableReason.LOST: f"check the VPN and sshd; {PENALTY_ADVICE}",
     UnreachableReason.KEY_UNKNOWN: "verify the host key of the host and of its jump hosts, and add it to known_hosts",

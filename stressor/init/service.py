@@ -345,4 +345,4 @@ def _describe_vars_dirs(folder: Path) -> Iterator[str]:
 
 
 def _describe_existing_file(path: Path) -> str:
-    return f"{path}: already exists and is not overwritten: use --out FOLDER or --dry-run"
+    return f"{path}: already exists and is not overwritten: remove it, or use --out FOLDER or --dry-run"

@@ -46,6 +46,13 @@ def test_bad_check_changes_nothing(value, expected):
     assert (INVENTORY.read_text(), "s3cr3t" in str(raised.value)) == (before, False)
 
 
+def test_dry_runs_print_no_query_string():
+    new = run_init("--health-check", SHOP, "--dry-run").output
+    run_init("--health-check", SHOP)
+    for output in (new, update_inventory("--health-check", "db=http://192.0.2.9/", "--dry-run").output):
+        assert ("shop.example/healthz" in output, "s3cr3t" in output) == (True, False)
+
+
 def test_printed_command_adds_the_check_of_rancher(hosts):
     assert "--health-check" not in run_init("--dry-run").output
     kubeconfig = hosts.workspace.kubeconfig
