@@ -29,25 +29,26 @@ def split_by_route(host: Host) -> tuple[Host, ...]:
 
 
 def find_refused_login(connect: Callable[[Host], Remote], host: Host) -> str | None:
-    """Return the refusal, if every route gets one.
+    """Return the refusal of the first route, over which the guard and the canaries start.
 
-    A kill tries all routes, with two transports. On such a host, that would make sshd block this machine.
+    A kill would try that route with two transports and no limit, which could make sshd block this machine.
     """
-    detail = None
-    for single in split_by_route(host):
-        with closing(connect(single)) as remote:
-            outcome = remote.run(("id", "-u"), deadline_s=LOGIN_DEADLINE_S)
-        if not isinstance(outcome, Unreachable) or outcome.reason is not UnreachableReason.AUTH:
-            return None
-        detail = f"{outcome.reason}: {outcome.detail}"
-    return detail
+    with closing(connect(host)) as remote:
+        outcome = remote.run(("id", "-u"), deadline_s=LOGIN_DEADLINE_S)
+    if isinstance(outcome, Unreachable) and outcome.reason is UnreachableReason.AUTH:
+        return f"{outcome.reason}: {outcome.detail}"
+    return None
 
 
 @dataclass(frozen=True, slots=True)
 class RouteDrill:
-    """Kills a canary over each route of the hosts that have several."""
+    """Kills a canary over each route of the hosts that have several.
+
+    `connect` limits the refused logins, which `killer` does not. So a kill uses only a route that has accepted a login.
+    """
 
     name: str
+    connect: Callable[[Host], Remote]
     killer: SshKiller
     clock: Clock
     workers: DrillWorkers = field(default_factory=DrillWorkers)
@@ -65,7 +66,7 @@ class RouteDrill:
         result = BackstopResult(single.name, Backstop.ROUTE, DrillVerdict.FAILED, route=format_route(single.routes[0]))
         if not self.workers.register_run(single, run):
             return replace(result, verdict=DrillVerdict.UNKNOWN, detail=INTERRUPTED_DETAIL)
-        with self.workers.track_remote(self.killer.connect(single, 0)) as remote:
+        with self.workers.track_remote(self.connect(single)) as remote:
             canary = start_canary(remote, run)
             if isinstance(canary, str):
                 return replace(result, detail=canary)

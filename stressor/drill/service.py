@@ -34,7 +34,7 @@ from stressor.drill.canary import kill_canary
 from stressor.drill.kill_methods import AbortDrill
 from stressor.drill.model import CANARY_LIFETIME_S, BackstopResult, Canary, DrillVerdict, KillResult, get_backstop_key
 from stressor.drill.records import build_drill_entries, collect_failed_backstops
-from stressor.drill.routes import RouteDrill, find_refused_login
+from stressor.drill.routes import RouteDrill
 from stressor.drill.workers import DrillWorkers
 from stressor.errors import ConfigError, ExitCode
 from stressor.inventory.loader import open_inventory
@@ -151,9 +151,7 @@ def _run_tests(
     killer, clock, holder = create_ssh_killer(), BootClock.start(), get_lock_holder_id()
     script = get_abort_script_path(state_dir, inventory.cluster)
     yield from AbortDrill(name, connect, killer, clock, holder, script, workers=workers).run(hosts)
-    with_several_routes = [host for host in hosts if len(host.routes) > 1]
-    accepting = [host for host in with_several_routes if find_refused_login(connect, host) is None]
-    yield from RouteDrill(name, killer, clock, workers).run(accepting)
+    yield from RouteDrill(name, connect, killer, clock, workers).run(hosts)
     if backstops:
         yield from BackstopDrill(name, connect, killer, clock, holder, workers).run(hosts)
         yield from run_fence_drill(hosts, workers)

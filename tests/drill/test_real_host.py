@@ -38,6 +38,6 @@ def test_broken_second_route_fails_its_kill(tmp_path: Path) -> None:
     name = new_run_id()
     with running_sshd(tmp_path / "sshd") as sshd:
         host = Host("loop", (sshd.route(), sshd.route(port=free_port())))
-        results = tuple(RouteDrill(name, KILLER, BootClock.start()).run((host,)))
+        results = tuple(RouteDrill(name, connect, KILLER, BootClock.start()).run((host,)))
     assert [result.verdict for result in results] == [DrillVerdict.PROVEN, DrillVerdict.FAILED]
     assert "refused" in results[1].detail

@@ -30,7 +30,7 @@ def build_connector(fake_host: FakeDrillHost, *dead: Route) -> Callable[[Host, i
 
 def test_each_route_kills_its_own_canary() -> None:
     fake_host = FakeDrillHost()
-    drill = RouteDrill("d0", fake_host.killer, fake_host.clock, SequentialPool())
+    drill = RouteDrill("d0", fake_host.connect, fake_host.killer, fake_host.clock, SequentialPool())
     results = tuple(drill.run((BOTH, HOST)))
     assert [(result.route, result.verdict) for result in results] == [
         (format_route(FIRST), DrillVerdict.PROVEN),
@@ -43,11 +43,18 @@ def test_each_route_kills_its_own_canary() -> None:
 @pytest.mark.parametrize("dead", [FIRST, SECOND])
 def test_broken_route_fails_and_working_route_passes(dead: Route) -> None:
     fake_host = FakeDrillHost()
-    killer = SshKiller(build_connector(fake_host, dead))
-    results = {
-        result.route: result for result in RouteDrill("d0", killer, fake_host.clock, SequentialPool()).run((BOTH,))
-    }
+    connect, killed_over = build_connector(fake_host, dead), set()
+
+    def connect_to_kill(host, number):
+        killed_over.add(host.routes[number])
+        return connect(host, number)
+
+    drill = RouteDrill(
+        "d0", lambda host: connect(host, 0), SshKiller(connect_to_kill), fake_host.clock, SequentialPool()
+    )
+    results = {result.route: result for result in drill.run((BOTH,))}
     (other,) = {FIRST, SECOND} - {dead}
+    assert killed_over == {other}, "a kill's logins have no limit"
     assert results[format_route(dead)].verdict is DrillVerdict.FAILED
     assert "the canary could not be started" in results[format_route(dead)].detail
     assert results[format_route(other)].verdict is DrillVerdict.PROVEN
