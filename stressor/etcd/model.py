@@ -99,7 +99,7 @@ class MemberCounters:
     peers: tuple[PeerLink, ...] = ()
 
 
-@wire.names()
+@wire.names(optional=["storage_version"])
 @dataclass(frozen=True, slots=True)
 class MemberStatus:
     """The response of /v3/maintenance/status. Ids are decimal, as the gateway returns them."""
@@ -115,6 +115,8 @@ class MemberStatus:
     errors: tuple[str, ...] = ()
     revision: int = 0
     """The key-value store revision; 0 if unknown."""
+    storage_version: str = ""
+    """The oldest release that can open the member's data. etcd reports it from 3.6."""
 
 
 @wire.names()

@@ -3,7 +3,9 @@
 import pytest
 
 from stressor.etcd.model import CauseKind, Distro, MemberData
+from stressor.etcd.probes.api import parse_status
 from stressor.etcd.probes.discovery import parse_installation
+from stressor.etcd.probes.facts import HostResponses, build_member_facts
 from stressor.etcd.probes.flags import parse_etcd_args
 from stressor.etcd.recover.model import RecoveryLevel, RecoveryPlan
 from tests.support.etcd_clusters import (
@@ -17,6 +19,7 @@ from tests.support.etcd_clusters import (
     with_certificate,
 )
 from tests.support.etcd_members import make_status
+from tests.support.paths import ROOT
 
 PEERS = (healthy("n1"), healthy("n2"))
 NEW_DATA = MemberData(revision=5, version="3.7.0")
@@ -34,6 +37,11 @@ def test_member_is_not_restarted_with_a_program_that_is_older_than_its_data(make
     for installed in ("3.7.0-0", "3.10.1", "", "1.2.3"):
         fitting = make_member("n3", data=NEW_DATA, installed_version=installed)
         assert RecoveryLevel.RESTART_ONE in list_levels(decide(*PEERS, fitting))
+
+
+def test_member_that_still_answers_reports_the_version_of_its_data():
+    status = parse_status((ROOT / "tests/fixtures/member/status.json").read_bytes())
+    assert build_member_facts("n3", HostResponses(status=(status,))).data.version == "3.6.0"
 
 
 @pytest.mark.parametrize(

@@ -58,6 +58,7 @@ def parse_status(body: bytes) -> MemberStatus | None:
         data.get("isLearner") is True,
         tuple(str(error).strip() for error in errors),
         revision[0],
+        str(data.get("storageVersion") or ""),
     )
 
 

@@ -216,6 +216,9 @@ def build_member_facts(host: str, responses: HostResponses) -> MemberFacts:
 
 def _build_member_data(responses: HostResponses, identity: DiscoveredMember) -> MemberData:
     data = responses.served_data or responses.stored_data or MemberData()
+    if not data.version and responses.status:
+        # The db of a member that answers is not read. A restart must still find a program that can open it.
+        data = replace(data, version=responses.status[-1].storage_version)
     datastore, directory = identity.api_datastore, responses.data_dir_info
     # A missing namespace proves nothing under a guessed prefix, or in an etcd that holds only events.
     is_namespace_expected = identity.client_port in datastore.ports or (

@@ -243,6 +243,10 @@ class RestoreExecutor:
             case RestoreAction.COPY_SNAPSHOT:
                 assert stage[0].copy is not None
                 return self._copy_snapshot(stage[0].copy)
+            case RestoreAction.CHECK_HOST:
+                results = run_stage(connections, stage)
+                outputs = {result.host: result.output for result in results}
+                return list_problems(results) or verification.find_older_programs(outputs, plan)
             case RestoreAction.CHECK_SNAPSHOT:
                 results = run_stage(connections, stage)
                 outputs = {result.host: result.output for result in results}

@@ -1,6 +1,7 @@
 """Decide from the output of a restore's checks whether they passed. Output that cannot be read is a problem (I4)."""
 
 import json
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import zip_longest
@@ -10,6 +11,7 @@ from stressor.etcd.diagnose import symptoms
 from stressor.etcd.model import CauseKind, ClusterState, Diagnosis, MemberFacts
 from stressor.etcd.recover.restore_steps.control_plane import CONTROLLERS
 from stressor.etcd.restore.model import RestorePlan
+from stressor.etcd.versions import describe_version, is_older
 from stressor.model import HostState
 
 REQUIRED_RENEWALS = 2
@@ -47,6 +49,17 @@ def evaluate_abort(exit_code: int, output: str, powered_off: Sequence[str]) -> t
     if not is_explained:
         problems.append(f"`stressor abort` exited with {exit_code}. Run it to see why")
     return problems, warnings
+
+
+def find_older_programs(outputs: Mapping[str, str], plan: RestorePlan) -> list[str]:
+    """Check what `etcd --version` printed on each member. The plan could not know it for an image without a tag."""
+    problems = []
+    for host, output in outputs.items():
+        match = re.search(r"^etcd Version: (\S+)", output, re.MULTILINE)
+        if match is not None and is_older(match[1], plan.etcd_version):
+            found, needed = describe_version(match[1]), describe_version(plan.etcd_version)
+            problems.append(f"{host} has {found}, which cannot read the data of {needed}. Install {needed} there")
+    return problems
 
 
 def find_snapshot_problems(outputs: Mapping[str, str], plan: RestorePlan) -> list[str]:

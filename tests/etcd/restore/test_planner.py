@@ -299,6 +299,12 @@ def test_i4_members_pass_only_with_the_restored_data(output, text):
     assert text in verification.find_member_problems(output, plan())[0]
 
 
+def test_member_whose_program_is_older_than_its_image_name_showed_stops_the_restore():
+    outputs = {"n1": "etcd Version: 3.7.4\nGit SHA: 0\n", "n2": "etcd Version: 3.6.16\nGit SHA: 0\n"}
+    (problem,) = verification.find_older_programs(outputs, replace(plan(), etcd_version="3.7.0"))
+    assert problem.startswith("n2 has etcd 3.6, which cannot read the data of etcd 3.7")
+
+
 def test_copies_of_the_snapshot_must_match_each_other_and_the_source():
     good = 'ab  snapshot.db\n{"revision":500}\n'
     assert verification.find_snapshot_problems({"n1": good, "n2": good}, plan()) == []
