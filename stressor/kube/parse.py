@@ -33,7 +33,7 @@ from stressor.kube.model import (
     StorageClassFacts,
 )
 from stressor.kube.pod_requests import sum_pod_requests
-from stressor.kube.restart_rules import list_unsafe_container_fields
+from stressor.kube.restart_rules import list_restart_fields
 from stressor.model import Taint
 
 ApiObject = Mapping[str, Any]
@@ -127,7 +127,7 @@ def parse_pod(pod: ApiObject) -> PodFacts:
         is_owned_by_job=("Job", job) in owners,
         is_ready=_get_condition_status(status, "Ready"),
         has_live_sidecar=_has_live_sidecar(status),
-        restart_fields=tuple(list_unsafe_container_fields({"name": CONTAINER}, spec)),
+        restart_fields=tuple(list_restart_fields(CONTAINER, spec)),
     )
 
 

@@ -41,6 +41,8 @@ _JOB_CHECKS: Mapping[str, ValueCheck] = {
     "podFailurePolicy": _counts_every_failure,
     # With a backoffLimit of 0, neither replaces a pod.
     "podReplacementPolicy": _allow("TerminatingOrFailed", "Failed"),
+    # A queue that holds the Job back also resumes it, and each time its deadline starts again.
+    "suspend": _allow(False),
     # Another controller need not enforce the deadline, or suspend the Job.
     "managedBy": _allow("kubernetes.io/job-controller"),
 }
@@ -69,10 +71,17 @@ def list_unsafe_pod_fields(submitted: Mapping[str, Any], stored: Mapping[str, An
     pod_checks = {"terminationGracePeriodSeconds": _allow(*range(grace_s))}
     yield from _list_unsafe_fields(submitted, stored, pod_checks)
     (load,) = submitted["containers"]
-    yield from list_unsafe_container_fields(load, stored)
+    yield from _list_unsafe_container_fields(load, stored)
 
 
-def list_unsafe_container_fields(load: Mapping[str, Any], pod_spec: Mapping[str, Any]) -> Iterator[str]:
+def list_restart_fields(load_name: str, pod_spec: Mapping[str, Any]) -> Iterator[str]:
+    """Yield the unsafe fields of a running pod, which admission may treat differently from the dry run."""
+    if pod_spec.get("restartPolicy", "Never") != "Never":
+        yield "restartPolicy"
+    yield from _list_unsafe_container_fields({"name": load_name}, pod_spec)
+
+
+def _list_unsafe_container_fields(load: Mapping[str, Any], pod_spec: Mapping[str, Any]) -> Iterator[str]:
     """Yield the names of the fields. `load` is the load container as it was submitted, or only its name."""
     for container in _list_containers(pod_spec):
         if container.get("name") == load["name"]:

@@ -5,6 +5,7 @@ import copy
 import pytest
 
 from stressor.kube.job import LoadRequirements, build_job_manifest, describe_admission_changes
+from stressor.kube.parse import parse_pod
 from stressor.kube.pod_admission import build_pod_manifest
 from stressor.model import Step
 
@@ -51,6 +52,7 @@ def describe(place, name, value):
         ("job", "podFailurePolicy", {"rules": [{"action": "Ignore"}]}),
         ("job", "backoffLimitPerIndex", 3),
         ("job", "managedBy", "example.test/other"),
+        ("job", "suspend", True),
         ("job", "retryStrategy", "Forever"),
     ],
 )
@@ -70,8 +72,15 @@ def test_i3_admission_cannot_restart_or_prolong_the_load(place, name, value):
         ("pod", "dnsPolicy", "ClusterFirst"),
         ("job", "podReplacementPolicy", "TerminatingOrFailed"),
         ("job", "podFailurePolicy", {"rules": [{"action": "FailJob"}]}),
+        ("job", "suspend", False),
         ("job", "ttlSecondsAfterFinished", 3600),
     ],
 )
 def test_defaults_and_harmless_changes_pass(place, name, value):
     assert not any(describe(place, name, value))
+
+
+@pytest.mark.parametrize(("policy", "fields"), [("Never", ()), ("OnFailure", ("restartPolicy",))])
+def test_i3_running_pod_is_checked_too(policy, fields):
+    pod = {"metadata": {"name": "p"}, "spec": {"restartPolicy": policy, "containers": [{"name": "load"}]}}
+    assert parse_pod(pod).restart_fields == fields
