@@ -158,7 +158,8 @@ def _require_supported_system(ctx: click.Context, args: Sequence[str]) -> None:
     if any(arg in ctx.help_option_names for arg in args):
         return
     problem = f"`{command}` needs Linux, and this system is {sys.platform}. Run it on a Linux machine."
-    raise ConfigError((problem, "  To stop load from this machine: stressor abort"))
+    recipe = "  To work through a jump host: stressor docs closed-networks"
+    raise ConfigError((problem, recipe, "  To stop load from this machine: stressor abort"))
 
 
 @click.group(

@@ -82,7 +82,8 @@ def build(
             save_archive,
         )
 
-    name = image or compute_default_image() + (VEGETA_SUFFIX if with_vegeta else "")
+    # A file always has vegeta, and is imported only under the default name.
+    name = image or compute_default_image() + (VEGETA_SUFFIX if with_vegeta and output is None else "")
     require_tagged_name(name)
     if base is not None:
         find_local_base(base)

@@ -9,6 +9,7 @@ import re
 import shutil
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import pytest
@@ -28,7 +29,7 @@ from tests.support.sshd import make_key
 pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.evidence, pytest.mark.timeout(3600)]
 
 WORKSTATION = LabHost("workstation", 50, is_node=False)
-PROGRAMS = ("sh", "ssh", "ssh-keygen", "ssh-add", "env", "cat", "sleep", "timeout", "setsid")
+PROGRAMS = ("sh", "ssh", "ssh-keygen", "ssh-add", "env", "cat", "sleep", "timeout", "setsid", "mktemp", "rm", "tr")
 NO_BYSTANDERS = ("--no-bystanders", "the stock lab has no other cluster")
 REFUSAL = re.compile(r"(?:closed|reset|Disconnect\w*) (?:by|from) (?:authenticating|invalid) user")
 FORCE_COLLECTION = """\
@@ -91,26 +92,28 @@ def count_refused_logins(lab):
 def collect_garbage(lab, host):
     """Return the images that remain. The lab's own load image is not pinned, and shows that the collection ran."""
 
-    def list_images_after_collection():
-        names = hosting.run_in_host(lab.state, host, ["ctr", "-n", "k8s.io", "images", "ls", "-q"]).split()
-        return None if lab.state.record.facts["load_image"] in names else names
+    def list_images():
+        return hosting.run_in_host(lab.state, host, ["ctr", "-n", "k8s.io", "images", "ls", "-q"]).split()
 
     hosting.run_in_host(lab.state, host, ["sh", "-ec", FORCE_COLLECTION])
-    return wait_for(list_images_after_collection, 400.0, lambda: "the kubelet collected no image")
+    control = lab.state.record.facts["load_image"]
+    wait_for(lambda: control not in list_images() or None, 400.0, lambda: "the kubelet collected no image")
+    # It deletes one image after the other.
+    time.sleep(10.0)
+    return list_images()
 
 
 def test_evidence_closed_network(operator, tmp_path, record):
     lab = operator.lab
     give_each_node_its_key(lab, tmp_path / "keys")
     first = operator.run("init", *NO_BYSTANDERS)
-    assert "--key-dir" in first.stdout + first.stderr
-    second = operator.run("init", "--key-dir", "keys", *NO_BYSTANDERS)
-    assert second.returncode == 2, "init overwrites nothing, and says what to do"
+    assert "pass --user, and their directory with --key-dir" in " ".join((first.stdout + first.stderr).split())
+    as_advised = ("init", "--user", OPERATOR_USER, "--key-dir", "keys", *NO_BYSTANDERS)
+    second = operator.run(*as_advised)
+    assert (second.returncode, "remove it" in " ".join(second.stderr.split())) == (2, True)
     for name in ("inventory.yaml", "stressor.yaml"):
         (tmp_path / name).unlink()
-    assert "logged in to 5 of 5 hosts" in " ".join(
-        operator.succeed("init", "--key-dir", "keys", *NO_BYSTANDERS).split()
-    )
+    assert "logged in to 5 of 5 hosts" in " ".join(operator.succeed(*as_advised).split())
 
     without_file = operator.run("preflight", "--prepare")
     assert "--image-file" in without_file.stdout + without_file.stderr
