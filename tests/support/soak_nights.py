@@ -10,6 +10,7 @@ from pathlib import Path
 from random import Random
 from tempfile import TemporaryDirectory
 
+from scripts.pages.results import load_results
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.journal.reader import PACKED_SCHEMA, read_journal
@@ -30,6 +31,8 @@ from tests.support.soak_parts import ImitatedSoak, _end_run, _write_journal
 # of its servers' memory curves, which have a value a minute. The invented effects below are added to that.
 RECORDED_MIB = json.loads((ROOT / "tests/fixtures/soak-memory-mib.json").read_text())
 RECORDED_WARM_UP_MINUTES = 20
+# The kubelets and runtimes of a real hour with churn, also with a value a minute.
+RECORDED_NODE_MIB = load_results("churn-hour")[0]["figures"]["node_memory_mib"]
 HEALTHY = {
     "write_s": (0.010, 0.030),  # recorded: 0.011, and 0.028 on a slower machine
     "fsync_s": (0.0023, 0.0036),  # recorded
@@ -39,8 +42,8 @@ HEALTHY = {
     "memory_noise": (0.0, 0.03),  # invented: a standard deviation that lasts about 20 minutes
     "cache_growth": (0.0, 1.0),  # invented
     "cache_full_after_h": (0.25, 5),  # invented: 95% full
-    "node_program_mib": (20, 150),  # invented: a kubelet or a runtime before the soak's pods arrive
-    "node_program_growth": (0.0, 2.0),  # invented: while they arrive
+    "node_program_scale": (1, 5),  # invented: fuller nodes
+    "node_program_growth": (0.0, 2.0),  # invented: while more pods arrive than in the recording
     "node_program_level_after_h": (0.05, 1),  # invented: 95% of it
     "latency_scale": (0.15, 1),  # invented: faster machines
     "morning_write_rise_s": (0.0, 0.008),  # invented
@@ -132,7 +135,7 @@ def _draw_memory_facts(rng, has_leak):
 
 def _draw_node_memory_facts(rng, has_kubelet_leak):
     """The leak is steady, from 100 to 300 MiB."""
-    curves = {program: _draw_node_program_curve(rng) for program in trends.NODE_PROGRAMS}
+    curves = {program: _draw_node_program_curve(rng, program) for program in trends.NODE_PROGRAMS}
     if has_kubelet_leak:
         curves["kubelet"] = lambda at_s: 100 + 200 * at_s / NIGHT_S
     swing = _draw(rng, "gc_swing")
@@ -141,10 +144,18 @@ def _draw_node_memory_facts(rng, has_kubelet_leak):
         yield _build_fact(START_S + at_s, trends.RESIDENT_BYTES_TOPIC, trends.build_resident_bytes_fact(sizes))
 
 
-def _draw_node_program_curve(rng):
-    first_mib, growth = _draw(rng, "node_program_mib"), _draw(rng, "node_program_growth")
-    level_s = 3600 * _draw(rng, "node_program_level_after_h")
-    return lambda at_s: first_mib * (1 + growth * (1 - math.exp(-3 * at_s / level_s)))
+def _draw_node_program_curve(rng, program):
+    """The recorded programs still grew a little in their last half hour. That goes on all night, to be safe."""
+    curve, scale = rng.choice(list(RECORDED_NODE_MIB[program].values())), _draw(rng, "node_program_scale")
+    creep_mib_per_minute = max(0.0, curve[-1] - curve[-31]) / 30
+    growth, level_s = _draw(rng, "node_program_growth"), 3600 * _draw(rng, "node_program_level_after_h")
+
+    def get_mib(at_s):
+        minute = min(at_s // 60, len(curve) - 1)
+        pods_mib = curve[0] * growth * (1 - math.exp(-3 * at_s / level_s))
+        return scale * (curve[minute] + pods_mib) + creep_mib_per_minute * (at_s / 60 - minute)
+
+    return get_mib
 
 
 def _replay_night(curve):
