@@ -168,7 +168,7 @@ def select_builder(name: str | None, image: str) -> Builder:
     working, problems = list[Builder](), list[str]()
     for builder in map(Builder, (name,) if name else BUILDERS):
         if problem := builder.describe_problem():
-            problems.append(f"  {builder.program}: {problem}")
+            problems.append(f"  {builder.program}: {problem.removesuffix('.')}.")
         elif builder.inspect_image(image) is not None:
             return builder
         else:
