@@ -52,7 +52,7 @@ def check_cluster_uid(
     return (CheckFinding(PIN_CHECK, "", CheckLevel.PASS, f"cluster UID matches the pinned UID {actual}"),)
 
 
-NEWEST_TESTED_MINOR_VERSION = 34
+NEWEST_TESTED_MINOR_VERSION = 37
 """Of Kubernetes: the newest on which the experiment `versions` has passed."""
 NODES_CHECK = "nodes"
 BYSTANDERS_CHECK = "bystanders"
