@@ -29,7 +29,21 @@ from tests.support.sshd import make_key
 pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.evidence, pytest.mark.timeout(3600)]
 
 WORKSTATION = LabHost("workstation", 50, is_node=False)
-PROGRAMS = ("sh", "ssh", "ssh-keygen", "ssh-add", "env", "cat", "sleep", "timeout", "setsid", "mktemp", "rm", "tr")
+PROGRAMS = (
+    "sh",
+    "ssh",
+    "ssh-keygen",
+    "ssh-add",
+    "env",
+    "cat",
+    "sleep",
+    "timeout",
+    "setsid",
+    "mkdir",
+    "mktemp",
+    "rm",
+    "tr",
+)
 NO_BYSTANDERS = ("--no-bystanders", "the stock lab has no other cluster")
 REFUSAL = re.compile(r"(?:closed|reset|Disconnect\w*) (?:by|from) (?:authenticating|invalid) user")
 FORCE_COLLECTION = """\

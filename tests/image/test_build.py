@@ -83,7 +83,7 @@ def test_an_unusable_base_is_named(tmp_path, monkeypatch, base, message):
 @pytest.mark.slow
 def test_a_docker_client_without_a_daemon_is_not_chosen(isolated_path):
     install_program(isolated_path, "docker", "echo 'Cannot connect to the Docker daemon' >&2; exit 1")
-    with pytest.raises(Refused, match="podman: not installed.\n  docker: Cannot connect"):
+    with pytest.raises(Refused, match=r"podman: not installed\.\n  docker: Cannot connect"):
         select_builder(None, IMAGE)
     install_program(isolated_path, "buildah", '[ "$1" = images ]')
     assert select_builder(None, IMAGE) == Builder("buildah")
