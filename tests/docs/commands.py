@@ -33,7 +33,7 @@ RUN_BY = {
     ),
     r"kubectl (apply -f rbac|create token)": _LOGIN,
     r"pipx install": f"{_DIST}::test_pipx_installs_it_and_it_works_without_a_network",
-    r"python3 -m venv /opt|/opt/stressor/bin/pip install --no-index": (
+    r"python3 -m venv /opt|export PATH=/opt/stressor/|pip install --no-index": (
         f"{_DIST}::test_both_images_are_built_without_an_engine_and_run"
     ),
 }
