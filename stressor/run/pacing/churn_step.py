@@ -15,11 +15,12 @@ from stressor.model import LoadResult, Verdict
 from stressor.run.pacing.paced_step import PacedStep, is_refused
 from stressor.workloads.base.paced_pods import CHURN_TOPIC, ChurnRecord, StepFault, find_obstacle
 from stressor.workloads.base.pod_ledger import PacedJob
-from stressor.workloads.pod_rate.start_rate import START_LIMIT_S
 
 RECORD_PERIOD_S = 60.0
 MAX_ENDED_JOBS = 50
 """No Job is added while this many have ended and could not be deleted."""
+STALLED_AFTER_S = 5.0
+"""A Job without a pod for this long shows a stalled Job controller. An idle one needs 0.2 s."""
 _MAX_PROBLEM_CHARS = 200
 
 
@@ -58,14 +59,14 @@ class ChurnStep(PacedStep):
             # No Job is added then. If the pod did not count as failed, a long outage could pass (I12).
             tally = self._tallies.setdefault(ledger.schedule.get_node(number), _NodeTally())
             tally.failed += 1
-            tally.problem = f"the Job controller created no pod for over {START_LIMIT_S:g} s"
+            tally.problem = f"the Job controller created no pod for over {STALLED_AFTER_S:g} s"
         elif len(ledger.jobs) - len(ledger.open_jobs) < MAX_ENDED_JOBS:
             super()._order_job(number, until_s)
         else:
             ledger.held_back.setdefault(ledger.schedule.get_node(number), "finished Jobs could not be deleted")
 
     def _is_job_controller_stalled(self) -> bool:
-        due_s = self.context.clock.now_s() - START_LIMIT_S
+        due_s = self.context.clock.now_s() - STALLED_AFTER_S
         stored = [job for job in self.ledger.open_jobs if job.name in self._stored]
         return any(not job.has_all_pods and job.requested_s < due_s for job in stored)
 
