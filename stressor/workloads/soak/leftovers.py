@@ -151,14 +151,14 @@ def _is_growing(counts: list[int]) -> bool:
 
 def report_leftovers(step: StepEvidence, node: str) -> Iterator[Finding]:
     """Report each kind that keeps growing, and the counts of all."""
-    if step.held is None or step.held.length_s < MIN_HOLD_S - 1.0:
-        text = f"the soak was too short to show what ended pods leave on {node}"
-        yield Finding(Verdict.PASS, text, f"soak for at least {MIN_HOLD_S:g} s", code="soak-too-short")
-        return
+    is_too_short = step.held is None or step.held.length_s < MIN_HOLD_S - 1.0
     totals = []
     for kind in LeftoverKind:
         counts, title = _list_counts(step, node, kind), kind.replace("_", " ")
         if len(counts) < MIN_READINGS:
+            # Only the missing readings are excused. Growth that a short soak did see still fails it (I12).
+            if is_too_short:
+                break
             if not step.stopped:
                 readings = f"it was read {len(counts)} times (minimum {MIN_READINGS})"
                 text = f"what ended pods left on {node} is unknown: {readings}"
@@ -171,6 +171,10 @@ def report_leftovers(step: StepEvidence, node: str) -> Iterator[Finding]:
             text = f"ended pods keep leaving {title} on {node}: {counts[-1].count} so far, such as {counts[-1].example}"
             advice = "compare it with `crictl pods` on that node, and read the logs of its kubelet and runtime"
             yield Finding(Verdict.FAIL, text, advice, code="pod-leftovers-growing")
+    if is_too_short:
+        text = f"the soak was too short to show what ended pods leave on {node}"
+        yield Finding(Verdict.PASS, text, f"soak for at least {MIN_HOLD_S:g} s", code="soak-too-short")
+        return
     text = f"left by ended pods on {node} for over {MIN_AGE_S:g} s: {', '.join(totals)}"
     yield Finding(Verdict.PASS, text, code="pod-leftovers")
 

@@ -11,7 +11,7 @@ from stressor.model import HEALTH_SIGNAL, StepPart, Verdict
 from stressor.workloads.base.analysis import Silence, TimeWindow
 from stressor.workloads.registry import evaluate_phase
 from stressor.workloads.soak.health_checks import report_failing_services
-from stressor.workloads.soak.leftovers import LeftoverKind, parse_leftovers, report_leftovers
+from stressor.workloads.soak.leftovers import LeftoverCount, LeftoverKind, parse_leftovers, report_leftovers
 from tests.support.phase_evidence import build_series
 from tests.workloads.soak.test_analysis import build_soak
 from tests.workloads.soak.test_events import START_S, UPTIME_S, soak
@@ -70,6 +70,12 @@ def test_another_teams_pod_that_waits_for_its_image_without_volumes_is_no_leftov
 def test_short_soak_with_too_few_readings_is_not_inconclusive():
     step = SimpleNamespace(held=TimeWindow(0.0, 60.0), stopped=False, decode_facts=lambda *_: [])
     assert [(item.severity, item.code) for item in report_leftovers(step, "n1")] == [(Verdict.PASS, "soak-too-short")]
+
+
+def test_i12_growth_that_a_short_soak_saw_fails_it():
+    counts = [LeftoverCount("n1", kind, count, "x") for kind in LeftoverKind for count in range(0, 30, 3)]
+    step = SimpleNamespace(held=TimeWindow(0.0, 150.0), stopped=False, decode_facts=lambda *_: counts)
+    assert [item.severity for item in report_leftovers(step, "n1")] == [Verdict.FAIL] * 3 + [Verdict.PASS]
 
 
 def test_i4_host_that_shows_no_pod_has_no_count():
