@@ -67,6 +67,12 @@ def test_nothing_is_rerouted_without_the_setting_and_a_failure_suggests_it(monke
         load_webhook(tmp_path, url, proxy=True).post("", b"{}", 5.0)
 
 
+def test_invalid_variable_is_blamed_on_the_option_that_uses_it(monkeypatch):
+    monkeypatch.setenv("http_proxy", "socks5://127.0.0.1:1")
+    with pytest.raises(ConfigError, match=r"^--prometheus-proxy: "):
+        create_prometheus_client("http://prometheus.invalid", uses_proxy=True)
+
+
 @pytest.mark.parametrize("status", [407, 502])
 def test_failing_proxy_is_named_without_its_password(monkeypatch, status):
     with serve_recorder(lambda *_: build_response(status)) as proxy:

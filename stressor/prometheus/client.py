@@ -65,6 +65,7 @@ def create_prometheus_client(
         option = f"--token-file {token_file}"
         token = "" if token_file is None else read_secret(token_file, "token")
         direct = WebClient(server_url.netloc, server_url, tls, token)
+        option = "--prometheus-proxy"
         web = direct.apply_proxy_choice(uses_proxy, "add --prometheus-proxy")
     except ValueError as error:
         raise ConfigError((f"{option}: {error}",)) from error
