@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from stressor.errors import ConfigError
-from stressor.model import BlockDesign, Host, MetadataEntry, Objective, Role, Route
+from stressor.model import BlockDesign, HealthCheck, Host, MetadataEntry, Objective, Role, Route
 from stressor.plan.drift import detect_drift
 from stressor.plan.plan_file import PlanFile, _compute_digest, _validate_inputs, is_plan_file, read_plan, write_plan
 from tests.support.plan_inputs import GATE, INVENTORY, PHASE, PLAN_INPUTS, generate_changes
@@ -83,12 +83,14 @@ def test_every_field_round_trips(tmp_path: Path) -> None:
         if not location.endswith(("known_hosts+", "jumps+", "gates+", ".3.above", ".turns"))
         and not location.endswith(("levels+", "tolerations+", "parts+", "usable+", "unmeasured+", "excluded_nodes+"))
         and not location.endswith((".ramp", ".ramp_range", ".extension", ".objective", ".node_choice"))
-        and not location.endswith(("object_metadata+", ".max_steps", ".max_warm_up_s"))
+        and not location.endswith(("object_metadata+", "health_checks+", ".max_steps", ".max_warm_up_s"))
         and not list(_validate_inputs(inputs))
     }
     assert len(others) > 80
     strict = replace(PHASE, objective=Objective(0.1 + 0.2, 0.999))
     others["objective"] = replace(PLAN_INPUTS, suite=replace(PLAN_INPUTS.suite, phases=(strict,)))
+    check = HealthCheck("shop", "https://shop.example/ready", 0.1 + 0.2, "/ca.pem", "/token", uses_proxy=True)
+    others["health check"] = replace(PLAN_INPUTS, inventory=replace(INVENTORY, health_checks=(check,)))
     plain = replace(PLAN_INPUTS, election_timeout_s=0.1 + 0.2, cluster=None)
     for location, inputs in {**others, "plain": plain}.items():
         write_plan(tmp_path / "plan.json", replace(PLAN, inputs=inputs), force=True)
