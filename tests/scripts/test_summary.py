@@ -1,6 +1,7 @@
 """The table of results marks a target as met only on complete evidence, also for experiments that have not run."""
 
 import json
+from copy import deepcopy
 
 import pytest
 
@@ -161,6 +162,9 @@ CASES_WITH_TARGET = [
 def test_every_target_is_missed_by_a_bad_value(case):
     *keys, last_key, value = BAD_VALUES[case.title]
     data = parent = results.load_results(case.evidence or case.experiment)[0]["figures"]
+    if case.title == "Its pod start rates":
+        # A spread needs two attempts, and the last commit may have only one.
+        data["attempts"].append(deepcopy(data["attempts"][-1]))
     for key in keys:
         parent = parent[key]
     parent[last_key] = value
