@@ -1,7 +1,6 @@
 """The table of results marks a target as met only on complete evidence, also for experiments that have not run."""
 
 import json
-from copy import deepcopy
 
 import pytest
 
@@ -19,6 +18,8 @@ ANSWERS = dict.fromkeys(("cpu", "memory", "api", "pods-held", "pod-starts", "net
 UNFINISHED = {"commit": "a", "steal_ratio": 0.01, "last_command": "run"}
 PASSED = {**UNFINISHED, "exit_code": 0, "minutes": 29, "answers": ANSWERS, "stops": 0, "is_cleaned_up": True}
 STOLEN = {**PASSED, "exit_code": 99, "steal_ratio": 0.11}
+TWO_PODS_A_SECOND = {**PASSED, "answers": {"pod-starts": {"carried": 2.0}}}
+HALF_A_POD_A_SECOND = {**PASSED, "answers": {"pod-starts": {"carried": 0.5}}}
 API_RATE = "Does the search find the highest API rate?"
 SLOW_FSYNC = {"severity": "fail", "code": "fsync-p99-above-limit"}
 RESTART = {"severity": "fail", "code": "apiserver-restarted"}
@@ -62,7 +63,7 @@ BAD_VALUES = {
     "Fault simulation": ("mutants", "a new bug", None),
     "CPU to report a day, against an hour": ("reports", 0, "day", "cpu_s", 1000),
     "Memory to report a day, against an hour": ("reports", 0, "day", "memory_bytes", 2**40),
-    "Its pod start rates": ("attempts", -1, "answers", "pod-starts", "carried", 0.5),
+    "Its pod start rates": ("attempts", [TWO_PODS_A_SECOND, HALF_A_POD_A_SECOND]),
     "A service as the limit": ("component", "CPU pressure"),
     "A service that fails": ("exit_codes", [0] * 9 + [99]),
     "Leftovers of pods": ("failures", []),
@@ -162,9 +163,6 @@ CASES_WITH_TARGET = [
 def test_every_target_is_missed_by_a_bad_value(case):
     *keys, last_key, value = BAD_VALUES[case.title]
     data = parent = results.load_results(case.evidence or case.experiment)[0]["figures"]
-    if case.title == "Its pod start rates":
-        # A spread needs two attempts, and the last commit may have only one.
-        data["attempts"].append(deepcopy(data["attempts"][-1]))
     for key in keys:
         parent = parent[key]
     parent[last_key] = value
