@@ -14,11 +14,14 @@ from stressor.history.model import StoredPhase, StoredProfile, StoredRun
 from stressor.history.search_answers import is_search_answer
 from stressor.model import Verdict
 from stressor.profiling.shares import (
+    AMPLE_SAMPLES,
     MIN_SAMPLES,
     GrownFunction,
     GrowthStatus,
     ProfileGrowth,
     ProfileShares,
+    compute_min_samples,
+    estimate_visible_growth,
     find_growth,
 )
 
@@ -110,11 +113,8 @@ def _list_phase_gaps(
 ) -> Iterator[ComparisonGap]:
     """A run that loses evidence must not pass more easily than one that has it (I11)."""
     for profile in old.profiles:
-        if profile.shares is None:
-            continue
-        shares = _get_profile(new, profile.component).shares
-        if shares is None or shares.samples < MIN_SAMPLES <= profile.shares.samples:
-            yield ComparisonGap(f"{old.phase}: only A has a usable profile of {profile.component}", is_blocking=True)
+        if profile.shares is not None:
+            yield from _list_profile_gaps(old.phase, profile.shares, _get_profile(new, profile.component).shares)
     # Another host may have measured it in B.
     names_in_b = {stored.measurement.name for stored in new.measurements}
     for entry in measurements:
@@ -132,6 +132,19 @@ def _list_phase_gaps(
                 f"{old.phase}: the capacity is lower, but that may have another cause: repeat the search",
                 is_blocking=True,
             )
+
+
+def _list_profile_gaps(phase: str, first: ProfileShares, second: ProfileShares | None) -> Iterator[ComparisonGap]:
+    # B is held to A's length. With a fixed minimum, a healthy node near it would get no answer by chance.
+    if second is None or (first.samples >= MIN_SAMPLES and second.samples < compute_min_samples([first])):
+        yield ComparisonGap(f"{phase}: only A has a usable profile of {first.component}", is_blocking=True)
+        return
+    samples = min(first.samples, second.samples)
+    if MIN_SAMPLES <= samples < AMPLE_SAMPLES:
+        yield ComparisonGap(
+            f"{phase}: a profile of {first.component} has only {samples} samples, so added work "
+            f"under {estimate_visible_growth(samples):.0%} of its CPU time may be missed"
+        )
 
 
 def _list_speed_gaps(phase: str, measurements: Sequence[MeasurementDifference]) -> Iterator[ComparisonGap]:

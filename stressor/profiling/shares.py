@@ -16,8 +16,10 @@ from stressor import wire
 from stressor.profiling.model import KubeComponent
 from stressor.profiling.pprof import CpuProfile, Stack, format_share, shorten_function_name
 
-MIN_SAMPLES = 250
-"""Fewer cannot show that nothing grew. This many find a new function of 12 % in about 99 of 100 kubelet profiles."""
+MIN_SAMPLES = 125
+"""Fewer cannot show that nothing grew. Against ten profiles, this many find 16 % of new work in 99 of 100."""
+AMPLE_SAMPLES, VISIBLE_GROWTH = 250, 0.14
+"""This many find that share as often against a single profile. A fast node's kubelet does not reach them."""
 MIN_GROWTH = 0.08
 """The floor: added work below this share of the program's CPU time is never reported."""
 MIN_DEVIATIONS = 4.0
@@ -218,8 +220,13 @@ class AddedWork:
 
 
 def compute_min_samples(profiles: Sequence[ProfileShares]) -> float:
-    """Return the samples that a profile needs to count beside these. A fast node's never reach MIN_SAMPLES."""
-    return min(MIN_SAMPLES, statistics.median(profile.samples for profile in profiles) / 2)
+    """Return the samples that a profile needs to count beside these. A far shorter one has missed the load."""
+    return min(AMPLE_SAMPLES, statistics.median(profile.samples for profile in profiles) / 2)
+
+
+def estimate_visible_growth(samples: int) -> float:
+    """Return the share that a new function needs to be found against a single earlier profile."""
+    return VISIBLE_GROWTH * max(1.0, AMPLE_SAMPLES / samples)
 
 
 def find_growth(earlier: Sequence[ProfileShares], latest: ProfileShares) -> ProfileGrowth:

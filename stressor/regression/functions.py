@@ -1,5 +1,7 @@
 """Find the functions under which a component's work grew from run to run, and make each one a series."""
 
+import math
+from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
@@ -86,28 +88,35 @@ def measure_share(profile: ProfileShares, function: str) -> float:
     return profile.shares.get(function, 0.0) * profile.work_samples / profile.samples
 
 
-def _describe_weak_profile(profile: StoredProfile) -> str:
+def _describe_weak_profile(profile: StoredProfile, recent: Sequence[ProfileShares]) -> str:
     """Return why a profile cannot show that nothing grew, or ""."""
     if profile.shares is None:
         return profile.reason or "no profile was recorded"
-    if profile.shares.samples < MIN_SAMPLES:
-        return f"its profile has {profile.shares.samples} samples, and {MIN_SAMPLES} are needed"
+    needed = max(MIN_SAMPLES, math.ceil(compute_min_samples(recent or [profile.shares])))
+    if profile.shares.samples < needed:
+        return f"its profile has {profile.shares.samples} samples, and {needed} are needed"
     return "" if profile.shares.work_samples else "its profile shows only Go's runtime"
 
 
 def collect_usable_profiles(profiles: PhaseProfiles) -> dict[str, dict[int, ProfileShares]]:
     """Return each component's profiles, in the order of their runs. One far shorter than those before is left out."""
     usable: dict[str, dict[int, ProfileShares]] = {}
-    recorded: dict[str, list[ProfileShares]] = {}
+    for component, by_run in _collect_profiles(profiles).items():
+        recent: deque[ProfileShares] = deque(maxlen=RECENT_RUNS)
+        for position, shares in by_run.items():
+            recent.append(shares)
+            if shares.samples >= max(compute_min_samples(recent), MIN_USABLE_SAMPLES):
+                usable.setdefault(component, {})[position] = shares
+    return usable
+
+
+def _collect_profiles(profiles: PhaseProfiles) -> dict[str, dict[int, ProfileShares]]:
+    recorded: dict[str, dict[int, ProfileShares]] = {}
     for position in sorted(profiles):
         for profile in profiles[position]:
-            if profile.shares is None or not profile.shares.work_samples:
-                continue
-            recorded.setdefault(profile.component, []).append(profile.shares)
-            min_samples = compute_min_samples(recorded[profile.component][-RECENT_RUNS:])
-            if profile.shares.samples >= max(min_samples, MIN_USABLE_SAMPLES):
-                usable.setdefault(profile.component, {})[position] = profile.shares
-    return usable
+            if profile.shares is not None and profile.shares.work_samples:
+                recorded.setdefault(profile.component, {})[position] = profile.shares
+    return recorded
 
 
 def describe_unchecked_profiles(latest: Sequence[StoredProfile], profiles: PhaseProfiles, *, is_learning: bool) -> str:
@@ -115,9 +124,10 @@ def describe_unchecked_profiles(latest: Sequence[StoredProfile], profiles: Phase
 
     While the whole suite `is_learning`, the output already says that it has too few runs.
     """
-    usable = collect_usable_profiles(profiles)
+    recorded, usable = _collect_profiles(profiles), collect_usable_profiles(profiles)
     for profile in latest:
-        if reason := _describe_weak_profile(profile):
+        recent = list(recorded.get(profile.component, {}).values())[-RECENT_RUNS:]
+        if reason := _describe_weak_profile(profile, recent):
             return reason
         count = len(usable.get(profile.component, ()))
         if count < MIN_DATA_POINTS and not is_learning:

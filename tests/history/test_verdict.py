@@ -211,10 +211,21 @@ def test_fewer_pods_on_another_node_stay_in_the_series_across_an_upgrade_of_stre
 
 
 def test_what_both_runs_or_only_a_lack_does_not_block():
-    short = build_night(0, shares=draw_kubelet_shares("1.32.3", 100, Random(0)))
+    short = build_night(0, shares=draw_kubelet_shares("1.32.3", 60, Random(0)))
     assert get_exit_code(short, short) == 0
-    assert "a profile has only 100 samples (minimum 250)" in render(short, short)
+    assert "a profile has only 60 samples (minimum 125)" in render(short, short)
     assert get_exit_code(replace(short, phases=short.phases[:1]), short) == 0
+
+
+@pytest.mark.parametrize(("samples_a", "samples_b", "growth"), [(217, 204, "17%"), (255, 245, "14%")])
+def test_a_fast_node_gets_an_answer_with_its_limit(samples_a, samples_b, growth):
+    before = build_night(0, shares=draw_kubelet_shares("1.32.3", samples_a, Random(0)))
+    after = build_night(1, shares=draw_kubelet_shares("1.32.3", samples_b, Random(1)))
+    text = render(before, after)
+    assert get_exit_code(before, after) == 0
+    assert f"has only {samples_b} samples, so added work under {growth} of its CPU time may be missed" in text
+    assert "not checked" not in text
+    assert get_exit_code(before, build_night(1, shares=draw_kubelet_shares("1.33.4", samples_b, Random(1)))) == 8
 
 
 @pytest.mark.parametrize(

@@ -116,7 +116,7 @@ def test_renaming_a_slow_function_resolves_nothing(store):
 @pytest.mark.parametrize("is_short", [False, True])
 def test_i12_a_night_without_a_usable_profile_confirms_and_resolves_nothing(store, is_short):
     short = draw_profile(OLD, 0, samples=100)
-    unusable, reason = (short, "its profile has 100 samples") if is_short else (FORBIDDEN, "403 Forbidden")
+    unusable, reason = (short, "its profile has 100 samples, and 250") if is_short else (FORBIDDEN, "403 Forbidden")
     results = run_nights(store, [*HEALTHY, BAD, unusable, BAD, unusable, unusable])
     assert summarize(results) == [(0, "suspected"), (0,), (8, "confirmed"), (8,), (8,)]
     unchecked = results[1]
@@ -234,12 +234,14 @@ def test_a_fault_that_returns_is_a_regression_although_most_earlier_runs_had_it(
     assert update.change.before < 0.05
 
 
-def test_a_fast_node_with_short_profiles_gets_a_baseline(store):
-    healthy = [draw_profile(OLD, day, samples=150) for day in range(16)]
-    slow = [draw_profile(BAD, day, samples=260) for day in range(2)]
+@pytest.mark.parametrize(("samples", "is_checked"), [(150, True), (90, False)])
+def test_a_fast_node_with_short_profiles_gets_a_baseline(store, samples, is_checked):
+    healthy = [draw_profile(OLD, day, samples=samples) for day in range(16)]
+    slow = [draw_profile(BAD, day, samples=round(1.2 * samples)) for day in range(2)]
     results = run_nights(store, healthy[:14] + slow + healthy[14:], first=13)
     assert summarize(results) == [(0,), (0, "suspected"), (8, "confirmed"), (8,), (0, "resolved")]
-    assert "not checked in pod-fill: its profile has 150 samples" in flatten(render_nightly_text(results[0]))
+    reason = f"its profile has {samples} samples, and 125 are needed"
+    assert results[0].context.unchecked_functions == ({} if is_checked else {"pod-fill": reason})
 
 
 def test_client_medians_stay_context_when_their_phase_is_invalid(store):

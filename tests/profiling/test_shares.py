@@ -10,7 +10,14 @@ from stressor.profiling.diff import build_scale
 from stressor.profiling.model import KubeComponent
 from stressor.profiling.pprof import CpuProfile
 from stressor.profiling.render import NamedProfile, diff_profiles
-from stressor.profiling.shares import GrowthStatus, find_growth, summarize_profile
+from stressor.profiling.shares import (
+    AMPLE_SAMPLES,
+    MIN_SAMPLES,
+    GrowthStatus,
+    estimate_visible_growth,
+    find_growth,
+    summarize_profile,
+)
 from tests.support.pprof_fixtures import draw_kubelet_shares, load_kubelet_shares, load_recorded_profile
 
 GET_ALLOCATED_PODS = "k8s.io/kubernetes/pkg/kubelet.(*Kubelet).getAllocatedPods"
@@ -126,10 +133,10 @@ def test_earlier_profiles_with_the_regression_do_not_hide_it():
 
 
 def test_i4_too_few_samples_are_unknown_with_their_count():
-    few = summarize({stack: count // 10 for stack, count in BASE.items()})
+    few = summarize({stack: count // 20 for stack, count in BASE.items()})
     for earlier, latest in (([summarize(BASE)], few), ([few], summarize(BASE))):
         growth = find_growth(earlier, latest)
-        assert (growth.status, growth.samples) == (GrowthStatus.UNKNOWN, 100)
+        assert (growth.status, growth.samples) == (GrowthStatus.UNKNOWN, 50)
     assert find_growth([], summarize(BASE)).status is GrowthStatus.UNKNOWN
     assert find_growth([summarize(BASE)], summarize({"runtime.mcall": 900})).status is GrowthStatus.UNKNOWN
 
@@ -147,3 +154,30 @@ def test_short_profiles_find_the_regression_and_nothing_else(nights):
         found += GET_ALLOCATED_PODS in growth.grown_names
     assert false_alarms == 0
     assert found >= 99
+
+
+def draw_with_new_function(share, samples, random):
+    """Add a goroutine of that share to a healthy kubelet that has `samples` without it."""
+    profile = load_recorded_profile("kubelet-1.32.3")
+    weights = {**profile.stacks, ("a.new",): sum(profile.stacks.values()) * share / (1 - share)}
+    counts = Counter(random.choices(list(weights), list(weights.values()), k=round(samples / (1 - share))))
+    stacks = {stack: count * profile.period_ns for stack, count in counts.items()}
+    return summarize_profile(KubeComponent.KUBELET, replace(profile, stacks=stacks))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("nights", "samples", "share"),
+    [
+        (10, MIN_SAMPLES, 0.16),
+        *((1, n, estimate_visible_growth(n)) for n in (MIN_SAMPLES, 170, AMPLE_SAMPLES)),
+    ],
+)
+def test_the_stated_growth_is_found_on_a_fast_node(nights, samples, share):
+    random = Random(samples)
+    healthy = [draw_kubelet_shares("1.32.3", samples, random) for _ in range(100)]
+    found = 0
+    for _ in range(200):
+        growth = find_growth(random.sample(healthy, nights), draw_with_new_function(share, samples, random))
+        found += "a.new" in growth.grown_names
+    assert found >= 196
