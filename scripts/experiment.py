@@ -46,7 +46,8 @@ def run_experiment(experiment: Experiment) -> int:
     for command in experiment.setup:
         if code := run("sh", "-ec", command):
             return code
-    code = run(sys.executable, "-m", "pytest", "-q", *shlex.split(experiment.pytest))
+    # The empty expression replaces the default one, which leaves experiments out.
+    code = run(sys.executable, "-m", "pytest", "-q", "-m", "", *shlex.split(experiment.pytest))
     # A failed experiment may have recorded which cases failed, and its page must show them.
     pages_code = run(sys.executable, "-m", "scripts.pages")
     return code or pages_code

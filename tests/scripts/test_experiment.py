@@ -3,6 +3,7 @@
 import re
 import shlex
 import subprocess
+import sys
 
 import pytest
 from click.testing import CliRunner
@@ -70,3 +71,12 @@ def test_failed_setup_stops_and_failed_tests_still_update_pages(monkeypatch, fai
     monkeypatch.setattr(experiment.subprocess, "run", fake_run)
     code = run_experiment(Experiment("", "", pytest="tests/sim", setup=["prepare"]))
     assert (steps, code) == (expected, 7 if failing else 0)
+
+
+@pytest.mark.slow
+def test_an_experiment_runs_only_when_it_is_selected():
+    """Otherwise `pytest tests/sim`, which replays a seed, would also overwrite docs/evidence."""
+    command = (sys.executable, "-m", "pytest", "--collect-only", "-q", "tests/sim/test_many_seeds.py")
+    for options, is_selected in (((), False), (("-m", "evidence"), True)):
+        done = subprocess.run((*command, *options), cwd=ROOT, capture_output=True, text=True, check=False)
+        assert ("::test_evidence_sim" in done.stdout) is is_selected, done.stdout
