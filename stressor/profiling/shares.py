@@ -18,8 +18,10 @@ from stressor.profiling.pprof import CpuProfile, Stack, format_share, shorten_fu
 
 MIN_SAMPLES = 125
 """Fewer cannot show that nothing grew. Against ten profiles, this many find 16 % of new work in 99 of 100."""
-AMPLE_SAMPLES, VISIBLE_GROWTH = 250, 0.14
-"""This many find that share as often against a single profile. A fast node's kubelet does not reach them."""
+AMPLE_SAMPLES = 250
+"""A profile with this many is usable beside any other. A fast node's kubelet has fewer."""
+VISIBLE_GROWTH = 0.14
+"""Against a single profile, AMPLE_SAMPLES find this share of new work in 99 of 100."""
 MIN_GROWTH = 0.08
 """The floor: added work below this share of the program's CPU time is never reported."""
 MIN_DEVIATIONS = 4.0

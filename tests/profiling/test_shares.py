@@ -18,7 +18,7 @@ from stressor.profiling.shares import (
     find_growth,
     summarize_profile,
 )
-from tests.support.pprof_fixtures import draw_kubelet_shares, load_kubelet_shares, load_recorded_profile
+from tests.support.pprof_fixtures import draw_kubelet_shares, draw_shares, load_kubelet_shares, load_recorded_profile
 
 GET_ALLOCATED_PODS = "k8s.io/kubernetes/pkg/kubelet.(*Kubelet).getAllocatedPods"
 HEALTHY_PAIRS = [("1.32.3", "1.34.3"), ("1.34.3", "1.32.3"), ("1.33.4", "1.34.3"), ("1.33.4", "1.32.3")]
@@ -160,9 +160,7 @@ def draw_with_new_function(share, samples, random):
     """Add a goroutine of that share to a healthy kubelet that has `samples` without it."""
     profile = load_recorded_profile("kubelet-1.32.3")
     weights = {**profile.stacks, ("a.new",): sum(profile.stacks.values()) * share / (1 - share)}
-    counts = Counter(random.choices(list(weights), list(weights.values()), k=round(samples / (1 - share))))
-    stacks = {stack: count * profile.period_ns for stack, count in counts.items()}
-    return summarize_profile(KubeComponent.KUBELET, replace(profile, stacks=stacks))
+    return draw_shares(replace(profile, stacks=weights), round(samples / (1 - share)), random)
 
 
 @pytest.mark.slow

@@ -28,7 +28,11 @@ def load_kubelet_shares(version: str) -> ProfileShares:
 
 def draw_kubelet_shares(version: str, samples: int, random: Random) -> ProfileShares:
     """Return what another recording of that kubelet could be, with sampling error alone."""
-    profile = load_recorded_profile(f"kubelet-{version}")
+    return draw_shares(load_recorded_profile(f"kubelet-{version}"), samples, random)
+
+
+def draw_shares(profile: CpuProfile, samples: int, random: Random) -> ProfileShares:
+    """Resample a kubelet's profile."""
     counts = Counter(random.choices(list(profile.stacks), list(profile.stacks.values()), k=samples))
     stacks = {stack: count * profile.period_ns for stack, count in counts.items()}
     return summarize_profile(KubeComponent.KUBELET, replace(profile, stacks=stacks))
