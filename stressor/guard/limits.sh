@@ -240,9 +240,11 @@ etcd_reader() {
     er_wait='sleep'
     [ "$READ_T" = no ] || er_wait=pause
     parse_limit "$1"
-    while is_main_alive && [ ! -e "$DIR/tombstone" ]; do
+    while is_main_alive; do
         er_before=$ETCD_SLOW
-        if can_fork && count_slow_fsyncs; then
+        # A tombstone stops the polling, but not the reader. Cleanup can remove it again before main has seen it, and
+        # main would then report a dead reader.
+        if [ ! -e "$DIR/tombstone" ] && can_fork && count_slow_fsyncs; then
             # A lower count means that etcd restarted.
             [ "$ETCD_SLOW" -le "$er_before" ] || echo "m etcd_fsync:$((ETCD_SLOW - er_before))" >&8
             echo o >&8
@@ -252,7 +254,6 @@ etcd_reader() {
         can_wait || break
         "$er_wait" 5
     done
-    [ ! -e "$DIR/tombstone" ] || trap - EXIT
 }
 
 # is_etcd_overdue -> WHY: true if the etcd reader died or etcd has been silent for too long.

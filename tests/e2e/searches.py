@@ -22,9 +22,14 @@ SEARCH_LIMIT_S = 3600.0
 
 
 def list_stops(journal):
-    """Every run's cleanup leaves a tombstone, which the guards report too."""
-    records = journal.filter_records(("effect.StopLoad", "event.GuardTripped"))
-    return [record for record in records if record.data.get("tombstone_reason") != "cleanup"]
+    """The guards also report cleanup's tombstone, which may be gone before they have read its reason."""
+    stops, is_cleaning = [], False
+    for record in journal.filter_records(("effect.StopLoad", "event.GuardTripped", "effect.CleanUp")):
+        if record.kind == "effect.CleanUp":
+            is_cleaning = True
+        elif not (is_cleaning and record.data.get("reason") == "tombstone"):
+            stops.append(record)
+    return stops
 
 
 @dataclass(frozen=True)

@@ -6,6 +6,7 @@ A limit that is unreadable during arming is refused. One that becomes unreadable
 import os
 import signal
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -260,6 +261,35 @@ def test_death_of_etcd_reader_trips(state: Path, shell: GuardShell) -> None:
         children = Path(f"/proc/{main}/task/{main}/children").read_text().split()
         os.kill(int(children[-1]), signal.SIGKILL)
         assert client.wait_for("! tripped ", within_s=4) == "! tripped etcd_reader"
+
+
+@for_all_shells()
+def test_tombstone_that_only_the_etcd_reader_sees_does_not_trip(state: Path, shell: GuardShell) -> None:
+    """Cleanup's tombstone can come and go between two of main's ticks. Main is stopped here, so that it misses it."""
+    run, poll_s = new_run_id(), 5
+    with serve_etcd_metrics() as server, start_guard(state, shell) as client:
+        client.request(f"1 arm {run} 40 30 me etcd_fsync=0.512:30:{server.url}", within_s=15)
+        main = int((state / run / "guard.pid").read_text().split()[0])
+        # One request comes from arming, and the next is the reader's first poll.
+        assert eventually(lambda: server.request_count == 2, within_s=5)
+        # Main may only be stopped around the next poll: after 5 s of silence, the worker takes over.
+        time.sleep(poll_s - 1)
+        os.kill(main, signal.SIGSTOP)
+        (state / run / "tombstone").write_text("cleanup\n")
+        time.sleep(2)
+        (state / run / "tombstone").unlink()
+        os.kill(main, signal.SIGCONT)
+        server.slow = 5
+        assert client.wait_for("! tripped ", within_s=12) == "! tripped etcd_fsync:2"
+
+
+@for_all_shells()
+def test_etcd_is_not_polled_after_a_kill(state: Path, shell: GuardShell) -> None:
+    with serve_etcd_metrics() as server, start_guard(state, shell) as client:
+        client.request(f"1 arm {new_run_id()} 40 30 me etcd_fsync=0.512:30:{server.url}", within_s=15)
+        assert eventually(lambda: server.request_count == 2, within_s=5)
+        client.kill(2)
+        assert not eventually(lambda: server.request_count > 2, within_s=7)
 
 
 @pytest.mark.parametrize(("text", "reason"), [("nothing\n", "no-answer"), (None, "no-answer")])
