@@ -12,6 +12,8 @@ CLEANUP_DEADLINE_S = 65.0
 # Pause the late-start killer and let its scan finish before stopping its unit. With cgroup v1 in a container, systemd
 # gets no empty-cgroup notification, so a scan that outlived the loop left the unit "deactivating" for 90 s (measured in
 # one stop out of eight). The wait counts passes over /proc, so it grows with the host as that scan does.
+# The directory is renamed before it is removed. A run cleans up while its guards are armed, and a file that one of them
+# wrote meanwhile would make `rm` fail.
 _SCRIPT = """\
 run=$1 scratch=$2 left=0 pid='' start=''
 [ ! -r "/run/stressor/$run/late.pid" ] || read -r pid start <"/run/stressor/$run/late.pid"
@@ -37,8 +39,10 @@ if [ -n "$scratch" ] && [ -d "$scratch" ]; then
     timeout 5 find "$scratch" -maxdepth 1 -type f -name "stressor-$run.*" -delete ||
         { left=1 && echo "scratch files may remain in $scratch" >&2; }
 fi
-rm -rf -- "/run/stressor/$run"
-[ -e "/run/stressor/$run" ] && left=1
+directory=/run/stressor/$run renamed=/run/stressor/.removing-$run
+mv -- "$directory" "$renamed" 2>/dev/null
+rm -rf -- "$directory" "$renamed"
+if [ -e "$directory" ] || [ -e "$renamed" ]; then left=1; fi
 exit "$left"
 """
 

@@ -166,3 +166,24 @@ def test_i12_cleanup_script_reports_what_it_could_not_remove(tmp_path, systemctl
     done = subprocess.run(argv, env=env, capture_output=True, text=True, timeout=20, check=False)
     assert done.returncode == (1 if problem else 0)
     assert problem in done.stderr
+
+
+def test_cleanup_script_removes_a_directory_that_a_guard_writes_to(tmp_path):
+    """The imitated guard writes without a pause. A real one writes a few times a second."""
+    base = tmp_path / "run"
+    directory = base / "r1"
+    directory.mkdir(parents=True)
+    # These keep `rm` busy for long enough that the writer gets a turn, also on one core.
+    for number in range(2000):
+        (directory / f"file.{number}").touch()
+    (tmp_path / "systemctl").write_text("#!/bin/sh\nexit 5\n")
+    (tmp_path / "systemctl").chmod(0o755)
+    write = 'number=0; echo started; while echo >"$1/answer.$number"; do number=$((number + 1)); done'
+    argv = ("sh", "-c", _SCRIPT.replace("/run/stressor", str(base)), "cleanup", "r1", "")
+    env = {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
+    with subprocess.Popen(("timeout", "20", "sh", "-c", write, "guard", directory), stdout=subprocess.PIPE) as guard:
+        guard.stdout.readline()
+        done = subprocess.run(argv, env=env, capture_output=True, text=True, timeout=20, check=False)
+        guard.terminate()
+    assert (done.returncode, done.stderr) == (0, "")
+    assert list(base.iterdir()) == []
