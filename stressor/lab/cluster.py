@@ -9,6 +9,7 @@ from pathlib import Path
 from stressor.common.polling import poll_while
 from stressor.lab import host as lab_host
 from stressor.lab import kubeadm, network
+from stressor.lab.components import LabNode
 from stressor.lab.errors import LabError, LabUnhealthy
 from stressor.lab.kubeadm import MachineCapacity
 from stressor.lab.paths import BASTION, LabHost, LabPaths, select_control_plane
@@ -22,7 +23,7 @@ _INIT_LIMIT_S = 240.0
 _READY_LIMIT_S = 90.0
 _SHARED_PKI = ("ca.crt ca.key sa.key sa.pub front-proxy-ca.crt front-proxy-ca.key etcd/ca.crt etcd/ca.key").split()
 """Files that all control-plane nodes of a stacked cluster must share."""
-_FIRST_NODE_MANIFESTS = ("kube-controller-manager.yaml", "kube-scheduler.yaml")
+_FIRST_NODE_PODS = ("kube-controller-manager", "kube-scheduler")
 """Static pods that run only on the first node."""
 _MEMBER_CERTIFICATES = ("etcd-server", "etcd-peer", "etcd-healthcheck-client", "apiserver-etcd-client")
 """kubeadm's names for the certificates of an etcd member and its two clients."""
@@ -91,8 +92,8 @@ def join_node(state: LabState, paths: LabPaths, first: LabHost, host: LabHost) -
     argv = ["kubeadm", "join", f"--config=/{_KUBEADM_CONFIG}"]
     lab_host.run_in_host(state, host, argv, timeout_s=_INIT_LIMIT_S)
     if host.is_control_plane:
-        for name in _FIRST_NODE_MANIFESTS:
-            (resolve_in_root(root, layout.manifests) / name).unlink()
+        for name in _FIRST_NODE_PODS:
+            (resolve_in_root(root, layout.manifests) / f"{name}.yaml").unlink()
         _apply_flavour_paths(root, layout)
 
 
@@ -179,6 +180,24 @@ def wait_healthy(state: LabState, paths: LabPaths, kubectl_path: Path, hosts: tu
     """Wait until all nodes are Ready and all members healthy; raises LabUnhealthy after 90 s."""
     if problems := poll_while(lambda: find_cluster_problems(state, paths, kubectl_path, hosts), _READY_LIMIT_S, 0.5):
         raise LabUnhealthy("the lab did not become healthy: " + "; ".join(problems))
+
+
+def wait_for_extra_controllers(state: LabState, paths: LabPaths, joined: tuple[LabHost, ...]) -> None:
+    """Wait until the controller managers and schedulers that `kubeadm join` started have exited. Raises LabUnhealthy.
+
+    The lab has no leader election, so a second controller manager could give a Job a second pod.
+    """
+
+    def list_running() -> list[str]:
+        running = []
+        for host in joined:
+            for name in _FIRST_NODE_PODS:
+                if LabNode(state, paths, host).find_program(name):
+                    running.append(f"{name} on {host.name}")
+        return running
+
+    if running := poll_while(list_running, _READY_LIMIT_S, 0.2):
+        raise LabUnhealthy(f"{', '.join(running)} did not exit within {_READY_LIMIT_S:g} s")
 
 
 def wait_for_controller_manager(paths: LabPaths, kubectl_path: Path) -> None:

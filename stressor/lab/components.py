@@ -45,12 +45,15 @@ class LabNode:
     host: LabHost
 
     def find_processes(self, component: Component) -> tuple[LabProcess, ...]:
-        """Find the component's processes by executable, not by process title."""
+        return self.find_program(EXECUTABLES[component])
+
+    def find_program(self, executable: str) -> tuple[LabProcess, ...]:
+        """Find processes by executable, not by process title."""
         matches = []
         for pid in lab_host.list_host_pids(self.state, self.host):
             started = read_start_time(pid)
-            if _read_executable_name(pid) == EXECUTABLES[component] and started is not None:
-                matches.append(LabProcess(f"{self.host.name} {component}", pid, started))
+            if _read_executable_name(pid) == executable and started is not None:
+                matches.append(LabProcess(f"{self.host.name} {executable}", pid, started))
         return tuple(matches)
 
     def stop_component(self, component: Component) -> None:

@@ -169,6 +169,7 @@ def _start_cluster(
         rke2.convert_control_plane([LabNode(state, paths, node) for node in control_plane])
     progress("waiting until all nodes are Ready and all etcd members healthy")
     cluster.wait_healthy(state, paths, artifacts.programs["kubectl"], hosts)
+    cluster.wait_for_extra_controllers(state, paths, select_control_plane(nodes)[1:])
     if state.record.flavour == Flavour.RKE2:
         cluster.wait_for_controller_manager(paths, artifacts.programs["kubectl"])
     # Not earlier: on a slow disk a join would take minutes.

@@ -1,4 +1,4 @@
-"""`down` leaves nothing however `up` ended, and `up` cleans up after a killed one."""
+"""`down` leaves nothing however `up` ended, and `up` cleans up after a killed one and after its joins."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import signal
 import subprocess
 import sys
 import time
+from collections import Counter
 
 import pytest
 
@@ -55,3 +56,11 @@ def test_down_from_a_broken_lab_that_up_cleaned_first(lab_as_found: LabDriver) -
     lab_as_found.run_command("down")
     assert snapshot_machine() == clean
     assert not lab_as_found.paths.faults_file.exists()
+
+
+def test_up_ends_with_one_controller_manager_and_one_scheduler(lab_as_found: LabDriver) -> None:
+    """`kubeadm join` starts them on each node. Without leader election, two managers give a Job two pods."""
+    lab_as_found.run_command("down")
+    lab_as_found.run_command("up")
+    programs = Counter(process.split(" ")[1] for process in snapshot_machine().processes)
+    assert (programs["kube-controller-manager"], programs["kube-scheduler"]) == (1, 1)

@@ -6,7 +6,10 @@ import datetime
 import itertools
 import json
 import os
+import shutil
+import subprocess
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import yaml
@@ -248,3 +251,18 @@ def test_lab_paths_follow_the_environment() -> None:
     assert str(paths.state) == "/h/.local/state/stressor/lab"
     chosen = lab_paths.resolve_lab_paths({"STRESSOR_CACHE": "/c", "STRESSOR_STATE": "/s"})
     assert (str(chosen.cache), str(chosen.state), chosen.is_cache_explicit) == ("/c", "/s/lab", True)
+
+
+def test_wait_for_extra_controllers_ends_only_when_they_have_exited(tmp_path, monkeypatch):
+    """A copy of `sleep` imitates the controller manager of a joined node."""
+    program = shutil.copy(shutil.which("sleep"), tmp_path / "kube-controller-manager")
+    joined = (SimpleNamespace(name="node2"),)
+    monkeypatch.setattr(cluster, "_READY_LIMIT_S", 0.0)
+    with subprocess.Popen(("sleep", "30"), executable=program) as process:
+        monkeypatch.setattr(host, "list_host_pids", lambda state, node: {process.pid})
+        try:
+            with pytest.raises(LabError, match="kube-controller-manager on node2 did not exit"):
+                cluster.wait_for_extra_controllers(None, None, joined)
+        finally:
+            process.kill()
+    cluster.wait_for_extra_controllers(None, None, joined)
