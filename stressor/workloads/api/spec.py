@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from stressor.controller.rate_limit import DEFAULT_RATE_PER_S, build_request_mix
 from stressor.kube.job import RUN_LABEL, STEP_LABEL, LoadRequirements, build_job_name, validate_run_id
 from stressor.model import ApiVerb, LoadResult, Step, Verdict
-from stressor.workloads.base.process_costs import PROFILE_PARAM, CostPlan
+from stressor.workloads.base.process_costs import COUNT_PARAM, PROFILE_PARAM, CostPlan
 from stressor.workloads.base.process_counters import Program
 from stressor.workloads.base.scaling import LoadScale
 from stressor.workloads.base.spec import (
@@ -47,6 +47,7 @@ _CHECKS: Mapping[str, ParamValidator] = {
     "clients": require_range(parse_int_param, "1", str(MAX_CLIENTS)),
     MEASURE_CPU_PARAM: validate_bool,
     PROFILE_PARAM: validate_bool,
+    COUNT_PARAM: validate_bool,
 }
 
 
@@ -54,8 +55,9 @@ def validate_params(params: Params) -> tuple[ParamError, ...]:
     errors = tuple(find_param_errors(params, _CHECKS).values())
     if not errors and sum(_parse_shares(params)) > 1.0:
         return (ParamError("`watches` and `lists` add up to more than 100%", ("watches", "lists")),)
-    if params.get(PROFILE_PARAM) is True and not measures_cpu(params):
-        return (*errors, ParamError(f"`{PROFILE_PARAM}` needs `{MEASURE_CPU_PARAM}: true`", (PROFILE_PARAM,)))
+    for name in (PROFILE_PARAM, COUNT_PARAM):
+        if params.get(name) is True and not measures_cpu(params):
+            return (*errors, ParamError(f"`{name}` needs `{MEASURE_CPU_PARAM}: true`", (name,)))
     return errors
 
 
@@ -67,7 +69,8 @@ def plan_costs(params: Mapping[str, object]) -> CostPlan | None:
     if not measures_cpu(params):
         return None
     profiled = Program.API_SERVER if params.get(PROFILE_PARAM) is True else None
-    return CostPlan((Program.API_SERVER, Program.ETCD), profiled, is_on_control_plane=True)
+    counts_work = params.get(COUNT_PARAM) is True
+    return CostPlan((Program.API_SERVER, Program.ETCD), profiled, is_on_control_plane=True, counts_work=counts_work)
 
 
 def get_requirements(params: Params) -> LoadRequirements:

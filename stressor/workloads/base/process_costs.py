@@ -12,7 +12,7 @@ from stressor.workloads.base.analysis import StepEvidence, sort_findings
 from stressor.workloads.base.process_counters import COMBINED_PROCESSES, HostCounters, Program
 
 COUNTERS_TOPIC, PROFILE_TOPIC = "process_counters", "cpu_profile"
-PROFILE_PARAM = "cpu_profile"
+PROFILE_PARAM, COUNT_PARAM = "cpu_profile", "count_work"
 COUNTERS_SOURCE = "the process's counters"
 """It identifies a series in the history, so it names no host."""
 FUNCTIONS_NOT_CHECKED = "functions-not-checked"
@@ -31,6 +31,8 @@ class CostPlan:
     programs: tuple[Program, ...]
     profiled: Program | None
     is_on_control_plane: bool = False
+    counts_work: bool = False
+    """Whether the programs' own counts of work are read from their /metrics."""
 
 
 class ReadingPoint(StrEnum):

@@ -10,7 +10,7 @@ from stressor.kube.capacity import compute_pod_capacity
 from stressor.model import Plan, Step
 from stressor.workloads.base import pod_fill
 from stressor.workloads.base.paced_pods import IDLE_POD
-from stressor.workloads.base.process_costs import PROFILE_PARAM, CostPlan
+from stressor.workloads.base.process_costs import COUNT_PARAM, PROFILE_PARAM, CostPlan
 from stressor.workloads.base.process_counters import Program
 from stressor.workloads.base.scaling import LoadScale, UsableResources
 from stressor.workloads.base.spec import (
@@ -36,6 +36,7 @@ CHECKS: Mapping[str, ParamValidator] = {
     SHARE_PARAM: require_range(parse_ratio_param, "10%", "90%"),
     PODS_PARAM: require_range(parse_int_param, str(MIN_PODS), str(MAX_PODS)),
     PROFILE_PARAM: validate_bool,
+    COUNT_PARAM: validate_bool,
 }
 
 
@@ -46,8 +47,9 @@ def is_fill(params: Mapping[str, object]) -> bool:
 def validate_params(params: Params) -> Iterator[ParamError]:
     """Check how the parameters go together. Each of them is valid."""
     if not is_fill(params):
-        if PROFILE_PARAM in params:
-            yield ParamError(f"`{PROFILE_PARAM}` needs `{SHARE_PARAM}` or `{PODS_PARAM}`", (PROFILE_PARAM,))
+        for name in (PROFILE_PARAM, COUNT_PARAM):
+            if name in params:
+                yield ParamError(f"`{name}` needs `{SHARE_PARAM}` or `{PODS_PARAM}`", (name,))
         return
     if "ready_within_s" in params:
         text = f"a fill allows each pod {pod_fill.STUCK_AFTER_S:g} s: remove `ready_within_s`"
@@ -84,10 +86,15 @@ def reduce_writes(params: Params) -> Params | None:
     return {**params, RATE_PARAM: SLOW_RATE_PER_S} if is_fill(params) and not has_few_writes(params) else None
 
 
+def counts_work(params: Mapping[str, object]) -> bool:
+    return params.get(COUNT_PARAM) is True
+
+
 def plan_costs(params: Mapping[str, object]) -> CostPlan | None:
     if not is_fill(params):
         return None
-    return CostPlan((Program.KUBELET, Program.RUNTIME), Program.KUBELET if params.get(PROFILE_PARAM) is True else None)
+    profiled = Program.KUBELET if params.get(PROFILE_PARAM) is True else None
+    return CostPlan((Program.KUBELET, Program.RUNTIME), profiled, counts_work=counts_work(params))
 
 
 def build_schedule(step: Step) -> PodSchedule:
