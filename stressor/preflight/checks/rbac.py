@@ -92,6 +92,7 @@ def list_profiling_permissions() -> tuple[AccessQuery, ...]:
         AccessQuery("list", "nodes"),
         AccessQuery("get", "nodes", subresource="proxy"),
         AccessQuery("get", "/debug/pprof/profile"),
+        AccessQuery("get", "/debug/pprof/allocs"),
         # Granted to all users by default.
         AccessQuery("create", "selfsubjectaccessreviews", "authorization.k8s.io", is_optional=True),
     )
