@@ -44,6 +44,7 @@ class ConfigTopic(StrEnum):
     API_GATES = "apiserver gate"
     ETCD = "etcd"
     KUBELET = "kubelet config"
+    KUBELET_FLAGS = "kubelet flag"
     IMAGES = "image"
     LOAD_TOOLS = "load tool"
     BOOT = "kernel argument"
@@ -53,7 +54,7 @@ class ConfigTopic(StrEnum):
     HYPERVISOR = "hypervisor"
 
 
-COMPLETE_TOPICS = frozenset({ConfigTopic.API_GATES, ConfigTopic.KUBELET, ConfigTopic.IMAGES})
+COMPLETE_TOPICS = frozenset({ConfigTopic.API_GATES, ConfigTopic.KUBELET, ConfigTopic.KUBELET_FLAGS, ConfigTopic.IMAGES})
 """Topics that are read completely or not at all, so a missing setting is unset rather than unread."""
 
 
@@ -293,6 +294,10 @@ grep -Ehsm 1 '^(model name|MemTotal)' /proc/cpuinfo /proc/meminfo </dev/null | s
 """Embedded in another framed script, with SETTINGS_FILES as its arguments."""
 
 _PER_NODE_KEYS = frozenset({"address", "healthzBindAddress", "podCIDR", "providerID"})
+_PER_NODE_FLAGS = frozenset(
+    {"address", "healthz-bind-address", "hostname-override", "node-ip", "node-labels", "pod-cidr", "provider-id"}
+)
+_SECRET_FLAG = re.compile(r"^manifest-url|token|secret|password")
 _SECRET = re.compile(r"^staticPodURL|(?i:header|token|secret|password|credentials?|key)$")
 _URL_WITH_CREDENTIALS = re.compile(r"://.*[@?]")
 _MAX_DEPTH = 8
@@ -344,6 +349,12 @@ def parse_kubelet_settings(document: Mapping[str, object]) -> SettingValues | No
     if not isinstance(config, Mapping) or not config:
         return None
     return dict(_flatten_config({k: v for k, v in config.items() if k not in _PER_NODE_KEYS}, ()))
+
+
+def select_kubelet_flags(flags: Mapping[str, str]) -> SettingValues:
+    """Return the flags that are worth comparing, with names such as `--v`."""
+    kept = {name: value for name, value in flags.items() if name not in _PER_NODE_FLAGS}
+    return dict(_flatten_config({f"--{name}": kept[name] for name in kept if not _SECRET_FLAG.search(name)}, ()))
 
 
 def _flatten_config(value: object, path: tuple[str, ...]) -> Iterator[tuple[str, str]]:

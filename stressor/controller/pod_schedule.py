@@ -17,7 +17,8 @@ class PodSchedule:
 
     A fill has `fill_s`. It gets grants for up to that long, and leaves one unused while its node is busy. A Job has the
     number of its grant. The pods stay until they are drained. Unless it `is_held`, the fill itself is what the step
-    measures, and the drain follows at once.
+    measures, and the drain follows at once. With `window_s`, it does not end before that time, and may end with fewer
+    pods than `jobs`. Without `drain_jobs_per_s`, the drain has the limit of the fill.
     """
 
     nodes: tuple[str, ...]
@@ -27,6 +28,8 @@ class PodSchedule:
     start_within_s: float
     fill_s: float | None = None
     is_held: bool = True
+    window_s: float | None = None
+    drain_jobs_per_s: float | None = None
 
     @property
     def is_fill(self) -> bool:

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass
 
 from stressor.cluster import config_snapshot
@@ -46,6 +47,10 @@ class NodeConfigCheck:
         if self.record is not None:
             for topic, values in config_snapshot.parse_host_settings(reading.facts).items():
                 self.record(topic, reading.host, values)
+            # Flags that are not known stay unrecorded. The audit below says why.
+            with suppress(ValueError):
+                flags = config_snapshot.select_kubelet_flags(parse.parse_kubelet_flags(reading.facts))
+                self.record(ConfigTopic.KUBELET_FLAGS, reading.host, flags)
         config, live = parse.parse_node_config(reading.facts), self.get_live_config(reading.host)
         findings = audit.check_node_config(reading.host, config, live)
         kubelet = live or config.kubelet

@@ -5,6 +5,7 @@ The files show what the next start would use; /configz shows what is running. Fi
 replace.
 """
 
+import posixpath
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
@@ -24,6 +25,8 @@ K3S_DROP_INS = "/var/lib/rancher/k3s/agent/etc/kubelet.conf.d"
 K3S_FLAGS: Mapping[str, str] = {"eviction-hard": "imagefs.available<5%,nodefs.available<5%", "fail-swap-on": "false"}
 """The flags that k3s passes to its kubelet when it has no drop-in directory (before 1.32)."""
 _KUBEADM_PATHS = ("/etc/kubernetes/bootstrap-kubelet.conf", "/var/lib/kubelet/config.yaml")
+_DEFAULT_PORT, _DEFAULT_CERT_DIR = 10250, "/var/lib/kubelet/pki"
+_RANCHER_CERTIFICATES = tuple(f"/var/lib/rancher/{name}/agent/serving-kubelet.crt" for name in ("rke2", "k3s"))
 _MAP_FLAGS = {
     "eviction-hard": ("evictionHard", "<"),
     "eviction-soft": ("evictionSoft", "<"),
@@ -63,6 +66,41 @@ def parse_node_config(facts: ScriptFacts) -> NodeConfig:
         return replace(config, kubelet=_build_kubelet_config(settings))
     except ValueError as error:
         return replace(config, problem=str(error))
+
+
+@dataclass(frozen=True, slots=True)
+class KubeletServer:
+    """Where a kubelet listens, and the files that may hold its serving certificate. An empty address means all."""
+
+    address: str
+    port: int
+    certificate_paths: tuple[str, ...]
+
+
+def parse_kubelet_flags(facts: ScriptFacts) -> dict[str, str]:
+    """Return the flags of the host's kubelet, without dashes. Raise ValueError if they are not known."""
+    processes = tuple(_parse_processes(facts))
+    if len(processes) != 1:
+        raise ValueError(f"found {len(processes)} kubelets, expected 1")
+    return _parse_flags(processes[0], facts)
+
+
+def parse_kubelet_server(facts: ScriptFacts) -> KubeletServer:
+    """Raise ValueError if the kubelet's configuration is not known."""
+    flags = parse_kubelet_flags(facts)
+    settings = _merge_settings(flags, _parse_files(facts.get_all("text")), facts.get_all("folder"))
+    paths: tuple[str, ...]
+    if flags.get("tls-cert-file"):
+        paths = (flags["tls-cert-file"],)
+    elif settings.get("tlsCertFile"):
+        paths = (posixpath.join(posixpath.dirname(flags.get("config", "")), str(settings["tlsCertFile"])),)
+    else:
+        folder = flags.get("cert-dir", _DEFAULT_CERT_DIR)
+        paths = (f"{folder}/kubelet-server-current.pem", f"{folder}/kubelet.crt", *_RANCHER_CERTIFICATES)
+    address = flags.get("address") or settings.get("address") or ""
+    port = flags.get("port") or settings.get("port") or _DEFAULT_PORT
+    # An absolute path cannot be taken for an option of the command that reads it.
+    return KubeletServer(str(address), int(str(port)), tuple(posixpath.join("/", path) for path in paths))
 
 
 @dataclass(frozen=True, slots=True)

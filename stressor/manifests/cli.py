@@ -70,9 +70,8 @@ def manifests() -> None:
 @click.option(
     "--profiling",
     is_flag=True,
-    help="Add permissions for the suite regression: CPU profiles and --api-load. Allows commands in every container.",
+    help="Add permissions for the profiles of the suite regression. Allows commands in every container.",
 )
-@click.option("--api-load", is_flag=True, help="Add permissions for phases of kind api.")
 @click.option("--api-distributed", is_flag=True, help="Add permissions for phases of kind api_distributed.")
 @click.option("--ceph", is_flag=True, help="Add permissions to query Ceph for the placement of volumes.")
 @click.option(
@@ -86,7 +85,6 @@ def print_rbac(
     profile: str,
     namespace: str,
     profiling: bool,
-    api_load: bool,
     api_distributed: bool,
     ceph: bool,
     openshift: bool,
@@ -103,7 +101,6 @@ def print_rbac(
     """
     _validate_namespace(namespace)
     extras = ExtraPermissions(
-        api_load=api_load,
         ceph=ceph,
         openshift=openshift,
         rancher=rancher,

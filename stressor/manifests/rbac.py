@@ -28,12 +28,11 @@ class RbacProfile(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class ExtraPermissions:
-    """Optional permissions: for both kinds of API load, Ceph placement queries, OpenShift, Rancher and pull secrets.
+    """Optional permissions: for API load from pods, Ceph placement queries, OpenShift, Rancher and pull secrets.
 
-    `profiling` adds all that the suite `regression` needs: its CPU profiles and its API load.
+    `profiling` adds the profiles of the suite `regression`.
     """
 
-    api_load: bool = False
     ceph: bool = False
     openshift: bool = False
     rancher: bool = False
@@ -57,7 +56,8 @@ def list_permissions(profile: RbacProfile, extras: ExtraPermissions) -> tuple[Ac
     permissions = list_run_permissions(
         "",
         storage_class=True,
-        api_load=extras.api_load or extras.profiling,
+        api_load=True,
+        kubelet_metrics=True,
         api_pods=extras.api_pods,
         api_pod_writes=extras.api_pods,
         calico=True,

@@ -50,7 +50,13 @@ from stressor.storage.mount_collector import read_etcd_mounts, read_load_mounts
 from stressor.storage.parse import CsiVolume, parse_persistent_volume, parse_storage_class
 from stressor.workloads.network import spec as network_spec
 from stressor.workloads.pod_startup import compute_free_capacity
-from stressor.workloads.registry import POD_STARTUP_KINDS, POD_WATCH_KINDS, TRAITS_BY_KIND, get_workload
+from stressor.workloads.registry import (
+    POD_STARTUP_KINDS,
+    POD_WATCH_KINDS,
+    TRAITS_BY_KIND,
+    get_workload,
+    plan_step_costs,
+)
 
 MAX_CONCURRENT_CHECKS = 12
 NODE_CAPACITY_QUERY = f"{capacity.QUOTA_CHECK}: room"
@@ -171,6 +177,7 @@ class ClusterChecker:
         kinds = () if plan is None else [step.kind for step in plan.steps]
         loads = () if plan is None else expand_parts(plan.steps)
         needs = tuple(map(capacity.get_step_requirements, () if plan is None else plan.steps))
+        costs = filter(None, map(plan_step_costs, loads))
         sccs = openshift.list_extra_sccs(needs)
         permissions = rbac.list_run_permissions(
             "" if plan is None else plan.namespace,
@@ -178,6 +185,7 @@ class ClusterChecker:
             cluster_quotas=OPENSHIFT_QUOTA_GROUP in groups,
             calico=CALICO_GROUP in groups and network_spec.KIND in kinds,
             api_load=any(is_apiserver_load(load, TRAITS_BY_KIND) for load in loads),
+            kubelet_metrics=any(cost.counts_work and not cost.is_on_control_plane for cost in costs),
             api_pods=needs_reader_role(needs),
             api_pod_writes=needs_writer_role(needs),
             ceph=self.inventory.ceph_conf_path is not None,

@@ -1,4 +1,7 @@
-"""Read the counters of Kubernetes' own processes over SSH, before and after a step whose cost is measured."""
+"""Read the counters of Kubernetes' own processes before and after a step whose cost is measured.
+
+CPU time and memory come from /proc, over SSH. Counts of work come from each program's /metrics.
+"""
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -7,14 +10,17 @@ from functools import partial
 from stressor import wire
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
+from stressor.controller.quorum import list_etcd_hosts
 from stressor.controller.state import RunState, Stage
 from stressor.model import Host, Inventory, Plan, Role, Step
 from stressor.net.tunnel import describe_fetch_result
+from stressor.run.work_reader import WorkReader
 from stressor.ssh.base import Completed, Remote
 from stressor.workloads.base.collector_threads import start_collector
 from stressor.workloads.base.driver import PROCESS_QUERY_TIMEOUT_S, FactRecorder
 from stressor.workloads.base.process_costs import COUNTERS_TOPIC, CounterReading, ReadingPoint
-from stressor.workloads.base.process_counters import build_counters_command, parse_counters
+from stressor.workloads.base.process_counters import Program, build_counters_command, parse_counters
+from stressor.workloads.base.work_counts import WORK_TOPIC, Window, WorkReading
 from stressor.workloads.registry import plan_step_costs
 
 
@@ -26,14 +32,22 @@ class CounterCollector:
     inventory: Inventory
     connect: Callable[[Host], Remote]
     record_fact: FactRecorder
+    build_work_reader: Callable[[Program, Remote], WorkReader]
     _remotes: dict[str, Remote] = field(default_factory=dict, init=False)
     _logged_in: set[str] = field(default_factory=set, init=False)
     _started: set[tuple[int, ReadingPoint]] = field(default_factory=set, init=False)
+    _work_readers: dict[int, list[WorkReader]] = field(default_factory=dict, init=False)
+    _baseline_points: set[ReadingPoint] = field(default_factory=set, init=False)
+    _baseline_readings: dict[int, list[WorkReading]] = field(default_factory=dict, init=False)
 
     def __post_init__(self) -> None:
         # Choosing a backend reads known_hosts, and the event loop must never wait for a disk. The login comes later.
         hosts = {host.name: host for step in self.plan.steps for host in self._list_hosts(step)}
         self._remotes = {name: self.connect(host) for name, host in hosts.items()}
+        for step in self.plan.steps:
+            if programs := self._list_counted_programs(step):
+                readers = [self.build_work_reader(program, self._remotes[host]) for program, host in programs]
+                self._work_readers[step.index], self._baseline_readings[step.index] = readers, []
 
     def observe_event(self, state: RunState, event: ev.Event, _effects: tuple[fx.Effect, ...]) -> None:
         if state.stage is Stage.ENDED:
@@ -46,12 +60,47 @@ class CounterCollector:
             # After a slow login, the first reading would miss the first pods.
             for step in (state.step,) if state.stage is Stage.BASELINE else state.upcoming_steps[:1]:
                 self._log_in(step)
+        if state.stage is Stage.BASELINE:
+            is_ending = event.at_s - state.stage_since_s >= self.plan.baseline_s - 1.0
+            self._read_idle_kubelets(ReadingPoint.AFTER if is_ending else ReadingPoint.BEFORE)
         point = _get_due_point(state, event.at_s)
         if point is not None and (state.step.index, point) not in self._started:
             self._started.add((state.step.index, point))
             for host in self._list_hosts(state.step):
                 read = partial(self._record_reading, state.step.index, host.name, self._remotes[host.name], point)
                 start_collector(read, "counters")
+            for reader in self._work_readers.get(state.step.index, ()):
+                start_collector(partial(self._record_work, state.step.index, reader, point), "work")
+
+    def _list_counted_programs(self, step: Step) -> list[tuple[Program, str]]:
+        plan = plan_step_costs(step)
+        if plan is None or not plan.counts_work:
+            return []
+        hosts = self._list_hosts(step)
+        if not plan.is_on_control_plane:
+            return [(Program.KUBELET, host.name) for host in hosts]
+        servers = [(Program.API_SERVER, host.name) for host in hosts if Role.CONTROL_PLANE in host.roles]
+        return [*servers, *((Program.ETCD, host.name) for host in list_etcd_hosts(hosts))]
+
+    def _read_idle_kubelets(self, point: ReadingPoint) -> None:
+        if point in self._baseline_points:
+            return
+        self._baseline_points.add(point)
+        for step, readers in self._work_readers.items():
+            for reader in readers:
+                if reader.program is Program.KUBELET:
+                    start_collector(partial(self._keep_baseline_reading, step, reader, point), "work")
+
+    def _keep_baseline_reading(self, step: int, reader: WorkReader, point: ReadingPoint) -> None:
+        """A journal has the facts of a step only after its start."""
+        self._baseline_readings[step].append(reader.read_work(Window.BASELINE, point))
+
+    def _record_work(self, step: int, reader: WorkReader, point: ReadingPoint) -> None:
+        readings = [reader.read_work(Window.LOAD, point)]
+        if point is ReadingPoint.AFTER:
+            readings += self._baseline_readings[step]
+        for reading in readings:
+            self.record_fact(step, WORK_TOPIC, wire.to_dict(reading))
 
     def _list_hosts(self, step: Step) -> list[Host]:
         plan = plan_step_costs(step)

@@ -51,6 +51,7 @@ from stressor.run.progress import ProgressPrinter
 from stressor.run.recorder import PrintingRecorder, RunRecorder
 from stressor.run.step_profiler import StepProfiler
 from stressor.run.subcommand import SubcommandResult, run_subcommand
+from stressor.run.work_reader import build_work_reader
 from stressor.signals.health_reader import HealthReader
 from stressor.signals.sampler import Sampler
 from stressor.ssh.connect import connect, connect_with_fallback
@@ -163,6 +164,7 @@ def build_components(
     verdict.sync_journal, verdict.print_line = recorder.journal.sync, output.print_line
     server_stats = ServerStatsRecorder(clock.now_s, output.record_fact)
     packer = PackingJournal(recorder.journal, SoakHold(plan, SOAK_KINDS))
+    work_reader = partial(build_work_reader, request.api.servers, request.api.kube, clock.now_s, launcher.halted)
     # The loop calls the observers in this order.
     observers = (
         lambda _, event, __: packer.flush_if_due(event.at_s) if isinstance(event, Tick) else None,
@@ -180,7 +182,7 @@ def build_components(
         probe.observe_event,
         _build_node_observer(request, clock, output.record_fact, launcher),
         job_watcher.monitor.observe_event,
-        CounterCollector(plan, request.inventory, connect_with_fallback, output.record_fact).observe_event,
+        CounterCollector(plan, request.inventory, connect_with_fallback, output.record_fact, work_reader).observe_event,
         profiler.observe_event,
     )
     loop = EventLoop(plan, clock, events, executor, packer, observers, request.hang_after_s)

@@ -41,6 +41,7 @@ def list_run_permissions(
     api_load: bool = False,
     api_pods: bool = False,
     api_pod_writes: bool = False,
+    kubelet_metrics: bool = False,
     calico: bool = False,
     network_policies: bool = False,
     rancher: bool = False,
@@ -52,6 +53,7 @@ def list_run_permissions(
 
     The flags add permissions for volumes, OpenShift cluster quotas, Ceph volume lookup, API load, Calico and Rancher.
     `api_pods` and `api_pod_writes` give generator pods their Roles.
+    `kubelet_metrics` lets a fill count the kubelet's work.
     `network_policies` lets a run name the policies that may block its pods.
     `pod_watch` times pod startup in `density` phases.
     With `needs_pod_watch`, a phase has no result without that watch.
@@ -68,6 +70,7 @@ def list_run_permissions(
         *(list_writer_role_permissions(namespace) if api_pod_writes else ()),
         *_list_lock_permissions(),
         *_list_monitoring_permissions(),
+        *((AccessQuery("get", "nodes", subresource="metrics", is_optional=True),) if kubelet_metrics else ()),
         *_list_optional_permissions(storage_class=storage_class, cluster_quotas=cluster_quotas, ceph=ceph),
         *((AccessQuery("list", "felixconfigurations", CALICO_GROUP, is_optional=True),) if calico else ()),
         *((list_policies,) if network_policies else ()),

@@ -5,7 +5,7 @@ from dataclasses import replace
 from stressor.common.results import Finding, Measurement, PhaseResult
 from stressor.common.units import format_duration
 from stressor.model import Verdict
-from stressor.workloads.api import rates, spec
+from stressor.workloads.api import rates, spec, work_analysis
 from stressor.workloads.api.analysis import evaluate_api_phase
 from stressor.workloads.base import api_rate, process_costs
 from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence, find_invalid_reasons
@@ -25,6 +25,8 @@ def evaluate_phase(phase: PhaseEvidence) -> PhaseResult:
         result = process_costs.add_findings(result, (Finding(Verdict.PASS, text, code="process-not-found"),))
     else:
         result = _add_costs(result, step, plan)
+    if plan.counts_work:
+        result = work_analysis.add_counts(result, phase, step)
     result = process_costs.add_findings(result, tuple(process_costs.report_missing_profile(step, plan.profiled)))
     if not phase.is_objective_written:
         return result

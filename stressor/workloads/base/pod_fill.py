@@ -68,6 +68,9 @@ def is_fill_done(ledger: PodLedger, at_s: float) -> bool:
     # The pods' deadlines allow no later hold (I2).
     if at_s >= ledger.latest_fill_end_s:
         return True
+    window_s = ledger.schedule.window_s
+    if window_s is not None and (ledger.began_s is None or at_s < ledger.began_s + window_s):
+        return False
     has_grants = ledger.granted < ledger.schedule.grants
     for node in ledger.step.nodes:
         may_get_more = has_grants and not is_node_stuck(ledger, node) and not _has_all_jobs(ledger, node)
@@ -93,7 +96,7 @@ def end_fill(ledger: PodLedger, at_s: float) -> None:
         elif _has_all_jobs(ledger, node):
             # A later grant has made up for any Job that was left out.
             ledger.held_back.pop(node, None)
-        elif ledger.schedule.is_held and not is_node_stuck(ledger, node):
+        elif ledger.schedule.is_held and ledger.schedule.window_s is None and not is_node_stuck(ledger, node):
             reason = f"it started no more within the warm-up of {ledger.step.warm_up_s:g} s; raise `warm_up`"
             ledger.held_back.setdefault(node, reason)
 
@@ -101,7 +104,7 @@ def end_fill(ledger: PodLedger, at_s: float) -> None:
 def release_due_jobs(ledger: PodLedger, at_s: float, *, keeps_fill_pace: bool) -> None:
     """Choose the next Jobs of a drain. The oldest go first, because their deadlines come first."""
     for node in ledger.step.nodes:
-        period_s = len(ledger.step.nodes) / ledger.schedule.jobs_per_s
+        period_s = len(ledger.step.nodes) / (ledger.schedule.drain_jobs_per_s or ledger.schedule.jobs_per_s)
         if keeps_fill_pace:
             period_s = max(period_s, _compute_fill_period_s(ledger, node))
         releases_s = [job.released_s for job in ledger.iter_node_jobs(node) if job.released_s is not None]

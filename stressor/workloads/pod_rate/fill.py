@@ -24,6 +24,7 @@ from stressor.workloads.base.spec import (
 )
 
 SHARE_PARAM, PODS_PARAM, RATE_PARAM = "fill", "fill_pods", "starts_per_s"
+DRAIN_RATE_PARAM = "stops_per_s"
 MAX_PODS_PARAM, LIMIT_PARAM = "max_pods", "fill_limit"
 """Planning adds these: the node's maxPods, and the resource that allowed fewer pods, if any."""
 MIN_PODS, MAX_PODS = 2 * pod_fill.MAX_PODS_IN_PROGRESS, 500
@@ -32,11 +33,16 @@ FREE_SHARE = 0.8
 """Of the node's free memory and addresses. The rest stays free for the cluster's own pods."""
 SLOW_RATE_PER_S = 1.0
 """The pace of `pods_held`, which needs no permission to write to etcd."""
+LAST_START_S = 5.0
+"""A fill that counts work gives its last pod this long. It is Kubernetes' objective for a pod's start."""
+MIN_BASELINE_S = 20.0
+"""The kubelet's idle work is measured in the baseline. Most of that work repeats every 10 s."""
 CHECKS: Mapping[str, ParamValidator] = {
     SHARE_PARAM: require_range(parse_ratio_param, "10%", "90%"),
     PODS_PARAM: require_range(parse_int_param, str(MIN_PODS), str(MAX_PODS)),
     PROFILE_PARAM: validate_bool,
     COUNT_PARAM: validate_bool,
+    DRAIN_RATE_PARAM: require_range(parse_int_param, "1", f"{pod_fill.MAX_JOBS_PER_S:g}"),
 }
 
 
@@ -47,7 +53,7 @@ def is_fill(params: Mapping[str, object]) -> bool:
 def validate_params(params: Params) -> Iterator[ParamError]:
     """Check how the parameters go together. Each of them is valid."""
     if not is_fill(params):
-        for name in (PROFILE_PARAM, COUNT_PARAM):
+        for name in (PROFILE_PARAM, COUNT_PARAM, DRAIN_RATE_PARAM):
             if name in params:
                 yield ParamError(f"`{name}` needs `{SHARE_PARAM}` or `{PODS_PARAM}`", (name,))
         return
@@ -65,6 +71,11 @@ def validate_step(step: Step, plan: Plan) -> Iterator[str]:
         yield f"phase {step.phase}: a fill needs one node, but has {len(step.nodes)}: use --set {setting}"
     if step.phase in plan.ramps or sum(other.phase == step.phase for other in plan.steps) > 1:
         yield f"phase {step.phase}: a fill is one step: remove `steps`, `ramp` and `extend`"
+    if counts_work(step.params) and plan.baseline_s < MIN_BASELINE_S:
+        yield (
+            f"phase {step.phase}: `{COUNT_PARAM}` measures the idle kubelet in the baseline, which is "
+            f"{plan.baseline_s:g} s (minimum {MIN_BASELINE_S:g} s): raise `baseline`"
+        )
 
 
 def count_pods(params: Params) -> int:
@@ -78,12 +89,24 @@ def get_rate_limit(params: Mapping[str, object]) -> float:
     return float(rate) if isinstance(rate, int | float) else pod_fill.MAX_JOBS_PER_S
 
 
+def get_drain_rate_limit(params: Mapping[str, object]) -> float:
+    rate = params.get(DRAIN_RATE_PARAM)
+    return float(rate) if isinstance(rate, str | int | float) else get_rate_limit(params)
+
+
+def has_slow_pace(params: Mapping[str, object]) -> bool:
+    return get_rate_limit(params) <= SLOW_RATE_PER_S
+
+
 def has_few_writes(params: Mapping[str, object]) -> bool:
-    return is_fill(params) and get_rate_limit(params) <= SLOW_RATE_PER_S
+    return is_fill(params) and has_slow_pace(params) and get_drain_rate_limit(params) <= SLOW_RATE_PER_S
 
 
 def reduce_writes(params: Params) -> Params | None:
-    return {**params, RATE_PARAM: SLOW_RATE_PER_S} if is_fill(params) and not has_few_writes(params) else None
+    if not is_fill(params) or has_few_writes(params):
+        return None
+    kept = {name: value for name, value in params.items() if name != DRAIN_RATE_PARAM}
+    return {**kept, RATE_PARAM: min(get_rate_limit(params), SLOW_RATE_PER_S)}
 
 
 def counts_work(params: Mapping[str, object]) -> bool:
@@ -98,19 +121,26 @@ def plan_costs(params: Mapping[str, object]) -> CostPlan | None:
 
 
 def build_schedule(step: Step) -> PodSchedule:
-    return PodSchedule(
+    schedule = PodSchedule(
         nodes=step.nodes,
         jobs=count_pods(step.params),
         jobs_per_s=get_rate_limit(step.params),
         start_within_s=pod_fill.STUCK_AFTER_S,
         fill_s=step.warm_up_s - pod_fill.STUCK_AFTER_S,
+        drain_jobs_per_s=get_drain_rate_limit(step.params),
     )
+    if not counts_work(step.params):
+        return schedule
+    # The kubelet also works as time passes, so a slow node gets fewer pods instead of more time.
+    return replace(schedule, fill_s=schedule.length_s, window_s=schedule.length_s + LAST_START_S)
 
 
 def describe_step(step: Step) -> Iterator[str]:
+    window_s = build_schedule(step).window_s
+    end = "when all are Ready" if window_s is None else f"after {window_s:.0f} s, however many have started"
     yield (
         f"adds pods in one Job each, {pod_fill.MAX_PODS_IN_PROGRESS} at a time and at most "
-        f"{get_rate_limit(step.params):g} a second; the warm-up ends when all are Ready"
+        f"{get_rate_limit(step.params):g} a second; the warm-up ends {end}"
     )
     if limit := step.params.get(LIMIT_PARAM):
         yield f"only {count_pods(step.params)} pods, because of {limit}"

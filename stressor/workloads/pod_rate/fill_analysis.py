@@ -12,7 +12,7 @@ from stressor.workloads.base.fill_rules import READY_METRIC
 from stressor.workloads.base.paced_pods import PACED_TOPIC, evaluate_fixed_levels, list_outcomes
 from stressor.workloads.base.requests import add_requests, summarize_requests
 from stressor.workloads.base.written_objective import apply_objective, check_objective
-from stressor.workloads.pod_rate import fill
+from stressor.workloads.pod_rate import fill, work_analysis
 from stressor.workloads.pod_rate.fill_timings import (
     MEAN_ERROR_METRIC,
     MEAN_METRIC,
@@ -50,6 +50,12 @@ def _add_measurements(result: PhaseResult, step: StepEvidence) -> PhaseResult:
         text = f"only {pods} pods started on {step.nodes[0]} (minimum {fill.MIN_PODS}), which is too few to time"
         finding = Finding(Verdict.UNKNOWN, text, "choose a node with more room", code="fill-too-small")
         return process_costs.add_findings(result, (finding, *findings))
+    if plan.counts_work:
+        findings += process_costs.report_missing_profile(step, plan.profiled)
+        # The pace hides how fast the node is, so its times would say nothing.
+        ready = Measurement(READY_METRIC, pods, _SOURCE)
+        result = replace(result, measured=f"{pods} pods on {step.nodes[0]}", measurements=(ready,))
+        return work_analysis.add_counts(process_costs.add_findings(result, findings), step, pods)
     measurements = list(_measure_starts(step, metrics, pods, planned))
     for program in plan.programs:
         cost = process_costs.measure_process_cost(step, program)
@@ -63,7 +69,7 @@ def _add_measurements(result: PhaseResult, step: StepEvidence) -> PhaseResult:
 
 
 def _measure_starts(step: StepEvidence, metrics: Mapping[str, float], pods: int, planned: int) -> Iterator[Measurement]:
-    if not fill.has_few_writes(step.params):
+    if not fill.has_slow_pace(step.params):
         # At the slow pace, the rate would only repeat that pace.
         yield Measurement(RATE_METRIC, metrics.get(RATE_METRIC), _SOURCE, pods)
     mean_s, error_s = metrics[MEAN_METRIC], metrics.get(MEAN_ERROR_METRIC, 0.0)
@@ -92,7 +98,7 @@ def _report_fewer_pods(step: StepEvidence, pods: int, planned: int) -> Iterator[
 def _describe_fill(step: StepEvidence, pods: int, measurements: Sequence[Measurement]) -> str:
     values = {measurement.name: measurement.value for measurement in measurements}
     clauses = [f"{pods} pods on {step.nodes[0]}"]
-    if fill.has_few_writes(step.params):
+    if fill.has_slow_pace(step.params):
         clauses.append(f"paced at {fill.get_rate_limit(step.params):g} a second")
     elif rate_per_s := values[RATE_METRIC]:
         is_capped = rate_per_s >= NEAR_RATE_LIMIT * fill.get_rate_limit(step.params)
