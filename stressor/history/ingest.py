@@ -97,13 +97,14 @@ def build_stored_run(journal: Journal, report: RunReport | None = None) -> Store
     )
 
 
-def list_profiled_phases(journal: Journal) -> frozenset[str]:
-    """Return the phases of which the plan asked for a CPU profile."""
-    phases = set()
+def list_profiled_phases(journal: Journal) -> dict[str, RecordData]:
+    """Return the phases of which the plan asked for a CPU or an allocation profile, each with that step."""
+    phases = {}
     for step in records.get_mappings(_get_first_record_data(journal, RecordKind.PLAN), "steps"):
-        if records.get_mapping(step, "params").get("cpu_profile"):
-            phases.add(records.get_text(step, "phase"))
-    return frozenset(phases)
+        params = records.get_mapping(step, "params")
+        if params.get("cpu_profile") or params.get("count_work"):
+            phases[records.get_text(step, "phase")] = step
+    return phases
 
 
 def hash_plan(plan: RecordData) -> str:

@@ -1,29 +1,87 @@
-"""Read the CPU profiles that a run recorded next to its journal, and add their functions' shares to the run."""
+"""Read the profiles that a run recorded next to its journal, and add their functions' shares to the run."""
 
-from collections.abc import Collection
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
 
 from stressor.errors import ProfileError
-from stressor.history.model import StoredProfile, StoredRun
-from stressor.profiling.model import KubeComponent, ProfileCollection, RecordingState, merge_profiles
-from stressor.profiling.shares import summarize_profile
-from stressor.profiling.store import get_run_profiles_dir, load_collection, read_profiles
+from stressor.history.model import StoredPhase, StoredProfile, StoredRun
+from stressor.profiling.allocations import subtract_allocations
+from stressor.profiling.model import (
+    KubeComponent,
+    ProfileCollection,
+    ProfileKind,
+    ProfileRecording,
+    RecordingState,
+    find_profiled_component,
+    merge_profiles,
+)
+from stressor.profiling.shares import summarize_profile, summarize_stacks
+from stressor.profiling.store import (
+    get_run_allocations_dir,
+    get_run_profiles_dir,
+    load_collection,
+    read_profiles,
+    read_raw_profile,
+)
+from stressor.report import records
+from stressor.report.model import RecordData
+from stressor.workloads.base.process_costs import PROFILE_PARAM, ReadingPoint
+from stressor.workloads.registry import WORKLOADS_BY_KIND
+
+ALLOCATIONS_SUFFIX = " allocations"
+"""It follows the component's name in a StoredProfile whose samples are allocations."""
 
 
-def add_run_profiles(run: StoredRun, journal: Path, profiled_phases: Collection[str]) -> StoredRun:
+def add_run_profiles(run: StoredRun, journal: Path, profiled_phases: Mapping[str, RecordData]) -> StoredRun:
     """Give each of `profiled_phases` its shares, or the reason why it has none. A bad profile never loses the run."""
     phases = []
     for phase in run.phases:
-        if phase.phase not in profiled_phases:
-            profiles: tuple[StoredProfile, ...] = ()
-        elif phase.invalid_reason:
-            # The profile shows another load than that of the other runs.
-            profiles = (StoredProfile("", reason=phase.invalid_reason),)
-        else:
-            profiles = _read_phase_profiles(get_run_profiles_dir(journal, phase.phase))
+        step = profiled_phases.get(phase.phase)
+        profiles = () if step is None else tuple(_read_planned_profiles(journal, phase, step))
         phases.append(replace(phase, profiles=profiles))
     return replace(run, phases=tuple(phases))
+
+
+def _read_planned_profiles(journal: Path, phase: StoredPhase, step: RecordData) -> Iterator[StoredProfile]:
+    """The profiles of an invalid phase show another load than those of the other runs, so they are not read."""
+    stored = records.get_mapping(step, "params")
+    params = {name: value for name, value in stored.items() if isinstance(value, str | int | float)}
+    if params.get(PROFILE_PARAM) and phase.invalid_reason:
+        yield StoredProfile("", reason=phase.invalid_reason)
+    elif params.get(PROFILE_PARAM):
+        yield from _read_phase_profiles(get_run_profiles_dir(journal, phase.phase))
+    workload = WORKLOADS_BY_KIND.get(records.get_text(step, "kind"))
+    costs = None if workload is None else workload.plan_costs(params)
+    if component := find_profiled_component(costs, ProfileKind.ALLOCATIONS):
+        yield _read_allocations(journal, phase, component)
+
+
+def _read_allocations(journal: Path, phase: StoredPhase, component: KubeComponent) -> StoredProfile:
+    name = f"{component}{ALLOCATIONS_SUFFIX}"
+    if phase.invalid_reason:
+        return StoredProfile(name, reason=phase.invalid_reason)
+    try:
+        before = _read_raw_allocations(get_run_allocations_dir(journal, phase.phase, ReadingPoint.BEFORE))
+        after = _read_raw_allocations(get_run_allocations_dir(journal, phase.phase, ReadingPoint.AFTER))
+        allocations = subtract_allocations(before, after)
+    except ProfileError as error:
+        return StoredProfile(name, reason=str(error))
+    return StoredProfile(name, summarize_stacks(component, allocations.stacks, allocations.period_bytes))
+
+
+def _read_raw_allocations(folder: Path) -> bytes:
+    recordings = load_collection(folder).recordings
+    if not recordings:
+        raise ProfileError(f"{folder}: no profile was recorded")
+    if recordings[0].state is not RecordingState.RECORDED:
+        raise ProfileError(_describe_missing(recordings[0]))
+    return read_raw_profile(folder, recordings[0])
+
+
+def _describe_missing(recording: ProfileRecording) -> str:
+    remedy = f" -> {recording.remedy}" if recording.remedy else ""
+    return f"no profile from {recording.host}: {recording.reason}{remedy}"
 
 
 def _read_phase_profiles(folder: Path) -> tuple[StoredProfile, ...]:
@@ -43,8 +101,7 @@ def _read_component(folder: Path, collection: ProfileCollection, component: Kube
         if recording.state is RecordingState.IDLE:
             return StoredProfile(component, reason=f"it used no CPU time on {recording.host}")
         if recording.state is not RecordingState.RECORDED:
-            remedy = f" -> {recording.remedy}" if recording.remedy else ""
-            return StoredProfile(component, reason=f"no profile from {recording.host}: {recording.reason}{remedy}")
+            return StoredProfile(component, reason=_describe_missing(recording))
     try:
         profile = merge_profiles(read_profiles(folder, recordings))
     except ProfileError as error:

@@ -31,7 +31,7 @@ from stressor.model import API_ENDPOINT_SOURCE, Host, Role
 from stressor.net.http import Headers, HttpResponse, TlsStream, http_request
 from stressor.net.tunnel import FetchedPage, FetchFailed, HostEndpoint, TlsFilePaths, request_endpoint
 from stressor.profiling import model
-from stressor.profiling.model import KubeComponent, ProfileProblem, explain_http_error
+from stressor.profiling.model import KubeComponent, ProfileKind, ProfileProblem, explain_http_error
 from stressor.profiling.pprof import MAX_GZIP_BYTES
 from stressor.ssh.base import CommandOutcome, Completed, Remote, Stream, TimedOut, Unreachable
 
@@ -76,7 +76,6 @@ def build_api_access(servers: ApiServers, kube: Kube, hosts: Sequence[Host]) -> 
     return ApiAccess(servers, unverified_tls, credentials.list_headers(credential), nodes)
 
 
-PPROF_PATH = "/debug/pprof/profile"
 SECURE_PORTS: Mapping[KubeComponent, int] = {KubeComponent.CONTROLLERS: 10257, KubeComponent.SCHEDULER: 10259}
 """The default --secure-port (kubernetes, cmd/kube-controller-manager and cmd/kube-scheduler)."""
 LOGIN_TIMEOUT_S = 14.0
@@ -174,6 +173,7 @@ class ProfileRecorder:
     max_overhead_s: float = MAX_OVERHEAD_S
     ports: Mapping[KubeComponent, int] = field(default_factory=lambda: SECURE_PORTS)
     etcd_members: Mapping[str, MemberFacts] = field(default_factory=dict)
+    kind: ProfileKind = ProfileKind.CPU
     _login_turn: threading.Lock = field(default_factory=threading.Lock, init=False)
 
     def record_all(
@@ -214,7 +214,10 @@ class ProfileRecorder:
 
     @property
     def _request_path(self) -> str:
-        return f"{PPROF_PATH}?seconds={self.seconds}"
+        if self.kind is ProfileKind.ALLOCATIONS:
+            # Go adds allocations to the profile only when it collects garbage.
+            return f"{self.kind}?gc=1"
+        return f"{self.kind}?seconds={self.seconds}"
 
     @property
     def _limit_s(self) -> float:
@@ -234,6 +237,12 @@ class ProfileRecorder:
             raise _ProfileUnavailable(self.api)
         return self.api
 
+    def _require_body(self, component: KubeComponent, response: HttpResponse | FetchedPage) -> bytes:
+        if response.status != 200:
+            problem = explain_http_error(component, response.status, response.body, self.kind)
+            raise _ProfileUnavailable(problem.reason, problem.remedy)
+        return response.body
+
     def _record_kubelet(self, api: ApiAccess, host: Host) -> RawProfile:
         node = api.find_node(host)
         if node is None:
@@ -241,7 +250,7 @@ class ProfileRecorder:
             raise _ProfileUnavailable(reason)
         path = f"/api/v1/nodes/{quote(node.name, safe='')}/proxy{self._request_path}"
         response = self._fetch_profile(api.servers.get_endpoint_target(), path)
-        return RawProfile(_require_profile_body(KubeComponent.KUBELET, response), node.kubelet_version)
+        return RawProfile(self._require_body(KubeComponent.KUBELET, response), node.kubelet_version)
 
     def _record_api_server(self, api: ApiAccess, host: Host) -> RawProfile:
         if host.name == API_ENDPOINT_SOURCE:
@@ -253,7 +262,7 @@ class ProfileRecorder:
             target = api.servers.select_access(host.name).target
         if target is None:
             raise _ProfileUnavailable("this server does not accept the kubeconfig's identity")
-        data = _require_profile_body(KubeComponent.API_SERVER, self._fetch_profile(target, self._request_path))
+        data = self._require_body(KubeComponent.API_SERVER, self._fetch_profile(target, self._request_path))
         return RawProfile(data, _fetch_api_version(target))
 
     def _fetch_profile(self, target: ApiTarget, path: str) -> HttpResponse:
@@ -279,7 +288,7 @@ class ProfileRecorder:
         if not isinstance(response, FetchedPage):
             raise _build_unreachable_error(response)
         version = member.status[-1].version if member.status else ""
-        return RawProfile(_require_profile_body(KubeComponent.ETCD, response), version)
+        return RawProfile(self._require_body(KubeComponent.ETCD, response), version)
 
     def _record_on_secure_port(self, api: ApiAccess, component: KubeComponent, host: Host) -> RawProfile:
         """Profile the controller manager or scheduler.
@@ -307,7 +316,7 @@ class ProfileRecorder:
                 stream.close()
                 raise _ProfileUnavailable(f"port {port} changed its owner, so the token was not sent")
             response = self._request_on_stream(api, stream, endpoint)
-        return RawProfile(_require_profile_body(component, response))
+        return RawProfile(self._require_body(component, response))
 
     def _request_on_stream(self, api: ApiAccess, stream: Stream, endpoint: HostEndpoint) -> HttpResponse:
         try:
@@ -339,13 +348,6 @@ def _fetch_api_version(target: ApiTarget) -> str:
         return str(json.loads(body)["gitVersion"])
     except (KubeError, ValueError, KeyError, TypeError):
         return ""
-
-
-def _require_profile_body(component: KubeComponent, response: HttpResponse | FetchedPage) -> bytes:
-    if response.status != 200:
-        problem = explain_http_error(component, response.status, response.body)
-        raise _ProfileUnavailable(problem.reason, problem.remedy)
-    return response.body
 
 
 def _build_unreachable_error(outcome: CommandOutcome) -> _ProfileUnavailable:

@@ -5,7 +5,7 @@ also parses /proc/net/tcp, to check who owns a component's port before a token i
 """
 
 import json
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 from ipaddress import ip_address
@@ -15,6 +15,8 @@ from stressor import wire
 from stressor.common import parse_limits
 from stressor.errors import ProfileError
 from stressor.profiling.pprof import MAX_STACKS, CpuProfile, Stack, escape_unprintable
+from stressor.workloads.base.process_costs import CostPlan
+from stressor.workloads.base.process_counters import Program
 
 MAX_RECORDING_S = 300
 """With a longer recording, a server with many busy cores exceeds the decoder's stack limit."""
@@ -31,6 +33,28 @@ class KubeComponent(StrEnum):
     ETCD = "etcd"
     CONTROLLERS = "kube-controller-manager"
     SCHEDULER = "kube-scheduler"
+
+
+class ProfileKind(StrEnum):
+    """What a profile samples. The value is its URL path."""
+
+    CPU = "/debug/pprof/profile"
+    ALLOCATIONS = "/debug/pprof/allocs"
+
+
+_COMPONENTS: Mapping[Program | None, KubeComponent] = {
+    Program.KUBELET: KubeComponent.KUBELET,
+    Program.API_SERVER: KubeComponent.API_SERVER,
+}
+
+
+def find_profiled_component(plan: CostPlan | None, kind: ProfileKind) -> KubeComponent | None:
+    """Return the component of which a step with this plan records such a profile, if any."""
+    if plan is None:
+        return None
+    if kind is ProfileKind.CPU:
+        return _COMPONENTS.get(plan.profiled)
+    return _COMPONENTS.get(plan.programs[0]) if plan.counts_work else None
 
 
 _DISABLED_REASONS = {
@@ -55,13 +79,15 @@ class ProfileProblem:
     absent: bool = False
 
 
-def explain_http_error(component: KubeComponent, status: int, body: bytes) -> ProfileProblem:
+def explain_http_error(
+    component: KubeComponent, status: int, body: bytes, kind: ProfileKind = ProfileKind.CPU
+) -> ProfileProblem:
     """Explain an HTTP status other than 200. `body` is untrusted."""
     message = escape_unprintable(" ".join(body[:_MAX_BODY_BYTES].decode("utf-8", "replace").split()))
     if status == _METHOD_NOT_ALLOWED or (status == _NOT_FOUND and component is not KubeComponent.KUBELET):
         return ProfileProblem(f"profiling is disabled: {_DISABLED_REASONS[component]}", "see `stressor docs profiling`")
     if status == 403:
-        resource = _REQUIRED_RESOURCES.get(component, "/debug/pprof/profile")
+        resource = _REQUIRED_RESOURCES.get(component, kind.value)
         return ProfileProblem(f"forbidden: these credentials may not get {resource}", RBAC_COMMAND)
     if status == 401:
         return ProfileProblem("unauthorized: the credentials were rejected", RBAC_COMMAND)

@@ -1,10 +1,10 @@
-"""Decode pprof CPU profiles: gzip around a protocol buffer (profile.proto of github.com/google/pprof).
+"""Decode pprof CPU and allocation profiles: gzip around a protocol buffer (profile.proto of github.com/google/pprof).
 
 The input is untrusted. Any damage raises ProfileError, and sizes are checked before data is copied. Function
 names must be escaped for display.
 
 Decoding takes two passes, because samples precede the tables that they refer to. The limits keep memory under 100 MiB
-for any input: Python needs about 40 bytes for a one-byte number.
+for any CPU profile: Python needs about 40 bytes for a one-byte number.
 """
 
 import re
@@ -43,23 +43,31 @@ class EmptyProfileError(ProfileError):
     """The profile is valid, but the program used no CPU time."""
 
 
-def decompress_profile(packed: bytes) -> bytes:
+class ProfileTooLargeError(ProfileError):
+    """The profile exceeds one of the decoder's limits. Only a CPU profile shrinks with a shorter recording."""
+
+    def __init__(self, excess: str) -> None:
+        super().__init__(f"{excess}: record for less time")
+        self.excess = excess
+
+
+def decompress_profile(packed: bytes, max_bytes: int = MAX_PROFILE_BYTES) -> bytes:
     """Return the protocol buffer. Raises ProfileError if the input is not a profile, truncated or too large."""
     if not packed.startswith(_GZIP_MAGIC):
         if not packed or packed[0] not in _FIRST_BYTES or not _CONTROL_BYTE.search(packed):
             raise ProfileError("not a pprof profile. It may be text or an error response.")
-        if len(packed) > MAX_PROFILE_BYTES:
-            raise ProfileError(f"larger than {MAX_PROFILE_BYTES >> 20} MiB: record for less time")
+        if len(packed) > max_bytes:
+            raise ProfileTooLargeError(f"larger than {max_bytes >> 20} MiB")
         return packed
     if len(packed) > MAX_GZIP_BYTES:
-        raise ProfileError(f"larger than {MAX_GZIP_BYTES >> 20} MiB: record for less time")
+        raise ProfileTooLargeError(f"larger than {MAX_GZIP_BYTES >> 20} MiB")
     stream = zlib.decompressobj(wbits=31)
     try:
-        data = stream.decompress(packed, MAX_PROFILE_BYTES + 1)
+        data = stream.decompress(packed, max_bytes + 1)
     except zlib.error as error:
         raise ProfileError(f"damaged: {error}") from error
-    if len(data) > MAX_PROFILE_BYTES:
-        raise ProfileError(f"more than {MAX_PROFILE_BYTES >> 20} MiB unpacked: record for less time")
+    if len(data) > max_bytes:
+        raise ProfileTooLargeError(f"more than {max_bytes >> 20} MiB unpacked")
     if not stream.eof:
         raise ProfileError("truncated: record it again")
     if stream.unused_data.strip():
@@ -157,7 +165,6 @@ def format_share(share: float) -> str:
 Stack = tuple[str, ...]
 """Function names, outermost first. Inlined functions are ordinary frames."""
 
-CPU_SAMPLE_TYPE = "cpu/nanoseconds"
 UNKNOWN_FUNCTION = "[unknown]"
 """A function without a name, as perf writes it."""
 
@@ -181,6 +188,33 @@ MAX_FIELDS = 1_000_000
 """All table entries and samples. This bounds unknown fields, which could take seconds to skip."""
 MAX_SAMPLE_TYPES = 16
 """Go's profiles have two or four sample types."""
+
+
+@dataclass(frozen=True, slots=True)
+class SampleType:
+    """The value that is read from each sample, and the limits of a profile that has it."""
+
+    name: str
+    title: str
+    quantity: str
+    max_bytes: int
+    max_frames: int
+
+
+CPU_SAMPLES = SampleType("cpu/nanoseconds", "a CPU profile", "CPU time", MAX_PROFILE_BYTES, MAX_FRAMES)
+
+
+@dataclass(frozen=True, slots=True)
+class ProfileSamples:
+    """Each sample's stack and value, decoded as they are iterated. A stack may occur in several samples.
+
+    `period` is the value that one sample stands for. It and the times are 0 if the profile does not have them.
+    """
+
+    values: Iterator[tuple[Stack, int]]
+    period: int
+    duration_ns: int
+    started_ns: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -216,27 +250,37 @@ class _Tables:
     lines: int = 0
     started_ns: int = 0
     duration_ns: int = 0
-    period_ns: int = 0
+    period: int = 0
 
 
 def decode_profile(packed: bytes) -> CpuProfile:
     """Decode a CPU profile. Raises ProfileError, which does not name the file."""
-    data = decompress_profile(packed)
-    tables = _read_tables(data)
-    cpu = _find_cpu_index(data, tables)
-    stacks = _read_stacks(data, _resolve_locations(data, tables), cpu, len(tables.sample_types))
+    samples = decode_samples(packed, CPU_SAMPLES)
+    stacks: dict[Stack, int] = {}
+    for stack, spent_ns in samples.values:
+        stacks[stack] = stacks.get(stack, 0) + spent_ns
+        _check_limit(len(stacks), MAX_STACKS, "distinct stacks")
     if not any(stacks.values()):
         raise EmptyProfileError("no samples: the program used no CPU. Record it under load, or longer")
     if all(name == UNKNOWN_FUNCTION for stack in stacks for name in stack):
         raise ProfileError("the profile has no function names. It may not be from a Go program.")
-    if tables.period_ns <= 0:
+    if samples.period <= 0:
         raise ProfileError("the profile has no sampling period")
     return CpuProfile(
         stacks,
-        tables.period_ns,
-        tables.duration_ns if tables.duration_ns > 0 else None,
-        tables.started_ns if tables.started_ns > 0 else None,
+        samples.period,
+        samples.duration_ns if samples.duration_ns > 0 else None,
+        samples.started_ns if samples.started_ns > 0 else None,
     )
+
+
+def decode_samples(packed: bytes, sample_type: SampleType) -> ProfileSamples:
+    """Decode a profile's tables. This, and iterating its samples, raise ProfileError."""
+    data = decompress_profile(packed, sample_type.max_bytes)
+    tables = _read_tables(data)
+    index = _find_value_index(data, tables, sample_type)
+    values = _iter_samples(data, _resolve_locations(data, tables), sample_type, index, len(tables.sample_types))
+    return ProfileSamples(values, tables.period, tables.duration_ns, tables.started_ns)
 
 
 def _read_tables(data: bytes) -> _Tables:
@@ -267,7 +311,7 @@ def _store_scalar(number: int, value: int, tables: _Tables) -> None:
     elif number == 10:
         tables.duration_ns = value
     elif number == 12:
-        tables.period_ns = value
+        tables.period = value
 
 
 def _read_pair(data: bytes, offset: int, end: int) -> tuple[int, int]:
@@ -295,13 +339,13 @@ def _read_location(data: bytes, offset: int, end: int, tables: _Tables) -> None:
     _check_limit(len(tables.locations), MAX_TABLE_ENTRIES, "code locations")
 
 
-def _find_cpu_index(data: bytes, tables: _Tables) -> int:
-    """Return the index of the CPU time among a sample's values."""
+def _find_value_index(data: bytes, tables: _Tables, sample_type: SampleType) -> int:
+    """Return the index of `sample_type` among a sample's values."""
     kinds = ["/".join(_read_string(data, tables, index) for index in kind) for kind in tables.sample_types]
-    if CPU_SAMPLE_TYPE not in kinds:
+    if sample_type.name not in kinds:
         listed = ", ".join(escape_unprintable(kind[:40]) for kind in kinds)
-        raise ProfileError(f"not a CPU profile: it counts {listed or 'nothing'}")
-    return kinds.index(CPU_SAMPLE_TYPE)
+        raise ProfileError(f"not {sample_type.title}: it counts {listed or 'nothing'}")
+    return kinds.index(sample_type.name)
 
 
 def _read_string(data: bytes, tables: _Tables, index: int) -> str:
@@ -331,8 +375,9 @@ def _resolve_locations(data: bytes, tables: _Tables) -> dict[int, Stack]:
     return frames
 
 
-def _read_stacks(data: bytes, frames: Mapping[int, Stack], cpu: int, values_each: int) -> dict[Stack, int]:
-    stacks: dict[Stack, int] = {}
+def _iter_samples(
+    data: bytes, frames: Mapping[int, Stack], sample_type: SampleType, index: int, values_each: int
+) -> Iterator[tuple[Stack, int]]:
     total = 0
     for number, offset, end in iter_fields(data, 0, len(data)):
         if number != 2 or end is None:
@@ -340,15 +385,13 @@ def _read_stacks(data: bytes, frames: Mapping[int, Stack], cpu: int, values_each
         location_ids, values = _read_sample(data, offset, end)
         if len(values) != values_each:
             raise ProfileError("damaged: a sample's value count differs from the number of sample types")
-        spent_ns = to_int64(values[cpu])
-        if spent_ns < 0:
-            raise ProfileError("negative CPU time. It may be a diff of two profiles.")
+        value = to_int64(values[index])
+        if value < 0:
+            raise ProfileError(f"negative {sample_type.quantity}. It may be a diff of two profiles.")
         stack = _build_stack(location_ids, frames)
         total += len(stack)
-        _check_limit(total, MAX_FRAMES, "calls in all samples")
-        stacks[stack] = stacks.get(stack, 0) + spent_ns
-        _check_limit(len(stacks), MAX_STACKS, "distinct stacks")
-    return stacks
+        _check_limit(total, sample_type.max_frames, "calls in all samples")
+        yield stack, value
 
 
 def _read_sample(data: bytes, offset: int, end: int) -> tuple[list[int], list[int]]:
@@ -378,7 +421,7 @@ def _build_stack(location_ids: list[int], frames: Mapping[int, Stack]) -> Stack:
 
 def _check_limit(count: int, limit: int, what: str) -> None:
     if count > limit:
-        raise ProfileError(f"more than {limit:,} {what}: record for less time")
+        raise ProfileTooLargeError(f"more than {limit:,} {what}")
 
 
 _MAPPING_FIELD, _STRING_FIELD, _FILENAME_FIELD = 3, 6, 5

@@ -1,4 +1,4 @@
-"""Summarize a CPU profile as its functions' shares, and find the function under which work grew.
+"""Summarize a profile as its functions' shares, and find the function under which work grew.
 
 Work is added only if every function on its stack grew. A wrapper or a renamed function has a new name, but its callers
 or its callees do what they did before, so it adds nothing. No name is matched or guessed.
@@ -47,7 +47,7 @@ _RUNTIME_PREFIXES = ("runtime.", "runtime/", "internal/")
 @wire.names()
 @dataclass(frozen=True)
 class ProfileShares:
-    """A summary of one CPU profile. Each of `paths` is a sample count, then a stack of positions in `functions`.
+    """A summary of one profile. Each of `paths` is a sample count, then a stack of positions in `functions`.
 
     `samples` also counts Go's garbage collector and scheduler, which `paths` leaves out: their share depends on the
     heap's size and on the machine, and names no function to look at.
@@ -108,11 +108,16 @@ class ProfileGrowth:
 
 
 def summarize_profile(component: KubeComponent, profile: CpuProfile) -> ProfileShares:
-    """Reduce a profile to what `find_growth` needs."""
+    """Reduce a CPU profile to what `find_growth` needs."""
+    return summarize_stacks(component, profile.stacks, profile.period_ns)
+
+
+def summarize_stacks(component: KubeComponent, stacks: Mapping[Stack, int], period: int) -> ProfileShares:
+    """Reduce CPU time or allocated bytes by stack to sample counts. One sample stands for `period`."""
     work: Counter[Stack] = Counter()
     samples = 0
-    for stack, spent_ns in profile.stacks.items():
-        count = max(1, round(spent_ns / profile.period_ns))
+    for stack, value in stacks.items():
+        count = max(1, round(value / period))
         samples += count
         # Go's assembly routines, such as aeshashbody, have no package.
         frames = tuple(name for name in stack if "." in name and not name.startswith(_RUNTIME_PREFIXES))

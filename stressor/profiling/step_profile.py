@@ -1,6 +1,5 @@
-"""Record the one profile that a step asks for. Preflight and the run share this, so they cannot disagree."""
+"""Record the profiles that a step asks for. Preflight and the run share this, so they cannot disagree."""
 
-from collections.abc import Mapping
 from dataclasses import replace
 
 from stressor.cluster.api_servers import ApiServers
@@ -15,21 +14,15 @@ from stressor.profiling.collector import (
     build_api_access,
     redirect_to_endpoint,
 )
-from stressor.profiling.model import RBAC_COMMAND, KubeComponent, ProfileProblem
-from stressor.workloads.base.process_counters import Program
+from stressor.profiling.model import RBAC_COMMAND, KubeComponent, ProfileKind, ProfileProblem, find_profiled_component
 from stressor.workloads.registry import plan_step_costs
 
 RUN_RBAC_REMEDY = "apply the role from `stressor manifests rbac --profile run --profiling`"
-_COMPONENTS: Mapping[Program | None, KubeComponent] = {
-    Program.KUBELET: KubeComponent.KUBELET,
-    Program.API_SERVER: KubeComponent.API_SERVER,
-}
 
 
-def find_step_target(step: Step, inventory: Inventory) -> ProfileTarget | None:
+def find_step_target(step: Step, inventory: Inventory, kind: ProfileKind = ProfileKind.CPU) -> ProfileTarget | None:
     """Return what the step profiles, if anything. That is on its first node."""
-    plan = plan_step_costs(step)
-    component = None if plan is None else _COMPONENTS.get(plan.profiled)
+    component = find_profiled_component(plan_step_costs(step), kind)
     if component is None:
         return None
     if component is KubeComponent.API_SERVER and inventory.workers_only:
@@ -38,7 +31,7 @@ def find_step_target(step: Step, inventory: Inventory) -> ProfileTarget | None:
 
 
 def record_step_profile(
-    target: ProfileTarget, seconds: int, servers: ApiServers, kube: Kube
+    target: ProfileTarget, seconds: int, servers: ApiServers, kube: Kube, kind: ProfileKind = ProfileKind.CPU
 ) -> tuple[ProfileTarget, RawProfile | ProfileProblem]:
     """Return the profile and its real target, which may be the kubeconfig's endpoint."""
     try:
@@ -46,7 +39,7 @@ def record_step_profile(
         api = build_api_access(servers, kube, (target.host,))
     except (ConfigError, KubeError) as error:
         return target, ProfileProblem(str(error))
-    result = ProfileRecorder(api, connect_host, seconds).record_target(target)
+    result = ProfileRecorder(api, connect_host, seconds, kind=kind).record_target(target)
     if isinstance(result, ProfileProblem) and result.remedy == RBAC_COMMAND:
         return target, replace(result, remedy=RUN_RBAC_REMEDY)
     return target, result

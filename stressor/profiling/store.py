@@ -25,6 +25,7 @@ from stressor.profiling.model import (
     parse_collection,
 )
 from stressor.profiling.pprof import MAX_PROFILE_BYTES, CpuProfile, decode_profile, read_program_name
+from stressor.workloads.base.process_costs import ReadingPoint
 
 T = TypeVar("T")
 
@@ -53,6 +54,11 @@ def get_profiles_root(state: Path, cluster: str) -> Path:
 def get_run_profiles_dir(journal: Path, phase: str) -> Path:
     """Return the directory of the collection that a run recorded by itself. It is archived with the journal."""
     return journal.parent / "profiles" / quote(phase, safe="")
+
+
+def get_run_allocations_dir(journal: Path, phase: str, point: ReadingPoint) -> Path:
+    """Return the directory of the collection with a phase's allocation profile from before or after its load."""
+    return get_run_profiles_dir(journal, phase) / f"allocations-{point}"
 
 
 def store_collection(root: Path, collection: ProfileCollection, profiles: Mapping[str, bytes]) -> Path:
@@ -166,6 +172,11 @@ def read_profiles(folder: Path, recordings: Mapping[str, ProfileRecording]) -> I
 def read_profile(path: Path) -> CpuProfile:
     """Raises ProfileError, which names the file."""
     return _parse_file(path, decode_profile)
+
+
+def read_raw_profile(folder: Path, recording: ProfileRecording) -> bytes:
+    """Return a recording's file as it was stored. Raises ProfileError, which names the file."""
+    return _parse_file(folder / Path(recording.file).name, bytes)
 
 
 def read_profile_program(path: Path) -> str:

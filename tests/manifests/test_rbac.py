@@ -100,13 +100,14 @@ def print_run_role(*options: str) -> str:
     return CliRunner().invoke(manifests, ["rbac", "--profile", "run", *options], catch_exceptions=False).stdout
 
 
-def test_profiling_adds_only_api_load_and_the_two_profile_endpoints() -> None:
+def test_profiling_adds_only_api_load_and_the_profile_endpoints() -> None:
     with_api_load = list_permissions(print_run_role("--api-load"))
     with_profiling = list_permissions(print_run_role("--profiling"))
     assert with_api_load < with_profiling
     assert with_profiling - with_api_load == {
         ((None, ""), "nodes/proxy", None, "get"),
         ((None,), "/debug/pprof/profile", None, "get"),
+        ((None,), "/debug/pprof/allocs", None, "get"),
     }
 
 

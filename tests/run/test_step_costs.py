@@ -82,7 +82,7 @@ def profile_step(monkeypatch, tmp_path):
     def run(plan, result, first_half_s=30.0, is_halted=False):
         requests, outcomes, halted = [], [], threading.Event()
 
-        def record_profile(target, seconds, _servers, _kube):
+        def record_profile(target, seconds, _servers, _kube, _kind):
             requests.append((target.component, target.host.name, seconds))
             return target, result
 
