@@ -20,7 +20,7 @@ from stressor.profiling.collector import (
     build_api_access,
     select_targets,
 )
-from stressor.profiling.model import RBAC_COMMAND, KubeComponent, ProfileProblem
+from stressor.profiling.model import RBAC_COMMAND, KubeComponent, ProfileKind, ProfileProblem
 from stressor.ssh.base import CommandOutcome, Completed
 from stressor.ssh.local import LocalRemote
 from tests.contract.kube.test_kube_client import read_request
@@ -129,6 +129,17 @@ def test_forbidden_target_gets_rbac_hint_and_others_continue(tmp_path: Path) -> 
         results = dict(build_recorder(build_access(url)).record_all(wanted))
     assert results[wanted[0]] == ProfileProblem("forbidden: these credentials may not get nodes/proxy", RBAC_COMMAND)
     assert results[wanted[1]] == RawProfile(PROFILE)
+
+
+def test_allocations_are_requested_after_a_garbage_collection_and_a_refusal_names_their_path(tmp_path: Path) -> None:
+    path = "/debug/pprof/allocs?gc=1"
+    pages = {f"/api/v1/nodes/w-1/proxy{path}": build_response(200, PROFILE), path: build_response(403, b"{}")}
+    with serve_tls(GOOD, tmp_path, FakePages(pages)) as url:
+        record = replace(build_recorder(build_access(url)), kind=ProfileKind.ALLOCATIONS)
+        kubelet = record.record_target(ProfileTarget(KubeComponent.KUBELET, HOST))
+        api_server = record.record_target(ProfileTarget(KubeComponent.API_SERVER, replace(HOST, apiserver_url=url)))
+    assert kubelet == RawProfile(PROFILE, "v1.36.0")
+    assert get_problem_reason(api_server) == "forbidden: these credentials may not get /debug/pprof/allocs"
 
 
 def test_oversized_response_is_rejected(tmp_path: Path) -> None:
