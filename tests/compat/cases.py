@@ -20,7 +20,15 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from urllib.parse import parse_qsl, urlsplit
 
-from tests.compat.workspace import FOURTH_RELEASE, RELEASE, SECOND_RELEASE, THIRD_RELEASE, TIMEOUT_S, open_workspace
+from tests.compat.workspace import (
+    FIFTH_RELEASE,
+    FOURTH_RELEASE,
+    RELEASE,
+    SECOND_RELEASE,
+    THIRD_RELEASE,
+    TIMEOUT_S,
+    open_workspace,
+)
 from tests.support.sshd import free_port
 
 COMMANDS = {
@@ -68,6 +76,13 @@ FOURTH_COMMANDS = {
     "compare": "compare r16fb05 ra114a9",
     "history-list": "history list",
     "history-show-nightly": "history show _ --suite nightly",
+}
+FIFTH_COMMANDS = {
+    **{f"report-{run.name}": f"report {run.name}" for run in sorted(FIFTH_RELEASE.glob("state/runs/*"))},
+    "status": "status r465d4c",
+    "history-list": "history list",
+    "history-show-regression": "history show _ --suite regression",
+    "profile-diff": "profile diff profiles/before profiles/after",
 }
 SEARCH_FILES = ("phases/capacity.yaml", "plans/capacity.plan", "plans/capacity-sized.plan")
 METRICS_PROFILES = sorted(path.stem for path in RELEASE.glob("phases/metrics/*.yaml"))
@@ -245,6 +260,7 @@ def record_outputs(release, executable):
         SECOND_RELEASE: partial(collect_batch_outputs, commands=SECOND_COMMANDS),
         THIRD_RELEASE: partial(collect_outputs_and_search_limits, commands=THIRD_COMMANDS),
         FOURTH_RELEASE: partial(collect_outputs_and_search_limits, commands=FOURTH_COMMANDS),
+        FIFTH_RELEASE: partial(collect_outputs_and_search_limits, commands=FIFTH_COMMANDS),
     }[release]
     with tempfile.TemporaryDirectory() as path, open_workspace(Path(path), executable, release) as workspace:
         for name, output in collect(workspace):

@@ -1,4 +1,4 @@
-"""Released commands, options, variables, metric names and entry points. They may only grow."""
+"""Released commands, options, suites, variables, metrics and entry points stay, unless the changelog names them."""
 
 import json
 import re
@@ -7,8 +7,9 @@ from dataclasses import replace
 import pytest
 
 from tests.compat.cases import collect_series
+from tests.compat.changelog import read_announced_names
 from tests.compat.compare import assert_compatible
-from tests.compat.workspace import RELEASE, RELEASES
+from tests.compat.workspace import FIFTH_RELEASE, RELEASE, RELEASES
 
 pytestmark = pytest.mark.slow
 COMMANDS = json.loads((RELEASE / "commands.json").read_text())
@@ -28,28 +29,44 @@ def test_commands_and_options_are_still_accepted(workspace, release):
     """The whole line is parsed before --help is acted on, so a removed name is an error, a hidden
     one is not, and no command runs."""
     commands = json.loads((release / "commands.json").read_text())
-    lines = [[*command.split(), "--help"] for command in commands] + [
-        [*command.split(), "--help", *build_option_args(option, values)]
-        for command, options in commands.items()
-        for option, values in options.items()
-    ]
-    results = workspace.run_batch(lines)
-    rejected = [" ".join(line) for line, (code, _, _) in zip(lines, results, strict=True) if code]
-    assert rejected == []
+    lines = {}
+    for command, options in commands.items():
+        words = tuple(command.split())
+        lines[words] = [*words, "--help"]
+        for option, values in options.items():
+            lines[*words, option] = [*words, "--help", *build_option_args(option, values)]
+
+    results = workspace.run_batch(list(lines.values()))
+
+    gone = {name for name, (code, _, _) in zip(lines, results, strict=True) if code}
+    # The options and subcommands of a removed command need no entry of their own.
+    outermost = [name for name in sorted(gone) if not name or name[:-1] not in gone]
+    assert [name for name in outermost if not name or name[-1] not in read_announced_names()] == []
+
+
+def test_built_in_suites_are_still_accepted(workspace):
+    suites = (FIFTH_RELEASE / "suites.txt").read_text().split()
+    # The name is resolved before the inventory is read, so nothing is planned.
+    results = workspace.run_batch([["plan", suite, "--inventory", "absent.yaml"] for suite in suites])
+    gone = {suite for suite, (_, _, stderr) in zip(suites, results, strict=True) if "absent.yaml" not in stderr}
+    assert gone - read_announced_names() == set()
 
 
 def test_help_lists_choices_and_options_that_parsing_cannot_check(workspace):
     """--help skips the validation of choices, and `nightly` passes unknown options on to `run`."""
-    helps = workspace.run_batch([[*command.split(), "--help"] for command in COMMANDS])
-    probes = workspace.run_batch([[*name.split(), "--help", UNKNOWN_OPTION] for name in COMMANDS])
+    commands = COMMANDS | {"nightly": json.loads((FIFTH_RELEASE / "commands.json").read_text())["nightly"]}
+    helps = workspace.run_batch([[*command.split(), "--help"] for command in commands])
+    probes = workspace.run_batch([[*name.split(), "--help", UNKNOWN_OPTION] for name in commands])
     missing = []
-    for (command, options), (_, text, _), (code, _, _) in zip(COMMANDS.items(), helps, probes, strict=True):
+    for (command, options), (help_code, text, _), (code, _, _) in zip(commands.items(), helps, probes, strict=True):
+        if help_code:
+            continue  # test_commands_and_options_are_still_accepted decides whether the command may be gone.
         words = set(re.findall(r"[\w.-]+", text))
         choices = {value for values in options.values() if isinstance(values, list) for value in values}
         expected = choices | (set(options) if code == 0 else set())
-        missing += [f"{command}: {word}" for word in sorted(expected - words)]
+        missing += [f"{command}: {word}" for word in sorted(expected - words - read_announced_names())]
     assert missing == []
-    assert [name for name, (code, _, _) in zip(COMMANDS, probes, strict=True) if not code] == ["nightly"]
+    assert [name for name, (code, _, _) in zip(commands, probes, strict=True) if not code] == ["nightly"]
 
 
 @pytest.mark.parametrize("name", ["stressor", "kubectl-stressor"])

@@ -1,16 +1,22 @@
-"""The runs of 633d3315 and 82dea3a3 keep their answers and verdicts, and their searches stay within their limits."""
+"""The runs of 0.2.0, 0.3.0 and 0.4.0 keep their answers and verdicts, and their searches stay within their limits."""
 
 import json
 
 import pytest
 
-from tests.compat.cases import FOURTH_COMMANDS, THIRD_COMMANDS, collect_batch_outputs, collect_search_limits
+from tests.compat.cases import (
+    FIFTH_COMMANDS,
+    FOURTH_COMMANDS,
+    THIRD_COMMANDS,
+    collect_batch_outputs,
+    collect_search_limits,
+)
 from tests.compat.compare import assert_compatible
 from tests.compat.test_second_release import list_permissions
-from tests.compat.workspace import FOURTH_RELEASE, THIRD_RELEASE
+from tests.compat.workspace import FIFTH_RELEASE, FOURTH_RELEASE, THIRD_RELEASE
 
 pytestmark = pytest.mark.slow
-COMMANDS = {THIRD_RELEASE: THIRD_COMMANDS, FOURTH_RELEASE: FOURTH_COMMANDS}
+COMMANDS = {THIRD_RELEASE: THIRD_COMMANDS, FOURTH_RELEASE: FOURTH_COMMANDS, FIFTH_RELEASE: FIFTH_COMMANDS}
 
 
 @pytest.fixture(params=COMMANDS, ids=lambda path: path.name)

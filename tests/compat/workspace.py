@@ -17,7 +17,8 @@ RELEASE = Path(__file__).with_name("df6fafe")
 SECOND_RELEASE = Path(__file__).with_name("fcc26c1")
 THIRD_RELEASE = Path(__file__).with_name("633d3315")
 FOURTH_RELEASE = Path(__file__).with_name("82dea3a3")
-RELEASES = (RELEASE, SECOND_RELEASE, THIRD_RELEASE, FOURTH_RELEASE)
+FIFTH_RELEASE = Path(__file__).with_name("6897d6e3")
+RELEASES = (RELEASE, SECOND_RELEASE, THIRD_RELEASE, FOURTH_RELEASE, FIFTH_RELEASE)
 STRESSOR = Path(sys.executable).with_name("stressor")
 TIMEOUT_S = 50
 
