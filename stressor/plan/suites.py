@@ -34,8 +34,7 @@ SUITE_GROUPS = {
         ("staging-full", 45, "Does each resource pass its test, then a soak?"),
     ),
 }
-"""The name, usual minutes and question of each suite. Those for demos, experiments and earlier releases are left
-out, but still run."""
+"""The name, usual minutes and question of each suite. Those for demos and experiments are left out, but still run."""
 
 
 def format_suite_tables() -> list[str]:

@@ -152,7 +152,7 @@ def prepare_workspace(line: str, workspace: Path) -> None:
     if line.startswith(("history show", "history list", "changepoints")):
         run_command_line("history import", workspace)
     if line == "run night.plan":
-        run_command_line("plan phases/nightly.yaml --phases cpu-ramp --out night.plan", workspace)
+        run_command_line("plan phases/smoke.yaml --phases cpu-ramp --out night.plan", workspace)
     if line.startswith("init") and "--from-ansible" not in line:
         (workspace / "inventory.yaml").unlink()
 

@@ -22,11 +22,8 @@ pytestmark = pytest.mark.lab(profile="in-use")
 PASSED_OVER = {"worker-c": "not_ready", "windows-a": "windows"}
 STAYING_WORKER, LEAVING_WORKER = WORKERS
 SMOKE_LIMIT_S, CAPACITY_LIMIT_S, NIGHT_LIMIT_S = 900.0, 3600.0, 1800.0
-"""These only end a hung test. A search usually takes up to 25 minutes, and the suite `nightly` up to 30."""
+"""These only end a hung test. A search usually takes up to 25 minutes."""
 MAX_COMMANDS_PER_NIGHT = 3
-LONGER_MEMORY_PHASE = ["memory.hold=2m", "memory.extend.baseline=2m", "memory.extend.cool_down=2m"]
-"""What `nightly` advises on this lab, where the suite's 15 s of baseline may not decide the memory phase. Starting with
-it saves a night."""
 
 
 def switch_lab(profile):
@@ -171,17 +168,14 @@ def test_evidence_in_use(operator, record):
     prepare_as_advised(operator)
     run_smoke(operator)
     # Without the option, the first nine nights exit with 6, and advise it.
-    argv = ["nightly", "nightly", "--pass-while-learning", "-o", "json", "--"]
-    for setting in LONGER_MEMORY_PHASE:
-        argv += ["--set", setting]
-    argv, first_night = run_night(operator, argv)
+    argv, first_night = run_night(operator, ["nightly", "--pass-while-learning", "-o", "json"])
     # The rest takes half an hour, and compares with this night.
     assert first_night["exit_code"] == 0
     capacity = operator.run("run", "capacity", "--phases", "cpu", timeout_s=CAPACITY_LIMIT_S)
     assert read_team_containers() == containers
 
     remove_worker(operator.lab, LEAVING_WORKER)
-    # A schedule repeats the command that worked. Its network phase now lacks a second worker.
+    # A schedule repeats the command that worked.
     _, second_night = run_night(operator, argv)
     assert read_team_containers([STAYING_WORKER]) == staying_containers
 

@@ -52,7 +52,7 @@ def test_the_files_load_on_the_lab(name: str, phases: list[str]) -> None:
     assert [phase.name for phase in suite.phases] == phases
 
 
-@pytest.mark.parametrize(("name", "minutes"), [("smoke", 3), ("nightly", 30), ("staging-full", 60)])
+@pytest.mark.parametrize(("name", "minutes"), [("smoke", 3), ("staging-full", 60)])
 def test_a_suite_takes_no_longer_than_it_says(name: str, minutes: int) -> None:
     """Uses the planned durations, plus time to start and prove each step."""
     suite = load_suite(ROOT / "phases" / f"{name}.yaml", inventory=LAB)

@@ -137,8 +137,8 @@ def test_invalid_set_names_the_option(text, message):
         ("soak", ("soak.deadline=1h",), "8h", "is shorter than warm_up + hold"),
         ("soak", ("soak.placement.turns=4",), "8h", "has `turns`"),
         ("soak", ("soak.placement.role=null",), None, "; with --set soak.placement.role=null"),
-        ("nightly", ("cpu-ramp.params.workers=1",), None, "step 0 sets its own `workers`"),
-        ("nightly", ("cpu-ramp.steps.4.workers=1",), None, "use a number below 4"),
+        ("smoke", ("cpu-ramp.params.workers=1",), None, "step 0 sets its own `workers`"),
+        ("smoke", ("cpu-ramp.steps.1.workers=1",), None, "use a number below 1"),
     ],
 )
 def test_option_that_does_not_fit_the_suite_is_an_error(suite, overrides, soak_for, message):

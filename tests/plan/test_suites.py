@@ -65,7 +65,7 @@ def load_phases(name, inventory_path):
 
 
 def test_the_documented_suites_are_built_in():
-    assert {"smoke", "nightly", "staging-full", "cpu", "disk", "soak"} <= set(PORTABLE)
+    assert {"smoke", "regression", "staging-full", "cpu", "disk", "soak"} <= set(PORTABLE)
 
 
 @pytest.mark.parametrize("name", PORTABLE)
@@ -136,8 +136,8 @@ def test_a_local_file_wins_over_the_built_in_suite(file_name, inventory_path, tm
 
 
 def test_a_local_directory_does_not_hide_the_built_in_suite(inventory_path, tmp_path):
-    (tmp_path / "nightly").mkdir()
-    assert json.loads(run_plan("nightly", inventory_path).stdout)["plan"]["suite"] == "nightly"
+    (tmp_path / "smoke").mkdir()
+    assert json.loads(run_plan("smoke", inventory_path).stdout)["plan"]["suite"] == "smoke"
 
 
 def test_a_local_file_does_not_change_what_a_built_in_suite_includes(inventory_path, tmp_path):
@@ -160,10 +160,10 @@ def test_a_suite_includes_a_built_in_one_by_name(inventory_path, tmp_path):
 
 def test_a_systemd_service_gets_the_path_of_the_built_in_suite(inventory_path):
     options = ["--inventory", str(inventory_path), "--max-duration", "2h"]
-    result = CliRunner().invoke(stressor, ["manifests", "systemd", "service", "nightly", *options])
-    assert f" nightly {shipped.get_data_dir('phases')}/nightly.yaml " in result.stdout
+    result = CliRunner().invoke(stressor, ["manifests", "systemd", "service", "smoke", *options])
+    assert f" nightly {shipped.get_data_dir('phases')}/smoke.yaml " in result.stdout
 
 
-def test_nightly_keeps_fixed_levels_and_fits_the_documented_time_limit(inventory_path):
-    assert [phase.name for phase in load_phases("nightly", inventory_path) if phase.ramp] == []
-    assert json.loads(run_plan("nightly", inventory_path).stdout)["plan"]["deadline_s"] < 2 * 3600
+def test_regression_keeps_fixed_levels_and_fits_the_documented_time_limit(inventory_path):
+    assert [phase.name for phase in load_phases("regression", inventory_path) if phase.ramp] == []
+    assert json.loads(run_plan("regression", inventory_path).stdout)["plan"]["deadline_s"] < 2 * 3600

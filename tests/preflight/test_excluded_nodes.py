@@ -44,6 +44,10 @@ KUBECONFIG = {
     "clusters": [{"name": "c", "cluster": {"server": "https://127.0.0.1:1"}}],
     "users": [{"name": "u", "user": {"token": "t"}}],
 }
+MIXED_SUITE = """\
+suite: mixed
+phases: [{from: cpu}, {from: memory}, {from: disk}, {from: network}, {from: control-plane}, {from: density}]
+"""
 CHECKS = frozenset({"login", "drill", "nodes", "placement", "snapshot"})
 NO_LOGIN = Check("login").fail("no route", "check the address", "w1", code="login-no-route")
 
@@ -93,6 +97,7 @@ def operator(tmp_path, monkeypatch):
     cluster = FittingCluster(tmp_path).install(monkeypatch)
     operator = Operator(cluster)
     (tmp_path / "s.yaml").write_text(PHASES)
+    (tmp_path / "mixed.yaml").write_text(MIXED_SUITE)
     (tmp_path / "kubeconfig").write_text(json.dumps(KUBECONFIG))
     monkeypatch.setenv("KUBECONFIG", str(tmp_path / "kubeconfig"))
     monkeypatch.setattr(preparation, "_PREFLIGHT_CHECKS", CHECKS)
@@ -312,12 +317,12 @@ def test_refusal_for_too_few_nodes_ends_with_a_command_that_starts(operator):
 @pytest.mark.parametrize(
     ("options", "code"), [("", "preflight-failed"), ("--accept snapshot=x", "storage-not-isolated")]
 )
-def test_refused_suite_nightly_ends_with_a_command_that_starts(operator, options, code):
+def test_refused_suite_ends_with_a_command_that_starts(operator, options, code):
     """As after a plain `init`: no bystanders are declared, and there is no snapshot."""
     operator.cluster.write_inventory(INVENTORY.replace(" stressor_bystanders_none: a test,", ""))
     operator.cluster.isolation = Isolation.UNKNOWN
     operator.drill("w1")
-    result = operator.invoke(f"run nightly {options} -o json")
+    result = operator.invoke(f"run mixed.yaml {options} -o json")
     document = json.loads(result.stdout)
     assert document["code"] == code
     assert str(result.exception).endswith(f"\n          {document['other_phases_command']}")
@@ -329,4 +334,4 @@ def test_refused_suite_nightly_ends_with_a_command_that_starts(operator, options
 def test_failure_of_the_whole_run_offers_no_other_phases(operator):
     operator.drill("w1")
     operator.host_findings.append(replace(NO_LOGIN, host="cp1"))
-    assert "--phases" not in str(operator.refuse("run nightly"))
+    assert "--phases" not in str(operator.refuse("run mixed.yaml"))

@@ -94,8 +94,8 @@ def make_suite(exit_code, phase, verdict, *causes):
 
 
 def make_transcript(*last_exit_codes):
-    steps = [("preflight", 3), ("run smoke", 0), ("run capacity", 0), ("nightly nightly", 3)]
-    steps += [("nightly nightly", code) for code in last_exit_codes]
+    steps = [("preflight", 3), ("run smoke", 0), ("run capacity", 0), ("nightly", 3)]
+    steps += [("nightly", code) for code in last_exit_codes]
     return {"commands": [{"command": command, "exit_code": code, "took_s": 60.0} for command, code in steps]}
 
 
