@@ -11,7 +11,7 @@ from stressor.common.polling import poll_while
 from stressor.errors import ConfigError, RemoteError
 from stressor.inventory.health_checks import parse_health_checks
 from stressor.notify.config import load_notify_config
-from stressor.notify.sender import PostBatch, post_batches
+from stressor.notify.sender import PostBatch, deliver_batches
 from stressor.prometheus.client import create_prometheus_client
 from stressor.signals.health_reader import build_health_reader
 from tests.support.certificates import write_certificate
@@ -125,7 +125,7 @@ def test_evidence_proxy(tinyproxy, tmp_path, monkeypatch, record):
             monkeypatch.setenv("no_proxy", no_proxy)
             web = load_webhook(tmp_path, f"{server.url}/secret", proxy=True, ca_file=pem)
             before = (len(server.requests), log.read_text().count("CONNECT 127.0.0.1"))
-            problems = post_batches([PostBatch(web, "", lambda: [b"{}"])], 10.0)
+            problems = tuple(failure.text for failure in deliver_batches([PostBatch(web, "", lambda: [b"{}"])], 10.0))
             result[name] = {
                 "arrived": len(server.requests) - before[0],
                 "tunnels": log.read_text().count("CONNECT 127.0.0.1") - before[1],

@@ -18,20 +18,13 @@ from stressor.nightly.result import (
     suggest_next_command,
 )
 from stressor.nightly.run_details import get_operator_stop, parse_phases
-from stressor.notify.messages import Notification, NotificationEvent, NotificationSource
+from stressor.notify.messages import Notification, NotificationEvent
 from stressor.regression.render import (
     describe_worse_outliers,
     group_metrics_by_reason,
 )
 from stressor.report.request_lines import has_failed_with_misses
 from stressor.run.notifications import build_end_notification, describe_phase_causes, mask_url_credentials
-
-
-def build_source(nightly: NightlyResult) -> NotificationSource:
-    cluster, suite = nightly.context.cluster, nightly.context.suite
-    if nightly.run is not None:
-        cluster, suite = cluster or nightly.run.cluster, suite or nightly.run.suite
-    return NotificationSource("nightly", cluster, suite, nightly.run_id, nightly.run_exit_code, nightly.exit_code)
 
 
 def build_notifications(nightly: NightlyResult, command_line: str, build_url: str) -> list[Notification]:

@@ -15,13 +15,18 @@ from stressor.common.ci import detect_ci_job
 from stressor.common.process import handle_signals, print_stderr
 from stressor.controller.effects import Finish
 from stressor.errors import ExitCode, StressorError
-from stressor.nightly.notifications import build_exit_notifications, build_notifications, build_source
+from stressor.nightly.notifications import build_exit_notifications, build_notifications
+from stressor.nightly.options import DEFAULT_SUITE
 from stressor.nightly.result import NightlyResult
 from stressor.notify import sender
 from stressor.notify.alertmanager import AlertmanagerClient, silence_alerts
 from stressor.notify.annotations import RunVerdicts
 from stressor.notify.config import NotifyConfig, load_notify_config
-from stressor.notify.messages import NotificationEvent
+from stressor.notify.delivery import deliver_messages, render_messages
+from stressor.notify.messages import NotificationEvent, NotificationSource
+from stressor.plan.suites import resolve_phase_file
+from stressor.run.cli import run as run_command
+from stressor.run.subject import UNKNOWN_SUBJECT, RunSubject, read_run_subject
 from stressor.state.lifeline import get_journal_path, get_runs_dir, get_state_dir
 
 _QUIET_CODES = (ExitCode.PASS, ExitCode.REGRESSION)
@@ -38,6 +43,7 @@ class Notifier:
     config: NotifyConfig = field(default_factory=NotifyConfig)
     latest_result: NightlyResult | None = None
     _sent_code: int | None = None
+    _subject: RunSubject = UNKNOWN_SUBJECT
 
     @classmethod
     def from_file(cls, path: str | None) -> "Notifier":
@@ -60,6 +66,9 @@ class Notifier:
         """Send the error or signal that ends the block, unless the night was already reported as bad."""
         with handle_signals({signal.SIGTERM: lambda *_: sys.exit(ExitCode.TERMINATED)}):
             try:
+                if self.config.webhooks:
+                    # Read the names now: the message that load may be alive must not wait for the disk.
+                    self._subject = _read_subject(run_args)
                 yield
             except BaseException as error:
                 finish = _describe_exit(error)
@@ -70,7 +79,7 @@ class Notifier:
                 raise
 
     def send(self, nightly: NightlyResult, run_args: Sequence[str], early_exit: Finish | None = None) -> None:
-        """Send the notifications within SEND_BUDGET_S. No failure here changes the exit code."""
+        """Send the stored messages and the new ones within SEND_BUDGET_S. No failure here changes the exit code."""
         try:
             self._send_all(nightly, run_args, early_exit)
         except Exception as error:  # noqa: BLE001  the exception's text could contain a secret
@@ -78,7 +87,7 @@ class Notifier:
 
     def _send_all(self, nightly: NightlyResult, run_args: Sequence[str], early_exit: Finish | None) -> None:
         command_line, build_url = shlex.join(run_args), detect_ci_job(os.environ).build_url
-        source = build_source(nightly)
+        source = build_source(nightly, self._subject)
         if early_exit is None:
             notifications = build_notifications(nightly, command_line, build_url)
         else:
@@ -88,7 +97,7 @@ class Notifier:
         # A later message must not repeat the regression events.
         self._sent_code, self.latest_result = source.exit_code, replace(nightly, updates=())
         alive = any(notification.event is NotificationEvent.LOAD_MAY_BE_ALIVE for notification in notifications)
-        batches = sender.build_webhook_batches(self.config.webhooks, source, notifications)
+        annotations = []
         # Do not wait for the disk if load may be alive.
         if self.config.grafana is not None and nightly.run_id and not alive and early_exit is None:
             verdicts = None
@@ -96,9 +105,49 @@ class Notifier:
                 phases = {phase.phase: phase.verdict for phase in nightly.run.phases}
                 verdicts = RunVerdicts(nightly.run.exit_code, phases)
             path = get_journal_path(get_state_dir(os.environ), nightly.run_id)
-            batches.append(sender.build_annotation_batch(self.config.grafana, path, verdicts))
-        for problem in sender.post_batches(batches, sender.URGENT_SEND_BUDGET_S if alive else sender.SEND_BUDGET_S):
+            annotations.append(sender.build_annotation_batch(self.config.grafana, path, verdicts))
+        webhooks = self.config.webhooks
+        messages = render_messages(webhooks, source, notifications)
+        budget_s = sender.URGENT_SEND_BUDGET_S if alive else sender.SEND_BUDGET_S
+        result = deliver_messages(
+            webhooks, source.cluster, messages, budget_s, is_urgent=alive, other_batches=annotations
+        )
+        for problem in result.problems:
             print_notify_message(problem)
+
+
+def build_source(nightly: NightlyResult, subject: RunSubject = UNKNOWN_SUBJECT) -> NotificationSource:
+    """`subject` has the names for a run that was not stored."""
+    cluster, suite = subject.cluster, subject.suite
+    if nightly.run is not None:
+        cluster, suite = nightly.run.cluster, nightly.run.suite
+    return NotificationSource("nightly", cluster, suite, nightly.run_id, nightly.run_exit_code, nightly.exit_code)
+
+
+def _read_subject(args: Sequence[str]) -> RunSubject:
+    """Read the names that the arguments select. After a usage error, these include the options of `nightly`."""
+    params = list(run_command.params)
+    if (current := click.get_current_context(silent=True)) is not None:
+        run_options = {name for param in params for name in param.opts}
+        for param in current.command.params:
+            if isinstance(param, click.Option) and run_options.isdisjoint(param.opts):
+                params.append(param)
+    command = click.Command("run", params=params)
+    parser = command.make_parser(click.Context(command, ignore_unknown_options=True))
+    try:
+        values, other_args, _ = parser.parse_args(list(args))
+    except click.UsageError:
+        return UNKNOWN_SUBJECT
+    name, inventory = values.get("phasefile"), values.get("inventory")
+    if not isinstance(name, str):
+        name = DEFAULT_SUITE
+    # An unknown option may be a mistyped --inventory, and then the default inventory is of another cluster.
+    has_unknown_option = bool(other_args) or name.startswith("-")
+    return read_run_subject(
+        resolve_phase_file(name),
+        inventory if isinstance(inventory, str) else None,
+        uses_settings=not has_unknown_option,
+    )
 
 
 def _describe_exit(error: BaseException) -> Finish:

@@ -41,6 +41,7 @@ class WebhookFormat(StrEnum):
 class Webhook:
     """A webhook. Messages show its name, never its URL."""
 
+    name: str
     format: WebhookFormat
     web: WebClient
 
@@ -236,7 +237,8 @@ def _validate_silence(entry: SilenceEntry) -> Iterator[tuple[YamlPath, str]]:
 
 def _build_config(entry: NotifyEntry) -> NotifyConfig:
     webhooks = tuple(
-        Webhook(hook.format, _build_client(f"webhook {hook.name}", hook.url, hook)) for hook in entry.webhooks
+        Webhook(hook.name, hook.format, _build_client(f"webhook {hook.name}", hook.url, hook))
+        for hook in entry.webhooks
     )
     section = entry.annotations
     grafana = None if section is None else _build_client("Grafana", section.grafana, section, section.token)

@@ -10,12 +10,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from stressor.common.text import SCHEMA_VERSION, escape_to_ascii
+from stressor.common.text import SCHEMA_VERSION, escape_to_ascii, format_timestamp
 
 SAFE_URL = re.compile(r"https?://[!-;=?-\[\]-{}~]{1,2000}")
 """Printable ASCII without `<`, `>`, `|` and backslash."""
-SLACK_MAX_CHARS = 3990
-"""Length of a chat message after escaping; Slack asks for less than 4,000 characters."""
+SLACK_MAX_CHARS = 3830
+"""Length of a chat message after escaping. With the note of a delay, it is below the 4,000 that Slack asks for."""
+_DELAY_NOTE_MAX_CHARS = 150
 _MIN_SECTIONS_PER_MESSAGE = 4
 """Twelve notifications then fit in three messages."""
 _LINK_TRIGGER = re.compile(r"@|:(?=//)|\bwww(?=\.)", re.IGNORECASE)
@@ -79,13 +80,37 @@ class NotificationSource:
     exit_code: int
 
 
+def _describe_subject(source: NotificationSource) -> str:
+    return f"{source.suite or 'an unknown suite'} on {source.cluster or 'an unknown cluster'}"
+
+
+def _describe_delay(run: str, created_unix_s: float) -> str:
+    origin = f"run {run}" if run else "a command that started no run"
+    return f"delayed message of {format_timestamp(created_unix_s)}, from {origin}"
+
+
+def mark_json_message_delayed(body: str, run: str, created_unix_s: float) -> bytes:
+    document = json.loads(body)
+    document["text"] = f"{_describe_delay(run, created_unix_s)}\n{document['text']}"
+    document["delayed_since"] = format_timestamp(created_unix_s)
+    return json.dumps(document).encode("ascii")
+
+
+def mark_slack_message_delayed(body: str, run: str, created_unix_s: float) -> bytes:
+    note = _truncate_escaped(_escape_code(_describe_delay(run, created_unix_s)), _DELAY_NOTE_MAX_CHARS)
+    return json.dumps({"text": f"```\n{note}\n```\n{json.loads(body)['text']}"}).encode("ascii")
+
+
 def render_json_notification(source: NotificationSource, notification: Notification) -> bytes:
     """Render one JSON object. Text from hosts is included unchanged."""
+    lines = notification.lines
+    if not source.cluster or not source.suite:
+        lines = (*lines, _describe_subject(source))
     document = {
         "schema_version": SCHEMA_VERSION,
         "event": notification.event,
         "title": notification.title,
-        "text": "\n".join(notification.lines),
+        "text": "\n".join(lines),
         "command": source.command,
         "cluster": source.cluster or None,
         "suite": source.suite or None,
@@ -94,13 +119,14 @@ def render_json_notification(source: NotificationSource, notification: Notificat
         "exit_code": source.exit_code,
         "build_url": notification.link or None,
         "change": dict(notification.change) or None,
+        "delayed_since": None,
     }
     return json.dumps(document, allow_nan=False).encode("ascii")
 
 
 def render_slack_messages(source: NotificationSource, events: Sequence[Notification]) -> list[bytes]:
     """Pack the notifications, in order, into as few Slack messages as possible: usually one."""
-    scope = f"{source.suite} on {source.cluster}" if source.suite else ""
+    scope = _describe_subject(source)
     messages: list[str] = []
     for notification in events:
         limit = SLACK_MAX_CHARS // min(len(events), _MIN_SECTIONS_PER_MESSAGE) - 1
@@ -122,7 +148,7 @@ def _render_slack_section(notification: Notification, scope: str, limit: int) ->
     if SAFE_URL.fullmatch(notification.link) and len(link) <= limit // 2:
         tail += f"\n<{link}>"
     available = limit - len(head) - len(tail)
-    lines = (scope, *notification.lines) if scope else notification.lines
+    lines = (scope, *notification.lines)
     code = "\n".join(_truncate_escaped(_escape_code(line), available // 2) for line in lines)
     return head + _truncate_escaped(code, available) + tail
 

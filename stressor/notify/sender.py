@@ -8,6 +8,7 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from enum import Enum, auto
 from functools import partial
 from http import HTTPStatus
 from pathlib import Path
@@ -20,15 +21,22 @@ from stressor.errors import RemoteError, StressorError
 from stressor.journal.reader import read_journal
 from stressor.net.client import UntrustedServerError, WebClient
 from stressor.net.http import HttpResponse, parse_retry_after
-from stressor.notify import messages
 from stressor.notify.annotations import RunVerdicts, build_annotation_regions, render_annotation
-from stressor.notify.config import Webhook, WebhookFormat
 
 POST_TIMEOUT_S = 5.0
 MIN_POST_INTERVAL_S = 1.0
 """The shortest wait before a retry, and between two chat messages: Slack accepts one message a
 second (docs.slack.dev, "Rate limits")."""
 MAX_RECONNECT_WAIT_S = 15.0
+_INVALID_BODY_STATUSES = (HTTPStatus.BAD_REQUEST, HTTPStatus.REQUEST_ENTITY_TOO_LARGE, HTTPStatus.UNPROCESSABLE_ENTITY)
+
+
+class PostOutcome(Enum):
+    """What became of one body. After INVALID, which concerns only that body, the next one is still sent."""
+
+    ACCEPTED = auto()
+    INVALID = auto()
+    FAILED = auto()
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +44,8 @@ class PostBatch:
     """Bodies to post to one server in order, `interval_s` apart.
 
     `build_bodies` may read a journal, so it also runs within the budget. It raises StressorError if there is nothing to
-    send. With `reconnects`, a server that cannot be reached is tried until the budget ends.
+    send. With `reconnects`, a server that cannot be reached is tried until the budget ends. `record_outcome` receives
+    the index of each body that was tried.
     """
 
     web: WebClient
@@ -44,6 +53,7 @@ class PostBatch:
     build_bodies: Callable[[], Sequence[bytes]]
     interval_s: float = 0.0
     reconnects: bool = False
+    record_outcome: Callable[[int, PostOutcome], None] = lambda _index, _outcome: None
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,21 +65,20 @@ class PostFailure:
     is_unreachable: bool
 
 
-def post_batches(batches: Sequence[PostBatch], budget_s: float) -> tuple[str, ...]:
-    """Post the batches and describe what may not have arrived. Always returns within `budget_s`."""
-    return tuple(failure.text for failure in deliver_batches(batches, budget_s))
-
-
 def deliver_batches(batches: Sequence[PostBatch], budget_s: float) -> list[PostFailure]:
-    """Like `post_batches`, for a caller that acts on the failures."""
+    """Post the batches and return those that may not have arrived. Always returns within `budget_s`."""
     deadline = Deadline.after(budget_s)
     senders = [_BatchSender(batch, deadline) for batch in batches]
-    for sender in senders:
-        sender.start()
     failures = []
-    for batch, sender in zip(batches, senders, strict=True):
-        if problem := sender.wait_for_problem():
-            failures.append(PostFailure(batch, problem, not sender.has_response))
+    try:
+        for sender in senders:
+            sender.start()
+        for batch, sender in zip(batches, senders, strict=True):
+            if problem := sender.wait_for_problem():
+                failures.append(PostFailure(batch, problem, not sender.has_response))
+    finally:
+        # After a signal the caller stores the remaining messages, so the threads must not send them too.
+        deadline.at_s = deadline.started_s
     return failures
 
 
@@ -103,22 +112,23 @@ class _BatchSender:
     def _send_all(self) -> None:
         try:
             bodies = self._batch.build_bodies()
+            self._remaining = len(bodies)
             for index, body in enumerate(bodies):
-                self._remaining = len(bodies) - index
                 if index:
                     time.sleep(min(self._batch.interval_s, self._deadline.remaining_s()))
-                self._problem = self._send_body(body)
-                if self._problem:
+                outcome = self._send_body(body)
+                self._batch.record_outcome(index, outcome)
+                if outcome is PostOutcome.FAILED:
                     return
-            self._remaining = 0
+                if outcome is PostOutcome.ACCEPTED:
+                    self._remaining -= 1
         except StressorError as error:
             self._problem = str(error)
         except Exception as error:  # noqa: BLE001  its text or trace could show a secret address
             self._problem = type(error).__name__
 
-    def _send_body(self, body: bytes) -> str:
-        """Post one message and return why it failed, or an empty string. A 429 is retried while
-        the budget allows, a 5xx once."""
+    def _send_body(self, body: bytes) -> PostOutcome:
+        """Post one message, and note why it failed. A 429 is retried while the budget allows, a 5xx once."""
         server_errors = itertools.count(1)
 
         def is_retryable(response: HttpResponse) -> bool:
@@ -133,9 +143,14 @@ class _BatchSender:
             retry_error_callback=self._raise_over_budget,
         )
         try:
-            return _describe_status(retrying(self._post_until_reachable, body).status)
+            status = retrying(self._post_until_reachable, body).status
         except RemoteError as error:
-            return str(error).removeprefix(self._batch.web.name).lstrip(": ")
+            self._problem = str(error).removeprefix(self._batch.web.name).lstrip(": ")
+            return PostOutcome.FAILED
+        if 200 <= status < 300:
+            return PostOutcome.ACCEPTED
+        self._problem = _describe_status(status)
+        return PostOutcome.INVALID if status in _INVALID_BODY_STATUSES else PostOutcome.FAILED
 
     def _post_until_reachable(self, body: bytes) -> HttpResponse:
         self.has_response = False
@@ -177,8 +192,6 @@ def _compute_retry_wait(state: RetryCallState) -> float:
 
 
 def _describe_status(status: int) -> str:
-    if 200 <= status < 300:
-        return ""
     if 300 <= status < 400:
         return f"HTTP {status}: redirects are not followed; use the final URL"
     return f"HTTP {status}"
@@ -188,23 +201,6 @@ SEND_BUDGET_S = 10.0
 """For all messages that are sent together."""
 URGENT_SEND_BUDGET_S = 2.0
 """Used if load may be alive, because the caller is waiting for the exit code."""
-
-
-def build_webhook_batches(
-    webhooks: Sequence[Webhook], source: messages.NotificationSource, notifications: Sequence[messages.Notification]
-) -> list[PostBatch]:
-    """Return one batch for each webhook, in its format."""
-    if not notifications:
-        return []
-    batches = []
-    for webhook in webhooks:
-        if webhook.format is WebhookFormat.SLACK:
-            bodies = messages.render_slack_messages(source, notifications)
-            batches.append(PostBatch(webhook.web, "", partial(tuple, bodies), MIN_POST_INTERVAL_S))
-        else:
-            bodies = [messages.render_json_notification(source, notification) for notification in notifications]
-            batches.append(PostBatch(webhook.web, "", partial(tuple, bodies)))
-    return batches
 
 
 def build_annotation_batch(grafana: WebClient, journal: Path, verdicts: RunVerdicts | None = None) -> PostBatch:

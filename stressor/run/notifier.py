@@ -33,6 +33,7 @@ from stressor.journal.reader import JournalHeader
 from stressor.notify import sender
 from stressor.notify.alertmanager import AlertmanagerClient, SilencedRun, silence_local_run
 from stressor.notify.config import NotifyConfig, load_notify_config
+from stressor.notify.delivery import deliver_messages, render_messages
 from stressor.notify.messages import Notification, NotificationSource
 from stressor.notify.resend import RESEND_BUDGET_S, start_resender
 from stressor.preflight.checks.cold_abort import NIGHTLY_VARIABLE
@@ -40,6 +41,7 @@ from stressor.report.live_requests import LiveRequests
 from stressor.report.model import RecoveryFact
 from stressor.run.notifications import build_end_notification, build_recovery_notification
 from stressor.run.progress import NonBlockingStream
+from stressor.run.subject import UNKNOWN_SUBJECT, read_run_subject
 from stressor.ssh.dialer import try_start_thread
 from stressor.state.lifeline import get_journal_path, get_state_dir
 
@@ -57,9 +59,15 @@ class RunNotifier:
         self.requests = LiveRequests()
         self._headers: dict[str, JournalHeader] = {}
         self._header: JournalHeader | None = None
+        self._subject = UNKNOWN_SUBJECT
         self._sent_code: int | None = None
         self._silence = ExitStack()
         self._pending: list[tuple[threading.Event, Deadline]] = []
+
+    def read_subject(self, phasefile: Path, inventory: str | None) -> None:
+        """Read the names for the message about a run that does not begin."""
+        if self._config.webhooks:
+            self._subject = read_run_subject(phasefile, inventory)
 
     def begin_run(self, header: JournalHeader, deadline_s: float) -> None:
         """Start the silence of a run that holds the cluster lock."""
@@ -93,7 +101,7 @@ class RunNotifier:
         header = self._header
         details = [] if phases else list(self.describe_missed_requests())
         details.append(f"arguments: {shlex.join(sys.argv[1:])}")
-        self._send(build_end_notification(header.run if header else "", finish, phases, details), finish.exit_code)
+        self._send([build_end_notification(header.run if header else "", finish, phases, details)], finish.exit_code)
 
     def send_result(
         self, run: str, finish: fx.Finish, phases: Sequence[PhaseResult], recovery: RecoveryFact | None
@@ -105,11 +113,14 @@ class RunNotifier:
             # This exit code pages an operator. It must not wait for the disk or for lesser messages.
             return
         if recovery is not None:
-            self._send(build_recovery_notification(run, recovery), finish.exit_code)
+            self._send([build_recovery_notification(run, recovery)], finish.exit_code)
+        elif self._sent_code is None:
+            # A run that passed has no message of its own, but still sends the stored ones.
+            self._send([], finish.exit_code)
         if self._config.grafana is not None:
             journals = [get_journal_path(get_state_dir(os.environ), name) for name in self._headers]
             batches = [sender.build_annotation_batch(self._config.grafana, journal) for journal in journals]
-            self._start_thread(partial(self._deliver, batches, sender.SEND_BUDGET_S, ""), sender.SEND_BUDGET_S)
+            self._start_thread(partial(self._annotate, batches), sender.SEND_BUDGET_S)
 
     def wait_until_sent(self) -> None:
         """Wait until each message's budget ends at most. A signal ends the wait, but changes no exit code."""
@@ -124,17 +135,16 @@ class RunNotifier:
         if not all(done.is_set() for done, _ in self._pending):
             self._print("the command ended while sending: a message may not have arrived")
 
-    def _send(self, notification: Notification, exit_code: int) -> None:
+    def _send(self, notifications: Sequence[Notification], exit_code: int) -> None:
         if not self._config.webhooks:
             return
-        source = NotificationSource("run", "", "", "", exit_code, exit_code)
+        source = NotificationSource("run", self._subject.cluster, self._subject.suite, "", exit_code, exit_code)
         if (header := self._header) is not None:
             source = replace(source, cluster=header.cluster, suite=header.suite, run=header.run)
-        notification = replace(notification, link=detect_ci_job(os.environ).build_url)
-        batches = sender.build_webhook_batches(self._config.webhooks, source, [notification])
-        batches = [replace(batch, reconnects=True) for batch in batches]
+        link = detect_ci_job(os.environ).build_url
+        linked = [replace(notification, link=link) for notification in notifications]
         budget_s = sender.URGENT_SEND_BUDGET_S if exit_code == ExitCode.NOT_PROVEN_DEAD else sender.SEND_BUDGET_S
-        self._start_thread(partial(self._deliver, batches, budget_s, source.run), budget_s)
+        self._start_thread(partial(self._deliver, source, linked, budget_s), budget_s)
 
     def _start_thread(self, deliver: Callable[[], None], budget_s: float) -> None:
         done = threading.Event()
@@ -148,17 +158,25 @@ class RunNotifier:
         else:
             self._print("nothing was sent: cannot start a thread")
 
-    def _deliver(self, batches: Sequence[sender.PostBatch], budget_s: float, run: str) -> None:
-        """Post the batches. With a `run`, unreachable webhooks are handed to a process that outlives this one."""
-        failures = sender.deliver_batches(batches, budget_s)
-        for failure in failures:
+    def _annotate(self, batches: Sequence[sender.PostBatch]) -> None:
+        for failure in sender.deliver_batches(batches, sender.SEND_BUDGET_S):
             self._print(failure.text)
-        unreachable = [failure.batch for failure in failures if failure.is_unreachable]
-        if not unreachable or not run or self._path is None:
+
+    def _deliver(self, source: NotificationSource, notifications: Sequence[Notification], budget_s: float) -> None:
+        """If a run has begun and has messages, unreachable webhooks are handed to a process that outlives this one."""
+        webhooks = self._config.webhooks
+        messages = render_messages(webhooks, source, notifications)
+        is_urgent = source.exit_code == ExitCode.NOT_PROVEN_DEAD
+        result = deliver_messages(
+            webhooks, source.cluster, messages, budget_s, is_urgent=is_urgent, reconnects=bool(notifications)
+        )
+        for problem in result.problems:
+            self._print(problem)
+        if not result.unreachable or not notifications or not source.run or self._path is None:
             return
-        log = get_journal_path(get_state_dir(os.environ), run).with_name("notify.log")
+        log = get_journal_path(get_state_dir(os.environ), source.run).with_name("notify.log")
         try:
-            pid = start_resender(self._path, log, unreachable).pid
+            pid = start_resender(self._path, log, source.cluster, result.unreachable).pid
         except OSError as error:
             self._print(f"cannot retry in the background: {error.strerror}")
             return

@@ -63,6 +63,7 @@ def run_suite(options: RunOptions) -> int:
     """
     screen = NonBlockingStream(sys.stderr)
     with open_notifier(options.notify, screen) as notifier:
+        notifier.read_subject(options.phasefile, options.inventory)
         return _run_and_print_verdict(replace(options, notifier=notifier), screen)
 
 

@@ -11,7 +11,8 @@ from stressor.common.phase_change import PhaseChange
 from stressor.common.results import Finding, PhaseResult
 from stressor.model import Verdict
 from stressor.nightly.cli import nightly_command
-from stressor.nightly.notifications import build_notifications, build_source
+from stressor.nightly.notifications import build_notifications
+from stressor.nightly.notifier import build_source
 from stressor.nightly.rerun import list_plan_args
 from stressor.nightly.result import NightlyResult, format_rerun_headline, render_nightly_json, render_nightly_text
 from stressor.nightly.run_details import build_advised_command, build_other_phases_command, parse_phases

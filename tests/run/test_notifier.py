@@ -117,16 +117,24 @@ def test_broken_connection_is_retried(hook, monkeypatch):
     assert hook.screen.getvalue() == ""
 
 
-def test_rejected_message_is_reported_and_not_resent(hook):
+def test_rejected_message_is_reported_and_sent_by_the_next_run_that_passes(hook):
     hook.responses.append(build_response(404))
     notifier = begin_run(hook)
     notifier.send_end(Finish(99, "stopped"))
-    notifier.wait_until_sent()
-    assert hook.screen.getvalue() == "NOTIFY  webhook chat: 1 message(s) may not have arrived: HTTP 404\n"
+    assert list_events(hook, notifier) == ["not_measured"]
+    assert hook.screen.getvalue().startswith("NOTIFY  webhook chat: 1 message(s) may not have arrived: HTTP 404\n")
+    assert "retries" not in hook.screen.getvalue()
+
+    notifier = begin_run(hook)
+    notifier.send_result(HEADER.run, Finish(0, "ended"), (), None)
+    assert list_events(hook, notifier) == ["not_measured"] * 2
 
 
 @pytest.mark.slow
-def test_network_cut_does_not_delay_exit_98_and_the_message_arrives_later(hook, monkeypatch):
+@pytest.mark.parametrize("can_store", [True, False])
+def test_network_cut_does_not_delay_exit_98_and_the_message_arrives_later(hook, monkeypatch, tmp_path, can_store):
+    if not can_store:
+        (tmp_path / "outbox").write_text("")
     children = []
 
     def start_and_record(*args):
@@ -146,6 +154,7 @@ def test_network_cut_does_not_delay_exit_98_and_the_message_arrives_later(hook, 
     assert took_s < 4
     assert "stressor abort --run 7f3a" in hook.server.requests[3].json["text"]
     assert hook.journal.with_name("notify.log").read_text().endswith("sent to webhook chat\n")
+    assert (len(hook.server.requests), list(tmp_path.glob("outbox/*/*/*"))) == (4, [])
     assert "notify.log" in hook.screen.getvalue()
     assert "s3cret" not in hook.screen.getvalue()
 

@@ -5,7 +5,8 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.nightly.notifications import build_notifications, build_source
+from stressor.nightly.notifications import build_notifications
+from stressor.nightly.notifier import build_source
 from stressor.nightly.regression_messages import MAX_METRIC_NOTIFICATIONS
 from stressor.nightly.result import NightlyResult
 from stressor.notify.messages import (

@@ -123,7 +123,7 @@ def test_unproven_load_notifies_only_webhooks_within_urgent_budget(
         assert len(box.requests) == 1
     stderr = capsys.readouterr().err
     assert stderr.startswith("NOTIFY  webhook chat: 1 message(s) may not have arrived: ")
-    assert stderr.count("\n") == 1, "the journal must not be read"
+    assert "Grafana" not in stderr, "the journal must not be read"
     assert "s3cret" not in stderr
 
 
@@ -145,14 +145,14 @@ def test_unexpected_exception_is_only_a_warning(folder: Path, capsys: pytest.Cap
 def test_rejected_run_is_notified_and_keeps_its_exit_code(folder: Path) -> None:
     with serve_recorder(lambda _, __: build_response(500)) as box:
         build_notifier(folder, box.url)
-        args = ("phases/nightly.yaml", "--inventory", "none", "--notify")
+        args = ("phases/smoke.yaml", "--inventory", "none", "--notify")
         env = {"STRESSOR_CONFIG": "/dev/null"}
         result = CliRunner().invoke(nightly_command, (*args, str(folder / "notify.yaml")), env=env)
     assert result.exit_code == 2
     got, retry = box.requests
     assert retry == got
     text = json.loads(got.body)["text"]
-    assert "arguments: phases/nightly.yaml --inventory none" in text
+    assert "arguments: phases/smoke.yaml --inventory none" in text
     assert "none:1: cannot be read" in text, "the child's error names the missing inventory"
     assert "NOTIFY  webhook chat: 1 message(s) may not have arrived: HTTP 500" in result.stderr
     assert "s3cret" not in result.output

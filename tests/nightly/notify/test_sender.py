@@ -13,11 +13,15 @@ from stressor import __version__
 from stressor.net.client import WebClient, parse_server_url
 from stressor.net.http import parse_retry_after
 from stressor.notify import sender
-from stressor.notify.sender import PostBatch, post_batches
+from stressor.notify.sender import PostBatch, deliver_batches
 from tests.support.http_recorder import HttpRecorder, RecordedRequest, build_response, serve_recorder
 from tests.support.thread_limits import exhaust_threads
 
 SECRET = "/services/T0/B0/s3cret"
+
+
+def post_batches(batches, budget_s):
+    return tuple(failure.text for failure in deliver_batches(batches, budget_s))
 
 
 def build_batch(url: str, *bodies: bytes, name: str = "webhook chat") -> PostBatch:
