@@ -9,6 +9,12 @@ from tests.compat.compare import assert_compatible
 from tests.compat.workspace import SECOND_RELEASE
 
 pytestmark = pytest.mark.slow
+ADDED_PERMISSIONS = {
+    # Without this, a run does not count the kubelet's work.
+    ((None, ""), "nodes/metrics", None, "get"),
+    # Only phases of kind api need these. A released role had them only with --api-load.
+    *(((None, ""), "configmaps", None, verb) for verb in ("list", "watch", "delete")),
+}
 
 
 @pytest.fixture
@@ -45,4 +51,4 @@ def test_released_role_has_every_permission_that_a_run_needs(workspace):
     optional = {((None, ""), query.resource, query.name, query.verb) for query in list_extra_object_permissions("")}
     # Without this, a run does not name the policies that may block its pods (tests/run/test_network_policies.py).
     optional.add(((None, "networking.k8s.io"), "networkpolicies", None, "list"))
-    assert needed - granted == optional
+    assert needed - granted == optional | ADDED_PERMISSIONS
