@@ -48,6 +48,7 @@ from stressor.plan.excluded_nodes import (
     list_unused_workers,
     reject_excluded_placements,
 )
+from stressor.plan.idle_time import allow_idle_time
 from stressor.plan.levels import NO_NODES, UsableByHost, resolve_levels
 from stressor.plan.other_phases import list_other_phases
 from stressor.plan.overrides import SuiteOverrides, parse_overrides
@@ -103,7 +104,7 @@ def make_plan(
     immediate, deferred = split_deferred_phases(suite.phases, SOAK_KINDS)
     resolved = replace(suite, phases=tuple(apply_saved_limits(resolve_levels(phase, usable)) for phase in immediate))
     plan = schedule.build_plan(
-        resolved,
+        allow_idle_time(resolved),
         inventory,
         run=run,
         image=select_load_image(image, inventory),

@@ -185,7 +185,7 @@ class ClusterChecker:
             cluster_quotas=OPENSHIFT_QUOTA_GROUP in groups,
             calico=CALICO_GROUP in groups and network_spec.KIND in kinds,
             api_load=any(is_apiserver_load(load, TRAITS_BY_KIND) for load in loads),
-            kubelet_metrics=any(cost.counts_work and not cost.is_on_control_plane for cost in costs),
+            kubelet_metrics=any(cost.counts_kubelet_work for cost in costs),
             api_pods=needs_reader_role(needs),
             api_pod_writes=needs_writer_role(needs),
             ceph=self.inventory.ceph_conf_path is not None,

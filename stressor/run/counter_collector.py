@@ -11,7 +11,7 @@ from stressor import wire
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.quorum import list_etcd_hosts
-from stressor.controller.state import RunState, Stage
+from stressor.controller.state import RunState, Stage, estimate_remaining_time, sum_planned_s
 from stressor.model import Host, Inventory, Plan, Role, Step
 from stressor.net.tunnel import describe_fetch_result
 from stressor.run.work_reader import WorkReader
@@ -20,7 +20,7 @@ from stressor.workloads.base.collector_threads import start_collector
 from stressor.workloads.base.driver import PROCESS_QUERY_TIMEOUT_S, FactRecorder
 from stressor.workloads.base.process_costs import COUNTERS_TOPIC, CounterReading, ReadingPoint
 from stressor.workloads.base.process_counters import Program, build_counters_command, parse_counters
-from stressor.workloads.base.work_counts import WORK_TOPIC, Window, WorkReading
+from stressor.workloads.base.work_counts import IDLE_FROM_S, IDLE_UNTIL_S, WORK_TOPIC, Window, WorkReading
 from stressor.workloads.registry import plan_step_costs
 
 
@@ -37,17 +37,19 @@ class CounterCollector:
     _logged_in: set[str] = field(default_factory=set, init=False)
     _started: set[tuple[int, ReadingPoint]] = field(default_factory=set, init=False)
     _work_readers: dict[int, list[WorkReader]] = field(default_factory=dict, init=False)
-    _baseline_points: set[ReadingPoint] = field(default_factory=set, init=False)
-    _baseline_readings: dict[int, list[WorkReading]] = field(default_factory=dict, init=False)
+    _started_idle: set[tuple[int, ReadingPoint]] = field(default_factory=set, init=False)
+    _idle_readings: dict[int, list[WorkReading]] = field(default_factory=dict, init=False)
 
     def __post_init__(self) -> None:
         # Choosing a backend reads known_hosts, and the event loop must never wait for a disk. The login comes later.
         hosts = {host.name: host for step in self.plan.steps for host in self._list_hosts(step)}
         self._remotes = {name: self.connect(host) for name, host in hosts.items()}
         for step in self.plan.steps:
-            if programs := self._list_counted_programs(step):
-                readers = [self.build_work_reader(program, self._remotes[host]) for program, host in programs]
-                self._work_readers[step.index], self._baseline_readings[step.index] = readers, []
+            programs = self._list_counted_programs(step)
+            readers = [self.build_work_reader(program, self._remotes[host]) for program, host in programs]
+            self._work_readers[step.index] = readers
+            if any(program is Program.KUBELET for program, _ in programs):
+                self._idle_readings[step.index] = []
 
     def observe_event(self, state: RunState, event: ev.Event, _effects: tuple[fx.Effect, ...]) -> None:
         if state.stage is Stage.ENDED:
@@ -60,9 +62,8 @@ class CounterCollector:
             # After a slow login, the first reading would miss the first pods.
             for step in (state.step,) if state.stage is Stage.BASELINE else state.upcoming_steps[:1]:
                 self._log_in(step)
-        if state.stage is Stage.BASELINE:
-            is_ending = event.at_s - state.stage_since_s >= self.plan.baseline_s - 1.0
-            self._read_idle_kubelets(ReadingPoint.AFTER if is_ending else ReadingPoint.BEFORE)
+        if isinstance(event, ev.Tick):
+            self._read_idle_kubelets(state, event.at_s)
         point = _get_due_point(state, event.at_s)
         if point is not None and (state.step.index, point) not in self._started:
             self._started.add((state.step.index, point))
@@ -82,23 +83,22 @@ class CounterCollector:
         servers = [(Program.API_SERVER, host.name) for host in hosts if Role.CONTROL_PLANE in host.roles]
         return [*servers, *((Program.ETCD, host.name) for host in list_etcd_hosts(hosts))]
 
-    def _read_idle_kubelets(self, point: ReadingPoint) -> None:
-        if point in self._baseline_points:
-            return
-        self._baseline_points.add(point)
-        for step, readers in self._work_readers.items():
-            for reader in readers:
-                if reader.program is Program.KUBELET:
-                    start_collector(partial(self._keep_baseline_reading, step, reader, point), "work")
+    def _read_idle_kubelets(self, state: RunState, at_s: float) -> None:
+        for step in self._idle_readings:
+            point = _get_due_idle_point(state, step, at_s)
+            if point is not None and (step, point) not in self._started_idle:
+                self._started_idle.add((step, point))
+                for reader in self._work_readers[step]:
+                    start_collector(partial(self._keep_idle_reading, step, reader, point), "work")
 
-    def _keep_baseline_reading(self, step: int, reader: WorkReader, point: ReadingPoint) -> None:
+    def _keep_idle_reading(self, step: int, reader: WorkReader, point: ReadingPoint) -> None:
         """A journal has the facts of a step only after its start."""
-        self._baseline_readings[step].append(reader.read_work(Window.BASELINE, point))
+        self._idle_readings[step].append(reader.read_work(Window.IDLE, point))
 
     def _record_work(self, step: int, reader: WorkReader, point: ReadingPoint) -> None:
         readings = [reader.read_work(Window.LOAD, point)]
         if point is ReadingPoint.AFTER:
-            readings += self._baseline_readings[step]
+            readings += self._idle_readings.get(step, ())
         for reading in readings:
             self.record_fact(step, WORK_TOPIC, wire.to_dict(reading))
 
@@ -141,3 +141,16 @@ def _get_due_point(state: RunState, at_s: float) -> ReadingPoint | None:
         return None if state.filled_s is None else ReadingPoint.AFTER
     # A second early, because the step's last requests end the stage.
     return ReadingPoint.AFTER if at_s - state.stage_since_s >= state.step.hold_s - 1.0 else ReadingPoint.BEFORE
+
+
+def _get_due_idle_point(state: RunState, index: int, at_s: float) -> ReadingPoint | None:
+    """The plan leaves the node of that step without load for this long (`plan.idle_time`)."""
+    steps, remaining = state.plan.steps, estimate_remaining_time(state, at_s)
+    is_ahead = state.stage is Stage.BASELINE or state.step_index < index
+    is_pause = state.stage in (Stage.BASELINE, Stage.COOLING)
+    if remaining is None or not is_ahead or not (is_pause or set(state.step.nodes).isdisjoint(steps[index].nodes)):
+        return None
+    wait_s = remaining.run_s - sum_planned_s(steps[index:])
+    if wait_s <= IDLE_UNTIL_S:
+        return ReadingPoint.AFTER
+    return ReadingPoint.BEFORE if wait_s <= IDLE_FROM_S else None

@@ -34,6 +34,10 @@ class CostPlan:
     counts_work: bool = False
     """Whether the programs' own counts of work are read from their /metrics."""
 
+    @property
+    def counts_kubelet_work(self) -> bool:
+        return self.counts_work and Program.KUBELET in self.programs
+
 
 class ReadingPoint(StrEnum):
     BEFORE = "before"

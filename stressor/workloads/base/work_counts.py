@@ -17,6 +17,9 @@ WORK_TOPIC = "work_counters"
 WORK_SOURCE = "the program's metrics"
 """It identifies a series in the history, so it names no host."""
 NOT_PLANNED, LOST = "count-not-planned", "count-lost"
+IDLE_FROM_S, IDLE_UNTIL_S = 25.0, 5.0
+"""The idle kubelet is read this long before a fill. Most of its idle work repeats every 10 s, and the last seconds are
+left to the allocation profile."""
 
 ALLOCATED_BYTES = "go_memstats_alloc_bytes_total"
 SENT_REQUESTS, SERVED_REQUESTS = "rest_client_requests_total", "apiserver_request_total"
@@ -30,9 +33,9 @@ COUNTERS: Mapping[Program, tuple[str, ...]] = {
 
 
 class Window(StrEnum):
-    """What lies between two readings. The baseline is the only time in which a run certainly has no load."""
+    """What lies between two readings."""
 
-    BASELINE = "baseline"
+    IDLE = "idle"
     LOAD = "load"
 
 

@@ -35,8 +35,6 @@ SLOW_RATE_PER_S = 1.0
 """The pace of `pods_held`, which needs no permission to write to etcd."""
 LAST_START_S = 5.0
 """A fill that counts work gives its last pod this long. It is Kubernetes' objective for a pod's start."""
-MIN_BASELINE_S = 20.0
-"""The kubelet's idle work is measured in the baseline. Most of that work repeats every 10 s."""
 CHECKS: Mapping[str, ParamValidator] = {
     SHARE_PARAM: require_range(parse_ratio_param, "10%", "90%"),
     PODS_PARAM: require_range(parse_int_param, str(MIN_PODS), str(MAX_PODS)),
@@ -71,11 +69,6 @@ def validate_step(step: Step, plan: Plan) -> Iterator[str]:
         yield f"phase {step.phase}: a fill needs one node, but has {len(step.nodes)}: use --set {setting}"
     if step.phase in plan.ramps or sum(other.phase == step.phase for other in plan.steps) > 1:
         yield f"phase {step.phase}: a fill is one step: remove `steps`, `ramp` and `extend`"
-    if counts_work(step.params) and plan.baseline_s < MIN_BASELINE_S:
-        yield (
-            f"phase {step.phase}: `{COUNT_PARAM}` measures the idle kubelet in the baseline, which is "
-            f"{plan.baseline_s:g} s (minimum {MIN_BASELINE_S:g} s): raise `baseline`"
-        )
 
 
 def count_pods(params: Params) -> int:

@@ -29,7 +29,7 @@ def add_counts(result: PhaseResult, step: StepEvidence, pods: int) -> PhaseResul
 
 
 def _count_work(step: StepEvidence, pods: int) -> dict[str, float] | MissingWork:
-    load, idle = measure_work(step, Program.KUBELET), measure_work(step, Program.KUBELET, Window.BASELINE)
+    load, idle = measure_work(step, Program.KUBELET), measure_work(step, Program.KUBELET, Window.IDLE)
     if isinstance(load, MissingWork):
         return load
     if isinstance(idle, MissingWork):
@@ -37,7 +37,7 @@ def _count_work(step: StepEvidence, pods: int) -> dict[str, float] | MissingWork
     pace_per_s = fill.get_rate_limit(step.params)
     counts = {name: _divide_work(counter, load, idle, pods, pace_per_s) for name, counter in _COUNTERS.items()}
     if min(counts.values()) <= 0:
-        problem = "the kubelet did more work in the baseline than in the fill"
+        problem = "the kubelet did more work before the fill than during it"
         return MissingWork(problem, "run again when no other pods start or stop on the node")
     return counts
 
