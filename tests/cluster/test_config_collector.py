@@ -64,6 +64,17 @@ def test_preflight_settings_are_grouped_by_node_name() -> None:
     assert get_topic(snapshot, ConfigTopic.NODE) == {("w-2",): {"allocatable cpu": "3.5"}}
 
 
+def test_kubelet_flags_are_recorded_without_secrets_and_without_values_of_one_node() -> None:
+    collector = ConfigCollector()
+    for host in ("w1", "w2"):
+        own = (f"--node-ip=10.0.0.{host[1]}", "--hostname-override", host, "--manifest-url-header=Authorization:x")
+        facts = ScriptFacts({"process": ("7 kubelet /k",), "word:7": ("kubelet", "--v=6", *own, "--runonce")})
+        NodeConfigCheck(record=collector.record_settings).evaluate_reading(HostReading(host, facts, 0.0, 0.0))
+    NodeConfigCheck(record=collector.record_settings).evaluate_reading(HostReading("db", ScriptFacts({}), 0.0, 0.0))
+    flags = get_topic(collector.close(Inventory("c", ()), ()), ConfigTopic.KUBELET_FLAGS)
+    assert flags == {("w1", "w2"): {"--v": "6", "--runonce": "true"}}
+
+
 def test_images_come_from_long_running_system_pods() -> None:
     def pod(namespace: str, owner: str) -> dict[str, object]:
         meta = {"namespace": namespace, "ownerReferences": [{"kind": owner}]}

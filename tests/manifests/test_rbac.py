@@ -21,7 +21,7 @@ from tests.support.fake_kube import FakeKube, MemoryApi, derive_access_attribute
 from tests.support.manifest_schema import keep_known_fields
 from tests.support.rbac_authorizer import ALL_EXTRAS, RbacApi, build_expected_access, find_access_mismatches
 
-OPTIONS = {ALL_EXTRAS: ("--api-load", "--ceph", "--openshift", "--rancher"), ExtraPermissions(): ()}
+OPTIONS = {ALL_EXTRAS: ("--ceph", "--openshift", "--rancher"), ExtraPermissions(): ()}
 INVENTORY = Inventory("c", (Host("w1", (Route("10.9.0.2"),), frozenset({Role.WORKER})),), load_image="image:1")
 
 
@@ -100,11 +100,16 @@ def print_run_role(*options: str) -> str:
     return CliRunner().invoke(manifests, ["rbac", "--profile", "run", *options], catch_exceptions=False).stdout
 
 
-def test_profiling_adds_only_api_load_and_the_profile_endpoints() -> None:
-    with_api_load = list_permissions(print_run_role("--api-load"))
+def test_the_run_role_allows_api_load_and_the_kubelets_metrics() -> None:
+    granted = list_permissions(print_run_role())
+    assert {((None, ""), "nodes/metrics", None, "get"), ((None, ""), "configmaps", None, "watch")} <= granted
+
+
+def test_profiling_adds_only_the_profile_endpoints() -> None:
+    default = list_permissions(print_run_role())
     with_profiling = list_permissions(print_run_role("--profiling"))
-    assert with_api_load < with_profiling
-    assert with_profiling - with_api_load == {
+    assert default < with_profiling
+    assert with_profiling - default == {
         ((None, ""), "nodes/proxy", None, "get"),
         ((None,), "/debug/pprof/profile", None, "get"),
         ((None,), "/debug/pprof/allocs", None, "get"),

@@ -29,10 +29,10 @@ def get_fill(fitted):
     return next(step for step in fitted.source.plan.steps if step.phase == "pod-fill")
 
 
-def test_a_suitable_cluster_runs_both_phases_without_disk_load(cluster):
+def test_a_suitable_cluster_runs_all_phases_without_disk_load(cluster):
     fitted = cluster.fit(suite="regression")
     steps = fitted.source.plan.steps
-    assert [(step.phase, step.nodes) for step in steps] == [("pod-fill", ("w1",)), ("api", ("cp1",))]
+    assert [(step.phase, *step.nodes) for step in steps] == [("pod-fill", "w1"), ("api", "cp1"), ("pod-work", "w1")]
     assert not any(get_workload(step.kind).touches_storage for step in steps)
     assert (fitted.notes, fitted.failures, fitted.problems, get_fill(fitted).params["starts_per_s"]) == ((), (), (), 3)
 
@@ -91,6 +91,7 @@ def test_i11_where_writes_are_not_allowed_the_fill_is_slow_and_api_is_left_out(c
     plan = fitted.source.plan
     assert (get_fill(fitted).params["starts_per_s"], [phase.name for phase in plan.unmeasured]) == (1, ["api"])
     assert reason in fitted.notes[0]
+    assert "stops_per_s" not in plan.steps[-1].params
     assert not list_unmet_requirements(plan, fitted.source.inventory)
     assert not list_phases_needing_reason(plan.steps)
 
@@ -98,7 +99,7 @@ def test_i11_where_writes_are_not_allowed_the_fill_is_slow_and_api_is_left_out(c
 def test_i11_an_etcd_with_little_space_gets_the_slow_fill_and_no_api_load(cluster):
     cluster.quota_mib, cluster.db_mib["cp2"] = 128, 100
     fitted = cluster.fit(suite="regression")
-    assert (get_fill(fitted).params["starts_per_s"], len(fitted.source.plan.steps)) == (1, 1)
+    assert (get_fill(fitted).params["starts_per_s"], len(fitted.source.plan.steps)) == (1, 2)
     assert "the etcd on cp2 has too little space" in fitted.notes[0]
 
 
@@ -135,3 +136,14 @@ def test_a_saved_plan_has_version_9_and_keeps_its_fill(cluster):
     assert json.loads((cluster.folder / "plan.json").read_text())["stressor_plan"] == 9
     add_pods(cluster, 2)
     assert get_fill(cluster.fit(suite="plan.json")).params["fill_pods"] == 88
+
+
+@pytest.mark.parametrize(
+    ("phases", "pauses_s"), [("pod-fill,api,pod-work", [5, 5, 5]), ("pod-fill,pod-work", [5, 25]), ("pod-work", [25])]
+)
+def test_the_node_has_no_load_for_25_s_before_its_work_is_counted(cluster, phases, pauses_s):
+    args = ("plan", "regression", "--phases", phases, "--dry-run=server", "--out", "plan.json")
+    saved = CliRunner().invoke(stressor, args)
+    assert saved.exit_code == 0, saved.output
+    plan = cluster.fit(suite="plan.json").source.plan
+    assert [plan.baseline_s, *(step.cool_down_s for step in plan.steps[:-1])] == pauses_s

@@ -47,7 +47,7 @@ def build_collector(plan):
     def record_fact(_step, _topic, data):
         readings.append((data["host"], data["point"], data["counters"] is not None))
 
-    collector, is_built = CounterCollector(plan, INVENTORY, connect, record_fact), True
+    collector, is_built = CounterCollector(plan, INVENTORY, connect, record_fact, pytest.fail), True
     return collector, readings
 
 

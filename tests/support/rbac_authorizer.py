@@ -8,7 +8,7 @@ from stressor.kube.model import AccessQuery, Kube
 from stressor.manifests.rbac import ExtraPermissions, RbacProfile, list_permissions
 from tests.support.fake_kube import MemoryApi
 
-ALL_EXTRAS = ExtraPermissions(api_load=True, ceph=True, openshift=True, rancher=True)
+ALL_EXTRAS = ExtraPermissions(ceph=True, openshift=True, rancher=True)
 PROXY = AccessQuery("get", "nodes", subresource="proxy")
 """This allows running commands in pods, so only the pprof profile and --profiling have it."""
 NEVER_GRANTED = (
