@@ -41,7 +41,7 @@ COMMAND_GROUPS: Mapping[str, Mapping[str, tuple[str, str]]] = {
     "Track results": {
         "nightly": ("stressor.nightly.cli:nightly_command", "Run a suite and report regressions from earlier runs"),
         "history": ("stressor.history.cli:history", "Store and query results across runs"),
-        "compare": ("stressor.history.cli:compare_command", "Compare the results of two runs"),
+        "compare": ("stressor.regression.compare_cli:compare_command", "Compare the results of two runs"),
         "changepoints": ("stressor.regression.cli:changepoints_command", "Find the run in which a metric regressed"),
         "metrics": ("stressor.report.metrics_cli:metrics_command", "Query Prometheus for the time range of a run"),
         "profile": ("stressor.profiling.cli:profile", "Collect and compare Go CPU profiles (pprof)"),

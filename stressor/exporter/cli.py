@@ -94,7 +94,8 @@ def export_textfile(
     """
     with announce_startup():
         from stressor.exporter.textfile import export_run, validate_textfile_path
-        from stressor.regression.overrides import RuleOverrides, load_acks
+        from stressor.regression.acks import load_acks
+        from stressor.regression.overrides import RuleOverrides
 
     path, rules = validate_textfile_path(out), RuleOverrides.from_options(directions, precisions, max_p)
     export_run(run, path, rules, load_acks(ack), store)

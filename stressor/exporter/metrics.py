@@ -1,16 +1,14 @@
 """Prometheus metrics for a finished run and its regression status."""
 
-from collections import Counter, defaultdict
-from collections.abc import Mapping, Sequence, Set
-from types import MappingProxyType
+from collections import Counter
+from collections.abc import Mapping, Sequence
 
 from stressor.common.results import PhaseResult
 from stressor.common.series_names import split_condition
 from stressor.history.model import StoredMeasurement, StoredPhase, StoredRun
 from stressor.history.search_answers import is_lower_bound, is_search_answer
-from stressor.regression.detect import AcknowledgedRegression
-from stressor.regression.model import MetricSeries
-from stressor.regression.node_changes import was_confirmed
+from stressor.regression.judge import Outcome
+from stressor.regression.verdict import HistoryVerdict
 from stressor.report.prometheus import (
     MEASUREMENT_PREFIX,
     MetricFamilies,
@@ -20,8 +18,7 @@ from stressor.report.prometheus import (
     is_load_unproven,
 )
 from stressor.report.request_metrics import add_phase_request_metrics
-from stressor.stats import changepoint
-from stressor.stats.changepoint import ChangeStatus, MetricEvaluation
+from stressor.stats.changepoint import ChangeStatus
 
 MAX_SOURCES = 50
 """Cardinality limit per measurement and phase. Per-host values above it appear only in the report."""
@@ -34,14 +31,11 @@ def build_finished_run_metrics(
     run: StoredRun,
     ended_unix_s: float | None,
     is_open: bool | None,
-    evaluations: Mapping[str, MetricEvaluation],
-    acknowledged: Sequence[AcknowledgedRegression] = (),
+    history: HistoryVerdict,
     phases: Sequence[PhaseResult] = (),
-    series: Mapping[str, MetricSeries] = MappingProxyType({}),
 ) -> MetricFamilies:
-    """`is_open` is as in `is_load_unproven`. `evaluations`, their `series` and `acknowledged` describe the history that
-    ends with this run, and are empty without one. `phases` come from its report, because the history stores no
-    requests."""
+    """`is_open` is as in `is_load_unproven`. `history` ends with this run, or is empty. `phases` come from its report,
+    because the history stores no requests."""
     families, run_labels = MetricFamilies(), {"cluster": run.cluster, "suite": run.suite}
     add_run_info(families, run_labels, run.run, run.version, run.started_unix_s)
     families.add("stressor_run_end_timestamp_seconds", ended_unix_s, **run_labels)
@@ -54,35 +48,32 @@ def build_finished_run_metrics(
         states += _add_phase(families, run_labels, phase)
     for state in ("valid", "void", "left_out") if run.phases else ():
         families.add("stressor_run_figures", states[state], state=state, **run_labels)
-    acknowledged_names = {regression.metric for regression in acknowledged}
-    _add_regression_states(families, run_labels, evaluations, series, acknowledged_names)
+    _add_regression_states(families, run_labels, history)
     add_phase_request_metrics(families, run_labels, phases)
     return families
 
 
-def _add_regression_states(
-    families: MetricFamilies,
-    run_labels: Mapping[str, str],
-    evaluations: Mapping[str, MetricEvaluation],
-    series: Mapping[str, MetricSeries],
-    acknowledged: Set[str],
-) -> None:
+def _add_regression_states(families: MetricFamilies, run_labels: Mapping[str, str], history: HistoryVerdict) -> None:
     """For a measurement with more than MAX_SOURCES sources, export only the regressed ones."""
-    states_by_metric: defaultdict[str, set[str | None]] = defaultdict(set)
-    undecided_metrics = set()
-    for name, evaluation in evaluations.items():
-        metric_series = series.get(name)
-        # A series that has ended keeps its former label. Under a new one, its alert would be sent as resolved.
-        metric = metric_series.family if metric_series and metric_series.family else name
-        states_by_metric[metric].add(_get_regression_state(evaluation, metric_series, name in acknowledged))
-        if evaluation.undecided:
-            undecided_metrics.add(metric)
-    source_counts = Counter(map(_strip_source, states_by_metric))
-    for metric, states in states_by_metric.items():
-        state = next((state for state in _MOST_URGENT_FIRST if state in states), None)
+    states = {phase.format_name(item): "" for phase in history.phases for item in phase.select(Outcome.NOT_WORSE)}
+    undecided_metrics = set[str]()
+    for regression in history.regressions:
+        state = ""
+        if history.is_acknowledged(regression):
+            state = "accepted"
+        elif regression.status is ChangeStatus.SUSPECT:
+            state = "suspect"
+        elif regression.was_confirmed and regression.status is not ChangeStatus.RESOLVED:
+            # Also if it is undecided: no run has shown a recovery, so the alert must keep firing (I12).
+            state = "confirmed"
+        for metric in regression.metrics:
+            states[metric] = min(state, states.get(metric, ""), key=_MOST_URGENT_FIRST.index)
+    for regression in history.list_regressions(ChangeStatus.UNDECIDED):
+        undecided_metrics.update(regression.metrics)
+    source_counts = Counter(map(_strip_source, states))
+    for metric, state in states.items():
         is_undecided = metric in undecided_metrics
-        is_within_limit = source_counts[_strip_source(metric)] <= MAX_SOURCES
-        if state is not None and (state or is_undecided or is_within_limit):
+        if state or is_undecided or source_counts[_strip_source(metric)] <= MAX_SOURCES:
             labels = {"metric": metric, **run_labels}
             families.add_state_set("stressor_regression", state, REGRESSION_STATES, "standing", **labels)
             families.add("stressor_regression", is_undecided, standing="undecided", **labels)
@@ -119,19 +110,3 @@ def _add_measurement(
     condition, name = split_condition(stored.measurement.name)
     source = f"{condition}{source}"
     add_in_base_units(families, MEASUREMENT_PREFIX, name, stored.measurement.value, source=source, **labels)
-
-
-def _get_regression_state(
-    evaluation: MetricEvaluation, series: MetricSeries | None, is_acknowledged: bool
-) -> str | None:
-    """Return "" for none of REGRESSION_STATES, or None if the latest run did not measure the metric."""
-    if any(changepoint.is_open_regression(change) for change in evaluation.changes):
-        return "confirmed"
-    if series is not None and any(was_confirmed(series, change) for change in evaluation.undecided):
-        # No run has shown a recovery, so the alert must keep firing (I12).
-        return "confirmed"
-    if any(change.regression and change.status is ChangeStatus.SUSPECT for change in evaluation.changes):
-        return "suspect"
-    if is_acknowledged:
-        return "accepted"
-    return None if evaluation.unknown and not evaluation.undecided else ""

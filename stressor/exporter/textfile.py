@@ -14,11 +14,10 @@ from stressor.history.model import StoredRun
 from stressor.history.service import resolve_store_location, store_exists
 from stressor.history.store import open_store
 from stressor.journal.reader import Journal, read_journal
-from stressor.regression import sources
 from stressor.regression.ack_matching import Ack
-from stressor.regression.detect import evaluate_regressions
-from stressor.regression.model import RunHistory
 from stressor.regression.overrides import RuleOverrides
+from stressor.regression.stored import judge_history
+from stressor.regression.verdict import HistoryVerdict
 from stressor.report.builder import build_report
 from stressor.report.prometheus import MetricFamilies
 from stressor.report.status import JOURNAL_SILENCE_S
@@ -52,12 +51,12 @@ def export_run(run: str | None, path: Path, rules: RuleOverrides, acks: tuple[Ac
     if stored_run.exit_code in NOT_STARTED_CODES:
         raise ConfigError((f"run {stored_run.run} was refused before any load started. Choose another run.",))
     ended_unix_s = _get_end_time(journal, stored_run)
-    history = _read_history(stored_run, resolve_store_location(store), rules)
-    status = evaluate_regressions(history, acks)
+    location, history = resolve_store_location(store), HistoryVerdict()
+    if store_exists(location):
+        with open_store(location) as database:
+            history = judge_history(database, stored_run, rules, acks)
     is_open = is_run_open(stored_run.run, stored_run.cluster)
-    families = build_finished_run_metrics(
-        stored_run, ended_unix_s, is_open, status.evaluations, status.acknowledged, report.phases, history.metrics
-    )
+    families = build_finished_run_metrics(stored_run, ended_unix_s, is_open, history, report.phases)
     try:
         write_textfile(path, families)
     except OSError as error:
@@ -74,12 +73,3 @@ def _get_end_time(journal: Journal, run: StoredRun) -> float | None:
     if abs(now_s - last_s) <= JOURNAL_SILENCE_S:
         raise ConfigError((f"run {run.run} is still running. For live metrics, use `stressor exporter serve`.",))
     return None
-
-
-def _read_history(run: StoredRun, location: str, overrides: RuleOverrides) -> RunHistory:
-    """Read the history that ends with `run`. It has no metrics if the store does not contain the run."""
-    if not store_exists(location):
-        return RunHistory((), {})
-    with open_store(location) as store:
-        history = sources.read_suite_history(store, run, overrides.defaults).history
-    return overrides.apply_to(history)

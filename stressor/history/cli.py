@@ -1,4 +1,4 @@
-"""`stressor history` and `stressor compare`. Journals are the source of truth; the database can be rebuilt."""
+"""`stressor history`. Journals are the source of truth; the database can be rebuilt."""
 
 from __future__ import annotations
 
@@ -165,52 +165,3 @@ def _point_to_dict(point: HistoryPoint) -> dict[str, object]:
 def _print_lines(lines: Iterable[str]) -> None:
     for line in lines:
         click.echo(line)
-
-
-@click.command("compare")
-@click.argument("a", help="ID of the baseline run.")
-@click.argument("b", help="ID of the run to compare with it.")
-@click.option("--fail-if-worse", is_flag=True, help="Exit 8 if B is worse, and 6 if that cannot be told.")
-@click.option("-v", "--verbose", is_flag=True, help="Show every measurement, and the settings that differ.")
-@store_option
-@table_output_option
-@click.pass_context
-def compare_command(
-    ctx: click.Context, a: str, b: str, fail_if_worse: bool, verbose: bool, store: str | None, output: str
-) -> None:
-    """Say whether run B is worse than run A, and under which function.
-
-    Differences within the sampling error or the usual variation are ignored. Exits 6 if nothing can be compared.
-
-    \b
-    Example:
-      stressor compare r85c974 rf4c44a --fail-if-worse
-    """
-    with announce_startup():
-        from stressor.cluster import config_snapshot
-        from stressor.common.table import get_table_width
-        from stressor.history import render
-        from stressor.history.compare import find_version_changes
-        from stressor.history.service import load_earlier_runs, load_run, record_to_dict
-        from stressor.history.verdict import evaluate_comparison
-
-    before, after = load_run(a, store), load_run(b, store)
-    comparison = evaluate_comparison(before, after, load_earlier_runs(before, after, store))
-    version_changes = find_version_changes(before, after)
-    code = comparison.get_exit_code(fail_if_worse=fail_if_worse)
-    if output != "json":
-        width = get_table_width(output)
-        _print_lines(render.render_comparison(before, after, comparison, version_changes, width, verbose=verbose))
-    else:
-        payload = {
-            "a": before.run,
-            "b": after.run,
-            "upgrades": [record_to_dict(entry) for entry in version_changes],
-            "setup": record_to_dict(config_snapshot.diff_snapshots(before.config_snapshot, after.config_snapshot)),
-            "figures": [{**record_to_dict(entry), "ratio": entry.ratio} for entry in comparison.measurements],
-            "worse": None if comparison.is_inconclusive else comparison.is_worse,
-            "functions": [record_to_dict(entry) for entry in comparison.functions],
-            "gaps": [record_to_dict(gap) for gap in comparison.gaps],
-        }
-        click.echo(render_json_document(exit_code_to_verdict(code), code, "stressor history show", payload), nl=False)
-    ctx.exit(code)

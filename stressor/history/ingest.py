@@ -13,7 +13,6 @@ from stressor.common.ci import CiJob
 from stressor.common.results import Measurement, PhaseResult
 from stressor.common.series_names import STEP_REFERENCE, format_step
 from stressor.errors import JournalError
-from stressor.history.machine_speed import hash_platform
 from stressor.history.measurements import (
     has_sound_measurements,
     list_sound_measurements,
@@ -39,7 +38,7 @@ from stressor.report.model import RecordData, RunReport
 from stressor.report.operator_stop import classify_operator_stop
 from stressor.report.ramp_records import parse_ramps
 from stressor.report.search.text import get_search
-from stressor.workloads.registry import SPEED_MEASUREMENTS, WORKLOADS_BY_KIND
+from stressor.workloads.registry import WORKLOADS_BY_KIND
 
 _TOLERATION_KEYS = ("tolerations", "control_plane_nodes")
 RUN_SPECIFIC_KEYS = (
@@ -59,8 +58,9 @@ RUN_SPECIFIC_KEYS = (
 )
 """Plan keys that differ between runs of the same load."""
 _LOAD_KEYS = ("kind", "params", "warm_up_s", "hold_s")
-_FILL_SIZE_PARAMS = ("fill_pods", "fill_limit")
-"""A fill adds fewer pods after an upgrade that adds a DaemonSet. That upgrade must still be compared."""
+_IGNORED_PARAMS = ("fill_pods", "fill_limit", "count_work")
+"""A fill adds fewer pods after an upgrade that adds a DaemonSet, and that upgrade must still be compared. To read
+counters adds no load."""
 
 
 def build_stored_run(journal: Journal, report: RunReport | None = None) -> StoredRun:
@@ -92,7 +92,7 @@ def build_stored_run(journal: Journal, report: RunReport | None = None) -> Store
         versions=versions,
         phases=tuple(build_stored_phase(phase, plan, report, mask_hosts, started) for phase in report.phases),
         workers_only=report.plan is not None and report.plan.workers_only,
-        conditions=None if is_first_release else _read_conditions(plan, snapshot, versions, report.phases),
+        conditions=None if is_first_release else _read_conditions(plan, snapshot, report.phases),
         operator_stop=classify_operator_stop(report),
     )
 
@@ -118,29 +118,23 @@ def hash_plan(plan: RecordData) -> str:
     return hashlib.sha256(json.dumps(stable, sort_keys=True).encode("ascii")).hexdigest()
 
 
-def _read_conditions(
-    plan: RecordData, snapshot: ConfigSnapshot, versions: Sequence[ComponentVersion], phases: Sequence[PhaseResult]
-) -> RunConditions:
+def _read_conditions(plan: RecordData, snapshot: ConfigSnapshot, phases: Sequence[PhaseResult]) -> RunConditions:
     loads: dict[str, list[object]] = {}
     nodes: dict[str, set[str]] = {}
     fills: dict[str, FillConditions] = {}
     for step in records.get_mappings(plan, "steps"):
         phase = records.get_text(step, "phase")
         load = loads.setdefault(phase, [records.get_mapping(plan, "ramps").get(phase)])
-        params, load_fields = records.get_mapping(step, "params"), step
+        params = records.get_mapping(step, "params")
+        load_fields = {**step, "params": {name: params[name] for name in params if name not in _IGNORED_PARAMS}}
         if "fill_pods" in params:
             fills[phase] = FillConditions(
                 records.get_int(params, "max_pods"), records.get_number(params, "starts_per_s")
             )
             # The warm-up follows from the number of pods.
-            fixed_params = {name: value for name, value in params.items() if name not in _FILL_SIZE_PARAMS}
-            load_fields = {**step, "params": fixed_params, "warm_up_s": None}
+            load_fields["warm_up_s"] = None
         load.append([len(records.get_texts(step, "nodes")), *map(load_fields.get, _LOAD_KEYS)])
         nodes.setdefault(phase, set()).update(records.get_texts(step, "nodes"))
-    platforms = {}
-    for result in phases:
-        if any(measurement.name in SPEED_MEASUREMENTS for measurement in result.measurements):
-            platforms[result.phase] = hash_platform(versions, snapshot, nodes.get(result.phase, ()))
     return RunConditions(
         probe_rate_per_s=records.get_number(plan, "probe_rate_per_s") or 0.0,
         image=records.get_text(plan, "image"),
@@ -149,7 +143,6 @@ def _read_conditions(
         searches=_read_search_conditions(plan, phases),
         nodes={phase: tuple(sorted(names)) for phase, names in nodes.items()},
         fills=fills,
-        platforms=platforms,
     )
 
 

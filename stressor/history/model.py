@@ -20,6 +20,8 @@ from stressor.stats.changepoint import WorseDirection
 NOT_MEASURED = "not measured"
 CAPACITY_PREFIX = "capacity_"
 """Starts the name of the measurement that holds a phase's capacity. The unit follows."""
+ALLOCATIONS_SUFFIX = " allocations"
+"""It follows the component's name in a StoredProfile whose samples are allocations."""
 UNITS: Mapping[str, str] = MappingProxyType(
     {
         "_bytes_per_s": "B/s",
@@ -61,7 +63,8 @@ class StoredMeasurement:
 class StoredProfile:
     """The functions' shares of a component's CPU profile, or the `reason` why its functions cannot be checked.
 
-    `component` is empty if the reason applies to the whole phase.
+    `component` is empty if the reason applies to the whole phase. Without a reason, `shares` is None only where
+    `HistoryStore.read_suite` has left them in the database.
     """
 
     component: str
@@ -102,10 +105,6 @@ class AnswerRange:
     low: float
     high: float
 
-    def has_overlap(self, other: "AnswerRange") -> bool:
-        """Ranges that touch overlap: a limit near a level falls on either side of it by chance."""
-        return self.low <= other.high and other.low <= self.high
-
 
 @wire.names(optional=["method", "probe_rate_per_s", "answer_range", "p50_s", "p99_s"])
 @dataclass(frozen=True, slots=True)
@@ -141,14 +140,13 @@ class FillConditions:
     starts_per_s: float | None
 
 
-@wire.names(optional=["searches", "nodes", "fills", "platforms"])
+@wire.names(optional=["searches", "nodes", "fills"])
 @dataclass(frozen=True, slots=True)
 class RunConditions:
     """What stressor itself contributed to a run's measurements.
 
     `tools` has the known versions of the image's tools, and `loads` a digest of each phase's load. `searches`,
     `fills` and the loaded `nodes` (sorted) are by phase. Earlier releases did not record the nodes.
-    `platforms` has a digest of those nodes' kernel, runtime and settings, for the phases that show a machine's speed.
     """
 
     probe_rate_per_s: float
@@ -158,12 +156,11 @@ class RunConditions:
     searches: Mapping[str, SearchConditions] = field(default_factory=dict)
     nodes: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     fills: Mapping[str, FillConditions] = field(default_factory=dict)
-    platforms: Mapping[str, str] = field(default_factory=dict)
 
 
 @wire.names(
     renamed={"evaluator_version": "judged_by", "config_snapshot": "setup"},
-    optional=["workers_only", "conditions", "operator_stop"],
+    optional=["workers_only", "conditions", "operator_stop", "joined_runs"],
 )
 @dataclass(frozen=True, slots=True)
 class StoredRun:
@@ -171,7 +168,7 @@ class StoredRun:
 
     `plan` is the plan's digest, `version` the stressor that ran, and `evaluator_version` the stressor that evaluated
     the journal. Unknown values are empty. With `workers_only`, the cluster's etcd was not watched.
-    `conditions` is None for a run of the first release.
+    `conditions` is None for a run of the first release. A follow-up also has the phases of the `joined_runs`.
     """
 
     run: str
@@ -190,6 +187,7 @@ class StoredRun:
     workers_only: bool = False
     conditions: RunConditions | None = None
     operator_stop: OperatorStop | None = None
+    joined_runs: tuple[str, ...] = ()
 
 
 @wire.names()

@@ -1,13 +1,10 @@
-"""Render run lists, metric series and run comparisons as 80 columns of printable ASCII."""
+"""Render run lists and metric series as 80 columns of printable ASCII."""
 
 import textwrap
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import groupby, pairwise
 
-from stressor import wire
-from stressor.cluster import config_snapshot
-from stressor.cluster.config_snapshot import diff_snapshots
 from stressor.common.table import render_table
 from stressor.common.text import (
     WIDTH,
@@ -21,15 +18,10 @@ from stressor.common.text import (
 )
 from stressor.common.verdict import format_verdict
 from stressor.common.workers_only import ETCD_NOT_WATCHED
-from stressor.history.compare import DifferenceStatus, MeasurementDifference, MeasurementRole, VersionChange
-from stressor.history.machine_speed import correct_value
-from stressor.history.model import CAPACITY_PREFIX, HistoryMetric, HistoryPoint, StoredRun
+from stressor.history.model import HistoryMetric, HistoryPoint, StoredRun
+from stressor.history.run_diff import VersionChange
 from stressor.history.search_answers import is_search_answer
-from stressor.history.variation import ASSUMED_RATIO
-from stressor.history.verdict import RunComparison
 from stressor.model import OperatorStop
-from stressor.profiling.pprof import shorten_function_name
-from stressor.profiling.shares import GrowthStatus, format_growth
 
 SPARKLINE_LEVELS = "0123456789"
 """Digits read the same on every terminal, in logs and with a screen reader."""
@@ -37,6 +29,8 @@ UNMEASURED = "?"
 SPARKLINE_RUNS = 30
 MAX_REASON_CHARS = 60
 """JSON output has the full reason."""
+MAX_NAMED_NODES = 9
+"""JSON output lists all nodes."""
 _OPERATOR_STOP_CELLS = {OperatorStop.STOPPED: "STOPPED", OperatorStop.AFTER_FAILURE: "FAIL"}
 
 
@@ -180,7 +174,7 @@ def _build_point_row(metric: HistoryMetric, point: HistoryPoint, plan_changed: b
     return (
         format_timestamp(point.started_unix_s),
         point.run,
-        _format_value(point.value, point.invalid_reason),
+        format_stored_value(point.value, point.invalid_reason),
         format_interval(point.low, point.high),
         format_sample_count(point.n, point.expected),
         "; ".join(notes),
@@ -192,109 +186,10 @@ def format_interval(low: float | None, high: float | None) -> str:
     return "" if low is None or high is None else f"{format_compact(low)}..{format_compact(high)}"
 
 
-# Run comparison.
-
-COMPARISON_WARNINGS = {
-    "cluster": "the runs used different clusters",
-    "suite": "the runs used different suites",
-    "plan": "the plans differ, so the load may differ",
-    "judged_by": "different stressor versions evaluated the runs: import both again",
-}
-MAX_NAMED_NODES = 9
-"""JSON output lists all nodes."""
-
-
-def render_comparison(
-    before: StoredRun,
-    after: StoredRun,
-    comparison: RunComparison,
-    version_changes: Sequence[VersionChange],
-    width: float = WIDTH,
-    *,
-    verbose: bool = False,
-) -> Iterator[str]:
-    """Render the verdict. `verbose` adds the settings that differ, and each measurement."""
-    yield from _render_verdict(comparison)
-    for change in version_changes:
-        yield from format_row("CHANGED", format_version_change(change))
-    yield from _render_findings(comparison)
-    for name, run in (("A", before), ("B", after)):
-        identity = f"{run.run}  {format_timestamp(run.started_unix_s)}  {run.cluster}  {run.suite}"
-        yield from format_row(name, f"{identity}  {format_verdict(run.verdict, run.operator_stop)}")
-    yield from render_workers_only_notes((before, after))
-    before_values, after_values = wire.to_shallow_dict(before), wire.to_shallow_dict(after)
-    for key, text in COMPARISON_WARNINGS.items():
-        if before_values[key] != after_values[key]:
-            yield from format_row("NOTE", text)
-    unknown = [name for name, run in (("A", before), ("B", after)) if not run.versions]
-    if unknown:
-        yield from format_row("NOTE", f"node versions are unknown for {' and '.join(unknown)}")
-    config_changes = diff_snapshots(before.config_snapshot, after.config_snapshot)
-    if not verbose:
-        details = "each measurement, and the settings that differ" if config_changes.changed else "each measurement"
-        yield from format_row("NOTE", f"-v shows {details}")
-        return
-    for line in config_snapshot.format_unrecorded_topics(config_changes):
-        yield from format_row("NOTE", line)
-    for line in config_snapshot.format_config_changes(config_changes):
-        yield from format_row("CHANGED", line)
-    yield ""
-    if rows := [_build_difference_row(difference) for difference in comparison.measurements if not difference.note]:
-        yield from render_table(("metric", "A", "B", "difference"), rows, width)
-        yield ""
-    yield from _render_comparison_legend(comparison.measurements)
-
-
-def _render_verdict(comparison: RunComparison) -> list[str]:
-    """A verdict that is not "worse" names what was checked (I12)."""
-    if comparison.is_worse:
-        return format_row("VERDICT", "B is worse than A")
-    if comparison.is_inconclusive:
-        return format_row("VERDICT", "cannot tell whether B is worse than A")
-    judged = []
-    for entry in comparison.measurements:
-        if entry.role is MeasurementRole.DECIDING and entry.status is not DifferenceStatus.UNKNOWN:
-            judged.append(entry)
-    scope = [f"{len(judged)} measurement{'' if len(judged) == 1 else 's'}"]
-    if components := [entry.component for entry in comparison.functions if entry.status is GrowthStatus.NONE]:
-        scope.append(f"the functions of {format_name_list(components)}")
-    text = f"B is not worse than A in {' and '.join(scope)}"
-    if any(not entry.baseline_runs and not entry.name.startswith(CAPACITY_PREFIX) for entry in judged):
-        text += f". A change under {ASSUMED_RATIO - 1:.0%} may be missed"
-    return format_row("VERDICT", text)
-
-
-def _render_findings(comparison: RunComparison) -> Iterator[str]:
-    for entry in comparison.measurements:
-        if entry.is_worse:
-            yield from format_row("WORSE", _describe_worse(entry))
-    for result in comparison.functions:
-        for grown in result.functions:
-            caller = f", called by {shorten_function_name(grown.caller)}" if grown.caller else ""
-            text = f"{result.phase}: {format_growth(grown)} of the CPU time of {result.component}{caller}"
-            yield from format_row("FUNCTION", text)
-    answers = [entry for entry in comparison.measurements if entry.note and not entry.is_worse]
-    for index, answer in enumerate(answers):
-        yield from format_row("" if index else "CAPACITY", f"{answer.phase}: {answer.note}")
-    for result in comparison.functions:
-        if result.status is GrowthStatus.UNKNOWN:
-            subject = f"the functions of {result.component}" if result.component else "functions"
-            yield from format_row("UNKNOWN", f"{result.phase}: {subject} were not checked: {result.reason}")
-    for gap in comparison.gaps:
-        yield from format_row("UNKNOWN", gap.text)
-
-
-def _describe_worse(difference: MeasurementDifference) -> str:
-    if difference.note:
-        return f"{difference.phase}: {difference.note}"
-    values = f"{format_compact(difference.before.value)} -> {format_compact(difference.after.value)}"
-    text = f"{difference.phase}/{difference.name} {values}"
-    if difference.ratio is not None:
-        text += f" ({difference.ratio:+.0%})"
-    if difference.machine_slowdown is not None and difference.after.value is not None:
-        corrected = correct_value(difference.name, difference.after.value, difference.machine_slowdown)
-        text += f", or {format_compact(corrected)} at A's machine speed"
-    return f"{text}, beyond the variation of {difference.baseline_runs} runs" if difference.baseline_runs else text
+def format_stored_value(value: float | None, invalid_reason: str) -> str:
+    """Show an invalid value in parentheses."""
+    text = format_compact(value)
+    return f"({text})" if invalid_reason and value is not None else text
 
 
 def format_version_change(change: VersionChange) -> str:
@@ -302,56 +197,3 @@ def format_version_change(change: VersionChange) -> str:
     nodes = f"{len(change.nodes)} nodes" if many else ", ".join(change.nodes)
     text = f"{change.component} {change.before} -> {change.after}"
     return f"{text} on {nodes}" if nodes else text
-
-
-def _build_difference_row(difference: MeasurementDifference) -> tuple[str, ...]:
-    name = f"{difference.phase}/{difference.name} ({difference.source})"
-    before, after = (_format_value(side.value, side.invalid_reason) for side in (difference.before, difference.after))
-    return name, before, after, _format_difference(difference)
-
-
-def _format_value(value: float | None, invalid_reason: str) -> str:
-    """Show an invalid value in parentheses."""
-    text = format_compact(value)
-    return f"({text})" if invalid_reason and value is not None else text
-
-
-def _format_difference(difference: MeasurementDifference) -> str:
-    if difference.is_worse:
-        return f"{_format_delta(difference)} worse"
-    match difference.status:
-        case DifferenceStatus.NONE:
-            return "none"
-        case DifferenceStatus.UNKNOWN:
-            return "unknown"
-        case DifferenceStatus.PROVEN:
-            return _format_delta(difference)
-        case DifferenceStatus.UNPROVEN:
-            return f"{_format_delta(difference)} ?"
-
-
-def _format_delta(difference: MeasurementDifference) -> str:
-    """Return a percentage, or the absolute change if the first value is zero."""
-    old, new = difference.before.value, difference.after.value
-    assert old is not None
-    assert new is not None
-    sign = "+" if new > old else "-"
-    if difference.ratio is None:
-        return f"{sign}{format_compact(abs(new - old))}"
-    return f"{sign}{format_compact(abs(100 * difference.ratio))} %"
-
-
-def _render_comparison_legend(measurements: Sequence[MeasurementDifference]) -> Iterator[str]:
-    """Explain the table's symbols and why values are invalid."""
-    if not measurements:
-        yield from format_item("neither run has measurements", 0)
-    changes = {difference.status for difference in measurements if not difference.note}
-    if DifferenceStatus.NONE in changes:
-        yield from format_item("none: within the uncertainty of the two values, or their usual variation", 0)
-    if DifferenceStatus.UNPROVEN in changes:
-        yield from format_item("?: the difference may be sampling error or the usual variation", 0)
-    sides = [("A", difference.phase, difference.before) for difference in measurements]
-    sides += [("B", difference.phase, difference.after) for difference in measurements]
-    reasons = dict.fromkeys((name, phase, side.invalid_reason) for name, phase, side in sides if side.invalid_reason)
-    for name, phase, reason in reasons:
-        yield from format_item(f"unknown: {phase} of {name}: {reason}", 0)

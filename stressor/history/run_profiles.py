@@ -5,7 +5,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from stressor.errors import ProfileError
-from stressor.history.model import StoredPhase, StoredProfile, StoredRun
+from stressor.history.model import ALLOCATIONS_SUFFIX, StoredPhase, StoredProfile, StoredRun
 from stressor.profiling.allocations import subtract_allocations
 from stressor.profiling.model import (
     KubeComponent,
@@ -28,9 +28,6 @@ from stressor.report import records
 from stressor.report.model import RecordData
 from stressor.workloads.base.process_costs import PROFILE_PARAM, ReadingPoint
 from stressor.workloads.registry import WORKLOADS_BY_KIND
-
-ALLOCATIONS_SUFFIX = " allocations"
-"""It follows the component's name in a StoredProfile whose samples are allocations."""
 
 
 def add_run_profiles(run: StoredRun, journal: Path, profiled_phases: Mapping[str, RecordData]) -> StoredRun:

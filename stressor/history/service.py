@@ -9,26 +9,25 @@ from dataclasses import replace
 from pathlib import Path
 
 from stressor import wire
+from stressor.cluster.reservation import derive_follow_up_name
 from stressor.common.ci import CiJob
 from stressor.common.fs import path_exists, write_atomically
 from stressor.common.results import Measurement
 from stressor.common.text import escape_to_ascii
 from stressor.config.settings import resolve_settings
 from stressor.errors import ConfigError, JournalError
-from stressor.history.compare import find_version_changes
 from stressor.history.ingest import build_stored_run, list_profiled_phases
 from stressor.history.model import PROMETHEUS_SOURCE, HistoryMetric, PhaseQueryResult, StoredRun, add_query_results
 from stressor.history.run_profiles import add_run_profiles
 from stressor.history.store import HistoryStore, open_store
 from stressor.journal.reader import read_journal
+from stressor.journal.records import RecordKind
 from stressor.journal.writer import encode_value
 from stressor.report import records
 from stressor.report.model import RecordData
 from stressor.state.lifeline import get_journal_path, get_runs_dir, get_state_dir
 
 JOURNAL_FILE_NAME = "journal.jsonl"
-MAX_EARLIER_RUNS = 30
-"""A month of nights gives the usual variation. Older runs would add more drift than precision."""
 
 # Prometheus results are saved next to the journal, so that a re-import works after Prometheus's retention.
 
@@ -100,36 +99,59 @@ def load_run(name: str, option: str | None) -> StoredRun:
     return stored
 
 
-def load_earlier_runs(before: StoredRun, after: StoredRun, option: str | None) -> list[StoredRun]:
-    """Return the stored runs that show how much runs like `before` vary, oldest first.
-
-    Later runs and those with other versions are left out: they may have the regression, which would then look usual.
-    """
-    location = resolve_store_location(option)
-    if not store_exists(location):
-        return []
-    earlier = []
-    with open_store(location) as store:
-        names = []
-        for run in store.list_runs():
-            is_same_suite = (run.cluster, run.suite) == (before.cluster, before.suite)
-            if is_same_suite and run.started_unix_s < before.started_unix_s and run.run != after.run:
-                names.append(run.run)
-        for name in names[-MAX_EARLIER_RUNS:]:
-            stored = store.get_run(name)
-            if stored is not None and not any(change.nodes for change in find_version_changes(stored, before)):
-                earlier.append(stored)
-    return earlier
-
-
 def load_run_from_journal(path: Path) -> StoredRun:
-    """Load a run with its CPU profiles and saved Prometheus results. Raises JournalError with the path."""
+    """Load a run with its CPU profiles and saved Prometheus results. Raises JournalError with the path.
+
+    A follow-up also gets the phases of the run before it, so that a night is one data point.
+    """
     journal = read_journal(path)
     try:
         run = add_run_profiles(build_stored_run(journal), path, list_profiled_phases(journal))
-        return add_query_results(run, load_query_results(path, run.run))
+        run = add_query_results(run, load_query_results(path, run.run))
     except JournalError as error:
         raise JournalError(f"{path}: {error}") from error
+    for record in journal.filter_records((RecordKind.CONTINUED,)):
+        previous = records.get_text(record.data, "run")
+        previous_path = _get_neighbour_journal(path, previous)
+        if derive_follow_up_name(previous) == run.run and os.path.isfile(previous_path):
+            return join_runs(load_run_from_journal(previous_path), run)
+    return run
+
+
+def _get_neighbour_journal(path: Path, run: str) -> Path:
+    return path.absolute().parent.parent / run / JOURNAL_FILE_NAME
+
+
+def join_runs(earlier: StoredRun, run: StoredRun) -> StoredRun:
+    """Add the phases that only `earlier` has. A rerun of suspects has another suite, and stays by itself."""
+    if (earlier.cluster, earlier.suite) != (run.cluster, run.suite):
+        return run
+    phases = tuple({phase.phase: phase for phase in (*earlier.phases, *run.phases)}.values())
+    conditions = run.conditions
+    if conditions is not None and earlier.conditions is not None:
+        conditions = replace(
+            conditions,
+            loads={**earlier.conditions.loads, **conditions.loads},
+            searches={**earlier.conditions.searches, **conditions.searches},
+            nodes={**earlier.conditions.nodes, **conditions.nodes},
+            fills={**earlier.conditions.fills, **conditions.fills},
+        )
+    joined_runs = {*earlier.joined_runs, earlier.run, *run.joined_runs} - {run.run}
+    return replace(run, phases=phases, conditions=conditions, joined_runs=tuple(sorted(joined_runs)))
+
+
+def _load_night(path: Path) -> StoredRun:
+    """Load a journal's run, or its follow-up if that lies beside it and has taken over its phases."""
+    run = load_run_from_journal(path)
+    follow_up_path = _get_neighbour_journal(path, derive_follow_up_name(run.run))
+    if not os.path.isfile(follow_up_path):
+        return run
+    try:
+        night = _load_night(follow_up_path)
+    except JournalError:
+        # The follow-up's own import reports that. Its damage must not cost this run.
+        return run
+    return night if run.run in night.joined_runs else run
 
 
 def record_to_dict(record: object) -> dict[str, object]:
@@ -153,9 +175,16 @@ def import_journal(store: HistoryStore, path: Path, override: CiJob, detected: C
     The CI job comes from `override`, then from the journal, then from `detected`.
     """
     try:
-        run = load_run_from_journal(path)
+        run = _load_night(path)
     except JournalError as error:
         return None, str(error)
+    stored = store.get_run(run.run)
+    if stored is not None and stored.started_unix_s == run.started_unix_s:
+        # The journal of a night's first run may be gone, and the phases that were stored from it must stay.
+        run = join_runs(stored, run)
+    if follow_up := store.get_run(derive_follow_up_name(run.run)):
+        night = join_runs(run, follow_up)
+        run = night if run.run in night.joined_runs else run
     job = CiJob(override.revision or run.job.revision, override.build_url or run.job.build_url)
     store.save_run(replace(run, job=job), detected)
     return run, ""

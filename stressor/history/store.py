@@ -2,20 +2,29 @@
 
 import json
 import zlib
-from array import array
-from base64 import b64decode, b64encode
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from functools import lru_cache
-from itertools import chain
-from math import nan
-from operator import itemgetter
 from typing import Any
 
 from pydantic import TypeAdapter
-from sqlalchemy import ColumnElement, Connection, Engine, Row, Select, Table, and_, delete, func, insert, or_, select
+from sqlalchemy import (
+    ColumnElement,
+    Connection,
+    Engine,
+    Row,
+    ScalarSelect,
+    Select,
+    Table,
+    and_,
+    delete,
+    func,
+    insert,
+    or_,
+    select,
+)
 
 from stressor import wire
 from stressor.cluster.config_snapshot import ConfigSnapshot, deserialize_snapshot, serialize_snapshot
@@ -47,147 +56,6 @@ from stressor.history.model import (
 from stressor.model import Verdict
 from stressor.profiling.shares import ProfileShares
 from stressor.report.records import parse_operator_stop
-
-# Column cache. 60 metrics of 5,000 runs are 300,000 rows, which take longer to read than to evaluate, so each nightly
-# run reads only the new ones.
-
-_FETCH_BATCH_ROWS = 10_000
-"""A fetched row takes about 0.5 KiB."""
-_CACHED_COLUMNS = ("phase", "name", "place", "source", "run_id", "value", "low", "high")
-_ColumnKey = tuple[str, str, str, str]
-"""Phase, name, source pattern and source."""
-
-
-@dataclass(frozen=True, slots=True)
-class StoredSeries:
-    """A metric's valid values across a suite's runs, oldest first, with their uncertainty where known.
-
-    Once the values are corrected for the machine's speed, `slowdown` is that of the latest run.
-    """
-
-    values: tuple[float | None, ...]
-    uncertainty: tuple[float | None, ...]
-    slowdown: float | None = None
-
-
-@dataclass(frozen=True, slots=True)
-class MeasurementColumn:
-    """One measurement of one source, in the runs that have it. NaN means unknown."""
-
-    run_ids: "array[int]" = field(default_factory=lambda: array("q"))
-    values: "array[float]" = field(default_factory=lambda: array("d"))
-    uncertainty: "array[float]" = field(default_factory=lambda: array("d"))
-
-
-@dataclass(frozen=True, slots=True)
-class ColumnCache:
-    """All measurements of `run_ids`, which ascend. A re-imported run gets a higher ID, so its old one goes missing."""
-
-    run_ids: tuple[int, ...] = ()
-    columns: Mapping[_ColumnKey, MeasurementColumn] = field(default_factory=dict)
-
-    def to_json(self) -> str:
-        """Serialise for `parse_column_cache`."""
-        entries = [
-            [*key, *(_encode_array(part) for part in (column.run_ids, column.values, column.uncertainty))]
-            for key, column in self.columns.items()
-        ]
-        return json.dumps({"runs": self.run_ids, "figures": entries})
-
-
-EMPTY_COLUMN_CACHE = ColumnCache()
-
-
-def parse_column_cache(text: str) -> ColumnCache:
-    """Raises ValueError, TypeError or KeyError for malformed input."""
-    data = json.loads(text)
-    by_key = {
-        (phase, name, pattern, source): MeasurementColumn(
-            _decode_array("q", runs), _decode_array("d", values), _decode_array("d", uncertainty)
-        )
-        for phase, name, pattern, source, runs, values, uncertainty in data["figures"]
-    }
-    return ColumnCache(tuple(data["runs"]), by_key)
-
-
-def _encode_array(numbers: "array[int] | array[float]") -> str:
-    return b64encode(numbers.tobytes()).decode("ascii")
-
-
-def _decode_array(kind: str, text: str) -> "array[Any]":
-    numbers = array(kind)
-    numbers.frombytes(b64decode(text))
-    return numbers
-
-
-def read_columns(
-    connection: Connection, condition: ColumnElement[bool], runs: Sequence[int], cached: ColumnCache
-) -> ColumnCache:
-    """Read the measurements of `runs`, which `condition` selects. `cached` is ignored if one of its runs is gone."""
-    newest = cached.run_ids[-1] if cached.run_ids else 0
-    if cached.run_ids != tuple(sorted(cached_id for cached_id in runs if cached_id <= newest)):
-        cached, newest = ColumnCache(), 0
-    query = select(*(MEASUREMENTS.c[name] for name in _CACHED_COLUMNS))
-    new = query.join_from(MEASUREMENTS, RUNS, MEASUREMENTS.c.run_id == RUNS.c.id).where(condition)
-    copies = {
-        key: MeasurementColumn(old.run_ids[:], old.values[:], old.uncertainty[:]) for key, old in cached.columns.items()
-    }
-    by_key = defaultdict(MeasurementColumn, copies)
-    for rows in connection.execute(new.where(RUNS.c.id > newest)).partitions(_FETCH_BATCH_ROWS):
-        for phase, name, pattern, source, run_id, value, low, high in rows:
-            column = by_key[phase, name, pattern, source]
-            column.run_ids.append(run_id)
-            column.values.append(nan if value is None else value)
-            is_known = value is not None and low is not None and high is not None
-            column.uncertainty.append(max(high - value, value - low) if is_known else nan)
-    return ColumnCache(tuple(sorted(runs)), by_key)
-
-
-def build_series(
-    connection: Connection, condition: ColumnElement[bool], runs: Sequence[int], cache: ColumnCache
-) -> Iterator[tuple[str, str, str, StoredSeries]]:
-    """Yield phase, name, source and series for each measured metric of one suite on one cluster.
-
-    This is the bulk equivalent of `HistoryStore.list_metrics` and `list_points`.
-    """
-    positions = {run_id: position for position, run_id in enumerate(runs)}
-    invalid_phases = select(PHASES.c.phase, PHASES.c.run_id).join(RUNS).where(condition, PHASES.c["doubt"] != "")
-    invalid_runs: defaultdict[str, set[int]] = defaultdict(set)
-    for phase, run_id in connection.execute(invalid_phases):
-        invalid_runs[phase].add(run_id)
-    by_pattern: defaultdict[tuple[str, str, str], dict[str, MeasurementColumn]] = defaultdict(dict)
-    for (phase, name, pattern, source), column in cache.columns.items():
-        by_pattern[phase, name, pattern][source] = column
-    for (phase, name, pattern), sources in by_pattern.items():
-        for source, parts in _split_by_source(pattern, sources):
-            if any(value == value for part in parts for value in part.values):
-                yield phase, name, source, _merge_columns(parts, positions, invalid_runs[phase])
-
-
-def _split_by_source(
-    pattern: str, sources: Mapping[str, MeasurementColumn]
-) -> Iterator[tuple[str, tuple[MeasurementColumn, ...]]]:
-    """Yield one series for all sources, or one for each if any run has several."""
-    run_ids = [column.run_ids for column in sources.values()]
-    if len(set(chain.from_iterable(run_ids))) == sum(map(len, run_ids)):
-        yield pattern, tuple(sources.values())
-    else:
-        yield from ((source, (column,)) for source, column in sources.items())
-
-
-def _merge_columns(
-    columns: Sequence[MeasurementColumn], positions: Mapping[int, int], invalid_runs: set[int]
-) -> StoredSeries:
-    values: list[float | None] = [None] * len(positions)
-    uncertainty = values.copy()
-    for column in columns:
-        for run_id, value, margin in zip(column.run_ids, column.values, column.uncertainty, strict=True):
-            # NaN is not equal to itself.
-            if value == value and run_id not in invalid_runs:
-                values[positions[run_id]] = value
-                uncertainty[positions[run_id]] = margin if margin == margin else None
-    return StoredSeries(tuple(values), tuple(uncertainty))
-
 
 MAX_BIGINT = 2**63 - 1
 NO_JOB = CiJob()
@@ -243,11 +111,11 @@ class HistoryStore:
             jobs = (run.job, NO_JOB if stored is None else stored.job, fallback_job)
             row["revision"] = _sanitize_value(next((job.revision for job in jobs if job.revision), ""))
             row["build_url"] = _sanitize_value(next((job.build_url for job in jobs if job.build_url), ""))
-            if self.engine.dialect.name == "sqlite":
-                # SQLite would reuse the highest ID for its replacement, and the column cache detects changed runs by
-                # ID.
-                row["id"] = 1 + (connection.execute(select(func.max(RUNS.c.id))).scalar() or 0)
-            connection.execute(delete(RUNS).where(same_run))
+            replaced = or_(same_run, _match_joined_runs(run))
+            if connection.execute(delete(RUNS).where(replaced)).rowcount:
+                # The cache knows a run's profiles only by its ID.
+                suite_cache = _match_suite(EVALUATION_CACHE, run.cluster, run.suite)
+                connection.execute(delete(EVALUATION_CACHE).where(suite_cache))
             key = connection.execute(insert(RUNS), row).inserted_primary_key
             assert key is not None
             _insert_rows(connection, VERSIONS, key[0], _records_to_rows(_list_versions_and_config(run), VERSIONS))
@@ -335,42 +203,37 @@ class HistoryStore:
             rows = connection.execute(_select_points(metric, last)).all()
         return tuple(_row_to_point(row) for row in reversed(rows))
 
-    def read_suite(
-        self, last: StoredRun, cached: ColumnCache = EMPTY_COLUMN_CACHE
-    ) -> tuple[tuple[StoredRun, ...], dict[HistoryMetric, StoredSeries], ColumnCache]:
-        """Return the runs of the suite and cluster of `last` up to `last`, their series, and a column cache.
+    def read_suite(self, last: StoredRun, is_wanted: Callable[[str, str], bool]) -> list[StoredRun]:
+        """Return the runs of the suite and cluster of `last` up to `last`, oldest first.
 
-        Pass the cache back as `cached` to read only later runs.
+        They have no versions, no snapshot and no profile's shares, and only the measurements for whose phase kind and
+        name `is_wanted` is true.
         """
         suite = _match_suite(RUNS, last.cluster, last.suite)
         condition = and_(suite, RUNS.c.started_unix_s <= last.started_unix_s)
         node, component = _CONDITIONS_KEY
         stored = select(VERSIONS.c.version).filter_by(run_id=RUNS.c.id, node=node, component=component)
-        by_start = (
-            select(RUNS, stored.scalar_subquery().label("conditions"))
-            .where(condition)
-            .order_by(RUNS.c.started_unix_s, RUNS.c.run)
-        )
+        query = select(RUNS, stored.scalar_subquery().label("conditions")).where(condition)
+        runs = []
         with read_transaction(self.engine) as connection:
-            rows = connection.execute(by_start).all()
-            ids = [row.id for row in rows]
-            column_cache = read_columns(connection, condition, ids, cached)
-            by_metric = {
-                HistoryMetric(rows[0].cluster, rows[0].suite, phase, name, source): series
-                for phase, name, source, series in build_series(connection, condition, ids, column_cache)
-            }
-        runs = tuple(replace(_row_to_run(row), conditions=_parse_conditions(row.conditions or "")) for row in rows)
-        return runs, dict(sorted(by_metric.items(), key=itemgetter(0))), column_cache
+            phases = _read_suite_phases(connection, select(RUNS.c.id).where(condition), is_wanted)
+            for row in connection.execute(query.order_by(RUNS.c.started_unix_s, RUNS.c.run)):
+                conditions = _parse_conditions(row.conditions or "")
+                runs.append(replace(_row_to_run(row), phases=tuple(phases[row.id]), conditions=conditions))
+        return runs
 
-    def read_profiles(self, runs: Sequence[StoredRun]) -> list[Mapping[str, tuple[StoredProfile, ...]]]:
-        """Return the profiles of each of `runs` by phase. `read_suite` and `list_runs` leave them out."""
-        profiles: list[Mapping[str, tuple[StoredProfile, ...]]] = []
+    def read_profile(self, run: StoredRun, phase: str, component: str) -> StoredProfile:
+        """Return a profile with the shares that `read_suite` leaves out."""
+        query = select(PROFILES).filter_by(run_id=_select_run_id(run), phase=phase, component=component)
         with read_transaction(self.engine) as connection:
-            for run in runs:
-                query = select(RUNS.c.id).filter_by(run=_sanitize_value(run.run), started_unix_s=run.started_unix_s)
-                run_id = connection.execute(query).scalar()
-                profiles.append({} if run_id is None else _read_profiles(connection, run_id))
-        return profiles
+            row = connection.execute(query).first()
+        return StoredProfile(component, reason="it is no longer stored") if row is None else _row_to_profile(row)
+
+    def read_config_snapshot(self, run: StoredRun) -> ConfigSnapshot:
+        node, component = _CONFIG_SNAPSHOT_KEY
+        query = select(VERSIONS.c.version).filter_by(run_id=_select_run_id(run), node=node, component=component)
+        with read_transaction(self.engine) as connection:
+            return _parse_config_snapshot(connection.execute(query).scalar() or "")
 
     def save_evaluation_cache(self, cluster: str, suite: str, content: str) -> None:
         """Replace the suite's cached evaluation. `content` is opaque to the store."""
@@ -388,6 +251,43 @@ class HistoryStore:
 
 def _match_suite(table: Table, cluster: str, suite: str) -> ColumnElement[bool]:
     return and_(table.c.cluster == _sanitize_value(cluster), table.c.suite == _sanitize_value(suite))
+
+
+def _match_joined_runs(run: StoredRun) -> ColumnElement[bool]:
+    """Match the runs whose phases `run` has taken over. Stored beside it, one measurement would count twice."""
+    return and_(_match_suite(RUNS, run.cluster, run.suite), RUNS.c.run.in_(run.joined_runs))
+
+
+def _select_run_id(run: StoredRun) -> ScalarSelect[int]:
+    return (
+        select(RUNS.c.id).filter_by(run=_sanitize_value(run.run), started_unix_s=run.started_unix_s).scalar_subquery()
+    )
+
+
+def _read_suite_phases(
+    connection: Connection, run_ids: Select[tuple[int]], is_wanted: Callable[[str, str], bool]
+) -> dict[int, list[StoredPhase]]:
+    phase_rows = connection.execute(
+        select(PHASES).where(PHASES.c.run_id.in_(run_ids)).order_by(PHASES.c.position)
+    ).all()
+    kinds, in_suite = {row.kind for row in phase_rows}, MEASUREMENTS.c.run_id.in_(run_ids)
+    # A night has some 70 measurements, and to read all of them would take longer than to judge the few.
+    names = connection.execute(select(MEASUREMENTS.c.name).where(in_suite).distinct()).scalars()
+    wanted = [name for name in names if any(is_wanted(kind, name) for kind in kinds)]
+    columns = ("run_id", "phase", "place", "name", "value", "source", "n", "expected", "low", "high")
+    query = select(*(MEASUREMENTS.c[name] for name in columns)).where(in_suite, MEASUREMENTS.c.name.in_(wanted))
+    measurements: defaultdict[tuple[int, str], list[StoredMeasurement]] = defaultdict(list)
+    for run_id, phase, pattern, *fields in connection.execute(query.order_by(MEASUREMENTS.c.position)):
+        measurements[run_id, phase].append(StoredMeasurement(Measurement(*fields), pattern))
+    profiles: defaultdict[tuple[int, str], list[StoredProfile]] = defaultdict(list)
+    query = select(PROFILES.c.run_id, PROFILES.c.phase, PROFILES.c.component, PROFILES.c.reason)
+    for run_id, phase, component, reason in connection.execute(query.where(PROFILES.c.run_id.in_(run_ids))):
+        profiles[run_id, phase].append(StoredProfile(component, reason=reason))
+    phases: defaultdict[int, list[StoredPhase]] = defaultdict(list)
+    for row in phase_rows:
+        key = (row.run_id, row.phase)
+        phases[row.run_id].append(_row_to_phase(row, measurements[key], profiles[key]))
+    return phases
 
 
 def _select_points(metric: HistoryMetric, last: int | None) -> Select[tuple[object, ...]]:

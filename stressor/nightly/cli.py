@@ -8,7 +8,7 @@ import click
 from stressor.common.options import output_option
 from stressor.common.startup import announce_startup
 from stressor.history.options import store_option
-from stressor.nightly.options import DEFAULT_SUITE, RERUN_OPTION, metrics_options, profile_options
+from stressor.nightly.options import DEFAULT_SUITE, RERUN_OPTION, metrics_options
 from stressor.notify.options import notify_option
 from stressor.regression.options import ack_option, html_option, rule_options
 
@@ -41,7 +41,6 @@ class _NotifyingCommand(click.Command):
     help=f"Suite, phase file or saved plan (default: {DEFAULT_SUITE}), then any options of `stressor run`.",
 )
 @metrics_options
-@profile_options
 @notify_option
 @rule_options
 @ack_option
@@ -53,7 +52,7 @@ class _NotifyingCommand(click.Command):
 @click.option(
     "--pass-while-learning",
     is_flag=True,
-    help="Exit 0 instead of 6 while the history is too short for a baseline. Failed runs still fail.",
+    help="Exit 0 instead of 6 if the history has no earlier run. Failed runs still fail.",
 )
 @html_option
 @click.option("--junit", metavar="FILE", help="Also write a JUnit report.")
@@ -87,7 +86,7 @@ def nightly_command(
 
     The default is the suite `regression`. Options that are not listed here, such as --exclude-node, are passed to
     `stressor run`. If the run does not complete, its exit code is kept (98, 99, 3, ...). Otherwise: 8 confirmed
-    regression, 7 failed run, 6 inconclusive (for example, fewer than 10 runs in the history), 0 pass.
+    regression, 7 failed run, 6 inconclusive (for example, only this run is worse), 0 pass.
 
     Each host needs an SSH route that works without an agent. Otherwise give a reason, which the report shows:
     --accept 'ssh-agent=REASON'.
@@ -99,10 +98,11 @@ def nightly_command(
     with announce_startup():
         from stressor.exporter.textfile import validate_textfile_path
         from stressor.history.service import resolve_store_location
-        from stressor.nightly import metrics, profiles, rerun
+        from stressor.nightly import metrics, rerun
         from stressor.nightly.notifier import Notifier
         from stressor.nightly.service import NightlyRequest, run_nightly
-        from stressor.regression.overrides import RuleOverrides, load_acks
+        from stressor.regression.acks import load_acks
+        from stressor.regression.overrides import RuleOverrides
 
         run_args = rerun.add_default_suite(run_args)
 
@@ -115,7 +115,6 @@ def nightly_command(
             acks=load_acks(ack),
             rerun=None if confirm_within is None else rerun.parse_rerun_options(run_args, confirm_within),
             queries=metrics.parse_metrics_options(options),
-            profiles=profiles.parse_profile_options(options, run_args),
             location=resolve_store_location(store),
             textfile=textfile and validate_textfile_path(textfile),
             html=html,

@@ -8,7 +8,6 @@ from stressor.errors import COMPLETED_CODES, ExitCode
 from stressor.nightly.regression_messages import build_regression_notifications
 from stressor.nightly.result import (
     NightlyResult,
-    describe_learning,
     describe_missed_requests,
     describe_missing_values,
     describe_run_details,
@@ -19,12 +18,10 @@ from stressor.nightly.result import (
 )
 from stressor.nightly.run_details import get_operator_stop, parse_phases
 from stressor.notify.messages import Notification, NotificationEvent
-from stressor.regression.render import (
-    describe_worse_outliers,
-    group_metrics_by_reason,
-)
+from stressor.regression.verdict_render import describe_gaps
 from stressor.report.request_lines import has_failed_with_misses
 from stressor.run.notifications import build_end_notification, describe_phase_causes, mask_url_credentials
+from stressor.stats.changepoint import ChangeStatus
 
 
 def build_notifications(nightly: NightlyResult, command_line: str, build_url: str) -> list[Notification]:
@@ -35,7 +32,10 @@ def build_notifications(nightly: NightlyResult, command_line: str, build_url: st
     notifications = []
     # An open regression keeps the exit code at 8 for many nights. It must not hide a run that did not pass.
     has_run_problem = nightly.run_exit_code != ExitCode.PASS or describe_run_problem(nightly)
-    if has_run_problem or nightly.exit_code == ExitCode.INCONCLUSIVE:
+    # A suspect has a message of its own, and a first night needs no action.
+    is_explained = nightly.is_learning or nightly.history.list_regressions(ChangeStatus.SUSPECT)
+    has_gaps = nightly.history.has_gaps or not is_explained
+    if has_run_problem or (nightly.exit_code == ExitCode.INCONCLUSIVE and has_gaps):
         notifications.append(_build_run_notification(nightly, command_line, build_url))
     if nightly.rerun is not None and nightly.combined_run_code != nightly.run_exit_code:
         notifications.append(_build_run_notification(nightly.rerun, command_line, build_url))
@@ -80,9 +80,6 @@ def _build_run_notification(nightly: NightlyResult, command_line: str, build_url
 
 def _describe_unevaluated_metrics(nightly: NightlyResult) -> Iterator[str]:
     yield from describe_missing_values(nightly)
-    reasons = {name: evaluation.unknown for name, evaluation in nightly.evaluations.items() if evaluation.unknown}
-    for reason, subjects in group_metrics_by_reason(reasons).items():
-        yield f"{', '.join(subjects)}: {reason}"
-    for name in reasons:
-        yield describe_worse_outliers(nightly.history, name, nightly.evaluations[name])
-    yield describe_learning(nightly)
+    yield from describe_gaps(nightly.history.phases)
+    for regression in nightly.history.list_regressions(ChangeStatus.UNDECIDED):
+        yield f"{regression.phase}: worse since run {regression.first.run.run}, and undecided: {regression.reason}"

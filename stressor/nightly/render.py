@@ -1,14 +1,14 @@
 """Render a nightly result as JUnit or Markdown. A metric that was not measured never passes."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
 from xml.etree import ElementTree
 
-from stressor.common.text import escape_to_ascii, format_compact, format_timestamp
+from stressor.common.text import escape_to_ascii, format_timestamp
 from stressor.errors import ExitCode
-from stressor.model import Verdict
 from stressor.nightly.result import (
     NightlyResult,
-    describe_learning,
+    RerunOutcome,
     describe_missed_requests,
     describe_missing_values,
     describe_rerun_checks,
@@ -19,34 +19,41 @@ from stressor.nightly.result import (
     suggest_next_command,
 )
 from stressor.notify.messages import SAFE_URL
-from stressor.regression.render import (
-    describe_causes,
-    describe_slowdowns,
-    describe_unchecked_functions,
-    describe_worse_outliers,
-    format_ack_terms,
-    format_change_delta,
-    format_change_levels,
-    format_change_since,
-    format_change_status,
-    format_p_value,
-    format_run_count,
-    mark_change_runs,
-    render_verdict_reasons,
-)
+from stressor.regression import verdict_render
+from stressor.regression.judge import Outcome
+from stressor.regression.render import describe_causes, format_ack_terms
+from stressor.regression.tracking import Regression
 from stressor.report.junit import count_cases, render_test_suite
 from stressor.report.markdown import escape_markdown, render_markdown_table
-from stressor.stats.changepoint import ChangePoint, MetricEvaluation, is_open_regression
+from stressor.stats.changepoint import ChangeStatus
+
+_WORST_CASE_FIRST = ("failure", "error", "skipped", "system-out")
+_KINDS_BY_STATUS = {
+    ChangeStatus.CONFIRMED: "failure",
+    ChangeStatus.UNDECIDED: "error",
+    ChangeStatus.SUSPECT: "error",
+    ChangeStatus.RESOLVED: "system-out",
+}
+_KINDS_BY_OUTCOME = {Outcome.UNKNOWN: "error", Outcome.SKIPPED: "skipped", Outcome.NOT_WORSE: "system-out"}
+
+
+class _CaseOutcome(NamedTuple):
+    """`kind` is the name of JUnit's element."""
+
+    name: str
+    kind: str
+    message: str
+    text: str = ""
 
 
 def render_nightly_junit(nightly: NightlyResult) -> str:
     """Render one test suite, with a case for each run and each metric."""
-    context = nightly.context
     cases = [_build_run_case(nightly), *_build_rerun_case(nightly), *_build_metric_cases(nightly)]
     attributes = {"skipped": count_cases(cases, "skipped"), "time": f"{nightly.took_s:.3f}"}
+    name = "nightly"
     if nightly.run is not None:
         attributes["timestamp"] = format_timestamp(nightly.run.started_unix_s).removesuffix("Z")
-    name = f"{context.cluster}.{context.suite}" if context.suite else "nightly"
+        name = f"{nightly.run.cluster}.{nightly.run.suite}"
     return render_test_suite("stressor nightly", name, cases, **attributes)
 
 
@@ -73,73 +80,73 @@ def _build_rerun_case(nightly: NightlyResult) -> Iterator[ElementTree.Element]:
         yield case
 
 
-def _build_metric_cases(nightly: NightlyResult) -> Iterator[ElementTree.Element]:
-    acknowledged = {regression.metric: regression for regression in nightly.context.acknowledged}
-    for name, evaluation in nightly.evaluations.items():
-        case = ElementTree.Element("testcase", name=escape_to_ascii(name))
-        if evaluation.get_verdict() is Verdict.FAIL:
-            regressions = filter(is_open_regression, evaluation.changes)
-            message = ", ".join(format_change_since(nightly.history, change) for change in regressions)
-            _add_outcome(case, "failure", message, _describe_levels(nightly, name, evaluation), "regression")
-        elif evaluation.unknown:
-            _add_outcome(case, "error", evaluation.unknown, nightly.unmeasured.get(name, evaluation.unknown))
-        elif name in acknowledged:
-            _add_outcome(case, "skipped", f"acknowledged until {format_ack_terms(acknowledged[name])}")
-        elif evaluation.changes:
-            reasons = render_verdict_reasons(nightly.history, {name: evaluation}, 0, describe_rerun_checks(nightly))
-            summary = " ".join(map(str.strip, reasons))
-            output = escape_to_ascii(summary or _describe_levels(nightly, name, evaluation))
-            ElementTree.SubElement(case, "system-out").text = output
-        elif name in nightly.context.lost_baselines:
-            _add_outcome(case, "skipped", "no baseline since the loaded nodes changed")
-        yield case
-    yield from _build_unevaluated_cases(nightly)
+def _build_metric_cases(nightly: NightlyResult) -> Iterable[ElementTree.Element]:
+    """A metric has one case, with its worst outcome."""
+    outcomes = [*_list_regression_outcomes(nightly), *_list_value_outcomes(nightly)]
+    cases: dict[str, ElementTree.Element] = {}
+    for name, kind, message, text in sorted(outcomes, key=lambda outcome: _WORST_CASE_FIRST.index(outcome.kind)):
+        if name not in cases:
+            cases[name] = ElementTree.Element("testcase", name=escape_to_ascii(name))
+            _add_outcome(cases[name], kind, message, text or message)
+    return cases.values()
 
 
-def _build_unevaluated_cases(nightly: NightlyResult) -> Iterator[ElementTree.Element]:
+def _list_regression_outcomes(nightly: NightlyResult) -> Iterator[_CaseOutcome]:
+    for regression in nightly.history.regressions:
+        text = "; ".join(_describe_regression(nightly, regression))
+        for name in regression.metrics:
+            kind, message = _KINDS_BY_STATUS[regression.status], _summarize(regression, name)
+            if regression.ack is not None and nightly.history.is_acknowledged(regression):
+                kind, message = "skipped", f"acknowledged until {format_ack_terms(regression.ack)}"
+            elif regression.status is ChangeStatus.SUSPECT and name in nightly.rerun_checks:
+                message += f": {describe_rerun_checks(nightly)[name]}"
+                kind = "system-out" if nightly.rerun_checks[name].outcome is RerunOutcome.REFUTED else kind
+            yield _CaseOutcome(name, kind, message, text)
+
+
+def _list_value_outcomes(nightly: NightlyResult) -> Iterator[_CaseOutcome]:
     for name, reason in nightly.unmeasured.items():
-        if name not in nightly.evaluations:
-            case = ElementTree.Element("testcase", name=escape_to_ascii(name))
-            _add_outcome(case, "error", reason, reason)
-            yield case
-    for phase, reason in nightly.context.unchecked_functions.items():
-        case = ElementTree.Element("testcase", name=escape_to_ascii(f"{phase}/functions"))
-        _add_outcome(case, "skipped", f"not checked: {reason}")
-        yield case
-    if slowdowns := "; ".join(describe_slowdowns(nightly.history)):
-        case = ElementTree.Element("testcase", name="machine speed")
-        _add_outcome(case, "skipped", slowdowns)
-        yield case
-    too_new = {name: n for name, n in nightly.context.too_new.items() if name not in nightly.unmeasured}
-    for name, runs in too_new.items():
-        case = ElementTree.Element("testcase", name=escape_to_ascii(name))
-        _add_outcome(case, "skipped", f"too new to evaluate: measured by {format_run_count(runs)}")
-        yield case
+        yield _CaseOutcome(name, "error", reason)
+    for phase in nightly.history.phases:
+        if reason := phase.series_break or phase.run.phase.invalid_reason:
+            yield _CaseOutcome(phase.run.phase.phase, "error", reason)
+        for judgement in phase.judgements:
+            # A worse value has the case of its regression.
+            if kind := _KINDS_BY_OUTCOME.get(judgement.outcome):
+                message = judgement.reason or f"within {verdict_render.format_bound(judgement)}"
+                yield _CaseOutcome(phase.format_name(judgement), kind, message)
 
 
-def _add_outcome(case: ElementTree.Element, kind: str, message: str, text: str = "", error_type: str = "") -> None:
+def _summarize(regression: Regression, name: str) -> str:
+    change = verdict_render.format_change(regression.first, regression.metrics[name]) or "grew"
+    return f"{change} since {format_timestamp(regression.first.run.started_unix_s)}, {regression.status}"
+
+
+def _describe_regression(nightly: NightlyResult, regression: Regression) -> Iterator[str]:
+    history = nightly.history
+    yield f"between {history.runs[regression.last_before].run} and {regression.first.run.run}"
+    yield from verdict_render.describe_metrics(regression)
+    yield from verdict_render.describe_status(history, regression)
+    yield from describe_causes(history.causes.get(regression.first_after))
+
+
+def _add_outcome(case: ElementTree.Element, kind: str, message: str, text: str = "") -> None:
     """Always set the text: viewers hide an element without it."""
+    if kind == "system-out":
+        ElementTree.SubElement(case, kind).text = escape_to_ascii(message)
+        return
     element = ElementTree.SubElement(case, kind, message=escape_to_ascii(message))
     if kind != "skipped":
-        element.set("type", error_type or kind)
+        is_regression = kind == "failure" and case.get("name") != "run"
+        element.set("type", "regression" if is_regression else kind)
         element.text = escape_to_ascii(text)
-
-
-def _describe_levels(nightly: NightlyResult, name: str, evaluation: MetricEvaluation) -> str:
-    runs, parts = nightly.history.runs, []
-    for change in evaluation.changes:
-        between = f"between {runs[change.last_before].name} and {runs[change.first_after].name}"
-        parts += [f"{name}: {format_change_levels(change)} {between}", *describe_causes(nightly.context, name, change)]
-    return "; ".join(parts)
 
 
 # Markdown, for a CI step summary, an issue or a chat.
 
 MAX_SUMMARY_BYTES = 900_000
 """GitHub rejects a step summary above 1 MiB (docs.github.com, "Workflow commands")."""
-_SUMMARY_COLUMNS = ("Metric", "Before", "After", "Delta", "p", "Since", "")
-_RUN_COLUMNS = ("ID", "UUID", "timestamp", "build_url", "value", "is_changepoint", "delta")
-"""Orion's columns."""
+_SUMMARY_COLUMNS = ("Metric", "Change", "Since", "")
 _TRUNCATION_NOTE = "Truncated. Run `stressor changepoints` for the rest."
 
 
@@ -159,7 +166,7 @@ def _truncate_lines(lines: Iterable[str]) -> Iterator[str]:
 
 
 def _render_markdown_lines(nightly: NightlyResult) -> Iterator[str]:
-    scope = f": {nightly.context.suite} on {nightly.context.cluster}" if nightly.context.suite else ""
+    scope = f": {nightly.run.suite} on {nightly.run.cluster}" if nightly.run else ""
     yield f"## Nightly{escape_markdown(scope)}"
     yield ""
     verdict = format_nightly_verdict(nightly)
@@ -178,16 +185,14 @@ def _render_markdown_lines(nightly: NightlyResult) -> Iterator[str]:
         yield from ("", "Failed and slow requests:", "")
         yield from (f"- {escape_markdown(description)}" for description in missed)
     yield from _render_rerun(nightly)
-    yield from _render_summary_table(nightly)
-    yield from _render_unevaluated(nightly)
-    worst_first = sorted(nightly.evaluations.items(), key=lambda item: item[1].get_verdict() is not Verdict.FAIL)
-    for name, evaluation in worst_first:
-        if evaluation.changes:
-            yield from ("", f"### {escape_markdown(name)}", "")
-            yield from render_markdown_table(_RUN_COLUMNS, _build_run_rows(nightly, name, evaluation.changes), str)
-            yield ""
-        for change in evaluation.changes:
-            yield from (f"- {escape_markdown(cause)}" for cause in describe_causes(nightly.context, name, change))
+    yield from _render_regressions(nightly)
+    rows = [
+        *verdict_render.list_rows(nightly.history),
+        *(("NO VALUE", text) for text in describe_missing_values(nightly)),
+    ]
+    if rows:
+        yield from ("", "### Scope", "")
+        yield from (f"- {label}: {escape_markdown(text)}" for label, text in rows)
 
 
 def _render_rerun(nightly: NightlyResult) -> Iterator[str]:
@@ -201,66 +206,24 @@ def _render_rerun(nightly: NightlyResult) -> Iterator[str]:
     )
 
 
-def _render_summary_table(nightly: NightlyResult) -> Iterator[str]:
-    changes = [(name, change) for name, entry in nightly.evaluations.items() for change in entry.changes]
-    rows = [
-        _build_change_row(nightly, name, change, format_change_status(change))
-        for name, change in sorted(changes, key=lambda entry: not is_open_regression(entry[1]))
-    ]
-    rows += [
-        _build_change_row(nightly, entry.metric, entry.change, f"acknowledged until {format_ack_terms(entry)}")
-        for entry in nightly.context.acknowledged
-    ]
+def _render_regressions(nightly: NightlyResult) -> Iterator[str]:
+    history, rows = nightly.history, []
+    regressions = sorted(
+        history.regressions, key=lambda item: item not in history.list_regressions(ChangeStatus.CONFIRMED)
+    )
+    for regression in regressions:
+        status = "acknowledged" if history.is_acknowledged(regression) else regression.status
+        when = format_timestamp(regression.first.run.started_unix_s)
+        for name, judgement in regression.metrics.items():
+            rows.append((name, verdict_render.format_change(regression.first, judgement), when, status))
     if rows:
         yield ""
         yield from render_markdown_table(_SUMMARY_COLUMNS, rows)
-    if nightly.context.expired:
-        yield ""
-    for entry in nightly.context.expired:
-        yield f"- {escape_markdown(entry.metric)} was acknowledged until {escape_markdown(format_ack_terms(entry))}"
-
-
-def _build_change_row(nightly: NightlyResult, name: str, change: ChangePoint, state: str) -> tuple[str, ...]:
-    levels = (format_compact(change.before), format_compact(change.after))
-    when = format_timestamp(nightly.history.runs[change.first_after].at_s)
-    return (name, *levels, format_change_delta(change), format_p_value(change.p), when, state)
-
-
-def _render_unevaluated(nightly: NightlyResult) -> Iterator[str]:
-    lines = [
-        f"- {escape_markdown(name)}: {escape_markdown(evaluation.unknown)}"
-        for name, evaluation in nightly.evaluations.items()
-        if evaluation.unknown
-    ]
-    lines += [f"- {escape_markdown(description)}" for description in describe_missing_values(nightly)]
-    for name, runs in nightly.context.too_new.items():
-        lines.append(f"- {escape_markdown(name)}: too new, measured by {format_run_count(runs)}")
-    lines += [f"- {escape_markdown(description)}" for description in describe_unchecked_functions(nightly.context)]
-    lines += [f"- {escape_markdown(description)}" for description in describe_slowdowns(nightly.history)]
-    for name, evaluation in nightly.evaluations.items():
-        if outliers := describe_worse_outliers(nightly.history, name, evaluation):
-            lines.append(f"- outliers of {escape_markdown(outliers)}")
-    if nightly.context.lost_baselines:
-        lines.append(f"- {escape_markdown(describe_learning(nightly))}")
-    if lines:
-        yield from ("", "### Not evaluated", "")
-    yield from lines
-
-
-def _build_run_rows(nightly: NightlyResult, name: str, changes: Sequence[ChangePoint]) -> list[tuple[str, ...]]:
-    """Return rows of Markdown, in which only the build URL is a link."""
-    metric, runs = nightly.history.metrics[name], nightly.history.runs
-    return [
-        (
-            str(index),
-            escape_markdown(runs[index].name),
-            format_timestamp(runs[index].at_s),
-            format_link(runs[index].build_url),
-            format_compact(metric.values[index]),
-            *map(escape_markdown, cells),
-        )
-        for index, *cells in mark_change_runs(metric, changes)
-    ]
+    for regression in regressions:
+        yield from ("", f"### {escape_markdown(regression.phase)}", "")
+        yield from (f"- {escape_markdown(text)}" for text in _describe_regression(nightly, regression))
+        if url := regression.first.run.job.build_url:
+            yield f"- first bad run: {format_link(url)}"
 
 
 def format_link(cell: str) -> str:

@@ -1,4 +1,9 @@
-"""Rerun the phases with a suspected regression immediately, while the cluster is unchanged."""
+"""Rerun the phases with a suspected regression immediately, while the cluster is unchanged.
+
+A rerun shares the conditions of its night, such as a neighbour's backup or a failing disk. So it cannot confirm a
+change, and is not a separate data point (Hurlbert, "Pseudoreplication and the design of ecological field experiments",
+1984). It can refute one: a lasting change would still be there an hour later.
+"""
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
@@ -16,31 +21,28 @@ from stressor.common.process import print_stderr
 from stressor.common.units import parse_duration
 from stressor.config.yaml_loader import read_yaml
 from stressor.errors import COMPLETED_CODES, NOT_STARTED_CODES, ConfigError, StressorError
-from stressor.history.machine_speed import compare_speeds, correct_value
 from stressor.history.model import StoredRun
 from stressor.history.service import load_run_from_journal
-from stressor.history.store import open_store
+from stressor.history.store import HistoryStore, open_store
 from stressor.nightly.options import DEFAULT_SUITE, RERUN_OPTION
-from stressor.nightly.result import NightlyResult, RerunCheck
+from stressor.nightly.result import NightlyResult, RerunCheck, RerunOutcome
 from stressor.plan.churn import list_churn_settings
 from stressor.plan.includes import expand_includes
 from stressor.plan.overrides import NO_OVERRIDES, SuiteOverrides, apply_overrides, parse_overrides
 from stressor.plan.plan_file import is_plan_file
 from stressor.plan.suites import format_phase_file_argument
-from stressor.profiling.shares import GrowthStatus, find_growth
-from stressor.regression import functions
-from stressor.regression.detect import (
-    RerunOutcome,
-    classify_rerun,
-    classify_weaker_rerun,
-    find_suspects,
-    get_rerun_suite_name,
-)
-from stressor.regression.model import FunctionFindings, get_data_points
+from stressor.regression.compare import compare_runs
+from stressor.regression.judge import Judgement, Outcome
+from stressor.regression.overrides import DEFAULT_RULES, RuleOverrides
+from stressor.regression.stored import RERUN_SUITE_SUFFIX
 from stressor.run.child_process import ChildRunResult, build_run_command, preserve_exit_code, supervise_run
 from stressor.run.follow_up import FOLLOWS_VARIABLE, load_reservation
 from stressor.state.lifeline import get_journal_path, get_state_dir
-from stressor.stats.changepoint import ChangePoint
+from stressor.stats.changepoint import ChangeStatus
+
+_MAX_SUITE_NAME_CHARS = 40
+"""As in `config.schema`."""
+_RERUN_OUTCOMES = {Outcome.WORSE: RerunOutcome.REPRODUCED, Outcome.NOT_WORSE: RerunOutcome.REFUTED}
 
 
 class _NoAliasDumper(yaml.SafeDumper):
@@ -64,7 +66,7 @@ def build_rerun_phase_file(path: Path, phase_names: Collection[str], overrides: 
     ]
     if not isinstance(data, dict) or not phases:
         raise ConfigError((f"{path}: no longer has the phase {' or '.join(phase_names)}",))
-    suite = get_rerun_suite_name(str(data.get("suite")))
+    suite = str(data.get("suite"))[: _MAX_SUITE_NAME_CHARS - len(RERUN_SUITE_SUFFIX)] + RERUN_SUITE_SUFFIX
     document = {**data, "suite": suite, "phases": phases}
     return yaml.dump(document, Dumper=_NoAliasDumper, sort_keys=False, allow_unicode=True)
 
@@ -107,7 +109,7 @@ def parse_rerun_options(run_args: Sequence[str], within: str) -> RerunOptions | 
 
 def parse_run_args(run_args: Sequence[str]) -> click.Context:
     """Parse the arguments as `stressor run` does, but ignore errors: the child reports them."""
-    # Imported lazily: it is slow, and most nightly runs neither rerun nor profile.
+    # Imported lazily: it is slow, and most nightly runs have no rerun.
     from stressor.run.cli import run
 
     return run.make_context("run", list(run_args), resilient_parsing=True)
@@ -167,18 +169,19 @@ def rerun_suspects(
     env: Mapping[str, str],
     silence_alerts: Callable[[], AbstractContextManager[None]],
     query_metrics: Callable[[ChildRunResult], object] = lambda _outcome: None,
+    rules: RuleOverrides = DEFAULT_RULES,
 ) -> Iterator[NightlyResult]:
     """Yield the result, extended by a rerun if the run completed and has suspected regressions.
 
     However the block ends, the exit code of a stopped rerun reaches the caller.
     """
-    suspected = find_suspects(nightly.evaluations, len(nightly.history.runs) - 1)
+    suspected = nightly.history.list_regressions(ChangeStatus.SUSPECT)
     if options is None or nightly.run_exit_code not in COMPLETED_CODES or not suspected:
         yield nightly
         return
     path = get_journal_path(get_state_dir(env), nightly.run_id).with_name("again.yaml")
     try:
-        phases = {name.partition("/")[0] for name in suspected}
+        phases = {suspect.phase for suspect in suspected}
         text = build_rerun_phase_file(options.phasefile, phases, options.overrides)
         with open(path, "w", encoding="utf-8", opener=open_private) as file:
             file.write(text)
@@ -194,7 +197,7 @@ def rerun_suspects(
         stopped = replace(nightly, rerun=NightlyResult(outcome.exit_code, outcome.took_s)).combined_run_code
         with preserve_exit_code(stopped), silence:
             query_metrics(outcome)
-            yield add_rerun_result(nightly, outcome, location, env)
+            yield add_rerun_result(nightly, outcome, location, env, rules)
 
 
 def release_unused_reservation(nightly: NightlyResult) -> None:
@@ -214,66 +217,37 @@ def build_run_result(outcome: ChildRunResult) -> NightlyResult:
 
 
 def add_rerun_result(
-    nightly: NightlyResult, outcome: ChildRunResult, location: str, env: Mapping[str, str]
+    nightly: NightlyResult, outcome: ChildRunResult, location: str, env: Mapping[str, str], rules: RuleOverrides
 ) -> NightlyResult:
-    """Store the rerun under its own suite name, and compare it with the first run."""
-    rerun = build_run_result(outcome)
+    """Store the rerun under its own suite name, and judge it in place of the first run."""
+    rerun, checks = build_run_result(outcome), check_suspects(nightly, None, None, rules)
     if outcome.exit_code in COMPLETED_CODES and outcome.run:
         try:
             stored_run = load_run_from_journal(get_journal_path(get_state_dir(env), outcome.run))
             rerun = replace(rerun, run=stored_run)
             with open_store(location) as store:
+                checks = check_suspects(nightly, store, stored_run, rules)
                 store.save_run(stored_run, detect_ci_job(env))
         except (StressorError, OSError) as error:
             rerun = replace(rerun, problem=f"not stored: {error}")
-    return replace(nightly, rerun=rerun, rerun_checks=check_suspects(nightly, rerun.run))
+    return replace(nightly, rerun=rerun, rerun_checks=checks)
 
 
-def check_suspects(nightly: NightlyResult, rerun: StoredRun | None) -> dict[str, RerunCheck]:
+def check_suspects(
+    nightly: NightlyResult, store: HistoryStore | None, rerun: StoredRun | None, rules: RuleOverrides
+) -> dict[str, RerunCheck]:
     """Return what the rerun shows for each suspected metric."""
-    checks: dict[str, RerunCheck] = {}
-    for name, suspect in find_suspects(nightly.evaluations, len(nightly.history.runs) - 1).items():
-        metric = nightly.history.metrics[name]
-        if metric.function is not None:
-            checks[name] = _check_function(metric.function, metric.phase, suspect, rerun)
-            continue
-        value = None if rerun is None else get_valid_value(rerun, name)
-        if value is not None and rerun is not None and nightly.run is not None and metric.slowdown is not None:
-            slowdown = metric.slowdown * compare_speeds(rerun, nightly.run, metric.phase)
-            value = correct_value(metric.measurement, value, slowdown)
-        points = get_data_points(nightly.history, metric)
-        checks[name] = RerunCheck(value, classify_rerun(points, metric.rules, suspect, value))
+    checks = {}
+    for suspect in nightly.history.list_regressions(ChangeStatus.SUSPECT):
+        results = compare_runs(store, nightly.history.runs[suspect.last_before], rerun, rules).phases if rerun else ()
+        judgements = [item for phase in results if phase.run.phase.phase == suspect.phase for item in phase.judgements]
+        for name, first in suspect.metrics.items():
+            checks[name] = _build_check(next((item for item in judgements if item.key == first.key), None))
     return checks
 
 
-def _check_function(
-    findings: FunctionFindings, phase: str, suspect: ChangePoint, rerun: StoredRun | None
-) -> RerunCheck:
-    profiles = next((item.profiles for item in rerun.phases if item.phase == phase), ()) if rerun else ()
-    usable = functions.collect_usable_profiles({0: profiles}).get(findings.baseline[0].component)
-    if usable is None:
+def _build_check(judgement: Judgement | None) -> RerunCheck:
+    if judgement is None:
         return RerunCheck(None, RerunOutcome.UNKNOWN)
-    share = functions.measure_share(usable[0], findings.name)
-    growth = find_growth(findings.baseline, usable[0])
-    if growth.status is GrowthStatus.UNKNOWN:
-        return RerunCheck(None, RerunOutcome.UNKNOWN)
-    if findings.name in growth.grown_names:
-        return RerunCheck(share, RerunOutcome.REPRODUCED)
-    return RerunCheck(share, classify_weaker_rerun(suspect, suspect.after, share))
-
-
-def get_valid_value(run: StoredRun, name: str) -> float | None:
-    """Return the run's valid value for a metric name, or None if it has none or the name is ambiguous."""
-    candidates = [
-        (f"{phase.phase}/{stored.measurement.name}", stored)
-        for phase in run.phases
-        if not phase.invalid_reason
-        for stored in phase.measurements
-    ]
-    values = [
-        stored.measurement.value
-        for short_name, stored in candidates
-        if name
-        in (short_name, f"{short_name} ({stored.source_pattern})", f"{short_name} ({stored.measurement.source})")
-    ]
-    return values[0] if len(values) == 1 else None
+    other_outcome = RerunOutcome.UNKNOWN if judgement.value is None else RerunOutcome.INCONCLUSIVE
+    return RerunCheck(judgement.value, _RERUN_OUTCOMES.get(judgement.outcome, other_outcome))

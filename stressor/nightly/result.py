@@ -3,6 +3,7 @@
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from enum import StrEnum
 from typing import Any
 
 from stressor import wire
@@ -12,7 +13,6 @@ from stressor.common.text import (
     NextStep,
     format_compact,
     format_item,
-    format_name_list,
     format_next_step,
     format_row,
     render_json_document,
@@ -24,12 +24,23 @@ from stressor.history.render import count_valid_measurements
 from stressor.model import Verdict
 from stressor.nightly import run_details
 from stressor.plan.advised_options import render_advised_command, render_other_phases_command
-from stressor.regression import render as regression_render
-from stressor.regression.detect import RegressionUpdate, RerunOutcome
-from stressor.regression.model import RunHistory
-from stressor.regression.render import EMPTY_CONTEXT, RegressionContext
+from stressor.regression import verdict_render
+from stressor.regression.metric_view import verdict_to_dict
+from stressor.regression.render import EXIT_CODES, group_metrics_by_reason
+from stressor.regression.tracking import Regression
+from stressor.regression.verdict import HistoryVerdict
 from stressor.report.request_lines import describe_phase_misses
-from stressor.stats.changepoint import MIN_DATA_POINTS, ChangePoint, MetricEvaluation, is_open_regression
+from stressor.stats.changepoint import ChangeStatus
+
+
+class RerunOutcome(StrEnum):
+    """The rerun's value is worse, is shown not to be, cannot be told, or is missing."""
+
+    REPRODUCED = "shown"
+    REFUTED = "gone"
+    INCONCLUSIVE = "between"
+    UNKNOWN = "unknown"
+
 
 _WORST_FIRST = (ExitCode.REGRESSION, ExitCode.FAILED, ExitCode.INCONCLUSIVE, ExitCode.PASS)
 _EXIT_REASONS: Mapping[int, str] = {
@@ -42,9 +53,9 @@ _EXIT_REASONS: Mapping[int, str] = {
     ExitCode.TERMINATED: "the run was terminated",
 }
 _RERUN_TEMPLATES: Mapping[RerunOutcome, str] = {
-    RerunOutcome.REPRODUCED: "reproduced by the rerun ({}); the next nightly run decides",
-    RerunOutcome.REFUTED: "not reproduced by the rerun ({})",
-    RerunOutcome.INCONCLUSIVE: "the rerun was inconclusive ({})",
+    RerunOutcome.REPRODUCED: "reproduced by the rerun{}; the next nightly run decides",
+    RerunOutcome.REFUTED: "not reproduced by the rerun{}",
+    RerunOutcome.INCONCLUSIVE: "the rerun was inconclusive{}",
     RerunOutcome.UNKNOWN: "not measured by the rerun",
 }
 
@@ -63,10 +74,10 @@ class NightlyResult:
     """The result of a nightly run.
 
     `run_id` is empty if the run did not report one. `run` is None if it was not stored; `problem` may say why.
-    `evaluations`, `context` and `updates` describe `history`, which ends with this run. They are computed once; reports
-    and notifications only format them. `rerun` has no history. `unmeasured` maps each Prometheus metric without a
+    `history` ends with this run, and `updates` are those of its regressions that are still to be sent.
+    `rerun` has no history. `unmeasured` maps each Prometheus metric without a
     value to the reason. `report` is the JSON document of the run, and `plan_args` select its phases and inventory.
-    With `pass_while_learning`, a history that is too short to evaluate is not inconclusive.
+    With `pass_while_learning`, a history without an earlier run is not inconclusive.
     `other_phases_command` runs the phases that a refusal does not concern, and `advised_command` has the settings that
     an inconclusive run advises. `store_name` is the database of --store, if given, without its password.
     """
@@ -76,10 +87,8 @@ class NightlyResult:
     run_id: str = ""
     run: StoredRun | None = None
     problem: str = ""
-    history: RunHistory = field(default_factory=lambda: RunHistory((), {}))
-    evaluations: Mapping[str, MetricEvaluation] = field(default_factory=dict)
-    context: RegressionContext = EMPTY_CONTEXT
-    updates: Sequence[RegressionUpdate] = ()
+    history: HistoryVerdict = field(default_factory=HistoryVerdict)
+    updates: Sequence[Regression] = ()
     rerun: "NightlyResult | None" = None
     rerun_checks: Mapping[str, RerunCheck] = field(default_factory=dict)
     unmeasured: Mapping[str, str] = field(default_factory=dict)
@@ -93,9 +102,8 @@ class NightlyResult:
 
     @property
     def is_learning(self) -> bool:
-        """Whether the run was measured and stored, but no metric has enough runs to be evaluated yet."""
-        has_only_new_metrics = bool(self.context.too_new) and not self.evaluations
-        return has_only_new_metrics and not self.problem and self.measurement_counts[0] > 0
+        """Whether the run was measured and stored, but has no earlier run to be compared with."""
+        return self.history.is_learning and not self.problem
 
     @property
     def measurement_counts(self) -> tuple[int, int]:
@@ -118,7 +126,12 @@ class NightlyResult:
         if self.combined_run_code not in COMPLETED_CODES:
             return self.combined_run_code
         queries_code = ExitCode.INCONCLUSIVE if self.unmeasured else ExitCode.PASS
-        history_code = regression_render.get_history_exit_code(self.evaluations, 0)
+        history = self.history
+        if {check.outcome for check in self.rerun_checks.values()} == {RerunOutcome.REFUTED}:
+            # The rerun has shown every suspected value not to be worse.
+            regressions = [item for item in history.regressions if item.status is not ChangeStatus.SUSPECT]
+            history = replace(history, regressions=regressions)
+        history_code = EXIT_CODES[history.verdict]
         if self.pass_while_learning and self.is_learning:
             history_code = ExitCode.PASS
         codes = (self.run_exit_code, history_code, queries_code)
@@ -171,23 +184,9 @@ def describe_missed_requests(nightly: NightlyResult) -> list[str]:
     return lines
 
 
-def describe_learning(nightly: NightlyResult) -> str:
-    """Return how far the baseline is, or "" once there is one."""
-    context = nightly.context
-    if nightly.is_learning:
-        progress = f"the baseline has {max(context.too_new.values())} of {MIN_DATA_POINTS} runs"
-    elif context.lost_baselines:
-        progress = f"{format_name_list(context.lost_baselines)}: fewer than {MIN_DATA_POINTS} runs on the new nodes"
-    else:
-        return ""
-    is_inconclusive = nightly.is_learning and not nightly.pass_while_learning
-    hint = "; use --pass-while-learning to exit 0 until then" if is_inconclusive else ""
-    return f"{progress}, so regressions are not detected yet{hint}"
-
-
 def describe_missing_values(nightly: NightlyResult) -> Iterator[str]:
     """Yield each reason for a missing Prometheus value once, with its metrics."""
-    for reason, subjects in regression_render.group_metrics_by_reason(nightly.unmeasured).items():
+    for reason, subjects in group_metrics_by_reason(nightly.unmeasured).items():
         yield f"{', '.join(subjects)}: {reason}"
 
 
@@ -226,7 +225,7 @@ def format_rerun_headline(nightly: NightlyResult) -> str:
 def describe_rerun_checks(nightly: NightlyResult) -> dict[str, str]:
     """Describe the rerun's result for each suspected metric."""
     return {
-        name: _RERUN_TEMPLATES[check.outcome].format(format_compact(check.value))
+        name: _RERUN_TEMPLATES[check.outcome].format("" if check.value is None else f" ({format_compact(check.value)})")
         for name, check in nightly.rerun_checks.items()
     }
 
@@ -247,17 +246,13 @@ def _render_text_lines(nightly: NightlyResult) -> Iterator[str]:
     if format_rerun_headline(nightly):
         yield from format_row("RERUN", format_rerun_headline(nightly))
     if nightly.history.runs:
-        yield from regression_render.render_changepoints_body(nightly.history, nightly.evaluations, 0, nightly.context)
-    if describe_learning(nightly):
-        yield from format_row("LEARNING", describe_learning(nightly))
+        yield from verdict_render.render_body(nightly.history)
     yield RULE
     verdict = format_nightly_verdict(nightly)
     yield from format_row("VERDICT", f"{verdict}  exit code {nightly.exit_code}")
-    yield from regression_render.render_verdict_reasons(
-        nightly.history, nightly.evaluations, 0, describe_rerun_checks(nightly)
-    )
-    for description in regression_render.describe_unchecked_functions(nightly.context):
-        yield from format_item(description)
+    yield from verdict_render.render_reasons(nightly.history, describe_rerun_checks(nightly))
+    if nightly.is_learning and not nightly.pass_while_learning:
+        yield from format_item("use --pass-while-learning to exit 0 on the first night")
     if suggest_next_command(nightly):
         yield from format_next_step(NextStep(suggest_next_command(nightly)))
     if nightly.other_phases_command:
@@ -286,20 +281,17 @@ def suggest_next_command(nightly: NightlyResult) -> str:
     return ""
 
 
-def _find_main_regression(nightly: NightlyResult) -> ChangePoint | None:
+def _find_main_regression(nightly: NightlyResult) -> Regression | None:
     """Return the newest confirmed regression, or else the newest that is suspected or undecided."""
-    regressions: list[ChangePoint] = []
-    for evaluation in nightly.evaluations.values():
-        regressions += [change for change in evaluation.changes if change.regression and change.resolved_by is None]
-        regressions += evaluation.undecided
-    return max(regressions, key=lambda change: (is_open_regression(change), change.first_after), default=None)
+    regressions = nightly.history.list_regressions(ChangeStatus.CONFIRMED, ChangeStatus.UNDECIDED, ChangeStatus.SUSPECT)
+    return max(regressions, key=lambda item: (item.status is ChangeStatus.CONFIRMED, item.first_after), default=None)
 
 
-def format_compare_command(nightly: NightlyResult, change: ChangePoint) -> str:
+def format_compare_command(nightly: NightlyResult, regression: Regression) -> str:
     """Return the command that compares the last good run with the first bad one."""
-    good, bad = nightly.history.runs[change.last_before], nightly.history.runs[change.first_after]
+    good, bad = nightly.history.runs[regression.last_before], regression.first.run
     store_option = ("--store", nightly.store_name) if nightly.store_name else ()
-    return shlex.join(("stressor", "compare", good.name, bad.name, *store_option))
+    return shlex.join(("stressor", "compare", good.run, bad.run, *store_option))
 
 
 def render_nightly_json(nightly: NightlyResult) -> str:
@@ -319,14 +311,12 @@ def render_nightly_json(nightly: NightlyResult) -> str:
         **({"learning": True} if nightly.is_learning else {}),
         "again": _rerun_to_dict(nightly),
         **({"no_value": dict(nightly.unmeasured)} if nightly.unmeasured else {}),
-        **regression_render.changepoints_to_dict(nightly.history, nightly.evaluations, 0, nightly.context),
+        **verdict_to_dict(nightly.history),
     }
     if missed := describe_missed_requests(nightly):
         payload["missed_requests"] = missed
     if excluded_nodes := run_details.list_excluded_nodes(nightly.report):
         payload["excluded_nodes"] = [wire.to_dict(node) for node in excluded_nodes]
-    if nightly.context.lost_baselines:
-        payload["lost_baselines"] = list(nightly.context.lost_baselines)
     if nightly.other_phases_command:
         payload["other_phases_command"] = nightly.other_phases_command
     if nightly.advised_command:

@@ -48,15 +48,8 @@ def _build_nightly_metrics(
         exit_code=outcome.exit_code,
         version=header.version,
     )
-    return build_finished_run_metrics(
-        run,
-        ended_unix_s,
-        is_run_open(run.run, run.cluster),
-        nightly.evaluations,
-        nightly.context.acknowledged,
-        parse_phases(nightly.report),
-        nightly.history.metrics,
-    )
+    is_open = is_run_open(run.run, run.cluster)
+    return build_finished_run_metrics(run, ended_unix_s, is_open, nightly.history, parse_phases(nightly.report))
 
 
 def _find_run_header(outcome: ChildRunResult, ended_unix_s: float) -> JournalHeader | None:

@@ -39,7 +39,6 @@ from stressor.profiling.diff import (
 )
 from stressor.profiling.model import KubeComponent, ProfileCollection, ProfileRecording, RecordingState
 from stressor.profiling.pprof import CpuProfile, Stack, format_share, shorten_function_name
-from stressor.profiling.shares import GrownFunction, format_growth
 
 MAX_TABLE_ROWS = 15
 MAX_SHRUNK_ROWS = 5
@@ -415,51 +414,3 @@ def _serialize_comparison(comparison: ComponentComparison) -> dict[str, object]:
         "why": comparison.reason,
         "difference": None if comparison.difference is None else serialize_diff(comparison.difference),
     }
-
-
-MAX_LISTED_FUNCTIONS = 3
-"""Functions listed per component. Those after the first are mostly its callers or callees."""
-
-
-@wire.names(renamed={"reason": "why"})
-@dataclass(frozen=True, slots=True)
-class ProfileRegression:
-    """The functions of `component` (empty: all) that grew under the load of `phase`, most likely cause first.
-
-    `reason` is set if the result is unknown. `flame_graph` is an absolute path, or empty.
-    """
-
-    phase: str
-    component: str = ""
-    functions: tuple[GrownFunction, ...] = ()
-    flame_graph: str = ""
-    reason: str = ""
-
-
-def summarize_comparison(phase: str, comparison: ComponentComparison, flame_graph: str) -> ProfileRegression:
-    """Summarize the last good run's profiles against the first bad run's, for a nightly result."""
-    diff = comparison.difference
-    if diff is None or comparison.verdict == "unknown":
-        cause = "stacks are truncated" if diff and diff.unverifiable else "too few samples"
-        reason = f"no profile from {', '.join(comparison.missing)}" if comparison.missing else cause
-        return ProfileRegression(phase, comparison.component, reason=comparison.reason or reason)
-    was, now = diff.scale.before.utilization, diff.scale.after.utilization
-    grown = (
-        GrownFunction(change.name, change.cumulative_before / was, change.cumulative_after / now)
-        for change in diff.grown[:MAX_LISTED_FUNCTIONS]
-    )
-    return ProfileRegression(phase, comparison.component, tuple(grown), flame_graph)
-
-
-def format_profile_regressions(regressions: Sequence[ProfileRegression]) -> Iterator[str]:
-    """A flame graph's path gets a separate line."""
-    for regression in regressions:
-        subject = f"profiles of {regression.component or 'the cluster'} in phase {regression.phase}"
-        if regression.reason:
-            yield f"{subject}: unknown: {regression.reason}"
-        elif regression.functions:
-            yield f"{subject}: share of CPU time grew: {'; '.join(map(format_growth, regression.functions))}"
-        else:
-            yield f"{subject}: no function grew"
-        if regression.flame_graph:
-            yield regression.flame_graph

@@ -131,16 +131,6 @@ def find_pair_around(root: Path, name: str, phase: str | None) -> tuple[Path, Pa
     return None
 
 
-def find_run_collection(root: Path, run: str, phase: str) -> Path:
-    """Return the newest collection recorded during `phase` of `run`. Raises ProfileError if there is none."""
-    for path in sorted(_list_collections(root), reverse=True) if root.is_dir() else ():
-        with contextlib.suppress(ProfileError):
-            collection = load_collection(path)
-            if (collection.run, collection.phase) == (run, phase):
-                return path
-    raise ProfileError(f"no profiles are stored for run {run}")
-
-
 def _read_phase(folder: Path) -> str | None:
     """Return None if the index cannot be read."""
     with contextlib.suppress(ProfileError):

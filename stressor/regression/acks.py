@@ -1,13 +1,19 @@
 """Parse the YAML file of acknowledged regressions."""
 
 from collections.abc import Iterator, Mapping
+from pathlib import Path
 
-from stressor.config.yaml_loader import FileError, YamlDocument, did_you_mean, raise_if_errors
+from stressor.config.yaml_loader import FileError, YamlDocument, did_you_mean, raise_if_errors, read_yaml
 from stressor.regression.ack_matching import Ack
 from stressor.tables.model import Cell, TableError, normalize_text, quote_value
 from stressor.tables.times import parse_times
 
 ACK_KEYS = ("metric", "run", "reason", "expires")
+
+
+def load_acks(path: str | None) -> tuple[Ack, ...]:
+    """Load the --ack file, if any. Raises ConfigError."""
+    return () if path is None else parse_acks(read_yaml(Path(path)))
 
 
 def parse_acks(document: YamlDocument) -> tuple[Ack, ...]:

@@ -20,7 +20,7 @@ from stressor.tables.options import decimal_option
 from stressor.tables.times import NAMED_FORMATS
 
 if TYPE_CHECKING:
-    from stressor.regression.service import EvaluatedHistory
+    from stressor.regression.render import EvaluatedHistory
 
 
 def _check_time_format(_: click.Context, __: click.Parameter, value: str | None) -> str | None:
@@ -132,15 +132,22 @@ def changepoints_command(
     `stressor docs result-files`. Without PATH, evaluates the suite of the latest run in the history (see
     `stressor history import`).
 
-    Exit codes: 0 no confirmed regression, 8 confirmed regression, 6 some metrics could not be evaluated.
+    Exit codes: 0 no regression, 8 confirmed regression, 6 something cannot be told.
 
     \b
     Example:
       stressor changepoints --since 14d
     """
     with announce_startup():
-        from stressor.regression.overrides import RuleOverrides, load_acks
-        from stressor.regression.render import get_history_exit_code, render_changepoints_json, render_changepoints_text
+        from stressor.regression import metric_view, verdict_render
+        from stressor.regression.acks import load_acks
+        from stressor.regression.overrides import RuleOverrides
+        from stressor.regression.render import (
+            EXIT_CODES,
+            get_history_exit_code,
+            render_changepoints_json,
+            render_changepoints_text,
+        )
         from stressor.regression.service import ChangeQuery, evaluate_result_files, evaluate_stored_history
 
     names = tuple(map(normalize_text, names))
@@ -173,12 +180,14 @@ def changepoints_command(
         raise click.UsageError("--cluster, --suite and --store cannot be used with PATH")
     query = ChangeQuery(overrides, acks, names, since)
     if file is None:
-        result = evaluate_stored_history(query, store, cluster, suite)
+        verdict = evaluate_stored_history(query, store, cluster, suite)
+        result, code = metric_view.build_metric_view(verdict), EXIT_CODES[verdict.verdict]
+        text = metric_view.render_verdict_json(verdict) if output == "json" else verdict_render.render_text(verdict)
     else:
         result = evaluate_result_files(query, file, replace(options, metrics=names))
+        code = get_history_exit_code(result.evaluations, result.first_run)
+        text = render_changepoints_json(*result) if output == "json" else render_changepoints_text(*result)
     if html:
         _write_trends_page(Path(html), result)
-    history, evaluations, first, context = result
-    render = render_changepoints_json if output == "json" else render_changepoints_text
-    click.echo(render(history, evaluations, first, context), nl=False)
-    raise SystemExit(int(get_history_exit_code(evaluations, first)))
+    click.echo(text, nl=False)
+    raise SystemExit(int(code))

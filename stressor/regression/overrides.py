@@ -1,14 +1,10 @@
-"""Parse the detection rules and acks that are given on the command line."""
+"""Parse the detection rules that are given on the command line."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from pathlib import Path
 from typing import TypeVar
 
-from stressor.config.yaml_loader import read_yaml
 from stressor.errors import ConfigError
-from stressor.regression.ack_matching import Ack
-from stressor.regression.acks import parse_acks
 from stressor.regression.model import RunHistory, apply_default_precision
 from stressor.stats.changepoint import DetectionRules, WorseDirection
 from stressor.tables.model import normalize_text
@@ -43,15 +39,12 @@ class RuleOverrides:
             for key in (metric.family, name):
                 worse, precision = self.worse.get(key, rules.worse), self.precision.get(key, rules.precision)
                 rules = replace(rules, worse=worse, precision=precision)
-                if key in self.precision:
-                    has_precision, rules = True, replace(rules, min_ratio=0.0)
+                has_precision = has_precision or key in self.precision
             metrics[name] = apply_default_precision(replace(metric, rules=rules, has_precision=has_precision))
         return replace(history, metrics=metrics)
 
 
-def load_acks(ack: str | None) -> tuple[Ack, ...]:
-    """Load the --ack file, if any. Raises ConfigError."""
-    return () if ack is None else parse_acks(read_yaml(Path(ack)))
+DEFAULT_RULES = RuleOverrides(DetectionRules(), {}, {})
 
 
 def _parse_rule_option(

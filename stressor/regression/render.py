@@ -1,11 +1,10 @@
-"""Render change points as text and JSON. The table has those of Orion's columns that fit a terminal."""
+"""Render each metric's changes as text and JSON. The table has those of Orion's columns that fit a terminal."""
 
 import difflib
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
-from types import MappingProxyType
-from typing import Any
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
 
 from stressor import wire
 from stressor.cluster import config_snapshot
@@ -22,20 +21,17 @@ from stressor.common.text import (
 )
 from stressor.common.verdict import merge_verdicts
 from stressor.errors import ExitCode
-from stressor.history.compare import RunDiff
-from stressor.history.machine_speed import describe_slowdown
-from stressor.history.render import COMPARISON_WARNINGS, format_version_change
+from stressor.history.render import format_version_change
+from stressor.history.run_diff import RunDiff
 from stressor.model import Verdict
-from stressor.profiling import render as profiling_render
-from stressor.profiling.pprof import format_share, shorten_function_name
-from stressor.profiling.shares import format_growth
-from stressor.regression.ack_matching import AckMismatch, UnmatchedAck
-from stressor.regression.detect import AcknowledgedRegression, RegressionStatus
+from stressor.profiling.shares import GrownFunction
+from stressor.regression.ack_matching import Ack, AckMismatch, UnmatchedAck
+from stressor.regression.detect import AcknowledgedRegression
 from stressor.regression.model import MetricSeries, RunHistory, find_changed_labels, list_own_runs
-from stressor.regression.node_changes import is_undecided
 from stressor.regression.results.model import InputSummary
 from stressor.regression.results.render import describe_input, input_to_dict
 from stressor.stats.changepoint import (
+    MIN_BASELINE_RUNS,
     MIN_DATA_POINTS,
     ChangePoint,
     ChangeStatus,
@@ -43,17 +39,16 @@ from stressor.stats.changepoint import (
     WorseDirection,
     is_open_regression,
 )
-from stressor.stats.levels import MIN_BASELINE_RUNS
 
 TABLE_COLUMNS = ("ID", "timestamp", "value", "is_changepoint", "delta")
 MIN_SHOWN_P = 1e-15
 RUNS_SHOWN_AFTER_CHANGE = 2
 MAX_NAMED_METRICS = 5
 """Per reason, in text output. JSON lists all."""
-UNDECIDED = "undecided"
+PLANS_DIFFER = "the plans differ, so the load may differ"
 MAX_SHOWN_RATIO = 1000
 """Above this ratio the old level was nearly zero, so the absolute change is shown."""
-_EXIT_CODES = {Verdict.PASS: ExitCode.PASS, Verdict.UNKNOWN: ExitCode.INCONCLUSIVE, Verdict.FAIL: ExitCode.REGRESSION}
+EXIT_CODES = {Verdict.PASS: ExitCode.PASS, Verdict.UNKNOWN: ExitCode.INCONCLUSIVE, Verdict.FAIL: ExitCode.REGRESSION}
 DIRECTION_LABELS = {
     WorseDirection.HIGHER: "higher is worse",
     WorseDirection.LOWER: "lower is worse",
@@ -67,46 +62,34 @@ Evaluations = Mapping[str, MetricEvaluation]
 class RegressionContext:
     """What is known about a history besides its values.
 
-    `cluster`, `suite` and `causes` are empty for a file. `too_new` maps metrics that are not evaluated yet to their
-    number of runs. `causes` and `profiles` are keyed by metric and the change's first run. `input` says how files were
-    read. `learning` has the series of the `too_new` metrics, and `new_series` says by phase why earlier runs do not
-    count. With acks, `all_changes` also has the changes that are no longer reported. `lost_baselines` are the
-    metrics that have a baseline only on other nodes; most of them are `too_new`. `unchecked_functions` says by phase
-    why the latest CPU profile was not compared. `never_measured` would decide, but no run has a value of them.
-    `short_context` is like `too_new`, for the metrics that are only context.
+    `too_new` maps metrics that are not evaluated yet to their number of runs, and `learning` has their series. With
+    acks, `all_changes` also has the changes that are no longer reported. `input` says how files were read. Only the
+    stored history has the later fields. `causes` are by a change's first run, and `functions` by its metric too.
     """
 
-    cluster: str = ""
-    suite: str = ""
     too_new: Mapping[str, int] = field(default_factory=dict)
+    learning: Mapping[str, MetricSeries] = field(default_factory=dict)
     acknowledged: Sequence[AcknowledgedRegression] = ()
     expired: Sequence[AcknowledgedRegression] = ()
-    causes: Mapping[tuple[str, int], RunDiff] = field(default_factory=dict)
-    profiles: Mapping[tuple[str, int], Sequence[profiling_render.ProfileRegression]] = field(default_factory=dict)
-    input: InputSummary | None = None
     unmatched_acks: Sequence[UnmatchedAck] = ()
-    learning: Mapping[str, MetricSeries] = field(default_factory=dict)
-    new_series: Mapping[str, str] = field(default_factory=dict)
     all_changes: Mapping[str, Sequence[ChangePoint]] = field(default_factory=dict)
-    lost_baselines: Sequence[str] = ()
-    unchecked_functions: Mapping[str, str] = field(default_factory=dict)
-    never_measured: Sequence[str] = ()
-    short_context: Mapping[str, int] = field(default_factory=dict)
-
-    def with_acks(self, status: RegressionStatus) -> "RegressionContext":
-        """Add the state of the acks. One for a metric that is too new to evaluate does not count as unmatched."""
-        unmatched = tuple(entry for entry in status.unmatched_acks if entry.ack.metric not in self.too_new)
-        changes = {name: entry.evaluation.changes for name, entry in status.cache.items()}
-        return replace(
-            self,
-            acknowledged=status.acknowledged,
-            expired=status.expired,
-            unmatched_acks=unmatched,
-            all_changes=changes,
-        )
+    input: InputSummary | None = None
+    cluster: str = ""
+    suite: str = ""
+    causes: Mapping[int, RunDiff] = field(default_factory=dict)
+    functions: Mapping[tuple[str, int], Sequence[GrownFunction]] = field(default_factory=dict)
 
 
 EMPTY_CONTEXT = RegressionContext()
+
+
+class EvaluatedHistory(NamedTuple):
+    """A history and its evaluations. Changes are reported from the run at `first_run` on."""
+
+    history: RunHistory
+    evaluations: Evaluations
+    first_run: int
+    context: RegressionContext
 
 
 def get_history_verdict(evaluations: Evaluations, since: int) -> Verdict:
@@ -115,7 +98,7 @@ def get_history_verdict(evaluations: Evaluations, since: int) -> Verdict:
 
 
 def get_history_exit_code(evaluations: Evaluations, since: int) -> ExitCode:
-    return _EXIT_CODES[get_history_verdict(evaluations, since)]
+    return EXIT_CODES[get_history_verdict(evaluations, since)]
 
 
 def render_changepoints_text(
@@ -123,22 +106,17 @@ def render_changepoints_text(
 ) -> str:
     """Render each metric with a change from run `since` on, then the verdict."""
     lines = (
-        *render_changepoints_body(history, evaluations, since, context),
+        *_render_body(history, evaluations, since, context),
         RULE,
         *_render_verdict(history, evaluations, since),
-        *(line for text in describe_unchecked_functions(context) for line in format_item(text)),
     )
     return "\n".join(lines) + "\n"
 
 
-def render_changepoints_body(
+def _render_body(
     history: RunHistory, evaluations: Evaluations, since: int, context: RegressionContext
 ) -> Iterator[str]:
     """Render everything above the verdict."""
-    if context.suite:
-        scope = f"suite {context.suite} on {context.cluster}, {format_run_count(len(history.runs))}"
-        yield from format_row("HISTORY", f"{scope} up to {format_timestamp(history.runs[-1].at_s)}")
-        yield ""
     if context.input:
         for label, text in describe_input(history, context.input):
             yield from format_row(label, text)
@@ -146,26 +124,24 @@ def render_changepoints_body(
     changed = {name: _list_recent_changes(entry, since) for name, entry in evaluations.items()}
     for name, changes in changed.items():
         if changes:
-            yield from _render_metric(history, name, changes, evaluations[name], context)
+            yield from _render_metric(history, name, changes, evaluations[name])
             yield ""
     yield from _render_unknown_metrics(evaluations)
-    yield from _render_undecided_causes(history, evaluations, context)
     for name, evaluation in evaluations.items():
-        if text := describe_worse_outliers(history, name, evaluation):
+        if text := _describe_worse_outliers(history, name, evaluation):
             yield from format_row("OUTLIERS", text)
-    yield from _render_slowdowns(history)
     yield from _render_too_new(context)
-    for text in describe_new_series(context):
-        yield from format_row("NEW SERIES", text)
     for label, regressions, state in (
         ("ACKED", context.acknowledged, "until"),
         ("EXPIRED", context.expired, "was acknowledged until"),
     ):
         for regression in regressions:
             subject = f"{regression.metric} {format_change_since(history, regression.change)}"
-            yield from format_row(label, f"{subject}; {state} {format_ack_terms(regression)}")
+            yield from format_row(label, f"{subject}; {state} {format_ack_terms(regression.ack)}")
     for entry in context.unmatched_acks:
-        yield from format_row("UNMATCHED", _describe_unmatched_ack(history, entry))
+        yield from format_row(
+            "UNMATCHED", describe_unmatched_ack(entry, history.metrics, any(run.name for run in history.runs))
+        )
     yield from _list_skipped_values(history, evaluations, since)
     yield from _render_unchanged(evaluations, changed, context)
 
@@ -184,60 +160,14 @@ def format_run_count(count: int) -> str:
     return "1 run" if count == 1 else f"{count} runs"
 
 
-def _render_slowdowns(history: RunHistory) -> Iterator[str]:
-    for text in describe_slowdowns(history):
-        yield from format_row("SPEED", text)
-
-
-def describe_slowdowns(history: RunHistory) -> Iterator[str]:
-    """Yield the largest correction of each phase in the latest run. It could hide a regression (I12)."""
-    by_phase: dict[str, list[float]] = {}
-    for metric in history.metrics.values():
-        if metric.slowdown is not None:
-            by_phase.setdefault(metric.phase, []).append(metric.slowdown)
-    for phase, slowdowns in by_phase.items():
-        largest = max(slowdowns, key=lambda slowdown: abs(slowdown - 1))
-        if text := describe_slowdown(largest, "usual"):
-            yield f"{phase}: {text}"
-
-
-def describe_series(metric: MetricSeries) -> str:
-    direction = DIRECTION_LABELS[metric.rules.worse]
-    return direction if metric.slowdown is None else f"{direction}, corrected for the machine's speed"
-
-
 def _render_too_new(context: RegressionContext) -> Iterator[str]:
     if context.too_new:
-        reason = f"fewer than {MIN_DATA_POINTS} runs have measured them"
-        if context.input:
-            reason += f", so they are not evaluated: {format_name_list(context.too_new, MAX_NAMED_METRICS)}"
+        names = format_name_list(context.too_new, MAX_NAMED_METRICS)
+        reason = f"fewer than {MIN_DATA_POINTS} runs have measured them, so they are not evaluated: {names}"
         yield from format_row("TOO NEW", f"{len(context.too_new)} metrics: {reason}")
-    if context.never_measured:
-        names = format_name_list(context.never_measured, MAX_NAMED_METRICS)
-        yield from format_row("SKIPPED", f"no run has a value of {names}")
 
 
-def _render_undecided_causes(
-    history: RunHistory, evaluations: Evaluations, context: RegressionContext
-) -> Iterator[str]:
-    """Show what changed at each undecided regression, once for each first run."""
-    causes: dict[int, list[str]] = {}
-    for name, evaluation in evaluations.items():
-        for change in evaluation.undecided:
-            causes.setdefault(change.first_after, []).extend(describe_causes(context, name, change))
-    for first_run, lines in causes.items():
-        if lines:
-            yield from format_row("SINCE", f"run {history.runs[first_run].name}")
-            yield from _render_causes(dict.fromkeys(lines))
-
-
-def _render_causes(causes: Iterable[str]) -> Iterator[str]:
-    for cause in causes:
-        # Do not wrap a path: it could not be opened.
-        yield from [f"      {escape_to_ascii(cause)}"] if cause[:1] == "/" else format_item(cause, 4)
-
-
-def describe_worse_outliers(history: RunHistory, name: str, evaluation: MetricEvaluation) -> str:
+def _describe_worse_outliers(history: RunHistory, name: str, evaluation: MetricEvaluation) -> str:
     """List the recent runs that were far worse than their neighbours; "" if there are none."""
     outliers = []
     for index in evaluation.worse_outliers:
@@ -247,50 +177,16 @@ def describe_worse_outliers(history: RunHistory, name: str, evaluation: MetricEv
     return f"{name}: {', '.join(outliers)}" if outliers else ""
 
 
-def describe_unchecked_functions(context: RegressionContext) -> list[str]:
-    """Say what a verdict does not cover (I12)."""
-    return [f"functions were not checked in {phase}: {text}" for phase, text in context.unchecked_functions.items()]
-
-
-def describe_grown_functions(metric: MetricSeries, change: ChangePoint) -> Iterator[str]:
-    """Yield a line for each function that grew in a change of a function's series."""
-    if metric.function is None:
-        return
-    component = metric.function.baseline[0].component
-    latest_share = next(share for share in reversed(metric.values) if share is not None)
-    for grown in metric.function.grown[change.first_after]:
-        text = f"function: {format_growth(grown)} of the CPU time of {component} in {metric.phase}"
-        if grown.caller:
-            text += f", called by {shorten_function_name(grown.caller)}"
-        if change.resolved_by is not None and grown.function == metric.function.name:
-            text += f"; now {format_share(latest_share)} %"
-        yield text
-
-
-def summarize_change(history: RunHistory, name: str, change: ChangePoint) -> str:
-    """Return the metric and how much it changed."""
-    if history.metrics[name].function is None:
-        return f"{name} {format_change_delta(change)}"
-    return f"{name} {format_share(change.before)} -> {format_share(change.after)} % of the CPU time"
-
-
-def describe_new_series(context: RegressionContext) -> Iterator[str]:
-    """Yield each reason why earlier runs are not compared, with its phases."""
-    for reason in dict.fromkeys(context.new_series.values()):
-        phases = ", ".join(phase for phase, text in context.new_series.items() if text == reason)
-        yield f"{phases}: earlier runs are not compared, because {reason}"
-
-
-def _describe_unmatched_ack(history: RunHistory, entry: UnmatchedAck) -> str:
+def describe_unmatched_ack(entry: UnmatchedAck, metrics: Iterable[str], has_run_names: bool = True) -> str:
     ack = entry.ack
     subject = f"the ack for {ack.metric} in run {ack.run} matches no"
     if entry.mismatch is AckMismatch.METRIC:
-        similar = difflib.get_close_matches(ack.metric, history.metrics, n=1)
+        similar = difflib.get_close_matches(ack.metric, metrics, n=1)
         advice = f"Did you mean {similar[0]}?" if similar else "Correct or remove it"
         return f"{subject} metric. {advice}"
     if entry.mismatch is AckMismatch.REGRESSION:
         return f"{subject} open regression. Correct its run, or remove it"
-    if any(run.name for run in history.runs):
+    if has_run_names:
         return f"{subject} run. Use the run that is shown as `first after`"
     return f"{subject} run. Add a column `run` to the file"
 
@@ -330,13 +226,13 @@ def format_change_since(history: RunHistory, change: ChangePoint) -> str:
     return f"{format_change_delta(change)} since {format_timestamp(history.runs[change.first_after].at_s)}"
 
 
-def format_ack_terms(regression: AcknowledgedRegression) -> str:
+def format_ack_terms(ack: Ack) -> str:
     """Return the ack's expiry date and reason."""
-    return f"{_format_ack_expiry(regression)}: {regression.ack.reason}"
+    return f"{_format_ack_expiry(ack)}: {ack.reason}"
 
 
-def _format_ack_expiry(regression: AcknowledgedRegression) -> str:
-    return format_timestamp(regression.ack.until_s)[:10]
+def _format_ack_expiry(ack: Ack) -> str:
+    return format_timestamp(ack.until_s)[:10]
 
 
 def _list_recent_changes(evaluation: MetricEvaluation, since: int) -> list[ChangePoint]:
@@ -348,13 +244,12 @@ def _render_metric(
     name: str,
     changes: Sequence[ChangePoint],
     evaluation: MetricEvaluation,
-    context: RegressionContext,
 ) -> Iterator[str]:
     metric = history.metrics[name]
     measured = sum(value is not None for value in metric.values)
     runs = f"measured by {measured} of {len(list_own_runs(history, metric))} runs"
-    yield from format_row("METRIC", f"{name}: {describe_series(metric)}, {runs}")
-    marked_runs = list(mark_change_runs(metric, changes))
+    yield from format_row("METRIC", f"{name}: {DIRECTION_LABELS[metric.rules.worse]}, {runs}")
+    marked_runs = list(_mark_change_runs(metric, changes))
     rows = [
         (str(index), format_timestamp(history.runs[index].at_s), format_compact(metric.values[index]), *cells)
         for index, *cells in marked_runs
@@ -365,14 +260,13 @@ def _render_metric(
         labels = find_changed_labels(metric, change.last_before, change.first_after)
         for label, (old, new) in labels.items():
             yield from format_item(f"changed: {label} {old or '(empty)'} -> {new or '(empty)'}", 4)
-        yield from _render_causes((*describe_grown_functions(metric, change), *describe_causes(context, name, change)))
     for index in evaluation.outliers:
         if any(index == marked_run[0] for marked_run in marked_runs):
             when = format_timestamp(history.runs[index].at_s)
             yield from format_item(f"run {index}, {when}: {format_compact(metric.values[index])} is an outlier")
 
 
-def mark_change_runs(metric: MetricSeries, changes: Sequence[ChangePoint]) -> Iterator[tuple[int, str, str]]:
+def _mark_change_runs(metric: MetricSeries, changes: Sequence[ChangePoint]) -> Iterator[tuple[int, str, str]]:
     """Yield the index of each run around a change, with status and delta on the change's first run."""
     marks = {change.first_after: (format_change_status(change), format_change_delta(change)) for change in changes}
     for index in _select_runs_around(metric, changes):
@@ -406,26 +300,16 @@ def _render_change_details(history: RunHistory, metric: MetricSeries, change: Ch
             yield f"      {escape_to_ascii(run.build_url)}"
 
 
-def describe_causes(context: RegressionContext, name: str, change: ChangePoint) -> Iterator[str]:
-    """Yield a line for each recorded possible cause of a change."""
-    yield from _describe_run_diff(context, name, change)
-    yield from profiling_render.format_profile_regressions(context.profiles.get((name, change.first_after), ()))
-
-
-def describe_version_changes(diff: RunDiff) -> list[str]:
-    return [f"changed: {format_version_change(change)}" for change in diff.version_changes]
-
-
-def _describe_run_diff(context: RegressionContext, name: str, change: ChangePoint) -> Iterator[str]:
-    diff = context.causes.get((name, change.first_after))
+def describe_causes(diff: RunDiff | None) -> Iterator[str]:
+    """Yield a line for each recorded possible cause of a change, the versions first."""
     if diff is None:
         return
-    yield from describe_version_changes(diff)
+    yield from (f"changed: {format_version_change(change)}" for change in diff.version_changes)
     yield from (f"changed: {line}" for line in config_snapshot.format_config_changes(diff.config_changes))
     if diff.revision:
         yield f"changed: revision {' -> '.join(diff.revision)}"
     if diff.plan_changed:
-        yield f"changed: {COMPARISON_WARNINGS['plan']}"
+        yield f"changed: {PLANS_DIFFER}"
     if diff.versions_unknown:
         yield "node versions are unknown for at least one of the runs"
     elif not (diff.version_changes or diff.config_changes.changed or diff.revision or diff.plan_changed):
@@ -433,8 +317,10 @@ def _describe_run_diff(context: RegressionContext, name: str, change: ChangePoin
     yield from config_snapshot.format_unrecorded_topics(diff.config_changes)
 
 
-def format_p_value(p: float) -> str:
+def format_p_value(p: float | None) -> str:
     """Values below MIN_SHOWN_P are rounding noise."""
+    if p is None:
+        return "?"
     return f"{p:.1g}" if p >= MIN_SHOWN_P else f"< {MIN_SHOWN_P:.0g}"
 
 
@@ -462,23 +348,15 @@ def format_change_delta(change: ChangePoint) -> str:
 def _render_verdict(history: RunHistory, evaluations: Evaluations, since: int) -> Iterator[str]:
     code = get_history_exit_code(evaluations, since)
     yield from format_row("VERDICT", f"{get_history_verdict(evaluations, since).upper()}  exit code {int(code)}")
-    yield from render_verdict_reasons(history, evaluations, since)
-
-
-def render_verdict_reasons(
-    history: RunHistory, evaluations: Evaluations, since: int, rerun_notes: Mapping[str, str] = MappingProxyType({})
-) -> Iterator[str]:
-    """Yield confirmed and suspected regressions. `rerun_notes` has each metric's rerun result."""
     recent = [
         (name, change) for name, evaluation in evaluations.items() for change in _list_recent_changes(evaluation, since)
     ]
     for name, change in recent:
         when = format_timestamp(history.runs[change.first_after].at_s)
         if is_open_regression(change):
-            yield from format_item(f"{summarize_change(history, name, change)} since {when}")
+            yield from format_item(f"{name} {format_change_delta(change)} since {when}")
         elif change.regression and change.status is ChangeStatus.SUSPECT:
-            note = rerun_notes.get(name, "run it again to confirm")
-            yield from format_item(f"{summarize_change(history, name, change)} in {when} only: {note}")
+            yield from format_item(f"{name} {format_change_delta(change)} in {when} only: run it again to confirm")
 
 
 def render_changepoints_json(
@@ -498,10 +376,7 @@ def changepoints_to_dict(
     return {
         "cluster": context.cluster or None,
         "suite": context.suite or None,
-        # Released scripts find every metric with too few runs here, also one that does not decide.
-        "too_new": {**context.too_new, **context.short_context},
-        **({"new_series": dict(context.new_series)} if context.new_series else {}),
-        **({"unchecked_functions": dict(context.unchecked_functions)} if context.unchecked_functions else {}),
+        "too_new": dict(context.too_new),
         "known": [_acknowledged_to_dict(history, entry) for entry in context.acknowledged],
         "expired": [_acknowledged_to_dict(history, entry) for entry in context.expired],
         "unmatched_acks": [
@@ -519,37 +394,29 @@ def changepoints_to_dict(
                 "outliers": _list_runs(history, name, sorted({*entry.outliers, *entry.worse_outliers}), since),
                 "infinite": _list_runs(history, name, history.metrics[name].infinite, since),
                 "short_baseline": _list_runs(history, name, entry.short_baseline, since),
-                "changes": [
-                    _explain_change(history, context, name, change) for change in _list_recent_changes(entry, since)
-                ],
-                **_undecided_to_dict(history, context, name, entry),
-                **({"machine_slowdown": slowdown} if (slowdown := history.metrics[name].slowdown) else {}),
+                **_changes_to_dict(history, context, name, _list_recent_changes(entry, since)),
             }
             for name, entry in evaluations.items()
         ],
     }
 
 
-def _undecided_to_dict(
-    history: RunHistory, context: RegressionContext, name: str, evaluation: MetricEvaluation
-) -> dict[str, Any]:
-    changes = [_explain_change(history, context, name, change) for change in evaluation.undecided]
-    return {"undecided": changes} if changes else {}
-
-
-def _explain_change(history: RunHistory, context: RegressionContext, name: str, change: ChangePoint) -> dict[str, Any]:
-    """Return a change with its possible causes."""
-    diff = context.causes.get((name, change.first_after))
-    document = {**_change_to_dict(history, name, change), "causes": None if diff is None else wire.to_dict(diff)}
-    if (profiles := context.profiles.get((name, change.first_after))) is not None:
-        document["profiles"] = [wire.to_dict(profile) for profile in profiles]
-    if function := history.metrics[name].function:
-        document["functions"] = [wire.to_dict(grown) for grown in function.grown[change.first_after]]
-    return document
+def _changes_to_dict(
+    history: RunHistory, context: RegressionContext, name: str, changes: Sequence[ChangePoint]
+) -> dict[str, list[dict[str, Any]]]:
+    """Add the possible causes. An undecided regression stands apart, so that no reader takes it for a fix."""
+    documents: dict[str, list[dict[str, Any]]] = {"changes": []}
+    for change in changes:
+        diff = context.causes.get(change.first_after)
+        document = {**_change_to_dict(history, name, change), "causes": None if diff is None else wire.to_dict(diff)}
+        if functions := context.functions.get((name, change.first_after)):
+            document["functions"] = [wire.to_dict(grown) for grown in functions]
+        documents.setdefault("undecided" if change.status is ChangeStatus.UNDECIDED else "changes", []).append(document)
+    return documents
 
 
 def _acknowledged_to_dict(history: RunHistory, regression: AcknowledgedRegression) -> dict[str, Any]:
-    ack_fields = {"reason": regression.ack.reason, "expires": _format_ack_expiry(regression)}
+    ack_fields = {"reason": regression.ack.reason, "expires": _format_ack_expiry(regression.ack)}
     return {
         "metric": regression.metric,
         **ack_fields,
@@ -568,11 +435,7 @@ def _change_to_dict(history: RunHistory, name: str, change: ChangePoint) -> dict
     }
     labels = find_changed_labels(history.metrics[name], change.last_before, change.first_after)
     changed = {label: {"before": old, "after": new} for label, (old, new) in labels.items()}
-    document = {**wire.to_dict(change), **runs, "changed_labels": changed}
-    if is_undecided(history.metrics[name], change, len(history.runs)):
-        # A recovery on other nodes has resolved nothing, so no reader may take it for a fix.
-        document |= {"standing": UNDECIDED, "resolved_by": None}
-    return document
+    return {**wire.to_dict(change), **runs, "changed_labels": changed}
 
 
 def _list_runs(history: RunHistory, name: str, positions: Sequence[int], since: int) -> list[dict[str, Any]]:

@@ -2,19 +2,16 @@
 
 import re
 from bisect import bisect_left
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import lru_cache
-from typing import NamedTuple
 
 from stressor.common.parameters import parse_option_duration
 from stressor.common.text import format_timestamp
 from stressor.errors import ConfigError
 from stressor.history.service import open_existing_store
 from stressor.model import Verdict
-from stressor.regression import sources
 from stressor.regression.ack_matching import Ack
-from stressor.regression.attachment import attach_to_open_regressions
 from stressor.regression.detect import evaluate_regressions
 from stressor.regression.model import (
     RunHistory,
@@ -23,15 +20,15 @@ from stressor.regression.model import (
     flag_infinite_values,
     select_metrics,
 )
-from stressor.regression.node_changes import flag_node_changes, has_series_ended
 from stressor.regression.overrides import RuleOverrides
-from stressor.regression.render import RegressionContext, get_history_verdict
+from stressor.regression.render import EvaluatedHistory, RegressionContext, get_history_verdict
 from stressor.regression.results import ambiguity, churn
 from stressor.regression.results.collector import collect_results
 from stressor.regression.results.history import build_history, reread_results
 from stressor.regression.results.model import LoadedHistory, ResultSet
 from stressor.regression.results.problems import list_recent_problems
-from stressor.stats.changepoint import MetricEvaluation
+from stressor.regression.stored import find_latest_run, judge_history
+from stressor.regression.verdict import HistoryVerdict
 from stressor.tables.model import ReadOptions
 from stressor.tables.options import print_warning
 from stressor.tables.times import parse_time
@@ -50,41 +47,30 @@ class ChangeQuery:
     since: str | None
 
 
-class EvaluatedHistory(NamedTuple):
-    """A history and its evaluations. Changes are reported from the run at `first_run` on."""
-
-    history: RunHistory
-    evaluations: Mapping[str, MetricEvaluation]
-    first_run: int
-    context: RegressionContext
-
-
 def evaluate_stored_history(
     query: ChangeQuery, store: str | None, cluster: str | None, suite: str | None
-) -> EvaluatedHistory:
-    """Evaluate the suite of the latest matching run. Raises ConfigError or HistoryError."""
+) -> HistoryVerdict:
+    """Judge the suite of the latest matching run. Raises ConfigError or HistoryError."""
+    rules, acks = query.overrides, query.acks or ()
     with open_existing_store(store) as database:
-        last = sources.find_latest_run(database, cluster, suite)
-        named = (*query.metrics, *query.overrides.worse, *query.overrides.precision)
-        stored = sources.read_suite_history(database, last, query.overrides.defaults, requested=named)
-        result = _evaluate_query(query, stored.history, build_context(stored))
-        causes = sources.find_causes(database, stored.stored_runs, result.evaluations)
-    return result._replace(context=replace(result.context, causes=causes))
-
-
-def build_context(stored: sources.SuiteHistory) -> RegressionContext:
-    """Describe a stored history. The causes and acks are added after its evaluation."""
-    last = stored.stored_runs[-1]
-    return RegressionContext(
-        last.cluster,
-        last.suite,
-        stored.too_new,
-        learning=stored.learning,
-        new_series=stored.new_series,
-        lost_baselines=stored.lost_baselines,
-        unchecked_functions=stored.unchecked_functions,
-        never_measured=stored.never_measured,
-        short_context=stored.short_context,
+        last = find_latest_run(database, cluster, suite)
+        verdict = judge_history(database, last, rules, acks, query.metrics, is_whole=query.acks is None)
+        if not verdict.series.keys() >= {*rules.worse, *rules.precision, *query.metrics}:
+            stored = [
+                item for item in database.list_metrics() if (item.cluster, item.suite) == (last.cluster, last.suite)
+            ]
+            names = [*verdict.series, *(f"{metric.phase}/{metric.name}" for metric in stored)]
+            _require_metrics(list(dict.fromkeys(names)), (*rules.worse, *rules.precision, *query.metrics))
+    first_run = _find_first_run([run.started_unix_s for run in verdict.runs], query.since)
+    return replace(
+        verdict,
+        regressions=[regression for regression in verdict.regressions if regression.first_after >= first_run],
+        changes={
+            name: [change for change in changes if change.first_after >= first_run]
+            for name, changes in verdict.changes.items()
+        },
+        # The ack of another metric may well match a regression that was not looked for.
+        unmatched_acks=() if query.metrics else verdict.unmatched_acks,
     )
 
 
@@ -122,7 +108,7 @@ def evaluate_result_files(query: ChangeQuery, path: str, options: ReadOptions) -
 
 
 def _set_aside_short_series(result: EvaluatedHistory, requested: Sequence[str]) -> EvaluatedHistory:
-    """Turn the series without a baseline into a note, as they are in a stored history."""
+    """Turn the series without a baseline into a note, so that the others get a verdict."""
     too_new = churn.find_short_series(result.history, requested)
     learning = {name: result.history.metrics[name] for name in too_new}
     evaluations = {name: evaluation for name, evaluation in result.evaluations.items() if name not in too_new}
@@ -176,27 +162,25 @@ def _print_warnings(name: str, loaded: LoadedHistory, query: ChangeQuery) -> Non
 
 def _evaluate_query(query: ChangeQuery, history: RunHistory, context: RegressionContext) -> EvaluatedHistory:
     overrides, acks, names = query.overrides, query.acks, query.metrics
-    available = tuple(dict.fromkeys((*_list_metric_names(history), *context.too_new)))
+    available = _list_metric_names(history)
     _require_metrics(available, (*overrides.worse, *overrides.precision, *names))
     if names:
         history = select_metrics(history, names)
         selected = {*names, *_list_metric_names(history)}
         acks = acks and [ack for ack in acks if ack.metric in selected or ack.metric not in available]
-        too_new = {name: runs for name, runs in context.too_new.items() if name in names}
-        learning = {name: context.learning[name] for name in too_new}
-        context = replace(context, too_new=too_new, learning=learning, short_context={})
     history = overrides.apply_to(history)
-    first_run = _find_first_run(history, query.since)
+    first_run = _find_first_run([run.at_s for run in history.runs], query.since)
     if acks is None:
-        evaluations: dict[str, MetricEvaluation] = {}
-        for name, evaluation in attach_to_open_regressions(history, evaluate_history(history)).items():
-            metric = history.metrics[name]
-            if not has_series_ended(metric, evaluation, first_run):
-                evaluations[name] = flag_node_changes(history, metric, evaluation, first_run)
-        return EvaluatedHistory(history, flag_infinite_values(history, evaluations), first_run, context)
-    status = evaluate_regressions(history, acks, since=first_run)
-    evaluations = flag_infinite_values(history, status.evaluations)
-    return EvaluatedHistory(history, evaluations, first_run, context.with_acks(status))
+        return EvaluatedHistory(history, flag_infinite_values(history, evaluate_history(history)), first_run, context)
+    status = evaluate_regressions(history, acks)
+    context = replace(
+        context,
+        acknowledged=status.acknowledged,
+        expired=status.expired,
+        unmatched_acks=status.unmatched_acks,
+        all_changes=status.all_changes,
+    )
+    return EvaluatedHistory(history, flag_infinite_values(history, status.evaluations), first_run, context)
 
 
 def _list_metric_names(history: RunHistory) -> list[str]:
@@ -212,15 +196,15 @@ def _require_metrics(available: Sequence[str], names: Sequence[str]) -> None:
         raise ConfigError((*errors, f"available metrics: {', '.join(map(ascii, available))}"))
 
 
-def _find_first_run(history: RunHistory, since: str | None) -> int:
+def _find_first_run(starts_s: Sequence[float], since: str | None) -> int:
     """Return the index of the first run after --since. Raises ConfigError if there is none."""
     if since is None:
         return 0
     try:
-        newest_s = history.runs[-1].at_s
+        newest_s = starts_s[-1]
         since_s = newest_s - parse_option_duration(since) if _DURATION.fullmatch(since) else parse_time(since)
         if since_s > newest_s:
             raise ValueError(f"no run matches; the latest started at {format_timestamp(newest_s)}")
     except ValueError as error:
         raise ConfigError((f"--since {since}: {error}",)) from error
-    return bisect_left([run.at_s for run in history.runs], since_s)
+    return bisect_left(starts_s, since_s)

@@ -9,12 +9,10 @@ from itertools import groupby
 from stressor.common.text import format_compact, format_signal_value, format_timestamp
 from stressor.regression import render
 from stressor.regression.model import MetricSeries, RunHistory, find_changed_labels
-from stressor.regression.node_changes import is_undecided
 from stressor.regression.render import Evaluations, RegressionContext
 from stressor.report.html.plots import Axis, LineChart, Marker, Point, build_axis
 from stressor.stats.changepoint import (
     MAX_VALUE,
-    MIN_DATA_POINTS,
     ChangePoint,
     ChangeStatus,
     MetricEvaluation,
@@ -67,16 +65,15 @@ def build_trends(
     trends = []
     for name, evaluation in evaluations.items():
         reported = [change for change in evaluation.changes if change.first_after >= since]
-        evaluated = sorted((*evaluation.changes, *evaluation.undecided), key=lambda change: change.first_after)
-        changes = [item for item in context.all_changes.get(name, evaluated) if item.first_after >= since]
+        changes = [item for item in context.all_changes.get(name, reported) if item.first_after >= since]
         metric, state = history.metrics[name], _classify_metric(reported, changes, evaluation)
-        caption = "; ".join(filter(None, (render.describe_series(metric), evaluation.unknown)))
+        caption = "; ".join(filter(None, (render.DIRECTION_LABELS[metric.rules.worse], evaluation.unknown)))
         summaries = tuple(_summarize_change(history, name, change, context) for change in reversed(changes))
         trends.append(
             MetricTrend(name, state, caption, _build_chart(history, name, caption, metric, changes), summaries)
         )
     for name, metric in context.learning.items():
-        caption = f"measured by {context.too_new[name]} runs; {MIN_DATA_POINTS} are needed"
+        caption = f"measured by {render.format_run_count(context.too_new[name])}, which is too few"
         trends.append(
             MetricTrend(name, TrendState.LEARNING, caption, _build_chart(history, name, caption, metric, ()), ())
         )
@@ -88,7 +85,7 @@ def _classify_metric(
 ) -> TrendState:
     if any(map(is_open_regression, reported)):
         return TrendState.REGRESSION
-    if evaluation.undecided:
+    if any(change.status is ChangeStatus.UNDECIDED for change in reported):
         return TrendState.UNDECIDED
     if any(change.regression and change.status is ChangeStatus.SUSPECT for change in reported):
         return TrendState.SUSPECT
@@ -102,20 +99,18 @@ def _summarize_change(history: RunHistory, name: str, change: ChangePoint, conte
     last, first = history.runs[change.last_before], history.runs[change.first_after]
     labels = find_changed_labels(history.metrics[name], change.last_before, change.first_after)
     details = (
-        *(f"acknowledged until {render.format_ack_terms(entry)}" for entry in acks),
+        *(f"acknowledged until {render.format_ack_terms(entry.ack)}" for entry in acks),
         *((f"last run before: {last.name}; first run after: {first.name}",) if last.name and first.name else ()),
         *filter(None, (first.build_url,)),
         *(f"changed: {label} {old or '(empty)'} -> {new or '(empty)'}" for label, (old, new) in labels.items()),
-        *render.describe_causes(context, name, change),
+        *render.describe_causes(context.causes.get(change.first_after)),
     )
     levels = f"from {_format_value(name, change.before)} to {_format_value(name, change.after)}"
     text = f"{render.format_change_since(history, change)}, {levels} (p {render.format_p_value(change.p)})"
-    if acks:
-        status = "acknowledged"
-    elif is_undecided(history.metrics[name], change, len(history.runs)):
-        status = render.UNDECIDED
-    else:
-        status = render.format_change_status(change)
+    status = "acknowledged" if acks else render.format_change_status(change)
+    if context.suite and not change.regression:
+        # In the stored history, this may be a change for the worse that stayed inside its bound.
+        status = "changed"
     return ChangeSummary(status, text, details)
 
 

@@ -22,7 +22,6 @@ def render_trends_page(history: RunHistory, evaluations: Evaluations, since: int
             runs=history.runs,
             verdict=render.get_history_verdict(evaluations, since),
             trends={state.name.lower(): [trend for trend in trends if trend.state is state] for state in TrendState},
-            new_series=list(render.describe_new_series(context)),
             input_rows=list(describe_input(history, context.input)) if context.input else [],
             style=style,
             policy=f"style-src '{hash_for_csp(style)}'",

@@ -1,8 +1,7 @@
 """Detect changes in the level of a metric over a history of runs.
 
-`stats.edivisive` finds the boundaries between levels; this module handles missing values and outliers. A metric in
-which only a large step counts is followed by `stats.levels` instead. A change is suspected after one run and confirmed
-when a second run shows it. bench/changepoint measures the error rates.
+`stats.edivisive` finds the boundaries between levels; this module handles missing values and outliers. A change is
+suspected after one run and confirmed when a second run shows it. bench/changepoint measures the error rates.
 """
 
 import math
@@ -11,20 +10,21 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import cache
-from hashlib import blake2b
 from itertools import pairwise
 from statistics import median
-from struct import pack
 from typing import NamedTuple
 
 from stressor import wire
 from stressor.model import Verdict
 from stressor.stats import edivisive
-from stressor.stats.edivisive import SearchState, Segment, compute_p_value
-from stressor.stats.levels import MIN_BASELINE_RUNS, RECENT_RUNS, RatioTest, Step, track_levels
+from stressor.stats.edivisive import Segment, compute_p_value
 
 MIN_DATA_POINTS = 10
 """Shorter histories are not evaluated. Orion once reported a change at the second run (orion#263)."""
+MIN_BASELINE_RUNS = 3
+"""Runs that a level needs before a later level is compared with it. The t-test pools the variance,
+so a long level after two unusual runs would make any difference significant."""
+RECENT_RUNS = 10
 MAX_P = 0.0001
 """Otava's default of 0.001 gives up to ten times as many false positives (docs/benchmarks.md). Candidate boundaries
 use ten times this value."""
@@ -54,27 +54,29 @@ class WorseDirection(StrEnum):
     EITHER = "either"
 
 
-@wire.names(optional=["min_ratio"])
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class DetectionRules:
     """What counts as a change.
 
     `precision` is the smallest difference that counts, in the metric's unit. It should be at least the measurement's
-    resolution (1000 for milliseconds from whole-second timestamps). `max_p` is the significance level. The higher of
-    two levels must also exceed the lower by `min_ratio` of it.
+    resolution (1000 for milliseconds from whole-second timestamps). `max_p` is the significance level.
     """
 
     precision: float = 0.0
     worse: WorseDirection = WorseDirection.EITHER
     max_p: float = MAX_P
-    min_ratio: float = 0.0
 
 
 class ChangeStatus(StrEnum):
-    """SUSPECT: only one recent run shows it. RESOLVED: a regression whose recovery is confirmed."""
+    """SUSPECT: only one recent run shows it. RESOLVED: a regression whose recovery is confirmed.
+
+    UNDECIDED: a regression in the stored history that later runs can neither confirm nor resolve.
+    """
 
     SUSPECT = "suspect"
     CONFIRMED = "confirmed"
+    UNDECIDED = "undecided"
     RESOLVED = "resolved"
 
 
@@ -84,8 +86,8 @@ class ChangePoint:
     """A change of level between the history positions `last_before` and `first_after`.
 
     Runs between them are missing or outliers. `before` and `after` are the levels' medians. `ratio` is after / before;
-    None unless before > 0 and after >= 0. `p` is from Student's t-test. `resolved_by` is the first run of the level
-    that resolved a regression.
+    None unless before > 0 and after >= 0. `p` is from Student's t-test, and None for a function.
+    `resolved_by` is the first run of the level that resolved a regression.
     """
 
     last_before: int
@@ -93,45 +95,25 @@ class ChangePoint:
     before: float
     after: float
     ratio: float | None
-    p: float
+    p: float | None
     status: ChangeStatus
     regression: bool
     resolved_by: int | None = None
 
 
-@wire.names(renamed={"point_count": "nights", "boundaries": "borders"})
-@dataclass(frozen=True, slots=True)
-class DetectionCheckpoint:
-    """The part of a search that later runs cannot change, so that the next evaluation can resume from it.
-
-    `point_count` counts measured points, and `outliers` are positions among them. `start` and `boundaries` are the
-    search state over the rest. `digest` covers the values and rules.
-    """
-
-    point_count: int = 0
-    outliers: tuple[int, ...] = ()
-    start: int = 0
-    boundaries: tuple[int, ...] = ()
-    digest: str = ""
-
-
-@wire.names(renamed={"checkpoint": "settled"}, optional=["short_baseline", "undecided", "worse_outliers"])
 @dataclass(frozen=True, slots=True)
 class MetricEvaluation:
     """The changes of one metric.
 
     `outliers` and `short_baseline` are the positions of excluded runs: outliers, and levels too short for a baseline.
-    `unknown` says why the latest run was not evaluated. `undecided` are regressions that the caller took out of
-    `changes`, because later runs can neither confirm nor resolve them. Their own status does not apply.
+    `unknown` says why the latest run was not evaluated.
     `worse_outliers` are the recent runs that were far worse than their neighbours, and started no change.
     """
 
     changes: tuple[ChangePoint, ...]
     outliers: tuple[int, ...]
     unknown: str
-    checkpoint: DetectionCheckpoint
     short_baseline: tuple[int, ...] = ()
-    undecided: tuple[ChangePoint, ...] = ()
     worse_outliers: tuple[int, ...] = ()
 
     def get_verdict(self, since: int = 0) -> Verdict:
@@ -146,14 +128,8 @@ def is_open_regression(change: ChangePoint) -> bool:
     return change.regression and change.status is ChangeStatus.CONFIRMED
 
 
-def detect_changes(
-    points: Sequence[DataPoint], rules: DetectionRules, checkpoint: DetectionCheckpoint = DetectionCheckpoint()
-) -> MetricEvaluation:
-    """Return every change, oldest first. Raises ValueError for unordered points or a rule out of range.
-
-    `checkpoint` comes from evaluating a prefix of this history. It only saves time, and is ignored if the values or
-    rules have changed.
-    """
+def detect_changes(points: Sequence[DataPoint], rules: DetectionRules) -> MetricEvaluation:
+    """Return every change, oldest first. Raises ValueError for unordered points or a rule out of range."""
     if not (0 <= rules.precision < math.inf and 0 < rules.max_p < 1):
         raise ValueError(f"precision {rules.precision}, max_p {rules.max_p}")
     starts_s = [point.at_s for point in points]
@@ -166,29 +142,14 @@ def detect_changes(
     }
     if len(measured) < MIN_DATA_POINTS:
         reason = f"measured by {len(measured)} runs; {MIN_DATA_POINTS} are needed"
-        return MetricEvaluation((), (), reason, DetectionCheckpoint())
-    if rules.min_ratio and rules.worse is not WorseDirection.EITHER and min(measured.values()) > 0:
-        evaluation = _track_steps(measured, rules)
-    else:
-        evaluation = _search_changes(measured, rules, checkpoint)
+        return MetricEvaluation((), (), reason)
+    evaluation = _search_changes(measured, rules)
     if max(measured) < len(points) - 1:
         return replace(evaluation, unknown="not measured in the latest run")
     return evaluation
 
 
-def build_step_change(step: Step, values: Mapping[int, float]) -> ChangePoint:
-    """Describe a step by the `values` of its runs, which are keyed by position."""
-    before, after = ([values[run] for run in runs] for runs in (step.baseline, step.runs))
-    old, new = median(before), median(after)
-    p = compute_p_value(edivisive.build_segment(before, 0, len(before)), edivisive.build_segment(after, 0, len(after)))
-    status = ChangeStatus.CONFIRMED if len(after) > 1 else ChangeStatus.SUSPECT
-    if step.resolved_by is not None:
-        status = ChangeStatus.RESOLVED
-    ratio = _compute_ratio(old, new)
-    return ChangePoint(step.baseline[-1], step.runs[0], old, new, ratio, p, status, True, step.resolved_by)
-
-
-def add_worse_outliers(
+def _add_worse_outliers(
     evaluation: MetricEvaluation, outliers: Sequence[int], positions: Sequence[int]
 ) -> MetricEvaluation:
     """Add the `outliers` among the last of `positions`. Too many make the metric unknown: a suspect counts as one."""
@@ -205,46 +166,19 @@ def add_worse_outliers(
     return replace(evaluation, worse_outliers=tuple(sorted(worse)), unknown=reason)
 
 
-def _track_steps(measured: Mapping[int, float], rules: DetectionRules) -> MetricEvaluation:
-    sign = 1 if rules.worse is WorseDirection.HIGHER else -1
-    logarithms = {position: sign * math.log(value) for position, value in measured.items()}
-    min_ratio = max(rules.min_ratio, rules.precision / median(measured.values()))
-    tracked = track_levels(list(measured), RatioTest(logarithms, math.log1p(min_ratio), rules.max_p))
-    changes = tuple(build_step_change(step, measured) for step in tracked.steps)
-    outliers = tuple(outlier.runs[0] for outlier in tracked.outliers)
-    return add_worse_outliers(MetricEvaluation(changes, outliers, "", DetectionCheckpoint()), outliers, list(measured))
-
-
-def _search_changes(
-    measured: Mapping[int, float], rules: DetectionRules, checkpoint: DetectionCheckpoint
-) -> MetricEvaluation:
+def _search_changes(measured: Mapping[int, float], rules: DetectionRules) -> MetricEvaluation:
     positions, values = list(measured), list(measured.values())
-    if checkpoint.digest != _hash_inputs(values[: checkpoint.point_count], rules):
-        checkpoint = DetectionCheckpoint()
-    outlier_indexes = (*checkpoint.outliers, *edivisive.find_outliers(values, rules.precision, checkpoint.point_count))
+    outlier_indexes = edivisive.find_outliers(values, rules.precision)
     excluded = frozenset(outlier_indexes)
     included = [index for index in range(len(values)) if index not in excluded]
-    detector = _ChangeDetector([values[index] for index in included], rules)
-    final = edivisive.count_final_values(len(values))
-    final_outliers = tuple(index for index in outlier_indexes if index < final)
-    boundaries, search_state = detector.find_boundaries(final - len(final_outliers), checkpoint)
+    included_values = [values[index] for index in included]
+    boundaries = edivisive.find_boundaries(included_values, window=SEARCH_WINDOW, max_p=10 * rules.max_p)
+    detector = _ChangeDetector(included_values, rules)
     changes, short_baseline = detector.evaluate_boundaries(boundaries, [positions[index] for index in included])
-    evaluation = MetricEvaluation(
-        changes,
-        tuple(positions[index] for index in outlier_indexes),
-        "",
-        DetectionCheckpoint(
-            final,
-            final_outliers,
-            search_state.start,
-            tuple(sorted(search_state.boundaries)),
-            _hash_inputs(values[:final], rules),
-        ),
-        short_baseline,
-    )
+    evaluation = MetricEvaluation(changes, tuple(positions[index] for index in outlier_indexes), "", short_baseline)
     starts = [change.first_after for change in changes if change.status is not ChangeStatus.SUSPECT]
     worse = _find_worse_outliers(values, bisect_left(positions, max(starts, default=0)), rules)
-    return add_worse_outliers(evaluation, [positions[index] for index in worse], positions)
+    return _add_worse_outliers(evaluation, [positions[index] for index in worse], positions)
 
 
 def _find_worse_outliers(values: Sequence[float], level_start: int, rules: DetectionRules) -> list[int]:
@@ -269,15 +203,9 @@ def _is_worse_direction(rules: DetectionRules, *, is_higher: bool) -> bool:
     return rules.worse is WorseDirection.EITHER or is_higher == (rules.worse is WorseDirection.HIGHER)
 
 
-def _compute_ratio(old: float, new: float) -> float | None:
+def compute_ratio(old: float, new: float) -> float | None:
     """A ratio to zero or less is meaningless: -10 is half of -20, yet larger."""
     return new / old if old > 0 and 0 <= new / old < math.inf else None
-
-
-def _hash_inputs(values: Sequence[float], rules: DetectionRules) -> str:
-    parameters = (SEARCH_WINDOW, edivisive.OUTLIER_RADIUS, edivisive.OUTLIER_MIN_MADS, rules.precision, rules.max_p)
-    packed = pack(f"{len(parameters) + len(values)}d", *parameters, *values)
-    return blake2b(packed, digest_size=16).hexdigest()
 
 
 class _ChangeDetector:
@@ -288,16 +216,6 @@ class _ChangeDetector:
         self._get_median: Callable[[Segment], float] = cache(self._compute_median)
         self._get_p_value: edivisive.PValueFunction = cache(compute_p_value)
         self._is_supported: Callable[[Segment, Segment], bool] = cache(self._check_support)
-
-    def find_boundaries(self, final: int, checkpoint: DetectionCheckpoint) -> tuple[frozenset[int], SearchState]:
-        """Search for candidate boundaries, resuming from `checkpoint`."""
-        return edivisive.find_boundaries(
-            self._values,
-            window=SEARCH_WINDOW,
-            max_p=10 * self._rules.max_p,
-            final=final,
-            state=SearchState(checkpoint.start, frozenset(checkpoint.boundaries)),
-        )
 
     def evaluate_boundaries(
         self, boundaries: frozenset[int], positions: Sequence[int]
@@ -353,7 +271,7 @@ class _ChangeDetector:
             first_after=positions[after.start],
             before=old,
             after=new,
-            ratio=_compute_ratio(old, new),
+            ratio=compute_ratio(old, new),
             p=self._get_p_value(before, after),
             status=ChangeStatus.CONFIRMED if self._is_supported(before, after) else ChangeStatus.SUSPECT,
             regression=self._is_worse(before, after, self._rules.max_p),
@@ -386,11 +304,10 @@ class _ChangeDetector:
         # Allow for floating-point differences from the order of operations.
         if math.isclose(old, new, rel_tol=1e-12):
             return 0.0
-        min_step = max(self._rules.precision, self._rules.min_ratio * min(abs(old), abs(new)))
-        if min_step == 0:
+        if self._rules.precision == 0:
             return math.inf
         # 0.3 - 0.2 is a little less than 0.1.
-        return abs(new - old) / min_step * (1 + 1e-9)
+        return abs(new - old) / self._rules.precision * (1 + 1e-9)
 
     def _is_worse(self, before: Segment, after: Segment, max_p: float) -> bool:
         """Return whether going from `before` to `after` would be a regression."""

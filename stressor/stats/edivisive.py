@@ -23,14 +23,6 @@ class Segment:
     squares: float
 
 
-@dataclass(frozen=True, slots=True)
-class SearchState:
-    """The next window's `start`, and the candidate boundaries in earlier windows."""
-
-    start: int = 0
-    boundaries: frozenset[int] = frozenset()
-
-
 PValueFunction = Callable[[Segment, Segment], float]
 StepSizeFunction = Callable[[Segment, Segment], float]
 """The step between two segments, in multiples of the smallest step that counts."""
@@ -59,26 +51,21 @@ def find_boundaries(
     *,
     window: int,
     max_p: float,
-    final: int,
-    state: SearchState = SearchState(),
     get_p_value: PValueFunction = compute_p_value,
     to_end: bool = False,
-) -> tuple[frozenset[int], SearchState]:
-    """Return candidate boundaries, and the state that values after the first `final` cannot change.
+) -> frozenset[int]:
+    """Return candidate boundaries.
 
     Windows overlap by half, or start at the last boundary. `max_p` applies between the values before a candidate and
     the most different run of values after it. With `to_end`, all values up to the next boundary are used, as in Otava,
     which can hide a level that has ended. `merge_segments` decides which candidates hold.
     """
-    start, boundaries = state.start, state.boundaries
+    start, boundaries = 0, frozenset[int]()
     while start < len(values):
         in_window = [start + cut for cut in _find_cuts(values[start : start + window], max_p, get_p_value, to_end)]
         boundaries = boundaries.union(in_window)
-        is_final = start + window <= final
         start = max([start + window // 2, *in_window])
-        if is_final:
-            state = SearchState(start, boundaries)
-    return boundaries, state
+    return boundaries
 
 
 def split_segments(values: Sequence[float], boundaries: frozenset[int]) -> list[Segment]:
@@ -193,22 +180,14 @@ OUTLIER_MIN_MADS = 3.5 / 0.6745
 """In median absolute deviations. Iglewicz & Hoaglin, How to Detect and Handle Outliers (1993)."""
 
 
-def count_final_values(count: int) -> int:
-    """Return how many of `count` values have an outlier status that later values cannot change."""
-    return max(0, count - 2 * OUTLIER_RADIUS)
-
-
-def find_outliers(values: Sequence[float], min_deviation: float, begin: int = 0) -> list[int]:
-    """Return the indexes of isolated outliers from `begin` on.
+def find_outliers(values: Sequence[float], min_deviation: float) -> list[int]:
+    """Return the indexes of isolated outliers.
 
     An outlier is more than `min_deviation` and many MADs from the local median, and neither neighbour deviates half as
     much. The last value is never one. If a nearby value deviates at least half as much, neither is one.
     """
-    first = max(0, begin - OUTLIER_RADIUS)
-    deviations = [0.0] * first + [
-        abs(measure_deviation(values, index, min_deviation)) for index in range(first, len(values) - 1)
-    ]
-    return [index for index in range(begin, len(deviations)) if deviations[index] and _is_isolated(deviations, index)]
+    deviations = [abs(measure_deviation(values, index, min_deviation)) for index in range(len(values) - 1)]
+    return [index for index in range(len(deviations)) if deviations[index] and _is_isolated(deviations, index)]
 
 
 def _is_isolated(deviations: Sequence[float], index: int) -> bool:

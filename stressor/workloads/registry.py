@@ -39,7 +39,6 @@ WORKLOADS_BY_KIND: Mapping[str, Workload] = {workload.kind: workload for workloa
 TRAITS_BY_KIND: TraitsByKind = {workload.kind: workload.traits for workload in WORKLOADS}
 """For the controller, which cannot import this module."""
 SOAK_KINDS = frozenset(workload.kind for workload in WORKLOADS if workload.is_soak)
-SPEED_MEASUREMENTS = frozenset(name for workload in WORKLOADS for name in workload.speed_measurements)
 POD_STARTUP_KINDS = frozenset(workload.kind for workload in WORKLOADS if workload.measures_pod_startup)
 POD_WATCH_KINDS = frozenset(workload.kind for workload in WORKLOADS if workload.pacing and workload.pacing.needs_watch)
 """These have no result without the permission to watch pods."""

@@ -15,11 +15,11 @@ from stressor.history.store import HistoryStore
 from stressor.model import Verdict
 from stressor.nightly.result import NightlyResult
 from stressor.regression.ack_matching import Ack
-from stressor.regression.detect import evaluate_regressions
-from stressor.regression.model import RunHistory
-from stressor.regression.service import build_context
-from stressor.regression.sources import find_causes, read_suite_history
-from stressor.stats.changepoint import MIN_DATA_POINTS, DetectionRules
+from stressor.regression.overrides import DEFAULT_RULES
+from stressor.regression.series import list_phase_runs
+from stressor.regression.stored import judge_history, open_judge
+from stressor.regression.tracking import replay_history
+from stressor.regression.verdict import conclude_night
 from tests.support.stored_runs import build_run
 
 
@@ -34,9 +34,10 @@ class Variation(NamedTuple):
     own: float
 
 
-START_TIME = "pod-fill/startup_mean_s"
+START_TIME, START_RATE = "pod-fill/startup_mean_s", "pod-fill/pod_starts_per_s"
+ALLOCATION = "pod-work/kubelet_allocated_per_start_bytes"
 VARIATIONS = {
-    "pod-fill/pod_starts_per_s": Variation(1.5, 0.14, 0.04),
+    START_RATE: Variation(1.5, 0.14, 0.04),
     START_TIME: Variation(2.0, 0.15, 0.04),
     "pod-fill/kubelet_cpu_per_start_s": Variation(0.075, 0.15, 0.03),
     "pod-fill/runtime_cpu_per_start_s": Variation(0.05, 0.13, 0.03),
@@ -45,14 +46,18 @@ VARIATIONS = {
     "api/at 30 requests/s: probe_write_p50_s": Variation(0.015, 0.24, 0.12),
     "api/apiserver_cpu_per_request_s": Variation(0.009, 0.13, 0.03),
     "api/etcd_cpu_per_request_s": Variation(0.008, 0.13, 0.03),
+    "api/apiserver_allocated_per_request_bytes": Variation(150e3, 0.03, 0.03),
+    ALLOCATION: Variation(4e6, 0.03, 0.03),
+    "pod-work/kubelet_api_requests_per_start_count": Variation(7.3, 0.01, 0.01),
 }
-"""Rounded up from the 14 healthy nights of the experiment `regression`."""
+"""The times are rounded up from 14 healthy nights on the lab's noisier machine, and the counts from quiet and busy
+runs of one kubelet release."""
 SPEED_PERSISTENCE = 0.7
 """The correlation of the machine's speed with that of the night before: slow nights come in a row, as on the lab."""
 DRIFT_RATIO, DRIFT_NIGHTS = 0.5, 20
 """On top of that, the speed drifts by this part of its variation, and forgets its past in so many nights."""
-KINDS = {"pod-fill": "pod_rate", "api": "api"}
-CONDITIONS = RunConditions(0.0, "", {}, dict.fromkeys(KINDS, "load"), platforms=dict.fromkeys(KINDS, "platform"))
+KINDS = {"pod-fill": "pod_rate", "api": "api", "pod-work": "pod_rate"}
+CONDITIONS = RunConditions(0.0, "", {}, dict.fromkeys(KINDS, "load"))
 
 
 def _wander(rng: random.Random, persistence: float) -> Iterator[float]:
@@ -91,35 +96,23 @@ def build_night(day: int, values: Mapping[str, float | None]) -> StoredRun:
 def evaluate_latest_night(store: HistoryStore, run: StoredRun, acks: Sequence[Ack] = ()) -> NightlyResult:
     """Store the run, and evaluate it with --pass-while-learning."""
     store.save_run(run)
-    stored = read_suite_history(store, run, DetectionRules())
-    status = evaluate_regressions(stored.history, acks)
-    causes = find_causes(store, stored.stored_runs, status.evaluations)
-    context = replace(build_context(stored), causes=causes).with_acks(status)
-    result = NightlyResult(0, 1.0, run.run, run, "", stored.history, status.evaluations, context, status.updates)
-    return replace(result, pass_while_learning=True)
+    return build_result(judge_history(store, run, DEFAULT_RULES, acks))
 
 
-def replay_nights(
-    store: HistoryStore, cluster: str, nights: list[dict[str, float]], first: int = MIN_DATA_POINTS
-) -> Iterator[NightlyResult]:
-    """Store the nights, and yield the result of each from night `first` on, counting from 1.
+def build_result(history) -> NightlyResult:
+    run = history.runs[-1]
+    return NightlyResult(0, 1.0, run.run, run, history=history, updates=history.updates, pass_while_learning=True)
 
-    The history is read once and cut at each night, which takes a fraction of the time. So every night has the last
-    night's precision, which is far below the smallest change of these metrics.
-    """
-    runs = [replace(build_night(day, values), cluster=cluster) for day, values in enumerate(nights)]
-    for run in runs:
-        store.save_run(run)
-    stored, cache = read_suite_history(store, runs[-1], DetectionRules()), {}
-    assert stored.history.metrics.keys() == VARIATIONS.keys(), "every simulated metric decides"
-    for count in range(first, len(runs) + 1):
-        metrics = {
-            name: replace(series, values=series.values[:count], nodes=series.nodes[:count])
-            for name, series in stored.history.metrics.items()
-        }
-        history, run = RunHistory(stored.history.runs[:count], metrics), runs[count - 1]
-        status = evaluate_regressions(history, (), cache)
-        cache = status.cache
-        yield NightlyResult(
-            0, 1.0, run.run, run, "", history, status.evaluations, build_context(stored), status.updates
-        )
+
+def replay_nights(nights: Sequence[Mapping[str, float | None]]) -> list[NightlyResult]:
+    """Return each night's result, from the steps of `judge_history` without a database, in one pass."""
+    runs, results, previous = [build_night(day, values) for day, values in enumerate(nights)], [], None
+    with open_judge(None, runs[0], DEFAULT_RULES) as judge:
+        for night in replay_history(judge, list_phase_runs(runs)):
+            results.append(build_result(conclude_night(runs[: night.position + 1], previous, night, ())))
+            previous = night
+    return results
+
+
+def scale_values(values: Mapping[str, float], factors: Mapping[str, float]) -> dict[str, float]:
+    return {name: value * factors.get(name, 1.0) for name, value in values.items()}

@@ -32,15 +32,13 @@ WORKLOAD = Workload(
     gains_from_time=True,
     param_advice={"api-load-generator-limit": ("clients", 1.5)},
     needs_verb_latencies=True,
-    worse_directions={"requests_made_count": WorseDirection.LOWER},
+    worse_directions={"requests_made_count": WorseDirection.LOWER, "_bytes": WorseDirection.HIGHER},
     deciding_measurements=(
         _PROBE_MEDIAN,
         _CLIENT_MEDIANS,
         "knee_per_s",
         "(.+: )?(apiserver|etcd)_cpu_per_request_s",
+        "apiserver_allocated_per_request_bytes",
     ),
-    # Requests queue on a slower machine, so their median rises by more than its CPU time does.
-    min_change_ratios={r"at .+: probe_\w+_p50_s": 0.75, _CLIENT_MEDIANS: 0.75, ".+_cpu_per_request_s": 0.5},
-    speed_measurements=("apiserver_cpu_per_request_s", "etcd_cpu_per_request_s"),
     replaced_measurements={_CLIENT_MEDIANS: _PROBE_MEDIAN},
 )

@@ -3,8 +3,6 @@
 from stressor.model import Comparison, LoadLimit, Objective
 
 RESOURCE, MEASUREMENT = "API rate", "capacity_requests_per_s"
-UNPROVEN_LOSS = 0.75
-"""Searches of one unchanged cluster on a shared machine have differed by nearly this share of the higher answer."""
 START_PER_S = 50
 MAX_ERROR_RATIO = 0.01
 MIN_OFFERED_SHARE = 0.95

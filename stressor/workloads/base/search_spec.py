@@ -10,8 +10,6 @@ from stressor.workloads.base.limiting_component import LimitingComponent
 from stressor.workloads.base.scaling import LoadScale, UsableResources
 from stressor.workloads.base.spec import Params
 
-DEFAULT_REPEAT_SPREAD = 0.2
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SearchSpec:
@@ -28,8 +26,6 @@ class SearchSpec:
     """Without a written `from`, the search begins this many rises above `start`. It can still go as low."""
     is_self_paced: bool = False
     """Becomes `SearchRules.is_self_paced`. The lower levels of such a fill are close together, instead of quarters."""
-    repeat_spread: float = DEFAULT_REPEAT_SPREAD
-    """Searches of an unchanged cluster differ by less than this share, so only a larger change counts."""
     is_only_ramp: bool = False
     """Whether the kind has no ramp by latency, so that every `ramp` of it is a capacity search."""
     scale: LoadScale | None = None

@@ -140,17 +140,10 @@ class Workload:
     deciding_measurements: tuple[str, ...] = ()
     """Regular expressions for the whole names of the few measurements that can be a regression. The others are
     context. A capacity always decides, and need not be listed."""
-    min_change_ratios: Mapping[str, float] = field(default_factory=dict)
-    """The smallest regression of a measurement that follows the machine's speed, by a regular expression for its whole
-    name. It exceeds what healthy nights differ by; tests/support/simulated_nights.py has their variation."""
-    speed_measurements: tuple[str, ...] = ()
-    """Two processes' CPU time for the same work. A change that both share is the machine's speed."""
     worse_directions: Mapping[str, WorseDirection] = field(default_factory=dict)
     """By a regular expression for the end of a measurement's name. Needed only where the unit misleads."""
     tools: tuple[str, ...] = ()
     """The load image's tools that it runs. Another version of one starts new series."""
-    spread_measurements: tuple[str, ...] = ()
-    """Measurements whose interval is the spread across hosts, not an uncertainty."""
     replaced_measurements: Mapping[str, str] = field(default_factory=dict)
     """Deciding measurements that are context while the steadier one that each maps to is measured. Both are regular
     expressions for a whole name."""

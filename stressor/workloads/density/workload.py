@@ -24,7 +24,6 @@ WORKLOAD = Workload(
     predicts_bottleneck=True,
     evaluate=analysis.evaluate_density_phase,
     measures_pod_startup=True,
-    spread_measurements=("node_pods_per_s",),
     deciding_measurements=("startup_mean_s", "apiserver_(read|write)_p50_s", _FROM_TIMESTAMPS),
     replaced_measurements={_FROM_TIMESTAMPS: "startup_mean_s"},
     merges_steps=True,

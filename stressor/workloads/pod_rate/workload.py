@@ -10,9 +10,6 @@ from stressor.workloads.base.spec import Params
 from stressor.workloads.base.workload import Workload
 from stressor.workloads.pod_rate import analysis, fill, fill_timings, rules, spec, start_rate, start_rate_analysis
 
-_MIN_RATE_CHANGE = 0.28
-"""Healthy fills of one node differ by less."""
-
 
 def _choose_fill_pacing(params: Params) -> paced_pods.PodPacing | None:
     if paced_pods.is_self_paced(params):
@@ -50,7 +47,6 @@ WORKLOAD = Workload(
         scale=replace(spec.SCALE, maximum=pod_fill.MAX_JOBS_PER_S),
         fit_params=lambda params, nodes: {paced_pods.SELF_PACED_PARAM: True},
         achieved_metric=fill_timings.RATE_METRIC,
-        repeat_spread=_MIN_RATE_CHANGE,
         find_component=start_rate_analysis.find_component,
         complete_result=start_rate_analysis.complete_result,
     ),
@@ -65,9 +61,8 @@ WORKLOAD = Workload(
         "startup_mean_s",
         "(kubelet|runtime)_cpu_per_start_s",
         "(kubelet|runtime)_memory_bytes",
+        "kubelet_(allocated_per_start_bytes|api_requests_per_start_count)",
+        "(startup|kubelet)_to_runtime_cpu_ratio",
     ),
-    # A healthy kubelet's memory grows by 40 % over its first dozen fills.
-    min_change_ratios={"pod_starts_per_s|startup_mean_s": _MIN_RATE_CHANGE, ".+_cpu_per_start_s|.+_memory_bytes": 0.5},
-    speed_measurements=("kubelet_cpu_per_start_s", "runtime_cpu_per_start_s"),
-    worse_directions={"memory_bytes": WorseDirection.HIGHER, "fill_reached_ratio": WorseDirection.LOWER},
+    worse_directions={"_bytes": WorseDirection.HIGHER, "fill_reached_ratio": WorseDirection.LOWER},
 )

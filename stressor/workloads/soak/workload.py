@@ -26,6 +26,4 @@ WORKLOAD = Workload(
     evaluates_api_recovery=lambda phase: True,
     worse_directions={"resident_bytes": WorseDirection.HIGHER},
     deciding_measurements=(r"last third: \w+_s", r"\w+_drift_ratio", "(etcd|apiserver)_resident_bytes"),
-    # As in a fill: healthy pod starts of one node differ by less.
-    min_change_ratios={"last third: pod_start_s": 0.28},
 )

@@ -1,0 +1,46 @@
+"""`stressor compare`: say whether one run is worse than another."""
+
+from contextlib import nullcontext
+
+import click
+
+from stressor.common.options import table_output_option
+from stressor.common.startup import announce_startup
+from stressor.history.options import store_option
+
+
+@click.command("compare")
+@click.argument("a", help="ID of the baseline run.")
+@click.argument("b", help="ID of the run to compare with it.")
+@click.option("--fail-if-worse", is_flag=True, help="Exit 8 if B is worse, and 6 if that cannot be told.")
+@click.option("-v", "--verbose", is_flag=True, help="Show every measurement, and the settings that differ.")
+@store_option
+@table_output_option
+@click.pass_context
+def compare_command(
+    ctx: click.Context, a: str, b: str, fail_if_worse: bool, verbose: bool, store: str | None, output: str
+) -> None:
+    """Say whether run B is worse than run A, and under which function.
+
+    The stored runs before A show how much this cluster varies. Exits 6 if nothing can be compared.
+
+    \b
+    Example:
+      stressor compare r85c974 rf4c44a --fail-if-worse
+    """
+    with announce_startup():
+        from stressor.common.table import get_table_width
+        from stressor.history.service import load_run, resolve_store_location, store_exists
+        from stressor.history.store import open_store
+        from stressor.regression.compare import compare_runs
+        from stressor.regression.compare_render import render_comparison, render_comparison_json
+
+    before, after, location = load_run(a, store), load_run(b, store), resolve_store_location(store)
+    with open_store(location) if store_exists(location) else nullcontext() as database:
+        comparison = compare_runs(database, before, after)
+    code = comparison.get_exit_code(fail_if_worse=fail_if_worse)
+    if output == "json":
+        click.echo(render_comparison_json(comparison, code), nl=False)
+    else:
+        click.echo("\n".join(render_comparison(comparison, get_table_width(output), verbose=verbose)))
+    ctx.exit(code)
