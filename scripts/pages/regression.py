@@ -1,31 +1,59 @@
 """Evaluate the experiments `regression` and `nightly-error-rates`, and describe their results for docs/benchmarks.md.
 
-The first holds `nights` (each replayed with the evaluating commit), `incomplete` (attempts that were repeated),
-`variation` (by metric) and `comparisons` (with and without a history, by group of pairs).
+The first holds `runs` (single runs with their metrics), `pairs` (`compare` of those, by group), `nights` (each replayed
+with the evaluating commit) and `incomplete` (attempts that were repeated).
 """
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
+from enum import StrEnum
 from typing import Any
 
 from scripts.pages.summary import Case, Evaluation, format_range
 from stressor.errors import ExitCode
 from stressor.notify.messages import NotificationEvent
 
+
+class Mode(StrEnum):
+    """A NIGHT is `stressor nightly`, and the others are `stressor run`. Only PROFILES has more than the default role.
+
+    BUSY is beside stress-ng. SLOW is on a node that starts 0.3 pods a second.
+    """
+
+    QUIET = "quiet"
+    BUSY = "busy"
+    PROFILES = "profiles"
+    SLOW = "slow"
+    NIGHT = "night"
+
+
 HEALTHY, REGRESSED, FIXED = "1.32.3", "1.33.4", "1.34.3"
-HEALTHY_NIGHTS = 14
-NIGHT_LIMIT_S = 480.0
-MAX_ERROR_RATIO = 0.05
-_FUNCTION = re.compile(r"getAllocatedPods|UpdatePodFromAllocation|PodResourceInfoMap")
+NIGHTS = (HEALTHY, HEALTHY, HEALTHY, REGRESSED, REGRESSED, FIXED, FIXED)
+PLAN = (
+    *((kubelet, mode) for kubelet in (HEALTHY, REGRESSED, FIXED) for mode in (Mode.QUIET, Mode.BUSY)),
+    (REGRESSED, Mode.PROFILES),
+    (HEALTHY, Mode.PROFILES),
+    (HEALTHY, Mode.SLOW),
+    *((kubelet, Mode.NIGHT) for kubelet in NIGHTS),
+)
+ALLOCATION = "pod-work/kubelet_allocated_per_start_bytes"
+NIGHT_LIMIT_S = 360.0
+MAX_FAILED_RATIO, MIN_PASSED_RATIO, MIN_CONFIRMED_RATIO = 0.05, 0.97, 0.9
+_FUNCTION = re.compile(r"getAllocatedPods|UpdatePodFromAllocation|updatePodFromAllocation|PodResourceInfoMap")
 """The function that regressed, and those that it calls."""
-_PAIR_COUNTS = {"regressed": 4, "same": 6, "fixed": 4}
+_PAIR_COUNTS = {"regressed": 4, "healthy": 10, "profiles": 1}
+_REQUIRED_FAULTS = {
+    "quiet": ("starts_20", "allocation_40"),
+    "lab": ("starts_50", "allocation_40"),
+    "noisier": ("allocation_40",),
+}
+"""By the level of noise."""
 
 Data = Mapping[str, Any]
 
 
-def list_kubelets(healthy_nights: int = HEALTHY_NIGHTS) -> list[str]:
-    """Return the kubelet of each night."""
-    return [HEALTHY] * healthy_nights + [REGRESSED] * 2 + [FIXED] * 2
+def is_count(metric: str) -> bool:
+    return "_allocated_per_" in metric or metric.endswith("_per_start_count")
 
 
 def has_function(text: str) -> bool:
@@ -33,49 +61,51 @@ def has_function(text: str) -> bool:
     return _FUNCTION.search("".join(text.split())) is not None
 
 
-def _list_events(*nights: Data) -> list[str]:
-    return [message["event"] for night in nights for message in night["messages"]]
-
-
-def list_night_misses(data: Data) -> list[str]:
-    kubelets = [night["kubelet"] for night in data["nights"]]
-    if kubelets != list_kubelets(kubelets.count(HEALTHY)):
-        return [f"{len(data['nights'])} of {len(list_kubelets())} nights"]
-    *healthy, suspect, confirmed, first_fixed, last = data["nights"]
-    misses = [f"only {len(healthy)} of {HEALTHY_NIGHTS} healthy nights"] if len(healthy) < HEALTHY_NIGHTS else []
-    for number, night in enumerate(healthy, 1):
-        if night["messages"] or night["exit_code"] != ExitCode.PASS:
-            misses.append(f"healthy night {number} exited {night['exit_code']} and sent {len(night['messages'])}")
-    if _list_events(suspect) != [NotificationEvent.SUSPECTED]:
-        misses.append("night 15 did not send exactly one suspect")
-    if _list_events(confirmed) != [NotificationEvent.CONFIRMED] or confirmed["exit_code"] != ExitCode.REGRESSION:
-        misses.append("night 16 did not exit 8 with exactly one confirmation")
-    elif REGRESSED not in confirmed["messages"][0]["text"] or not has_function(confirmed["messages"][0]["text"]):
-        misses.append("the confirmation lacks the version or the function")
-    if _list_events(first_fixed, last) != [NotificationEvent.RESOLVED] or last["exit_code"] != ExitCode.PASS:
-        misses.append("night 18 did not exit 0 after exactly one resolution")
-    return misses
-
-
 def evaluate_nights(data: Data) -> Evaluation:
-    misses = list_night_misses(data)
-    return "; ".join(misses) or f"confirmed on its second night, after {HEALTHY_NIGHTS} quiet ones", not misses
+    expected = [
+        *[(ExitCode.PASS, [])] * 3,
+        (ExitCode.INCONCLUSIVE, [NotificationEvent.SUSPECTED]),
+        (ExitCode.REGRESSION, [NotificationEvent.CONFIRMED]),
+        (ExitCode.REGRESSION, []),
+        (ExitCode.PASS, [NotificationEvent.RESOLVED]),
+    ]
+    if tuple(night["kubelet"] for night in data["nights"]) != NIGHTS:
+        return f"{len(data['nights'])} of {len(NIGHTS)} nights", False
+    misses = []
+    for number, (night, wanted) in enumerate(zip(data["nights"], expected, strict=True), 1):
+        events = [message["event"] for message in night["messages"]]
+        if (night["exit_code"], events) != wanted:
+            misses.append(f"night {number} exited {night['exit_code']} and sent {', '.join(events) or 'nothing'}")
+    return "; ".join(misses) or "suspected on night 4, confirmed on night 5, resolved on night 7", not misses
 
 
 def evaluate_comparisons(data: Data) -> Evaluation:
-    """Each pair is compared with a history and without one."""
-    are_right, has_all_pairs = [], True
-    for groups in data["comparisons"].values():
-        for pair in groups["regressed"]:
-            are_right.append(pair["exit_code"] == ExitCode.REGRESSION and has_function(pair["output"]))
-        are_right += [pair["exit_code"] == ExitCode.PASS for pair in (*groups["same"], *groups["fixed"])]
-        has_all_pairs &= all(len(groups[group]) == count for group, count in _PAIR_COUNTS.items())
+    groups = data["pairs"]
+    are_right = [
+        pair["exit_code"] == ExitCode.REGRESSION and ALLOCATION in pair["worse"] for pair in groups["regressed"]
+    ]
+    are_right += [not any(map(is_count, pair["worse"])) for pair in groups["healthy"]]
+    are_right += [has_function(pair["output"]) for pair in groups["profiles"]]
+    has_all_pairs = all(len(groups[group]) == count for group, count in _PAIR_COUNTS.items())
     return f"right in {sum(are_right)} of {len(are_right)} pairs", has_all_pairs and all(are_right)
 
 
-def evaluate_healthy_pairs(data: Data) -> Evaluation:
-    pairs = [pair for groups in data["comparisons"].values() for pair in groups["healthy"]]
-    return f"{sum(pair['exit_code'] == ExitCode.REGRESSION for pair in pairs)} of {len(pairs)} pairs", None
+def _list_ratios(data: Data, mode: Mode, metric: str) -> list[float]:
+    """Divide each run's value in this mode by that of the quiet run with its kubelet."""
+    quiet = {run["kubelet"]: run["metrics"] for run in data["runs"] if run["mode"] == Mode.QUIET}
+    return [run["metrics"][metric] / quiet[run["kubelet"]][metric] for run in data["runs"] if run["mode"] == mode]
+
+
+def describe_busy_runs(data: Data) -> Evaluation:
+    counts = [
+        ratio for name in filter(is_count, data["runs"][0]["metrics"]) for ratio in _list_ratios(data, Mode.BUSY, name)
+    ]
+    starts = _list_ratios(data, Mode.BUSY, "pod-fill/startup_mean_s")
+    return f"counts {format_range(counts, '.2f')}, start time {format_range(starts, '.2f')}", None
+
+
+def describe_slow_node(data: Data) -> Evaluation:
+    return format_range(_list_ratios(data, Mode.SLOW, ALLOCATION), ".2f"), None
 
 
 def evaluate_duration(data: Data) -> Evaluation:
@@ -85,54 +115,53 @@ def evaluate_duration(data: Data) -> Evaluation:
     return f"{format_range(durations_s, '.0f')} s", max(durations_s) <= NIGHT_LIMIT_S
 
 
-def _describe_false_alarms(counts: Data) -> str:
-    return f"{counts['failed']} of {counts['clusters']} clusters"
+def evaluate_false_alarms(data: Data) -> Evaluation:
+    is_met = all(counts["failed"] <= MAX_FAILED_RATIO * counts["clusters"] for counts in data.values())
+    return (
+        f"{' / '.join(str(data[noise]['failed']) for noise in _REQUIRED_FAULTS)} of {data['lab']['clusters']}",
+        is_met,
+    )
 
 
-def _describe_detections(counts: Data) -> str:
-    return f"{counts['confirmed']} of {counts['clusters']} slowdowns"
+def evaluate_passed_nights(data: Data) -> Evaluation:
+    ratios = [data[noise]["passed_nights"] / data[noise]["later_nights"] for noise in _REQUIRED_FAULTS]
+    return " / ".join(f"{ratio:.1%}" for ratio in ratios), min(ratios) >= MIN_PASSED_RATIO
 
 
-def evaluate_error_rates(data: Data) -> Evaluation:
-    counts = data["usual"]
-    missed = counts["clusters"] - counts["confirmed"]
-    errors = (counts["failed"], missed, counts["worse_without_history"], counts["worse_with_history"])
-    return _describe_false_alarms(counts), max(errors) <= MAX_ERROR_RATIO * counts["clusters"]
+def evaluate_night_cost(data: Data) -> Evaluation:
+    return f"{data['cpu_s']:.1f} CPU s, {data['peak_mib']} MiB", data["cpu_s"] <= 2 and data["peak_mib"] <= 150
+
+
+def _define_fault_case(title: str, fault: str, target: str) -> Case:
+    def evaluate_fault(data: Data) -> Evaluation:
+        required = [data[noise] for noise, faults in _REQUIRED_FAULTS.items() if fault in faults]
+        is_met = all(counts[fault] >= MIN_CONFIRMED_RATIO * counts["clusters"] for counts in required)
+        return (
+            f"{' / '.join(str(data[noise][fault]) for noise in _REQUIRED_FAULTS)} of {data['lab']['clusters']}",
+            is_met,
+        )
+
+    return Case("nightly-error-rates", title, "change-detection", target, evaluate_fault)
 
 
 CASES = (
-    Case(
-        "regression",
-        "Nights with kubelet 1.33.4",
-        "change-detection",
-        "confirmed on night 2, no false alarm",
-        evaluate_nights,
-    ),
+    Case("regression", "Nights with kubelet 1.33.4", "change-detection", "no other message", evaluate_nights),
     Case(
         "regression",
         "`compare` across kubelet releases",
         "change-detection",
-        "only 1.33.4 is worse",
+        "only 1.33.4 adds work",
         evaluate_comparisons,
     ),
-    Case("regression", "Healthy nights that `compare` calls worse", "change-detection", "", evaluate_healthy_pairs),
-    Case("regression", "Duration of a night", "change-detection", "8 min", evaluate_duration),
+    Case("regression", "A busy machine against a quiet one", "change-detection", "", describe_busy_runs),
+    Case("regression", "Allocation on a slow node against a quiet one", "change-detection", "", describe_slow_node),
+    Case("regression", "Duration of a night", "change-detection", "6 min", evaluate_duration),
 )
-
-
-def _define_simulated_case(title: str, variation: str, describe: Callable[[Data], str]) -> Case:
-    return Case("nightly-error-rates", title, "change-detection", "", lambda data: (describe(data[variation]), None))
-
-
 SIMULATED_CASES = (
-    Case(
-        "nightly-error-rates",
-        "A false alarm in 90 simulated nights",
-        "change-detection",
-        "5% of each error",
-        evaluate_error_rates,
-    ),
-    _define_simulated_case("The same with 1.5 times the variation", "noisier", _describe_false_alarms),
-    _define_simulated_case("Confirmed on the second night", "usual", _describe_detections),
-    _define_simulated_case("Confirmed with 1.5 times the variation", "noisier", _describe_detections),
+    Case("nightly-error-rates", "Healthy clusters that ever exit 8", "change-detection", "5%", evaluate_false_alarms),
+    Case("nightly-error-rates", "Healthy nights that exit 0", "change-detection", "97%", evaluate_passed_nights),
+    _define_fault_case("Starts 20% slower, confirmed", "starts_20", "90% at 2% noise"),
+    _define_fault_case("Starts 50% slower, confirmed", "starts_50", "90% at the lab's noise"),
+    _define_fault_case("40% more allocation, confirmed", "allocation_40", "90%"),
+    Case("nightly-cost", "One more night after 900", "change-detection", "2 s, 150 MiB", evaluate_night_cost),
 )

@@ -5,7 +5,7 @@ from collections import Counter
 
 import pytest
 
-from scripts.pages.regression import evaluate_error_rates
+from scripts.pages.regression import SIMULATED_CASES
 from stressor.errors import ExitCode
 from tests.support.simulated_nights import (
     ALLOCATION,
@@ -62,5 +62,5 @@ def test_evidence_nightly_error_rates(record):
     count = int(os.environ.get("STRESSOR_SIM_CLUSTERS", "100"))
     data = {noise: count_outcomes(range(count), 90, scale) for noise, scale in NOISE_SCALES.items()}
     record(data)
-    text, is_met = evaluate_error_rates(data)
-    assert is_met, text
+    cases = [case for case in SIMULATED_CASES if case.experiment == "nightly-error-rates"]
+    assert [case.title for case in cases if not case.evaluate(data)[1]] == []

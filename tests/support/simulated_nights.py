@@ -47,6 +47,7 @@ VARIATIONS = {
     "api/apiserver_cpu_per_request_s": Variation(0.009, 0.13, 0.03),
     "api/etcd_cpu_per_request_s": Variation(0.008, 0.13, 0.03),
     "api/apiserver_allocated_per_request_bytes": Variation(150e3, 0.03, 0.03),
+    "api/etcd_allocated_per_request_bytes": Variation(120e3, 0.03, 0.03),
     ALLOCATION: Variation(4e6, 0.03, 0.03),
     "pod-work/kubelet_api_requests_per_start_count": Variation(7.3, 0.01, 0.01),
 }

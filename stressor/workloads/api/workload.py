@@ -38,7 +38,7 @@ WORKLOAD = Workload(
         _CLIENT_MEDIANS,
         "knee_per_s",
         "(.+: )?(apiserver|etcd)_cpu_per_request_s",
-        "apiserver_allocated_per_request_bytes",
+        "(apiserver|etcd)_allocated_per_request_bytes",
     ),
     replaced_measurements={_CLIENT_MEDIANS: _PROBE_MEDIAN},
 )

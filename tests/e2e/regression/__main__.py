@@ -1,6 +1,6 @@
 """Record or evaluate the experiment `regression` without writing to docs/.
 
-    python -m tests.e2e.regression record [--healthy-nights 2]
+    python -m tests.e2e.regression record
     python -m tests.e2e.regression evaluate
 
 Both use the directory in STRESSOR_REGRESSION_DIR. `evaluate` needs no lab, and writes evaluation.json there.
@@ -17,11 +17,10 @@ from tests.e2e.regression.replay import evaluate_directory
 
 parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
 parser.add_argument("action", choices=["record", "evaluate"])
-parser.add_argument("--healthy-nights", type=int, default=page.HEALTHY_NIGHTS, help="Two are enough for `compare`.")
 options = parser.parse_args()
 directory = locate_directory()
 if options.action == "record":
-    record_nights(directory, page.list_kubelets(options.healthy_nights))
+    record_nights(directory)
     sys.exit()
 
 data = evaluate_directory(directory)
@@ -31,8 +30,9 @@ for night in data["nights"]:
     print(night["run"], night["kubelet"], f"{night['duration_s']} s", f"exit code {night['exit_code']}", *events)
 for attempt in data["incomplete"]:
     print("not complete:", attempt)
-for name, variation in data["variation"].items():
-    print(name, variation)
+for group, pairs in data["pairs"].items():
+    for pair in pairs:
+        print(group, pair["before"], pair["after"], f"exit code {pair['exit_code']}", *pair["worse"])
 results = {case.title: case.evaluate(data) for case in page.CASES}
 for title, (text, is_met) in results.items():
     print(f"{'MISSED' if is_met is False else 'ok'}: {title}: {text}")

@@ -8,6 +8,7 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
 
+from scripts.pages.regression import PLAN, Mode
 from stressor.errors import COMPLETED_CODES
 from stressor.lab.paths import resolve_lab_paths
 from stressor.lab.state import write_atomic
@@ -19,13 +20,14 @@ Message = dict[str, Any]
 
 @dataclass(frozen=True)
 class Attempt:
-    """One `stressor nightly` on the lab. It is saved before it starts, so an interrupted one has no exit code.
+    """One run or night on the lab. It is saved before it starts, so an interrupted one has no exit code.
 
     `runs` ends with the night's run, which may follow up an earlier one. `run_exit_code` is that run's own code.
     """
 
     number: int
     kubelet: str
+    mode: str
     commit: str
     runs: list[str] = field(default_factory=list)
     run_exit_code: int | None = None
@@ -57,13 +59,13 @@ def list_nights(directory: Path) -> list[Attempt]:
     return [attempt for attempt in load_attempts(directory) if attempt.is_complete]
 
 
-def list_remaining_kubelets(directory: Path, kubelets: Sequence[str]) -> Sequence[str]:
-    """Return the kubelet of each night that is still to be recorded."""
-    recorded = [night.kubelet for night in list_nights(directory)]
-    assert recorded == list(kubelets[: len(recorded)]), (
-        f"{directory} has nights in another order, {recorded}: name another directory in {DIRECTORY_VARIABLE}"
+def list_remaining_runs(directory: Path) -> Sequence[tuple[str, Mode]]:
+    """Return the kubelet and the mode of each run that is still to be recorded."""
+    recorded = tuple((night.kubelet, night.mode) for night in list_nights(directory))
+    assert recorded == PLAN[: len(recorded)], (
+        f"{directory} has runs in another order, {recorded}: name another directory in {DIRECTORY_VARIABLE}"
     )
-    return kubelets[len(recorded) :]
+    return PLAN[len(recorded) :]
 
 
 @contextmanager

@@ -1,14 +1,17 @@
-"""Record the missing nights on the stock lab, as a schedule with the generated role runs them."""
+"""Record the missing runs and nights on the stock lab, as a schedule with the generated role runs them."""
 
 import os
 import shutil
+import subprocess
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from pathlib import Path
 
 import yaml
 
+from scripts.pages.regression import Mode
 from stressor.common.polling import poll_while
 from stressor.errors import ExitCode
 from stressor.history.service import load_run_from_journal
@@ -21,7 +24,7 @@ from tests.e2e.harness import LabHarness
 from tests.e2e.nightly.conftest import isolate_state
 from tests.e2e.regression.attempts import (
     Attempt,
-    list_remaining_kubelets,
+    list_remaining_runs,
     load_attempts,
     receive_messages,
     save_attempt,
@@ -37,20 +40,22 @@ NIGHT_TIMEOUT_S = 1800.0
 MAX_INCOMPLETE_IN_A_ROW = 3
 
 
-def record_nights(directory: Path, kubelets: Sequence[str]) -> None:
-    """Record a night for each of `kubelets` that has none yet. Without a missing night, no lab is needed."""
-    if not list_remaining_kubelets(directory, kubelets):
+def record_nights(directory: Path) -> None:
+    """Record the runs of the plan that are missing. Without any, no lab is needed."""
+    if not list_remaining_runs(directory):
         return
     end_s = time.monotonic() + LIMIT_S
     admin = prepare_lab(directory)
     worker = find_worker(WORKER)
     incomplete_count = 0
     with restore_kubelet_afterwards(worker):
-        while (remaining := list_remaining_kubelets(directory, kubelets)) and time.monotonic() < end_s:
+        while (remaining := list_remaining_runs(directory)) and time.monotonic() < end_s:
             wait_for_namespace_deletion(admin)
-            install_kubelet(worker, remaining[0])
-            attempt = run_night(log_in_with_role(admin, directory), directory, remaining[0])
-            print(f"night {len(kubelets) - len(remaining) + 1}: {describe_attempt(attempt)}", flush=True)
+            kubelet, mode = remaining[0]
+            install_kubelet(worker, kubelet)
+            with set_up_mode(admin, mode):
+                attempt = run_night(log_in_with_role(admin, directory), directory, kubelet, mode)
+            print(describe_attempt(attempt), flush=True)
             # More load must not start beside load that may be alive.
             assert attempt.exit_code != ExitCode.NOT_PROVEN_DEAD, attempt.output[-3000:]
             if attempt.is_complete:
@@ -63,7 +68,7 @@ def record_nights(directory: Path, kubelets: Sequence[str]) -> None:
 
 
 def prepare_lab(directory: Path) -> LabHarness:
-    """Start the lab, apply the role, and return the administrator's harness with the experiment's state directory."""
+    """Start the lab, and return the administrator's harness with the experiment's state directory."""
     lab, state = start_stock_lab(), directory / "state"
     if interrupted_runs := list_unclaimed_runs(directory):
         save_attempt(directory, replace(load_attempts(directory)[-1], runs=interrupted_runs))
@@ -71,10 +76,24 @@ def prepare_lab(directory: Path) -> LabHarness:
     # The lab may have been rebuilt since the last night, and then has another UID and another drill.
     shutil.rmtree(get_lifeline_path(state, "lab").parent, ignore_errors=True)
     state.mkdir(mode=0o700, parents=True, exist_ok=True)
-    role = lab.stressor("manifests", "rbac", "--profile", "run", "--profiling")
-    assert role.returncode == 0, role.stderr
-    lab.kubectl("apply", "-f", "-", stdin=role.stdout)
     return isolate_state(lab, state)
+
+
+@contextmanager
+def set_up_mode(admin: LabHarness, mode: Mode) -> Iterator[None]:
+    """Apply the role, and disturb the machine or the worker until the block ends."""
+    role = admin.stressor("manifests", "rbac", "--profile", "run", *(["--profiling"] if mode is Mode.PROFILES else []))
+    assert role.returncode == 0, role.stderr
+    admin.kubectl("apply", "-f", "-", stdin=role.stdout)
+    with ExitStack() as stack:
+        if mode is Mode.BUSY:
+            argv = ("stress-ng", "--stream", "1", "--cache", "1", "--timeout", "600", "--quiet")
+            stack.callback(stack.enter_context(subprocess.Popen(argv, cwd=admin.state)).terminate)
+        if mode is Mode.SLOW:
+            stack.callback(admin.stressor, "lab", "heal")
+            broken = admin.stressor("lab", "break", "podrate", WORKER, "--limit", "0.3")
+            assert broken.returncode == 0, broken.stderr
+        yield
 
 
 def log_in_with_role(admin: LabHarness, directory: Path) -> LabHarness:
@@ -101,12 +120,14 @@ def wait_for_namespace_deletion(admin: LabHarness) -> None:
     assert not leftover, f"{leftover} still exist after 300 s: clean up their runs"
 
 
-def run_night(schedule: LabHarness, directory: Path, kubelet: str) -> Attempt:
-    attempt = Attempt(len(load_attempts(directory)) + 1, kubelet, read_commit())
+def run_night(schedule: LabHarness, directory: Path, kubelet: str, mode: Mode) -> Attempt:
+    attempt = Attempt(len(load_attempts(directory)) + 1, kubelet, mode, read_commit())
     save_attempt(directory, attempt)
     with receive_messages(directory) as (notify_file, messages):
         started_s = time.monotonic()
-        args = ("nightly", "--pass-while-learning", "--notify", str(notify_file))
+        args = ["nightly", "--pass-while-learning", "--notify", str(notify_file)]
+        if mode is not Mode.NIGHT:
+            args = ["run", "regression", *([] if mode in (Mode.QUIET, Mode.BUSY) else ["--phases", "pod-work"])]
         result = schedule.stressor(*args, timeout_s=NIGHT_TIMEOUT_S)
         duration_s = round(time.monotonic() - started_s, 1)
     attempt = replace(
@@ -144,7 +165,7 @@ def clean_up_runs(admin: LabHarness, runs: Sequence[str]) -> None:
 def check_filled_worker(directory: Path, night: Attempt) -> None:
     """Stop if the suite filled another worker: the kubelet's release would then change nothing."""
     run = load_run_from_journal(get_journal_path(directory / "state", night.runs[0]))
-    filled = run.conditions.nodes.get("pod-fill", ()) if run.conditions else ()
+    filled = run.conditions.nodes.get("pod-work", ()) if run.conditions else ()
     assert not filled or WORKER in filled, f"the suite filled {filled}: name it in STRESSOR_REGRESSION_WORKER"
 
 
@@ -152,6 +173,6 @@ def describe_attempt(attempt: Attempt) -> str:
     events = [message["event"] for message in attempt.messages]
     outcome = "complete" if attempt.is_complete else "NOT COMPLETE"
     return (
-        f"kubelet {attempt.kubelet}, runs {attempt.runs}, {outcome}, exit code {attempt.exit_code}, "
+        f"kubelet {attempt.kubelet}, {attempt.mode}, runs {attempt.runs}, {outcome}, exit code {attempt.exit_code}, "
         f"{attempt.duration_s} s, messages {events}"
     )

@@ -4,7 +4,6 @@ import itertools
 import json
 import os
 import shutil
-import statistics
 import subprocess
 import sys
 import tempfile
@@ -12,9 +11,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from scripts.pages.regression import FIXED, HEALTHY, REGRESSED
-from stressor.history.deciding import is_deciding
+from scripts.pages.regression import FIXED, HEALTHY, REGRESSED, Mode
 from stressor.history.service import load_run_from_journal
+from stressor.regression.metrics import is_deciding
 from stressor.state.lifeline import get_journal_path, get_runs_dir
 from tests.compat import batch
 from tests.e2e.regression.attempts import Attempt, list_nights, load_attempts, receive_messages
@@ -36,22 +35,19 @@ Pair = tuple[Attempt, Attempt]
 
 def evaluate_directory(directory: Path) -> dict[str, Any]:
     """Return the experiment's data, as scripts/pages/regression.py describes it."""
-    nights = list_nights(directory)
-    pairs = list_pairs(nights)
+    nights = [attempt for attempt in list_nights(directory) if attempt.mode == Mode.NIGHT]
+    runs = [attempt for attempt in list_nights(directory) if attempt.mode != Mode.NIGHT]
     with tempfile.TemporaryDirectory() as with_history, tempfile.TemporaryDirectory() as without_history:
         replayed = [replay_night(directory, Path(with_history), night) for night in nights]
-        for night in nights:
-            copy_runs(directory, Path(without_history), night)
-        comparisons = {
-            "without_history": compare_pairs(Path(without_history), pairs),
-            "with_history": compare_pairs(Path(with_history), pairs),
-        }
+        for run in runs:
+            copy_runs(directory, Path(without_history), run)
+        pairs = {group: compare_pairs(Path(without_history), members) for group, members in list_pairs(runs).items()}
     incomplete = [attempt for attempt in load_attempts(directory) if not attempt.is_complete]
     return {
+        "runs": [summarize_run(directory, run) for run in runs],
+        "pairs": pairs,
         "nights": replayed,
         "incomplete": [summarize_incomplete(attempt) for attempt in incomplete],
-        "variation": compute_variation(replayed),
-        "comparisons": comparisons,
     }
 
 
@@ -82,16 +78,23 @@ def replay_night(directory: Path, state: Path, night: Attempt) -> dict[str, Any]
         return text.replace(str(state), "STATE")
 
     return {
-        "run": run,
-        "kubelet": night.kubelet,
-        "commit": night.commit,
-        "duration_s": night.duration_s,
-        "run_exit_code": night.run_exit_code,
+        **summarize_run(directory, night),
         "live": {"exit_code": night.exit_code, "events": [message["event"] for message in night.messages]},
         "exit_code": result.returncode,
         "messages": [{key: hide_state(message[key]) for key in ("event", "title", "text")} for message in messages],
         "output": hide_state(result.stderr + result.stdout),
-        "metrics": read_deciding_metrics(state, night),
+    }
+
+
+def summarize_run(directory: Path, attempt: Attempt) -> dict[str, Any]:
+    return {
+        "run": attempt.runs[-1],
+        "kubelet": attempt.kubelet,
+        "mode": attempt.mode,
+        "commit": attempt.commit,
+        "duration_s": attempt.duration_s,
+        "run_exit_code": attempt.run_exit_code,
+        "metrics": read_deciding_metrics(directory / "state", attempt),
     }
 
 
@@ -100,57 +103,38 @@ def read_deciding_metrics(state: Path, night: Attempt) -> dict[str, float | None
     for run in night.runs:
         for phase in load_run_from_journal(get_journal_path(state, run)).phases:
             measurements = [stored.measurement for stored in phase.measurements]
-            measured = [measurement.name for measurement in measurements if measurement.value is not None]
+            measured = tuple(measurement.name for measurement in measurements if measurement.value is not None)
             for measurement in measurements:
                 if is_deciding(phase.kind, measurement.name, measured):
                     values[f"{phase.phase}/{measurement.name}"] = None if phase.invalid_reason else measurement.value
     return values
 
 
-def compute_variation(nights: Sequence[dict[str, Any]]) -> dict[str, dict[str, float | None]]:
-    """Return each deciding metric's mean and coefficient of variation over the healthy nights that have a value."""
-    healthy = [night["metrics"] for night in nights if night["kubelet"] == HEALTHY]
-    variation = {}
-    for name in sorted(set().union(*healthy)):
-        values = [metrics[name] for metrics in healthy if metrics.get(name) is not None]
-        mean = statistics.fmean(values) if values else None
-        coefficient = statistics.stdev(values) / mean if mean and len(values) > 1 else None
-        variation[name] = {"nights": len(values), "mean": mean, "coefficient_of_variation": coefficient}
-    return variation
+def list_pairs(runs: Sequence[Attempt]) -> dict[str, list[Pair]]:
+    """Return the pairs to compare, by group."""
 
+    def select_runs(kubelet: str, *modes: Mode) -> list[Attempt]:
+        return [run for run in runs if run.kubelet == kubelet and run.mode in modes]
 
-def list_pairs(nights: Sequence[Attempt]) -> dict[str, list[Pair]]:
-    """Return the pairs to compare, by group. Each release is represented by its last two nights."""
-    by_kubelet = {
-        kubelet: [night for night in nights if night.kubelet == kubelet] for kubelet in (HEALTHY, REGRESSED, FIXED)
-    }
-    healthy, regressed, fixed = (group[-2:] for group in by_kubelet.values())
+    healthy, regressed, fixed = (select_runs(name, Mode.QUIET, Mode.BUSY) for name in (HEALTHY, REGRESSED, FIXED))
+    same = [pair for group in (healthy, regressed, fixed) for pair in itertools.permutations(group, 2)]
     return {
         "regressed": list(itertools.product(healthy, regressed)),
-        "same": [pair for group in (healthy, regressed, fixed) for pair in itertools.permutations(group, 2)],
-        "fixed": list(itertools.product(healthy, fixed)),
-        "healthy": _pair_nights(by_kubelet[HEALTHY]),
+        "healthy": [*same, *itertools.product(healthy, fixed)],
+        "profiles": list(itertools.product(*(select_runs(name, Mode.PROFILES) for name in (HEALTHY, REGRESSED)))),
     }
 
 
-def _pair_nights(nights: Sequence[Attempt]) -> list[Pair]:
-    """Pair each night with the next one and with the one a week later, both ways. All pairs would take too long."""
-    pairs = [*itertools.pairwise(nights), *zip(nights, nights[7:], strict=False)]
-    return [*pairs, *((after, before) for before, after in pairs)]
-
-
-def compare_pairs(state: Path, pairs: dict[str, list[Pair]]) -> dict[str, list[dict[str, Any]]]:
-    comparisons = {}
-    for group, members in pairs.items():
-        runs = [(before.runs[-1], after.runs[-1]) for before, after in members]
-        commands = [["compare", before, after, "--fail-if-worse"] for before, after in runs]
-        results = run_python(state, batch.__file__, stdin=json.dumps(commands))
+def compare_pairs(state: Path, pairs: Sequence[Pair]) -> list[dict[str, Any]]:
+    comparisons = []
+    for before, after in pairs:
+        command = ["compare", before.runs[-1], after.runs[-1], "--fail-if-worse"]
+        results = run_python(state, batch.__file__, stdin=json.dumps([command, [*command, "-o", "json"]]))
         assert results.returncode == 0, results.stderr
-        comparisons[group] = []
-        for (before, after), (exit_code, stdout, stderr) in zip(runs, json.loads(results.stdout), strict=True):
-            # The output of every quiet healthy pair would be most of the evidence file.
-            output = "" if group == "healthy" and exit_code == 0 else stderr + stdout
-            comparisons[group].append({"before": before, "after": after, "exit_code": exit_code, "output": output})
+        (exit_code, stdout, stderr), (_, document, _) = json.loads(results.stdout)
+        worse = [entry["metric"] for entry in json.loads(document)["outcomes"] if entry["outcome"] == "worse"]
+        names = {"before": before.runs[-1], "after": after.runs[-1]}
+        comparisons.append({**names, "exit_code": exit_code, "worse": worse, "output": stderr + stdout})
     return comparisons
 
 

@@ -5,7 +5,7 @@ from collections.abc import Callable
 import pytest
 
 from scripts.pages import regression as page
-from tests.e2e.regression.attempts import list_remaining_kubelets, locate_directory
+from tests.e2e.regression.attempts import list_remaining_runs, locate_directory
 from tests.e2e.regression.recording import LIMIT_S, NIGHT_TIMEOUT_S, record_nights
 from tests.e2e.regression.replay import evaluate_directory
 
@@ -15,9 +15,9 @@ EVALUATION_LIMIT_S = 3600
 
 @pytest.mark.timeout(LIMIT_S + NIGHT_TIMEOUT_S + EVALUATION_LIMIT_S)
 def test_evidence_regression(record: Callable[[object], None]) -> None:
-    directory, kubelets = locate_directory(), page.list_kubelets()
-    record_nights(directory, kubelets)
-    assert not list_remaining_kubelets(directory, kubelets), "more nights are needed: run the experiment again"
+    directory = locate_directory()
+    record_nights(directory)
+    assert not list_remaining_runs(directory), "more nights are needed: run the experiment again"
 
     data = evaluate_directory(directory)
     record(data)
