@@ -35,6 +35,8 @@ SLOW_RATE_PER_S = 1.0
 """The pace of `pods_held`, which needs no permission to write to etcd."""
 LAST_START_S = 5.0
 """A fill that counts work gives its last pod this long. It is Kubernetes' objective for a pod's start."""
+MAX_COUNTING_S = 90.0
+"""A share of maxPods that is counted gets no more pods than start in this time, however large the node is."""
 CHECKS: Mapping[str, ParamValidator] = {
     SHARE_PARAM: require_range(parse_ratio_param, "10%", "90%"),
     PODS_PARAM: require_range(parse_int_param, str(MIN_PODS), str(MAX_PODS)),
@@ -150,6 +152,8 @@ def _size_fill(node: UsableResources, params: Params) -> tuple[int, str] | None:
         return None
     existing = node.max_pods - free.pods
     target = math.floor(round(parse_ratio_param(params[SHARE_PARAM]) * node.max_pods, 6))
+    if counts_work(params):
+        target = min(target, existing + math.floor(round(MAX_COUNTING_S * get_rate_limit(params), 6)))
     # The first of equal counts wins, so that no limit is named where the share is reached.
     counts = {
         "": max(0, target - existing),

@@ -46,7 +46,7 @@ def _divide_work(counter: str, load: Work, idle: Work, pods: int, pace_per_s: fl
     """Give each start the idle work of one interval of the pace, however many pods the node started.
 
     The kubelet's periodic work for the new pods needs no such care. In a window of fixed length, a pod is there for
-    half of it on average.
+    half of it on average. But a start also costs more on a fuller node, so fewer pods still lower a count a little.
     """
     spare_s = load.length_s - pods / pace_per_s
     return (load.rates_per_s[counter] * load.length_s - idle.rates_per_s[counter] * spare_s) / pods
