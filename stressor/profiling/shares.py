@@ -7,7 +7,7 @@ or its callees do what they did before, so it adds nothing. No name is matched o
 import math
 import statistics
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 from functools import cached_property
@@ -248,14 +248,13 @@ def find_growth(earlier: Sequence[ProfileShares], latest: ProfileShares) -> Prof
     min_samples = compute_min_samples(usable)
     usable = [profile for profile in usable if profile.samples >= min_samples]
     samples = min(latest.samples, sum(profile.samples for profile in usable))
-    before = {name: statistics.median(item.shares.get(name, 0.0) for item in usable) for name in latest.shares}
-    added = _measure_significant_growth(usable, latest, before)
+    added = _measure_significant_growth(usable, latest)
     if not added:
         return ProfileGrowth(GrowthStatus.NONE if samples >= MIN_SAMPLES else GrowthStatus.UNKNOWN, samples)
     # Shares are shown as pprof shows them: of the whole program.
     work_before = statistics.median(profile.work_samples / profile.samples for profile in usable)
     work_after = latest.work_samples / latest.samples
-    functions = []
+    before, functions = _compute_usual_shares(usable, added), []
     for name in _choose_functions(added, before, latest):
         caller = _find_main_caller(name, latest)
         functions.append(GrownFunction(name, before[name] * work_before, latest.shares[name] * work_after, caller))
@@ -267,14 +266,19 @@ def format_growth(grown: GrownFunction) -> str:
     return f"{shorten_function_name(grown.function)} {format_share(grown.before)} -> {format_share(grown.after)} %"
 
 
-def _measure_significant_growth(
-    earlier: Sequence[ProfileShares], latest: ProfileShares, before: Mapping[str, float]
-) -> dict[str, float]:
+def _compute_usual_shares(earlier: Sequence[ProfileShares], names: Iterable[str]) -> dict[str, float]:
+    return {name: statistics.median([profile.shares.get(name, 0.0) for profile in earlier]) for name in names}
+
+
+def _measure_significant_growth(earlier: Sequence[ProfileShares], latest: ProfileShares) -> dict[str, float]:
     """Return the added work of each function where it exceeds the floor and the variation."""
     floor = MIN_GROWTH * latest.samples / latest.work_samples
-    candidates = [name for name, share in latest.shares.items() if share - before[name] >= floor]
+    # Most nights end here, after the few large functions.
+    large = _compute_usual_shares(earlier, [name for name, share in latest.shares.items() if share >= floor])
+    candidates = [name for name, share in large.items() if latest.shares[name] - share >= floor]
     if not candidates:
         return {}
+    before = _compute_usual_shares(earlier, latest.shares)
     counts = sum(profile.work_samples for profile in earlier), latest.work_samples
     vanished = 0.0
     for stack, count in earlier[-1].stacks.items():

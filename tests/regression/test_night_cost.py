@@ -23,7 +23,10 @@ from unittest.mock import patch
 from stressor.main import main
 run, sys.argv = sys.argv[1], ["stressor", "nightly"]
 with patch("stressor.nightly.service.build_run_command", return_value=("echo", json.dumps({"run": run}))):
-    code = main()
+    try:
+        code = main()
+    except SystemExit as end:
+        code = end.code
 peak_kib = next(int(line.split()[1]) for line in open("/proc/self/status") if line.startswith("VmHWM"))
 print(json.dumps({"exit_code": code, "cpu_s": round(time.process_time(), 2), "peak_mib": peak_kib >> 10}))
 """
