@@ -1,6 +1,6 @@
 """`python -m bench.changepoint run` measures and writes the page; `table` only rewrites the page.
 
-`night`, `again` and `reading` measure one part. The exit code is 1 if reading does not scale within its limit.
+`reading` measures only that part. The exit code is 1 if reading does not scale within its limit.
 """
 
 import argparse
@@ -12,8 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.abort.results import make_stamp, write_page
-from bench.changepoint import again, measure, reading
-from bench.changepoint.night import measure_nightly_cost
+from bench.changepoint import measure, reading
 from bench.changepoint.page import render
 from bench.changepoint.series import KINDS, LEVEL
 from stressor.stats.changepoint import DetectionRules
@@ -21,22 +20,20 @@ from stressor.stats.changepoint import DetectionRules
 PATH = Path(__file__).with_name("results.json")
 STEPS = ((0.1, 0.02), (0.1, 0.05), (0.2, 0.05), (0.3, 0.05), (0.3, 0.1), (0.5, 0.1))
 METRICS, RUNS = 60, 5000
-"""The size of the history in which one more run is evaluated."""
-PARTS = ("night", "again", "reading")
-"""Parts that can be measured separately, each with its own date."""
+"""The size of the history whose evaluation is timed."""
 
 
 def main(argv: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog="python -m bench.changepoint", description=__doc__)
-    parser.add_argument("verb", choices=("run", *PARTS, "table"))
+    parser.add_argument("verb", choices=("run", "reading", "table"))
     parser.add_argument("--series", type=int, default=100, help="how many of each kind")
     parser.add_argument("--otava", metavar="PYTHON", help="an interpreter that has apache-otava")
     options = parser.parse_args(argv)
     document: dict[str, Any] = {}
     if options.verb == "run":
         document = measure_all(options.series, options.otava)
-    elif options.verb in PARTS:
-        document = {**json.loads(PATH.read_text()), options.verb: measure_part(options.verb, options.series)}
+    elif options.verb == "reading":
+        document = {**json.loads(PATH.read_text()), "reading": measure_reading_with_stamp()}
     if document:
         PATH.write_text(json.dumps(document, indent=1, sort_keys=True) + "\n")
     print(render(json.loads(PATH.read_text())), end="")
@@ -47,14 +44,8 @@ def main(argv: Sequence[str]) -> int:
     return 0
 
 
-def measure_part(name: str, series: int) -> dict[str, Any]:
-    if name == "night":
-        result = measure_nightly_cost(METRICS, RUNS)
-    elif name == "reading":
-        result = reading.measure_reading()
-    else:
-        result = again.measure_all_reruns(series)
-    return {"made": make_stamp(), **result}
+def measure_reading_with_stamp() -> dict[str, Any]:
+    return {"made": make_stamp(), **reading.measure_reading()}
 
 
 def measure_all(series: int, python: str | None) -> dict[str, Any]:
@@ -69,7 +60,7 @@ def measure_all(series: int, python: str | None) -> dict[str, Any]:
             {"step": step, "scatter": scatter, **measure.measure_power(step, scatter, DetectionRules(), series)}
             for step, scatter in STEPS
         ],
-        **{name: measure_part(name, series) for name in PARTS},
+        "reading": measure_reading_with_stamp(),
         "otava": python and measure.measure_otava(python, max(1, series // 4), METRICS, RUNS),
     }
 

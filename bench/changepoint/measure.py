@@ -14,7 +14,6 @@ from stressor.stats.changepoint import (
     MIN_DATA_POINTS,
     ChangeStatus,
     DataPoint,
-    DetectionCheckpoint,
     DetectionRules,
     MetricEvaluation,
     WorseDirection,
@@ -40,11 +39,9 @@ def evaluate_incrementally(
     values: Sequence[float], rules: DetectionRules, first: int = MIN_DATA_POINTS
 ) -> Iterator[MetricEvaluation]:
     """Yield the evaluation after each run from `first` on, as a nightly job would see it."""
-    history, settled = to_daily_points(values), DetectionCheckpoint()
+    history = to_daily_points(values)
     for count in range(first, len(values) + 1):
-        evaluation = detect_changes(history[:count], rules, settled)
-        settled = evaluation.checkpoint
-        yield evaluation
+        yield detect_changes(history[:count], rules)
 
 
 def count_alarms(changes_by_run: Iterable[Iterable[int]]) -> int:
@@ -109,21 +106,15 @@ def generate_long_histories(metrics: int, runs: int) -> list[list[float]]:
 
 
 def measure_cost(metrics: int, runs: int) -> BenchResults:
-    """Measure the CPU time to evaluate one more run, and the whole history. `memory_mib` is the process's peak."""
+    """Measure the CPU time to evaluate the whole history. `memory_mib` is the process's peak."""
     rules = DetectionRules(worse=WorseDirection.HIGHER)
     histories = [to_daily_points(values) for values in generate_long_histories(metrics, runs + 1)]
-    settled = [detect_changes(history[:-1], rules).checkpoint for history in histories]
-    started_s = time.process_time()
-    for history, checkpoint in zip(histories, settled, strict=True):
-        detect_changes(history, rules, checkpoint)
-    next_s = time.process_time() - started_s
-    memory_mib = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
     started_s = time.process_time()
     for history in histories:
         detect_changes(history, rules)
     full_s = time.process_time() - started_s
-    sizes = {"metrics": metrics, "runs": runs}
-    return {**sizes, "next_s": next_s, "anew_s": full_s, "memory_mib": memory_mib}
+    memory_mib = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
+    return {"metrics": metrics, "runs": runs, "anew_s": full_s, "memory_mib": memory_mib}
 
 
 def measure_otava(python: str, series: int, metrics: int, runs: int) -> BenchResults:

@@ -3,7 +3,6 @@
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from bench.changepoint.again import CASES
 from bench.changepoint.series import KINDS
 
 WITHIN = (2, 4, 8, 16)
@@ -12,10 +11,8 @@ Document = Mapping[str, Any]
 
 
 def render(document: Document) -> str:
-    """Render false alarms, detection delay and reruns. The text ends in a newline."""
+    """Render false alarms and detection delay. The text ends in a newline."""
     lines = [*_render_false_alarms(document), "", *_render_steps(document["power"])]
-    if "again" in document:
-        lines += ["", *_render_reruns(document["again"])]
     return "\n".join(lines) + "\n"
 
 
@@ -47,14 +44,3 @@ def _render_steps(cases: Sequence[Document]) -> Iterator[str]:
             share = sum(night <= within for night in confirmed) / case["series"]
             percents.append(f"{100 * share:.0f}")
         yield f"- {case['step']:.0%} step, {case['scatter']:.0%} noise: {'/'.join(percents)}"
-
-
-def _render_reruns(results: Document) -> Iterator[str]:
-    texts = []
-    for case, cause in CASES.items():
-        outcomes = results["said"][case]
-        texts.append(f"{cause.description.lower()}: {outcomes.get('shown', 0) / outcomes['suspected']:.0%}")
-    yield "Suspects that repeat in a rerun on the same night:"
-    yield f"{'; '.join(texts)}."
-    yield f"Counting reruns as nights would raise false confirmations from {results['confirmed']:.2f} to"
-    yield f"{results['confirmed_if_counted']:.2f} per 100 nights, with one outlier night in 30."
