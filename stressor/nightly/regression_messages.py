@@ -49,10 +49,14 @@ def _build_notification(nightly: NightlyResult, group: Sequence[Regression], eve
         lines[:0] = [f"changed: {format_version_change(change)}" for change in diff.version_changes] if diff else []
         if event is NotificationEvent.SUSPECTED:
             lines += [f"{name}: {text}" for name, text in describe_rerun_checks(nightly).items()][:MAX_NAMED_METRICS]
-            lines.append("seen in one run; the next run will confirm or clear it")
+            if nightly.is_suspect_refuted:
+                lines.append("the rerun showed that no suspected value is worse; no action is needed")
+            else:
+                lines.append("seen in one run; the next run will confirm or clear it")
         lines.append(f"next: {format_compare_command(nightly, regression)}")
         lines += [text for label, text in verdict_render.list_scope_rows(history.phases) if label == "CAUSE"]
         lines += describe_causes(diff)
+        lines += [f"cannot be told: {text}" for text in verdict_render.describe_gaps(history.phases)]
     names = [name for item in group for name in item.metrics]
     change = build_change_point(regression, regression.metrics[names[0]])
     # The values are those of the first metric.

@@ -113,7 +113,8 @@ def _list_value_outcomes(nightly: NightlyResult) -> Iterator[_CaseOutcome]:
         for judgement in phase.judgements:
             # A worse value has the case of its regression.
             if kind := _KINDS_BY_OUTCOME.get(judgement.outcome):
-                message = judgement.reason or f"within {verdict_render.format_bound(judgement)}"
+                detail = judgement.reason or f"within {verdict_render.format_bound(judgement)}"
+                message = ": ".join(filter(None, (verdict_render.format_change(phase.run, judgement), detail)))
                 yield _CaseOutcome(phase.format_name(judgement), kind, message)
 
 
@@ -146,7 +147,7 @@ def _add_outcome(case: ElementTree.Element, kind: str, message: str, text: str =
 
 MAX_SUMMARY_BYTES = 900_000
 """GitHub rejects a step summary above 1 MiB (docs.github.com, "Workflow commands")."""
-_SUMMARY_COLUMNS = ("Metric", "Change", "Since", "")
+_SUMMARY_COLUMNS = ("Metric", "Change", "Since", "Status")
 _TRUNCATION_NOTE = "Truncated. Run `stressor changepoints` for the rest."
 
 

@@ -240,7 +240,9 @@ def check_suspects(
     checks = {}
     for suspect in nightly.history.list_regressions(ChangeStatus.SUSPECT):
         results = compare_runs(store, nightly.history.runs[suspect.last_before], rerun, rules).phases if rerun else ()
-        judgements = [item for phase in results if phase.run.phase.phase == suspect.phase for item in phase.judgements]
+        # A lighter load or a larger node can hide a regression, so a rerun across a break shows nothing (I12).
+        alike = [phase for phase in results if phase.run.phase.phase == suspect.phase and not phase.series_break]
+        judgements = [item for phase in alike for item in phase.judgements]
         for name, first in suspect.metrics.items():
             checks[name] = _build_check(next((item for item in judgements if item.key == first.key), None))
     return checks

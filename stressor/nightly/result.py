@@ -106,6 +106,11 @@ class NightlyResult:
         return self.history.is_learning and not self.problem
 
     @property
+    def is_suspect_refuted(self) -> bool:
+        """Whether the rerun has shown every suspected value not to be worse."""
+        return {check.outcome for check in self.rerun_checks.values()} == {RerunOutcome.REFUTED}
+
+    @property
     def measurement_counts(self) -> tuple[int, int]:
         """The number of valid measurements and the total."""
         return (0, 0) if self.run is None else count_valid_measurements(self.run)
@@ -127,8 +132,7 @@ class NightlyResult:
             return self.combined_run_code
         queries_code = ExitCode.INCONCLUSIVE if self.unmeasured else ExitCode.PASS
         history = self.history
-        if {check.outcome for check in self.rerun_checks.values()} == {RerunOutcome.REFUTED}:
-            # The rerun has shown every suspected value not to be worse.
+        if self.is_suspect_refuted:
             regressions = [item for item in history.regressions if item.status is not ChangeStatus.SUSPECT]
             history = replace(history, regressions=regressions)
         history_code = EXIT_CODES[history.verdict]
