@@ -24,21 +24,21 @@ from stressor.cluster.config_snapshot import (
 )
 from stressor.common.checks import HostReading
 from stressor.common.framing import ScriptFacts
-from stressor.history.cli import compare_command, history
-from stressor.history.compare import diff_runs
+from stressor.history.cli import history
 from stressor.kube.model import NodeFacts
 from stressor.kube.parse import sum_node_requests
 from stressor.kubelet.collector import NodeConfigCheck, fetch_kubelet_configs
 from stressor.model import Host, Inventory, Route
 from stressor.nightly import render as nightly_render
-from stressor.regression import render as regression_render
+from stressor.nightly.result import render_nightly_json, render_nightly_text
+from stressor.regression.compare_cli import compare_command
 from stressor.state.lifeline import get_journal_path
 from tests.contract.kube.test_kube_client import read_request
 from tests.contract.kube.test_readyz import GOOD, login, serve_tls
 from tests.nightly.test_render import HOSTILE, build_nightly_result
 from tests.support.fake_kube import FakeKube, MemoryApi
 from tests.support.journals import HEADER, build_passed_run, encode_journal
-from tests.support.regression_history import CPU, SLOWER, build_nightly_run
+from tests.support.regression_history import SLOWER
 
 Responder = Callable[[ssl.SSLSocket], None]
 
@@ -158,15 +158,15 @@ def test_imported_snapshots_are_diffed_by_compare(tmp_path: Path) -> None:
 
 
 def test_nightly_report_lists_config_changes() -> None:
-    good = replace(build_nightly_run(SLOWER), config_snapshot=(ETCD, *build_sysctls("1")))
-    diff = diff_runs(good, replace(good, config_snapshot=build_sysctls(HOSTILE)))
-    nightly = build_nightly_result(30)
-    nightly = replace(nightly, context=replace(nightly.context, causes={(CPU, 26): diff}))
-    facts = (nightly.history, nightly.evaluations, 0, nightly.context)
-    for text in (regression_render.render_changepoints_text(*facts), nightly_render.render_nightly_markdown(nightly)):
+    def add_snapshot(run):
+        snapshot = build_sysctls(HOSTILE) if run.run == f"r{SLOWER}" else (ETCD, *build_sysctls("1"))
+        return replace(run, config_snapshot=snapshot, versions=())
+
+    nightly = build_nightly_result(SLOWER + 1, edit_run=add_snapshot)
+    for text in (render_nightly_text(nightly), nightly_render.render_nightly_markdown(nightly)):
         assert "changed: sysctl s0 1" in text
         assert "not recorded in both runs: etcd" in text
         assert "\x1b" not in text
         assert "no recorded version or setting changed" not in text
     assert HOSTILE[5:] not in nightly_render.render_nightly_markdown(nightly)
-    assert '"topic": "sysctl"' in regression_render.render_changepoints_json(*facts)
+    assert '"topic": "sysctl"' in render_nightly_json(nightly)

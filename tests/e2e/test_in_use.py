@@ -167,7 +167,7 @@ def test_evidence_in_use(operator, record):
     earlier_namespaces = list_run_namespaces()
     prepare_as_advised(operator)
     run_smoke(operator)
-    # Without the option, the first nine nights exit with 6, and advise it.
+    # Without the option, the first night exits with 6, and advises it.
     argv, first_night = run_night(operator, ["nightly", "--pass-while-learning", "-o", "json"])
     # The rest takes half an hour, and compares with this night.
     assert first_night["exit_code"] == 0

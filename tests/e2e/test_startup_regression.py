@@ -91,5 +91,5 @@ def test_evidence_pod_startup(stock: LabHarness, tmp_path: Path, record: Callabl
     metric = f"density/{MEASUREMENT}"
     assert [night["regressions"] for night in quiet] == [{}] * MIN_DATA_POINTS
     assert quiet[-1]["exit_code"] == ExitCode.PASS
-    assert first["regressions"].get(metric) == "suspect"
+    assert (first["regressions"].get(metric), first["exit_code"]) == ("suspect", ExitCode.INCONCLUSIVE)
     assert (second["regressions"].get(metric), second["exit_code"]) == ("confirmed", ExitCode.REGRESSION)

@@ -10,9 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from stressor.history.machine_speed import read_speed
 from stressor.history.service import load_run_from_journal
 from stressor.lab.paths import SCRATCH_DIR, resolve_lab_paths
+from stressor.regression.metrics import RATIO_NUMERATORS
+from stressor.regression.series import list_phase_runs
 from stressor.workloads.registry import WORKLOADS
 from tests.e2e.harness import LabHarness
 
@@ -130,7 +131,8 @@ def test_a_short_fill_has_its_rate_the_cpu_figures_and_a_profile(user):
         assert 5 < values[f"{program}_memory_bytes"] / 2**20 < 1000
     folder = user.home / "state" / "runs" / report["run"]
     assert list((folder / "profiles" / "pod-fill").glob("kubelet-worker-a-*"))
-    assert read_speed(load_run_from_journal(folder / "journal.jsonl"), "pod-fill", values)
+    (phases,) = list_phase_runs([load_run_from_journal(folder / "journal.jsonl")])
+    assert {key.name for key in phases["pod-fill"].values} >= set(RATIO_NUMERATORS)
 
 
 def test_a_soak_after_init_is_judged_on_writes_with_no_file_edited(user):

@@ -9,8 +9,9 @@ from stressor.errors import ExitCode
 from stressor.exporter.metrics import MAX_SOURCES, build_finished_run_metrics
 from stressor.history.ingest import build_stored_run
 from stressor.history.model import StoredRun
+from stressor.history.store import open_store
 from stressor.regression.ack_matching import Ack
-from stressor.regression.detect import AcknowledgedRegression
+from stressor.regression.verdict import HistoryVerdict
 from stressor.report.prometheus import (
     MEASUREMENT_PREFIX,
     SIGNAL_PREFIX,
@@ -19,9 +20,9 @@ from stressor.report.prometheus import (
     to_prometheus_name,
 )
 from stressor.signals.registry import SIGNALS
-from stressor.stats.changepoint import ChangePoint, ChangeStatus, DetectionCheckpoint, MetricEvaluation
 from tests.support.exposition import get_value, lint_metric_name, scrape_families
 from tests.support.journals import build_aborted_run, build_journal, build_passed_run, build_unproven_run
+from tests.support.simulated_nights import evaluate_latest_night
 from tests.support.stored_runs import build_measurement, build_phase, build_run
 
 END_S = 1_790_000_068.0
@@ -31,7 +32,7 @@ RUN_LABELS = {"cluster": "lab", "suite": "nightly"}
 def scrape_run(
     stored_run: StoredRun, is_open: bool | None = False
 ) -> dict[tuple[str, frozenset[tuple[str, str]]], float]:
-    return scrape_families(build_finished_run_metrics(stored_run, END_S, is_open, {}))
+    return scrape_families(build_finished_run_metrics(stored_run, END_S, is_open, HistoryVerdict()))
 
 
 def test_finished_run_exports_verdict_time_and_measurements() -> None:
@@ -90,40 +91,30 @@ def test_stopped_run_exports_whether_load_is_unproven(
     assert get_value(series, "stressor_run_load_unproven") == is_open
 
 
-def build_change(status: ChangeStatus, *, regression: bool = True) -> ChangePoint:
-    return ChangePoint(8, 9, 1.0, 2.0, 2.0, 1e-6, status, regression)
+def scrape_history(folder, nights, acks=()):
+    """`nights` have the phases of each run."""
+    with open_store(str(folder / "history.db")) as store:
+        *_, last = (evaluate_latest_night(store, build_run(day, *phases), acks) for day, phases in enumerate(nights))
+    return scrape_families(build_finished_run_metrics(last.run, END_S, False, last.history))
 
 
-def build_evaluation(*changes: ChangePoint, unknown: str = "") -> MetricEvaluation:
-    return MetricEvaluation(changes, (), unknown, DetectionCheckpoint())
-
-
-def test_regression_state_is_exported_per_metric() -> None:
-    acknowledged = AcknowledgedRegression(
-        "accepted", build_change(ChangeStatus.CONFIRMED), Ack("accepted", "r9", "new disks", 0.0)
-    )
-    evaluations = {
-        "worse": build_evaluation(build_change(ChangeStatus.SUSPECT), build_change(ChangeStatus.CONFIRMED)),
-        "odd": build_evaluation(build_change(ChangeStatus.SUSPECT)),
-        "better": build_evaluation(build_change(ChangeStatus.CONFIRMED, regression=False)),
-        "accepted": build_evaluation(),
-        "not measured": build_evaluation(unknown="not measured in the latest run"),
-    }
-    series = scrape_families(build_finished_run_metrics(build_run(12), END_S, False, evaluations, (acknowledged,)))
-    states = {
-        name: [
-            get_value(series, "stressor_regression", metric=name, standing=item)
-            for item in ("suspect", "confirmed", "accepted")
-        ]
-        for name in evaluations
-    }
-    assert states == {
-        "worse": [0, 1, 0],
-        "odd": [1, 0, 0],
-        "better": [0, 0, 0],
-        "accepted": [0, 0, 1],
-        "not measured": [None, None, None],
-    }
+@pytest.mark.parametrize(
+    ("values", "acks", "states"),
+    [
+        pytest.param([800, 800, 80, 80, 8], (), [0, 1, 0, 0], id="confirmed, and a further suspect"),
+        pytest.param([800, 800, 80], (), [1, 0, 0, 0], id="suspect"),
+        pytest.param([800, 800, 8000, 8000], (), [0, 0, 0, 0], id="better"),
+        pytest.param([800, 800, 80, 80], [Ack("disk", "r2", "new disks", 2e9)], [0, 0, 1, 0], id="acknowledged"),
+        pytest.param([800, 800, None], (), [None] * 4, id="not measured"),
+    ],
+)
+def test_regression_state_is_exported_per_metric(tmp_path, values, acks, states) -> None:
+    nights = [[build_phase(build_measurement("sync_iops", value))] for value in values]
+    series = scrape_history(tmp_path, nights, acks)
+    names = ("suspect", "confirmed", "accepted", "undecided")
+    assert [
+        get_value(series, "stressor_regression", metric="disk/sync_iops", standing=name) for name in names
+    ] == states
 
 
 def test_measurement_with_too_many_sources_is_omitted() -> None:
@@ -134,15 +125,14 @@ def test_measurement_with_too_many_sources_is_omitted() -> None:
     assert get_value(series, "stressor_run_figures", state="valid") == 1
 
 
-def test_regressed_sources_are_exported_above_source_limit() -> None:
-    hosts = {f"disk/sync_iops (fio on node{item})": build_evaluation() for item in range(MAX_SOURCES)}
-    worse = {"disk/sync_iops (fio on far)": build_evaluation(build_change(ChangeStatus.CONFIRMED))}
-    alone = {"disk/ready_s": build_evaluation()}
-    series = scrape_families(build_finished_run_metrics(build_run(12), END_S, False, {**hosts, **worse, **alone}))
-    exported = [dict(labels)["metric"] for name, labels in series if name == "stressor_regression"]
-    assert set(exported) == {*worse, *alone}
-    few = scrape_families(build_finished_run_metrics(build_run(12), END_S, False, hosts))
-    assert len([name for name, _ in few if name == "stressor_regression"]) == 4 * MAX_SOURCES
+@pytest.mark.parametrize(("hosts", "exported"), [(MAX_SOURCES - 1, MAX_SOURCES), (MAX_SOURCES, 1)])
+def test_only_regressed_sources_are_exported_above_source_limit(tmp_path, hosts, exported) -> None:
+    healthy = [build_measurement("sync_iops", 800, f"node{host}") for host in range(hosts)]
+    nights = [[build_phase(*healthy, build_measurement("sync_iops", value, "far"))] for value in (800, 800, 80)]
+    series = scrape_history(tmp_path, nights)
+    metrics = {dict(labels)["metric"] for name, labels in series if name == "stressor_regression"}
+    assert "disk/sync_iops (fio on far)" in metrics
+    assert len(metrics) == exported
 
 
 def test_condition_prefix_moves_into_source_label() -> None:

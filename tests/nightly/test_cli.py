@@ -13,6 +13,8 @@ import pytest
 from click.testing import CliRunner
 
 from stressor.cluster.reservation import derive_follow_up_name
+from stressor.controller.dependencies import ResumedRun
+from stressor.journal.records import RecordKind
 from stressor.nightly import result as nightly_result_module
 from stressor.nightly.cli import nightly_command
 from stressor.nightly.service import evaluate_nightly_run, write_report
@@ -78,7 +80,7 @@ def test_run_options_are_passed_on_and_usage_error_is_reported(tmp_path: Path) -
     env = {"STRESSOR_STATE": str(tmp_path), "STRESSOR_CONFIG": "/dev/null"}
     (tmp_path / "summary.md").write_text("earlier step\n")
     reports = ("--junit", str(tmp_path / "junit.xml"), "--markdown", str(tmp_path / "summary.md"))
-    args = ("--inventory", str(tmp_path / "none"), "phases/nightly.yaml", "-o", "json")
+    args = ("--inventory", str(tmp_path / "none"), "regression", "-o", "json")
     result = CliRunner().invoke(nightly_command, (*args, *reports), env=env)
     document = json.loads(result.stdout)
     assert (result.exit_code, document["run"], document["metrics"]) == (2, None, [])
@@ -95,10 +97,10 @@ def evaluate_day(tmp_path: Path) -> NightlyEvaluator:
 @pytest.mark.slow
 def test_each_run_is_stored_and_evaluated_against_history(evaluate_day: NightlyEvaluator) -> None:
     codes = [evaluate_day(day, build_journal_with_iops(812.5 + day % 3), 0).exit_code for day in range(11)]
-    assert codes == [6] * 9 + [0, 0], "the baseline needs ten runs"
+    assert codes == [6] + [0] * 10, "the first run has no baseline"
     suspect = evaluate_day(11, build_journal_with_iops(610.5), 0)
-    assert suspect.exit_code == 0
-    assert "-25.0% in 2026-10-02T14:13:20Z only: run it" in nightly_result_module.render_nightly_text(suspect)
+    assert suspect.exit_code == 6
+    assert "(-25%) in 2026-10-02T14:13:20Z only" in " ".join(nightly_result_module.render_nightly_text(suspect).split())
     confirmed = evaluate_day(12, build_journal_with_iops(611.5), 7)
     assert confirmed.exit_code == 8, "a regression outranks a failed run"
     output = nightly_result_module.render_nightly_text(confirmed).splitlines()
@@ -110,7 +112,7 @@ def test_each_run_is_stored_and_evaluated_against_history(evaluate_day: NightlyE
         "run r13, exit code 99, nothing measured: a limit was breached and the load was stopped"
     )
     document = json.loads(nightly_result_module.render_nightly_json(stopped))
-    assert {item["unknown"] for item in document["metrics"]} == {"not measured in the latest run"}
+    assert [item["verdict"] for item in document["metrics"]] == ["fail"], "an unmeasured night resolves nothing"
 
 
 def test_first_nights_pass_while_learning_but_failures_still_fail(evaluate_day: NightlyEvaluator) -> None:
@@ -119,7 +121,7 @@ def test_first_nights_pass_while_learning_but_failures_still_fail(evaluate_day: 
     assert "use --pass-while-learning" in " ".join(nightly_result_module.render_nightly_text(first).split())
     learning = replace(first, pass_while_learning=True)
     assert learning.exit_code == 0
-    assert "LEARNING  the baseline has 1 of 10 runs" in nightly_result_module.render_nightly_text(learning)
+    assert "no earlier run to compare with" in nightly_result_module.render_nightly_text(learning)
     assert json.loads(nightly_result_module.render_nightly_json(learning))["learning"] is True
     assert [replace(learning, run_exit_code=code).exit_code for code in (6, 7, 99)] == [6, 7, 99]
     assert replace(learning, unmeasured={"disk/query": "no series"}).exit_code == 6
@@ -129,12 +131,14 @@ def test_first_nights_pass_while_learning_but_failures_still_fail(evaluate_day: 
 def test_run_and_its_follow_up_are_one_data_point(tmp_path: Path) -> None:
     last, journal = derive_follow_up_name("r1"), build_journal_with_iops(812.5)
     write_journal(tmp_path, "r1", journal, FIRST_START_S)
-    write_journal(tmp_path, last, journal.replace(b'"phase": "disk"', b'"phase": "later"'), FIRST_START_S + 600)
-    outcome = ChildRunResult(0, last, 60.0, report={"continued": {"run": "r1"}})
+    continued = (0.0, RecordKind.CONTINUED, ResumedRun("r1", (), (), ()))
+    journal = encode_journal([continued, *build_passed_run()]).replace(b'"phase": "disk"', b'"phase": "later"')
+    write_journal(tmp_path, last, journal, FIRST_START_S + 600)
+    outcome = ChildRunResult(0, last, 60.0)
     overrides, env = RuleOverrides.from_options((), (), 0.0001), {"STRESSOR_STATE": str(tmp_path)}
     night = evaluate_nightly_run(outcome, str(tmp_path / "history.db"), overrides, (), env)
-    assert [run.name for run in night.history.runs] == [last]
-    assert {name.partition("/")[0] for name in night.context.too_new} == {"disk", "later"}
+    assert [run.run for run in night.history.runs] == [last]
+    assert {result.run.phase.phase for result in night.history.phases} == {"disk", "later"}
 
 
 @pytest.mark.parametrize("precisions", [(), ("disk/fsync_max_s=0.001",)])
@@ -145,7 +149,7 @@ def test_a_context_metric_decides_if_an_option_names_it(
     monkeypatch.setattr("stressor.nightly.service.load_run_from_journal", lambda _path: run)
     overrides, env = RuleOverrides.from_options((), precisions, 0.0001), {"STRESSOR_STATE": str(tmp_path)}
     night = evaluate_nightly_run(ChildRunResult(0, "r1", 60.0), str(tmp_path / "history.db"), overrides, (), env)
-    assert ("disk/fsync_max_s" in night.context.too_new) == bool(precisions)
+    assert ("disk/fsync_max_s" in night.history.series) == bool(precisions)
 
 
 def test_history_is_skipped_if_load_may_be_alive(evaluate_day: NightlyEvaluator, tmp_path: Path) -> None:

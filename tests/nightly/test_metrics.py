@@ -11,7 +11,6 @@ from click.testing import CliRunner
 
 from stressor.errors import ConfigError, JournalError
 from stressor.history.cli import history
-from stressor.history.deciding import infer_worse_direction
 from stressor.history.model import summarize_query
 from stressor.history.service import load_run_from_journal
 from stressor.nightly import metrics
@@ -24,6 +23,7 @@ from stressor.prometheus.client import create_prometheus_client
 from stressor.prometheus.profile import load_metrics_profile
 from stressor.prometheus.query import NO_SERIES, QueryResult, SeriesStats
 from stressor.regression.cli import changepoints_command
+from stressor.regression.metrics import infer_worse_direction
 from stressor.regression.overrides import RuleOverrides
 from stressor.run.child_process import ChildRunResult
 from stressor.state.lifeline import get_journal_path
@@ -95,8 +95,8 @@ def test_worst_series_is_used_and_name_implies_direction(direction: WorseDirecti
 def test_kubelet_cpu_regression_is_confirmed_also_after_reimport(nightly_env: NightlyFixture) -> None:
     assert nightly_env.run_stable_nights(11)[9:] == [0, 0]
     suspect = nightly_env.run_night(11, build_vector_response(0.1, 0.32))
-    assert suspect.exit_code == 0
-    assert f"{CPU} +27.0% in" in nightly_result.render_nightly_text(suspect)
+    assert suspect.exit_code == 6
+    assert f"{CPU} 0.2518 -> 0.32 (+27%)" in nightly_result.render_nightly_text(suspect)
     assert nightly_env.run_night(12, build_vector_response(0.1, 0.321)).exit_code == 8
     new_store = ("--store", str(nightly_env.folder / "new.db"))
     assert CliRunner().invoke(history, ("import", *new_store), env=nightly_env.env).exit_code == 0
@@ -122,7 +122,7 @@ def test_new_query_without_value_is_reported_and_does_not_pass(
     assert f"NO VALUE  {name}: " in nightly_result.render_nightly_text(first)
     assert json.loads(nightly_result.render_nightly_json(first))["no_value"] == first.unmeasured
     assert f'<testcase name="{name}" classname="lab.demo"><error' in nightly_render.render_nightly_junit(first)
-    assert "kubelet" in nightly_render.render_nightly_markdown(first).partition("Not evaluated")[2]
+    assert "kubelet" in nightly_render.render_nightly_markdown(first).partition("NO VALUE")[2]
     assert "Prometheus returned no value for 1" in nightly_result.format_run_headline(first)
 
 

@@ -1,104 +1,104 @@
 """Markdown and JUnit reports of a nightly run after a kubelet regression."""
 
-from collections.abc import Iterable
 from dataclasses import replace
+from tempfile import TemporaryDirectory
 from xml.etree import ElementTree
 
 import pytest
 
-from stressor.history.compare import diff_runs
+from stressor.common.ci import CiJob
 from stressor.history.model import StoredRun
+from stressor.history.store import open_store
 from stressor.nightly import render as nightly_render
 from stressor.nightly.result import NightlyResult
 from stressor.regression.ack_matching import Ack
-from stressor.regression.detect import evaluate_regressions
-from stressor.regression.model import HistoryRun, MetricSeries, RunHistory
-from stressor.regression.render import RegressionContext
-from stressor.stats.changepoint import DetectionRules, WorseDirection
+from stressor.regression.overrides import DEFAULT_RULES
+from stressor.regression.stored import judge_history
 from tests.support.regression_history import CPU, READY, SLOWER, iter_nightly_runs
 
 HOSTILE = "x\x1b[2J|<script>`"
 ACK = Ack(READY, f"r{SLOWER}", "issue 12 | <b>", 1801353600.0)
 
 
-def build_nightly_result(last: int, acks: Iterable[Ack] = (), code: int = 0, extra_metrics: int = 0) -> NightlyResult:
-    """Build a result as `nightly` does. `extra_metrics` adds copies of the CPU metric."""
-    runs = tuple(iter_nightly_runs(last))
-    metrics = {
-        f"density/{stored.measurement.name}": _build_metric(runs, index)
-        for index, stored in enumerate(runs[0].phases[0].measurements)
-    }
-    metrics |= {f"{HOSTILE}{index}": metrics[CPU] for index in range(extra_metrics)}
-    metrics["density/gone_s"] = replace(metrics[CPU], values=(*metrics[CPU].values[:10], *(None for _ in runs[10:])))
-    history_runs = tuple(HistoryRun(item.started_unix_s, item.run, item.job.build_url) for item in runs)
-    history = RunHistory(history_runs, metrics)
-    status = evaluate_regressions(history, tuple(acks))
-    causes = {(CPU, 26): diff_runs(runs[25], runs[26])}
-    context = RegressionContext("lab", "nightly", {"density/new_s": 3}, status.acknowledged, status.expired, causes)
-    return NightlyResult(code, 61.5, runs[-1].run, runs[-1], "", history, status.evaluations, context, status.updates)
+def build_nightly_result(last, acks=(), code=0, edit_run=lambda run: run) -> NightlyResult:
+    """Judge the history up to the run `last`, as `nightly` does."""
+    with TemporaryDirectory() as folder, open_store(f"{folder}/history.db") as store:
+        for run in map(edit_run, map(drop_intervals, iter_nightly_runs(last, without=range(SLOWER - 12)))):
+            store.save_run(run, run.job)
+        history = judge_history(store, run, DEFAULT_RULES, acks)
+    return NightlyResult(code, 61.5, run.run, run, history=history, updates=history.updates)
 
 
-def _build_metric(runs: Iterable[StoredRun], index: int) -> MetricSeries:
-    values = tuple(run.phases[0].measurements[index].measurement.value for run in runs)
-    return MetricSeries(values, DetectionRules(worse=WorseDirection.HIGHER))
+def drop_intervals(run: StoredRun) -> StoredRun:
+    """A value whose interval includes the earlier level would not be worse."""
+    (phase,) = run.phases
+    exact = (replace(item, measurement=replace(item.measurement, low=None, high=None)) for item in phase.measurements)
+    return replace(run, phases=(replace(phase, measurements=tuple(exact)),))
 
 
-def test_a_step_summary_has_the_verdict_first_and_orions_columns() -> None:
-    output = nightly_render.render_nightly_markdown(build_nightly_result(SLOWER + 2, (ACK,))).splitlines()
+def copy_cpu_metric(run: StoredRun, *names: str) -> StoredRun:
+    (phase,) = run.phases
+    cpu = phase.measurements[0]
+    copies = (replace(cpu, measurement=replace(cpu.measurement, name=name)) for name in names)
+    return replace(run, phases=(replace(phase, measurements=(*phase.measurements, *copies)),))
+
+
+def build_mixed_result(acks=()) -> NightlyResult:
+    """The last run also loses one metric, and adds one."""
+    last = SLOWER + 2
+    return build_nightly_result(
+        last, acks, edit_run=lambda run: copy_cpu_metric(run, "new_s" if run.run == f"r{last}" else "gone_iops")
+    )
+
+
+def test_a_step_summary_has_the_verdict_first_and_then_the_regression_and_scope() -> None:
+    output = nightly_render.render_nightly_markdown(build_mixed_result()).splitlines()
     assert output[:3] == [
         "## Nightly: nightly on lab",
         "",
-        "**FAIL** (exit code 8): run r30, exit code 0, 3 of 3 measurements valid",
+        "**FAIL** (exit code 8): run r30, exit code 0, 4 of 4 measurements valid",
     ]
-    table = output.index("| Metric | Before | After | Delta | p | Since |  |")
-    assert output[table + 2 : table + 4] == [
-        "| density/kubelet_cpu_ratio | 0.25 | 0.323 | +29.2% | \\< 1e-15 | 2026-10-19T14:13:20Z | regression |",
-        "| density/pod_ready_p99_s | 2 | 3 | +50.0% | \\< 1e-15"
-        r" | 2026-10-19T14:13:20Z | acknowledged until 2027-01-31: issue 12 \| \<b\> |",
-    ]
-    head = "| ID | UUID | timestamp | build_url | value | is_changepoint | delta |"
-    assert output[output.index(head) + 3] == (
-        "| 26 | r28 | 2026-10-19T14:13:20Z | <https://ci.example.org/28> | 0.324 | regression | +29.2% |"
-    )
+    assert f"| {READY} | 2 -\\> 3 (+50%) | 2026-10-19T14:13:20Z | confirmed |" in output
+    assert "- first bad run: <https://ci.example.org/28>" in output
     assert "- changed: kubelet v1.33.4 -\\> v1.34.0 on node1, node2" in output
-    assert "- density/gone_s: not measured in the latest run" in output
-    assert "- density/new_s: too new, measured by 3 runs" in output
+    assert "- UNKNOWN: density/gone_iops: not measured" in output
+    assert "- SKIPPED: density: new_s: no earlier run has a value" in output
 
 
-@pytest.mark.slow
 def test_oversized_summary_is_truncated() -> None:
     """GitHub throws the whole summary away when it is too large."""
-    nightly = build_nightly_result(SLOWER + 2, extra_metrics=20)
-    many = {f"{name}{index}": item for name, item in nightly.evaluations.items() for index in range(140)}
-    metrics = dict.fromkeys(many, nightly.history.metrics[CPU])
-    oversized = replace(nightly, evaluations=many, history=replace(nightly.history, metrics=metrics))
-    output = nightly_render.render_nightly_markdown(oversized)
+    unmeasured = {f"query{index}": f"{index:1000}" for index in range(1000)}
+    output = nightly_render.render_nightly_markdown(NightlyResult(0, 1.0, unmeasured=unmeasured))
     assert 800_000 < len(output.encode()) <= nightly_render.MAX_SUMMARY_BYTES
     assert output.endswith("Run `stressor changepoints` for the rest.\n")
 
 
 def test_unmeasured_metric_does_not_pass_in_junit() -> None:
-    root = ElementTree.fromstring(nightly_render.render_nightly_junit(build_nightly_result(SLOWER + 2, (ACK,))))
-    (suite,) = root
-    counts = {name: suite.get(name) for name in ("tests", "failures", "errors", "skipped")}
-    assert counts == {"tests": "6", "failures": "1", "errors": "1", "skipped": "2"}
+    (suite,) = ElementTree.fromstring(nightly_render.render_nightly_junit(build_mixed_result()))
+    assert [suite.get(name) for name in ("tests", "failures", "errors", "skipped")] == ["6", "2", "1", "1"]
     cases = {case.get("name"): [(item.tag, item.get("message")) for item in case] for case in suite}
     assert cases == {
         "run": [],
-        CPU: [("failure", "+29.2% since 2026-10-19T14:13:20Z")],
-        READY: [("skipped", "acknowledged until 2027-01-31: issue 12 | <b>")],
-        "density/fsync_p99_s": [],
-        "density/gone_s": [("error", "not measured in the latest run")],
-        "density/new_s": [("skipped", "too new to evaluate: measured by 3 runs")],
+        CPU: [("failure", "0.2497 -> 0.324 (+30%) since 2026-10-19T14:13:20Z, confirmed")],
+        READY: [("failure", "2 -> 3 (+50%) since 2026-10-19T14:13:20Z, confirmed")],
+        "density/fsync_p99_s": [("system-out", None)],
+        "density/gone_iops": [("error", "not measured")],
+        "density/new_s": [("skipped", "no earlier run has a value")],
     }
     assert {case.get("classname") for case in suite} == {"lab.nightly"}
     failure = suite.find("testcase/failure")
-    assert failure is not None
     assert failure.get("type") == "regression"
-    assert failure.text is not None
-    assert failure.text.startswith(
-        f"{CPU}: 0.25 -> 0.323 between r27 and r28; changed: kubelet v1.33.4 -> v1.34.0 on node1"
-    )
+    assert failure.text.startswith("between r27 and r28; ")
+    assert "changed: kubelet v1.33.4 -> v1.34.0 on node1" in failure.text
+
+
+def test_acknowledged_regression_is_skipped_in_junit_and_shown_in_the_summary() -> None:
+    nightly = build_nightly_result(SLOWER + 2, (ACK,))
+    root = ElementTree.fromstring(nightly_render.render_nightly_junit(nightly))
+    assert [item.get("message") for item in root.iter("skipped")] == [
+        "acknowledged until 2027-01-31: issue 12 | <b>"
+    ] * 2
+    assert r"- acknowledged until 2027-01-31: issue 12 \| \<b\>" in nightly_render.render_nightly_markdown(nightly)
 
 
 @pytest.mark.parametrize(
@@ -116,11 +116,11 @@ def test_run_without_measurements_is_an_error(code: int, expected: list[tuple[st
 
 
 def test_names_from_journals_are_escaped() -> None:
-    nightly = build_nightly_result(SLOWER + 2, extra_metrics=1)
-    hostile = replace(nightly.history.runs[26], name=HOSTILE, build_url="javascript:alert(1)|")
-    page = replace(nightly.history.runs[25], build_url="https://ci.example.org/\x1b[2J")
-    runs = (*nightly.history.runs[:25], page, hostile, *nightly.history.runs[27:])
-    nightly = replace(nightly, history=replace(nightly.history, runs=runs))
+    def add_hostile_names(run):
+        job = CiJob("", "javascript:alert(1)|\x1b[2J")
+        return replace(copy_cpu_metric(run, HOSTILE), run=run.run + HOSTILE, job=job)
+
+    nightly = build_nightly_result(SLOWER + 2, edit_run=add_hostile_names)
     output = nightly_render.render_nightly_markdown(nightly)
     assert "<script>" not in output
     assert "<javascript" not in output

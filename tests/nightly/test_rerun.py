@@ -21,7 +21,9 @@ from stressor.nightly import result as nightly_result_module
 from stressor.nightly.cli import nightly_command
 from stressor.nightly.rerun import RerunOptions, add_rerun_result, parse_rerun_options, rerun_suspects
 from stressor.nightly.result import NightlyResult
-from stressor.regression import sources
+from stressor.regression.overrides import DEFAULT_RULES
+from stressor.regression.stored import find_latest_run
+from stressor.regression.verdict import HistoryVerdict
 from stressor.run.child_process import ChildRunResult, supervise_run
 from tests.support.nightly_runs import FIRST_START_S, build_journal_with_iops, make_nightly_evaluator, write_journal
 from tests.support.paths import ROOT
@@ -49,12 +51,12 @@ sys.exit(second if again else first)
 
 @pytest.fixture(scope="module")
 def suspect_history(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, NightlyResult]:
-    """Eleven stable runs, then one with 25 % fewer IOPS."""
+    """Three stable runs, then one with far fewer IOPS."""
     folder = tmp_path_factory.mktemp("nights")
     evaluate_day = make_nightly_evaluator(folder)
-    for day in range(11):
+    for day in range(8, 11):
         evaluate_day(day, build_journal_with_iops(812.5 + day % 3), 0)
-    return folder, evaluate_day(11, build_journal_with_iops(610.5), 0)
+    return folder, evaluate_day(11, build_journal_with_iops(110.5), 0)
 
 
 @pytest.fixture
@@ -69,60 +71,62 @@ def add_rerun(folder: Path, first: NightlyResult, iops: float) -> NightlyResult:
     journal = build_journal_with_iops(iops).replace(b'"demo"', b'"demo-again"')
     write_journal(folder, "r11b", journal, FIRST_START_S + 86400 * 11 + 600)
     env = {"STRESSOR_STATE": str(folder)}
-    return add_rerun_result(first, ChildRunResult(0, "r11b", 30.0), str(folder / "history.db"), env)
+    return add_rerun_result(first, ChildRunResult(0, "r11b", 30.0), str(folder / "history.db"), env, DEFAULT_RULES)
 
 
 @pytest.mark.parametrize(
-    ("per_s", "repeat", "message"),
+    ("per_s", "repeat", "code", "message"),
     [
-        (612.5, "shown", "reproduced by the rerun (612.5); the next nightly run decides"),
-        (811.5, "gone", "not reproduced by the rerun (811.5)"),
+        (112.5, "shown", 6, "reproduced by the rerun (112.5); the next nightly run decides"),
+        (811.5, "gone", 0, "not reproduced by the rerun (811.5)"),
     ],
 )
 def test_rerun_outcome_appears_in_every_report(
-    suspect_result: NightlyResult, tmp_path: Path, per_s: float, repeat: str, message: str
+    suspect_result: NightlyResult, tmp_path: Path, per_s: float, repeat: str, code: int, message: str
 ) -> None:
     nightly_result = add_rerun(tmp_path, suspect_result, per_s)
     output = " ".join(nightly_result_module.render_nightly_text(nightly_result).split())
-    assert f"{SUSPECT} -25.0% in 2026-10-02T14:13:20Z only: {message}" in output
+    assert f"{SUSPECT} 813.5 -> 110.5 (-86%) in 2026-10-02T14:13:20Z only: {message}" in output
     assert "RERUN run r11b, exit code 0, suspected phases only" in output
-    assert nightly_result.exit_code == 0, "a rerun never confirms a regression"
+    assert nightly_result.exit_code == code, "a rerun never confirms a regression"
     (metric,) = json.loads(nightly_result_module.render_nightly_json(nightly_result))["again"]["suspects"]
     assert metric == {"metric": SUSPECT, "value": per_s, "repeat": repeat}
     summary = nightly_render.render_nightly_markdown(nightly_result)
     assert "Rerun: run r11b, exit code 0, suspected phases only" in summary
     assert message in summary
-    assert message in "".join(ElementTree.fromstring(nightly_render.render_nightly_junit(nightly_result)).itertext())
+    assert message in nightly_render.render_nightly_junit(nightly_result)
 
 
 def test_rerun_is_not_a_data_point(suspect_result: NightlyResult, tmp_path: Path) -> None:
     """Otherwise two runs in one unusual night would confirm a regression."""
-    add_rerun(tmp_path, suspect_result, 612.5)
+    add_rerun(tmp_path, suspect_result, 112.5)
     with open_store(str(tmp_path / "history.db")) as store:
         assert [item.run for item in store.list_runs()][-2:] == ["r11", "r11b"]
-        assert sources.find_latest_run(store, None, None).run == "r11"
-        assert sources.find_latest_run(store, None, "demo-again").run == "r11b"
+        assert find_latest_run(store, None, None).run == "r11"
+        assert find_latest_run(store, None, "demo-again").run == "r11b"
     third = make_nightly_evaluator(tmp_path)(12, build_journal_with_iops(812.5), 0)
-    assert len(third.history.runs) == 13
-    assert third.evaluations[SUSPECT].changes == ()
+    assert len(third.history.runs) == 5
+    assert (third.exit_code, third.history.regressions) == (0, [])
 
 
-@pytest.mark.parametrize(("code", "expected"), [(98, 98), (99, 99), (130, 130), (3, 0), (5, 0), (7, 0)])
+@pytest.mark.parametrize(("code", "expected"), [(98, 98), (99, 99), (130, 130), (3, 6), (5, 6), (7, 6)])
 def test_stopped_rerun_sets_the_exit_code(suspect_result: NightlyResult, code: int, expected: int) -> None:
     nightly_result = replace(suspect_result, rerun=NightlyResult(code, 1.0, "r11b"))
     assert nightly_result.exit_code == expected
     command = nightly_result_module.suggest_next_command(nightly_result)
-    commands = {98: "stressor abort --run r11b", 0: "stressor compare r10 r11"}
+    commands = {98: "stressor abort --run r11b", 6: "stressor compare r10 r11"}
     assert command == commands.get(expected, "stressor report r11")
     assert replace(nightly_result, run_exit_code=99).exit_code == 99
     (suite,) = ElementTree.fromstring(nightly_render.render_nightly_junit(nightly_result))
-    assert suite.get("errors") == ("1" if expected else "0"), "the report must not pass while load may be alive"
-    assert (suite.get("failures"), suite.get("skipped")) == ("0", "0" if expected else "1")
+    (outcome,) = suite.find("testcase[@name='run once more']")
+    assert outcome.tag == ("skipped" if expected == 6 else "error"), "the report must show that load may be alive"
 
 
 def test_unreadable_rerun_is_reported_as_not_measured(suspect_result: NightlyResult, tmp_path: Path) -> None:
     env = {"STRESSOR_STATE": str(tmp_path)}
-    nightly_result = add_rerun_result(suspect_result, ChildRunResult(0, "r11b", 1.0), str(tmp_path / "history.db"), env)
+    nightly_result = add_rerun_result(
+        suspect_result, ChildRunResult(0, "r11b", 1.0), str(tmp_path / "history.db"), env, DEFAULT_RULES
+    )
     output = " ".join(nightly_result_module.render_nightly_text(nightly_result).split())
     assert "RERUN run r11b, exit code 0, suspected phases only: not stored: " in output
     assert "only: not measured by the rerun" in output
@@ -146,10 +150,10 @@ def test_rerun_has_only_suspected_phases_in_a_separate_suite(suspect_result: Nig
     with rerun_suspects(suspect_result, options, store_path, env, record_silence) as nightly_result:
         assert nightly_result.rerun is not None
     assert silences == ["begun", "over"]
-    assert (nightly_result.rerun.run_exit_code, nightly_result.exit_code) == (2, 0)
+    assert (nightly_result.rerun.run_exit_code, nightly_result.exit_code) == (2, 6)
     phase_file_text = (tmp_path / "runs" / "r11" / "again.yaml").read_text()
     assert phase_file_text == "suite: demo-again\nphases:\n- name: disk\n"
-    for without_rerun in (replace(suspect_result, evaluations={}), replace(suspect_result, run_exit_code=99)):
+    for without_rerun in (replace(suspect_result, history=HistoryVerdict()), replace(suspect_result, run_exit_code=99)):
         with rerun_suspects(without_rerun, options, store_path, env, record_silence) as same:
             assert same is without_rerun
     phasefile.unlink()
@@ -164,7 +168,7 @@ def run_nightly(suspect_result: NightlyResult, tmp_path: Path) -> NightlyRunner:
     Returns the exit code and the number of runs.
     """
     assert suspect_result.run_id == "r11"
-    add_rerun(tmp_path, suspect_result, 612.5)
+    add_rerun(tmp_path, suspect_result, 112.5)
     (tmp_path / "stressor").mkdir()
     (tmp_path / "stressor" / "__init__.py").touch()
     (tmp_path / "stressor" / "__main__.py").write_text(FAKE_RUN_SCRIPT)
@@ -187,10 +191,10 @@ def test_no_rerun_after_incomplete_run(run_nightly: NightlyRunner, code: int) ->
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_no_rerun_after_signal_that_arrives_after_the_load(run_nightly: NightlyRunner, number: signal.Signals) -> None:
     """Once its load has ended, `run` does not reflect a signal in its exit code."""
-    assert run_nightly(0, 0, number) == (0, 1)
+    assert run_nightly(0, 0, number) == (6, 1)
 
 
-@pytest.mark.parametrize(("second", "code"), [(0, 0), (7, 0), (3, 0), (98, 98), (99, 99)])
+@pytest.mark.parametrize(("second", "code"), [(0, 6), (7, 6), (3, 6), (98, 98), (99, 99)])
 def test_suspects_are_rerun_once_after_completed_run(run_nightly: NightlyRunner, second: int, code: int) -> None:
     assert run_nightly(0, second, 0) == (code, 2)
 

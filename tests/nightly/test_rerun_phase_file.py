@@ -13,7 +13,7 @@ from tests.support.paths import ROOT
 PHASES = ROOT / "phases"
 
 
-@pytest.mark.parametrize("name", ["smoke", "nightly", "staging-full", "demo"])
+@pytest.mark.parametrize("name", ["smoke", "regression", "staging-full", "demo"])
 def test_each_shipped_phase_can_be_extracted_unchanged(tmp_path: Path, name: str) -> None:
     """Includes phases that the suite imports from another file."""
     path = PHASES / f"{name}.yaml"

@@ -51,25 +51,18 @@ def test_markdown_renders_exactly_the_text_in_lists_and_tables(text):
 
 
 def build_result_with_run_names(name):
-    nightly = build_nightly_result(SLOWER + 1)
-    runs = tuple(replace(run, name=name) for run in nightly.history.runs)
-    return replace(nightly, history=replace(nightly.history, runs=runs))
+    return build_nightly_result(SLOWER + 1, edit_run=lambda run: replace(run, run=name + run.run))
 
 
 def test_only_the_build_url_of_a_run_is_a_link():
-    page = nightly_render.render_nightly_markdown(build_result_with_run_names("https://a.example"))
-    assert "| `https://a.example` |" in page
-    assert "| <https://ci.example.org/" in page
+    page = nightly_render.render_nightly_markdown(build_result_with_run_names("https://a.example/"))
+    assert "`https://a.example/r28`" in page
+    assert "<https://ci.example.org/28>" in page
 
 
 def test_control_characters_in_run_names_leave_junit_well_formed():
-    nightly = build_result_with_run_names("r\x1b")
-    improved = {
-        name: replace(result, changes=tuple(replace(c, regression=False) for c in result.changes))
-        for name, result in nightly.evaluations.items()
-    }
-    root = ElementTree.fromstring(nightly_render.render_nightly_junit(replace(nightly, evaluations=improved)))
-    assert "r\\x1b" in root.find(".//system-out").text
+    root = ElementTree.fromstring(nightly_render.render_nightly_junit(build_result_with_run_names("r\x1b")))
+    assert "r\\x1b" in root.find(".//failure").text
 
 
 @pytest.mark.parametrize("host", ["=1+1", "+1", "-1", "@SUM(A1)", " =1", "\t=1", "'=1+1"])

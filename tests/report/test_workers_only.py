@@ -8,11 +8,12 @@ from click.testing import CliRunner
 
 from stressor.controller.effects import Finish
 from stressor.history.cli import show_metrics
-from stressor.history.render import render_comparison, render_run_list
+from stressor.history.render import render_run_list
 from stressor.history.store import open_store
-from stressor.history.verdict import evaluate_comparison
 from stressor.nightly.render import render_nightly_markdown
 from stressor.nightly.result import render_nightly_json, render_nightly_text
+from stressor.regression.compare import compare_runs
+from stressor.regression.compare_render import render_comparison
 from stressor.report.builder import build_report
 from stressor.report.html.render import render_html_report
 from stressor.report.json import render_json_report
@@ -77,4 +78,4 @@ def test_history_and_nightly_keep_the_mode(tmp_path):
     assert (stored.workers_only, stored.versions) == (True, ())
     assert NOTE in "\n".join(render_run_list(runs))
     assert NOTE in CliRunner().invoke(show_metrics, ("--store", str(tmp_path / "history.db"))).stdout
-    assert NOTE in "\n".join(render_comparison(runs[0], stored, evaluate_comparison(runs[0], stored), ()))
+    assert NOTE in "\n".join(render_comparison(compare_runs(None, runs[0], stored)))

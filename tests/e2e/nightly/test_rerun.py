@@ -86,7 +86,7 @@ def test_regression_is_reproduced_by_the_rerun_and_confirmed_the_next_night(
 ) -> None:
     args = regressed.build_args(tmp_path)
     with start_command(runner, tmp_path, *args) as night:
-        assert night.wait_for_exit(200.0) == 0, night.read_output()
+        assert night.wait_for_exit(200.0) == 6, night.read_output()
     (suspect,) = read_document(tmp_path)["again"]["suspects"]
     assert (QUERY in suspect["metric"], suspect["value"], suspect["repeat"]) == (True, 3.0, "shown"), (
         night.read_output()
@@ -106,7 +106,7 @@ def test_abort_from_another_machine_cancels_the_rerun(
         wait_for_text(night, "VERDICT")
         abort_and_prove(laptop)
         night.signal(signal.SIGCONT)
-        assert night.wait_for_exit() == 0, night.read_output()
+        assert night.wait_for_exit() == 6, night.read_output()
     rerun = read_document(tmp_path)["again"]
     assert (rerun["run"], rerun["run_exit_code"]) == (None, 3)
     assert "an abort arrived" in rerun["not_measured"]

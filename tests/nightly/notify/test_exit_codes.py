@@ -54,8 +54,9 @@ def raise_error(*_):
     raise ValueError("s3cret")
 
 
-def test_passed_night_sends_nothing(run_night):
-    assert run_night(0, "--pass-while-learning") == (0, [])
+@pytest.mark.parametrize(("options", "code"), [((), 6), (("--pass-while-learning",), 0)])
+def test_first_night_sends_nothing(run_night, options, code):
+    assert run_night(0, *options) == (code, [])
 
 
 @pytest.mark.parametrize(
@@ -80,12 +81,6 @@ def test_run_that_did_not_pass_sends_one_message_with_its_cause(run_night, code,
     exit_code, (message,) = run_night(code, "--pass-while-learning", **report)
     assert (exit_code, message["exit_code"], message["event"]) == (code, code, event)
     assert cause in message["text"]
-
-
-def test_short_history_is_sent_as_the_cause_of_exit_6(run_night):
-    exit_code, (message,) = run_night(0)
-    assert (exit_code, message["run_exit_code"], message["event"]) == (6, 0, "not_measured")
-    assert "the baseline has 1 of 10 runs" in message["text"]
 
 
 @pytest.mark.parametrize(

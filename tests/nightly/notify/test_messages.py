@@ -16,11 +16,11 @@ from stressor.notify.messages import (
     render_slack_messages,
 )
 from stressor.regression.ack_matching import Ack
-from stressor.regression.render import RegressionContext
-from tests.nightly.test_render import build_nightly_result
+from tests.nightly.test_render import build_nightly_result, copy_cpu_metric
 from tests.support.regression_history import CPU, FIXED, READY, SLOWER
+from tests.support.stored_runs import build_run
 
-COMMAND_LINE, BUILD = "phases/nightly.yaml --inventory staging.yaml", "https://ci.example.org/now"
+COMMAND_LINE, BUILD = "regression --inventory staging.yaml", "https://ci.example.org/now"
 HOSTILE = "<!channel> *x* `code` ```\n@here & <https://evil.example|click> \x1b[2J ä"
 
 
@@ -36,29 +36,27 @@ def test_unchanged_status_sends_no_notification() -> None:
     assert list_events(build_nightly_result(SLOWER + 2)) == [], (
         "a regression is notified only when it is first confirmed"
     )
-    assert list_events(build_nightly_result(FIXED + 2)) == [NotificationEvent.UNMEASURED], "gone_s keeps it at exit 6"
+    assert list_events(build_nightly_result(FIXED + 2)) == []
 
 
 def test_metrics_with_one_first_run_share_a_notification_that_leads_with_the_version() -> None:
-    assert list_events(build_nightly_result(SLOWER))[1:] == [NotificationEvent.SUSPECTED]
-    unmeasured, resolved = build_notifications(build_nightly_result(FIXED + 1), COMMAND_LINE, BUILD)
-    assert unmeasured.lines[2].startswith("density/gone_s: ")
+    assert list_events(build_nightly_result(SLOWER)) == [NotificationEvent.SUSPECTED]
+    (resolved,) = build_notifications(build_nightly_result(FIXED + 1), COMMAND_LINE, BUILD)
     assert (resolved.event, resolved.link) == (NotificationEvent.RESOLVED, f"https://ci.example.org/{FIXED}")
     (confirmed,) = build_notifications(build_nightly_result(SLOWER + 1), COMMAND_LINE, BUILD)
     assert (confirmed.event, confirmed.link) == (NotificationEvent.CONFIRMED, f"https://ci.example.org/{SLOWER}")
     assert confirmed.lines[:5] == (
         "changed: kubelet v1.33.4 -> v1.34.0 on node1, node2",
-        f"{CPU} +28.6%: 0.25 -> 0.3215",
-        f"{READY} +50.0%: 2 -> 3",
-        f"since run r{SLOWER}, 2026-10-19T14:13:20Z, p < 1e-15",
+        f"{CPU} 0.2497 -> 0.324 (+30%); its bound is 10 %",
+        f"{READY} 2 -> 3 (+50%); its bound is 10 %",
+        f"since run r{SLOWER}, 2026-10-19T14:13:20Z",
         f"next: stressor compare r{SLOWER - 1} r{SLOWER}",
     )
 
 
 def test_acknowledged_regression_is_not_notified() -> None:
     ack = Ack(READY, f"r{SLOWER}", "issue 12", 1801353600.0)
-    (notification,) = build_notifications(build_nightly_result(SLOWER + 1, (ack,)), COMMAND_LINE, BUILD)
-    assert notification.change["metric"] == CPU
+    assert list_events(build_nightly_result(SLOWER + 1, (ack,))) == []
 
 
 @pytest.mark.parametrize(
@@ -83,8 +81,8 @@ def build_separate_regressions(count: int) -> NightlyResult:
     """Return a night with `count` updates, each with another first run."""
     nightly = build_nightly_result(SLOWER + 1)
     update = nightly.updates[0]
-    changes = [replace(update.change, last_before=run, first_after=run + 1) for run in range(count)]
-    return replace(nightly, updates=[replace(update, change=change) for change in changes])
+    updates = [replace(update, first=replace(update.first, position=run)) for run in range(count)]
+    return replace(nightly, updates=updates)
 
 
 def test_notifications_are_capped() -> None:
@@ -94,15 +92,16 @@ def test_notifications_are_capped() -> None:
 
 
 def test_many_metrics_of_one_regression_do_not_cut_off_the_next_command() -> None:
-    regressed = build_nightly_result(SLOWER + 1, extra_metrics=200)
+    names = [f"{HOSTILE}{index}_s" for index in range(50)]
+    regressed = build_nightly_result(SLOWER + 1, edit_run=lambda run: copy_cpu_metric(run, *names))
     (text,) = render_slack_texts(regressed, *build_notifications(regressed, COMMAND_LINE, BUILD))
-    assert "and 197 more metrics" in text
+    assert "and 47 more in density" in text
     assert "next: stressor compare" in text
 
 
 def test_hostile_names_are_escaped_in_chat() -> None:
     """No mention, markup or link survives."""
-    nightly = replace(NightlyResult(0, 1.0), context=RegressionContext(HOSTILE, HOSTILE))
+    nightly = NightlyResult(0, 1.0, run=replace(build_run(1, suite=HOSTILE), cluster=HOSTILE))
     (text,) = render_slack_texts(nightly, Notification(NotificationEvent.CONFIRMED, (HOSTILE,), f"{BUILD}|x>"))
     title, fence, *code, end = text.split("\n")
     assert (title, fence, end) == ("*stressor: Regression confirmed*", "```", "```")
@@ -164,7 +163,7 @@ def test_json_notification_has_values_and_unescaped_text() -> None:
     assert (document["run_exit_code"], document["exit_code"]) == (0, 8)
     change = document["change"]
     assert (change["metric"], change["metrics"]) == (CPU, [CPU, READY])
-    assert (change["before"], change["after"], change["ratio"]) == pytest.approx((0.25, 0.3215, 1.286))
+    assert (change["before"], change["after"], change["ratio"]) == pytest.approx((0.25, 0.324, 1.296), rel=2e-3)
     assert (change["first_run"], change["resolved_by_run"]) == (f"r{SLOWER}", None)
     assert (
         json.loads(render_json_notification(build_source(nightly), Notification(NotificationEvent.MORE, (HOSTILE,))))[

@@ -20,7 +20,6 @@ from stressor.nightly.notifier import Notifier
 from stressor.nightly.render import render_nightly_junit, render_nightly_markdown
 from stressor.nightly.result import NightlyResult, render_nightly_json, render_nightly_text
 from stressor.notify import sender
-from stressor.regression.detect import evaluate_regressions
 from stressor.report.phases import evaluate_phases
 from stressor.state.lifeline import get_journal_path
 from stressor.stats.changepoint import detect_changes
@@ -87,8 +86,8 @@ def count_calls(function: Callable[..., object], action: Callable[[], object]) -
 
 def test_changes_are_detected_once_and_never_while_formatting(folder: Path) -> None:
     nightly = build_nightly_result(SLOWER + 1)
-    detections = count_calls(detect_changes, lambda: evaluate_regressions(nightly.history, ()))
-    assert detections == 2 * len(nightly.history.metrics), "each metric with and without the latest run"
+    detections = count_calls(detect_changes, partial(build_nightly_result, SLOWER + 1))
+    assert detections == len(nightly.history.series)
     for render in (render_nightly_text, render_nightly_json, render_nightly_junit, render_nightly_markdown):
         assert count_calls(detect_changes, partial(render, nightly)) == 0
     with serve_recorder() as box:
