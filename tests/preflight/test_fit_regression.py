@@ -45,6 +45,14 @@ def test_the_fill_reaches_80_percent_of_max_pods_with_the_existing_pods(cluster,
     assert (params["fill_pods"], params["max_pods"], params.get("fill_limit")) == (added, max_pods, None)
 
 
+@pytest.mark.parametrize(("max_pods", "existing", "added"), [(110, 0, 54), (250, 20, 54), (110, 70, 18)])
+def test_work_is_counted_for_at_most_90_s_and_within_the_share(cluster, max_pods, existing, added):
+    cluster.get_node("w1")["status"]["allocatable"]["pods"] = str(max_pods)
+    add_pods(cluster, existing)
+    params = cluster.fit(suite="regression").source.plan.steps[-1].params
+    assert (params["fill_pods"], params.get("fill_limit")) == (added, None)
+
+
 def test_few_addresses_make_the_fill_smaller_and_are_named(cluster):
     cluster.get_node("w1")["spec"]["podCIDR"] = "10.1.0.0/26"
     params = get_fill(cluster.fit(suite="regression")).params
