@@ -182,8 +182,8 @@ def test_the_message_about_a_suspect_has_the_result_of_its_rerun(store, kubelet,
 def test_i12_a_rerun_with_another_load_does_not_clear_a_suspect(store):
     (result,) = run_nights(store, [*HEALTHY, BAD])
     rerun = build_kubelet_night(15, OLD)
-    lighter = replace(rerun, conditions=replace(rerun.conditions, loads={"pod-fill": "lighter"}))
-    for run, code in ((rerun, 0), (lighter, 6)):
+    unlike = replace(rerun, conditions=replace(rerun.conditions, probe_rate_per_s=1.0))
+    for run, code in ((rerun, 0), (unlike, 6)):
         assert replace(result, rerun_checks=check_suspects(result, store, run, DEFAULT_RULES)).exit_code == code
 
 
