@@ -99,10 +99,11 @@ def load_run(name: str, option: str | None) -> StoredRun:
     return stored
 
 
-def load_run_from_journal(path: Path) -> StoredRun:
+def load_run_from_journal(path: Path, store: HistoryStore | None = None) -> StoredRun:
     """Load a run with its CPU profiles and saved Prometheus results. Raises JournalError with the path.
 
-    A follow-up also gets the phases of the run before it, so that a night is one data point.
+    A follow-up also gets the phases of the run before it, so that a night is one data point. They come from `store`
+    if that run's journal is gone.
     """
     journal = read_journal(path)
     try:
@@ -113,8 +114,12 @@ def load_run_from_journal(path: Path) -> StoredRun:
     for record in journal.filter_records((RecordKind.CONTINUED,)):
         previous = records.get_text(record.data, "run")
         previous_path = _get_neighbour_journal(path, previous)
-        if derive_follow_up_name(previous) == run.run and os.path.isfile(previous_path):
-            return join_runs(load_run_from_journal(previous_path), run)
+        if derive_follow_up_name(previous) != run.run:
+            continue
+        if os.path.isfile(previous_path):
+            return join_runs(load_run_from_journal(previous_path, store), run)
+        if store is not None and (stored := store.get_run(previous)):
+            return join_runs(stored, run)
     return run
 
 
@@ -140,14 +145,14 @@ def join_runs(earlier: StoredRun, run: StoredRun) -> StoredRun:
     return replace(run, phases=phases, conditions=conditions, joined_runs=tuple(sorted(joined_runs)))
 
 
-def _load_night(path: Path) -> StoredRun:
+def _load_night(path: Path, store: HistoryStore) -> StoredRun:
     """Load a journal's run, or its follow-up if that lies beside it and has taken over its phases."""
-    run = load_run_from_journal(path)
+    run = load_run_from_journal(path, store)
     follow_up_path = _get_neighbour_journal(path, derive_follow_up_name(run.run))
     if not os.path.isfile(follow_up_path):
         return run
     try:
-        night = _load_night(follow_up_path)
+        night = _load_night(follow_up_path, store)
     except JournalError:
         # The follow-up's own import reports that. Its damage must not cost this run.
         return run
@@ -175,7 +180,7 @@ def import_journal(store: HistoryStore, path: Path, override: CiJob, detected: C
     The CI job comes from `override`, then from the journal, then from `detected`.
     """
     try:
-        run = _load_night(path)
+        run = _load_night(path, store)
     except JournalError as error:
         return None, str(error)
     stored = store.get_run(run.run)

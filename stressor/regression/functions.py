@@ -23,11 +23,15 @@ ProfileReader = Callable[[StoredRun, str, str], StoredProfile]
 @wire.names()
 @dataclass(frozen=True, slots=True)
 class ProfileComparison:
-    """`samples` are those of the smaller side. A profile `is_short` if it has far fewer than the earlier ones."""
+    """`samples` are those of the smaller side. A profile `is_short` if it has far fewer than the earlier ones.
+
+    It `has_less_work` if the way back from it to the previous profile would be a regression.
+    """
 
     samples: int
     is_short: bool
     functions: tuple[GrownFunction, ...]
+    has_less_work: bool
 
 
 def get_profile(run: PhaseRun, component: str) -> StoredProfile:
@@ -72,9 +76,11 @@ class ProfileComparer:
         latest = self._read_shares(run, component)
         if latest is None or not baseline:
             # It is damaged in the database.
-            return ProfileComparison(0, latest is None, ())
+            return ProfileComparison(0, latest is None, (), has_less_work=False)
         growth = find_growth(baseline, latest)
-        return ProfileComparison(growth.samples, latest.samples < compute_min_samples(baseline), growth.functions)
+        is_short = latest.samples < compute_min_samples(baseline)
+        has_less_work = bool(find_growth([latest], baseline[-1]).functions)
+        return ProfileComparison(growth.samples, is_short, growth.functions, has_less_work)
 
     def _read_uncached_shares(self, run: PhaseRun, component: str) -> ProfileShares | None:
         return get_profile(run, component).shares or self.read_profile(run.run, run.phase.phase, component).shares

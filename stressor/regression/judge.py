@@ -6,13 +6,13 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from stressor.common.search_results import SearchLimit
-from stressor.history.model import ALLOCATIONS_SUFFIX, NOT_MEASURED
+from stressor.history.model import ALLOCATIONS_SUFFIX, NOT_MEASURED, PROMETHEUS_PREFIXES
 from stressor.history.search_answers import is_search_answer
 from stressor.profiling.pprof import shorten_function_name
 from stressor.profiling.shares import GrownFunction, estimate_visible_growth
 from stressor.regression.bounds import Bounds, compute_bounds
 from stressor.regression.functions import MIN_USABLE_SAMPLES, ProfileComparer, get_profile
-from stressor.regression.metrics import RATIO_NUMERATORS, Evidence, Metric, find_metric, is_deciding
+from stressor.regression.metrics import RATIO_NUMERATORS, RUNTIME_CPU, Evidence, Metric, find_metric, is_deciding
 from stressor.regression.overrides import RuleOverrides
 from stressor.regression.series import MetricKey, PhaseRun, SeriesComparer, list_other_causes
 from stressor.stats.changepoint import WorseDirection
@@ -53,6 +53,7 @@ class Judgement(NamedTuple):
     within: float | None = None
     baseline_runs: int = 0
     functions: tuple[GrownFunction, ...] = ()
+    has_less_work: bool = False
 
     @property
     def is_profile(self) -> bool:
@@ -66,9 +67,26 @@ class Judgement(NamedTuple):
         return self.bounds.usual.is_exceeded(self.value, WorseDirection.EITHER)
 
     @property
+    def is_beyond_bound(self) -> bool:
+        """Whether the value is worse, or would be if it could not have another cause."""
+        if self.outcome is Outcome.UNKNOWN and self.bounds is not None and self.value is not None:
+            return self.bounds.usual.is_exceeded(self.value, self.metric.worse)
+        return self.outcome is Outcome.WORSE
+
+    @property
     def is_better(self) -> bool:
-        is_ratio = self.key.name in RATIO_NUMERATORS
-        return self.outcome is Outcome.NOT_WORSE and self.has_changed and not is_ratio
+        """Whether it passes outside the baseline's variation. A ratio that a faster runtime raised counts too."""
+        if self.bounds is None or self.value is None:
+            return self.has_less_work
+        if self.key.name in RATIO_NUMERATORS:
+            return self.outcome is Outcome.SKIPPED
+        is_steady = not self.bounds.steady.is_exceeded(self.value, WorseDirection.EITHER)
+        return not is_steady and not self.bounds.steady.is_exceeded(self.value, self.metric.worse)
+
+    @property
+    def is_too_early(self) -> bool:
+        """Whether it cannot be told only because the cluster's variation is not known yet."""
+        return self.outcome is Outcome.UNKNOWN and self.bounds is not None and not self.is_beyond_bound
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,11 +127,24 @@ class Judge:
         if baseline and not levels:
             levels, series_break = baseline, self.series.describe_break(baseline[-1][-1], run)
         judgements = {key: self.judge_value(levels, run, key) for key in self._list_deciding_keys(levels, run)}
-        by_name = {key.name: judgement for key, judgement in judgements.items()}
-        for name, numerator in RATIO_NUMERATORS.items():
-            if name in by_name and numerator in by_name:
-                judgements[by_name[name].key] = _require_worse_numerator(by_name[name], by_name[numerator])
+        for key, judgement in judgements.items():
+            if judgement.outcome in (Outcome.WORSE, Outcome.UNKNOWN) and self._is_runtime_gain(levels, run, judgement):
+                reason = "it rose only because the runtime needed less CPU time"
+                judgements[key] = judgement._replace(outcome=Outcome.SKIPPED, reason=reason)
         return PhaseJudgement(run, (*judgements.values(), *self._judge_profiles(levels, run)), series_break)
+
+    def _is_runtime_gain(self, levels: Sequence[Sequence[PhaseRun]], run: PhaseRun, ratio: Judgement) -> bool:
+        """A runtime that becomes faster raises both ratios alike, which is no finding."""
+        if ratio.key.name not in RATIO_NUMERATORS:
+            return False
+        factors = {}
+        for key in run.values:
+            if key.name in (RUNTIME_CPU, *RATIO_NUMERATORS) and (bounds := self.judge_value(levels, run, key).bounds):
+                factors[key.name] = run.values[key] / bounds.level
+        if ratio.key.name not in factors or factors.get(RUNTIME_CPU, 1.0) >= 1:
+            return False
+        (other,) = RATIO_NUMERATORS.keys() - {ratio.key.name}
+        return factors[ratio.key.name] < (1 + ratio.metric.step) * factors.get(other, 1 / factors[RUNTIME_CPU])
 
     def _list_deciding_keys(self, levels: Sequence[Sequence[PhaseRun]], run: PhaseRun) -> list[MetricKey]:
         previous = levels[-1][-1] if levels else run
@@ -153,7 +184,7 @@ class Judge:
             return Judgement(key, metric, *_explain_missing_value(levels, run, key, metric, bool(values)), value)
         bounds, outcome, reason = compute_bounds(values, metric, self.rules.defaults.max_p), Outcome.NOT_WORSE, ""
         if bounds.usual.is_exceeded(value, metric.worse):
-            reason = _find_other_cause(levels[-1][-1], run, key, bounds.level)
+            reason = _find_other_cause(levels[-1][-1], run, key, bounds.level, bool(metric.precision))
             outcome = Outcome.UNKNOWN if reason else Outcome.WORSE
         elif bounds.passing.is_exceeded(value, metric.worse):
             outcome, reason = Outcome.UNKNOWN, "this cluster's variation is not known yet"
@@ -183,7 +214,8 @@ class Judge:
         if comparison is not None and comparison.functions:
             return Judgement(key, metric, Outcome.WORSE, functions=comparison.functions)
         if comparison is not None and not comparison.is_short and comparison.samples >= MIN_USABLE_SAMPLES:
-            return Judgement(key, metric, Outcome.NOT_WORSE, within=estimate_visible_growth(comparison.samples))
+            within = estimate_visible_growth(comparison.samples)
+            return Judgement(key, metric, Outcome.NOT_WORSE, within=within, has_less_work=comparison.has_less_work)
         reason = get_profile(run, component).reason
         has_lost_evidence = bool(reason and level) and not get_profile(level[-1], component).reason
         if comparison is not None:
@@ -207,10 +239,13 @@ def _explain_missing_value(
         return Outcome.SKIPPED, "the run did not count it"
     if measurement is not None and measurement.expected == 0:
         return Outcome.SKIPPED, f"the run could not plan it; see `stressor report {run.run.run}`"
-    return (Outcome.UNKNOWN, NOT_MEASURED) if has_baseline else (Outcome.SKIPPED, "no run has a value")
+    # Only a count says whether it was planned. Any other value that no run has may not exist on this cluster.
+    if has_baseline or metric.evidence is Evidence.COUNT:
+        return Outcome.UNKNOWN, NOT_MEASURED
+    return Outcome.SKIPPED, "no run has a value"
 
 
-def _find_other_cause(previous: PhaseRun, run: PhaseRun, key: MetricKey, level: float) -> str:
+def _find_other_cause(previous: PhaseRun, run: PhaseRun, key: MetricKey, level: float, has_precision: bool) -> str:
     """Return why a value beyond its bound does not show that the cluster is worse, or ""."""
     measurement, search = run.measurements[key], run.setup.search
     low, high = measurement.low, measurement.high
@@ -219,15 +254,8 @@ def _find_other_cause(previous: PhaseRun, run: PhaseRun, key: MetricKey, level: 
             return causes
         if is_search_answer(measurement.source) and search.answer_range and search.ended_by is not SearchLimit.CEILING:
             low, high = search.answer_range.low, search.answer_range.high
+    if not level and key.name.startswith(tuple(PROMETHEUS_PREFIXES.values())) and not has_precision:
+        return "it was always zero, so only --precision can say which change matters"
     if low is not None and high is not None and low <= level <= high:
         return "its own range includes the earlier level"
     return ""
-
-
-def _require_worse_numerator(ratio: Judgement, numerator: Judgement) -> Judgement:
-    """A ratio also rises when the runtime becomes faster, which is no finding."""
-    if ratio.bounds is None or numerator.bounds is None or numerator.value is None:
-        return ratio
-    if numerator.bounds.step.is_exceeded(numerator.value, numerator.metric.worse) or ratio.outcome is Outcome.NOT_WORSE:
-        return ratio
-    return ratio._replace(outcome=Outcome.SKIPPED, reason="it rose only because the runtime needed less CPU time")

@@ -12,6 +12,9 @@ from stressor.regression.judge import BASELINE_RUNS, Baseline, Judge, Judgement,
 from stressor.regression.series import PhaseRun
 from stressor.stats.changepoint import ChangeStatus
 
+RUNS_TO_IMPROVE = 5
+"""Better runs in a row that start a new level. With two, the end of a quiet weekend would be a regression."""
+
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Regression:
@@ -47,7 +50,7 @@ class PhaseTracker:
     baseline: Baseline = ()
     regressions: list[Regression] = field(default_factory=list)
     outliers: list[Regression] = field(default_factory=list)
-    _better_run: PhaseRun | None = None
+    _better_runs: tuple[PhaseRun, ...] = ()
     _first_good_runs: dict[int, int] = field(default_factory=dict)
 
     def add_run(self, run: PhaseRun) -> PhaseJudgement:
@@ -55,25 +58,26 @@ class PhaseTracker:
             return self.judge.judge_run(self.baseline, run)
         self._follow_open_regressions(run)
         result = self.judge.judge_run(self.baseline, run)
-        worse = {result.format_name(item): item for item in result.select(Outcome.WORSE)}
+        # Also a value that cannot be told: in the baseline, it would widen the bound until its own level passed (I11).
+        worse = {result.format_name(item): item for item in result.judgements if item.is_beyond_bound}
         has_suspect = bool(self.regressions) and self.regressions[-1].status is ChangeStatus.SUSPECT
         suspect = self.regressions.pop() if has_suspect else None
-        better_run, self._better_run = self._better_run, None
+        better_runs, self._better_runs = (*self._better_runs, run), ()
         if worse and suspect is not None:
             known = {judgement.key for judgement in suspect.metrics.values()}
             metrics = {**suspect.metrics, **{name: item for name, item in worse.items() if item.key not in known}}
-            self.regressions.append(_confirm(replace(suspect, metrics=metrics), result.series_break))
+            self.regressions.append(self._confirm(replace(suspect, metrics=metrics), result))
             # A further regression must stand out from this one, also while this one is acknowledged.
             self.baseline = add_level(self.baseline, suspect.first, run)
         elif worse:
             self.regressions.append(Regression(run, self.baseline, self.baseline[-1][-1].position, worse))
-        elif not any(judgement.is_better for judgement in result.judgements):
+        elif result.series_break or not any(judgement.is_better for judgement in result.judgements):
             self.baseline = _extend_level(self.baseline, run)
-        elif better_run is None:
-            self._better_run = run
+        elif len(better_runs) < RUNS_TO_IMPROVE:
+            self._better_runs = better_runs
         else:
             # An improvement is no variation, and to lose it again is a regression.
-            self.baseline = add_level(self.baseline, better_run, run)
+            self.baseline = add_level(self.baseline, *better_runs)
         if suspect is not None and not worse:
             self.outliers.append(suspect)
         return result
@@ -101,7 +105,7 @@ class PhaseTracker:
             self.regressions[index] = regression
             is_newest = is_newest and regression.status is ChangeStatus.RESOLVED
             if is_newest:
-                self.baseline, self._better_run = regression.baseline, None
+                self.baseline, self._better_runs = regression.baseline, ()
 
     def _judge_recovery(self, regression: Regression, run: PhaseRun) -> tuple[Regression, bool]:
         """Return the regression with its new status, and whether `run` shows that none of its metrics is worse."""
@@ -109,7 +113,7 @@ class PhaseTracker:
         outcomes = {judgement.key: judgement for judgement in result.judgements}
         current = {name: outcomes.get(judgement.key) for name, judgement in regression.metrics.items()}
         if any(judgement and judgement.outcome is Outcome.WORSE for judgement in current.values()):
-            return _confirm(regression, result.series_break), False
+            return self._confirm(regression, result), False
         # If it was never confirmed in its baseline's series, a good run there shows that the break was the cause.
         if regression.was_confirmed or result.series_break:
             if reason := self.judge.series.describe_break(regression.first, run):
@@ -117,16 +121,29 @@ class PhaseTracker:
             if nodes := self.judge.series.list_passed_over_nodes(regression.first, run):
                 return _leave_undecided(regression, f"the run did not load {format_name_list(nodes)}"), False
         for name, judgement in current.items():
-            # A ratio that rose only because the runtime became faster is skipped, but it was measured.
-            if judgement is None or (judgement.outcome is Outcome.SKIPPED and judgement.bounds is None):
+            if judgement is None or _is_left_out(judgement, run):
                 return _leave_undecided(regression, f"the run did not measure {name}"), False
-        return regression, all(judgement and judgement.outcome is not Outcome.UNKNOWN for judgement in current.values())
+        return regression, all(judgement and judgement.outcome is Outcome.NOT_WORSE for judgement in current.values())
+
+    def _confirm(self, regression: Regression, result: PhaseJudgement) -> Regression:
+        """`result` has a value beyond its bound. The regression is undecided if that may have another cause."""
+        if result.series_break:
+            return _leave_undecided(regression, result.series_break)
+        if not result.select(Outcome.WORSE):
+            return _leave_undecided(regression, next(item.reason for item in result.judgements if item.is_beyond_bound))
+        # A node that only stands in for those of the baseline may always have been slower.
+        runs_by_nodes = {other.setup.nodes: other for other in regression.baseline[-1]}
+        passed_over = [self.judge.series.list_passed_over_nodes(other, result.run) for other in runs_by_nodes.values()]
+        if all(passed_over):
+            return _leave_undecided(regression, f"the run did not load {format_name_list(passed_over[-1])}")
+        return replace(regression, status=ChangeStatus.CONFIRMED, reason="", was_confirmed=True)
 
 
-def _confirm(regression: Regression, series_break: str) -> Regression:
-    if series_break:
-        return _leave_undecided(regression, series_break)
-    return replace(regression, status=ChangeStatus.CONFIRMED, reason="", was_confirmed=True)
+def _is_left_out(judgement: Judgement, run: PhaseRun) -> bool:
+    if not judgement.is_profile and judgement.key not in run.measurements:
+        return True
+    # A ratio that rose only because the runtime became faster is skipped, but it was measured.
+    return judgement.outcome is Outcome.SKIPPED and judgement.bounds is None
 
 
 def _leave_undecided(regression: Regression, reason: str) -> Regression:

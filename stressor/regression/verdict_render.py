@@ -142,7 +142,7 @@ def list_scope_rows(phases: Sequence[PhaseJudgement]) -> Iterator[Row]:
 
 def _describe_pass(run: PhaseRun, judgement: Judgement) -> str:
     title = judgement.metric.title
-    if is_search_answer(judgement.key.source) or judgement.is_better:
+    if is_search_answer(judgement.key.source) or (judgement.is_better and judgement.bounds):
         title += f" {format_change(run, judgement)}"
     return f"{title}, within {format_bound(judgement)}"
 
