@@ -11,7 +11,7 @@ from stressor.cluster.config_snapshot import ConfigTopic, SettingsGroup
 from stressor.common.ci import CiJob
 from stressor.history.db import PROFILES, REVISION_TABLE, write_transaction
 from stressor.history.model import NOT_MEASURED, ComponentVersion, HistoryMetric, StoredProfile
-from stressor.history.store import ColumnCache, HistoryStore, open_store, parse_column_cache
+from stressor.history.store import HistoryStore, open_store
 from tests.support.pprof_fixtures import load_kubelet_shares
 from tests.support.stored_runs import build_measurement, build_phase, build_run
 
@@ -62,7 +62,8 @@ class StoreContract:
             for stored_run in (runs[0], runs[0], runs[1]):
                 store.save_run(stored_run)
             assert store.get_run("r1") == runs[0]
-            assert store.read_profiles(runs) == [{"disk": PROFILED_PHASE.profiles}, {}, {}]
+            assert store.read_profile(runs[0], "disk", "kubelet") == PROFILED_PHASE.profiles[1]
+            assert store.read_profile(runs[1], "disk", "kubelet").shares is None
 
     def test_i4_damaged_profile_has_a_reason_and_no_shares(self, location: str) -> None:
         stored_run = build_run(1, PROFILED_PHASE)
@@ -70,7 +71,7 @@ class StoreContract:
             store.save_run(stored_run)
             with write_transaction(store.engine) as connection:
                 connection.execute(PROFILES.update().filter_by(component="kubelet").values(shares=b"noise"))
-            damaged = store.read_profiles([stored_run])[0]["disk"][1]
+            damaged = store.read_profile(stored_run, "disk", "kubelet")
         assert damaged.shares is None
         assert "damaged" in damaged.reason
 
@@ -153,61 +154,16 @@ class StoreContract:
         values = {source: [value for _, value in series] for source, series in by_source.items()}
         assert values == {"fio on node1": [1.0, None], "fio on node2": [2.0, 2.0]}
 
-    def test_read_suite_matches_per_metric_queries(self, location: str) -> None:
-        both = (build_measurement("fsyncs_per_s", 1.0, "node1"), build_measurement("fsyncs_per_s", 2.0, "node2"))
-        first_phase = build_phase(
-            build_measurement("fsync_p99_s", 1.0, low=0.5, high=2.0), build_measurement("never_s", None)
-        )
-        runs = (
-            build_run(1, first_phase),
-            build_run(2, build_phase(build_measurement("fsync_p99_s", 2.0, "node2", low=1.5), *both)),
-            build_run(
-                3,
-                build_phase(build_measurement("fsync_p99_s", 9.0), invalid_reason="the leader moved"),
-                build_phase(name="cpu"),
-            ),
-            build_run(4, build_phase(build_measurement("fsync_p99_s", None), both[1])),
-            build_run(5, build_phase(build_measurement("pods_s", 7.0), name="density")),
-            replace(build_run(6, first_phase), cluster="other"),
-            build_run(7, first_phase, suite="another"),
-        )
+    def test_read_suite_has_the_wanted_measurements_of_its_runs_so_far(self, location: str) -> None:
+        wanted = (build_measurement("fsync_p99_s", 1.0, low=0.5, high=2.0), build_measurement("fsync_p99_s", None, "b"))
+        phase = build_phase(*wanted, build_measurement("other_s", 1.0))
+        invalid = build_run(2, build_phase(*wanted, invalid_reason="the leader moved"), build_phase(name="cpu"))
+        others = (replace(build_run(0, phase), cluster="other"), build_run(0, suite="other"), build_run(3, phase))
         with open_store(location) as store:
-            for new_run in runs:
-                store.save_run(new_run)
-            stored_runs, by_metric, _ = store.read_suite(runs[4])
-            assert [suite_run.run for suite_run in stored_runs] == ["r1", "r2", "r3", "r4", "r5"]
-            mine = [m for m in store.list_metrics() if (m.cluster, m.suite) == ("lab", "nightly")]
-            assert list(by_metric) == mine
-            for metric in mine:
-                points = {point.run: point.valid_value for point in store.list_points(metric)}
-                assert by_metric[metric].values == tuple(points.get(suite_run.run) for suite_run in stored_runs)
-            assert by_metric[P99].uncertainty == (1.0, None, None, None, None)
-            store.save_run(build_run(8, build_phase(build_measurement("fsync_p99_s", 3.0))))
-            assert store.read_suite(runs[4])[:2] == (stored_runs, by_metric), "later runs are excluded"
-            assert store.read_suite(replace(runs[4], suite="none"))[:2] == ((), {})
-
-    def test_column_cache_is_used_and_survives_reimports(self, location: str) -> None:
-        both = (build_measurement("fsync_p99_s", 1.0, "node1"), build_measurement("fsync_p99_s", 2.0, "node2"))
-        written = (
-            build_run(1, build_phase(build_measurement("fsync_p99_s", 1.0, low=0.5, high=2.0))),
-            build_run(5, build_phase(build_measurement("fsync_p99_s", 5.0, "node2"))),
-            build_run(5, build_phase(build_measurement("fsync_p99_s", 6.0))),
-            build_run(3, build_phase(build_measurement("fsync_p99_s", 3.0), invalid_reason="the leader moved")),
-            build_run(3, build_phase(build_measurement("fsync_p99_s", 3.0))),
-            build_run(1, build_phase(build_measurement("fsync_p99_s", None), build_measurement("new_s", 1.0))),
-            build_run(6, build_phase(*both)),
-            build_run(7, build_phase(build_measurement("fsync_p99_s", 7.0))),
-        )
-        last, cache = build_run(9), ColumnCache()
-        with open_store(location) as store:
-            for item in written:
-                store.save_run(item)
-                *result, new = store.read_suite(last, cache)
-                assert result == [*store.read_suite(last)][:2]
-                assert parse_column_cache(new.to_json()).to_json() == new.to_json()
-                cache = parse_column_cache(new.to_json())
-            tampered = replace(cache, columns={})
-            assert store.read_suite(last, tampered)[1] == {}, "it is used"
+            for run in (invalid, build_run(1, phase), *others):
+                store.save_run(run)
+            runs = store.read_suite(invalid, lambda kind, name: (kind, name) == ("disk", "fsync_p99_s"))
+        assert list(runs) == [build_run(1, build_phase(*wanted)), invalid]
 
     def test_evaluation_cache_is_per_suite_and_replaced(self, location: str) -> None:
         with open_store(location) as store:

@@ -11,9 +11,10 @@ from click.testing import CliRunner, Result
 
 from stressor.common.ci import BUILD_URL_VARIABLES, REVISION_VARIABLES, CiJob, detect_ci_job
 from stressor.errors import ConfigError
-from stressor.history.cli import compare_command, history
+from stressor.history.cli import history
 from stressor.history.model import HistoryMetric
 from stressor.history.service import find_journals, match_metrics
+from stressor.regression.compare_cli import compare_command
 from stressor.report.cli import report_command
 from stressor.state.lifeline import get_journal_path
 from tests.support.journals import HEADER, build_aborted_run, build_passed_run, encode_journal
@@ -134,7 +135,7 @@ def test_compare_works_without_a_store(call: Call, state: Path) -> None:
     assert call(compare_command, "r1", "r2").exit_code == 6, "the second run has no valid measurement"
     _write_journal(state, "r3", encode_journal(build_passed_run()).replace(b"812.5", b"900.5"))
     document = _parse_output(call(compare_command, "r1", "r3", "-o", "json"))
-    assert [item["change"] for item in document["figures"]] == ["unproven", "none"]
+    assert [item["change"] for item in document["figures"]] == ["none", "none"]
     assert [item["ratio"] for item in document["figures"]] == [pytest.approx(88 / 812.5), 0.0]
     assert not (state / "history.db").exists()
     call(history, "import", "r1")

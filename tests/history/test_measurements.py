@@ -5,10 +5,10 @@ from dataclasses import replace
 import pytest
 
 from stressor.common.results import Capacity, Measurement, PhaseResult
-from stressor.history.deciding import infer_worse_direction
 from stressor.history.ingest import build_stored_phase, build_stored_run
 from stressor.journal.records import RecordKind
 from stressor.model import Verdict
+from stressor.regression.metrics import infer_worse_direction
 from stressor.report.builder import build_report
 from stressor.stats.changepoint import WorseDirection
 from tests.support.journals import PLAN, build_journal, build_passed_run

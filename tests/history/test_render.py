@@ -6,11 +6,8 @@ from dataclasses import replace
 import pytest
 from syrupy.assertion import SnapshotAssertion
 
-from stressor.history import render as history_render
-from stressor.history.compare import VersionChange
-from stressor.history.model import ComponentVersion, HistoryMetric, HistoryPoint
+from stressor.history.model import HistoryMetric, HistoryPoint
 from stressor.history.render import render_import_result, render_run_list, render_series, render_sparkline
-from stressor.history.verdict import evaluate_comparison
 from tests.support.stored_runs import build_measurement, build_phase, build_run
 
 P99 = HistoryMetric("lab", "nightly", "disk", "fsync_p99_s", "fio on *")
@@ -80,51 +77,9 @@ def test_import_line_counts_valid_measurements() -> None:
     assert re.match("FAILED +not imported: damaged", render_import_result(None, "damaged")[0])
 
 
-def test_comparison_matches_snapshot(snapshot: SnapshotAssertion) -> None:
-    before = build_run(
-        1,
-        build_phase(
-            build_measurement("fsync_p99_s", 0.012, low=0.011, high=0.013, n=9000),
-            build_measurement("fsync_p50_s", 0.001, low=0.0009, high=0.0011),
-            build_measurement("fsyncs_per_s", 800.0),
-            build_measurement("slow_count", 0.0, low=0.0, high=0.0),
-        ),
-        build_phase(build_measurement("sync_iops", 1.0), name="pods"),
-    )
-    after = build_run(
-        2,
-        build_phase(
-            build_measurement("fsync_p99_s", 0.03, low=0.02, high=0.04, n=9000),
-            build_measurement("fsync_p50_s", 0.00105, low=0.0009, high=0.0012),
-            build_measurement("fsyncs_per_s", 700.0),
-            build_measurement("slow_count", 7.0, low=7.0, high=7.0),
-        ),
-        build_phase(build_measurement("sync_iops", 2.0), name="pods", invalid_reason="step 1: etcd's leader moved"),
-        suite="weekly",
-    )
-    after = replace(after, versions=(ComponentVersion("node1", "kubelet", "v1.34.0"),))
-    moved = (
-        VersionChange("kubelet", "v1.33.1", "v1.34.0", ("node1", "node2")),
-        VersionChange("stressor", "0.1.0", "0.2.0", ()),
-    )
-    output = list(
-        history_render.render_comparison(before, after, evaluate_comparison(before, after), moved, verbose=True)
-    )
-    assert _assert_fits_terminal(output) == snapshot
-
-
-def test_an_upgrade_of_a_large_cluster_takes_one_line() -> None:
-    moved = VersionChange("kernel", "6.1", "6.12", tuple(f"node{index}" for index in range(500)))
-    output = list(
-        history_render.render_comparison(
-            build_run(1), build_run(2), evaluate_comparison(build_run(1), build_run(2)), (moved,)
-        )
-    )
-    assert "CHANGED   kernel 6.1 -> 6.12 on 500 nodes" in output
-
-
-def test_runs_without_measurements_get_a_note() -> None:
-    runs = build_run(1), replace(build_run(2), evaluator_version="0.2.0")
-    output = list(history_render.render_comparison(*runs, evaluate_comparison(*runs), (), verbose=True))
-    assert "NOTE      different stressor versions evaluated the runs: import both again" in output
-    assert output[-1] == "neither run has measurements"
+@pytest.mark.parametrize(
+    ("name", "unit"),
+    [("fsync_p99_s", "s"), ("fsyncs_per_s", "1/s"), ("sync_bytes_per_s", "B/s"), ("db_bytes", "B"), ("up_ratio", "")],
+)
+def test_unit_follows_name_suffix(name: str, unit: str) -> None:
+    assert replace(P99, name=name).unit == unit

@@ -3,8 +3,8 @@
 from dataclasses import replace
 
 from stressor.common.ci import CiJob
-from stressor.history.compare import RunDiff, VersionChange, diff_runs
 from stressor.history.model import ComponentVersion, StoredRun
+from stressor.history.run_diff import RunDiff, VersionChange, diff_runs
 from tests.support.regression_history import NEW, OLD, SLOWER, build_nightly_run
 
 GOOD, BAD = build_nightly_run(SLOWER - 1), build_nightly_run(SLOWER)

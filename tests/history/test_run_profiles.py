@@ -6,11 +6,12 @@ from dataclasses import replace
 import pytest
 from click.testing import CliRunner
 
-from stressor.history.cli import compare_command, history
+from stressor.history.cli import history
 from stressor.history.service import load_run_from_journal
 from stressor.profiling.cli import profile as profile_command
 from stressor.profiling.model import KubeComponent, ProfileCollection, ProfileRecording, RecordingState, dump_collection
 from stressor.profiling.store import get_run_profiles_dir
+from stressor.regression.compare_cli import compare_command
 from stressor.state.lifeline import get_journal_path
 from tests.support.journals import HEADER, PLAN, STEP, build_aborted_run, build_passed_run, encode_journal
 from tests.support.pprof_fixtures import FIXTURES, load_kubelet_shares
@@ -84,7 +85,7 @@ def test_compare_names_the_function_and_fails_only_on_request(tmp_path, is_impor
     assert "(fio on node2)" not in worse.output
     assert "(fio on node2)" in invoke(tmp_path, compare_command, "r1", "r2", "-v").output
     document = json.loads(invoke(tmp_path, compare_command, "r1", "r2", "-o", "json").stdout)
-    assert (document["exit_code"], document["verdict"], document["worse"]) == (0, "pass", True)
+    assert (document["exit_code"], document["verdict"], document["worse"]) == (0, "fail", True)
     assert document["functions"][0]["functions"][0]["function"].endswith("getAllocatedPods")
     assert invoke(tmp_path, compare_command, "r1", "r3", "--fail-if-worse").exit_code == 0
 

@@ -16,8 +16,6 @@ from stressor.history.model import StoredMeasurement, StoredRun
 from stressor.history.store import open_store
 from stressor.model import Verdict
 from stressor.regression.cli import changepoints_command
-from stressor.regression.sources import read_suite_history
-from stressor.stats.changepoint import DetectionRules
 from tests.support.regression_history import (
     CPU,
     FIXED,
@@ -31,15 +29,8 @@ from tests.support.regression_history import (
 )
 from tests.support.stored_runs import build_measurement, build_phase, build_run
 
+pytestmark = pytest.mark.slow
 StoreWriter = Callable[[Iterable[StoredRun]], Path]
-
-
-@pytest.fixture(scope="module")
-def empty_store(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Creating a database takes longer than most tests, so it is copied."""
-    path = tmp_path_factory.mktemp("store") / "history.db"
-    with open_store(str(path)):
-        return path
 
 
 @pytest.fixture
@@ -81,7 +72,7 @@ def test_slower_pod_startup_is_suspected_then_confirmed(store: StoreWriter) -> N
     store_path = store(iter_nightly_runs(SLOWER))
     first = get_json_output(store_path)
     assert list_changes(first) == [(CPU, f"r{SLOWER}", "suspect"), (READY, f"r{SLOWER}", "suspect")]
-    assert first["exit_code"] == 0
+    assert first["exit_code"] == 6
     store((build_nightly_run(SLOWER + 1),))
     output_json = get_json_output(store_path)
     assert output_json["exit_code"] == 8
@@ -91,33 +82,24 @@ def test_slower_pod_startup_is_suspected_then_confirmed(store: StoreWriter) -> N
         {"component": "kubelet", "before": OLD, "after": NEW, "nodes": ["node1", "node2"]}
     ]
     rules = {item["metric"]: (item["worse"], item["precision"]) for item in output_json["metrics"]}
-    assert rules[READY] == ("higher", 1.0)
+    assert rules[READY] == ("higher", pytest.approx(0.2))
     assert (output_json["cluster"], output_json["suite"]) == ("lab", "nightly")
 
 
 @pytest.mark.parametrize(
-    ("name", "off", "args", "least"),
+    ("iops", "args", "exit_code"),
     [
-        ("sync_iops", None, (), 80.0),
-        ("sync_iops", 20.0, (), 80.0),
-        ("sync_iops", 90.0, (), 90.0),
-        ("node_pods_per_s", 90.0, ("--metric", "disk/node_pods_per_s"), 80.0),
-        ("sync_iops", None, ("--precision", "5"), 5.0),
-        ("sync_iops", 90.0, ("--precision", "5"), 90.0),
-        ("sync_iops", 90.0, ("--precision", "disk/sync_iops=5"), 5.0),
+        (700.0, (), 8),
+        (700.0, ("--precision", "150"), 0),
+        (700.0, ("--worse", "disk/sync_iops=higher"), 0),
+        (780.0, (), 0),
+        (780.0, ("--precision", "disk/sync_iops=5"), 8),
     ],
 )
-def test_precision_is_uncertainty_but_at_least_a_tenth_of_level(
-    store: StoreWriter, name: str, off: float | None, args: tuple[str, ...], least: float
-) -> None:
-    """The interval of `node_pods_per_s` is a spread across hosts, not an uncertainty."""
-    low, high = (None, None) if off is None else (800.0 - off, 800.0 + off)
-    stored_phase = build_phase(build_measurement(name, 800.0, low=low, high=high))
-    if name == "node_pods_per_s":
-        stored_phase = replace(stored_phase, kind="density")
-    store_path = store(build_run(number, stored_phase) for number in range(10))
-    (metric,) = get_json_output(store_path, *args)["metrics"]
-    assert (metric["worse"], metric["precision"]) == ("lower", pytest.approx(least))
+def test_options_replace_the_smallest_step_and_the_direction(store, iops, args, exit_code) -> None:
+    values = [800.0] * 10 + [iops] * 2
+    runs = (build_run(day, build_phase(build_measurement("sync_iops", value))) for day, value in enumerate(values))
+    assert get_json_output(store(runs), *args)["exit_code"] == exit_code
 
 
 def test_context_is_evaluated_only_if_it_is_named(store: StoreWriter) -> None:
@@ -137,7 +119,7 @@ def test_text_output_names_suite_and_cluster(store: StoreWriter) -> None:
     runs = SLOWER + 2 - len(MISSING)
     assert output[0] == (f"HISTORY   suite nightly on lab, {runs} runs up to 2026-10-20T14:13:20Z")
     assert f"    changed: kubelet {OLD} -> {NEW} on node1, node2" in output
-    assert output[-1] == f"  {READY} +50.0% since 2026-10-19T14:13:20Z"
+    assert output[-1] == f"  {READY} 2 -> 3 (+50%) since 2026-10-19T14:13:20Z"
 
 
 def test_removed_phase_is_reported_only_for_its_open_regressions(store: StoreWriter) -> None:
@@ -145,33 +127,29 @@ def test_removed_phase_is_reported_only_for_its_open_regressions(store: StoreWri
     store_path = store((*iter_nightly_runs(SLOWER + 1), build_run(SLOWER + 2, build_phase(name="cpu"))))
     verdicts = {item["metric"]: item["verdict"] for item in get_json_output(store_path)["metrics"]}
     assert verdicts == {CPU: "unknown", READY: "unknown"}
-    invalid_phase = replace(
-        build_nightly_run(SLOWER + 3).phases[0], measurements=(), invalid_reason="void", verdict=Verdict.UNKNOWN
-    )
-    store((build_run(SLOWER + 3, invalid_phase),))
-    output_json = get_json_output(store_path)
-    assert {item["unknown"] for item in output_json["metrics"]} == {"not measured in the latest run"}
-    assert len(output_json["metrics"]) == 3
 
 
-def test_metric_name_is_stable_when_another_source_is_missing(store: StoreWriter) -> None:
-    """One queue is full in every run, the other only in some."""
-    full, rare = (StoredMeasurement(Measurement("wait_p50_s", 1.0, queue), queue) for queue in ("full", "rare"))
-    store_path = store(build_run(number, build_phase(full, rare, name="api")) for number in range(10))
+def test_i4_invalid_phase_does_not_pass(store: StoreWriter) -> None:
+    invalid_phase = replace(build_nightly_run(3).phases[0], invalid_reason="void", verdict=Verdict.UNKNOWN)
+    result = invoke_changepoints("--store", store((*iter_nightly_runs(2), build_run(3, invalid_phase))))
+    assert (result.exit_code, "UNKNOWN   density: void" in result.stdout) == (6, True)
+
+
+def test_each_source_of_a_measurement_is_a_metric(store: StoreWriter) -> None:
+    full, rare = (StoredMeasurement(Measurement("fsync_p99_s", 1.0, queue), queue) for queue in ("full", "rare"))
+    store_path = store(build_run(number, build_phase(full, rare)) for number in range(3))
     names = [item["metric"] for item in get_json_output(store_path)["metrics"]]
-    assert names == ["api/wait_p50_s (full)", "api/wait_p50_s (rare)"]
-    store((build_run(10, build_phase(full, name="api")),))
-    assert [item["metric"] for item in get_json_output(store_path)["metrics"]] == names[:1]
+    assert names == ["disk/fsync_p99_s (full)", "disk/fsync_p99_s (rare)"]
+    store((build_run(3, build_phase(full)),))
+    assert get_json_output(store_path)["exit_code"] == 0
 
 
-def test_i4_metric_with_too_few_runs_does_not_pass(store: StoreWriter) -> None:
-    store_path = store(iter_nightly_runs(8))
+def test_i4_first_run_does_not_pass(store: StoreWriter) -> None:
+    store_path = store(iter_nightly_runs(0))
     output_json = get_json_output(store_path)
-    assert (output_json["exit_code"], output_json["verdict"]) == (6, "unknown")
-    assert output_json["too_new"][READY] == 9
-    assert "TOO NEW   3 metrics: fewer than 10 runs" in invoke_changepoints("--store", store_path).stdout
-    assert get_json_output(store_path, "--metric", READY)["too_new"] == {READY: 9}
-    store((build_nightly_run(9),))
+    assert (output_json["exit_code"], output_json["too_new"][READY]) == (6, 1)
+    assert "this one is the baseline" in invoke_changepoints("--store", store_path).stdout
+    store((build_nightly_run(1),))
     assert get_json_output(store_path)["exit_code"] == 0
 
 
@@ -183,12 +161,6 @@ def test_suites_have_separate_histories(store: StoreWriter) -> None:
     missing = invoke_changepoints("--store", store_path, "--suite", "x").exception
     assert isinstance(missing, ConfigError)
     assert "no matching run" in str(missing)
-
-
-def test_history_of_a_run_excludes_later_runs(store: StoreWriter) -> None:
-    with open_store(str(store(iter_nightly_runs(20)))) as database:
-        suite_history = read_suite_history(database, build_nightly_run(15), DetectionRules())
-    assert (suite_history.stored_runs[-1].run, suite_history.history.runs[-1].name) == ("r15", "r15")
 
 
 def test_store_options_with_file_are_a_usage_error(store: StoreWriter) -> None:
@@ -214,11 +186,11 @@ def test_acknowledged_regression_is_muted_until_ack_expires(store: StoreWriter, 
         (READY, "the new kubelet"),
     ]
     output = invoke_changepoints("--store", store_path, "--ack", tmp_path / "acks.yaml").stdout
-    assert f"ACKED     {READY} +50.0% since 2026-10-19T14:13:20Z; until" in output
+    assert f"ACKED     density since run r{SLOWER}" in output
     output_json = get_json_output(store_path, "--ack", write_acks(tmp_path, f"r{SLOWER}", "2026-10-21"))
     assert (output_json["exit_code"], len(list_changes(output_json)), output_json["known"]) == (8, 2, [])
     output = invoke_changepoints("--store", store_path, "--ack", tmp_path / "acks.yaml").stdout
-    assert f"EXPIRED   {READY} +50.0% since" in output
+    assert "was acknowledged until" in output
 
 
 def test_later_expiry_wins_among_duplicate_acks(store: StoreWriter, tmp_path: Path) -> None:
@@ -244,4 +216,4 @@ def test_resolution_is_reported_once(store: StoreWriter, tmp_path: Path) -> None
         reported.append(
             [item for item in list_changes(get_json_output(store_path, "--ack", ack_file)) if item[0] == READY]
         )
-    assert reported == [[(READY, f"r{SLOWER}", "resolved"), (READY, f"r{FIXED}", "confirmed")], [], [], []]
+    assert reported == [[(READY, f"r{SLOWER}", "resolved")], [], [], []]

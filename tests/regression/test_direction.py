@@ -2,7 +2,7 @@
 
 import pytest
 
-from stressor.history.deciding import infer_worse_direction
+from stressor.regression.metrics import infer_worse_direction
 from stressor.stats.changepoint import WorseDirection
 
 

@@ -4,77 +4,58 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.cluster.config_snapshot import ConfigTopic, SettingsGroup
 from stressor.history.model import ComponentVersion, RunConditions
-from stressor.history.store import open_store
-from stressor.nightly.notifications import build_notifications
-from stressor.nightly.render import render_nightly_junit, render_nightly_markdown
-from stressor.nightly.result import NightlyResult, render_nightly_text
-from stressor.notify.messages import NotificationEvent
+from stressor.model import Verdict
 from stressor.regression.ack_matching import Ack
-from stressor.regression.detect import evaluate_regressions
-from stressor.regression.overrides import RuleOverrides
-from stressor.regression.service import ChangeQuery, build_context, evaluate_stored_history
-from stressor.regression.sources import find_causes, read_suite_history
-from stressor.stats.changepoint import DetectionRules
+from stressor.regression.overrides import DEFAULT_RULES
+from stressor.regression.stored import judge_history
+from stressor.regression.verdict_render import render_text
+from tests.regression.nights import (
+    build_snapshot,
+    get_exit_code,
+    judge_nights,
+    list_exit_codes,
+    list_updates,
+    render_compared,
+    render_last_night,
+    save_runs,
+)
 from tests.support.stored_runs import build_measurement, build_phase, build_run
 
-pytestmark = pytest.mark.slow
 BOTH, ONE, OTHERS, UNRECORDED = ("w1", "w2"), ("w1",), ("w3", "w4"), ()
+ALIKE = {"w1": "4", "w2": "4", "w3": "3.92", "w4": "3.92"}
 BASELINE = [(BOTH, 1.0)] * 12
 REGRESSED = BASELINE + [(BOTH, 2.0)] * 2
 WITHOUT_SLOW_NODE = REGRESSED + [(ONE, 1.0)] * 2
-SHARED_METRIC, W2_METRIC = "disk/fsync_p99_s", "disk/fsync_p99_s (fio on w2)"
 EITHER_METRIC = pytest.mark.parametrize(
-    ("metric", "options"), [(SHARED_METRIC, {}), (W2_METRIC, {"per_host": True, "steady_host": "w1"})]
+    ("metric", "options"),
+    [("disk/fsync_p99_s", {}), ("disk/fsync_p99_s (fio on w2)", {"per_host": True, "steady_host": "w1"})],
 )
 
 
-def evaluate_nights(tmp_path, nights, acks=(), *, per_host=False, steady_host=None, cores=None, removed=()):
+def build_runs(nights, *, per_host=False, steady_host=None, cores=None, removed=()):
     """Each night is the nodes and the latency of the phase `disk`. `steady_host` and the phase `steady` never vary.
 
     `cores` has the size of each node, if it is recorded. The `removed` nodes leave the cluster when their load ends.
     """
-    with open_store(str(tmp_path / "history.db")) as store:
-        for day, (nodes, latency_s) in enumerate(nights):
-            hosts = nodes if per_host else ("w1",)
-            latencies_s = {host: 1.0 if host == steady_host else latency_s for host in hosts}
-            disk = build_phase(*(build_measurement("fsync_p99_s", latencies_s[host], host) for host in hosts))
-            steady = build_phase(build_measurement("fsync_p99_s", 1.0), name="steady")
-            conditions = RunConditions(0.0, "load:1", {}, {}, nodes={"disk": nodes, "steady": ("cp1",)})
-            snapshot = tuple(
-                SettingsGroup(ConfigTopic.NODE, (node,), (("allocatable cpu", count), ("allocatable memory", "8GiB")))
-                for node, count in (cores or {}).items()
-                if node in nodes or node not in removed
-            )
-            versions = tuple(ComponentVersion(node, "kubelet", "v1" if node in BOTH else "v2") for node in nodes)
-            run = replace(build_run(day, disk, steady), conditions=conditions)
-            run = replace(run, config_snapshot=snapshot, versions=versions)
-            store.save_run(run)
-        stored = read_suite_history(store, run, DetectionRules())
-        status = evaluate_regressions(stored.history, acks)
-        causes = find_causes(store, stored.stored_runs, status.evaluations)
-    context = replace(build_context(stored), causes=causes).with_acks(status)
-    return NightlyResult(0, 1.0, run.run, run, "", stored.history, status.evaluations, context, status.updates)
-
-
-def evaluate_changepoints(tmp_path):
-    """Evaluate the stored nights as `stressor changepoints` does without --ack."""
-    query = ChangeQuery(RuleOverrides.from_options((), (), 0.01), None, (), None)
-    return evaluate_stored_history(query, str(tmp_path / "history.db"), None, None).evaluations
-
-
-def list_metric_notifications(nightly):
-    return [notification for notification in build_notifications(nightly, "nightly", "") if notification.change]
-
-
-def list_events(nightly):
-    return [notification.event for notification in list_metric_notifications(nightly)]
+    runs = []
+    for day, (nodes, latency_s) in enumerate(nights):
+        latencies_s = {host: 1.0 if host == steady_host else latency_s for host in (nodes if per_host else ONE)}
+        disk = build_phase(*(build_measurement("fsync_p99_s", value, host) for host, value in latencies_s.items()))
+        steady = build_phase(build_measurement("fsync_p99_s", 1.0), name="steady")
+        conditions = RunConditions(0.0, "load:1", {}, {}, nodes={"disk": nodes, "steady": ("cp1",)})
+        gone = set(removed).difference(*(later_nodes for later_nodes, _ in nights[day:]))
+        present = {node: count for node, count in (cores or {}).items() if node not in gone}
+        versions = tuple(ComponentVersion(node, "kubelet", "v1" if node in BOTH else "v2") for node in nodes)
+        run = replace(build_run(0, disk, steady), conditions=conditions, versions=versions)
+        runs.append(replace(run, config_snapshot=build_snapshot(present)))
+    return runs
 
 
 @pytest.mark.parametrize(
     ("nights", "exit_code"),
     [
+        ([(ONE, 1.0)], 6),
         ([(ONE, 1.0)] * 2, 0),
         ([(OTHERS, 1.0)] * 10, 0),
         ([(BOTH, 2.0)] * 2, 8),
@@ -82,171 +63,132 @@ def list_events(nightly):
         ([(ONE, 2.0)] * 2, 6),
         ([(OTHERS, 2.0)] * 12, 6),
         ([(BOTH, 2.0), (ONE, 2.0)], 6),
-        ([(BOTH, 2.0), (BOTH, 2.0), (ONE, 2.0)], 8),
+        ([(BOTH, 2.0), (BOTH, 2.0), (ONE, 2.0)], 6),
         ([(ONE, 2.0)] * 2 + [(BOTH, 2.0)] * 2, 8),
         ([(ONE, 2.0)] * 3 + [(BOTH, 1.0)] * 3, 0),
-        ([(ONE, 1.0)] * 2 + [(ONE, 2.0)] * 2, 8),
+        ([(ONE, 1.0)] * 2 + [(ONE, 4.0)] * 2, 8),
         ([(BOTH, 2.0)] * 2 + [(BOTH, 1.0)] * 2, 0),
-        ([(BOTH, 2.0)] * 2 + [(BOTH + OTHERS, 1.0)] * 10, 0),
-        ([(BOTH, 2.0)] * 2 + [(ONE, 1.0)] * 2, 6),
+        ([(BOTH, 2.0)] * 2 + [(BOTH + OTHERS, 1.0)] * 10, 6),
         ([(BOTH, 2.0)] * 2 + [(ONE, 1.0)] * 12, 6),
-        ([(BOTH, 2.0)] * 2 + [(ONE, 2.0)] + [(ONE, 1.0)] * 3, 0),
         ([(OTHERS, 2.0)] * 3 + [(BOTH, 1.0)] * 3, 0),
         ([(OTHERS, 2.0)] * 3 + [(ONE, 1.0)] * 3, 6),
     ],
 )
-def test_exit_code_after_a_baseline_on_two_nodes(tmp_path, nights, exit_code):
-    assert evaluate_nights(tmp_path, BASELINE + nights).exit_code == exit_code
-    evaluations = evaluate_changepoints(tmp_path)
-    assert evaluations["disk/fsync_p99_s"].get_verdict() == {0: "pass", 6: "unknown", 8: "fail"}[exit_code]
-
-
-ALIKE = {"w1": "4", "w2": "4", "w3": "3.92", "w4": "3.92"}
+def test_exit_code_after_a_baseline_on_two_nodes(nights, exit_code):
+    assert list_exit_codes(build_runs(BASELINE + nights))[-1] == exit_code
 
 
 @pytest.mark.parametrize(
     ("nights", "cores", "removed", "exit_code"),
     [
+        ([(OTHERS, 1.0)], ALIKE, BOTH, 0),
         ([(OTHERS, 2.0)] * 2, ALIKE, BOTH, 8),
         ([(OTHERS, 2.0)] * 2, ALIKE | {"w4": "2"}, BOTH, 6),
         ([(("w3",), 2.0)] * 2, ALIKE, BOTH, 6),
         ([(BOTH, 2.0)] * 2 + [(OTHERS, 1.0)] * 2, ALIKE, BOTH, 0),
         ([(BOTH, 2.0)] * 2 + [(OTHERS, 1.0)] * 2, ALIKE | {"w4": "8"}, BOTH, 6),
-        pytest.param([(BOTH, 2.0)] * 2 + [(OTHERS, 1.0)] * 2, ALIKE, ONE, 6, id="the slow node may still be there"),
+        pytest.param([(BOTH, 2.0)] * 2 + [(OTHERS, 1.0)] * 2, ALIKE, ONE, 6, id="the slow node is still there"),
     ],
 )
-def test_replaced_nodes_of_the_same_size_are_compared(tmp_path, nights, cores, removed, exit_code):
-    nightly = evaluate_nights(tmp_path, BASELINE + nights, cores=cores, removed=removed)
-    assert nightly.exit_code == exit_code
-    if nights[-1][1] == 2.0:
-        assert "changed: kubelet v1 -> v2 on w3" in render_nightly_text(nightly), "decided or not, it has its causes"
+def test_replaced_nodes_of_the_same_size_are_compared(nights, cores, removed, exit_code):
+    assert list_exit_codes(build_runs(BASELINE + nights, cores=cores, removed=removed))[-1] == exit_code
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("cores", "expected"), [("4", Verdict.FAIL), ("2", Verdict.UNKNOWN)])
+def test_stored_snapshots_decide_and_either_result_has_its_causes(store, cores, expected):
+    runs = save_runs(store, build_runs(BASELINE + [(OTHERS, 2.0)] * 2, cores=ALIKE | {"w4": cores}, removed=BOTH))
+    verdict = judge_history(store, runs[-1], DEFAULT_RULES)
+    assert verdict.verdict is expected
+    assert "changed: kubelet v1 -> v2 on w3" in render_text(verdict)
 
 
 @pytest.mark.parametrize(
     ("later", "removed", "exit_code"),
     [
         ([], (), 6),
+        ([(("w2",), 2.0)], (), 6),
+        ([(ONE, 2.0)], (), 8),
         ([(ONE, 1.0)] * 3, (), 0),
         pytest.param([(ONE, 1.0)] * 3 + [(("w3",), 1.0)], ONE, 0, id="the usual node is replaced later"),
     ],
 )
-def test_a_slower_node_that_only_stands_in_confirms_nothing(tmp_path, later, removed, exit_code):
+def test_a_slower_node_that_only_stands_in_confirms_nothing(later, removed, exit_code):
     nights = [(ONE, 1.0)] * 12 + [(("w2",), 2.0)] * 2 + later
-    assert evaluate_nights(tmp_path, nights, cores=ALIKE, removed=removed).exit_code == exit_code
+    assert list_exit_codes(build_runs(nights, cores=ALIKE, removed=removed))[-1] == exit_code
 
 
-def test_undecided_change_names_the_nodes(tmp_path):
-    nightly = evaluate_nights(tmp_path, BASELINE + [(ONE, 2.0)] * 2)
-    text = " ".join(render_nightly_text(nightly).split())
-    assert "worse since run r12 (1 -> 2), but the loaded nodes changed from w1, w2 to w1" in text
+def test_nodes_that_take_turns_confirm_a_regression():
+    nights = [(("w2",), 1.0), (ONE, 1.0)] * 6 + [(("w2",), 2.0)] * 2
+    assert list_exit_codes(build_runs(nights, cores=ALIKE))[-1] == 8
 
 
-def test_change_on_other_nodes_is_notified_once_as_undecided(tmp_path):
-    first_night = evaluate_nights(tmp_path, [*BASELINE, (OTHERS, 2.0)])
-    (notification,) = list_metric_notifications(first_night)
-    assert (notification.event, notification.change["metric"]) == ("regression_undecided", SHARED_METRIC)
-    assert notification.title == "Regression undecided: the runs are not comparable"
-    assert "from w1, w2 to w3, w4: run on the earlier nodes or their replacements, or" in notification.lines[3]
-    assert not any("the next run will confirm" in line for line in notification.lines)
-    assert (SHARED_METRIC, len(BASELINE)) in first_night.context.causes
-    for night_count in (2, 3):
-        later_night = evaluate_nights(tmp_path, BASELINE + [(OTHERS, 2.0)] * night_count)
-        assert (later_night.exit_code, list_events(later_night)) == (6, [])
+def test_undecided_change_names_the_nodes():
+    text = render_last_night(build_runs(BASELINE + [(ONE, 2.0)] * 2))
+    assert "UNDECIDED disk since run r12" in text
+    assert "undecided, because the loaded nodes changed from w1, w2 to w1" in text
 
 
-def test_suspect_is_notified_as_undecided_when_the_nodes_change(tmp_path):
-    nightly = evaluate_nights(tmp_path, [*BASELINE, (BOTH, 2.0), (ONE, 2.0)])
-    assert list_events(nightly) == [NotificationEvent.UNDECIDED]
+@pytest.mark.parametrize(
+    ("nights", "later_updates"),
+    [
+        ([(OTHERS, 2.0)] * 4, [(13, "undecided")]),
+        ([(BOTH, 2.0), (ONE, 2.0)], [(13, "undecided")]),
+    ],
+)
+def test_change_on_other_nodes_is_notified_once_as_undecided(nights, later_updates):
+    assert list_updates(build_runs(BASELINE + nights)) == [(12, "suspect"), *later_updates]
 
 
-@EITHER_METRIC
-def test_regression_is_notified_once_as_undecided_when_its_slow_node_leaves(tmp_path, metric, options):
-    notifications = []
-    for night_count in (1, 2, 3):
-        nightly = evaluate_nights(tmp_path, REGRESSED + [(ONE, 1.0)] * night_count, **options)
-        notifications += list_metric_notifications(nightly)
-    (notification,) = notifications
-    assert notification.event is NotificationEvent.UNDECIDED
-    assert (notification.change["metric"], notification.change["resolved_by_run"]) == (metric, None)
+def test_regression_is_notified_when_the_earlier_nodes_confirm_it():
+    assert (14, "confirmed") in list_updates(build_runs(BASELINE + [(ONE, 2.0)] * 2 + [(BOTH, 2.0)]))
 
 
 @EITHER_METRIC
-def test_acknowledged_undecided_regression_is_notified_only_when_its_ack_expires(tmp_path, metric, options):
-    expiry_day = len(WITHOUT_SLOW_NODE)
-    ack = Ack(metric, "r12", "w2 is retired", build_run(expiry_day).started_unix_s)
-    events_by_night = []
-    for night_count in (1, 2, 3, 4):
-        nightly = evaluate_nights(tmp_path, REGRESSED + [(ONE, 1.0)] * night_count, [ack], **options)
-        events_by_night.append(list_events(nightly))
-    assert events_by_night == [[], [], [NotificationEvent.EXPIRED], []]
+def test_i12_regression_is_undecided_while_its_slow_node_is_away(metric, options):
+    runs = build_runs(WITHOUT_SLOW_NODE + [(BOTH, 1.0)] * 3, **options)
+    assert list_updates(runs) == [(12, "suspect"), (13, "confirmed"), (14, "undecided"), (17, "resolved")]
+    assert list_exit_codes(runs)[13:] == [8, 6, 6, 6, 0, 0]
+    assert list(judge_nights(runs)[15].regressions[0].metrics) == [metric]
 
 
-def test_regression_is_notified_when_the_earlier_nodes_confirm_it(tmp_path):
-    (update,) = evaluate_nights(tmp_path, BASELINE + [(ONE, 2.0)] * 2 + [(BOTH, 2.0)] * 2).updates
-    assert (update.metric, update.change.status, update.is_undecided) == (SHARED_METRIC, "confirmed", False)
+@EITHER_METRIC
+def test_regression_of_a_node_that_left_passes_until_its_ack_expires(metric, options):
+    runs = build_runs(REGRESSED + [(ONE, 1.0)] * 4, **options)
+    acks = [Ack(metric, "r12", "w2 is retired", build_run(16).started_unix_s)]
+    assert list_updates(runs, acks) == [(16, "expired")]
+    assert list_exit_codes(runs, acks)[15:] == [0, 6, 6]
 
 
-def test_acknowledged_change_on_other_nodes_passes(tmp_path):
+def test_acknowledged_change_on_other_nodes_passes():
     ack = Ack("disk/fsync_p99_s", "r12", "smaller pool", 2e9)
-    assert evaluate_nights(tmp_path, BASELINE + [(ONE, 2.0)] * 2, [ack]).exit_code == 0
+    assert list_exit_codes(build_runs(BASELINE + [(ONE, 2.0)] * 3), [ack])[-1] == 0
 
 
-@EITHER_METRIC
-def test_i12_regression_stays_unknown_when_its_slow_node_leaves(tmp_path, metric, options):
-    nightly = evaluate_nights(tmp_path, WITHOUT_SLOW_NODE, **options)
-    assert nightly.exit_code == 6
-    assert nightly.evaluations[metric].unknown == (
-        "worse since run r12 (1 -> 2) on w1, w2, and no run on those nodes has shown a recovery"
-        " (the latest run did not load w2): run on those nodes again, or acknowledge the change"
-    )
-    assert NotificationEvent.RESOLVED not in list_events(nightly)
-    assert evaluate_changepoints(tmp_path)[metric].get_verdict() == "unknown"
+def test_series_of_a_healthy_host_ends_when_it_leaves():
+    assert list_exit_codes(build_runs(BASELINE + [(ONE, 1.0)] * 2, per_host=True))[-2:] == [6, 0]
 
 
-@EITHER_METRIC
-@pytest.mark.parametrize(("until_s", "exit_code"), [(2e9, 0), (1e9, 6)])
-def test_regression_of_a_node_that_left_passes_until_its_ack_expires(tmp_path, metric, options, until_s, exit_code):
-    nightly = evaluate_nights(tmp_path, WITHOUT_SLOW_NODE, [Ack(metric, "r12", "w2 is retired", until_s)], **options)
-    assert (nightly.exit_code, nightly.context.unmatched_acks) == (exit_code, ())
+def test_regression_without_recorded_nodes_is_resolved_on_any_nodes():
+    assert list_exit_codes(build_runs([(UNRECORDED, 1.0)] * 12 + [(UNRECORDED, 2.0)] * 2 + [(ONE, 1.0)] * 2))[-1] == 0
 
 
-def test_regression_is_resolved_once_when_its_nodes_return_healthy(tmp_path):
-    returned = evaluate_nights(tmp_path, [*WITHOUT_SLOW_NODE, (BOTH, 1.0)])
-    assert (returned.exit_code, list_events(returned)) == (0, [NotificationEvent.RESOLVED])
-    next_night = evaluate_nights(tmp_path, WITHOUT_SLOW_NODE + [(BOTH, 1.0)] * 2)
-    assert (next_night.exit_code, list_events(next_night)) == (0, [])
+def test_i11_unrecorded_nodes_excuse_no_regression():
+    assert list_exit_codes(build_runs([(UNRECORDED, 1.0)] * 12 + [(ONE, 2.0)] * 2))[-1] == 8
 
 
-def test_series_of_a_healthy_host_ends_when_it_leaves(tmp_path):
-    nightly = evaluate_nights(tmp_path, [*BASELINE, (ONE, 1.0)], per_host=True)
-    assert nightly.exit_code == 0
-    assert W2_METRIC not in nightly.evaluations
-    assert W2_METRIC not in evaluate_changepoints(tmp_path)
+def test_i12_hosts_without_a_baseline_do_not_pass_and_are_named():
+    runs = build_runs([*BASELINE, (OTHERS, 2.0)], per_host=True)
+    assert list_exit_codes(runs)[-1] == 6
+    assert "the loaded nodes changed from w1, w2 to w3, w4" in render_last_night(runs)
 
 
-def test_regression_without_recorded_nodes_is_resolved_on_any_nodes(tmp_path):
-    nights = [(UNRECORDED, 1.0)] * 12 + [(UNRECORDED, 2.0)] * 2 + [(ONE, 1.0)] * 2
-    assert evaluate_nights(tmp_path, nights).exit_code == 0
+def test_i12_hosts_that_stood_in_before_are_held_to_their_own_runs():
+    assert list_exit_codes(build_runs([(OTHERS, 1.0), *BASELINE, (OTHERS, 2.0)], per_host=True))[-1] == 6
 
 
-def test_i11_unrecorded_nodes_excuse_no_regression(tmp_path):
-    assert evaluate_nights(tmp_path, [(UNRECORDED, 1.0)] * 12 + [(ONE, 2.0)] * 2).exit_code == 8
-
-
-def test_i12_pass_on_hosts_without_a_baseline_names_them(tmp_path):
-    nightly = evaluate_nights(tmp_path, BASELINE + [(OTHERS, 2.0)] * 2, per_host=True)
-    assert nightly.exit_code == 0
-    assert "--pass-while-learning" not in render_nightly_text(nightly)
-    assert "runs on the new nodes" in render_nightly_markdown(nightly)
-    assert "the loaded nodes changed from w1, w2 to w3, w4" in " ".join(render_nightly_text(nightly).split())
-
-
-def test_i12_hosts_that_stood_in_before_the_baseline_have_none_when_they_return(tmp_path):
-    nightly = evaluate_nights(tmp_path, [(OTHERS, 1.0), *BASELINE, (OTHERS, 2.0)], per_host=True)
-    assert (nightly.exit_code, len(nightly.context.lost_baselines)) == (0, len(OTHERS))
-
-
-def test_i12_junit_reports_a_lost_baseline_as_skipped(tmp_path):
-    nightly = evaluate_nights(tmp_path, BASELINE + [(OTHERS, 2.0)] * 2, per_host=True)
-    assert render_nightly_junit(nightly).count("<skipped ") == len(OTHERS)
-    assert "<error " not in render_nightly_junit(nightly)
+@pytest.mark.parametrize(("cores", "exit_code"), [("3.92", 0), ("8", 6), ("", 6)])
+def test_comparison_of_two_workers_names_both_and_passes_only_at_one_size(cores, exit_code):
+    runs = build_runs([(ONE, 1.0), (("w2",), 1.0)], cores={"w1": "4", "w2": cores})
+    assert get_exit_code(*runs) == exit_code
+    assert "disk: A loaded w1, and B loaded w2" in render_compared(*runs)

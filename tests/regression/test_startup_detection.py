@@ -12,13 +12,10 @@ import pytest
 from stressor.common.results import Measurement
 from stressor.history.ingest import build_stored_phase
 from stressor.history.model import StoredMeasurement, StoredPhase
-from stressor.history.store import open_store
 from stressor.model import Verdict
-from stressor.regression.detect import evaluate_regressions
-from stressor.regression.sources import read_suite_history
-from stressor.stats.changepoint import DetectionRules
 from stressor.workloads.density.timeline import PodTiming
 from tests.history.test_measurements import REPORT
+from tests.regression.nights import judge_nights
 from tests.support.pod_events import build_watched_step
 from tests.support.stored_runs import build_run
 from tests.workloads.density.test_levels import evaluate
@@ -61,25 +58,12 @@ def simulate_other_series(rng):
     return StoredPhase("other", "api", Verdict.PASS, "", "", measurements)
 
 
-def simulate_nights(store, seed, nodes=5, bursts=2, pods=2):
-    """Return the regressions after the tenth quiet night and after each of two delayed nights."""
-    rng, regressions = random.Random(seed), []
-    for day, delay_s in enumerate([0.0] * 10 + [1.0] * 2):
-        density = simulate_density(rng, delay_s, nodes, bursts, pods)
-        store.save_run(run := build_run(day, density, simulate_other_series(rng), suite=f"s{seed}"))
-        if day >= 9:
-            status = evaluate_regressions(read_suite_history(store, run, DetectionRules()).history, ())
-            changes = ((name, change) for name, entry in status.evaluations.items() for change in entry.changes)
-            regressions.append({name: change.status for name, change in changes if change.regression})
-            assert "density/scheduler_p99_s" not in status.evaluations, "whole seconds flip between 0 and 1"
-    return regressions
-
-
 @pytest.mark.slow
-def test_one_second_is_suspected_on_the_first_night_and_confirmed_on_the_second(tmp_path):
-    with open_store(str(tmp_path / "history.db")) as store:
-        quiet, first, second = simulate_nights(store, seed=1)
-        coarse = "density/kubelet_p50_s"
-        stored = read_suite_history(store, store.list_runs()[-1], DetectionRules(), requested=(coarse,))
-        assert coarse in stored.history.metrics
-    assert (quiet, first[METRIC], second[METRIC]) == ({}, "suspect", "confirmed")
+def test_one_second_is_suspected_on_the_first_night_and_confirmed_on_the_second():
+    rng, nights = random.Random(1), []
+    for delay_s in [0.0] * 10 + [1.0] * 2:
+        nights.append(build_run(0, simulate_density(rng, delay_s, 5, 2, 2), simulate_other_series(rng)))
+    *_, quiet, first, second = judge_nights(nights)
+    assert not quiet.regressions
+    for verdict, status in ((first, "suspect"), (second, "confirmed")):
+        assert [(list(item.metrics), item.status) for item in verdict.regressions] == [([METRIC], status)]

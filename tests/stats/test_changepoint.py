@@ -1,13 +1,11 @@
 """Change point detection: true changes, and noise that must not count as one."""
 
-import json
 import math
 import random
 from collections.abc import Iterable, Sequence
-from dataclasses import asdict, replace
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from stressor.model import Verdict
@@ -15,7 +13,6 @@ from stressor.stats.changepoint import (
     ChangePoint,
     ChangeStatus,
     DataPoint,
-    DetectionCheckpoint,
     DetectionRules,
     MetricEvaluation,
     WorseDirection,
@@ -324,71 +321,6 @@ def test_ratio_is_none_for_non_positive_baseline() -> None:
     (from_below,) = evaluate_values([-20.0] * 12 + [-10.0] * 4).changes
     changes = (from_zero, through_zero, from_denormal, from_below)
     assert [item.ratio for item in changes] == [None] * 4
-
-
-# Resuming from a checkpoint gives the same result.
-
-
-def build_varied_history(seed: int) -> list[float | None]:
-    """Six levels of a few weeks each, with noise, outliers and gaps."""
-    rng = random.Random(seed)
-    values: list[float | None] = []
-    for _ in range(6):
-        level = rng.choice((20, 25, 32))
-        for _ in range(rng.randrange(10, 40)):
-            factor = 1.6 if rng.random() < 0.05 else 1
-            values.append(factor * (level + rng.gauss(0, 1)))
-            if len(values) % 17 == 0:
-                values.append(None)
-    return values
-
-
-@pytest.mark.parametrize(("seed", "count"), [(2, 110), (3, 160), (53, 185), (65, 165)])
-def test_resumed_evaluation_equals_full_evaluation(seed: int, count: int) -> None:
-    """With these seeds, points after the checkpoint are classified differently later."""
-    history = build_points(build_varied_history(seed))
-    # The checkpoint is stored as JSON in between.
-    stored = json.loads(json.dumps(asdict(detect_changes(history[:count], RULES).checkpoint)))
-    outliers, boundaries = tuple(stored["outliers"]), tuple(stored["boundaries"])
-    checkpoint = DetectionCheckpoint(stored["point_count"], outliers, stored["start"], boundaries, stored["digest"])
-    full = detect_changes(history, RULES)
-    assert detect_changes(history, RULES, checkpoint) == full
-    assert boundaries == tuple(item for item in full.checkpoint.boundaries if item <= checkpoint.start)
-
-
-@settings(max_examples=8)
-@given(st.integers(), st.lists(st.integers(0, 200), min_size=1, max_size=5))
-def test_result_is_independent_of_checkpoint_times(seed: int, counts: list[int]) -> None:
-    history = build_points(build_varied_history(seed))
-    checkpoint = DetectionCheckpoint()
-    for count in sorted(counts):
-        checkpoint = detect_changes(history[:count], RULES, checkpoint).checkpoint
-    assert detect_changes(history, RULES, checkpoint) == detect_changes(history, RULES)
-
-
-def test_window_is_checkpointed_once_all_its_points_are_final() -> None:
-    """Outlier 5 takes no slot, so the first window ends at point 50. Of 70 points, 0 to 49 are final."""
-    values = add_noise(25, 71, 3)
-    values[5] = values[60] = 60.0
-    assert [evaluate_values(values[:count]).checkpoint.start for count in (70, 71)] == [0, 25]
-
-
-def test_checkpoint_covers_most_of_a_long_history() -> None:
-    checkpoint = evaluate_values(add_noise(25, 500, 1)).checkpoint
-    assert checkpoint.point_count == 480
-    assert checkpoint.start >= 425
-
-
-def test_checkpoint_of_another_history_is_ignored() -> None:
-    values = [*add_noise(25, 60, 1), *add_noise(32, 60, 2)]
-    checkpoint = evaluate_values(values).checkpoint
-    tampered = replace(checkpoint, boundaries=(10, 20, 30))
-    other = build_points([25.0, *values[1:]])
-    plain = detect_changes(other, RULES)
-    assert detect_changes(other, RULES, tampered) == plain
-    shorter = build_points(values[:30])
-    plain = detect_changes(shorter, RULES)
-    assert detect_changes(shorter, RULES, tampered) == plain
 
 
 @given(st.lists(st.none() | st.floats(), max_size=40), st.floats(0, 1e300))

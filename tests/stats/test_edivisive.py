@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from stressor.stats import edivisive, inference
-from stressor.stats.edivisive import SearchState, Segment
+from stressor.stats.edivisive import Segment
 from tests.support.reference_series import NILE, TIGERBEETLE
 
 # From Otava's tests of its analysis and of its series.
@@ -40,10 +40,7 @@ def find_candidates(
 ) -> frozenset[int]:
     # Otava's candidate threshold is 10 times p below 0.05, and twice p above.
     first_p = max_p * 10 if max_p < 0.05 else max_p * 2
-    result = edivisive.find_boundaries(
-        values, window=window, max_p=first_p, final=0, get_p_value=get_p_value, to_end=True
-    )
-    return result[0]
+    return edivisive.find_boundaries(values, window=window, max_p=first_p, get_p_value=get_p_value, to_end=True)
 
 
 def find_change_starts(
@@ -144,8 +141,8 @@ VALUES = st.lists(st.integers(-9, 9).map(float), min_size=2, max_size=14)
 def test_first_boundary_has_the_largest_statistic(values: list[float]) -> None:
     """Checked against the published formula over all pairs."""
     answers = iter([0.0])
-    borders, _ = edivisive.find_boundaries(
-        values, window=len(values), max_p=0.5, final=0, get_p_value=lambda *_: next(answers, 1.0)
+    borders = edivisive.find_boundaries(
+        values, window=len(values), max_p=0.5, get_p_value=lambda *_: next(answers, 1.0)
     )
     (border,) = borders
     splits = [(cut, end) for end in range(2, len(values) + 1) for cut in range(1, end)]
@@ -165,22 +162,6 @@ def compute_statistic(values: Sequence[float], cut: int, end: int) -> float:
         if len(side) > 1
     )
     return n * m / (n + m) * (2 * between - within)
-
-
-@settings(max_examples=40)
-@given(VALUES, VALUES, VALUES)
-def test_resumed_search_equals_full_search(old: list[float], changing: list[float], new: list[float]) -> None:
-    _, state = edivisive.find_boundaries([*old, *changing], window=4, max_p=0.2, final=len(old))
-    full = edivisive.find_boundaries([*old, *new], window=4, max_p=0.2, final=len(old))
-    resumed = edivisive.find_boundaries([*old, *new], window=4, max_p=0.2, final=len(old), state=state)
-    assert resumed == full
-    assert state == full[1]
-    assert state.start > 0 or len(old) < 4
-
-
-def test_incomplete_window_does_not_advance_state() -> None:
-    _, state = edivisive.find_boundaries([0.0] * 9, window=10, max_p=0.01, final=9)
-    assert state == SearchState()
 
 
 def test_p_value_matches_pooled_t_test() -> None:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from stressor.history.deciding import is_deciding
+from stressor.regression.metrics import is_deciding
 
 
 @pytest.mark.parametrize(
@@ -34,8 +34,8 @@ def test_each_kind_has_deciding_measurements_and_context(kind: str, deciding: st
     [("density", "kubelet_p50_s", "startup_mean_s"), ("api", "client_list_p50_s", "first level: probe_read_p50_s")],
 )
 def test_a_coarse_measurement_decides_only_without_the_steadier_one(kind: str, coarse: str, fine: str) -> None:
-    assert is_deciding(kind, coarse, [coarse])
-    assert not is_deciding(kind, coarse, [coarse, fine])
+    assert is_deciding(kind, coarse, (coarse,))
+    assert not is_deciding(kind, coarse, (coarse, fine))
 
 
 def test_i11_every_measurement_of_an_unknown_kind_decides() -> None:
