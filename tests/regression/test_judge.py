@@ -88,7 +88,7 @@ def test_functions_decide_from_the_second_night(release, exit_codes):
 @pytest.mark.slow
 @pytest.mark.parametrize(("release", "exit_code"), [("1.34.3", 0), ("1.33.4", 8)])
 def test_a_slow_function_that_returns_is_a_regression_although_most_runs_had_it(release, exit_code):
-    releases = ["1.33.4"] * 5 + ["1.34.3"] * 2 + [release] * 2
+    releases = ["1.33.4"] * 10 + ["1.34.3"] * 5 + [release] * 2
     assert list_exit_codes([add_profile(HEALTHY, item) for item in releases])[-1] == exit_code
 
 
