@@ -126,7 +126,7 @@ EVALUATION_CACHE = Table(
     Column("suite", Text, primary_key=True),
     _text_column("content"),
 )
-"""What the comparisons of each suite's profiles have shown. Safe to lose."""
+"""What the comparisons of each suite's profiles have shown, and the last run that `nightly` reported. Safe to lose."""
 
 
 BUSY_TIMEOUT_S = 30.0

@@ -32,8 +32,9 @@ def build_notifications(nightly: NightlyResult, command_line: str, build_url: st
     notifications = []
     # An open regression keeps the exit code at 8 for many nights. It must not hide a run that did not pass.
     has_run_problem = nightly.run_exit_code != ExitCode.PASS or describe_run_problem(nightly)
-    # A suspect has a message of its own, which names the gaps too. A first night needs no action.
-    is_explained = nightly.is_learning or nightly.history.list_regressions(ChangeStatus.SUSPECT)
+    # A suspect has a message of its own, which names the gaps too. A history that is still short needs no action.
+    history = nightly.history
+    is_explained = nightly.is_learning or history.is_too_early or history.list_regressions(ChangeStatus.SUSPECT)
     if has_run_problem or (nightly.exit_code == ExitCode.INCONCLUSIVE and not is_explained):
         notifications.append(_build_run_notification(nightly, command_line, build_url))
     if nightly.rerun is not None and nightly.combined_run_code != nightly.run_exit_code:

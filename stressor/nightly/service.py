@@ -148,7 +148,7 @@ def evaluate_nightly_run(
         run = load_run_from_journal(get_journal_path(get_state_dir(env), outcome.run))
         with open_store(location) as store:
             store.save_run(run, detect_ci_job(env))
-            history = judge_history(store, run, overrides, acks)
+            history = judge_history(store, run, overrides, acks, is_reported=True)
     except (StressorError, OSError) as error:
         return replace(nightly, problem=f"not evaluated: {error}")
     return replace(nightly, run=run, history=history, updates=history.updates)

@@ -10,12 +10,13 @@ import json
 import os
 from collections.abc import Collection, Sequence
 from contextlib import ExitStack
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import quote
 
 from pydantic import TypeAdapter, ValidationError
 
+from stressor import wire
 from stressor.common.fs import open_private, write_atomically
 from stressor.notify.config import Webhook, WebhookFormat
 
@@ -23,6 +24,7 @@ MAX_STORED_MESSAGES = 20
 """For each webhook and cluster."""
 
 
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class WebhookMessage:
     """One request body. Messages sort by `name`, oldest first. `run` is empty if no run was started."""
@@ -89,7 +91,7 @@ class Outbox:
         for folder in (self.folder.parent.parent, self.folder.parent, self.folder):
             folder.mkdir(0o700, exist_ok=True)
         for message in messages:
-            write_atomically(self.folder / f"{message.name}.json", json.dumps(asdict(message)).encode())
+            write_atomically(self.folder / f"{message.name}.json", json.dumps(wire.to_dict(message)).encode())
         excess = _list_message_files([self.folder])[:-MAX_STORED_MESSAGES]
         for path in excess:
             path.unlink(missing_ok=True)

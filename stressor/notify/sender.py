@@ -8,7 +8,7 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from enum import Enum, auto
+from enum import Enum
 from functools import partial
 from http import HTTPStatus
 from pathlib import Path
@@ -34,9 +34,9 @@ _INVALID_BODY_STATUSES = (HTTPStatus.BAD_REQUEST, HTTPStatus.REQUEST_ENTITY_TOO_
 class PostOutcome(Enum):
     """What became of one body. After INVALID, which concerns only that body, the next one is still sent."""
 
-    ACCEPTED = auto()
-    INVALID = auto()
-    FAILED = auto()
+    ACCEPTED = "accepted"
+    INVALID = "invalid"
+    FAILED = "failed"
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,7 +6,8 @@ from typing import NamedTuple
 
 from stressor.regression.metrics import Metric
 from stressor.stats.changepoint import WorseDirection
-from stressor.stats.prediction import Prediction, predict_next_value
+from stressor.stats.edivisive import build_segment, compute_p_value
+from stressor.stats.prediction import MIN_DEGREES_OF_FREEDOM, Prediction, predict_next_value
 
 MAX_ASSUMED_CHANGE = 0.25
 """The largest change that passes while the variation is only assumed, unless the metric's smallest step is larger."""
@@ -29,11 +30,11 @@ class Interval(NamedTuple):
 class Bounds(NamedTuple):
     """A value outside `usual` has changed. Only one inside `passing` is shown not to have; that is never wider.
 
-    `step` is the interval of the smallest step alone.
+    `steady` is like `usual`, with half of the smallest step. A lasting change beyond it is no variation.
     """
 
     level: float
-    step: Interval
+    steady: Interval
     usual: Interval
     passing: Interval
     prediction: Prediction
@@ -47,6 +48,8 @@ class Bounds(NamedTuple):
 
 def compute_bounds(levels: Sequence[Sequence[float]], metric: Metric, max_p: float) -> Bounds:
     """`levels` are the baseline's values, with the current level last. None may be empty."""
+    first, last = levels[-1][0], levels[-1][-1]
+    levels = _set_early_loss_apart(levels, metric, max_p)
     # Noise multiplies a time. A series that reaches zero has no logarithm.
     is_logarithmic = min(map(min, levels)) > 0
     if is_logarithmic:
@@ -57,14 +60,33 @@ def compute_bounds(levels: Sequence[Sequence[float]], metric: Metric, max_p: flo
     low, level, high = prediction.center - margin, prediction.center, prediction.center + margin
     if is_logarithmic:
         low, level, high = (math.exp(min(logarithm, _MAX_LOGARITHM)) for logarithm in (low, level, high))
-    step = _widen(level, metric.step, metric.precision)
+    step, half_step = (_widen(level, part * metric.step, part * metric.precision) for part in (1.0, 0.5))
+    steady = Interval(min(low, half_step.low), max(high, half_step.high))
     passing = usual = Interval(min(low, step.low), max(high, step.high))
     if prediction.is_assumed:
-        # Runs that could not be told join the baseline. Held to its first run too, a slowdown cannot pass as the level.
-        for reference in (levels[-1][0], levels[-1][-1]):
-            allowed = _widen(reference, max(metric.step, MAX_ASSUMED_CHANGE), metric.precision)
+        for reference in (first, last):
+            allowed = _get_assumed_interval(reference, metric)
             passing = Interval(max(passing.low, allowed.low), min(passing.high, allowed.high))
-    return Bounds(level, step, usual, passing, prediction, is_logarithmic)
+    return Bounds(level, steady, usual, passing, prediction, is_logarithmic)
+
+
+def _set_early_loss_apart(levels: Sequence[Sequence[float]], metric: Metric, max_p: float) -> Sequence[Sequence[float]]:
+    """Make the last values a level of their own, if they are a proven loss that began before the level's tenth run.
+
+    Its runs could not be told. As part of the level, they would move it and widen the bound until they passed (I11).
+    """
+    values = levels[-1]
+    allowed, start = _get_assumed_interval(values[0], metric), len(values)
+    while allowed.is_exceeded(values[start - 1], metric.worse):
+        start -= 1
+    if start == len(values) or start > MIN_DEGREES_OF_FREEDOM:
+        return levels
+    p = compute_p_value(build_segment(values, 0, start), build_segment(values, start, len(values)))
+    return (*levels[:-1], values[start:], values[:start]) if p < max_p else levels
+
+
+def _get_assumed_interval(reference: float, metric: Metric) -> Interval:
+    return _widen(reference, max(metric.step, MAX_ASSUMED_CHANGE), metric.precision)
 
 
 def _widen(level: float, share: float, precision: float) -> Interval:

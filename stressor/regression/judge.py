@@ -100,6 +100,12 @@ class PhaseJudgement:
     def select(self, outcome: Outcome) -> list[Judgement]:
         return [judgement for judgement in self.judgements if judgement.outcome is outcome]
 
+    @property
+    def is_better(self) -> bool:
+        """A run with a value that cannot be told must not start a level, which would make that value usual (I11)."""
+        is_comparable = not self.series_break and not self.select(Outcome.UNKNOWN)
+        return is_comparable and any(judgement.is_better for judgement in self.judgements)
+
     def format_name(self, judgement: Judgement) -> str:
         """Return the name that options, acks and JSON use."""
         if not judgement.is_profile:

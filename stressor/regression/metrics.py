@@ -3,7 +3,7 @@
 import re
 from collections.abc import Collection
 from dataclasses import dataclass, replace
-from enum import Enum, auto
+from enum import StrEnum
 from functools import lru_cache
 
 from stressor.common.series_names import split_condition
@@ -19,13 +19,13 @@ RATIO_NUMERATORS = {
 """Each of these ratios divides a measurement by RUNTIME_CPU, which a slow machine raises about as much."""
 
 
-class Evidence(Enum):
+class Evidence(StrEnum):
     """A TIME, or a rate, follows the machine's speed. A COUNT of work does not, nor a process's SHARE of CPU time."""
 
-    TIME = auto()
-    COUNT = auto()
-    SHARE = auto()
-    OTHER = auto()
+    TIME = "time"
+    COUNT = "count"
+    SHARE = "share"
+    OTHER = "other"
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,6 +1,5 @@
 """Read a suite's runs from the history database, and judge them."""
 
-from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
@@ -81,18 +80,32 @@ def judge_history(
     selected: Sequence[str] = (),
     *,
     is_whole: bool = False,
+    is_reported: bool = False,
 ) -> HistoryVerdict:
     """Judge the suite and cluster of `last`, up to `last`.
 
     Unless `is_whole`, earlier resolutions are left out, and so are the lasting changes before the baseline.
+    If the verdict `is_reported`, its updates are all since the last such verdict, whatever was imported in between.
     """
     runs = read_runs(store, last, (*selected, *rules.worse, *rules.precision))
     if not runs or runs[-1].run != last.run:
         return HistoryVerdict()
     phase_runs = list_phase_runs(runs)
+    # A suite's name has no slash. Unlike the cache, this entry outlasts an import.
+    report_key = (last.cluster, f"{last.suite}/reported")
+    reported_run = store.load_evaluation_cache(*report_key) if is_reported else ""
+    previous = reported = night = None
     with open_judge(store, last, rules, selected) as judge:
-        *previous, night = deque(replay_history(judge, phase_runs), maxlen=2)
-    verdict = conclude_night(runs, previous[0] if previous else None, night, acks)
+        for current in replay_history(judge, phase_runs):
+            previous, night = night, current
+            reported = current if runs[current.position].run == reported_run else reported
+    assert night is not None
+    if is_reported:
+        store.save_evaluation_cache(*report_key, last.run)
+        if reported is None and previous is not None:
+            # No night is known to have reported an open regression, so each is new.
+            reported = replace(previous, regressions=tuple(item for item in previous.regressions if item.resolved_by))
+    verdict = conclude_night(runs, reported or previous, night, acks)
     series = dict(_list_series(judge, phase_runs, verdict))
     changes = _find_lasting_changes(series, verdict, 0 if is_whole else max(0, len(runs) - BASELINE_RUNS))
     if not is_whole:
@@ -112,7 +125,7 @@ def _list_series(
     for run, name, judgement in named:
         phase, bounds = run.phase.phase, judgement.bounds
         values = [phases[phase].values.get(judgement.key) if phase in phases else None for phases in phase_runs]
-        precision = bounds.step.high - bounds.level if bounds else 0.0
+        precision = max(judgement.metric.precision, judgement.metric.step * abs(bounds.level)) if bounds else 0.0
         rules = replace(judge.rules.defaults, worse=judgement.metric.worse, precision=precision)
         yield name, MetricSeries(tuple(values), rules, family=judgement.key.name)
 
@@ -124,23 +137,23 @@ def _find_lasting_changes(
 
     They are smaller than their bound, or show the first bad run of a regression that noise hid for some nights.
     """
-    changes = {}
+    changes: dict[str, list[ChangePoint]] = {}
     for name, metric in series.items():
         if metric.family in RATIO_NUMERATORS:
             continue
-        reported = set[int | None]()
-        for regression in verdict.regressions:
-            if name in regression.metrics:
-                reported |= {regression.first_after, regression.resolved_by}
         points = [DataPoint(index, value if index >= first else None) for index, value in enumerate(metric.values)]
         level = median([abs(point.value) for point in points if point.value is not None] or [0.0])
         rules = replace(metric.rules, precision=MIN_SHOWN_CHANGE * level, worse=WorseDirection.EITHER)
-        found = []
-        for change in detect_changes(points, rules).changes:
-            if change.status is not ChangeStatus.SUSPECT and change.first_after not in reported:
-                found.append(replace(change, regression=False, status=ChangeStatus.CONFIRMED, resolved_by=None))
-        if found:
-            changes[name] = found
+        proven = [item for item in detect_changes(points, rules).changes if item.status is not ChangeStatus.SUSPECT]
+        starts, reported = {change.first_after for change in proven}, set[int | None]()
+        for regression in verdict.regressions:
+            # A regression near its bound may be resolved by two good runs, and yet last.
+            if name in regression.metrics and regression.resolved_by in (None, *starts):
+                reported |= {regression.first_after, regression.resolved_by}
+        for change in proven:
+            if change.first_after not in reported:
+                lasting = replace(change, regression=False, status=ChangeStatus.CONFIRMED, resolved_by=None)
+                changes.setdefault(name, []).append(lasting)
     return changes
 
 

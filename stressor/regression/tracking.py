@@ -71,7 +71,7 @@ class PhaseTracker:
             self.baseline = add_level(self.baseline, suspect.first, run)
         elif worse:
             self.regressions.append(Regression(run, self.baseline, self.baseline[-1][-1].position, worse))
-        elif result.series_break or not any(judgement.is_better for judgement in result.judgements):
+        elif not result.is_better:
             self.baseline = _extend_level(self.baseline, run)
         elif len(better_runs) < RUNS_TO_IMPROVE:
             self._better_runs = better_runs

@@ -44,6 +44,15 @@ class HistoryVerdict:
         return bool(self.list_regressions(ChangeStatus.UNDECIDED)) or has_gaps(self.phases)
 
     @property
+    def is_too_early(self) -> bool:
+        """Whether something cannot be told, and more runs are all that it needs."""
+        unknown = [judgement for phase in self.phases for judgement in phase.select(Outcome.UNKNOWN)]
+        has_other_gaps = any(phase.run.phase.invalid_reason or phase.series_break for phase in self.phases)
+        if not unknown or has_other_gaps or self.list_regressions(ChangeStatus.UNDECIDED):
+            return False
+        return all(judgement.is_too_early for judgement in unknown)
+
+    @property
     def is_learning(self) -> bool:
         """Whether the run was measured, and lacks only an earlier run to be judged against."""
         has_values = any(judgement.value is not None for phase in self.phases for judgement in phase.judgements)
@@ -71,7 +80,7 @@ def conclude_night(
     runs: Sequence[StoredRun], previous: Night | None, night: Night, acks: Sequence[Ack]
 ) -> HistoryVerdict:
     """`runs` end with that of `night`. Acks expire by a run's start time."""
-    regressions, unmatched = _match_acks(runs, night.regressions, acks)
+    regressions, unmatched = _match_acks(runs, night, acks)
     verdict = HistoryVerdict(runs, night.phases, regressions, (), night.outliers, unmatched)
     statuses = {(item.phase, item.first_after): item.status for item in previous.regressions} if previous else {}
     updates = []
@@ -84,15 +93,20 @@ def conclude_night(
 
 
 def _match_acks(
-    runs: Sequence[StoredRun], regressions: Sequence[Regression], acks: Sequence[Ack]
+    runs: Sequence[StoredRun], night: Night, acks: Sequence[Ack]
 ) -> tuple[list[Regression], list[UnmatchedAck]]:
     """An ack names a phase, or any metric of it. The ack that expires last wins."""
-    matched, unmatched = list(regressions), []
+    matched, unmatched = list(night.regressions), []
     run_names = [run.run for run in runs] if acks else []
     for ack in sorted(acks, key=lambda ack: ack.until_s):
         phase = ack.metric.partition("/")[0]
-        regression = find_acknowledged(ack, run_names, (item for item in matched if item.phase == phase))
-        if regression is None:
+        candidates = []
+        # A suspect that has cleared counts too, so that its ack cannot pass on to a regression of the next nights.
+        for item in (*matched, *night.outliers):
+            if item.phase == phase and (ack.metric in (phase, *item.metrics) or item.first.run.run == ack.run):
+                candidates.append(item)
+        regression = find_acknowledged(ack, run_names, candidates)
+        if regression is None or regression in night.outliers:
             unmatched.append(explain_mismatch(ack, run_names, has_metric=phase in _iter_phase_names(runs)))
         else:
             matched = [replace(item, ack=ack) if item is regression else item for item in matched]
