@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
+from statistics import fmean
 from typing import NamedTuple
 
 from stressor.common.search_results import SearchLimit
@@ -86,7 +87,8 @@ class Judgement(NamedTuple):
     @property
     def is_too_early(self) -> bool:
         """Whether it cannot be told only because the cluster's variation is not known yet."""
-        return self.outcome is Outcome.UNKNOWN and self.bounds is not None and not self.is_beyond_bound
+        is_assumed = self.bounds is not None and self.bounds.prediction.is_assumed
+        return self.outcome is Outcome.UNKNOWN and is_assumed and not self.is_beyond_bound
 
 
 @dataclass(frozen=True, slots=True)
@@ -194,6 +196,8 @@ class Judge:
             outcome = Outcome.UNKNOWN if reason else Outcome.WORSE
         elif bounds.passing.is_exceeded(value, metric.worse):
             outcome, reason = Outcome.UNKNOWN, "this cluster's variation is not known yet"
+        if metric.grows_with_pods and (other_size := _describe_other_fill_size(levels, run, key, bounds)):
+            outcome, reason = Outcome.UNKNOWN, other_size
         functions: tuple[GrownFunction, ...] = ()
         if outcome is Outcome.WORSE and key.name in _PROFILED_BY_COUNT:
             comparison = self.profiles.compare(levels[-1], run, _PROFILED_BY_COUNT[key.name] + ALLOCATIONS_SUFFIX)
@@ -249,6 +253,20 @@ def _explain_missing_value(
     if has_baseline or metric.evidence is Evidence.COUNT:
         return Outcome.UNKNOWN, NOT_MEASURED
     return Outcome.SKIPPED, "no run has a value"
+
+
+def _describe_other_fill_size(
+    levels: Sequence[Sequence[PhaseRun]], run: PhaseRun, key: MetricKey, bounds: Bounds
+) -> str:
+    """A node that falls behind starts fewer pods. Return how many, if that could change the outcome either way."""
+    pods = run.measurements[key].n
+    earlier = [count for other in levels[-1] if key in other.values and (count := other.measurements[key].n)]
+    if not pods or not earlier:
+        return ""
+    value, usual_pods = run.values[key], fmean(earlier)
+    if (value > bounds.passing.high) == (value * usual_pods / pods > bounds.passing.high):
+        return ""
+    return f"the node started {pods} pods instead of {usual_pods:.0f}, and a start costs more on a fuller node"
 
 
 def _find_other_cause(previous: PhaseRun, run: PhaseRun, key: MetricKey, level: float, has_precision: bool) -> str:

@@ -33,6 +33,7 @@ class Metric:
     """`step` is the smallest change that is worse, as a share of the level, and `precision` the same in its unit.
 
     `assumed_variation` is the coefficient of variation that stands in until a cluster's own is known.
+    A cost for each start that `grows_with_pods` is higher on a fuller node, at most in proportion to its pods.
     """
 
     title: str
@@ -41,6 +42,7 @@ class Metric:
     step: float = 0.1
     precision: float = 0.0
     worse: WorseDirection = WorseDirection.EITHER
+    grows_with_pods: bool = False
 
 
 _TIME_VARIATION, _COUNT_VARIATION = 0.2, 0.03
@@ -63,7 +65,7 @@ def _declare_memory(title: str) -> Metric:
 
 
 _METRICS_BY_PATTERN = {
-    "kubelet_allocated_per_start_bytes": _declare_allocation("kubelet's allocation"),
+    "kubelet_allocated_per_start_bytes": replace(_declare_allocation("kubelet's allocation"), grows_with_pods=True),
     "apiserver_allocated_per_request_bytes": _declare_allocation("API servers' allocation"),
     "etcd_allocated_per_request_bytes": _declare_allocation("etcd's allocation"),
     "kubelet_api_requests_per_start_count": Metric("kubelet's API requests", Evidence.COUNT, _COUNT_VARIATION),

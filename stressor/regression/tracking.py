@@ -56,8 +56,8 @@ class PhaseTracker:
     def add_run(self, run: PhaseRun) -> PhaseJudgement:
         if run.phase.invalid_reason:
             return self.judge.judge_run(self.baseline, run)
-        self._follow_open_regressions(run)
-        result = self.judge.judge_run(self.baseline, run)
+        baseline = self._follow_open_regressions(run)
+        result = self.judge.judge_run(baseline, run)
         # Also a value that cannot be told: in the baseline, it would widen the bound until its own level passed (I11).
         worse = {result.format_name(item): item for item in result.judgements if item.is_beyond_bound}
         has_suspect = bool(self.regressions) and self.regressions[-1].status is ChangeStatus.SUSPECT
@@ -70,7 +70,9 @@ class PhaseTracker:
             # A further regression must stand out from this one, also while this one is acknowledged.
             self.baseline = add_level(self.baseline, suspect.first, run)
         elif worse:
-            self.regressions.append(Regression(run, self.baseline, self.baseline[-1][-1].position, worse))
+            self.regressions.append(Regression(run, baseline, baseline[-1][-1].position, worse))
+        elif baseline is not self.baseline:
+            pass  # The first good run belongs to neither level until the next one has shown which.
         elif not result.is_better:
             self.baseline = _extend_level(self.baseline, run)
         elif len(better_runs) < RUNS_TO_IMPROVE:
@@ -92,9 +94,10 @@ class PhaseTracker:
         statuses = (ChangeStatus.CONFIRMED, ChangeStatus.UNDECIDED)
         return [index for index, regression in enumerate(self.regressions) if regression.status in statuses]
 
-    def _follow_open_regressions(self, run: PhaseRun) -> None:
-        # Newest first: the baseline goes back as far as every later regression is resolved too.
-        is_newest = True
+    def _follow_open_regressions(self, run: PhaseRun) -> Baseline:
+        """Return the baseline for `run`. A run that has recovered is held to the one before the regression."""
+        # Newest first: a baseline goes back only as far as every later regression has ended too.
+        baseline, have_all_recovered, are_all_resolved = self.baseline, True, True
         for index in reversed(self._list_open()):
             regression, has_recovered = self._judge_recovery(self.regressions[index], run)
             first_good = self._first_good_runs.pop(index, None)
@@ -103,9 +106,13 @@ class PhaseTracker:
             elif has_recovered:
                 regression = replace(regression, status=ChangeStatus.RESOLVED, reason="", resolved_by=first_good)
             self.regressions[index] = regression
-            is_newest = is_newest and regression.status is ChangeStatus.RESOLVED
-            if is_newest:
+            have_all_recovered = have_all_recovered and has_recovered
+            are_all_resolved = are_all_resolved and regression.status is ChangeStatus.RESOLVED
+            if have_all_recovered:
+                baseline = regression.baseline
+            if are_all_resolved:
                 self.baseline, self._better_runs = regression.baseline, ()
+        return baseline
 
     def _judge_recovery(self, regression: Regression, run: PhaseRun) -> tuple[Regression, bool]:
         """Return the regression with its new status, and whether `run` shows that none of its metrics is worse."""

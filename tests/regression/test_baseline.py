@@ -2,6 +2,8 @@
 
 import pytest
 
+from stressor.common.results import Measurement
+from stressor.history.model import StoredMeasurement
 from stressor.regression.ack_matching import Ack
 from stressor.regression.overrides import DEFAULT_RULES
 from stressor.regression.stored import judge_history
@@ -10,6 +12,8 @@ from tests.regression.nights import (
     KUBELET_CPU,
     MEMORY,
     RUNTIME_CPU,
+    change_phase,
+    get_exit_code,
     list_exit_codes,
     save_runs,
     scale_night,
@@ -84,3 +88,21 @@ def test_a_regression_that_imported_nights_confirmed_is_reported_once(store):
     runs = save_runs(store, [HEALTHY] * 3 + [scale_night({ALLOCATION: 2})] * 6)
     updates = [judge_history(store, runs[day], DEFAULT_RULES, is_reported=True).updates for day in (6, 8)]
     assert [[regression.status for regression in night] for night in updates] == [["confirmed"], []]
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "exit_code"),
+    [
+        pytest.param((4.68, 47), (5.89, 54), 6, id="a healthy upgrade after a slow night"),
+        pytest.param((4.68, 47), (7.70, 54), 8, id="a regression after a slow night"),
+        pytest.param((5.12, 54), (4.68, 47), 0, id="a slow night"),
+        pytest.param((5.12, 54), (6.00, 27), 6, id="a regression that a very slow night hides"),
+        pytest.param((4.00, 27), (5.20, 27), 8, id="a node that is always slow"),
+    ],
+)
+def test_another_number_of_pods_decides_no_count(before, after, exit_code):
+    def build_counted_night(megabytes, pods):
+        measurement = Measurement(ALLOCATION.partition("/")[2], megabytes * 1e6, "model", pods)
+        return change_phase(HEALTHY, "pod-work", measurements=(StoredMeasurement(measurement, "model"),))
+
+    assert get_exit_code(build_counted_night(*before), build_counted_night(*after)) == exit_code

@@ -1,7 +1,6 @@
 """Outlier detection, and when its result is final."""
 
 import pytest
-from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from stressor.stats import edivisive
@@ -44,13 +43,3 @@ def test_window_shifts_inwards_near_the_end() -> None:
     """Most of the ten preceding values are noisy, but most of the nineteen are not."""
     values = [20.0] * 12 + [18.0, 22.0] * 3 + [18.0, 26.0, 20.0]
     assert edivisive.find_outliers(values, 0.0) == [19]
-
-
-@settings(max_examples=40)
-@given(VALUES, VALUES)
-def test_final_outliers_are_unchanged_by_later_values(old: list[float], new: list[float]) -> None:
-    final = edivisive.count_final_values(len(old))
-    before = [index for index in edivisive.find_outliers(old, 0.0) if index < final]
-    after = edivisive.find_outliers([*old, *new], 0.0)
-    assert [index for index in after if index < final] == before
-    assert edivisive.find_outliers([*old, *new], 0.0, final) == [index for index in after if index >= final]

@@ -21,7 +21,7 @@ def add_counts(result: PhaseResult, step: StepEvidence, pods: int) -> PhaseResul
         measurements = [counts.build_measurement(name) for name in _COUNTERS]
         result = add_findings(result, (counts.build_finding(tuple(_COUNTERS)),))
     else:
-        measurements = [Measurement(name, count, WORK_SOURCE) for name, count in counts.items()]
+        measurements = [Measurement(name, count, WORK_SOURCE, pods) for name, count in counts.items()]
         allocated_mib, requests = counts[ALLOCATED_METRIC] / MIB, counts[REQUESTS_METRIC]
         costs = f"for each, the kubelet allocated {allocated_mib:.1f} MiB and sent {requests:.1f} API requests"
         result = replace(result, measured=f"{result.measured}; {costs}")
