@@ -31,8 +31,8 @@ HEALTHY, REGRESSED, FIXED = "1.32.3", "1.33.4", "1.34.3"
 NIGHTS = (HEALTHY, HEALTHY, HEALTHY, REGRESSED, REGRESSED, FIXED, FIXED)
 PLAN = (
     *((kubelet, mode) for kubelet in (HEALTHY, REGRESSED, FIXED) for mode in (Mode.QUIET, Mode.BUSY)),
-    (REGRESSED, Mode.PROFILES),
     (HEALTHY, Mode.PROFILES),
+    (REGRESSED, Mode.PROFILES),
     (HEALTHY, Mode.SLOW),
     *((kubelet, Mode.NIGHT) for kubelet in NIGHTS),
 )

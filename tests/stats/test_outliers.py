@@ -1,12 +1,10 @@
 """Outlier detection, and when its result is final."""
 
 import pytest
-from hypothesis import strategies as st
 
 from stressor.stats import edivisive
 
 STABLE = [20.0, 21.0, 19.0, 20.5, 19.5] * 6
-VALUES = st.lists(st.sampled_from([19.0, 20.0, 21.0, 30.0, 60.0]), max_size=60)
 
 
 def replace_values(**values: float) -> list[float]:
