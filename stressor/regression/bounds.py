@@ -71,15 +71,18 @@ def compute_bounds(levels: Sequence[Sequence[float]], metric: Metric, max_p: flo
 
 
 def _set_early_loss_apart(levels: Sequence[Sequence[float]], metric: Metric, max_p: float) -> Sequence[Sequence[float]]:
-    """Make the last values a level of their own, if they are a proven loss that began before the level's tenth run.
+    """Make the last values a level of their own, if they are a proven loss from before the variation was known.
 
     Its runs could not be told. As part of the level, they would move it and widen the bound until they passed (I11).
     """
     values = levels[-1]
+    # As two levels, this many values show the variation. A loss that was inside that bound too is part of it.
+    if len(values) > MIN_DEGREES_OF_FREEDOM + 2:
+        return levels
     allowed, start = _get_assumed_interval(values[0], metric), len(values)
     while allowed.is_exceeded(values[start - 1], metric.worse):
         start -= 1
-    if start == len(values) or start > MIN_DEGREES_OF_FREEDOM:
+    if start == len(values):
         return levels
     p = compute_p_value(build_segment(values, 0, start), build_segment(values, start, len(values)))
     return (*levels[:-1], values[start:], values[:start]) if p < max_p else levels

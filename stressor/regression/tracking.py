@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from stressor.common.text import format_name_list
 from stressor.regression.ack_matching import Ack
 from stressor.regression.judge import BASELINE_RUNS, Baseline, Judge, Judgement, Outcome, PhaseJudgement
-from stressor.regression.series import PhaseRun
+from stressor.regression.series import MetricKey, PhaseRun
 from stressor.stats.changepoint import ChangeStatus
 
 RUNS_TO_IMPROVE = 5
@@ -56,8 +56,10 @@ class PhaseTracker:
     def add_run(self, run: PhaseRun) -> PhaseJudgement:
         if run.phase.invalid_reason:
             return self.judge.judge_run(self.baseline, run)
-        baseline = self._follow_open_regressions(run)
-        result = self.judge.judge_run(baseline, run)
+        as_before = self._follow_open_regressions(run)
+        result = self.judge.judge_run(self.baseline, run)
+        judgements = [as_before.get(item.key, item) if item.is_beyond_bound else item for item in result.judgements]
+        result = replace(result, judgements=tuple(judgements))
         # Also a value that cannot be told: in the baseline, it would widen the bound until its own level passed (I11).
         worse = {result.format_name(item): item for item in result.judgements if item.is_beyond_bound}
         has_suspect = bool(self.regressions) and self.regressions[-1].status is ChangeStatus.SUSPECT
@@ -70,9 +72,7 @@ class PhaseTracker:
             # A further regression must stand out from this one, also while this one is acknowledged.
             self.baseline = add_level(self.baseline, suspect.first, run)
         elif worse:
-            self.regressions.append(Regression(run, baseline, baseline[-1][-1].position, worse))
-        elif baseline is not self.baseline:
-            pass  # The first good run belongs to neither level until the next one has shown which.
+            self.regressions.append(Regression(run, self.baseline, self.baseline[-1][-1].position, worse))
         elif not result.is_better:
             self.baseline = _extend_level(self.baseline, run)
         elif len(better_runs) < RUNS_TO_IMPROVE:
@@ -94,29 +94,34 @@ class PhaseTracker:
         statuses = (ChangeStatus.CONFIRMED, ChangeStatus.UNDECIDED)
         return [index for index, regression in enumerate(self.regressions) if regression.status in statuses]
 
-    def _follow_open_regressions(self, run: PhaseRun) -> Baseline:
-        """Return the baseline for `run`. A run that has recovered is held to the one before the regression."""
-        # Newest first: a baseline goes back only as far as every later regression has ended too.
-        baseline, have_all_recovered, are_all_resolved = self.baseline, True, True
+    def _follow_open_regressions(self, run: PhaseRun) -> dict[MetricKey, Judgement]:
+        """Return the values that are not worse than before a regression that has ended in part or in full.
+
+        A rollback also takes back what came with the regression and was better. That is no further regression.
+        """
+        as_before: dict[MetricKey, Judgement] = {}
+        # Newest first: the baseline goes back as far as every later regression is resolved too.
+        is_newest = True
         for index in reversed(self._list_open()):
-            regression, has_recovered = self._judge_recovery(self.regressions[index], run)
+            result = self.judge.judge_run(self.regressions[index].baseline, run)
+            regression, has_recovered = self._judge_recovery(self.regressions[index], result)
+            not_worse = {judgement.key: judgement for judgement in result.select(Outcome.NOT_WORSE)}
+            if not result.series_break and any(item.key in not_worse for item in regression.metrics.values()):
+                as_before |= not_worse
             first_good = self._first_good_runs.pop(index, None)
             if has_recovered and first_good is None:
                 self._first_good_runs[index] = run.position
             elif has_recovered:
                 regression = replace(regression, status=ChangeStatus.RESOLVED, reason="", resolved_by=first_good)
             self.regressions[index] = regression
-            have_all_recovered = have_all_recovered and has_recovered
-            are_all_resolved = are_all_resolved and regression.status is ChangeStatus.RESOLVED
-            if have_all_recovered:
-                baseline = regression.baseline
-            if are_all_resolved:
+            is_newest = is_newest and regression.status is ChangeStatus.RESOLVED
+            if is_newest:
                 self.baseline, self._better_runs = regression.baseline, ()
-        return baseline
+        return as_before
 
-    def _judge_recovery(self, regression: Regression, run: PhaseRun) -> tuple[Regression, bool]:
-        """Return the regression with its new status, and whether `run` shows that none of its metrics is worse."""
-        result = self.judge.judge_run(regression.baseline, run)
+    def _judge_recovery(self, regression: Regression, result: PhaseJudgement) -> tuple[Regression, bool]:
+        """Return the regression with its new status, and whether `result` shows that none of its metrics is worse."""
+        run = result.run
         outcomes = {judgement.key: judgement for judgement in result.judgements}
         current = {name: outcomes.get(judgement.key) for name, judgement in regression.metrics.items()}
         if any(judgement and judgement.outcome is Outcome.WORSE for judgement in current.values()):

@@ -26,7 +26,12 @@ RESTART = {"severity": "fail", "code": "apiserver-restarted"}
 NO_QUORUM = {"flavour": "kubeadm", "by": "recover", "quorum_s": None}
 
 BAD_VALUES = {
-    "A false alarm in 90 simulated nights": ("usual", "failed", 6),
+    "Healthy clusters that ever exit 8": ("noisier", "failed", 6),
+    "Healthy nights that exit 0": ("noisier", "passed_nights", 7700),
+    "Starts 20% slower, confirmed": ("quiet", "starts_20", 89),
+    "Starts 50% slower, confirmed": ("lab", "starts_50", 89),
+    "40% more allocation, confirmed": ("noisier", "allocation_40", 89),
+    "One more night after 900": ("cpu_s", 2.1),
     "Last proof to RESULT line": ("verdict_s", [[2.1, 9]]),
     "Recovery of three suspended members": ("quorum_s", [16]),
     "Does the load stop while Kubernetes is down?": ("cases", 0, "problem", "load survived"),
