@@ -62,21 +62,24 @@ def has_function(text: str) -> bool:
 
 
 def evaluate_nights(data: Data) -> Evaluation:
+    # While the variation is assumed, a slow night cannot be told. That is no alarm.
+    healthy = (ExitCode.PASS, ExitCode.INCONCLUSIVE)
     expected = [
-        *[(ExitCode.PASS, [])] * 3,
-        (ExitCode.INCONCLUSIVE, [NotificationEvent.SUSPECTED]),
-        (ExitCode.REGRESSION, [NotificationEvent.CONFIRMED]),
-        (ExitCode.REGRESSION, []),
-        (ExitCode.PASS, [NotificationEvent.RESOLVED]),
+        *[(healthy, [])] * 3,
+        ((ExitCode.INCONCLUSIVE,), [NotificationEvent.SUSPECTED]),
+        ((ExitCode.REGRESSION,), [NotificationEvent.CONFIRMED]),
+        ((ExitCode.REGRESSION,), []),
+        (healthy, [NotificationEvent.RESOLVED]),
     ]
     if tuple(night["kubelet"] for night in data["nights"]) != NIGHTS:
         return f"{len(data['nights'])} of {len(NIGHTS)} nights", False
     misses = []
-    for number, (night, wanted) in enumerate(zip(data["nights"], expected, strict=True), 1):
+    for number, (night, (wanted_codes, wanted_events)) in enumerate(zip(data["nights"], expected, strict=True), 1):
         events = [message["event"] for message in night["messages"]]
-        if (night["exit_code"], events) != wanted:
+        if night["exit_code"] not in wanted_codes or events != wanted_events:
             misses.append(f"night {number} exited {night['exit_code']} and sent {', '.join(events) or 'nothing'}")
-    return "; ".join(misses) or "suspected on night 4, confirmed on night 5, resolved on night 7", not misses
+    codes = " ".join(str(night["exit_code"]) for night in data["nights"])
+    return "; ".join(misses) or f"suspected, confirmed and resolved; exit codes {codes}", not misses
 
 
 def evaluate_comparisons(data: Data) -> Evaluation:

@@ -31,6 +31,7 @@ class Bounds(NamedTuple):
     """A value outside `usual` has changed. Only one inside `passing` is shown not to have; that is never wider.
 
     `steady` is like `usual`, with half of the smallest step. A lasting change beyond it is no variation.
+    `reference` is what `passing` is measured from: the level, or the run that narrows it most.
     """
 
     level: float
@@ -39,6 +40,7 @@ class Bounds(NamedTuple):
     passing: Interval
     prediction: Prediction
     is_logarithmic: bool
+    reference: float
 
     def compute_p_value(self, value: float) -> float:
         if not self.is_logarithmic:
@@ -63,11 +65,13 @@ def compute_bounds(levels: Sequence[Sequence[float]], metric: Metric, max_p: flo
     step, half_step = (_widen(level, part * metric.step, part * metric.precision) for part in (1.0, 0.5))
     steady = Interval(min(low, half_step.low), max(high, half_step.high))
     passing = usual = Interval(min(low, step.low), max(high, step.high))
-    if prediction.is_assumed:
-        for reference in (first, last):
-            allowed = _get_assumed_interval(reference, metric)
-            passing = Interval(max(passing.low, allowed.low), min(passing.high, allowed.high))
-    return Bounds(level, steady, usual, passing, prediction, is_logarithmic)
+    reference = level
+    for value in (first, last) if prediction.is_assumed else ():
+        allowed = _get_assumed_interval(value, metric)
+        is_narrower = allowed.low > passing.low if metric.worse is WorseDirection.LOWER else allowed.high < passing.high
+        reference = value if is_narrower else reference
+        passing = Interval(max(passing.low, allowed.low), min(passing.high, allowed.high))
+    return Bounds(level, steady, usual, passing, prediction, is_logarithmic, reference)
 
 
 def _set_early_loss_apart(levels: Sequence[Sequence[float]], metric: Metric, max_p: float) -> Sequence[Sequence[float]]:

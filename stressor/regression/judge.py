@@ -41,8 +41,8 @@ class Outcome(StrEnum):
 class Judgement(NamedTuple):
     """The outcome for one metric, or for the functions of one component. `reason` explains UNKNOWN and SKIPPED.
 
-    `within` is the largest change for the worse that would have passed, as a share of the level. `functions` are those
-    under which CPU time grew, or the allocation of a count that is worse.
+    `within` is the largest change for the worse that would have passed, as a share of its reference. `functions` are
+    those under which CPU time grew, or the allocation of a count that is worse.
     """
 
     key: MetricKey
@@ -203,7 +203,7 @@ class Judge:
             comparison = self.profiles.compare(levels[-1], run, _PROFILED_BY_COUNT[key.name] + ALLOCATIONS_SUFFIX)
             functions = comparison.functions if comparison else ()
         limit = bounds.passing.low if metric.worse is WorseDirection.LOWER else bounds.passing.high
-        within = abs(limit / bounds.level - 1) if bounds.level else None
+        within = abs(limit / bounds.reference - 1) if bounds.reference else None
         return Judgement(key, metric, outcome, reason, value, bounds, within, sum(map(len, values)), functions)
 
     def _judge_profiles(self, levels: Sequence[Sequence[PhaseRun]], run: PhaseRun) -> Iterator[Judgement]:

@@ -18,7 +18,7 @@ def build_change_point(regression: Regression, judgement: Judgement) -> ChangePo
     if judgement.bounds is None or judgement.value is None:
         before, after = judgement.functions[0].before, judgement.functions[0].after
     else:
-        before, after = judgement.bounds.level, judgement.value
+        before, after = judgement.bounds.reference, judgement.value
         ratio, p = compute_ratio(before, after), judgement.bounds.compute_p_value(after)
     runs = regression.last_before, regression.first_after
     return ChangePoint(*runs, before, after, ratio, p, regression.status, True, regression.resolved_by)
@@ -77,7 +77,7 @@ def judgement_to_dict(phase: PhaseJudgement, judgement: Judgement) -> dict[str, 
         "outcome": judgement.outcome,
         "reason": judgement.reason or None,
         "value": judgement.value,
-        "level": bounds.level if bounds else None,
+        "level": bounds.reference if bounds else None,
         "within": judgement.within,
         "is_variation_assumed": bounds.prediction.is_assumed if bounds else None,
     }

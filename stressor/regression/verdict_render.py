@@ -50,7 +50,7 @@ def format_change(run: PhaseRun, judgement: Judgement) -> str:
     """Return the baseline's level, the value, and the change."""
     if judgement.bounds is None or judgement.value is None:
         return ""
-    key, level, value = judgement.key, judgement.bounds.level, judgement.value
+    key, level, value = judgement.key, judgement.bounds.reference, judgement.value
     is_at_least = is_search_answer(key.source) and key in run.measurements and is_lower_bound(run.measurements[key])
     text = f"{format_value(run, key, level)} -> {'at least ' if is_at_least else ''}{format_value(run, key, value)}"
     return (

@@ -15,6 +15,7 @@ from tests.regression.nights import (
     change_phase,
     get_exit_code,
     list_exit_codes,
+    render_last_night,
     save_runs,
     scale_night,
 )
@@ -106,3 +107,8 @@ def test_another_number_of_pods_decides_no_count(before, after, exit_code):
         return change_phase(HEALTHY, "pod-work", measurements=(StoredMeasurement(measurement, "model"),))
 
     assert get_exit_code(build_counted_night(*before), build_counted_night(*after)) == exit_code
+
+
+def test_a_machine_that_slows_in_the_first_nights_is_shown_against_the_first():
+    text = render_last_night([scale_night({API_CPU: factor}) for factor in (1.0, 1.3, 1.5, 1.6)])
+    assert f"{API_CPU} 0.009 -> 0.0144 (+60%), and its bound is 25 %" in text

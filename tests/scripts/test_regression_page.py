@@ -33,7 +33,7 @@ def build_data() -> dict:
 
 def test_expected_result_meets_every_target() -> None:
     assert [case.evaluate(build_data()) for case in page.CASES] == [
-        ("suspected on night 4, confirmed on night 5, resolved on night 7", True),
+        ("suspected, confirmed and resolved; exit codes 0 0 0 6 8 8 0", True),
         ("right in 15 of 15 pairs", True),
         ("counts 1.02, start time 2.00", None),
         ("0.90", None),
@@ -44,7 +44,7 @@ def test_expected_result_meets_every_target() -> None:
 @pytest.mark.parametrize(
     ("number", "change"),
     [
-        (3, {"exit_code": 6}),
+        (3, {"exit_code": 8}),
         (2, {"messages": [{"event": "regression_suspected"}]}),
         (4, {"messages": []}),
         (5, {"exit_code": 0}),
