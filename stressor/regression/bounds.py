@@ -61,8 +61,9 @@ def compute_bounds(levels: Sequence[Sequence[float]], metric: Metric, max_p: flo
     margin = prediction.compute_margin(max_p)
     low, level, high = prediction.center - margin, prediction.center, prediction.center + margin
     if is_logarithmic:
-        low, level, high = (math.exp(min(logarithm, _MAX_LOGARITHM)) for logarithm in (low, level, high))
-    step, half_step = (_widen(level, part * metric.step, part * metric.precision) for part in (1.0, 0.5))
+        low, level, high = math.exp(low), math.exp(level), math.exp(min(high, _MAX_LOGARITHM))
+    step = _widen(level, metric.step, metric.precision)
+    half_step = _widen(level, metric.step / 2, metric.precision / 2)
     steady = Interval(min(low, half_step.low), max(high, half_step.high))
     passing = usual = Interval(min(low, step.low), max(high, step.high))
     reference = level

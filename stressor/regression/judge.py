@@ -186,7 +186,7 @@ class Judge:
 
     def judge_value(self, levels: Sequence[Sequence[PhaseRun]], run: PhaseRun, key: MetricKey) -> Judgement:
         metric, value = self.find_rules(run, key), run.values.get(key)
-        all_values = [[other.values[key] for other in level if key in other.values] for level in levels]
+        all_values = [[old for other in level if (old := other.values.get(key)) is not None] for level in levels]
         values = [level for level in all_values if level]
         if value is None or not values:
             return Judgement(key, metric, *_explain_missing_value(levels, run, key, metric, bool(values)), value)

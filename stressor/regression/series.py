@@ -81,11 +81,15 @@ def list_phase_runs(runs: Sequence[StoredRun]) -> list[dict[str, PhaseRun]]:
     tools_by_image = {
         run.conditions.image: run.conditions.tools for run in runs if run.conditions and run.conditions.tools
     }
-    phase_runs = []
+    phase_runs: list[dict[str, PhaseRun]] = []
     for position, run in enumerate(runs):
         by_name = {}
         for phase in run.phases:
             setup, measurements = _read_setup(run, phase, tools_by_image), {}
+            previous = phase_runs[-1].get(phase.phase) if phase_runs else None
+            if previous is not None and previous.setup == setup:
+                # Each run is compared with 60 others, and one object is far quicker to compare with itself.
+                setup = previous.setup
             for stored in phase.measurements:
                 name = stored.measurement.name
                 is_per_host = (phase.phase, name, stored.source_pattern) in per_host
@@ -143,7 +147,7 @@ class SeriesComparer:
 
     def describe_break(self, old: PhaseRun, new: PhaseRun) -> str:
         """Return why the runs are in different series, or ""."""
-        if old.setup == new.setup:
+        if old.setup is new.setup:
             return ""
         if reason := _describe_changed_load(old.setup, new.setup):
             return reason

@@ -3,7 +3,6 @@
 import math
 from collections.abc import Sequence
 from functools import cache
-from operator import mul
 from statistics import NormalDist
 from typing import NamedTuple
 
@@ -45,8 +44,8 @@ def predict_next_value(levels: Sequence[Sequence[float]], assumed_deviation: flo
     squares, degrees_of_freedom, mean = 0.0, 0, 0.0
     for values in levels:
         mean = math.fsum(values) / len(values)
-        deviations = [value - mean for value in values]
-        squares += sum(map(mul, deviations, deviations))
+        distance = math.dist(values, [mean] * len(values))
+        squares += distance * distance
         degrees_of_freedom += len(values) - 1
     weight = ASSUMED_WEIGHT if degrees_of_freedom < MIN_DEGREES_OF_FREEDOM else 0
     variance = (squares + weight * assumed_deviation**2) / (degrees_of_freedom + weight)

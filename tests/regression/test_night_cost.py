@@ -8,13 +8,14 @@ from dataclasses import replace
 
 import pytest
 
-from scripts.pages.regression import evaluate_night_cost
+from scripts.pages.regression import evaluate_night_cost, is_count
 from stressor.history.model import StoredProfile
 from stressor.history.service import load_run_from_journal
 from stressor.history.store import open_store
 from stressor.state.lifeline import get_journal_path
 from tests.compat.workspace import FIFTH_RELEASE, open_workspace
 from tests.support.pprof_fixtures import draw_kubelet_shares
+from tests.support.simulated_nights import VARIATIONS, build_night
 
 NIGHTS, RUN = 900, "rea844b"
 _NIGHTLY = """
@@ -34,9 +35,13 @@ print(json.dumps({"exit_code": code, "cpu_s": round(time.process_time(), 2), "pe
 
 
 def store_earlier_nights(state):
-    """Each is the recorded night with 3 % of noise on every measurement, and a resampled profile in both phases."""
+    """Each is the recorded night and its counts of work, with 3 % of noise, and a resampled profile in two phases."""
     night, rng = load_run_from_journal(get_journal_path(state, RUN)), random.Random(0)
     profiles = [StoredProfile("kubelet", draw_kubelet_shares("1.32.3", 400, rng)) for _ in range(23)]
+    fill, api = night.phases
+    counts = {name: entry.level for name, entry in VARIATIONS.items() if is_count(name)}
+    _, api_counts, work = build_night(0, counts).phases
+    suite = (fill, replace(api, measurements=api.measurements + api_counts.measurements), work)
 
     def add_noise(stored):
         value = stored.measurement.value
@@ -45,9 +50,9 @@ def store_earlier_nights(state):
     (state / "history.db").unlink()
     with open_store(str(state / "history.db")) as store:
         for day in range(1, NIGHTS + 1):
-            phases = [replace(phase, measurements=tuple(map(add_noise, phase.measurements))) for phase in night.phases]
+            phases = [replace(phase, measurements=tuple(map(add_noise, phase.measurements))) for phase in suite]
             # The recorded night has lost its profiles, so the night before it has none either.
-            phases = [replace(phase, profiles=(rng.choice(profiles),) if day > 1 else ()) for phase in phases]
+            phases[:2] = [replace(phase, profiles=(rng.choice(profiles),) if day > 1 else ()) for phase in phases[:2]]
             started_s = night.started_unix_s - 86400 * day
             store.save_run(replace(night, run=f"r{day:06}", started_unix_s=started_s, phases=tuple(phases)))
 
