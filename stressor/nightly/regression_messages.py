@@ -54,7 +54,7 @@ def _build_notification(nightly: NightlyResult, group: Sequence[Regression], eve
             else:
                 lines.append("seen in one run; the next run will confirm or clear it")
         lines.append(f"next: {format_compare_command(nightly, regression)}")
-        lines += [text for label, text in verdict_render.list_scope_rows(history.phases) if label == "CAUSE"]
+        lines += verdict_render.describe_same_work(history.phases)
         lines += describe_causes(diff)
         lines += [f"cannot be told: {text}" for text in verdict_render.describe_gaps(history.phases)]
     names = [name for item in group for name in item.metrics]

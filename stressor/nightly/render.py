@@ -209,9 +209,8 @@ def _render_rerun(nightly: NightlyResult) -> Iterator[str]:
 
 def _render_regressions(nightly: NightlyResult) -> Iterator[str]:
     history, rows = nightly.history, []
-    regressions = sorted(
-        history.regressions, key=lambda item: item not in history.list_regressions(ChangeStatus.CONFIRMED)
-    )
+    confirmed = history.list_regressions(ChangeStatus.CONFIRMED)
+    regressions = sorted(history.regressions, key=lambda item: item not in confirmed)
     for regression in regressions:
         status = "acknowledged" if history.is_acknowledged(regression) else regression.status
         when = format_timestamp(regression.first.run.started_unix_s)

@@ -36,6 +36,7 @@ def build_metric_view(verdict: HistoryVerdict) -> EvaluatedHistory:
     acknowledged: list[AcknowledgedRegression] = []
     expired: list[AcknowledgedRegression] = []
     functions = {}
+    unconfirmed = verdict.list_regressions(ChangeStatus.SUSPECT, ChangeStatus.UNDECIDED)
     for regression in verdict.regressions:
         for name, judgement in regression.metrics.items():
             change = build_change_point(regression, judgement)
@@ -45,7 +46,7 @@ def build_metric_view(verdict: HistoryVerdict) -> EvaluatedHistory:
             if regression.ack is not None:
                 entries = acknowledged if verdict.is_acknowledged(regression) else expired
                 entries.append(AcknowledgedRegression(name, change, regression.ack))
-            if regression in verdict.list_regressions(ChangeStatus.SUSPECT, ChangeStatus.UNDECIDED):
+            if regression in unconfirmed:
                 unknown[name] = regression.reason or "worse in the latest run only"
     hidden, evaluations = {(entry.metric, entry.change) for entry in acknowledged}, {}
     for name in verdict.series:

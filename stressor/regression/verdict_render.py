@@ -111,12 +111,16 @@ def describe_gaps(phases: Sequence[PhaseJudgement]) -> Iterator[str]:
             yield f"{', '.join(subjects)}: {reason}"
 
 
-def list_scope_rows(phases: Sequence[PhaseJudgement]) -> Iterator[Row]:
-    """Yield what cannot be told, what was shown not to be worse, and what was not judged (I12)."""
+def describe_same_work(phases: Sequence[PhaseJudgement]) -> Iterator[str]:
     for phase in phases:
         beyond = [item for item in phase.judgements if item.outcome in (Outcome.WORSE, Outcome.UNKNOWN) and item.bounds]
         if beyond and has_same_work(phases, phase.run.phase.kind, beyond):
-            yield "CAUSE", f"{phase.run.phase.phase}: {SAME_WORK}"
+            yield f"{phase.run.phase.phase}: {SAME_WORK}"
+
+
+def list_scope_rows(phases: Sequence[PhaseJudgement]) -> Iterator[Row]:
+    """Yield what cannot be told, what was shown not to be worse, and what was not judged (I12)."""
+    yield from (("CAUSE", text) for text in describe_same_work(phases))
     yield from (("UNKNOWN", text) for text in describe_gaps(phases))
     assumed_runs = []
     for phase in phases:
