@@ -7,7 +7,6 @@ import pytest
 
 from stressor.main import main
 from stressor.nightly import rerun, service
-from tests.nightly.notify.test_exit_codes import receiver  # noqa: F401
 from tests.support.nightly_runs import FIRST_START_S, build_journal_with_iops, write_journal
 from tests.support.simulated_nights import ALLOCATION, START_TIME, build_night, scale_values, simulate_values
 
@@ -18,7 +17,7 @@ API_ALLOCATION = "api/apiserver_allocated_per_request_bytes"
 
 
 @pytest.fixture
-def run_night(receiver, tmp_path, monkeypatch):  # noqa: F811
+def run_night(receiver, tmp_path, monkeypatch):
     """Return a function that runs a night, and returns its exit code and messages. Factors multiply its values."""
 
     def imitate_run(module, run):

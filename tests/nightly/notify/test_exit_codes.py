@@ -12,7 +12,6 @@ from stressor.nightly import service
 from stressor.nightly.cli import nightly_command
 from stressor.nightly.notifier import Notifier
 from tests.nightly.test_render import build_nightly_result
-from tests.support.http_recorder import serve_recorder
 from tests.support.nightly_runs import FIRST_START_S, build_journal_with_iops, make_nightly_evaluator, write_journal
 from tests.support.regression_history import SLOWER
 
@@ -21,17 +20,6 @@ pytestmark = pytest.mark.slow
 LEAK = {"severity": "fail", "text": "kube-apiserver grew from 1 to 5.9 GiB"}
 UNREAD = {"phase": "cpu", "verdict": "unknown", "reasons": ["its output could not be read"]}
 LEAKED = {"phase": "soak", "verdict": "fail", "measured": "not stable", "reasons": ["a gap"], "findings": [LEAK]}
-
-
-@pytest.fixture
-def receiver(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
-    monkeypatch.setenv("STRESSOR_CONFIG", "/dev/null")
-    with serve_recorder() as recorder:
-        (tmp_path / "url").write_text(recorder.url)
-        (tmp_path / "notify.yaml").write_text("webhooks: [{name: hook, format: json, url: {file: url}}]")
-        yield recorder
 
 
 @pytest.fixture
