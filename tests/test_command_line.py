@@ -179,7 +179,7 @@ def test_top_help_starts_with_the_three_first_commands() -> None:
 
 @pytest.mark.parametrize("args", ["run --help", "plan capcity"])
 def test_suites_are_listed_with_time_and_question_except_those_for_demos_and_experiments(args: str) -> None:
-    hidden = ["demo", "demo-cpu", "demo-disk", "psi-containers", "report-003", "storage-bound"]
+    hidden = ["demo", "demo-cpu", "demo-disk", "psi-containers", "storage-bound"]
     rows = re.findall(r"^ +\S+ +\d+ min  .*\?$", CliRunner().invoke(stressor, args).output, re.M)
     listed = [row.split()[0] for row in rows]
     assert listed[:4] == ["smoke", "capacity", "soak", "regression"]

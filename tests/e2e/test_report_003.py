@@ -1,4 +1,4 @@
-"""On the `report-003` lab profile, the phases find the bottlenecks of the production cluster that it models."""
+"""On the `storage-bound` lab profile, the phases find the bottlenecks of the production cluster that it models."""
 
 import json
 import time
@@ -15,7 +15,7 @@ from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.evidence, pytest.mark.timeout(1200)]
 
-SERIES = ROOT / "phases" / "report-003.yaml"
+SERIES = ROOT / "phases" / "storage-bound.yaml"
 OPTIONS = ("--election-timeout", "5", "--accept", "snapshot=this lab is rebuilt, not restored")
 BUSY_FLUSH_MS = "24"
 """At 20 ms etcd may just sustain the writes. At 30 ms /readyz nearly times out, which usually stops the run before
@@ -24,9 +24,9 @@ etcdctl reports."""
 
 @pytest.fixture(scope="module")
 def replica(lab: LabHarness) -> Iterator[LabHarness]:
-    """Switch the lab to the `report-003` profile, and back afterwards."""
+    """Switch the lab to the `storage-bound` profile, and back afterwards."""
     try:
-        verb(lab, "profile", "report-003")
+        verb(lab, "profile", "storage-bound")
         bed = LabHarness.from_lab()
         drilled = bed.stressor("drill")
         assert drilled.returncode == 0, drilled.stdout

@@ -43,7 +43,7 @@ AROUND_STEP_S = 10.0
         ("psi-containers", ["containers"]),
         ("soak", ["soak"]),
         ("soak-full", ["soak"]),
-        ("report-003", ["cpu-ramp", "memory", "fsync", "network", "etcd-writes", "density"]),
+        ("storage-bound", ["cpu-ramp", "memory", "fsync", "network", "etcd-writes", "density"]),
     ],
 )
 def test_the_files_load_on_the_lab(name: str, phases: list[str]) -> None:

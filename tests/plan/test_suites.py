@@ -15,7 +15,7 @@ from stressor.plan.suites import list_builtin_suites, resolve_phase_file
 from stressor.plan.verdict_warnings import list_verdict_warnings
 from tests.support.inventories import load_inventory
 
-LAB_SUITES = {"demo", "demo-cpu", "demo-disk", "report-003", "storage-bound"}
+LAB_SUITES = {"demo", "demo-cpu", "demo-disk", "storage-bound"}
 PORTABLE = sorted(set(list_builtin_suites()) - LAB_SUITES)
 CONTROL_PLANE = ("master-0", "master-1", "master-2")
 WORKERS = ("pool-7f", "pool-9c")
