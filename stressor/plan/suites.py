@@ -26,7 +26,7 @@ SUITE_GROUPS = {
         ("api", 3, "At what rate does one API server slow down?"),
         ("api-distributed", 3, "How many reads can all API servers answer?"),
         ("control-plane", 6, "Do the API servers and etcd carry a fixed load?"),
-        ("density", 2, "How many pods can a worker start at once?"),
+        ("density", 2, "How fast does a burst of pods start?"),
         ("disk", 3, "Is a worker's disk fast enough for etcd and pods?"),
         ("isolation", 5, "Does disk load on a worker slow any etcd?"),
         ("network", 4, "Is the pod network slower than the node network?"),

@@ -67,7 +67,7 @@ def test_a_burst_of_pods_needs_a_deadline_that_waits_for_the_last(tmp_path: Path
     short = tmp_path / "p.yaml"
     written = (ROOT / "phases" / "density.yaml").read_text()
     short.write_text(written.replace("deadline: 120s", "deadline: 82s"))
-    with pytest.raises(ConfigError, match=r"warm_up \+ hold \+ 75s for late pods = 83s"):
+    with pytest.raises(ConfigError, match=r"warm_up \+ hold \+ 75s for late pods = 95s"):
         load_suite(short, inventory=LAB)
 
 
