@@ -87,6 +87,8 @@ def test_a_saved_plan_tolerates_a_small_change_in_free_memory(load_source, tmp_p
 
 
 def test_a_plan_that_was_saved_offline_is_resolved_by_the_run(load_source, tmp_path):
-    saved = load_source(save_plan(load_source("density"), tmp_path))
+    relative = tmp_path / "relative.yaml"
+    relative.write_text("suite: s\nphases: [{from: density, params: {pods: 80%, cpu_request: 50m}}]\n")
+    saved = load_source(save_plan(load_source(str(relative)), tmp_path))
     assert saved.plan.steps[0].params["pods"] == "80%"
     assert resolve_on_cluster(saved, connect_to_hosts())[0].plan.steps[0].params["pods"] == 30

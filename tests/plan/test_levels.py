@@ -94,7 +94,7 @@ def test_i4_one_node_of_unknown_size_leaves_the_level_unresolved(plan_phase):
 
 
 @pytest.mark.parametrize("size", [(1.0, None, GIB, 12), (3.9, 4.0, 12 * GIB, 100), (63.5, 64.0, 400 * GIB, 240)])
-@pytest.mark.parametrize("suite", ["cpu", "memory", "api", "density"])
+@pytest.mark.parametrize("suite", ["cpu", "memory", "api"])
 def test_built_in_ramps_fit_any_node_and_rise_in_bounded_steps(plan_phase, suite, size):
     _, plan = plan_phase(f"from: {suite}", size_nodes(*size))
     (ramp,) = plan.ramps.values()
@@ -130,8 +130,6 @@ def test_an_absolute_ceiling_is_lowered_to_what_the_node_can_spare(plan_phase):
 
 def test_ramps_of_pods_and_requests_have_limits(plan_phase):
     assert plan_phase("from: api")[1].ramps["api-ramp"].limits == {"requests_failed_ratio": 0.01}
-    limits = plan_phase("from: density, params: {startup_limit_s: 9}")[1].ramps["density"].limits
-    assert limits == {"pod_startup_p99_s": 9, "pods_not_started_count": 0}
 
 
 @pytest.mark.parametrize(

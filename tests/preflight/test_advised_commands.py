@@ -24,7 +24,6 @@ from stressor.preflight.render import PreflightResult, render_preflight_text
 from stressor.preflight.summary import group_problems
 from stressor.run import service as run_service
 from stressor.workloads.base.scaling import UsableResources
-from tests.preflight.test_pod_advice import find_problems
 from tests.report.test_advice import INVENTORY
 
 
@@ -84,12 +83,6 @@ def test_command_uses_the_etcd_gateway():
     command = suggest_command("control-plane", [etcd_access._make_finding(host, problem, plan)])
     assert "--set etcd-writes.params.client=gateway" in command
     run_plan(command)
-
-
-def test_command_lowers_a_ramp_until_it_fits(tmp_path):
-    problems = find_problems(tmp_path, "density", "density.ramp={to: 50, step: 10}")
-    command = suggest_next_step(problems, Invocation("density", accepts_overrides=True)).command
-    assert not find_problems(tmp_path, "density", shlex.split(command)[-1])
 
 
 def test_command_adds_isolation_rounds():

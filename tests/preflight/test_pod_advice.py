@@ -31,8 +31,3 @@ def test_command_lowers_a_soaks_idle_pods_to_what_every_node_fits(tmp_path):
     assert command == f"stressor preflight soak-full --set {advised}"
     assert not find_problems(tmp_path, "soak-full", advised)
     assert suggest_next_step(problems, Invocation("plan.json")).command == "stressor preflight plan.json"
-
-
-def test_ramp_is_advised_to_end_lower(tmp_path):
-    problems = find_problems(tmp_path, "density", "density.ramp={to: 50, step: 10}")
-    assert problems[0].first.remedy.startswith("lower the ramp with --set density.ramp.to=")

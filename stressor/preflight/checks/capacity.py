@@ -349,10 +349,7 @@ def _report_too_many_pods(step: StepDemand, host: str, text: str, max_pods: int)
     level = CheckLevel.WARN if step.may_wait else CheckLevel.FAIL
     setting = f"{step.phase}.params.pods"
     remedy = f"add --set {step.phase}.params.beyond_ceiling=true to let pods wait"
-    if step.is_ramp:
-        # The ramp's other keys may be percentages, so no number of pods is sure to be valid.
-        remedy = f"lower the ramp with --set {step.phase}.ramp.to=LEVEL, or {remedy}"
-    elif step.is_soak_part:
+    if step.is_soak_part:
         setting = f"{step.phase}.params.idle_pods"
         remedy = f"add --set {setting}=null to leave them out"
         max_pods -= _SOAK_LOAD_PODS
@@ -363,8 +360,6 @@ def _report_too_many_pods(step: StepDemand, host: str, text: str, max_pods: int)
         return replace(finding, settings=(f"{setting}=null",))
     if max_pods < 1:
         return finding if step.may_wait else replace(finding, settings=(wait_setting,))
-    if step.is_ramp:
-        return replace(finding, setting=f"{step.phase}.ramp", max_value=max_pods)
     finding = replace(finding, remedy=f"add --set {setting}={max_pods}, or {remedy}")
     if step.is_soak_part:
         return replace(finding, setting=setting, max_value=max_pods)
