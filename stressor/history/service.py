@@ -17,9 +17,10 @@ from stressor.common.text import escape_to_ascii
 from stressor.config.settings import resolve_settings
 from stressor.errors import ConfigError, JournalError
 from stressor.history.ingest import build_stored_run, list_profiled_phases
+from stressor.history.merging import join_runs
 from stressor.history.model import PROMETHEUS_SOURCE, HistoryMetric, PhaseQueryResult, StoredRun, add_query_results
 from stressor.history.run_profiles import add_run_profiles
-from stressor.history.store import HistoryStore, open_store
+from stressor.history.store import HistoryStore, SavedRun, open_store
 from stressor.journal.reader import read_journal
 from stressor.journal.records import RecordKind
 from stressor.journal.writer import encode_value
@@ -127,24 +128,6 @@ def _get_neighbour_journal(path: Path, run: str) -> Path:
     return path.absolute().parent.parent / run / JOURNAL_FILE_NAME
 
 
-def join_runs(earlier: StoredRun, run: StoredRun) -> StoredRun:
-    """Add the phases that only `earlier` has. A rerun of suspects has another suite, and stays by itself."""
-    if (earlier.cluster, earlier.suite) != (run.cluster, run.suite):
-        return run
-    phases = tuple({phase.phase: phase for phase in (*earlier.phases, *run.phases)}.values())
-    conditions = run.conditions
-    if conditions is not None and earlier.conditions is not None:
-        conditions = replace(
-            conditions,
-            loads={**earlier.conditions.loads, **conditions.loads},
-            searches={**earlier.conditions.searches, **conditions.searches},
-            nodes={**earlier.conditions.nodes, **conditions.nodes},
-            fills={**earlier.conditions.fills, **conditions.fills},
-        )
-    joined_runs = {*earlier.joined_runs, earlier.run, *run.joined_runs} - {run.run}
-    return replace(run, phases=phases, conditions=conditions, joined_runs=tuple(sorted(joined_runs)))
-
-
 def _load_night(path: Path, store: HistoryStore) -> StoredRun:
     """Load a journal's run, or its follow-up if that lies beside it and has taken over its phases."""
     run = load_run_from_journal(path, store)
@@ -174,7 +157,7 @@ def store_exists(location: str) -> bool:
         raise ConfigError((f"{location}: cannot be read: {error.strerror}",)) from error
 
 
-def import_journal(store: HistoryStore, path: Path, override: CiJob, detected: CiJob) -> tuple[StoredRun | None, str]:
+def import_journal(store: HistoryStore, path: Path, override: CiJob, detected: CiJob) -> tuple[SavedRun | None, str]:
     """Store a journal's run and return it, or return why the journal is unreadable.
 
     The CI job comes from `override`, then from the journal, then from `detected`.
@@ -183,16 +166,11 @@ def import_journal(store: HistoryStore, path: Path, override: CiJob, detected: C
         run = _load_night(path, store)
     except JournalError as error:
         return None, str(error)
-    stored = store.get_run(run.run)
-    if stored is not None and stored.started_unix_s == run.started_unix_s:
-        # The journal of a night's first run may be gone, and the phases that were stored from it must stay.
-        run = join_runs(stored, run)
     if follow_up := store.get_run(derive_follow_up_name(run.run)):
         night = join_runs(run, follow_up)
         run = night if run.run in night.joined_runs else run
     job = CiJob(override.revision or run.job.revision, override.build_url or run.job.build_url)
-    store.save_run(replace(run, job=job), detected)
-    return run, ""
+    return store.save_run(replace(run, job=job), detected), ""
 
 
 def find_journals(arguments: Sequence[str], state: Path) -> tuple[Path, ...]:

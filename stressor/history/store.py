@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import lru_cache
-from typing import Any
+from typing import Any, NamedTuple
 
 from pydantic import TypeAdapter
 from sqlalchemy import (
@@ -42,6 +42,7 @@ from stressor.history.db import (
     read_transaction,
     write_transaction,
 )
+from stressor.history.merging import keep_stored_figures
 from stressor.history.model import (
     NOT_MEASURED,
     ComponentVersion,
@@ -75,6 +76,13 @@ _SHARES_ADAPTER = TypeAdapter(ProfileShares)
 RowValues = dict[str, object]
 
 
+class SavedRun(NamedTuple):
+    """A run as it is now stored. `kept_phases` stayed as they were, because the new copy had fewer figures."""
+
+    run: StoredRun
+    kept_phases: tuple[str, ...]
+
+
 @contextmanager
 def open_store(location: str) -> Iterator["HistoryStore"]:
     """Open or create the history database at `location`."""
@@ -96,22 +104,25 @@ class HistoryStore:
         """The database's file or URL."""
         return get_database_name(self.engine)
 
-    def save_run(self, run: StoredRun, fallback_job: CiJob = NO_JOB) -> None:
-        """Insert or replace a run. An unfinished copy never replaces a finished one.
+    def save_run(self, run: StoredRun, fallback_job: CiJob = NO_JOB) -> SavedRun:
+        """Insert or replace a run. An unfinished copy never replaces a finished one, and no stored figure is lost.
 
         The CI job comes from `run`, then from the stored run, then from `fallback_job`.
         """
-        row = _record_to_row(run, RUNS)
-        same_run = and_(RUNS.c.run == row["run"], RUNS.c.started_unix_s == row["started_unix_s"])
+        same_run = and_(RUNS.c.run == _sanitize_value(run.run), RUNS.c.started_unix_s == run.started_unix_s)
+        replaced = or_(same_run, _match_joined_runs(run))
         with write_transaction(self.engine) as connection:
             old = connection.execute(select(RUNS).where(same_run)).first()
-            stored = None if old is None else _row_to_run(old)
-            if stored is not None and stored.exit_code is not None and run.exit_code is None:
-                return
-            jobs = (run.job, NO_JOB if stored is None else stored.job, fallback_job)
+            if old is not None and old.exit_code is not None and run.exit_code is None:
+                return SavedRun(_read_run(connection, old), ())
+            kept_phases = []
+            for replaced_row in connection.execute(select(RUNS).where(replaced)).all():
+                run, names = keep_stored_figures(_read_run(connection, replaced_row), run)
+                kept_phases += names
+            row = _record_to_row(run, RUNS)
+            jobs = (run.job, NO_JOB if old is None else _row_to_run(old).job, fallback_job)
             row["revision"] = _sanitize_value(next((job.revision for job in jobs if job.revision), ""))
             row["build_url"] = _sanitize_value(next((job.build_url for job in jobs if job.build_url), ""))
-            replaced = or_(same_run, _match_joined_runs(run))
             if connection.execute(delete(RUNS).where(replaced)).rowcount:
                 # The cache knows a run's profiles only by its ID.
                 suite_cache = _match_suite(EVALUATION_CACHE, run.cluster, run.suite)
@@ -122,6 +133,7 @@ class HistoryStore:
             _insert_rows(connection, PHASES, key[0], _records_to_rows(run.phases, PHASES))
             _insert_rows(connection, MEASUREMENTS, key[0], _build_measurement_rows(run))
             _insert_rows(connection, PROFILES, key[0], _build_profile_rows(run))
+        return SavedRun(run, tuple(kept_phases))
 
     def list_runs(self) -> tuple[StoredRun, ...]:
         """Return all runs by start time, without phases and versions."""
@@ -143,35 +155,7 @@ class HistoryStore:
         with read_transaction(self.engine) as connection:
             query = select(RUNS).where(RUNS.c.run == _sanitize_value(name)).order_by(newest)
             row = connection.execute(query).first()
-            if row is None:
-                return None
-            measurements: dict[str, list[StoredMeasurement]] = {}
-            for entry in connection.execute(_select_run_rows(MEASUREMENTS, row.id)):
-                measurements.setdefault(entry.phase, []).append(
-                    StoredMeasurement(_row_to_measurement(entry), entry._mapping["place"])
-                )
-            profiles = _read_profiles(connection, row.id)
-            phases = [
-                _row_to_phase(entry, measurements.get(entry.phase, ()), profiles.get(entry.phase, ()))
-                for entry in connection.execute(_select_run_rows(PHASES, row.id))
-            ]
-            versions = {
-                (entry.node, entry.component): entry.version
-                for entry in connection.execute(_select_run_rows(VERSIONS, row.id))
-            }
-            config_snapshot = _parse_config_snapshot(versions.pop(_CONFIG_SNAPSHOT_KEY, ""))
-            workers_only = versions.pop(_WORKERS_ONLY_KEY, None) is not None
-            conditions = _parse_conditions(versions.pop(_CONDITIONS_KEY, ""))
-            operator_stop = parse_operator_stop(versions.pop(_OPERATOR_STOP_KEY, None))
-            return replace(
-                _row_to_run(row),
-                phases=tuple(phases),
-                versions=tuple(ComponentVersion(*key, version) for key, version in versions.items()),
-                config_snapshot=config_snapshot,
-                workers_only=workers_only,
-                conditions=conditions,
-                operator_stop=operator_stop,
-            )
+            return None if row is None else _read_run(connection, row)
 
     def list_metrics(self) -> tuple[HistoryMetric, ...]:
         """Return every measured metric, sorted. If two hosts have a measurement in any run, it is split in all runs."""
@@ -261,6 +245,35 @@ def _match_joined_runs(run: StoredRun) -> ColumnElement[bool]:
 def _select_run_id(run: StoredRun) -> ScalarSelect[int]:
     return (
         select(RUNS.c.id).filter_by(run=_sanitize_value(run.run), started_unix_s=run.started_unix_s).scalar_subquery()
+    )
+
+
+def _read_run(connection: Connection, row: Row[tuple[object, ...]]) -> StoredRun:
+    measurements: dict[str, list[StoredMeasurement]] = {}
+    for entry in connection.execute(_select_run_rows(MEASUREMENTS, row.id)):
+        measurements.setdefault(entry.phase, []).append(
+            StoredMeasurement(_row_to_measurement(entry), entry._mapping["place"])
+        )
+    profiles = _read_profiles(connection, row.id)
+    phases = [
+        _row_to_phase(entry, measurements.get(entry.phase, ()), profiles.get(entry.phase, ()))
+        for entry in connection.execute(_select_run_rows(PHASES, row.id))
+    ]
+    versions = {
+        (entry.node, entry.component): entry.version for entry in connection.execute(_select_run_rows(VERSIONS, row.id))
+    }
+    config_snapshot = _parse_config_snapshot(versions.pop(_CONFIG_SNAPSHOT_KEY, ""))
+    workers_only = versions.pop(_WORKERS_ONLY_KEY, None) is not None
+    conditions = _parse_conditions(versions.pop(_CONDITIONS_KEY, ""))
+    operator_stop = parse_operator_stop(versions.pop(_OPERATOR_STOP_KEY, None))
+    return replace(
+        _row_to_run(row),
+        phases=tuple(phases),
+        versions=tuple(ComponentVersion(*key, version) for key, version in versions.items()),
+        config_snapshot=config_snapshot,
+        workers_only=workers_only,
+        conditions=conditions,
+        operator_stop=operator_stop,
     )
 
 

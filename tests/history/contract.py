@@ -87,7 +87,7 @@ class StoreContract:
             assert (store.get_run("r1"), store.get_run("r2")) == (old, new)
 
     def test_reimport_replaces_the_run(self, location: str) -> None:
-        first = build_run(1, build_phase(build_measurement("fsync_p99_s", 1.0), build_measurement("old_s", 2.0)))
+        first = build_run(1, build_phase(build_measurement("fsync_p99_s", 1.0), build_measurement("old_s", None)))
         second = build_run(1, build_phase(build_measurement("fsync_p99_s", 3.0)))
         with open_store(location) as store:
             store.save_run(first)
@@ -96,6 +96,35 @@ class StoreContract:
             assert store.get_run("r1") == second
             assert len(store.list_runs()) == 1
             assert store.list_metrics() == (P99,)
+
+    def test_reimport_keeps_each_phase_that_would_lose_a_figure(self, location: str) -> None:
+        p99, rate = build_measurement("fsync_p99_s", 1.0), build_measurement("fsyncs_per_s", 2.0)
+        corrected, extra = build_measurement("fsync_p99_s", 3.0, "node2"), build_measurement("extra_s", 4.0)
+        stored = {name: build_phase(p99, rate, name=name) for name in ("emptied", "unknown", "gone", "corrected")}
+        emptied = build_phase(extra, name="emptied", invalid_reason="nothing was measured")
+        unknown = build_phase(p99, build_measurement("fsyncs_per_s", None), name="unknown")
+        whole = build_phase(corrected, rate, name="corrected")
+        with open_store(location) as store:
+            store.save_run(build_run(1, *stored.values(), PROFILED_PHASE))
+            saved = store.save_run(build_run(1, emptied, unknown, whole, replace(PROFILED_PHASE, profiles=())))
+            assert store.get_run("r1") == saved.run
+        assert saved.kept_phases == ("emptied", "unknown", "gone", "disk")
+        extended = build_phase(p99, rate, extra, name="emptied")
+        assert saved.run.phases == (extended, stored["unknown"], stored["gone"], whole, PROFILED_PHASE)
+
+    def test_follow_up_keeps_the_figures_of_the_run_that_it_replaces(self, location: str) -> None:
+        measured = build_phase(build_measurement("fsync_p99_s", 1.0))
+        with open_store(location) as store:
+            store.save_run(build_run(1, measured))
+            store.save_run(replace(build_run(2, build_phase()), joined_runs=("r1",)))
+            assert (store.get_run("r1"), store.get_run("r2")) == (None, build_run(2, measured))
+
+    def test_finished_run_replaces_a_phase_that_was_stored_while_it_ran(self, location: str) -> None:
+        running = build_phase(build_measurement("so_far_s", 1.0), invalid_reason="the run did not finish")
+        finished = build_run(1, build_phase(build_measurement("fsync_p99_s", 1.0)))
+        with open_store(location) as store:
+            store.save_run(replace(build_run(1, running), exit_code=None))
+            assert store.save_run(finished) == (finished, ())
 
     def test_unfinished_copy_does_not_replace_finished_run(self, location: str) -> None:
         unfinished, finished = (

@@ -8,7 +8,7 @@ from click.testing import CliRunner
 from stressor.cluster.reservation import derive_follow_up_name
 from stressor.history.cli import history
 from stressor.history.ingest import build_stored_run
-from stressor.history.service import join_runs
+from stressor.history.merging import join_runs
 from stressor.history.store import open_store
 from stressor.journal.reader import read_journal
 from stressor.journal.records import RecordKind
