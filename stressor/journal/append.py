@@ -1,6 +1,6 @@
 """Append one record to a journal whose writer has closed it.
 
-Runs as a child process with the arguments PATH KIND JSON, so that a hung disk cannot keep the caller from exiting.
+As a child process it takes the arguments PATH KIND JSON, so that a hung disk cannot keep the caller from exiting.
 """
 
 import json
@@ -10,7 +10,8 @@ import time
 from pathlib import Path
 
 from stressor.errors import JournalError
-from stressor.journal.reader import parse_journal
+from stressor.journal.reader import Journal, parse_journal
+from stressor.journal.records import RecordKind
 from stressor.journal.writer import format_record
 
 
@@ -26,6 +27,24 @@ def append_record(path: Path, kind: str, data: object) -> None:
         file.write(format_record(kind, at_s, data))
         file.flush()
         os.fsync(file.fileno())
+
+
+def is_closed(journal: Journal) -> bool:
+    """A run that has not finished may still be writing, and a line after an incomplete one would damage the journal."""
+    return not journal.is_truncated and any(journal.filter_records((RecordKind.FINISH,)))
+
+
+def append_late_note(path: Path, journal: Journal, kind: str, data: object) -> None:
+    """Append to a journal that `is_closed`. The note takes the time of the last record, so the run keeps its length.
+
+    Keep the modification time: it tells which run is the latest, and whether a run's pod can still start.
+    """
+    line = format_record(kind, journal.digest.last_s or 0.0, data)
+    with open(os.open(path, os.O_WRONLY | os.O_APPEND | os.O_NOFOLLOW), "ab") as file:
+        before = os.fstat(file.fileno())
+        file.write(line)
+        file.flush()
+        os.utime(file.fileno(), ns=(before.st_atime_ns, before.st_mtime_ns))
 
 
 if __name__ == "__main__":

@@ -14,7 +14,7 @@ from stressor import wire
 from stressor.errors import JournalError
 from stressor.journal.digest import DigestBuilder, JournalDigest, digest_records
 from stressor.journal.records import FREQUENT_KINDS, PACKED_KINDS, JournalRecord, RecordKind
-from stressor.journal.sections import Section, find_sections, is_checkpoint, read_lines, trim_summary
+from stressor.journal.sections import KIND_BYTES, Section, find_sections, is_checkpoint, read_lines, trim_summary
 from stressor.journal.unpacking import DAMAGE_ERRORS, RowDecoder, unpack_summary
 
 JOURNAL_SCHEMA, PACKED_SCHEMA = 1, 4
@@ -23,6 +23,7 @@ SIMULATED_ARGV = ("stressor", "demo", "--simulated")
 """Every release records a simulated run with exactly this command line."""
 MAX_IN_MEMORY_BYTES = 2**19
 """Larger journals are read from disk on demand, because unpacked records take a hundred times the file's size."""
+_RESULTS_MARK = f',"kind":"{RecordKind.RESULTS}"'.encode()
 
 
 @wire.names(renamed={"user": "who", "origin": "whence"}, optional=["saved_plan_args"])
@@ -212,6 +213,10 @@ def _decode_line(line: bytes, name: object, number: int) -> dict[str, object]:
     try:
         value = json.loads(line)
     except (ValueError, RecursionError) as error:
+        head, mark, _ = line.partition(_RESULTS_MARK)
+        if mark and len(head) < KIND_BYTES:
+            # Results can be computed again, so their damage must not cost the journal.
+            return {**_decode_line(head + b"}", name, number), "kind": RecordKind.RESULTS, "data": {}}
         raise JournalError(f"{name}:{number}: damaged: not JSON") from error
     if not isinstance(value, dict):
         raise JournalError(f"{name}:{number}: damaged: not a record")

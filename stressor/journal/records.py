@@ -66,6 +66,7 @@ class RecordKind(StrEnum):
     TEXT = "note.Text"
     FACT = "note.Fact"
     VERDICT = "note.Verdict"
+    RESULTS = "note.Results"
     CLEANUP_REPEATED = "note.CleanupRepeated"
     HOST_UPTIME = "note.HostUptime"
     HOSTS_VERIFIED = "note.HostsVerified"

@@ -363,9 +363,13 @@ def _drop_open_window(step: StepEvidence) -> StepEvidence:
 
 
 def evaluate_phases(journal: Journal) -> tuple[PhaseResult, ...]:
-    """Analyse the phases that started, and return a result for every phase of the suite."""
+    """Return a result for every phase of the suite: the one that the run stored, or else its analysis."""
+    note = next(journal.filter_records((RecordKind.RESULTS,)), None)
+    stored, is_whole = records.parse_stored_results(note.data if note else {})
+    if is_whole:
+        return tuple(stored.values())
     results = list_phase_results(journal, evaluate_started_phases(journal, collect_evidence(journal)))
-    return complete_search_results(journal, results)
+    return tuple(stored.get(result.phase, result) for result in complete_search_results(journal, results))
 
 
 # Wall-clock load times of phases, for Prometheus queries.

@@ -266,6 +266,19 @@ def parse_phase_result(data: RecordData) -> PhaseResult:
     return replace(result, startup_limit_s=result.startup_limit_s or legacy_text.parse_startup_limit_s(result.limit))
 
 
+def parse_stored_results(data: RecordData) -> tuple[dict[str, PhaseResult], bool]:
+    """Return the intact results of a `note.Results` record by phase, and whether these are all of them.
+
+    This is strict, because a damaged result is better computed again than shown in part.
+    """
+    results = {}
+    for entry in get_mappings(data, "phases"):
+        result = _try_decode(PhaseResult, entry)
+        if result is not None and wire.to_shallow_dict(result).keys() <= entry.keys():
+            results[result.phase] = result
+    return results, bool(results) and len(results) == get_int(data, "count")
+
+
 def _try_decode(cls: type[T], data: RecordData) -> T | None:
     """Return None for a missing or malformed record."""
     try:

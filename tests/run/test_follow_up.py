@@ -66,7 +66,7 @@ def source(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[PlanSour
 
 def build_outcome(source: PlanSource, run: str, code: int, *phases: PhaseResult) -> service.RunOutcome:
     request = factory.RunRequest(replace(source.plan, run=run), source.inventory, None, {}, 0.5, "", None)  # type: ignore[arg-type]
-    return service.RunOutcome(request, source, Finish(code, f"summary of {run}"), None, phases, None)
+    return service.RunOutcome(request, source, Finish(code, f"summary of {run}"), None, phases, None, (Path(run),))
 
 
 @dataclass
