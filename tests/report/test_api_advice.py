@@ -96,7 +96,10 @@ def run_command(cluster, command=COMMAND, *, pod_per_s=math.inf, cores=32, growt
 
 @pytest.mark.parametrize(
     ("pod_per_s", "limit", "ending"),
-    [(2200, ApiLimit.CEILING, "no more was tried"), (1100, ApiLimit.GENERATOR, "could not produce more load")],
+    [
+        (2200, ApiLimit.CEILING, "stressor's ceiling ended the search"),
+        (1100, ApiLimit.GENERATOR, "could not produce more load"),
+    ],
 )
 def test_one_printed_command_finds_the_servers_limit(cluster, pod_per_s, limit, ending):
     first, text, command = run_command(cluster, pod_per_s=pod_per_s)

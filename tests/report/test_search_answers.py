@@ -50,9 +50,17 @@ def test_api_rate_gives_its_hold_throughput_and_all_writes(before, after, reache
     )
 
 
+@pytest.mark.parametrize("unit", ["cores", "bytes", "requests/s", "IOPS"])
+def test_row_says_that_the_ceiling_ended_the_search(unit):
+    row = render_answer(build_answer(unit, 200, None, SearchLimit.CEILING))
+    assert "at least 200 " in row
+    assert "; stressor's ceiling ended the search" in row
+    assert "ceiling" not in render_answer(build_answer(unit, 200, 300, SearchLimit.OBJECTIVE))
+
+
 @pytest.mark.parametrize(
     ("available", "row"),
-    [(1.0, "0.503 cores on cp-1; that is all the CPU that was free"), (2.0, "at least 0.503 cores on cp-1; no more")],
+    [(1.0, "0.503 cores on cp-1; that is all the CPU that was free"), (2.0, "at least 0.503 cores on cp-1; stressor")],
 )
 def test_cpu_row_starts_with_what_the_load_got(available, row):
     trial = SearchTrial(TrialPurpose.CONFIRM, 9, 1.0, TrialOutcome.GOOD, achieved=0.503)

@@ -110,7 +110,7 @@ def test_every_kind_has_a_provisional_answer_from_its_journal_records(tmp_path, 
         tracker.apply_effect(fx.RecordDecision(phase, "", stop=stop, trial=trial), 1.0)
         tracker.apply_effect(fx.RecordDecision(phase, "", trial=idle), 2.0)
         is_capped = phase == "api" and not has_vegeta
-        at_ceiling = "all the CPU that was free" if phase == "cpu" else "no more was tried"
+        at_ceiling = "all the CPU that was free" if phase == "cpu" else "stressor's ceiling ended the search"
         assert ("could not produce more" if is_capped else at_ceiling) in search.describe_answer()
 
 

@@ -1,13 +1,14 @@
 """Complete the results of capacity searches with what only the whole journal shows."""
 
+import math
 from collections.abc import Sequence
 from dataclasses import replace
 
 from stressor.cluster.config_snapshot import ConfigSnapshot, deserialize_snapshot
 from stressor.cluster.node_hardware import count_like_nodes
-from stressor.common.request_results import RequestSummary
+from stressor.common.request_results import MissPeriod, RequestSummary
 from stressor.common.results import Capacity, PhaseResult
-from stressor.common.search_results import SearchSummary
+from stressor.common.search_results import SearchSummary, TrialPurpose
 from stressor.journal.reader import Journal
 from stressor.journal.records import RecordKind
 from stressor.objective.misses import find_miss_periods
@@ -37,16 +38,32 @@ def complete_search_results(journal: Journal, phases: Sequence[PhaseResult]) -> 
     snapshots = [deserialize_snapshot(record.data) for record in journal.filter_records((RecordKind.CONFIG_SNAPSHOT,))]
     snapshot = snapshots[0] if snapshots else ()
     results = []
-    for phase in phases:
+    listed: list[MissPeriod] = []
+    for measured in phases:
+        phase = _drop_listed_misses(measured, listed)
         search = tracker.searches.get(phase.phase)
         if search is None:
             results.append(phase)
             continue
+        if phase.requests is not None and search.trials:
+            end_unix_s = anchor_unix_s + search.trials[-1].to_s
+            listed += [period for period in phase.requests.periods if period.from_unix_s <= end_unix_s]
         result = _set_aside_expected_misses(_add_summary(phase, search, snapshot), search, anchor_unix_s)
         if lacks_requests and search.trials:
             result = replace(result, requests=_summarize_idle_requests(journal, search, anchor_unix_s))
         results.append(result)
     return tuple(results)
+
+
+def _drop_listed_misses(phase: PhaseResult, listed: Sequence[MissPeriod]) -> PhaseResult:
+    """The idle check after a search is also the next phase's baseline, but its misses belong to the search."""
+    if phase.requests is None:
+        return phase
+    periods = []
+    for period in phase.requests.periods:
+        if not any(other.from_unix_s <= period.from_unix_s and period.to_unix_s <= other.to_unix_s for other in listed):
+            periods.append(period)
+    return replace(phase, requests=replace(phase.requests, periods=tuple(periods)))
 
 
 def _add_summary(phase: PhaseResult, search: SearchProgress, snapshot: ConfigSnapshot) -> PhaseResult:
@@ -68,7 +85,7 @@ def _add_summary(phase: PhaseResult, search: SearchProgress, snapshot: ConfigSna
 def _set_aside_expected_misses(phase: PhaseResult, search: SearchProgress, anchor_unix_s: float) -> PhaseResult:
     """Misses under a judged trial are the search's evidence. Without any good level, they are what went wrong.
 
-    A stall at a load that the cluster carried was not caused on purpose either.
+    A stall at a load that the cluster carried was not caused on purpose either, nor was a miss in the idle check.
     """
     loaded = [trial for trial in search.trials if trial.step is not None]
     if phase.requests is None or not any(trial.is_good for trial in loaded):
@@ -81,9 +98,11 @@ def _set_aside_expected_misses(phase: PhaseResult, search: SearchProgress, ancho
     for trial in loaded:
         if trial.level > highest_good or not trial.has_stall:
             spans.append((anchor_unix_s + trial.from_s, anchor_unix_s + trial.to_s))
+    checks_s = [trial.from_s for trial in search.trials if trial.purpose is TrialPurpose.IDLE_AFTER]
+    idle_from_unix_s = anchor_unix_s + min(checks_s, default=math.inf)
     expected, others = [], []
     for period in phase.requests.periods:
-        if is_caused_by_search(period, spans):
+        if period.to_unix_s <= idle_from_unix_s and is_caused_by_search(period, spans):
             expected.append(period)
         else:
             others.append(period)

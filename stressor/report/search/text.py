@@ -34,7 +34,7 @@ _ENDS = {
     SearchLimit.OBJECTIVE: "more load failed",
     SearchLimit.MARGIN: "more load came close to a safety limit",
     SearchLimit.SATURATED: "the server cannot keep up with more",
-    SearchLimit.CEILING: "no more was tried",
+    SearchLimit.CEILING: "stressor's ceiling ended the search",
     SearchLimit.GENERATOR: "stressor could not produce more load",
     SearchLimit.NOT_MEASURED: "more load could not be measured",
 }
@@ -88,7 +88,7 @@ def describe_scope(capacity: Capacity, search: SearchSummary) -> str:
 def describe_search_end(capacity: Capacity, search: SearchSummary) -> str:
     """Say what kept a search with an answer from going higher."""
     if search.api_limit is ApiLimit.ETCD_QUOTA:
-        return "etcd's quota allows no higher rate"
+        return f"{_ENDS[SearchLimit.CEILING]}: etcd's quota allows no higher rate"
     if _is_node_full(capacity, search):
         return "that is all the CPU that was free"
     if search.ended_by is SearchLimit.GENERATOR and search.start_times:

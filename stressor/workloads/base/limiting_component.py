@@ -117,8 +117,9 @@ def find_limiting_component(
     comparison = _build_comparison(phase, tries, confirmed)
     relevant_hosts = _list_relevant_hosts(phase, limit)
     hosts_by_component: dict[str, list[str]] = {}
-    if limit in tries and (component := _COMPONENTS_BY_MARGIN_SIGNAL.get(limit.margin_signal)):
-        hosts_by_component[component] = []
+    for trial in tries:
+        if component := _COMPONENTS_BY_MARGIN_SIGNAL.get(trial.margin_signal):
+            hosts_by_component[component] = []
     if describe_leader_change(phase, TimeWindow(limit.from_s, limit.to_s)):
         hosts_by_component[_ETCD_LEADER] = []
     for rule in (*_RULES, _build_queue_rule(phase, comparison)):
@@ -171,12 +172,24 @@ def _is_at_limit(trial: SearchTrial) -> bool:
     return trial.outcome in (TrialOutcome.MISSED, TrialOutcome.MARGIN) or (trial.is_good and trial.is_saturated)
 
 
-def _list_conclusive_tries(phase: PhaseEvidence, limit: SearchTrial) -> list[SearchTrial]:
-    """Return the tries at the limit's level that can show a cause. A stall or a slow fsync must have come again."""
+def list_limit_tries(phase: PhaseEvidence, limit: SearchTrial) -> list[SearchTrial]:
+    """Return the tries that fell short at the limit's level, and those at higher levels that reached its margin.
+
+    A search lowers its level after a margin, so a margin that returns does so at another level.
+    """
     tries = []
     for trial in phase.trials:
-        if trial.level == limit.level and trial.purpose is limit.purpose and _is_at_limit(trial):
+        is_same_signal = (trial.margin_signal, trial.failed_service) == (limit.margin_signal, limit.failed_service)
+        is_same_margin = is_same_signal and trial.outcome is limit.outcome is TrialOutcome.MARGIN
+        has_fallen_short = bool(trial.shortfall) or not trial.is_good
+        if (trial.level == limit.level and has_fallen_short) or (trial.level > limit.level and is_same_margin):
             tries.append(trial)
+    return tries
+
+
+def _list_conclusive_tries(phase: PhaseEvidence, limit: SearchTrial) -> list[SearchTrial]:
+    """Return the tries that can show a cause. A stall or a slow fsync must have come again."""
+    tries = [trial for trial in list_limit_tries(phase, limit) if _is_at_limit(trial)]
     if sustained := [trial for trial in tries if not trial.is_transient]:
         return sustained
     alike = [trial for trial in tries if trial.margin_signal == limit.margin_signal]

@@ -23,7 +23,7 @@ from stressor.controller.capacity.trial_limits import CONFIRMING_PURPOSES, count
 from stressor.controller.ramps.ramp import format_level
 from stressor.model import HEALTH_SIGNAL, Ramp, RampStop, RampStopReason, Verdict
 from stressor.workloads.base.analysis import PhaseEvidence
-from stressor.workloads.base.limiting_component import LimitingComponent, find_limiting_component
+from stressor.workloads.base.limiting_component import LimitingComponent, find_limiting_component, list_limit_tries
 from stressor.workloads.base.requests import describe_first_outage, describe_outage_during
 from stressor.workloads.base.search_spec import SearchSpec
 from stressor.workloads.base.spec import Params
@@ -195,14 +195,9 @@ def find_limit_trial(phase: PhaseEvidence) -> SearchTrial | None:
 def _is_limit_a_disturbance(phase: PhaseEvidence) -> bool:
     """Return whether the search ended on stalls or a slow fsync that need not come from its load (I12)."""
     limit = find_limit_trial(phase)
-    if limit is not None and _can_chance_explain_stalls(phase, limit):
-        return True
     if limit is None or not limit.is_transient:
         return False
-    for trial in phase.trials:
-        if trial is not limit and trial.level == limit.level and (trial.shortfall or not trial.is_good):
-            return False
-    return True
+    return len(list_limit_tries(phase, limit)) < 2 or _can_chance_explain_stalls(phase, limit)
 
 
 def _can_chance_explain_stalls(phase: PhaseEvidence, limit: SearchTrial) -> bool:
@@ -211,11 +206,11 @@ def _can_chance_explain_stalls(phase: PhaseEvidence, limit: SearchTrial) -> bool
     # A self-paced fill writes to the API all the time, so its stalls are the API's limit.
     if ramp is None or ramp.rules is None or not is_fill(ramp) or ramp.rules.is_self_paced:
         return False
+    stalled = [trial for trial in phase.trials if trial.has_stall]
+    if limit.is_transient and any(trial.level < limit.level for trial in stalled):
+        return True
     if not (limit.has_stall and limit.is_transient):
         return False
-    stalled = [trial for trial in phase.trials if trial.has_stall]
-    if any(trial.level < limit.level for trial in stalled):
-        return True
     at_limit_s = sum(trial.to_s - trial.from_s for trial in phase.trials if trial.level >= limit.level)
     total_s = sum(trial.to_s - trial.from_s for trial in phase.trials)
     return total_s <= 0 or (at_limit_s / total_s) ** len(stalled) > MAX_STALL_CHANCE

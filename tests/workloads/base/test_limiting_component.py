@@ -107,7 +107,7 @@ def test_ceiling_and_invalid_trial_have_no_component():
 
 
 QUEUE_WAIT = "apiserver_queue_wait_p99_s"
-SATURATED = {"outcome": TrialOutcome.GOOD, "is_saturated": True}
+SATURATED = {"outcome": TrialOutcome.GOOD, "shortfall": "the API served less", "is_saturated": True}
 STALL = {"is_transient": True}
 WEBHOOK, QUEUES = "the admission webhook policy", "API Priority and Fairness (queues) on cp-a"
 
