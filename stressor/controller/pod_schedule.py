@@ -18,7 +18,8 @@ class PodSchedule:
     A fill has `fill_s`. It gets grants for up to that long, and leaves one unused while its node is busy. A Job has the
     number of its grant. The pods stay until they are drained. Unless it `is_held`, the fill itself is what the step
     measures, and the drain follows at once. With `window_s`, it does not end before that time, and may end with fewer
-    pods than `jobs`. Without `drain_jobs_per_s`, the drain has the limit of the fill.
+    pods than `jobs`. Without `drain_jobs_per_s`, the drain has the limit of the fill. A fill that `is_timed` measures
+    how many pods a node starts in a second.
     """
 
     nodes: tuple[str, ...]
@@ -28,6 +29,7 @@ class PodSchedule:
     start_within_s: float
     fill_s: float | None = None
     is_held: bool = True
+    is_timed: bool = False
     window_s: float | None = None
     drain_jobs_per_s: float | None = None
 

@@ -216,7 +216,8 @@ class PodMonitor:
         if state is None or state.stage is not Stage.LOADING or state.unseen or state.is_draining:
             return False
         is_churning = state.churn_due > 0 and not state.is_churn_over
-        return is_churning or (state.is_fill_measured and state.filled_s is None)
+        schedule = state.pod_schedule
+        return is_churning or (schedule is not None and schedule.is_timed and state.filled_s is None)
 
     def needs_regular_lists(self) -> bool:
         """Return whether the pods must be listed every second, even if a watch reports no change.

@@ -135,12 +135,12 @@ def _advise_higher_ceiling(phase: PhaseResult, plan: RecordData, run_args: Seque
     if phase.verdict is not Verdict.PASS or search is None or search.ended_by is not SearchLimit.CEILING:
         return phase
     ramp = parse_ramps(plan).get(phase.phase)
-    if ramp is None or workload is None or workload.scale is None:
+    if ramp is None or workload is None or workload.search is None or workload.scale is None:
         return phase
     is_storage_separate = records.get_mapping(plan, "storage_apart") and not plan.get("storage_overrides")
     if workload.touches_storage and not is_storage_separate:
         return phase  # etcd may be on that disk, so only the operator chooses its ceiling.
-    ceiling = _choose_higher_ceiling(ramp, workload.scale)
+    ceiling = _choose_higher_ceiling(ramp, workload.search.scale or workload.scale)
     if not ceiling:
         return phase
     text = f"the objective held at the ceiling of {format_amount(ramp.levels[-1].value, ramp.unit)}"

@@ -193,7 +193,7 @@ class PacedStep:
         ledger, at_s = self.ledger, self.context.clock.now_s()
         node, size = ledger.schedule.get_node(number), ledger.schedule.count_job_pods(number)
         if ledger.schedule.is_fill and not pod_fill.is_job_wanted(ledger, node):
-            if not ledger.schedule.is_held:
+            if ledger.schedule.is_timed:
                 self._kept_grants.append((number, until_s))
             return
         if reason := self.pacing.find_hold_back_reason(ledger, node, size, at_s):
@@ -426,7 +426,7 @@ class PacedStep:
         ledger = self.ledger
         pods, shortfall = self.pacing.count_pods(ledger, node), ledger.held_back.get(node, "")
         obstacles = [find_obstacle(ledger, job) for job in ledger.iter_node_jobs(node) if job.is_abandoned]
-        metrics = {} if ledger.schedule.is_held else self._build_result(node).metrics
+        metrics = self._build_result(node).metrics if ledger.schedule.is_timed else {}
         if not obstacles:
             return NodeOutcome(node, pods, shortfall, metrics=metrics)
         obstacle = max(obstacles, key=lambda candidate: bool(candidate.reason))

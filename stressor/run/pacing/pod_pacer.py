@@ -171,7 +171,8 @@ class PodPacer:
             self._read_watch(paced, stream)
         except KubeError as error:
             problem = str(error)
-        if not paced.is_done:
+        # Only a fill needs the watch. A proxy may close it during the hold, in which nothing changes.
+        if not paced.is_done and paced.ledger.filled_s is None:
             paced.add_problem(problem)
 
     def _follow_churn(self, paced: PacedStep, stream: Generator[bytes] | None) -> None:

@@ -8,10 +8,11 @@ from dataclasses import dataclass, field, replace
 
 from stressor import wire
 from stressor.common.results import Finding, PhaseResult
+from stressor.common.units import parse_quantity
 from stressor.kube import pod_causes
 from stressor.kube.capacity import FreeResources, compute_pod_capacity
 from stressor.kube.job import MIB, LoadRequirements
-from stressor.model import LoadResult, Verdict
+from stressor.model import LoadResult, ParamValue, Verdict
 from stressor.workloads.base.analysis import (
     PhaseEvidence,
     StepEvidence,
@@ -20,7 +21,7 @@ from stressor.workloads.base.analysis import (
     format_step_reasons,
 )
 from stressor.workloads.base.pod_ledger import PacedJob, PodLedger
-from stressor.workloads.base.spec import Params
+from stressor.workloads.base.spec import Params, ParamValidator, parse_size_param, require_range
 
 PACED_TOPIC = "paced_pods"
 """The fact topic of a `NodeOutcome`."""
@@ -148,11 +149,37 @@ def parse_sleep_result(stdout: str, exit_code: int | None, requested_s: float, n
     return LoadResult(node, Verdict.UNKNOWN, {}, (problem,))
 
 
-def count_free_slots(free: FreeResources | None) -> int | None:
-    """Return how many more idle pods fit on a node, or None if any of its limits is unknown."""
+def _parse_cores(value: ParamValue) -> float:
+    cores = None if isinstance(value, bool) else parse_quantity(value)
+    if cores is None:
+        raise ValueError(f"is not a CPU request: {value!r}; write it like 100m")
+    return cores
+
+
+REQUEST_CHECKS: Mapping[str, ParamValidator] = {
+    "cpu_request": require_range(_parse_cores, "1m", "64"),
+    "memory_request": require_range(parse_size_param, "1MiB", "64GiB"),
+}
+
+
+def size_idle_pod(params: Params) -> LoadRequirements:
+    """Return an idle pod with the requests in `params`. Its actual usage is negligible."""
+    cpu_cores = _parse_cores(params.get("cpu_request", IDLE_POD.cpu_request_cores))
+    memory_bytes = parse_size_param(params.get("memory_request", f"{IDLE_POD.memory_request_bytes // MIB}MiB"))
+    return replace(
+        IDLE_POD,
+        cpu_limit_cores=max(cpu_cores, IDLE_POD.cpu_limit_cores),
+        cpu_request_cores=cpu_cores,
+        memory_limit_bytes=max(memory_bytes, IDLE_POD.memory_limit_bytes),
+        memory_request_bytes=memory_bytes,
+    )
+
+
+def count_free_slots(free: FreeResources | None, pod: LoadRequirements = IDLE_POD) -> int | None:
+    """Return how many more such pods fit on a node, or None if any of its limits is unknown."""
     if free is None:
         return None
-    capacity = compute_pod_capacity(free, IDLE_POD.cpu_request_cores, IDLE_POD.memory_request_bytes)
+    capacity = compute_pod_capacity(free, pod.cpu_request_cores, pod.memory_request_bytes)
     return None if capacity is None or capacity.unknown else capacity.pods
 
 

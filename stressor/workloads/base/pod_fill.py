@@ -40,7 +40,7 @@ def is_job_wanted(ledger: PodLedger, node: str) -> bool:
 
 
 def _count_allowed_pending_pods(ledger: PodLedger, node: str) -> int:
-    if ledger.schedule.is_held:
+    if not ledger.schedule.is_timed:
         return MAX_PODS_IN_PROGRESS
     pods = [pod for job in ledger.iter_node_jobs(node) for pod in job.pods.values()]
     started_s = sorted(pod.started_s for pod in pods if pod.started_s is not None)

@@ -4,20 +4,18 @@ Startup latency comes from the pods' timestamps, not their output.
 """
 
 from collections.abc import Mapping
+from dataclasses import replace
 
-from stressor.common.units import parse_quantity
-from stressor.kube.capacity import compute_pod_capacity
-from stressor.kube.job import MIB, LoadRequirements
+from stressor.kube.job import LoadRequirements
 from stressor.model import LoadResult, ParamValue, Verdict
-from stressor.workloads.base.paced_pods import IDLE_POD
-from stressor.workloads.base.scaling import LoadScale, UsableResources, allow_relative, is_relative
+from stressor.workloads.base.paced_pods import REQUEST_CHECKS, count_free_slots, size_idle_pod
+from stressor.workloads.base.scaling import LoadScale, allow_relative, is_relative
 from stressor.workloads.base.spec import (
     ParamError,
     Params,
     ParamValidator,
     find_param_errors,
     parse_int_param,
-    parse_size_param,
     require_range,
     validate_bool,
 )
@@ -40,13 +38,6 @@ _REFUSED = 78
 """The entrypoint's exit code when it refuses to start load."""
 
 
-def _parse_cores(value: ParamValue) -> float:
-    cores = None if isinstance(value, bool) else parse_quantity(value)
-    if cores is None:
-        raise ValueError(f"is not a CPU request: {value!r}; write it like 100m")
-    return cores
-
-
 def _parse_seconds(value: ParamValue) -> float:
     if isinstance(value, bool) or not isinstance(value, int | float):
         raise ValueError(f"is not a number of seconds: {value!r}")
@@ -55,8 +46,7 @@ def _parse_seconds(value: ParamValue) -> float:
 
 _CHECKS: Mapping[str, ParamValidator] = {
     "pods": allow_relative(require_range(parse_int_param, str(MIN_PODS), str(MAX_PODS))),
-    "cpu_request": require_range(_parse_cores, "1m", "64"),
-    "memory_request": require_range(parse_size_param, "1MiB", "64GiB"),
+    **REQUEST_CHECKS,
     "beyond_ceiling": validate_bool,
     "startup_limit_s": require_range(_parse_seconds, "1", "600"),
 }
@@ -67,15 +57,9 @@ def validate_params(params: Params) -> tuple[ParamError, ...]:
 
 
 def get_requirements(params: Params) -> LoadRequirements:
-    """Return the configured requests. Actual usage is negligible."""
     merged = {**DEFAULTS, **params}
-    cpu_cores, memory_bytes = _parse_cores(merged["cpu_request"]), parse_size_param(merged["memory_request"])
-    return LoadRequirements(
-        cpu_limit_cores=max(cpu_cores, IDLE_POD.cpu_limit_cores),
-        cpu_request_cores=cpu_cores,
-        memory_limit_bytes=max(memory_bytes, IDLE_POD.memory_limit_bytes),
-        memory_request_bytes=memory_bytes,
-        scratch_bytes=MIB,
+    return replace(
+        size_idle_pod(merged),
         # An unresolved percentage counts as the smallest load in offline checks. No run starts with one.
         pods=MIN_PODS if is_relative(merged["pods"]) else parse_int_param(merged["pods"]),
         may_wait=merged["beyond_ceiling"] is True,
@@ -97,15 +81,6 @@ def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: s
     return LoadResult(node, Verdict.UNKNOWN, {}, (problem,))
 
 
-def count_free_slots(node: UsableResources, params: Params) -> int | None:
-    """Return how many more pods with these requests fit on the node, or None if any of its limits is unknown."""
-    if node.free is None:
-        return None
-    needs = get_requirements(params)
-    capacity = compute_pod_capacity(node.free, needs.cpu_request_cores, needs.memory_request_bytes)
-    return None if capacity is None or capacity.unknown else capacity.pods
-
-
 def _build_ramp_limits(params: Params) -> Mapping[str, float]:
     limit_s = _parse_seconds(params.get("startup_limit_s", DEFAULT_STARTUP_LIMIT_S))
     return {"pod_startup_p99_s": limit_s, "pods_not_started_count": 0.0}
@@ -121,6 +96,6 @@ SCALE = LoadScale(
     minimum=MIN_PODS,
     maximum=MAX_PODS,
     default_ceiling="80%",
-    get_usable=count_free_slots,
+    get_usable=lambda node, params: count_free_slots(node.free, get_requirements(params)),
     build_limits=_build_ramp_limits,
 )

@@ -44,6 +44,7 @@ def build_schedule(step: Step) -> PodSchedule:
         start_within_s=pod_fill.STUCK_AFTER_S,
         fill_s=fill_s,
         is_held=False,
+        is_timed=True,
     )
 
 

@@ -93,17 +93,13 @@ def _add_limit_of_fill(capacity: Capacity, trial: SearchTrial, metrics: Mapping[
     assert capacity.carried is not None
     together_s, alone_s = metrics[MEDIAN_METRIC], metrics[start_rate.LONE_METRIC]
     creation_s = metrics[start_rate.CREATION_METRIC]
-    is_capped = capacity.carried >= NEAR_RATE_LIMIT * trial.value
-    if is_capped and trial.value < pod_fill.MAX_JOBS_PER_S:
-        return capacity
-    if is_capped:
-        cause = f"stressor creates at most {trial.value:g} Jobs a second, which the Job controller keeps up with"
-        component = "the Job controller"
-    elif together_s >= QUEUED_RATIO * alone_s:
+    if capacity.carried >= NEAR_RATE_LIMIT * trial.value:
+        return capacity  # The search's own ceiling set the pace.
+    if together_s >= QUEUED_RATIO * alone_s:
         cause = f"a start took {format_duration(together_s)} among others, and {format_duration(alone_s)} alone"
         summary = replace(capacity.search, ended_by=SearchLimit.SATURATED, component=NODE_COMPONENT)
         return replace(capacity, exceeded=capacity.carried, limited_by=cause, search=summary)
-    elif creation_s > MAX_CREATION_S:
+    if creation_s > MAX_CREATION_S:
         cause = f"it took {format_duration(creation_s)} to create a pod; see kube-controller-manager's --kube-api-qps"
         component = "the Job controller"
     elif metrics[start_rate.STUCK_METRIC] > 1:

@@ -6,14 +6,24 @@ to start them, and could hold more.
 
 from collections.abc import Iterator
 from dataclasses import replace
+from typing import cast
 
 from stressor.common.results import Capacity, Finding, PhaseResult
 from stressor.common.search_results import SearchLimit
 from stressor.common.text import format_name_list
+from stressor.kube.job import MIB
 from stressor.model import Verdict
 from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence, find_invalid_reasons
-from stressor.workloads.base.paced_pods import NodeOutcome, evaluate_fixed_levels, list_outcomes, list_step_outcomes
+from stressor.workloads.base.paced_pods import (
+    NodeOutcome,
+    evaluate_fixed_levels,
+    list_outcomes,
+    list_step_outcomes,
+    size_idle_pod,
+)
 from stressor.workloads.base.search_result import find_limit_trial, list_confirmations
+from stressor.workloads.base.spec import Params
+from stressor.workloads.pod_rate.fill import LIMIT_PARAM
 
 
 def evaluate_pods_held_phase(phase: PhaseEvidence) -> PhaseResult:
@@ -47,9 +57,7 @@ def _describe_shortfall(outcome: NodeOutcome) -> str:
 def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
     """Add the scope, and what kept a node from holding more."""
     assert result.capacity is not None
-    capacity, nodes = result.capacity, phase.steps[0].nodes
-    if len(nodes) > 1:
-        capacity = replace(capacity, scope=f"on each of {format_name_list(nodes)}")
+    capacity = replace(result.capacity, scope=_describe_scope(phase.steps[0], result.capacity.available))
     trial = find_limit_trial(phase)
     if trial is None or not trial.shortfall or capacity.carried is None:
         return replace(result, capacity=capacity)
@@ -60,6 +68,15 @@ def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
     if limiting and trial in list_confirmations(phase):
         capacity = _add_limit(capacity, max(limiting, key=lambda outcome: bool(outcome.reason)))
     return replace(result, capacity=capacity, measured=f"confirmed {capacity.carried:g} Ready pods per worker")
+
+
+def _describe_scope(step: StepEvidence, fitting_pods: float | None) -> str:
+    pod = size_idle_pod(cast(Params, step.params))
+    size = f"{pod.cpu_request_cores * 1000:g}m CPU and {pod.memory_request_bytes / MIB:g} MiB"
+    scope = f"of {size} on {'each of ' if len(step.nodes) > 1 else ''}{format_name_list(step.nodes)}"
+    if LIMIT_PARAM in step.params and fitting_pods:
+        return f"{scope}, where {fitting_pods:g} fit because of {step.params[LIMIT_PARAM]}"
+    return scope
 
 
 def _add_limit(capacity: Capacity, outcome: NodeOutcome) -> Capacity:

@@ -1,15 +1,16 @@
 """The parameters and the schedule of `pods_held`: idle pods that are added during the warm-up, and then stay."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from stressor.controller.pod_schedule import PodSchedule
+from stressor.kube.capacity import compute_pod_capacity
 from stressor.kube.job import LoadRequirements
 from stressor.model import Comparison, Inventory, LoadLimit, Objective, Plan, Step
 from stressor.workloads.base.fill_rules import READY_METRIC
-from stressor.workloads.base.paced_pods import IDLE_POD, count_free_slots
+from stressor.workloads.base.paced_pods import REQUEST_CHECKS, count_free_slots, is_self_paced, size_idle_pod
 from stressor.workloads.base.pod_fill import MAX_JOBS_PER_S, STUCK_AFTER_S, estimate_warm_up_s, estimate_wind_down_s
-from stressor.workloads.base.scaling import LoadScale, allow_relative, is_relative
+from stressor.workloads.base.scaling import LoadScale, UsableResources, allow_relative, is_relative
 from stressor.workloads.base.spec import (
     ParamError,
     Params,
@@ -18,18 +19,20 @@ from stressor.workloads.base.spec import (
     parse_int_param,
     require_range,
 )
+from stressor.workloads.pod_rate.fill import LIMIT_PARAM, get_rate_limit
 
 KIND = "pods_held"
 PARAM = "held_pods"
 DEFAULTS: Params = {PARAM: 10}
 MIN_PODS, MAX_PODS = 1, 500
 NODE_RATE_PER_S = 1.0
-"""The highest rate at which a node gets or loses pods."""
+"""The highest rate at which a node gets or loses pods, unless the fill also measures how fast it starts them."""
 MAX_NODES = 6
 """So many nodes can lose pods at EXPIRY_RATE_PER_S within MAX_JOBS_PER_S."""
 
 _CHECKS: Mapping[str, ParamValidator] = {
-    PARAM: allow_relative(require_range(parse_int_param, str(MIN_PODS), str(MAX_PODS)))
+    PARAM: allow_relative(require_range(parse_int_param, str(MIN_PODS), str(MAX_PODS))),
+    **REQUEST_CHECKS,
 }
 
 
@@ -44,16 +47,29 @@ def count_held_pods(params: Params) -> int:
 
 
 def get_requirements(params: Params) -> LoadRequirements:
-    return replace(IDLE_POD, pods=count_held_pods(params))
+    return replace(size_idle_pod(params), pods=count_held_pods(params))
+
+
+def name_limiting_resource(params: Params, nodes: Sequence[UsableResources]) -> Params:
+    """Plan the name of what runs out first for pods with written requests. The answer's scope shows it."""
+    if REQUEST_CHECKS.keys().isdisjoint(params):
+        return {}
+    pod, capacities = size_idle_pod(params), []
+    for node in nodes:
+        if node.free and (capacity := compute_pod_capacity(node.free, pod.cpu_request_cores, pod.memory_request_bytes)):
+            capacities.append((capacity.pods, capacity.bottleneck))
+    return {LIMIT_PARAM: min(capacities)[1]} if capacities else {}
 
 
 def build_schedule(step: Step) -> PodSchedule:
+    is_timed = is_self_paced(step.params)
     return PodSchedule(
         nodes=step.nodes,
         jobs=count_held_pods(step.params) * len(step.nodes),
-        jobs_per_s=min(NODE_RATE_PER_S * len(step.nodes), MAX_JOBS_PER_S),
+        jobs_per_s=get_rate_limit(step.params) if is_timed else min(NODE_RATE_PER_S * len(step.nodes), MAX_JOBS_PER_S),
         start_within_s=STUCK_AFTER_S,
         fill_s=step.warm_up_s - STUCK_AFTER_S,
+        is_timed=is_timed,
     )
 
 
@@ -84,7 +100,7 @@ SCALE = LoadScale(
     minimum=MIN_PODS,
     maximum=MAX_PODS,
     default_ceiling="80%",
-    get_usable=lambda node, params: count_free_slots(node.free),
+    get_usable=lambda node, params: count_free_slots(node.free, size_idle_pod(params)),
     estimate_warm_up_s=estimate_warm_up_s,
     estimate_wind_down_s=estimate_wind_down_s,
     estimate_usual_fill_s=lambda pods: pods / NODE_RATE_PER_S,

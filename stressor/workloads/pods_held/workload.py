@@ -1,10 +1,21 @@
 """The definition of the `pods_held` workload."""
 
+from dataclasses import replace
+
 from stressor.controller.traits import KindTraits, LoadOrigin
 from stressor.workloads.base import fill_rules, paced_pods
 from stressor.workloads.base.search_spec import SearchSpec
 from stressor.workloads.base.workload import Workload
+from stressor.workloads.pod_rate import fill, fill_timings, start_rate
 from stressor.workloads.pods_held import analysis, spec
+
+_TIMED_PACING = replace(
+    fill_timings.PACING,
+    build_metrics=lambda ledger, node: {
+        **start_rate.build_metrics(ledger, node),
+        **fill_rules.build_metrics(ledger, node),
+    },
+)
 
 WORKLOAD = Workload(
     kind=spec.KIND,
@@ -14,10 +25,12 @@ WORKLOAD = Workload(
     build_command=paced_pods.build_sleep_command,
     parse_result=paced_pods.parse_sleep_result,
     pacing=fill_rules.PACING,
+    choose_fill_pacing=lambda params: _TIMED_PACING if paced_pods.is_self_paced(params) else None,
     traits=KindTraits(origin=LoadOrigin.PODS, is_repeatable=True, schedule_pods=spec.build_schedule),
     touches_storage=False,
     writes_to_etcd=False,
     needs_node_memory=True,
+    planned_params=(fill.LIMIT_PARAM,),
     startup_allowance_s=paced_pods.STARTUP_ALLOWANCE_S,
     scale=spec.SCALE,
     search=SearchSpec(
@@ -26,6 +39,7 @@ WORKLOAD = Workload(
         start=None,
         ceiling=spec.SCALE.default_ceiling,
         is_only_ramp=True,
+        fit_params=spec.name_limiting_resource,
         build_limits=spec.build_limits,
         achieved_metric=fill_rules.READY_METRIC,
         complete_result=analysis.complete_result,

@@ -69,7 +69,22 @@ def find_shortest_gap_s(times_s):
 def test_healthy_nodes_hold_the_ceiling():
     run, capacity = search(ClusterModel(slots=10))
     assert (capacity.carried, capacity.exceeded, capacity.search.ended_by) == (8, None, SearchLimit.CEILING)
-    assert (run.api.most_on_a_node, capacity.scope) == (8, "on each of n1, n2")
+    assert (run.api.most_on_a_node, capacity.scope) == (8, "of 1m CPU and 16 MiB on each of n1, n2")
+
+
+@pytest.mark.parametrize(
+    ("params", "pods", "scope"),
+    [
+        ({"cpu_request": "250m"}, 5, "of 250m CPU and 16 MiB on n1, where 7 fit because of CPU requests"),
+        ({"memory_request": "1GiB"}, 3, "of 1m CPU and 1024 MiB on n1, where 4 fit because of memory requests"),
+    ],
+)
+def test_larger_pods_lower_the_answer_and_its_scope_names_the_limit(params, pods, scope):
+    run = PacedRun("pods_held", nodes=("n1",), params=params, **SEARCH).run_to_end()
+    capacity = run.evaluate().capacity
+    assert (capacity.carried, capacity.scope) == (pods, scope)
+    (container,) = run.api.created_jobs[0][1]["spec"]["template"]["spec"]["containers"]
+    assert container["resources"]["requests"]["cpu"] == params.get("cpu_request", "1m")
 
 
 @pytest.mark.parametrize("addresses", [3, 13])
