@@ -647,8 +647,6 @@ class NodeChoice:
         "pinned_params",
         "is_optional",
         "node_choice",
-        "max_steps",
-        "max_warm_up_s",
     ],
 )
 @dataclass(frozen=True, slots=True)
@@ -666,7 +664,6 @@ class Phase:
 
     `objective` is None unless the phase sets one. `pinned_params` are the operator's, so planning keeps them.
     A phase that `is_optional` is left out where it cannot run safely.
-    `max_steps` and `max_warm_up_s` come from a saved plan, whose steps the phase must not exceed.
     """
 
     name: str
@@ -692,8 +689,6 @@ class Phase:
     pinned_params: tuple[str, ...] = ()
     is_optional: bool = False
     node_choice: NodeChoice | None = None
-    max_steps: int | None = None
-    max_warm_up_s: float | None = None
 
 
 class ApiVerb(StrEnum):

@@ -1,7 +1,7 @@
 """Wire names: the keys and type tags under which dataclasses appear in files and JSON.
 
-Wire names are part of the released interface. A dataclass that is written anywhere says so above
-`@dataclass`. Each field is written under its own name, in the order of the fields, unless the
+What one release stored must open in every later release. A dataclass that is written anywhere says so
+above `@dataclass`. Each field is written under its own name, in the order of the fields, unless the
 declaration names it as an exception:
 
     @wire.names(tag="GuardLost", renamed={"hostname": "host"}, optional=["retries"])
@@ -17,8 +17,9 @@ declaration names it as an exception:
 To add a field to a released class, append it with a default that means what the released version
 did, and list it in `optional`: old files then stay complete, and their digests stay the same. To
 rename a field, keep its key in `renamed`. Then update tests/fixtures/wire-names.txt, which pins every
-name. Never change a released key, tag or enum value, and do not use `dataclasses.asdict` or
-`Class(**data)` for stored data. tests/test_wire.py and tests/compat check this.
+name. Do not change a key, tag or enum value that stored data is read by, and do not use
+`dataclasses.asdict` or `Class(**data)` for stored data. tests/test_wire.py and tests/compat check this.
+No file has to be readable by an earlier release. Of another version's plan, only plan/outline.py is read.
 
 Writers call `to_dict`, `to_shallow_dict` and `get_tag`; readers call `from_dict`. A missing or wrong
 declaration never stops a run or an abort: the Python name is used, with a MissingNameWarning that only

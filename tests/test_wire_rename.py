@@ -25,7 +25,7 @@ from stressor.state.lifeline import read_lifeline, write_lifeline
 
 output = Path(sys.argv[1])
 print(write_lifeline(output, read_lifeline(Path("state/lifeline/lab.json"))).read_text())
-write_plan(output / "plan.json", read_plan(Path("plans/report-003.json")))
+write_plan(output / "plan.json", read_plan(Path("today.plan")))
 print((output / "plan.json").read_text())
 simulation = create_incident("r1")
 simulation.run()
@@ -123,6 +123,7 @@ def test_renaming_classes_and_fields_changes_no_output(tmp_path):
         (copy / path).write_text(rename_identifiers(tree, names))
 
     with open_workspace(tmp_path / "work") as workspace:
+        assert workspace.run("plan", "smoke", "--inventory", "inventory.yaml", "--out", "today.plan").returncode == 0
         original = collect_output(workspace, PACKAGE.parent, tmp_path / "original")
         renamed = collect_output(workspace, copy.parent, tmp_path / "output")
 

@@ -29,6 +29,11 @@ def compute_default_image() -> str:
     return f"{DEFAULT_REPOSITORY}:{digest.hexdigest()[:12]}"
 
 
+def is_default_image(image: str) -> bool:
+    """Return whether this is the default name of some version of stressor."""
+    return re.fullmatch(rf"{DEFAULT_REPOSITORY}:[0-9a-f]{{12}}", image) is not None
+
+
 def select_load_image(setting: str | None, inventory: Inventory) -> str:
     """Return the image of load pods. `setting` comes from --image, STRESSOR_IMAGE or the settings file."""
     return setting or inventory.load_image or compute_default_image()

@@ -16,7 +16,6 @@ from stressor.plan.levels import (
     resolve_levels,
 )
 from stressor.plan.overview import format_span
-from stressor.plan.saved_limits import apply_saved_limits
 from stressor.plan.search_ranges import is_capacity_search
 from stressor.workloads.base.scaling import LoadScale
 from stressor.workloads.registry import get_workload
@@ -31,7 +30,7 @@ _RESOURCE_NAMES = {
 
 def render_level_rows(phases: Sequence[Phase], usable: UsableByHost, *, verbose: bool = False) -> Iterator[str]:
     """Render the rows for `phases` as written, with their levels resolved from `usable`."""
-    resolved = [apply_saved_limits(resolve_levels(phase, usable)) for phase in phases]
+    resolved = [resolve_levels(phase, usable) for phase in phases]
     for phase in resolved:
         if phase.ramp is not None and phase.ramp.rules is not None:
             yield from format_row("SEARCH", f"{phase.name}: {_describe_search(phase, phase.ramp, phase.ramp.rules)}")

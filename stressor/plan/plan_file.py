@@ -32,30 +32,21 @@ from stressor.config.schema import (
     WITHIN_MIN_S,
     describe_recover_not_allowed,
 )
-from stressor.controller.parts import find_paced_part
 from stressor.controller.quorum import can_recover_unattended
 from stressor.errors import ConfigError
-from stressor.model import Host, Inventory, Phase, Role, Suite
+from stressor.model import Host, Inventory, Phase, Suite
 from stressor.plan.drift import PlanInputs
-from stressor.plan.levels import has_planned_levels, validate_level_params
+from stressor.plan.levels import validate_level_params
+from stressor.plan.outline import PlanOutline
 from stressor.plan.placement import LOAD_ROLES, validate_toleration
 from stressor.plan.ramps import validate_phase_search
-from stressor.plan.search_ranges import is_capacity_search
 from stressor.plan.silence import SILENCE_MAX_S, SILENCE_MIN_S, SILENCE_RANGE
 from stressor.plan.turns import validate_phase_turns
 from stressor.plan.workers_only import NO_RECOVERY, describe_unsupported_phase
 from stressor.signals.registry import SIGNALS
-from stressor.workloads.base.paced_pods import is_self_paced
-from stressor.workloads.registry import TRAITS_BY_KIND, WORKLOADS_BY_KIND, plan_step_costs
+from stressor.workloads.registry import WORKLOADS_BY_KIND
 
-SCHEMAS = (1, 2, 3, 4, 5, 6, 7, 8, 9)
-"""Version 2 adds tolerations; version 3 adds the etcd role, `no_etcd_reason` and
-`ceph_secondary_pools`; version 4 adds workers-only mode and a host's etcd certificates and election timeout;
-version 5 adds the latency probe, ramps, extensions and relative levels; version 6 adds objectives, --for and --set;
-version 7 adds capacity searches, optional phases, excluded nodes, nodes that the cluster decides, labels and
-annotations; version 8 adds the probe's budget in searches, the limits kept from an earlier saved plan, and
---tolerate-silence; version 9 adds fills, the costs of processes, health checks and churn. A plan is written with the
-lowest version that can hold it."""
+SCHEMA = 10
 MARKER = "stressor_plan"
 _DIGEST = "sha256"
 _PLAN_PREFIX = re.compile(rb'\s*\{\s*"stressor_plan"\s*:')
@@ -98,19 +89,21 @@ def is_plan_file(path: Path) -> bool:
     return document is not None and MARKER in document
 
 
+def read_outline(path: Path) -> PlanOutline:
+    """Read what the plans of all versions have in common. Raises ConfigError if the plan is damaged or was edited."""
+    document = _read_document(path)
+    try:
+        return PlanOutline.model_validate(document, strict=True)
+    except ValidationError as error:
+        raise _make_invalid_key_error(path, error) from error
+
+
 def read_plan(path: Path) -> PlanFile:
-    """Read a plan. Raises ConfigError if it is damaged, was edited or has an unknown format."""
-    document = _parse_json_object(_read_bytes(path))
-    if document is None:
-        raise _make_damaged_error(path, "not JSON, or truncated")
+    """Read a plan. Raises ConfigError if it is damaged, was edited or has another format."""
+    document = _read_document(path)
     schema = document.pop(MARKER, None)
-    if schema not in SCHEMAS or isinstance(schema, bool):
-        supported = f"{SCHEMAS[0]} to {SCHEMAS[-1]}"
-        message = f"{path}: unsupported plan format {schema!r} (supported: {supported}): {_REMEDY}"
-        raise ConfigError((message,))
-    digest = document.pop(_DIGEST, None)
-    if digest != _compute_digest(document):
-        raise _make_damaged_error(path, f"its content does not match its {_DIGEST}")
+    if schema != SCHEMA:
+        raise ConfigError((f"{path}: has plan format {schema!r}, not {SCHEMA}: {_REMEDY}",))
     return _parse_plan(path, document)
 
 
@@ -124,7 +117,7 @@ def write_plan(path: Path, plan: PlanFile, *, force: bool = False) -> None:
         raise ConfigError((f"{path}: is not a plan file and will not be replaced: choose another path",))
     document = _to_json_value(plan)
     assert isinstance(document, dict)
-    whole = {MARKER: _choose_schema(plan), **document, _DIGEST: _compute_digest(document)}
+    whole = {MARKER: SCHEMA, **document, _DIGEST: _compute_digest(document)}
     text = json.dumps(whole, indent=1, allow_nan=False) + "\n"
     try:
         write_atomically(path, text.encode("ascii"), overwrite=force)
@@ -134,54 +127,15 @@ def write_plan(path: Path, plan: PlanFile, *, force: bool = False) -> None:
         raise ConfigError((f"{path}: cannot be written: {error.strerror}",)) from error
 
 
-def _has_taints_or_pod_addresses(inputs: PlanInputs) -> bool:
-    for step in inputs.steps:
-        workload = WORKLOADS_BY_KIND.get(step.kind)
-        if workload is not None and any(name in step.params for name in workload.planned_params):
-            return True
-    has_taints = any(node.taints for node in inputs.inventory.excluded_nodes)
-    return has_taints or any(host.internal_ip for host in inputs.inventory.hosts)
-
-
-def _choose_schema(plan: PlanFile) -> int:
-    for step in plan.inputs.steps:
-        if plan_step_costs(step) or is_self_paced(step.params) or find_paced_part(step, TRAITS_BY_KIND):
-            return 9
-    return 9 if plan.inputs.inventory.health_checks else _choose_schema_up_to_8(plan)
-
-
-def _choose_schema_up_to_8(plan: PlanFile) -> int:
-    inventory = plan.inputs.inventory
-    has_tolerated_silence = plan.inputs.suite.tolerate_silence_s is not None
-    if has_tolerated_silence or plan.inputs.suite.has_probe_budget or _has_taints_or_pod_addresses(plan.inputs):
-        return 8
-    if any(phase.max_steps is not None or phase.max_warm_up_s is not None for phase in plan.inputs.suite.phases):
-        return 8
-    if plan.written_suite is not None or plan.inputs.suite.unmeasured:
-        return 7
-    if inventory.excluded_nodes or inventory.object_metadata:
-        return 7
-    if any(is_capacity_search(phase) or phase.is_optional or phase.node_choice for phase in plan.inputs.suite.phases):
-        return 7
-    has_objective = any(phase.objective for phase in plan.inputs.suite.phases)
-    if has_objective or plan.overrides or plan.inputs.suite.soak_for_s is not None:
-        return 6
-    if plan.inputs.suite.probe_rate_per_s:
-        return 5
-    if any(phase.ramp_range or phase.extension or has_planned_levels(phase) for phase in plan.inputs.suite.phases):
-        return 5
-    if plan.inputs.inventory.workers_only:
-        return 4
-    hosts = plan.inputs.inventory.hosts
-    if any(host.etcd_ca_file or host.etcd_cert_file or host.election_timeout_s for host in hosts):
-        return 4
-    if any(
-        Role.ETCD in host.roles or host.no_etcd_reason or host.ceph_secondary_pools
-        for host in plan.inputs.inventory.hosts
-    ):
-        return 3
-    phases = plan.inputs.suite.phases
-    return 2 if any(phase.tolerations or phase.control_plane_nodes for phase in phases) else 1
+def _read_document(path: Path) -> dict[str, object]:
+    """Return the file's JSON object without its digest, once that matches."""
+    document = _parse_json_object(_read_bytes(path))
+    if document is None:
+        raise _make_damaged_error(path, "not JSON, or truncated")
+    digest = document.pop(_DIGEST, None)
+    if digest != _compute_digest({key: value for key, value in document.items() if key != MARKER}):
+        raise _make_damaged_error(path, f"its content does not match its {_DIGEST}")
+    return document
 
 
 def _parse_plan(path: Path, document: dict[str, object]) -> PlanFile:
@@ -189,9 +143,7 @@ def _parse_plan(path: Path, document: dict[str, object]) -> PlanFile:
     try:
         plan = TypeAdapter(PlanFile).validate_json(text, strict=True)
     except ValidationError as error:
-        first = error.errors(include_url=False)[0]
-        location = ".".join(str(part) for part in first["loc"])
-        raise _make_damaged_error(path, f"{location}: {first['msg']}") from error
+        raise _make_invalid_key_error(path, error) from error
     # pydantic ignores unknown keys and fills in defaults, so compare the round trip.
     if json.loads(json.dumps(_to_json_value(plan))) != document:
         raise _make_damaged_error(path, "it has unknown or missing keys")
@@ -256,11 +208,7 @@ def _validate_objective(phase: Phase) -> Iterator[str]:
 
 
 def _validate_search_limits(phase: Phase) -> Iterator[str]:
-    """No phase file can set these. Planning takes them from the cluster, or from an earlier saved plan."""
-    if phase.max_steps is not None and phase.max_steps < 1:
-        yield f"its limit of {phase.max_steps} steps is below 1"
-    if phase.max_warm_up_s is not None and phase.max_warm_up_s < phase.warm_up_s:
-        yield f"its warm-up of {phase.warm_up_s:g}s is above its limit of {phase.max_warm_up_s:g}s"
+    """No phase file can set these. Planning takes them from the cluster."""
     ramp = phase.ramp_range
     if ramp is None:
         return
@@ -348,6 +296,12 @@ def _reject_duplicate_keys(pairs: list[tuple[str, object]]) -> dict[str, object]
 
 def _reject_constant(name: str) -> object:
     raise ValueError(f"{name} is not allowed in a plan")
+
+
+def _make_invalid_key_error(path: Path, error: ValidationError) -> ConfigError:
+    first = error.errors(include_url=False)[0]
+    location = ".".join(str(part) for part in first["loc"])
+    return _make_damaged_error(path, f"{location}: {first['msg']}")
 
 
 def _make_damaged_error(path: Path, problem: str) -> ConfigError:

@@ -3,7 +3,6 @@
 `run` and `plan` share this code, so what is shown is what runs. Nothing here changes a host or the cluster.
 """
 
-import math
 import shlex
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -14,8 +13,7 @@ from stressor.common.discovered import strip_discovered_hosts
 from stressor.common.excluded_nodes import describe_excluded_nodes
 from stressor.common.text import escape_to_ascii
 from stressor.common.units import format_duration_literal, format_number, parse_duration
-from stressor.config.load_image import select_load_image
-from stressor.config.schema import PROBE_DEFAULT_PER_S
+from stressor.config.load_image import is_default_image, select_load_image
 from stressor.config.settings import ELECTION_TIMEOUT_S, Settings, load_settings
 from stressor.config.yaml_loader import did_you_mean
 from stressor.controller import schedule
@@ -29,7 +27,7 @@ from stressor.inventory.resolution import DEFAULT_RESOLVE_OPTIONS, ResolveOption
 from stressor.journal.reader import read_journal
 from stressor.kube.model import Kube, NodeFacts
 from stressor.kube.nodes import match_nodes
-from stressor.model import ExcludedNode, HealthCheck, Host, Inventory, Phase, Plan, Route, Step, Suite
+from stressor.model import ExcludedNode, ExclusionReason, HealthCheck, Host, Inventory, Phase, Plan, Route, Step, Suite
 from stressor.plan.advised_options import FixableRefusal, PlacementError, add_settings
 from stressor.plan.churn import list_churn_settings
 from stressor.plan.drift import (
@@ -51,19 +49,13 @@ from stressor.plan.excluded_nodes import (
 from stressor.plan.idle_time import allow_idle_time
 from stressor.plan.levels import NO_NODES, UsableByHost, resolve_levels
 from stressor.plan.other_phases import list_other_phases
+from stressor.plan.outline import PlanOutline
 from stressor.plan.overrides import SuiteOverrides, parse_overrides
 from stressor.plan.phase_file import load_suite
 from stressor.plan.placement import LOAD_ROLES
-from stressor.plan.plan_file import PlanFile, is_plan_file, read_plan
-from stressor.plan.saved_limits import (
-    accept_self_paced_fills,
-    add_saved_limits,
-    apply_saved_limits,
-    drop_unused_spare_steps,
-)
-from stressor.plan.search_ranges import is_capacity_search
+from stressor.plan.plan_file import SCHEMA, PlanFile, is_plan_file, read_outline, read_plan
 from stressor.plan.silence import format_tolerated_silence, parse_tolerated_silence, refuse_unsafe_silence
-from stressor.plan.suites import format_phase_file_argument
+from stressor.plan.suites import format_phase_file_argument, format_saved_phase_file
 from stressor.probe.planning import add_probe, share_probe_budget
 from stressor.report.builder import build_report
 from stressor.report.model import RunReport
@@ -102,7 +94,7 @@ def make_plan(
     exactly two nodes, and Refused if the load does not allow --tolerate-silence.
     """
     immediate, deferred = split_deferred_phases(suite.phases, SOAK_KINDS)
-    resolved = replace(suite, phases=tuple(apply_saved_limits(resolve_levels(phase, usable)) for phase in immediate))
+    resolved = replace(suite, phases=tuple(resolve_levels(phase, usable) for phase in immediate))
     plan = schedule.build_plan(
         allow_idle_time(resolved),
         inventory,
@@ -309,8 +301,8 @@ def apply_levels_from_reports(reports: Sequence[RunReport], suite: Suite, cluste
     return replace(suite, phases=tuple(phases))
 
 
-# A saved plan runs its own steps, because those were reviewed. If its inputs have drifted, the run is refused. A
-# changed phase file, or another version of stressor, only produces a note.
+# A saved plan runs its own steps, because those were reviewed. If its inputs have drifted, or another version of
+# stressor saved it, the run is refused. A changed phase file only produces a note.
 
 PLACEHOLDER_RUN_ID = "planned"
 """Placeholder for the run ID, which `run` generates."""
@@ -477,7 +469,6 @@ def _load_phase_file(path: Path, options: PlanOptions, config: Settings, invento
         inventory_args = ("--inventory", options.inventory) if options.inventory else ()
         command = shlex.join(("stressor", "plan", format_phase_file_argument(path), *args, *inventory_args))
         raise ConfigError((*error.problems, f"choose the nodes A and B, then run: {command}")) from error
-    source = _drop_probe_to_fit(source)
     notes = (*config.notes, *_describe_unused_overrides(overrides, suite), *source.notes)
     return replace(source, notes=notes, levels_from=options.levels_from, overrides=settings)
 
@@ -490,28 +481,6 @@ def _describe_unused_overrides(overrides: SuiteOverrides, suite: Suite) -> Itera
     for override in overrides.values:
         if override.phase not in selected:
             yield f"--set {escape_to_ascii(override.text)} has no effect: --phases leaves out {override.phase}"
-
-
-def _drop_probe_to_fit(source: PlanSource) -> PlanSource:
-    """Turn the default probe off if only its extra baselines exceed --max-duration.
-
-    A phase file and a limit from a release without the probe then still run. Ramps, extensions, objectives and
-    --for keep the probe.
-    """
-    suite = source.suite
-    has_search = any(phase.ramp_range or phase.extension for phase in suite.phases)
-    needs_probe = has_search or bool(source.plan.objectives) or suite.soak_for_s is not None
-    if not source.duration_errors or needs_probe or suite.probe_rate_per_s != PROBE_DEFAULT_PER_S:
-        return source
-    shorter = restrict_to_phases(replace(source, suite=replace(suite, probe_rate_per_s=0.0)), source.phases)
-    if shorter.duration_errors:
-        return source
-    needed_s = math.ceil(source.plan.deadline_s)
-    note = (
-        f"the latency probe is off: with its baselines the run can take {needed_s} s, and --max-duration allows"
-        f" {format_number(source.max_duration_s)} s; to use the probe, pass --max-duration {needed_s}s"
-    )
-    return replace(shorter, notes=(*source.notes, note))
 
 
 def restrict_to_phases(source: PlanSource, phase_names: tuple[str, ...]) -> PlanSource:
@@ -583,8 +552,17 @@ def detect_used_node_drift(source: PlanSource, current: PlannedCluster) -> tuple
 
 def refuse_differences(source: PlanSource, differences: tuple[PlanDifference, ...]) -> None:
     """Raise Refused if there are differences between the saved plan and the current state."""
-    if differences:
-        _refuse_drift(source.path, _build_replan_command(source.path, source), differences)
+    if not differences:
+        return
+    has_cluster = source.planned_cluster is not None
+    command = _format_replan_command(source.path, source.phasefile, build_plan_args(source), has_cluster=has_cluster)
+    lines = "\n".join(f"  {escape_to_ascii(str(difference))}" for difference in differences)
+    raise Refused(
+        f"REFUSED: {source.path} is out of date: its inputs have changed. Nothing was started.\n{lines}\n"
+        f"  -> review the changes, then run: {command}",
+        code="plan-out-of-date",
+        fields={"next_command": command},
+    )
 
 
 def _build_source(
@@ -628,8 +606,9 @@ def _load_saved_plan(
     path: Path, options: PlanOptions, env: Mapping[str, str], on_inventory: Callable[[Inventory], None]
 ) -> PlanSource:
     _reject_fixed_options(path, options)
+    _refuse_other_version(path, read_outline(path), options.inventory)
     plan = read_plan(path)
-    planned = replace(plan.inputs, suite=add_saved_limits(plan.inputs))
+    planned = plan.inputs
     # A saved plan is self-contained, so no config file is read.
     inventory = open_inventory(Path(options.inventory or plan.inventory_path), options.resolve)
     on_inventory(inventory)
@@ -644,23 +623,47 @@ def _load_saved_plan(
         source, phasefile=plan.phasefile, planned_cluster=planned.cluster, written_suite=plan.written_suite
     )
     source = replace(source, is_saved_plan=True, levels_from=plan.levels_from, overrides=plan.overrides)
-    # The version alone is not drift. This version has just derived the steps and gates again, so any change that it
-    # makes to them is still refused, except that a search may need fewer spare steps.
-    steps = accept_self_paced_fills(drop_unused_spare_steps(planned, source.plan.steps), source.plan.steps)
-    comparable = replace(planned, steps=steps, cluster=None, stressor_version=__version__)
-    differences = detect_drift(comparable, source.inputs)
-    _refuse_drift(str(path), _build_replan_command(str(path), source), differences)
-    notes = []
-    if planned.stressor_version != __version__:
-        effect = "its steps, gates and hosts are unchanged"
-        if any(map(is_capacity_search, planned.suite.phases)):
-            effect = "its gates and hosts are unchanged, and its searches run within the saved ceilings and deadlines"
-        notes.append(
-            f"{path} was saved by stressor {escape_to_ascii(planned.stressor_version)}, and this is {__version__};"
-            f" {effect}"
-        )
-    notes.extend(_describe_phase_file_changes(plan, inventory))
-    return replace(source, notes=(*notes, *source.notes))
+    refuse_differences(source, detect_drift(replace(planned, cluster=None), source.inputs))
+    return replace(source, notes=(*_describe_phase_file_changes(plan, inventory), *source.notes))
+
+
+def _refuse_other_version(path: Path, outline: PlanOutline, inventory: str | None) -> None:
+    """Raise Refused unless this version saved the plan. `inventory` is the value of --inventory."""
+    saved = outline.inputs
+    # Another version may turn the same steps into other load, which nobody has reviewed.
+    if outline.plan_format == SCHEMA and saved.stressor_version == __version__:
+        return
+    args = ("--inventory", inventory or outline.inventory_path, *_list_saved_options(outline).to_args())
+    phasefile = format_saved_phase_file(Path(outline.phasefile))
+    command = _format_replan_command(str(path), phasefile, args, has_cluster=saved.cluster is not None)
+    lines = [
+        f"REFUSED: {path} was saved by stressor {saved.stressor_version} in plan format {outline.plan_format}."
+        f" This is {__version__}, which runs only its own plans (format {SCHEMA}). Nothing was started.",
+        f"suite {saved.suite.name} on cluster {saved.inventory.cluster}",
+    ]
+    for phase in saved.suite.phases:
+        lines.append(f"phase {phase.name}: {phase.kind} on {', '.join(phase.nodes)}")
+    lines = [*map(escape_to_ascii, lines), f"-> plan it again, and review the new plan: {command}"]
+    raise Refused("\n  ".join(lines), code="plan-out-of-date", fields={"next_command": command})
+
+
+def _list_saved_options(outline: PlanOutline) -> PlanOptions:
+    saved = outline.inputs
+    excluded = [node.name for node in saved.inventory.excluded_nodes if node.reason == ExclusionReason.OPERATOR]
+    # An image that no option chose is not pinned: this version may need another one.
+    inventory_image = saved.inventory.load_image
+    is_chosen_image = saved.image != inventory_image if inventory_image else not is_default_image(saved.image)
+    return PlanOptions(
+        image=saved.image if is_chosen_image else None,
+        election_timeout_s=None if saved.election_timeout_s == ELECTION_TIMEOUT_S else saved.election_timeout_s,
+        phases=",".join(outline.phases) or None,
+        max_duration=None if outline.max_duration_s is None else f"{outline.max_duration_s:.15g}s",
+        levels_from=tuple(outline.levels_from),
+        soak_for=None if saved.suite.soak_for_s is None else format_duration_literal(saved.suite.soak_for_s),
+        overrides=tuple(outline.overrides),
+        exclude_nodes=tuple(excluded),
+        tolerate_silence=format_tolerated_silence(saved.suite.tolerate_silence_s),
+    )
 
 
 def _reject_fixed_options(path: Path, options: PlanOptions) -> None:
@@ -694,51 +697,16 @@ def _describe_phase_file_changes(plan: PlanFile, inventory: Inventory) -> Iterab
         return
     levels = {phase.name: phase.levels for phase in plan.inputs.suite.phases}
     phases = tuple(override_levels(phase, levels.get(phase.name, ())) for phase in suite.phases)
-    if plan.written_suite is None and not any(phase.control_plane_nodes for phase in plan.inputs.suite.phases):
-        # Version 1 of the plan file has no such field, which is no change in the phase file.
-        phases = tuple(replace(phase, control_plane_nodes=()) for phase in phases)
-    if not plan.inputs.suite.probe_rate_per_s and suite.probe_rate_per_s == PROBE_DEFAULT_PER_S:
-        # A plan from a release without the probe has none, although its phase file is unchanged.
-        suite = replace(suite, probe_rate_per_s=0.0)
-    if not plan.inputs.suite.has_probe_budget:
-        # Before version 8 of the plan file, searches had no probe budget. They keep the rate that was reviewed.
-        suite = replace(suite, has_probe_budget=False)
-    saved = plan.written_suite or plan.inputs.suite
-    # No phase file can set these limits.
-    saved = replace(saved, tolerate_silence_s=None)
-    saved = replace(saved, phases=tuple(replace(phase, max_steps=None, max_warm_up_s=None) for phase in saved.phases))
-    # Planning pins parameters too, and earlier releases pinned fewer. A changed value still shows.
-    pinned = {phase.name: phase.pinned_params for phase in saved.phases}
-    phases = tuple(replace(phase, pinned_params=pinned.get(phase.name, ())) for phase in phases)
-    # Up to release 0.3, planning gave the network phase no spare steps.
-    extensions = {phase.name: phase.extension for phase in saved.phases}
-    phases = tuple(
-        replace(phase, extension=extensions.get(phase.name))
-        if get_workload(phase.kind).traits.repeats_only_after_stall
-        else phase
-        for phase in phases
-    )
+    # No phase file can set this.
+    saved = replace(plan.written_suite or plan.inputs.suite, tolerate_silence_s=None)
     for difference in detect_suite_drift(saved, replace(suite, phases=phases)):
         yield f"{path} has changed; using the saved steps: {difference}"
 
 
-def _refuse_drift(path: str, replan_command: str, differences: tuple[PlanDifference, ...]) -> None:
-    if not differences:
-        return
-    lines = "\n".join(f"  {escape_to_ascii(str(difference))}" for difference in differences)
-    raise Refused(
-        f"REFUSED: {path} is out of date: its inputs have changed. Nothing was started.\n{lines}\n"
-        f"  -> review the changes, then run: {replan_command}",
-        code="plan-out-of-date",
-        fields={"next_command": replan_command},
-    )
-
-
-def _build_replan_command(path: str, source: PlanSource) -> str:
-    """Return the command that recreates the plan file."""
-    args = ("stressor", "plan", source.phasefile, *build_plan_args(source))
-    dry_run = () if source.planned_cluster is None else ("--dry-run=server",)
-    return shlex.join((*args, *dry_run, "--out", path, "--force"))
+def _format_replan_command(path: str, phasefile: str, args: Sequence[str], *, has_cluster: bool) -> str:
+    """Return the command that saves the plan file at `path` again."""
+    dry_run = ("--dry-run=server",) if has_cluster else ()
+    return shlex.join(("stressor", "plan", phasefile, *args, *dry_run, "--out", path, "--force"))
 
 
 def build_plan_args(source: PlanSource) -> tuple[str, ...]:

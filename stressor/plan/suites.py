@@ -74,6 +74,12 @@ def format_phase_file_argument(path: Path) -> str:
     return path.stem if is_builtin else str(path)
 
 
+def format_saved_phase_file(path: Path) -> str:
+    """The PHASEFILE argument for the path in another version's plan. An upgrade may have moved its built-in suites."""
+    was_builtin = path.parent.parts[-3:] == ("stressor", "shipped", "phases")
+    return format_phase_file_argument(shipped.get_data_dir("phases") / path.name if was_builtin else path)
+
+
 class PhaseFileType(click.Path):
     """Converts to the path of an existing file, or fails with a list of the built-in suites."""
 

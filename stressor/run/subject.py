@@ -11,7 +11,7 @@ from stressor.config.yaml_loader import read_yaml
 from stressor.errors import ConfigError
 from stressor.inventory.loader import open_inventory_without_dns
 from stressor.inventory.parse import read_groups
-from stressor.plan.plan_file import is_plan_file, read_plan
+from stressor.plan.plan_file import is_plan_file, read_outline
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,7 +34,7 @@ def read_run_subject(phasefile: Path | None, inventory: str | None, *, uses_sett
     if phasefile is not None and os.path.isfile(phasefile):
         with suppress(ConfigError):
             if is_plan_file(phasefile):
-                inputs = read_plan(phasefile).inputs
+                inputs = read_outline(phasefile).inputs
                 return RunSubject(inputs.inventory.cluster, inputs.suite.name)
             data = read_yaml(phasefile).data
             name = data.get("suite") if isinstance(data, dict) else None

@@ -45,7 +45,7 @@ COMMANDS = {
     "history-show-night": "history show _ --suite night",
     "history-import": "history import --store new.db",
     "changepoints": "changepoints --suite night",
-    "plan": "plan phases/demo-disk.yaml --inventory inventory.yaml",
+    "plan": "plan demo-disk --inventory inventory.yaml",
     "profile-diff": "profile diff profiles/before profiles/after",
     "diagnose-unreachable": "diagnose",
     "recover-unreachable": "recover",
@@ -84,60 +84,14 @@ FIFTH_COMMANDS = {
     "history-show-regression": "history show _ --suite regression",
     "profile-diff": "profile diff profiles/before profiles/after",
 }
-SEARCH_FILES = ("phases/capacity.yaml", "plans/capacity.plan", "plans/capacity-sized.plan")
-METRICS_PROFILES = sorted(path.stem for path in RELEASE.glob("phases/metrics/*.yaml"))
-STEP_KEYS = ("phase", "kind", "nodes", "params", "warm_up_s", "hold_s", "cool_down_s")
-
-
-def plan_phase_files(workspace):
-    """Return the exit code and the planned steps of every released phase file."""
-    names = sorted(path.name for path in workspace.path.glob("phases/*.yaml"))
-    # The demos of all releases name the hosts of this inventory.
-    options = ["--inventory", str(RELEASE / "inventory.yaml"), "-o", "json"]
-    results = workspace.run_batch([["plan", f"phases/{name}", *options] for name in names])
-    return {name: summarize_plan(workspace.parse_output(*result)) for name, result in zip(names, results, strict=True)}
-
-
-def undo_self_paced_fill(step):
-    """The fill that replaced the search for the pod start rate has a lower default ceiling."""
-    is_default_fill = step["params"] == {"self_paced": True, "starts_per_s": 3.0}
-    return {**step, "params": {"starts_per_s": 20.0}} if is_default_fill else step
-
-
-def summarize_plan(output):
-    """Leave out the spare steps of a capacity search and of `network`: their number is not part of the interface."""
-    searches = {phase for phase, ramp in output["plan"].get("ramps", {}).items() if "rules" in ramp}
-    steps = []
-    for step in output["plan"]["steps"]:
-        if not (step.get("spare") and (step["phase"] in searches or step["kind"] == "network")):
-            steps.append({key: undo_self_paced_fill(step)[key] for key in STEP_KEYS})
-    return {"exit_code": output["process_exit_code"], "step_count": len(steps), "steps": steps}
-
-
-def collect_search_limits(workspace):
-    """Return the deadlines, ceilings and load budgets of the capacity suite's phase file and saved plans."""
-    names = [name for name in SEARCH_FILES if (workspace.path / name).exists()]
-    results = workspace.run_batch([["plan", name, "--inventory", "inventory.yaml", "-o", "json"] for name in names])
-    limits_by_file = {}
-    for name, (exit_code, stdout, stderr) in zip(names, results, strict=True):
-        assert exit_code == 0, f"{name}: {stderr}"
-        plan = json.loads(stdout)["plan"]
-        limits = {"run deadline_s": plan["deadline_s"]}
-        for phase, ramp in plan["ramps"].items():
-            limits[f"{phase} deadline_s"] = max(step["deadline_s"] for step in plan["steps"] if step["phase"] == phase)
-            limits[f"{phase} time_budget_s"] = ramp["rules"]["time_budget_s"]
-            limits[f"{phase} ceiling"] = max(level["value"] for level in ramp["levels"])
-            if ramp["rules"]["load_budget"] is not None:
-                limits[f"{phase} load_budget"] = ramp["rules"]["load_budget"]
-        limits_by_file[name] = limits
-    return limits_by_file
+METRICS_PROFILES = sorted(path.stem for path in RELEASE.glob("metrics/*.yaml"))
 
 
 def query_metrics_profile(workspace, name):
     """Return what `stressor metrics` reports when every series is constantly 2."""
     with serve_fake_prometheus() as url:
         times = ("--start", "2026-09-01T10:00:00Z", "--end", "2026-09-01T10:10:00Z")
-        output = workspace.run_json("metrics", f"phases/metrics/{name}.yaml", "--prometheus", url, *times)
+        output = workspace.run_json("metrics", f"metrics/{name}.yaml", "--prometheus", url, *times)
     return json.loads(json.dumps(output).replace(url, "$URL"))
 
 
@@ -236,7 +190,6 @@ def collect_series(workspace):
 def collect_outputs(workspace):
     for name, command in COMMANDS.items():
         yield name, workspace.run_json(*command.split())
-    yield "phase-files", plan_phase_files(workspace)
     for name in METRICS_PROFILES:
         yield f"metrics-{name}", query_metrics_profile(workspace, name)
     yield "metric-names", collect_series(workspace)
@@ -246,21 +199,15 @@ def collect_batch_outputs(workspace, commands):
     results = workspace.run_batch([[*command.split(), "-o", "json"] for command in commands.values()])
     for name, result in zip(commands, results, strict=True):
         yield name, workspace.parse_output(*result)
-    yield "phase-files", plan_phase_files(workspace)
-
-
-def collect_outputs_and_search_limits(workspace, commands):
-    yield from collect_batch_outputs(workspace, commands)
-    yield "search-limits", collect_search_limits(workspace)
 
 
 def record_outputs(release, executable):
     collect = {
         RELEASE: collect_outputs,
         SECOND_RELEASE: partial(collect_batch_outputs, commands=SECOND_COMMANDS),
-        THIRD_RELEASE: partial(collect_outputs_and_search_limits, commands=THIRD_COMMANDS),
-        FOURTH_RELEASE: partial(collect_outputs_and_search_limits, commands=FOURTH_COMMANDS),
-        FIFTH_RELEASE: partial(collect_outputs_and_search_limits, commands=FIFTH_COMMANDS),
+        THIRD_RELEASE: partial(collect_batch_outputs, commands=THIRD_COMMANDS),
+        FOURTH_RELEASE: partial(collect_batch_outputs, commands=FOURTH_COMMANDS),
+        FIFTH_RELEASE: partial(collect_batch_outputs, commands=FIFTH_COMMANDS),
     }[release]
     with tempfile.TemporaryDirectory() as path, open_workspace(Path(path), executable, release) as workspace:
         for name, output in collect(workspace):

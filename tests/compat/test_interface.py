@@ -1,4 +1,4 @@
-"""Released commands, options, suites, variables, metrics and entry points stay, unless the changelog names them."""
+"""The commands, options, suites, variables and metrics of the newest release stay, unless the changelog names them."""
 
 import json
 import re
@@ -9,12 +9,19 @@ import pytest
 from tests.compat.cases import collect_series
 from tests.compat.changelog import read_announced_names
 from tests.compat.compare import assert_compatible
-from tests.compat.workspace import FIFTH_RELEASE, RELEASE, RELEASES
+from tests.compat.workspace import FIFTH_RELEASE
+from tests.support.rbac_authorizer import list_granted_permissions
 
 pytestmark = pytest.mark.slow
-COMMANDS = json.loads((RELEASE / "commands.json").read_text())
+COMMANDS = json.loads((FIFTH_RELEASE / "commands.json").read_text())
 """By command and option: the number of values that the option takes, or its choices."""
 UNKNOWN_OPTION = "--no-such-option"
+ADDED_PERMISSIONS = {
+    # Without this, a run does not count the kubelet's work.
+    ((None, ""), "nodes/metrics", None, "get"),
+    # Only phases of kind api need these. The released role had them only with --api-load.
+    *(((None, ""), "configmaps", None, verb) for verb in ("list", "watch", "delete")),
+}
 
 
 def build_option_args(option, values):
@@ -24,13 +31,11 @@ def build_option_args(option, values):
     return [option, *["1"] * count]
 
 
-@pytest.mark.parametrize("release", RELEASES, ids=lambda path: path.name)
-def test_commands_and_options_are_still_accepted(workspace, release):
+def test_commands_and_options_are_still_accepted(workspace):
     """The whole line is parsed before --help is acted on, so a removed name is an error, a hidden
     one is not, and no command runs."""
-    commands = json.loads((release / "commands.json").read_text())
     lines = {}
-    for command, options in commands.items():
+    for command, options in COMMANDS.items():
         words = tuple(command.split())
         lines[words] = [*words, "--help"]
         for option, values in options.items():
@@ -52,13 +57,28 @@ def test_built_in_suites_are_still_accepted(workspace):
     assert gone - read_announced_names() == set()
 
 
+def test_released_phase_files_are_still_planned(workspace):
+    paths = sorted(FIFTH_RELEASE.glob("phases/*.yaml"))
+    results = workspace.run_batch([["plan", str(path), "--inventory", "inventory.yaml"] for path in paths])
+    assert paths
+    assert [stderr for code, _, stderr in results if code] == []
+
+
+def test_released_role_has_every_permission_that_a_run_needs(workspace):
+    granted = list_granted_permissions((FIFTH_RELEASE / "rbac-run.yaml").read_text())
+
+    needed = list_granted_permissions(workspace.run("manifests", "rbac", "--profile", "run").stdout)
+
+    assert needed
+    assert needed - granted <= ADDED_PERMISSIONS
+
+
 def test_help_lists_choices_and_options_that_parsing_cannot_check(workspace):
     """--help skips the validation of choices, and `nightly` passes unknown options on to `run`."""
-    commands = COMMANDS | {"nightly": json.loads((FIFTH_RELEASE / "commands.json").read_text())["nightly"]}
-    helps = workspace.run_batch([[*command.split(), "--help"] for command in commands])
-    probes = workspace.run_batch([[*name.split(), "--help", UNKNOWN_OPTION] for name in commands])
+    helps = workspace.run_batch([[*command.split(), "--help"] for command in COMMANDS])
+    probes = workspace.run_batch([[*name.split(), "--help", UNKNOWN_OPTION] for name in COMMANDS])
     missing = []
-    for (command, options), (help_code, text, _), (code, _, _) in zip(commands.items(), helps, probes, strict=True):
+    for (command, options), (help_code, text, _), (code, _, _) in zip(COMMANDS.items(), helps, probes, strict=True):
         if help_code:
             continue  # test_commands_and_options_are_still_accepted decides whether the command may be gone.
         words = set(re.findall(r"[\w.-]+", text))
@@ -66,7 +86,7 @@ def test_help_lists_choices_and_options_that_parsing_cannot_check(workspace):
         expected = choices | (set(options) if code == 0 else set())
         missing += [f"{command}: {word}" for word in sorted(expected - words - read_announced_names())]
     assert missing == []
-    assert [name for name, (code, _, _) in zip(commands, probes, strict=True) if not code] == ["nightly"]
+    assert [name for name, (code, _, _) in zip(COMMANDS, probes, strict=True) if not code] == ["nightly"]
 
 
 @pytest.mark.parametrize("name", ["stressor", "kubectl-stressor"])

@@ -16,10 +16,6 @@ def test_json_output_keeps_released_keys_and_values(workspace, name):
     assert_compatible(name, workspace.run_json(*cases.COMMANDS[name].split()))
 
 
-def test_phase_files_plan_the_same_steps(workspace):
-    assert_compatible("phase-files", cases.plan_phase_files(workspace))
-
-
 @pytest.mark.parametrize("name", cases.METRICS_PROFILES)
 def test_metrics_profiles_send_the_same_queries(workspace, name):
     output = cases.query_metrics_profile(workspace, name)

@@ -14,12 +14,17 @@ from stressor.manifests.rbac import ExtraPermissions, RbacProfile
 from stressor.model import Host, Inventory, Phase, Role, Route, Suite
 from stressor.plan.service import make_plan
 from stressor.preflight.cluster_collector import ClusterChecker, locate_class_volumes
-from tests.compat.test_second_release import list_permissions
 from tests.preflight.checks.test_rbac import collect_all_requests
 from tests.preflight.checks.test_rbac import make_namespace as namespace
 from tests.support.fake_kube import FakeKube, MemoryApi, derive_access_attributes
 from tests.support.manifest_schema import keep_known_fields
-from tests.support.rbac_authorizer import ALL_EXTRAS, RbacApi, build_expected_access, find_access_mismatches
+from tests.support.rbac_authorizer import (
+    ALL_EXTRAS,
+    RbacApi,
+    build_expected_access,
+    find_access_mismatches,
+    list_granted_permissions,
+)
 
 OPTIONS = {ALL_EXTRAS: ("--ceph", "--openshift", "--rancher"), ExtraPermissions(): ()}
 INVENTORY = Inventory("c", (Host("w1", (Route("10.9.0.2"),), frozenset({Role.WORKER})),), load_image="image:1")
@@ -101,13 +106,13 @@ def print_run_role(*options: str) -> str:
 
 
 def test_the_run_role_allows_api_load_and_the_kubelets_metrics() -> None:
-    granted = list_permissions(print_run_role())
+    granted = list_granted_permissions(print_run_role())
     assert {((None, ""), "nodes/metrics", None, "get"), ((None, ""), "configmaps", None, "watch")} <= granted
 
 
 def test_profiling_adds_only_the_profile_endpoints() -> None:
-    default = list_permissions(print_run_role())
-    with_profiling = list_permissions(print_run_role("--profiling"))
+    default = list_granted_permissions(print_run_role())
+    with_profiling = list_granted_permissions(print_run_role("--profiling"))
     assert default < with_profiling
     assert with_profiling - default == {
         ((None, ""), "nodes/proxy", None, "get"),

@@ -130,7 +130,6 @@ def saved_plan(cluster):
 
 
 def test_a_saved_plan_keeps_its_nodes_and_what_it_left_out(cluster, saved_plan):
-    assert json.loads(saved_plan.read_text())["stressor_plan"] == 8
     cluster.leaders, cluster.isolation = ("cp3",), Isolation.DISJOINT
     source = cluster.fit(suite="saved.plan").source
     assert source.plan.steps == read_plan(saved_plan).inputs.steps

@@ -1,7 +1,5 @@
 """A run sizes its load for the nodes as they are, and a saved plan pins the sizes. The API and hosts are imitated."""
 
-import json
-
 import pytest
 
 from stressor.errors import Refused
@@ -72,7 +70,6 @@ def test_i11_a_node_that_is_unreadable_or_full_refuses_the_run(load_source, suit
 def test_a_saved_plan_pins_the_quota_and_reports_a_change(load_source, tmp_path):
     planned, _ = resolve_on_cluster(load_source("cpu"), connect_to_hosts(100))
     saved = load_source(save_plan(planned, tmp_path))
-    assert json.loads((tmp_path / "saved.plan").read_text())["stressor_plan"] == 5
     assert (resolve_on_cluster(saved, connect_to_hosts(100))[0].plan, saved.notes) == (planned.plan, ())
     with pytest.raises(Refused, match=r"cp1 usable cpu 1 core -> 1\.5 cores"):
         resolve_on_cluster(saved, connect_to_hosts(150))

@@ -1,6 +1,5 @@
 """--for, --set and a phase's objective."""
 
-import json
 import shlex
 from dataclasses import replace
 
@@ -162,16 +161,8 @@ def test_saved_plan_keeps_both_options_and_refuses_new_ones(tmp_path):
     write_plan(path, build_plan_file(source, None))
     saved = load_plan_source(path, PlanOptions(), {})
     assert (saved.plan, saved.notes, build_plan_args(saved)) == (source.plan, (), build_plan_args(source))
-    assert json.loads(path.read_text())["stressor_plan"] == 6
     assert "--for cannot be changed in a saved plan" in read_error(path, soak_for="1h", image=None)
     assert "--set cannot be changed in a saved plan" in read_error(path, LOAD, image=None)
-
-
-def test_plan_without_the_options_keeps_the_earlier_format(tmp_path):
-    write_plan(tmp_path / "plan", build_plan_file(load("soak"), None))
-    text = (tmp_path / "plan").read_text()
-    assert json.loads(text)["stressor_plan"] == 5
-    assert not any(f'"{key}"' in text for key in ("objective", "overrides", "pinned_params", "soak_for_s"))
 
 
 def test_saved_objective_out_of_range_is_refused(tmp_path):

@@ -50,19 +50,17 @@ def read_error(path: Path) -> str:
         {"ceph_pools": ("vms",), "ceph_secondary_pools": ("images",)},
     ],
 )
-def test_new_host_fields_need_version_3(tmp_path, fields):
+def test_optional_host_fields_are_kept(tmp_path, fields):
     hosts = (*INVENTORY.hosts, Host("extra", (Route("192.0.2.99"),), **fields))
     plan = replace(PLAN, inputs=replace(PLAN_INPUTS, inventory=replace(INVENTORY, hosts=hosts)))
     path = write_example(tmp_path, plan)
-    assert json.loads(path.read_text())["stressor_plan"] == 3
     assert read_plan(path) == plan
 
 
-def test_labels_need_version_7(tmp_path):
+def test_labels_are_kept(tmp_path):
     inventory = replace(INVENTORY, object_metadata=(MetadataEntry("", "labels", "owner", "sre"),))
     plan = replace(PLAN, inputs=replace(PLAN_INPUTS, inventory=inventory))
     path = write_example(tmp_path, plan)
-    assert json.loads(path.read_text())["stressor_plan"] == 7
     assert read_plan(path) == plan
 
 
@@ -83,7 +81,7 @@ def test_every_field_round_trips(tmp_path: Path) -> None:
         if not location.endswith(("known_hosts+", "jumps+", "gates+", ".3.above", ".turns"))
         and not location.endswith(("levels+", "tolerations+", "parts+", "usable+", "unmeasured+", "excluded_nodes+"))
         and not location.endswith((".ramp", ".ramp_range", ".extension", ".objective", ".node_choice"))
-        and not location.endswith(("object_metadata+", "health_checks+", ".max_steps", ".max_warm_up_s"))
+        and not location.endswith(("object_metadata+", "health_checks+"))
         and not list(_validate_inputs(inputs))
     }
     assert len(others) > 80
@@ -157,9 +155,9 @@ def test_an_edited_value_is_refused(tmp_path: Path) -> None:
     assert "does not match its sha256" in read_error(path)
 
 
-@pytest.mark.parametrize("schema", [0, 10, "1", None, True])
+@pytest.mark.parametrize("schema", [0, 9, 11, "10", None, True])
 def test_another_format_is_refused(tmp_path: Path, schema: object) -> None:
-    assert "(supported: 1 to 9)" in read_error(write_edited(tmp_path, {"stressor_plan": schema}))
+    assert f"has plan format {schema!r}, not 10" in read_error(write_edited(tmp_path, {"stressor_plan": schema}))
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from stressor import __version__
 from stressor.errors import ConfigError, Refused
 from stressor.model import Inventory
 from stressor.plan.drift import PlannedCluster
@@ -143,27 +142,16 @@ def test_unrelated_known_hosts_lines_are_not_drift(folder: PlanDirectory) -> Non
 
 
 def rewrite_plan(folder: PlanDirectory, **changed: object) -> None:
-    """Rewrite the plan file as another stressor version would have written it."""
     plan = read_plan(folder.plan)
     inputs = replace(plan.inputs, **changed)  # type: ignore[arg-type]
     write_plan(folder.plan, replace(plan, inputs=inputs), force=True)
 
 
-def test_plan_from_another_version_is_accepted_with_a_note(folder: PlanDirectory) -> None:
-    folder.write_plan_file()
-    rewrite_plan(folder, stressor_version="0.0.9")
-    saved = folder.load_saved_plan()
-    assert saved.plan == folder.load_phase_file().plan
-    (note,) = saved.notes
-    assert f"saved by stressor 0.0.9, and this is {__version__}" in note
-
-
-@pytest.mark.parametrize("version", [__version__, "0.0.9"])
-def test_other_default_gates_are_refused(folder: PlanDirectory, version: str) -> None:
+def test_other_default_gates_are_refused(folder: PlanDirectory) -> None:
     folder.write_plan_file()
     first, *others = read_plan(folder.plan).inputs.steps
     gates = (replace(first.gates[0], limit=9.0), *first.gates[1:])
-    rewrite_plan(folder, stressor_version=version, steps=(replace(first, gates=gates), *others))
+    rewrite_plan(folder, steps=(replace(first, gates=gates), *others))
     assert folder.list_drift() == ["steps 0 gates 0 limit 9 -> 0"]
 
 
@@ -272,18 +260,7 @@ def test_complaint_48_plan_over_max_duration_is_refused(folder: PlanDirectory) -
         folder.load_phase_file(PlanOptions(max_duration="5"))
 
 
-def test_max_duration_that_fitted_before_the_probe_turns_it_off(folder: PlanDirectory) -> None:
-    options = PlanOptions(max_duration="340s")
-    source = folder.load_phase_file(options)
-    enforce_max_duration(source)
-    assert (source.plan.deadline_s, source.suite.probe_rate_per_s) == (340.0, 0.0)
-    assert source.notes[-1].endswith("allows 340 s; to use the probe, pass --max-duration 345s")
-    folder.write_plan_file(options)
-    assert folder.load_saved_plan().plan == source.plan
-
-
-def test_max_duration_does_not_turn_off_a_probe_with_its_own_rate(folder: PlanDirectory) -> None:
-    folder.phases.write_text(f"{DISK}probe: {{requests_per_s: 5}}\n")
+def test_max_duration_does_not_turn_off_the_probe(folder: PlanDirectory) -> None:
     with pytest.raises(Refused, match="5 s over the limit"):
         enforce_max_duration(folder.load_phase_file(PlanOptions(max_duration="340s")))
 

@@ -1,7 +1,6 @@
 """--tolerate-silence: its range, its refusals, and the files and commands that keep it."""
 
 import gzip
-import json
 from contextlib import nullcontext
 from dataclasses import replace
 
@@ -81,7 +80,6 @@ def test_saved_plan_keeps_the_option_and_refuses_a_new_value(tmp_path):
     saved = load_plan_source(path, PlanOptions(), {})
     assert (saved.plan, saved.notes) == (source.plan, ())
     assert OPTION in " ".join(build_plan_args(saved))
-    assert json.loads(path.read_text())["stressor_plan"] == 8
     assert "--tolerate-silence cannot be changed" in read_error(path, tolerate_silence="20s", image=None)
 
 

@@ -86,25 +86,12 @@ def test_from_inherits_tolerations_and_can_replace_them(tmp_path):
     ]
 
 
-@pytest.mark.parametrize(
-    ("tolerations", "role", "version"), [("", "worker", 1), ("{key: k}", "worker", 2), ("", "control_plane", 2)]
-)
-def test_plan_file_keeps_tolerations_without_drift(tmp_path, tolerations, role, version):
+@pytest.mark.parametrize(("tolerations", "role"), [("", "worker"), ("{key: k}", "worker"), ("", "control_plane")])
+def test_plan_file_keeps_tolerations_without_drift(tmp_path, tolerations, role):
     source = plan_suite(write_suite(tmp_path, tolerations, role))
     path = save_plan(source, tmp_path / "plan.json")
-    assert json.loads(path.read_text())["stressor_plan"] == version
     reopened = load_plan_source(path, PlanOptions(), {})
     assert (reopened.plan.steps, reopened.notes) == (source.plan.steps, ())
-
-
-def test_version_1_plan_for_the_control_plane_reports_no_change(tmp_path):
-    source = plan_suite(write_suite(tmp_path, role="control_plane"))
-    phase = replace(source.suite.phases[0], control_plane_nodes=())
-    step = replace(source.plan.steps[0], control_plane_nodes=())
-    inputs = replace(source.inputs, suite=replace(source.suite, phases=(phase,)), steps=(step,))
-    path = save_plan(replace(source, inputs=inputs), tmp_path / "plan.json")
-    assert json.loads(path.read_text())["stressor_plan"] == 1
-    assert load_plan_source(path, PlanOptions(), {}).notes == ()
 
 
 def test_plan_file_may_not_tolerate_what_a_phase_file_may_not(tmp_path):

@@ -120,7 +120,6 @@ def test_plan_says_that_etcd_is_not_watched_and_what_needs_a_reason(tmp_path):
 def test_saved_plan_is_out_of_date_once_the_mode_changes(tmp_path):
     saved, inventory = tmp_path / "plan.json", tmp_path / "inventory.yaml"
     assert run_plan(tmp_path, "cpu", "--out", str(saved)).exit_code == 0
-    assert json.loads(saved.read_text())["stressor_plan"] == 5
     source = load_plan_source(saved, PlanOptions(), {})
     assert (source.plan.workers_only, source.notes) == (True, ())
     control_plane = "control_plane: {hosts: {cp: {ansible_host: 192.0.2.11}}}\n"

@@ -1,7 +1,5 @@
 """The suite regression fits itself to a cluster: the size of its fill, and its pace where writes are not allowed."""
 
-import json
-
 import pytest
 from click.testing import CliRunner
 
@@ -138,10 +136,9 @@ def test_a_phase_that_cannot_be_measured_as_one_step_is_refused(cluster, setting
     assert message in " ".join(result.output.split())
 
 
-def test_a_saved_plan_has_version_9_and_keeps_its_fill(cluster):
+def test_a_saved_plan_keeps_its_fill(cluster):
     saved = CliRunner().invoke(stressor, ("plan", "regression", "--dry-run=server", "--out", "plan.json"))
     assert saved.exit_code == 0, saved.output
-    assert json.loads((cluster.folder / "plan.json").read_text())["stressor_plan"] == 9
     add_pods(cluster, 2)
     assert get_fill(cluster.fit(suite="plan.json")).params["fill_pods"] == 88
 

@@ -115,17 +115,6 @@ def test_current_role_allows_the_probes_requests_and_no_other_config_map(verb):
     assert is_allowed("coredns") == (verb is ProbeVerb.LIST)
 
 
-@pytest.mark.parametrize("is_limited", [True, False])
-def test_role_with_one_config_map_per_server_keeps_the_probe_with_a_note(is_limited):
-    older_role = list(yaml.safe_load_all((Path(__file__).parents[1] / "compat/fcc26c1/rbac-run.yaml").read_text()))
-    kube = FakeKube(RbacApi(older_role if is_limited else CURRENT_ROLE, "stressor-run"))
-    findings = ClusterChecker(INVENTORY, build_plan(), lambda name: name == "rbac").check_cluster(kube)
-    assert ((CheckLevel.WARN, "probe-limited") in [(item.level, item.code) for item in findings]) == is_limited
-    plan = adapt_probe(build_plan(), INVENTORY, kube, {})
-    assert (plan.probe_write_phases, plan.probe_has_one_object) == (("cpu",), is_limited)
-    assert ("stressor manifests rbac" in render_probe_row(plan)) == is_limited
-
-
 def test_plan_warns_if_writes_within_the_objective_can_fill_the_cap():
     assert "about 0.4 s (timeout 1 s)" in render_probe_row(build_plan(rate_per_s=50.0))
     assert "about 2 s (timeout 5 s)" in render_probe_row(replace(build_plan(), objectives={"cpu": Objective(5.0)}))

@@ -4,6 +4,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import astuple
 from typing import Any
 
+import yaml
+
 from stressor.kube.model import AccessQuery, Kube
 from stressor.manifests.rbac import ExtraPermissions, RbacProfile, list_permissions
 from tests.support.fake_kube import MemoryApi
@@ -94,3 +96,15 @@ def _is_superset(wide: AccessQuery, narrow: AccessQuery) -> bool:
         and wide.namespace in ("", narrow.namespace)
         and wide.name in ("", narrow.name)
     )
+
+
+def list_granted_permissions(manifests):
+    permissions = set()
+    for manifest in filter(None, yaml.safe_load_all(manifests)):
+        namespace = manifest["metadata"].get("namespace")
+        for rule in manifest.get("rules", []):
+            scope = (namespace, *rule.get("apiGroups", []))
+            for resource in rule.get("resources") or rule["nonResourceURLs"]:
+                for name in rule.get("resourceNames", [None]):
+                    permissions.update((scope, resource, name, verb) for verb in rule["verbs"])
+    return permissions

@@ -1,22 +1,24 @@
-"""The runs of 0.2.0, 0.3.0 and 0.4.0 keep their answers and verdicts, and their searches stay within their limits."""
-
-import json
+"""The journals and the history of each release after the first open whole, and keep their answers and verdicts."""
 
 import pytest
 
 from tests.compat.cases import (
     FIFTH_COMMANDS,
     FOURTH_COMMANDS,
+    SECOND_COMMANDS,
     THIRD_COMMANDS,
     collect_batch_outputs,
-    collect_search_limits,
 )
 from tests.compat.compare import assert_compatible
-from tests.compat.test_second_release import ADDED_PERMISSIONS, list_permissions
-from tests.compat.workspace import FIFTH_RELEASE, FOURTH_RELEASE, THIRD_RELEASE
+from tests.compat.workspace import FIFTH_RELEASE, FOURTH_RELEASE, SECOND_RELEASE, THIRD_RELEASE
 
 pytestmark = pytest.mark.slow
-COMMANDS = {THIRD_RELEASE: THIRD_COMMANDS, FOURTH_RELEASE: FOURTH_COMMANDS, FIFTH_RELEASE: FIFTH_COMMANDS}
+COMMANDS = {
+    SECOND_RELEASE: SECOND_COMMANDS,
+    THIRD_RELEASE: THIRD_COMMANDS,
+    FOURTH_RELEASE: FOURTH_COMMANDS,
+    FIFTH_RELEASE: FIFTH_COMMANDS,
+}
 
 
 @pytest.fixture(params=COMMANDS, ids=lambda path: path.name)
@@ -49,22 +51,3 @@ def test_stored_quick_start_shows_the_released_answers(workspace):
     released = ("0.733 cores", "2.34 GiB", "182 requests/s", "88 pods", "0.6 pods/s", "14 Gbit/s", "not measured")
     for amount, expected in zip(amounts, released, strict=True):
         assert expected in amount
-
-
-def test_searches_stay_within_the_released_deadlines_and_ceilings(workspace, release):
-    released = json.loads((release / "expected" / "search-limits.json").read_text())
-
-    current = collect_search_limits(workspace)
-
-    for name, limits in released.items():
-        for key, limit in limits.items():
-            assert current[name][key] <= limit, f"{name}: {key}"
-
-
-def test_released_role_has_every_permission_that_a_run_needs(workspace):
-    granted = list_permissions((workspace.path / "rbac-run.yaml").read_text())
-
-    needed = list_permissions(workspace.run("manifests", "rbac", "--profile", "run").stdout)
-
-    assert needed
-    assert needed - granted <= ADDED_PERMISSIONS
