@@ -31,7 +31,7 @@ from stressor.guard.protocol import find_boot_id_problem
 from stressor.guard.script import KILL_LIMIT_S
 from stressor.kube.job import LoadRequirements, Manifest, build_job_manifest, build_job_name, build_namespace_manifests
 from stressor.kube.job_inspector import JobInspector
-from stressor.kube.model import Kube, PodFacts
+from stressor.kube.model import Kube, PodFacts, drop_surplus_pods
 from stressor.kube.node_tolerations import fetch_node_tolerations
 from stressor.kube.pod_admission import PodAdmission
 from stressor.kube.pull_secret import PullSecret
@@ -225,7 +225,8 @@ class JobDrill:
         give_up_unix_s = end_by_unix_s + self.timeouts.exit_s
 
         def count_ended_pods() -> int:
-            for pod in self.kube.list_pods(self._run_id, self._namespace, deadline_s=self.timeouts.api_s):
+            listed = self.kube.list_pods(self._run_id, self._namespace, deadline_s=self.timeouts.api_s)
+            for pod in drop_surplus_pods(listed):
                 if pod.job in jobs and pod.job not in took_s:
                     pods[pod.job] = pod
                     if pod.exit_code is not None:

@@ -5,6 +5,7 @@ effect), and `KubeRefused` for an error status. A throttled request is repeated 
 `create_job`. The fake and the real client pass the same contract tests (tests/contract/kube).
 """
 
+from collections import Counter
 from collections.abc import Collection, Generator, Mapping, Sequence
 from dataclasses import dataclass, field
 from http import HTTPStatus
@@ -315,6 +316,16 @@ class PodFacts:
     def has_load_ended(self) -> bool:
         """Without a live sidecar this waits for the pod's phase, because the reason for an eviction comes with it."""
         return self.finished or self.is_held_by_sidecar
+
+
+def drop_surplus_pods(pods: Collection[PodFacts], wanted: int = 1) -> list[PodFacts]:
+    """Leave out the deleted pods of each Job that still has its `wanted` pods.
+
+    The Job controller sometimes creates a pod too many, and deletes it. A pod that a Job needs is never left out,
+    because with a backoffLimit of 0 nothing replaces it. Safety checks must see all pods: a surplus one can run load.
+    """
+    kept = Counter(pod.job for pod in pods if not pod.deleting)
+    return [pod for pod in pods if not pod.deleting or kept[pod.job] < wanted]
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,7 +12,6 @@ from stressor.preflight.summary import PREPARATION_FAILURE_CODES, Area, Problem,
 
 DEFAULT_SUITE = "capacity"
 """The built-in suite to suggest if no phase file was given."""
-_RAMP_STEPS = 4
 _COMMAND_BY_CODE = {"snapshot-required": ("etcd", "snapshot")}
 _AREAS_UNRELATED_TO_PREPARATION = (Area.WORKLOAD, Area.STORAGE, Area.IMAGE, Area.DRILL)
 _CHECKS_UNRELATED_TO_PREPARATION = frozenset(
@@ -105,11 +104,7 @@ def _apply_settings(invocation: Invocation, findings: Iterable[CheckFinding]) ->
             lowest[finding.setting] = min(finding.max_value, lowest.get(finding.setting, finding.max_value))
         settings += finding.settings
     for setting, value in lowest.items():
-        if setting.endswith(".ramp"):
-            # The ramp's other keys may be percentages, so all of it is replaced.
-            settings.append(f"{setting}={{to: {value}, step: {max(1, value // _RAMP_STEPS)}}}")
-        else:
-            settings.append(f"{setting}={value}")
+        settings.append(f"{setting}={value}")
     return replace(invocation, options=add_settings(invocation.options, settings))
 
 

@@ -84,6 +84,10 @@ def build_capacity_line(phase: PhaseResult) -> CapacityLine:
         return CapacityLine(phase.phase, resource, phase.verdict, phase.measured, limit)
     total = f"of {format_amount(capacity.available, capacity.unit)} available" if capacity.available else ""
     detail = append_latency_change(", ".join(filter(None, (capacity.scope, total))), capacity.latency)
+    if capacity.is_burst and phase.startup_limit_s is None:
+        # Only a stored ramp searched for the size of a burst. Written steps answer how long each stage took.
+        detail = f"within the limit: {describe_capacity(capacity)} {detail}"
+        return CapacityLine(phase.phase, resource, phase.verdict, phase.measured, detail)
     if capacity.paced_at is not None:
         detail += "; limit not measured"
     failure = f"; {phase.measured}" if phase.verdict is Verdict.FAIL and capacity.exceeded is None else ""
@@ -177,12 +181,11 @@ def _describe_bottleneck(phase: PhaseResult) -> str:
         level = f"{capacity.resource}, at {format_amount(capacity.exceeded, capacity.unit)} {capacity.scope}".rstrip()
         return f"{level}: {capacity.limited_by}" if capacity.limited_by else level
     workload = WORKLOADS_BY_KIND.get(phase.kind)
-    bottleneck = "" if workload and workload.predicts_bottleneck else phase.bottleneck
     if phase.verdict is Verdict.FAIL:
-        return f"{bottleneck or phase.measured} (phase {phase.phase})"
+        return f"{phase.bottleneck or phase.measured} (phase {phase.phase})"
     if workload and workload.has_bottleneck_only_on_failure:
         return ""
-    return f"{bottleneck} (phase {phase.phase})" if bottleneck else ""
+    return f"{phase.bottleneck} (phase {phase.phase})" if phase.bottleneck else ""
 
 
 def _rank_bottleneck(phase: PhaseResult) -> tuple[bool, bool, float]:

@@ -20,7 +20,7 @@ from stressor.errors import KubeError
 from stressor.kube.evictions import EVICTED, is_memory_eviction
 from stressor.kube.job import build_job_name
 from stressor.kube.job_inspector import JobInspector
-from stressor.kube.model import Kube, KubeThrottled, PodFacts, is_transient_error
+from stressor.kube.model import Kube, KubeThrottled, PodFacts, drop_surplus_pods, is_transient_error
 from stressor.kube.throttling import get_poll_delay_s
 from stressor.model import LoadResult, Plan, Step, Termination, Verdict
 from stressor.run.pod_list_trigger import PodListTrigger
@@ -173,6 +173,7 @@ class JobWatcher:
             pods_by_job[pod.job].append(pod)
         startups.mark_poll(self.clock.unix_s())
         for job, progress in expected.items():
+            pods_by_job[job] = drop_surplus_pods(pods_by_job[job], progress.pods)
             startups.record_pods(progress.step, progress.node, pods_by_job[job])
         self.monitor.report_pods(pods)
         self.observe_pods(listed_s, pods)

@@ -22,7 +22,7 @@ from stressor.kube.watch import PodEventDecoder
 from stressor.model import Plan, Step
 from stressor.ssh.dialer import NO_THREAD, try_start_thread
 from stressor.workloads.base.driver import FactRecorder
-from stressor.workloads.density.timeline import WATCH_STATUS_TOPIC, WATCH_TOPIC, StartupTimeline
+from stressor.workloads.density.timeline import NOT_STARTED_METRIC, WATCH_STATUS_TOPIC, WATCH_TOPIC, StartupTimeline
 from stressor.workloads.registry import POD_STARTUP_KINDS
 
 OPEN_DEADLINE_S = 3.0
@@ -83,10 +83,10 @@ class StartupWatcher:
             return {}
         self._decode_chunks(*current)
         timeline = current[1].timeline
-        timings = timeline.list_timings().get(job, [])
+        timings = timeline.list_timings(job, expected)
         data = {"node": node, "expected": expected, "pods": [wire.to_dict(timing) for timing in timings]}
         self.record_fact(index, WATCH_TOPIC, data)
-        return timeline.summarize_job(job, expected, timings)
+        return {NOT_STARTED_METRIC: float(timeline.count_pods_not_started(job, expected))}
 
     def _read_chunks(self, index: int, watch: _StepWatch) -> None:
         try:

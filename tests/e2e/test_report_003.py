@@ -174,4 +174,4 @@ def test_pods_wait_for_the_kubelet_not_for_the_scheduler(replica: LabHarness, tm
     assert "kubelet, runtime and network: p50" in join_findings(phase_result, "fail")
     values = index_measurements(phase_result)
     assert values["scheduler_p50_s"] <= 5 < values["kubelet_p50_s"]
-    assert phase_result["binds"].startswith("CPU requests")
+    assert phase_result["binds"] == "kubelet, runtime and network"

@@ -116,7 +116,7 @@ def test_refused_disk_has_the_members_weighted_idle_fsync_time():
     assert "etcd's idle fsync time is unknown" in render_text_report(replace(report, idle_fsyncs=()))
 
 
-@pytest.mark.parametrize(("kind", "cell"), [("density", "pod slots, at 110 pods"), ("network", "cause unknown")])
+@pytest.mark.parametrize(("kind", "cell"), [("network", "cause unknown")])
 def test_phase_that_met_no_limit_is_no_bottleneck(kind, cell):
     phase = PhaseResult(kind, kind, Verdict.PASS, "measured", bottleneck=cell)
     assert find_first_bottleneck([phase]) == "none found at the loads tested"

@@ -1,5 +1,6 @@
 """The Job watcher: one result per node once all of its pods have ended, and pod startup times."""
 
+import copy
 import queue
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
@@ -175,6 +176,28 @@ def test_failed_job_counts_its_deleted_pods() -> None:
     assert event.result.problems == ("1 of 3 pods: exited with status 137", "2 of 3 pods: deleted before it finished")
 
 
+def mark_deleted(pod: Object) -> None:
+    pod["metadata"]["deletionTimestamp"] = "2027-01-15T08:00:10Z"
+    ended = {"name": "load", "state": {"terminated": {"exitCode": 143}}}
+    pod["status"] = {"phase": "Failed", "containerStatuses": [ended]}
+
+
+@pytest.mark.parametrize(("kind", "params"), [("cpu", {}), ("density", {"pods": 3})])
+@pytest.mark.parametrize("is_surplus", [True, False])
+def test_deleted_pod_counts_only_if_its_job_needed_it(kind, params, *, is_surplus: bool) -> None:
+    bench = WatcherHarness(make_plan(replace(STEP, kind=kind, params=params, nodes=("n1",))))
+    objects = bench.kube.api.objects
+    (path, pod), *others = ((path, stored) for path, stored in objects.items() if stored.get("kind") == "Pod")
+    for index in range(1, 1 + len(others)):
+        bench.finish_pod("n1", index)
+    if is_surplus:
+        pod = objects[f"{path}x"] = copy.deepcopy(pod)
+        pod["metadata"] |= {"name": f"{pod['metadata']['name']}x", "uid": "surplus"}
+    mark_deleted(pod)
+    verdicts = [event.result.verdict for event in bench.poll_once()]
+    assert verdicts == ([] if is_surplus else [Verdict.UNKNOWN])
+
+
 def test_finished_nodes_are_reported_if_jobs_cannot_be_listed() -> None:
     bench = WatcherHarness()
     assert bench.poll_once() == []
@@ -263,7 +286,7 @@ def test_phase_is_evaluated_from_the_recorded_pod_facts() -> None:
     (phase,) = collect_evidence(journals.build_journal([started, *notes]))
     result = evaluate_phase(phase)
     assert result.measured == "scheduler p50 1 s, kubelet p50 8 s"
-    assert result.bottleneck == "CPU requests, at 38 pods"
+    assert result.bottleneck == ""
     # 8 s, give or take 3 s, is too near to the limit of 5 s.
     assert result.verdict is Verdict.UNKNOWN
 

@@ -53,14 +53,15 @@ def list_facts(bench, topic):
     return [data for name, data in bench.facts if name == topic]
 
 
-def test_result_has_the_p99_of_the_watch(bench):
+def test_pods_are_timed_by_the_watch(bench):
     bench.watcher.startup_watcher.open_watch(STEP, threading.Event())
     send_created_pods(bench)
     for index in range(3):
         bench.clock.advance(0.41)
         send_chunk(bench, encode_event(bench.get_pod("n1", index)))
-    metrics = finish_node(bench).metrics
-    assert (metrics["pod_startup_p99_s"], metrics["pods_not_started_count"]) == (1.23, 0)
+    assert finish_node(bench).metrics["pods_not_started_count"] == 0
+    last = list_facts(bench, WATCH_TOPIC)[0]["pods"][-1]
+    assert last["running_s"] - last["created_s"] == pytest.approx(1.23)
     assert [pod["is_reliable"] for pod in list_facts(bench, WATCH_TOPIC)[0]["pods"]] == [True] * 3
 
 
@@ -68,7 +69,7 @@ def test_login_that_may_not_watch_falls_back_to_timestamps(bench):
     bench.kube.api.denied.add(("watch", "pods"))
     bench.watcher.startup_watcher.open_watch(STEP, threading.Event())
     result = finish_node(bench)
-    assert (result.verdict, result.metrics["pod_startup_p99_s"]) == (Verdict.PASS, 7.0)
+    assert (result.verdict, result.metrics["pods_not_started_count"]) == (Verdict.PASS, 0)
     assert list_facts(bench, WATCH_STATUS_TOPIC) == [{"problem": "this login may not watch pods"}]
 
 
@@ -76,7 +77,7 @@ def test_i4_pods_of_a_broken_watch_are_unknown(bench):
     bench.watcher.startup_watcher.open_watch(STEP, threading.Event())
     send_created_pods(bench)
     send_chunk(bench, b"<html>\n")
-    assert finish_node(bench).metrics["pod_startup_p99_s"] == 7.0
+    assert finish_node(bench).metrics["pods_not_started_count"] == 0
     assert "malformed" in list_facts(bench, WATCH_STATUS_TOPIC)[-1]["problem"]
     assert [pod["is_reliable"] for pod in list_facts(bench, WATCH_TOPIC)[0]["pods"]] == [False] * 3
 

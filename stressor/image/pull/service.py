@@ -27,7 +27,7 @@ from stressor.image.pull.display import PullDisplay, PullResult
 from stressor.inventory.loader import open_inventory
 from stressor.kube.job import CONTAINER, LoadRequirements, build_job_manifest, build_job_name, build_namespace_manifests
 from stressor.kube.job_inspector import JobInspector
-from stressor.kube.model import Kube, PodFacts
+from stressor.kube.model import Kube, PodFacts, drop_surplus_pods
 from stressor.kube.node_tolerations import fetch_node_tolerations
 from stressor.kube.nodes import match_nodes
 from stressor.kube.pod_admission import PodAdmission
@@ -138,7 +138,7 @@ class ImagePuller:
         def read_status() -> PendingPod | None:
             nonlocal pod, unblocked_s
             pods = self.kube.list_pods(self.run, self.namespace, deadline_s=API_DEADLINE_S)
-            pod = next((candidate for candidate in pods if candidate.job == job), pod)
+            pod = next((candidate for candidate in drop_surplus_pods(pods) if candidate.job == job), pod)
             cause = inspector.diagnose_jobs({job: host}, pods).get(job)
             if cause is None or not cause.blocked:
                 unblocked_s = self.clock.now_s()

@@ -2,10 +2,10 @@
 
 import math
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from stressor.controller.pod_schedule import PodSchedule
-from stressor.kube.model import PodFacts
+from stressor.kube.model import PodFacts, drop_surplus_pods
 from stressor.model import Step
 
 _MAX_LAG_S = 5.0
@@ -60,6 +60,11 @@ class PacedJob:
     def abandon(self) -> None:
         if self.late_pods is None:
             self.late_pods = tuple(pod.facts for pod in self.pods.values() if pod.started_s is None)
+
+    def forget_surplus_pods(self) -> None:
+        if len(self.pods) > self.size:
+            facts = [replace(pod.facts, deleting=True) if pod.is_gone else pod.facts for pod in self.pods.values()]
+            self.pods = {pod.uid: self.pods[pod.uid] for pod in drop_surplus_pods(facts, self.size)}
 
     @property
     def has_all_pods(self) -> bool:
@@ -140,6 +145,7 @@ class PodLedger:
         if pod.started_s is None and has_run and (facts.is_ready is not False or facts.exit_code == 0):
             pod.started_s = at_s
         pod.has_ended = pod.has_ended or facts.has_load_ended
+        job.forget_surplus_pods()
         return pod
 
     def add_list(self, at_s: float, listed: Iterable[PodFacts]) -> None:
@@ -154,6 +160,7 @@ class PodLedger:
             for uid, pod in job.pods.items():
                 if pod.is_listed and uid not in uids:
                     pod.is_gone = pod.has_ended = True
+            job.forget_surplus_pods()
 
     def close_jobs(self, at_s: float) -> None:
         """Drop the Jobs whose load has ended, as far as the API or the deadline shows. That is no proof (I5)."""

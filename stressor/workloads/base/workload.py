@@ -125,8 +125,6 @@ class Workload:
     """Whether the run records the API servers' latency by verb during its steps."""
     measures_pod_startup: bool = False
     """Whether the run watches its pods start, which needs a permission. Its charts show start-up times."""
-    predicts_bottleneck: bool = False
-    """Whether its bottleneck is the resource that would run out first, and so no limit that the run met."""
     has_bottleneck_only_on_failure: bool = False
     """Whether a phase that passed names a cost that every cluster has, such as its overlay."""
     has_generator_pods: bool = False

@@ -1,7 +1,7 @@
-"""Evaluate a `density` phase: pod startup latency, and how many pods a node can start at once.
+"""Evaluate a `density` phase: pod startup latency in a burst, by stage.
 
-Measurements come from one level, so that they mean the same in every run: the largest of written steps, and the first
-of a searched ramp, which is the only one that always runs.
+Measurements come from one level, so that they mean the same in every run: the largest of written steps. Stored runs
+may have a ramp, which is measured at its first level.
 """
 
 from collections.abc import Iterable, Iterator, Sequence

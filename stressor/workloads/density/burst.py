@@ -84,12 +84,17 @@ def evaluate_timestamps(phase: PhaseEvidence, burst: Burst) -> PhaseResult:
         verdict=merge_verdicts(entry.verdict for entry in stages),
         measured=_summarize_stages(stages, compute_median_rate(rates)),
         limit=f"p50 under {limit_s:g} s per stage, API ready",
-        bottleneck=_find_bottleneck(read_capacities(burst.step)),
+        bottleneck=name_slow_stages({entry.stage.name: entry.verdict for entry in stages}),
         confidence=f"{len(burst.pods)} of {burst.expected} pods, 1 s resolution",
         measurements=(*_measure_quantiles(burst), _measure_start_rate(burst, rates)),
         reasons=tuple(entry.reason for entry in stages if entry.reason),
         findings=tuple(_report_slow_stages(stages, limit_s)),
     )
+
+
+def name_slow_stages(verdicts: Mapping[str, Verdict]) -> str:
+    """Name the components of the stages that failed. `verdicts` are by stage."""
+    return "; ".join(COMPONENTS[stage] for stage, verdict in verdicts.items() if verdict is Verdict.FAIL)
 
 
 def report_nodes(burst: Burst) -> Iterator[Finding]:
@@ -272,12 +277,6 @@ def read_capacities(step: StepEvidence) -> Mapping[str, tuple[int, str]]:
     """Return, by node, the pod capacity before the step and the limiting resource."""
     records = step.get_facts("ceiling")
     return {str(data.get("node")): (int(get_number(data, "pods") or 0), str(data.get("binds"))) for data in records}
-
-
-def _find_bottleneck(capacities: Mapping[str, tuple[int, str]]) -> str:
-    if not capacities:
-        return ""
-    return f"{min(capacities.values())[1]}, at {sum(pods for pods, _ in capacities.values())} pods"
 
 
 def _report_capacity(capacities: Mapping[str, tuple[int, str]]) -> Iterator[Finding]:

@@ -22,10 +22,11 @@ from stressor.workloads.density.burst import (
     Burst,
     describe_image_pulls,
     evaluate_timestamps,
+    name_slow_stages,
     read_capacities,
 )
 from stressor.workloads.density.startup_latency import MAX_CLOCK_OFFSET_S
-from stressor.workloads.density.timeline import NOT_STARTED_METRIC, STARTUP_P99_METRIC, WATCH_ERROR_S
+from stressor.workloads.density.timeline import NOT_STARTED_METRIC, WATCH_ERROR_S
 from stressor.workloads.density.watched_stages import (
     QUANTILES,
     WatchedPods,
@@ -33,6 +34,9 @@ from stressor.workloads.density.watched_stages import (
     measure_watched_stages,
     read_watched_pods,
 )
+
+STARTUP_P99_METRIC = "pod_startup_p99_s"
+"""Only stored ramps have it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +88,7 @@ def _evaluate_level(phase: PhaseEvidence, pods: int, candidates: Sequence[Burst]
         is_carried, limited_by = False, outage
     elif bursts[0].invalid_reasons:
         limited_by = ""
-    elif limited_by:
+    elif limited_by and (phase.ramp or startup.verdict is not Verdict.FAIL):
         is_carried = False
     elif phase.ramp is not None:
         is_carried, limited_by = _apply_ramp_limits(phase, steps, watched, may_include_pull=bool(pull))
@@ -93,7 +97,8 @@ def _evaluate_level(phase: PhaseEvidence, pods: int, candidates: Sequence[Burst]
             is_carried, limited_by = False, describe_slowdown(server, latency)
     elif startup.verdict is not Verdict.UNKNOWN:
         is_carried = startup.verdict is Verdict.PASS
-        limited_by = next((item.text for item in startup.findings if item.severity is Verdict.FAIL), "")
+        slow_stages = [item.text for item in startup.findings if item.severity is Verdict.FAIL]
+        limited_by = "; ".join(filter(None, (*slow_stages, limited_by)))
     return DensityLevel(pods, bursts, watched, startup, is_carried, limited_by, latency)
 
 
@@ -104,19 +109,21 @@ def _evaluate_startup(phase: PhaseEvidence, burst: Burst, watched: WatchedPods, 
         measured = measure_watched_stages(watched, may_include_pull=bool(pull))
         stamped = replace(stamped, measurements=(*measured, *stamped.measurements))
     stages = [watched.measure_stage(name) for name in COMPONENTS]
-    outcomes = [_evaluate_stage(stage, watched, burst.limit_s, pull) for stage in stages]
-    verdict = merge_verdicts(verdict for verdict, _ in outcomes)
+    outcomes = {stage.name: _evaluate_stage(stage, watched, burst.limit_s, pull) for stage in stages}
+    verdicts = {name: verdict for name, (verdict, _) in outcomes.items()}
+    verdict = merge_verdicts(verdicts.values())
     if watched.unknown and verdict is Verdict.UNKNOWN:
         return stamped
     return replace(
         stamped,
         verdict=verdict,
         measured=", ".join(f"{stage.name} p50 {_format_median(stage)}" for stage in stages),
+        bottleneck=name_slow_stages(verdicts),
         confidence=f"{len(watched.timings)} of {watched.expected} pods, to {WATCH_ERROR_S:g} s",
-        reasons=tuple(text for verdict, text in outcomes if verdict is Verdict.UNKNOWN),
+        reasons=tuple(text for verdict, text in outcomes.values() if verdict is Verdict.UNKNOWN),
         findings=tuple(
-            Finding(verdict, text, ADVICE[stage.name], code=f"{stage.name}-startup-slow")
-            for stage, (verdict, text) in zip(stages, outcomes, strict=True)
+            Finding(verdict, text, ADVICE[name], code=f"{name}-startup-slow")
+            for name, (verdict, text) in outcomes.items()
             if verdict is Verdict.FAIL
         ),
     )
@@ -130,23 +137,23 @@ def _evaluate_stage(stage: WatchedStage, pods: WatchedPods, limit_s: float, pull
         return Verdict.PASS, ""
     if pull and stage.name == "kubelet":
         return Verdict.UNKNOWN, pull
+    if stage.get_lowest_median_s() - WATCH_ERROR_S > limit_s:
+        return Verdict.FAIL, f"{component}: p50 {_format_median(stage)} (limit {limit_s:g} s)"
     if math.isinf(low_s):
         found_node_full = stage.name == "scheduler" and any(pod.was_unschedulable for pod in pods.timings)
         text = f"{len(stage.durations_s)} of {stage.expected} pods got past {component}"
         return (Verdict.FAIL, f"{text}: the rest were unschedulable") if found_node_full else (Verdict.UNKNOWN, text)
-    if low_s - WATCH_ERROR_S > limit_s:
-        return Verdict.FAIL, f"{component}: p50 {_format_median(stage)} (limit {limit_s:g} s)"
     took = f"p50 for {component} is {_format_median(stage)}, give or take {WATCH_ERROR_S:g} s"
     return Verdict.UNKNOWN, f"{took}: too close to the limit of {limit_s:g} s to decide"
 
 
 def _format_median(stage: WatchedStage) -> str:
-    low_s, high_s = stage.get_bounds_s(0.5)
+    low_s, high_s = stage.get_lowest_median_s(), stage.get_bounds_s(0.5)[1]
     if (median_s := stage.get_quantile(0.5)) is not None:
         return format_duration(median_s)
     if math.isfinite(high_s):
         return f"{format_duration(low_s)} to {format_duration(high_s)}"
-    return f"over {format_duration(low_s)}" if 0 < low_s < math.inf else "unknown"
+    return f"over {format_duration(low_s)}" if low_s else "unknown"
 
 
 def _list_metric(steps: Sequence[StepEvidence], name: str) -> list[float]:
@@ -161,7 +168,7 @@ def _describe_missing_pods(steps: Sequence[StepEvidence], expected: int) -> str:
 def _apply_ramp_limits(
     phase: PhaseEvidence, steps: Sequence[StepEvidence], watched: WatchedPods, *, may_include_pull: bool
 ) -> tuple[bool | None, str]:
-    """Apply the rules on pod startup by which the run chose the next level."""
+    """Apply the rules on pod startup by which a stored ramp chose its next level."""
     limit_s = get_ramp_limit_s(phase)
     p99_s = max(_list_metric(steps, STARTUP_P99_METRIC), default=None)
     if p99_s is None:

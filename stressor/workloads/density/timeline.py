@@ -5,16 +5,15 @@ the pod list that the run polls every second, and the API servers' timestamps.
 """
 
 import math
-from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 
 from stressor import wire
-from stressor.kube.model import PodFacts
+from stressor.kube.model import PodFacts, drop_surplus_pods
 
 WATCH_TOPIC, WATCH_STATUS_TOPIC = "pod_watch", "pod_watch_status"
 """Fact topics: a node's `PodTiming`s, and the watch's `problem`, which is empty when it opens."""
-STARTUP_P99_METRIC, NOT_STARTED_METRIC = "pod_startup_p99_s", "pods_not_started_count"
+NOT_STARTED_METRIC = "pods_not_started_count"
 WATCH_ERROR_S = 0.1
 """How late an event may arrive."""
 MAX_TIMESTAMP_SPREAD_S = 1.5
@@ -44,7 +43,7 @@ class PodTiming:
 class _PodHistory:
     """The first time at which the watch and a poll showed each stage, and the stage's API timestamp."""
 
-    job: str
+    facts: PodFacts
     watched_s: dict[str, float] = field(default_factory=dict)
     polled_s: dict[str, float] = field(default_factory=dict)
     stamped_unix_s: dict[str, float] = field(default_factory=dict)
@@ -73,46 +72,36 @@ class StartupTimeline:
             for stage in _list_reached_stages(pod):
                 history.polled_s.setdefault(stage, at_s)
 
-    def list_timings(self) -> Mapping[str, list[PodTiming]]:
-        """Return the timing of every pod that the watch or a poll showed, by Job."""
+    def list_timings(self, job: str, expected: int) -> list[PodTiming]:
+        """Return the timing of each of the Job's pods that the watch or a poll showed."""
         stalls = set(self._find_stalls())
-        timings = defaultdict(list)
-        for history in self._pods.values():
+        timings = []
+        for history in self._list_histories(job, expected):
             times_s = (history.watched_s.get(stage) for stage in ("created", "scheduled", "sandbox", "running"))
             created_s, scheduled_s, sandbox_s, running_s = (
                 None if at_s is None else round(at_s, 3) for at_s in times_s
             )
-            timings[history.job].append(
-                PodTiming(
-                    created_s,
-                    scheduled_s,
-                    sandbox_s,
-                    running_s,
-                    _is_reliable(history, stalls),
-                    history.was_unschedulable,
-                )
+            is_reliable = _is_reliable(history, stalls)
+            timings.append(
+                PodTiming(created_s, scheduled_s, sandbox_s, running_s, is_reliable, history.was_unschedulable)
             )
         return timings
 
-    def summarize_job(self, job: str, expected: int, timings: Iterable[PodTiming]) -> dict[str, float]:
-        """Return the metrics that a ramp limits. Unless all `timings` are reliable, the p99 is from API timestamps.
+    def count_pods_not_started(self, job: str, expected: int) -> int:
+        """A pod that found its node full counts as not started, even if it ran after others had ended."""
+        started = [pod for pod in self._list_histories(job, expected) if "running" in (*pod.watched_s, *pod.polled_s)]
+        return max(0, expected - sum(not pod.was_unschedulable for pod in started))
 
-        A pod that found its node full counts as not started, even if it ran after others had ended.
-        """
-        pods = [history for history in self._pods.values() if history.job == job]
-        started = [pod for pod in pods if "running" in (*pod.watched_s, *pod.polled_s)]
-        metrics = {NOT_STARTED_METRIC: float(max(0, expected - sum(not pod.was_unschedulable for pod in started)))}
-        is_watched = all(timing.is_reliable for timing in timings)
-        times_s = [pod.watched_s if is_watched else pod.stamped_unix_s for pod in started]
-        durations_s = sorted(at["running"] - at["created"] for at in times_s if at.keys() >= {"created", "running"})
-        if durations_s:
-            metrics[STARTUP_P99_METRIC] = round(max(0.0, durations_s[math.ceil(0.99 * len(durations_s)) - 1]), 3)
-        return metrics
+    def _list_histories(self, job: str, expected: int) -> list[_PodHistory]:
+        pods = [history.facts for history in self._pods.values() if history.facts.job == job]
+        return [self._pods[pod.uid] for pod in drop_surplus_pods(pods, expected)]
 
     def _update_history(self, pod: PodFacts) -> _PodHistory:
-        history, times = self._pods.setdefault(pod.uid, _PodHistory(pod.job)), pod.times
+        history, times = self._pods.setdefault(pod.uid, _PodHistory(pod)), pod.times
+        if pod.deleting:
+            history.facts = pod
         history.was_unschedulable |= pod.reason == "Unschedulable"
-        stamps = {"created": times.created_unix_s, "scheduled": times.scheduled_unix_s, "running": times.started_unix_s}
+        stamps = {"created": times.created_unix_s, "scheduled": times.scheduled_unix_s}
         for stage, unix_s in stamps.items():
             if unix_s is not None:
                 history.stamped_unix_s.setdefault(stage, unix_s)
@@ -123,8 +112,8 @@ class StartupTimeline:
         stamped = [
             (pod.stamped_unix_s[stage], pod.watched_s[stage])
             for pod in self._pods.values()
-            for stage in ("created", "scheduled")
-            if stage in pod.stamped_unix_s and stage in pod.watched_s
+            for stage in pod.stamped_unix_s
+            if stage in pod.watched_s
         ]
         shortest_delay_s = min((arrived_s - unix_s for unix_s, arrived_s in stamped), default=0.0)
         periods = [(unix_s + shortest_delay_s + MAX_TIMESTAMP_SPREAD_S, arrived_s) for unix_s, arrived_s in stamped]

@@ -28,12 +28,20 @@ _STAGE_BOUNDS: Mapping[str, Callable[[PodTiming], tuple[float | None, float | No
 @dataclass(frozen=True, slots=True)
 class WatchedStage:
     """The sorted durations of one stage. Of the `expected` pods, `unknown` have no reliable timing, and the rest never
-    finished the stage."""
+    finished the stage. `entered` pods are known to have begun it."""
 
     name: str
     durations_s: tuple[float, ...]
     unknown: int
     expected: int
+    entered: int
+
+    def get_lowest_median_s(self) -> float:
+        """A pod that never left the stage counts as the slowest. One that never got there shows nothing."""
+        low_s, _ = self.get_bounds_s(0.5)
+        if math.isfinite(low_s):
+            return low_s
+        return max(self.durations_s, default=0.0) if 2 * self.entered > self.expected else 0.0
 
     def get_bounds_s(self, share: float) -> tuple[float, float]:
         """Return the lowest and the highest possible quantile. A pod that never finished is infinitely slow."""
@@ -60,11 +68,12 @@ class WatchedPods:
 
     def measure_stage(self, name: str) -> WatchedStage:
         """Sandbox and container cover only the pods whose kubelet reported the sandbox before the container."""
-        pairs = map(_STAGE_BOUNDS[name], self.timings)
+        pairs = [_STAGE_BOUNDS[name](pod) for pod in self.timings]
         durations_s = sorted(end - begin for begin, end in pairs if begin is not None and end is not None)
         unsplit = sum(pod.running_s is not None and pod.sandbox_s is None for pod in self.timings)
         expected = self.expected - unsplit if name in ("sandbox", "container") else self.expected
-        return WatchedStage(name, tuple(durations_s), self.unknown, expected)
+        entered = sum(begin is not None for begin, _ in pairs)
+        return WatchedStage(name, tuple(durations_s), self.unknown, expected, entered)
 
 
 def read_watched_pods(steps: Sequence[StepEvidence], pods_per_node: int) -> WatchedPods | None:

@@ -21,7 +21,6 @@ WORKLOAD = Workload(
     needs_node_memory=True,
     scale=spec.SCALE,
     startup_allowance_s=spec.STARTUP_ALLOWANCE_S,
-    predicts_bottleneck=True,
     evaluate=analysis.evaluate_density_phase,
     measures_pod_startup=True,
     deciding_measurements=("startup_mean_s", "apiserver_(read|write)_p50_s", _FROM_TIMESTAMPS),

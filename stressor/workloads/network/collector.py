@@ -16,7 +16,7 @@ from stressor.controller import events as ev
 from stressor.controller.state import RunState, Stage
 from stressor.errors import KubeError
 from stressor.kube.job import build_job_name
-from stressor.kube.model import FelixFacts, Kube, KubeRefused, resolve_felix_config
+from stressor.kube.model import FelixFacts, Kube, KubeRefused, drop_surplus_pods, resolve_felix_config
 from stressor.model import Host, Plan, Step
 from stressor.ssh.base import Completed, Remote
 from stressor.storage.clients import query_servers
@@ -128,7 +128,7 @@ class NetworkCollector:
         try:
             nodes = {n.hostname: n for n in self.kube.list_nodes(deadline_s=API_TIMEOUT_S)}
             listed = self.kube.list_pods(self.plan.run, self.plan.namespace, deadline_s=API_TIMEOUT_S)
-            pods = {pod.job: pod.ip for pod in listed}
+            pods = {pod.job: pod.ip for pod in drop_surplus_pods(listed)}
         except KubeError:
             return [NetworkTarget(host) for host in hosts]
         names = [self.hostname(name) for name in step.nodes]

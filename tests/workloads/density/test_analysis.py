@@ -70,7 +70,7 @@ def test_a_slow_kubelet_is_not_called_a_slow_scheduler() -> None:
     (finding,) = (entry for entry in result.findings if entry.severity is Verdict.FAIL)
     assert finding.code == "kubelet-startup-slow"
     assert "the scheduler: 1 s, not slow" in finding.text
-    assert result.bottleneck == "CPU requests, at 81 pods"
+    assert result.bottleneck == "kubelet, runtime and network"
     assert result.reasons == ()
 
 

@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.model import Ramp, Verdict
+from stressor.report.capacity import build_capacity_line, find_first_bottleneck
 from stressor.workloads.base.analysis import StepFact
 from stressor.workloads.density.timeline import PodTiming
 from stressor.workloads.registry import evaluate_phase
@@ -57,6 +58,31 @@ def test_written_steps_have_a_capacity_and_fail_at_the_largest():
     assert result.findings[0].code == "kubelet-startup-slow"
     curve = [(point.load, point.value_s) for point in result.curve if point.series.endswith("p99")]
     assert curve == [(4, 2.0), (8, 4.0), (16, 9.0)]
+
+
+def build_slow_node(pods_per_s):
+    """Of 20 pods, the first one after 60 s refuses to start, and its Job then deletes the others."""
+    started = [build_timing(number / pods_per_s) for number in range(1, int(60 * pods_per_s) + 2)]
+    return build_watched_step(0, [*started, *[PodTiming(0.0, 0.05)] * (20 - len(started))])
+
+
+@pytest.mark.parametrize(("pods_per_s", "kubelet"), [(0.3, "33.3 s"), (0.125, "over 64 s")])
+def test_late_pods_count_as_the_slowest_and_the_slow_stage_is_named(pods_per_s, kubelet):
+    result = evaluate(build_slow_node(pods_per_s))
+    assert (result.verdict, result.bottleneck) == (Verdict.FAIL, "kubelet, runtime and network")
+    assert build_capacity_line(result).amount == f"scheduler p50 50 ms, kubelet p50 {kubelet}"
+    assert f"kubelet, runtime and network: p50 {kubelet} (limit 5 s); " in find_first_bottleneck([result])
+
+
+def test_kubelet_is_not_blamed_for_pods_that_were_never_scheduled():
+    result = evaluate(build_watched_step(0, [PodTiming(0.0, 30.0, None, 36.0), *[PodTiming(0.0)] * 3]))
+    assert (result.verdict, result.bottleneck) == (Verdict.FAIL, "the scheduler")
+
+
+def test_fast_burst_prints_both_stages_and_names_no_bottleneck():
+    result = evaluate(build_level(0, 20, 2.05))
+    assert (result.verdict, result.bottleneck) == (Verdict.PASS, "")
+    assert build_capacity_line(result).amount == "scheduler p50 50 ms, kubelet p50 2 s"
 
 
 def test_written_step_with_mostly_unschedulable_pods_fails():

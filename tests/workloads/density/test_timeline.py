@@ -23,7 +23,7 @@ def watch_pod(timeline, uid, created_unix_s=100.0, **times_s):
 
 
 def list_reliable(timeline):
-    return [timing.is_reliable for timing in timeline.list_timings()["job"]]
+    return [timing.is_reliable for timing in timeline.list_timings("job", 3)]
 
 
 def test_each_stage_is_timed_by_its_first_event():
@@ -31,7 +31,7 @@ def test_each_stage_is_timed_by_its_first_event():
     watch_pod(timeline, "a", created=1.0, scheduled=1.04, sandbox=1.9, running=2.5)
     watch_pod(timeline, "a", running=9.0, sandbox=9.5)
     watch_pod(timeline, "old-kubelet", created=1.0, scheduled=1.04, running=2.5)
-    assert timeline.list_timings()["job"] == [PodTiming(1.0, 1.04, 1.9, 2.5), PodTiming(1.0, 1.04, None, 2.5)]
+    assert timeline.list_timings("job", 3) == [PodTiming(1.0, 1.04, 1.9, 2.5), PodTiming(1.0, 1.04, None, 2.5)]
 
 
 @pytest.mark.parametrize(("polled_s", "expected"), [(2.45, [True, True, True]), (2.2, [False, False, True])])
@@ -64,5 +64,14 @@ def test_pod_that_found_the_node_full_counts_as_not_started():
     watch_pod(timeline, "a", created=1.0, scheduled=1.1, running=2.0)
     timeline.add_event(1.0, replace(build_pod("waited"), reason="Unschedulable"))
     watch_pod(timeline, "waited", scheduled=4.0, running=5.0)
-    metrics = timeline.summarize_job("job", 3, timeline.list_timings()["job"])
-    assert metrics == {"pods_not_started_count": 2.0, "pod_startup_p99_s": 4.0}
+    assert timeline.count_pods_not_started("job", 3) == 2
+
+
+@pytest.mark.parametrize(("expected", "timed"), [(1, 1), (2, 2)], ids=["surplus", "needed"])
+def test_deleted_pod_is_timed_only_if_its_job_needed_it(expected, timed):
+    timeline = StartupTimeline()
+    watch_pod(timeline, "a", created=1.0, scheduled=1.1, running=2.0)
+    timeline.add_event(1.0, build_pod("b"))
+    timeline.add_event(1.2, replace(build_pod("b"), deleting=True))
+    timeline.add_poll(1.3, [build_pod("b")])
+    assert len(timeline.list_timings("job", expected)) == timed
