@@ -2,7 +2,7 @@
 
 `{from: cpu.yaml}` under `phases` expands to all phases of that file. Sibling keys replace the same key in each of them.
 Baseline, guard and recover come from the including suite. An include that sets its own load levels does not inherit a
-`ramp`, and one that sets its own levels or `hold` does not inherit `extend`.
+`ramp`. An included file may include others.
 """
 
 from collections.abc import Iterator, Mapping
@@ -26,13 +26,16 @@ INCLUDE_KEY, INCLUDE_FILTER_KEY = "from", "phases"
 _PHASES_KEY = "phases"
 
 
-def expand_includes(document: YamlDocument) -> YamlDocument:
-    """Expand includes, keeping each value's source file and line. Raises ConfigError for invalid YAML."""
+def expand_includes(document: YamlDocument, including_paths: tuple[Path, ...] = ()) -> YamlDocument:
+    """Expand includes, keeping each value's source file and line. Raises ConfigError for invalid YAML.
+
+    `including_paths` are the files whose includes led to this one.
+    """
     data = document.data
     items = data.get(_PHASES_KEY) if isinstance(data, dict) else None
     if not isinstance(data, dict) or not isinstance(items, list) or not any(map(_is_include, items)):
         return document
-    expander = _IncludeExpander(document)
+    expander = _IncludeExpander(document, (*including_paths, Path(document.path).resolve()))
     for location in document.lines:
         if location[:1] != (_PHASES_KEY,) or len(location) == 1:
             expander.lines[location] = document.lines[location]
@@ -61,19 +64,16 @@ def _is_include(item: object) -> bool:
 
 def _drop_superseded_keys(phase: Mapping[str, object], overrides: Mapping[str, object]) -> Mapping[str, object]:
     """Drop the included keys that would change the meaning of what the include writes."""
-    dropped = {"extend"} if "hold" in overrides else set()
-    if _has_own_levels(phase, overrides):
-        dropped |= {"ramp", "extend"}
+    dropped = {"ramp"} if has_own_levels(str(phase.get("kind")), overrides) else set()
     if overrides.get("ramp", False) not in (False, "off"):
         dropped.add("steps")
     return {key: value for key, value in phase.items() if key not in dropped}
 
 
-def _has_own_levels(phase: Mapping[str, object], overrides: Mapping[str, object]) -> bool:
-    workload = WORKLOADS_BY_KIND.get(str(phase.get("kind")))
+def has_own_levels(kind: str, overrides: Mapping[str, object]) -> bool:
+    """Return whether keys that change a phase of `kind` give it fixed levels, which replace its `ramp`."""
+    workload = WORKLOADS_BY_KIND.get(kind)
     scale = None if workload is None else workload.scale
-    if workload and workload.search and workload.search.is_only_ramp and not phase.get("ramp"):
-        scale = None  # Outside a search, that parameter is no level, and the phase keeps its `extend`.
     params, placement = overrides.get("params"), overrides.get("placement")
     names = () if scale is None else (scale.param, *scale.other_params)
     return (
@@ -91,9 +91,10 @@ def _get_lines_below(document: YamlDocument, location: YamlPath) -> dict[YamlPat
 
 @dataclass(slots=True)
 class _IncludeExpander:
-    """Builds the expanded document phase by phase."""
+    """Builds the expanded document phase by phase. `open_paths` are its file and those that include it."""
 
     document: YamlDocument
+    open_paths: tuple[Path, ...]
     phases: list[object] = field(default_factory=list)
     lines: dict[YamlPath, int] = field(default_factory=dict)
     origins: dict[YamlPath, IncludeOrigin] = field(default_factory=dict)
@@ -113,7 +114,7 @@ class _IncludeExpander:
         included = self._read_included_file((*location, INCLUDE_KEY), item[INCLUDE_KEY])
         if included is None:
             return
-        self.errors += [FileError(error.line, error.message, included.path) for error in included.errors]
+        self.errors += [FileError(error.line, error.message, error.path or included.path) for error in included.errors]
         overrides = {key: value for key, value in item.items() if key not in (INCLUDE_KEY, INCLUDE_FILTER_KEY)}
         override_lines = {
             subpath: n
@@ -130,7 +131,11 @@ class _IncludeExpander:
                 if not subpath or subpath[0] not in overrides
             }
             merged = {**_drop_superseded_keys(phase, overrides), **overrides}
-            self.add_phase(merged, {**included_lines, **override_lines}, dict.fromkeys(included_lines, origin))
+            origins = {}
+            for subpath in included_lines:
+                inner = included.origins.get((*source_location, *subpath))
+                origins[subpath] = origin if inner is None else IncludeOrigin(inner.path, origin.included_at)
+            self.add_phase(merged, {**included_lines, **override_lines}, origins)
 
     def _read_included_file(self, location: YamlPath, name: object) -> YamlDocument | None:
         if not isinstance(name, str):
@@ -141,7 +146,10 @@ class _IncludeExpander:
             hint = did_you_mean(name, (candidate.name for candidate in path.parent.glob("*.yaml")))
             self.add_error(location, f"`{INCLUDE_KEY}`: file {path} not found{hint}")
             return None
-        return read_yaml(path)
+        if path.resolve() in self.open_paths:
+            self.add_error(location, f"`{INCLUDE_KEY}`: {path} would include itself: name another file")
+            return None
+        return expand_includes(read_yaml(path), self.open_paths)
 
     def _select_phases(
         self, location: YamlPath, requested: object, included: YamlDocument
@@ -160,17 +168,17 @@ class _IncludeExpander:
                 self.add_error((*location, INCLUDE_FILTER_KEY, index), f"{included.path} has no phase `{name}`{hint}")
 
     def _iter_phases(self, included: YamlDocument) -> Iterator[tuple[YamlPath, dict[str, object]]]:
-        """Yield the phases defined in the included file. Nested includes are errors."""
+        """Yield the phases of the included file, whose own includes are expanded."""
         items = included.data.get(_PHASES_KEY) if isinstance(included.data, dict) else None
         if not isinstance(items, list) or not items:
             self.errors.append(FileError(1, "has no `phases` to include", included.path))
             return
         for index, phase in enumerate(items):
             location = (_PHASES_KEY, index)
-            if isinstance(phase, dict) and not _is_include(phase):
+            if isinstance(phase, dict):
                 yield location, phase
             else:
-                text = "nested includes are not supported: an included file must define its phases directly"
+                text = "a phase must be a mapping of names to values"
                 self.errors.append(FileError(included.find_line(location), text, included.path))
 
     def add_error(self, location: YamlPath, message: str) -> None:

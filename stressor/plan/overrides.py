@@ -12,6 +12,7 @@ from stressor.common.units import format_duration_literal, parse_duration
 from stressor.config.schema import DEADLINE_LIMIT_S
 from stressor.config.yaml_loader import YamlDocument, YamlPath, did_you_mean, find_option, parse_yaml
 from stressor.errors import ConfigError
+from stressor.plan.includes import has_own_levels
 from stressor.workloads.registry import SOAK_KINDS
 
 _AMPLE_MARGIN_S = 120.0
@@ -209,16 +210,25 @@ class _PhaseEditor:
                     raise _make_error(option, f"step {index} sets its own `{name}`: {remedy}")
 
     def drop_superseded_keys(self) -> None:
-        """Drop what the file wrote for an amount that an option now gives in another way."""
-        params, extend = self.phase.get("params"), self.phase.get("extend")
+        """Drop what the file wrote for an amount that an option now gives in another way, such as its `ramp`."""
+        params = self.phase.get("params")
         if isinstance(params, dict) and "cpu" in params and self._find_option("params", "cpu"):
             for name in ("workers", "load"):
                 if not self._find_option("params", name):
                     params.pop(name, None)
-        if isinstance(extend, dict) and self._find_option("hold") and not self._find_option("extend", "hold"):
-            extend.pop("hold", None)
-            if not extend:
-                del self.phase["extend"]
+        is_ramp_changed = any(location[0] == "ramp" for location in self.options)
+        if not is_ramp_changed and has_own_levels(str(self.phase.get("kind")), self._select_changed_keys()):
+            self.phase.pop("ramp", None)
+
+    def _select_changed_keys(self) -> dict[str, object]:
+        """Return the part of the phase that options set, to the depth of `params.cpu`."""
+        changed: dict[str, object] = {}
+        for key, value in self.phase.items():
+            if isinstance(value, dict):
+                changed[key] = {name: item for name, item in value.items() if self._find_option(key, name)}
+            elif self._find_option(key):
+                changed[key] = value
+        return changed
 
     def move_deadline(self) -> None:
         """Move the deadline with a changed `hold` or `warm_up`, unless an option sets it.

@@ -54,12 +54,12 @@ def test_the_files_load_on_the_lab(name: str, phases: list[str]) -> None:
 
 @pytest.mark.parametrize(("name", "minutes"), [("smoke", 3), ("staging-full", 60)])
 def test_a_suite_takes_no_longer_than_it_says(name: str, minutes: int) -> None:
-    """Uses the planned durations, plus time to start and prove each step."""
+    """Uses the planned durations, plus time to start and prove each step. A search counts as one step."""
     suite = load_suite(ROOT / "phases" / f"{name}.yaml", inventory=LAB)
     assert suite.name == name
     resolved = replace(suite, phases=tuple(resolve_levels(phase, {}) for phase in suite.phases))
     planned = schedule.build_plan(resolved, LAB, run="r", image="i", signals=(), safety_gates=())
-    spans_s = (s.warm_up_s + s.hold_s + s.cool_down_s + AROUND_STEP_S for s in planned.steps)
+    spans_s = (s.warm_up_s + s.hold_s + s.cool_down_s + AROUND_STEP_S for s in planned.steps if not s.is_spare)
     assert suite.baseline_s + sum(spans_s) <= 60 * minutes
 
 

@@ -62,7 +62,7 @@ def test_sibling_keys_replace_whole_keys(tmp_path: Path) -> None:
         ("{from: cpu.yaml, phases: [mor]}", "s.yaml:4: cpu.yaml has no phase `mor` (did you mean"),
         ("{from: cpu.yaml, phases: [cpu], hodl: 1s}", "s.yaml:4: unknown key `hodl` (did you mean"),
         ("{from: cpu.yaml, phases: [cpu], hold: 2}", "s.yaml:4: `hold`: `2` is not a duration"),
-        ("{from: s.yaml}", "s.yaml:4: nested includes are not supported"),
+        ("{from: s.yaml}", "s.yaml:4: `from`: s.yaml would include itself"),
     ],
 )
 def test_error_in_the_include_points_to_the_suite(tmp_path: Path, item: str, expected: str) -> None:
@@ -86,6 +86,20 @@ def test_error_in_included_file_names_both_files(tmp_path: Path) -> None:
 def test_including_a_file_without_phases_is_an_error(tmp_path: Path, cpu: str) -> None:
     expected = ["cpu.yaml:1: has no `phases` to include"]
     assert list_errors(tmp_path, "  - {from: cpu.yaml}\n", cpu) == expected
+
+
+def test_included_file_may_include_another_and_the_outermost_key_wins(tmp_path: Path) -> None:
+    (tmp_path / "middle.yaml").write_text("suite: m\nphases:\n  - {from: cpu.yaml, hold: 5s, cool_down: 7s}\n")
+    (phase,) = load_files(tmp_path, "  - {from: middle.yaml, phases: [more], hold: 3s}\n").phases
+    assert (phase.name, phase.hold_s, phase.cool_down_s, phase.deadline_s) == ("more", 3.0, 7.0, 60.0)
+
+
+def test_errors_in_nested_includes_name_the_file_that_has_them(tmp_path: Path) -> None:
+    (tmp_path / "middle.yaml").write_text("suite: m\nphases:\n  - {from: cpu.yaml, hold: 5}\n  - {from: s.yaml}\n")
+    errors = list_errors(tmp_path, "  - {from: middle.yaml}\n", CPU.replace("[node1]", "[nod1]", 1), INVENTORY)
+    assert [error.partition(": ")[0] for error in errors] == ["cpu.yaml:6", "middle.yaml:3", "middle.yaml:4"]
+    assert errors[0].endswith("included from s.yaml:4")
+    assert "s.yaml would include itself" in errors[2]
 
 
 def test_names_are_unique_over_all_files(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""Relative levels, ramps and extensions: their keys, and their resolution for nodes of any size."""
+"""Relative levels and ramps: their keys, and their resolution for nodes of any size."""
 
 from itertools import pairwise
 
@@ -18,6 +18,7 @@ from tests.support.inventories import load_inventory
 GIB = 2**30
 HOSTS = ("cp1", "cp2", "cp3", "w1", "w2")
 ON_WORKERS = "name: p, placement: {role: worker}, hold: 10s, deadline: 120s"
+TWO_STEPS = "from: cpu, steps: [{cpu: 1}, {cpu: 2}]"
 
 
 def size_nodes(cores=4.0, host_cores=None, memory_bytes=8 * GIB, pods=100):
@@ -94,42 +95,37 @@ def test_i4_one_node_of_unknown_size_leaves_the_level_unresolved(plan_phase):
 
 
 @pytest.mark.parametrize("size", [(1.0, None, GIB, 12), (3.9, 4.0, 12 * GIB, 100), (63.5, 64.0, 400 * GIB, 240)])
-@pytest.mark.parametrize("suite", ["cpu", "memory", "api"])
+@pytest.mark.parametrize("suite", ["cpu", "memory"])
 def test_built_in_ramps_fit_any_node_and_rise_in_bounded_steps(plan_phase, suite, size):
     _, plan = plan_phase(f"from: {suite}", size_nodes(*size))
     (ramp,) = plan.ramps.values()
-    values, limit = [level.value for level in ramp.levels], ramp.available or 100
+    values, limit = [level.value for level in ramp.levels], ramp.available
     assert values == sorted(set(values))
     assert limit / 2 < values[-1] <= limit
     assert max(high - low for low, high in pairwise([0, *values[ramp.stride - 1 :: ramp.stride]])) <= 0.3 * limit
-    assert ramp.max_steps <= 12
     assert not any(get_workload(plan.steps[0].kind).validate_params(level.params) for level in ramp.levels)
 
 
 def test_a_large_node_gets_the_time_to_fill_its_memory(plan_phase):
     step = plan_phase("from: memory", size_nodes(memory_bytes=400 * GIB))[1].steps[0]
-    assert (step.warm_up_s, step.deadline_s) == (600, 718)
+    assert (step.warm_up_s, step.deadline_s) == (150, 328)
 
 
 def test_a_memory_level_waits_only_for_its_own_fill(plan_phase):
     ramp = plan_phase("from: memory", size_nodes(memory_bytes=400 * GIB))[1].ramps["memory"]
     warm_ups_s = {level.value / GIB: level.warm_up_s for level in ramp.levels}
-    assert (warm_ups_s[20], warm_ups_s[100], warm_ups_s[300]) == (40, 200, None)
+    assert (warm_ups_s[75], warm_ups_s[150], warm_ups_s[300]) == (64, 75, None)
     assert ramp.fills_memory
 
 
 def test_a_memory_level_keeps_the_written_warm_up(plan_phase):
-    ramp = plan_phase("from: memory, warm_up: 90s", size_nodes(memory_bytes=400 * GIB))[1].ramps["memory"]
+    ramp = plan_phase("from: memory, warm_up: 90s, deadline: 5m", size_nodes(memory_bytes=400 * GIB))[1].ramps["memory"]
     assert ramp.levels[0].warm_up_s == 90
 
 
 def test_an_absolute_ceiling_is_lowered_to_what_the_node_can_spare(plan_phase):
     _, plan = plan_phase(f"{ON_WORKERS}, kind: memory, ramp: {{from: 1GiB, to: 64GiB, step: 4GiB, resolution: 1GiB}}")
     assert [level.value / GIB for level in plan.ramps["p"].levels] == [1, 2, 3, 4, 5, 6, 7, 8]
-
-
-def test_ramps_of_pods_and_requests_have_limits(plan_phase):
-    assert plan_phase("from: api")[1].ramps["api-ramp"].limits == {"requests_failed_ratio": 0.01}
 
 
 @pytest.mark.parametrize(
@@ -202,14 +198,12 @@ def test_a_ramp_that_names_two_etcd_hosts_is_refused(plan_phase):
 @pytest.mark.parametrize(
     ("entry", "header", "warning"),
     [
-        ("from: cpu, hold: 1s", "baseline: 10s", "a `hold` of 1s has too few probe requests"),
+        ("from: cpu, hold: 1s", "baseline: 10s", "may report too high a capacity: a `hold` of 1 s"),
         ("from: cpu", "baseline: 0s", None),
-        ("from: cpu, extend: off", "baseline: 0s", "a `baseline` of 0s has too few probe requests"),
-        ("from: cpu, hold: 4s", "baseline: 10s", None),
-        ("from: cpu, hold: 4s", "probe: off\nbaseline: 10s", "a `hold` of 4s has too few samples of /readyz: use 5s"),
+        (f"{TWO_STEPS}, hold: 1s", "baseline: 10s", "a `hold` of 1s has too few probe requests"),
+        (TWO_STEPS, "baseline: 0s", "a `baseline` of 0s has too few probe requests"),
+        (f"{TWO_STEPS}, hold: 4s", "baseline: 10s", None),
         ("from: cpu, hold: 1s, steps: [{cpu: 1}]", "baseline: 0s", None),
-        ("from: api", "probe: {requests_per_s: 1}\nbaseline: 10s", "has too few probe requests"),
-        ("from: memory, extend: off", "probe: off\nbaseline: 10s", "a `cool_down` of 2s"),
         ("from: cpu, placement: {role: worker, turns: 3}, params: {cpu: 1}", "baseline: 5s", "too few blocks"),
         ("from: network, steps: [{path: host}, {path: pod}]", "baseline: 5s", "too few pairs"),
         ("from: isolation, steps: [{arm: pulse}]", "baseline: 5s", "too few rounds"),

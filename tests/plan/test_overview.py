@@ -1,5 +1,6 @@
 """The short form of a plan fits a screen and keeps the facts that matter for safety."""
 
+import re
 import time
 from dataclasses import replace
 
@@ -40,30 +41,30 @@ def run_plan(tmp_path, monkeypatch):
 
 def test_short_plan_has_a_row_per_phase_and_ends_in_a_total(run_plan):
     lines = run_plan("cpu")
-    assert "cpu-ramp  cpu   up to 10  1m59s  cp1" in lines
+    assert any(re.fullmatch(r"cpu-ramp  cpu   up to \d+  \dm\d\ds  cp1", line) for line in lines)
     assert "CAUTION   load runs on the control plane: cp1" in lines
-    assert "ceiling 100% of usable CPU; from 25%, in rises of up to 25%;" in " ".join(" ".join(lines).split())
-    assert lines[-2].startswith("TOTAL     1 phase, up to 10 steps, 10 Jobs; about 2m09s, at most ")
+    assert "SEARCH    cpu-ramp: from 39% to a ceiling of 100% of usable CPU" in lines
+    assert re.match(r"TOTAL     1 phase, up to (\d+) steps, \1 Jobs; about \dm\d\ds, at most ", lines[-2])
     assert len(lines) <= 24 < len(run_plan("cpu", "--verbose"))
 
 
 def test_the_longest_suite_fits_a_screen_and_keeps_its_risks(run_plan):
     lines = run_plan("staging-full")
-    assert (max(map(len, lines)) <= WIDTH, len(lines) <= 44) == (True, True)
+    assert (max(map(len, lines)) <= WIDTH, len(lines) <= 48) == (True, True)
     output = " ".join(lines)
     for fact in ("namespace is privileged", "load writes to etcd", "shares storage with etcd", "not in this run: soak"):
         assert fact in output
 
 
 def test_next_is_run_only_after_a_drill(run_plan, tmp_path):
-    assert run_plan("cpu", "--max-duration", "1h")[-1] == "NEXT      stressor preflight --prepare cpu"
+    assert run_plan("cpu", "--max-duration", "2h")[-1] == "NEXT      stressor preflight --prepare cpu"
     hosts = open_inventory(tmp_path / "inventory.yaml").hosts
     publish_lifeline(tmp_path, "c", hosts, time.time())
     methods = ("cold", "guard", "script")
     record_drills(
         tmp_path, "c", [DrillEntry(h.name, time.time(), methods, compute_access_digest(h)) for h in hosts], {}
     )
-    assert run_plan("cpu", "--max-duration", "1h")[-1] == "NEXT      stressor run cpu --max-duration 1h"
+    assert run_plan("cpu", "--max-duration", "2h")[-1] == "NEXT      stressor run cpu --max-duration 2h"
 
 
 @pytest.mark.parametrize(

@@ -64,6 +64,14 @@ def load_phases(name, inventory_path):
     return load_suite(resolve_phase_file(name), inventory=load_inventory(inventory_path)).phases
 
 
+@pytest.mark.parametrize("name", ["cpu", "memory", "api"])
+def test_suite_of_one_resource_runs_its_search_from_the_suite_capacity(name: str) -> None:
+    (phase,) = load_suite(resolve_phase_file(name), inventory=None).phases
+    searches = {other.name: other for other in load_suite(resolve_phase_file("capacity"), inventory=None).phases}
+    search = searches[name]
+    assert (phase.kind, phase.ramp_range, phase.hold_s) == (search.kind, search.ramp_range, search.hold_s)
+
+
 def test_the_documented_suites_are_built_in():
     assert {"smoke", "regression", "staging-full", "cpu", "disk", "soak"} <= set(PORTABLE)
 

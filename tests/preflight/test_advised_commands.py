@@ -109,7 +109,7 @@ def test_setting_leaves_out_a_node_that_is_too_small():
 @pytest.mark.parametrize(
     "args",
     [
-        "cpu --set cpu-ramp.hold=1s",
+        "cpu --set cpu-ramp.hold=1s --set 'cpu-ramp.steps=[{cpu: 1}, {cpu: 2}]'",
         "disk --set fsync.hold=1s --set fsync.params.rate_iops=5",
         "cpu-placement --set cpu-placement.placement.turns=1",
     ],
@@ -122,7 +122,7 @@ def test_command_lets_a_phase_reach_a_verdict(args):
 
 @pytest.mark.parametrize(
     "args",
-    [("soak", "--for", "10s"), ("memory", "--set", "memory.extend=off", "--set", "memory.hold=2s")],
+    [("soak", "--for", "10s"), ("cpu-placement", "--set", "cpu-placement.hold=2s")],
 )
 def test_command_lets_a_phase_reach_a_verdict_without_the_probe(args, monkeypatch):
     monkeypatch.setattr("stressor.plan.service.add_probe", lambda plan, *_: replace(plan, probe_rate_per_s=0.0))

@@ -52,9 +52,9 @@ def test_a_suitable_cluster_runs_every_phase(cluster):
     assert fitted.source.plan.ramps["api"].rules.load_budget > 0
 
 
-def test_a_released_suite_is_only_sized(cluster):
+def test_a_suite_with_fixed_levels_is_only_sized(cluster):
     cluster.leaders = ("cp2",)
-    fitted = cluster.fit(suite="cpu")
+    fitted = cluster.fit("cpu-ramp.placement={role: control_plane, count: 1}", "cpu-ramp.params.cpu=50%", suite="cpu")
     assert (get_step(fitted, "cpu-ramp").nodes, fitted.source.written_suite) == (("cp1",), None)
 
 
