@@ -15,10 +15,8 @@ from stressor.report.model import (
     RunReport,
 )
 from stressor.report.phases import evaluate_phases
-from stressor.report.scorecard import list_all_phases
 from stressor.report.search.advice import add_search_advice
 from stressor.report.search.bottleneck import measure_idle_fsyncs
-from stressor.report.search.headline import is_capacity_run
 from stressor.report.stop_evidence import add_stop_evidence
 from stressor.report.summary import summarize_run
 
@@ -48,7 +46,6 @@ def build_report(journal: Journal) -> RunReport:
     report = summarize_run(journal, evaluate_phases(journal))
     report = replace(report, health_checks=tuple(summarize_health_checks(journal)))
     report = add_search_advice(add_advice_commands(report, journal), journal)
-    if is_capacity_run(report, list_all_phases(report)):
-        report = replace(report, idle_fsyncs=measure_idle_fsyncs(journal))
+    report = replace(report, idle_fsyncs=measure_idle_fsyncs(journal))
     is_saved_plan = journal.header is not None and bool(journal.header.saved_plan_args)
     return replace(report, stop=report.stop and add_stop_evidence(report.stop, journal), is_saved_plan=is_saved_plan)

@@ -12,6 +12,7 @@ from stressor.model import HEALTH_SIGNAL, OperatorStop, StopReason, Verdict
 from stressor.report.capacity import (
     build_capacity_lines,
     find_first_bottleneck,
+    format_amount,
     select_fixes,
     was_stopped,
 )
@@ -27,12 +28,15 @@ from stressor.report.model import Fix, Headline, LeaderOutcome, Outcome, RunRepo
 from stressor.report.operator_stop import classify_operator_stop, describe_earlier_problems
 from stressor.report.phase_progress import list_inherited_phases
 from stressor.report.safety import describe_later_proof, describe_proof_delay
+from stressor.report.search.bottleneck import add_cluster_limit
 from stressor.report.search.headline import add_search_answers, is_capacity_run
 from stressor.report.signal_text import describe_breach, describe_breached_component
 from stressor.report.stop_evidence import get_breach
+from stressor.signals.etcd import DB_SIZE_SIGNAL
 from stressor.workloads.base.process_costs import has_unchecked_functions
 from stressor.workloads.registry import SOAK_KINDS
 
+_MAX_DB_GROWTH = 10
 _TITLES = {
     Outcome.STOPPED_SAFELY: "Stopped safely",
     Outcome.ABORTED: "Aborted on request",
@@ -70,13 +74,36 @@ def build_headline(report: RunReport, *, is_provisional: bool = False) -> Headli
         soak=describe_soaks(phases),
         is_soak=_is_soak(phases),
         health=describe_health_checks(report.health_checks),
+        etcd_growth=_describe_etcd_growth(report),
     )
     if is_capacity_run(report, phases):
         headline = add_search_answers(headline, report, phases)
+    headline = add_cluster_limit(headline, report, phases)
     unchecked = [phase.phase for phase in phases if has_unchecked_functions(phase)]
     if unchecked and headline.outcome is Outcome.COMPLETED and not is_provisional:
         return replace(headline, title=f"{headline.title}; functions were not checked in {format_name_list(unchecked)}")
     return headline
+
+
+def _describe_etcd_growth(report: RunReport) -> str:
+    """Say how to shrink the database of a member on which it grew more than tenfold, or return ""."""
+    # A defragmentation pauses each member, so it is not suggested while load may be alive.
+    if report.has_unproven_load or any(map(_has_defragmented, report.phases)):
+        return ""
+    members = {fsync.member for fsync in report.idle_fsyncs}
+    for size in report.signals:
+        is_member_size = size.signal == DB_SIZE_SIGNAL and size.source in members
+        if is_member_size and size.low and size.last and size.last > _MAX_DB_GROWTH * size.low:
+            options = f"--cluster {report.cluster} --confirm {report.cluster}"
+            return (
+                f"etcd's database grew from {format_amount(size.low, 'bytes')} to {format_amount(size.last, 'bytes')}."
+                f" To get the space back, run `stressor etcd compact {options}`, then `stressor etcd defrag {options}`"
+            )
+    return ""
+
+
+def _has_defragmented(phase: PhaseResult) -> bool:
+    return any(metric.name == "etcd_db_given_back_bytes" and metric.value is not None for metric in phase.measurements)
 
 
 def _is_soak(phases: Sequence[PhaseResult]) -> bool:

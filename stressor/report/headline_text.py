@@ -13,8 +13,7 @@ _RESOURCE_WIDTH = 11
 def render_headline(headline: Headline) -> Iterator[str]:
     """Render the title and its sentences, then the misses, the answers, the bottleneck and the fixes."""
     yield f"{headline.heading}."
-    if headline.is_capacity:
-        yield from wrap_hanging(headline.bottleneck, 0)
+    yield from wrap_hanging(headline.first_limit, 0)
     for sentence in headline.sentences:
         yield from wrap_hanging(sentence, 0)
     yield from render_rows("MISSED", headline.misses)
@@ -35,6 +34,7 @@ def render_headline(headline: Headline) -> Iterator[str]:
         yield from format_row("LIMIT", f"first bottleneck: {headline.bottleneck}")
     for number, fix in enumerate(headline.fixes, 1):
         yield from render_fix(number, fix)
+    yield from render_rows("NOTE", [headline.etcd_growth])
 
 
 def render_resource(line: CapacityLine) -> list[str]:
@@ -69,7 +69,7 @@ def render_unmeasured_resource(line: CapacityLine) -> list[str]:
 def render_limits(texts: Sequence[str]) -> list[str]:
     """Render each limit whole: a message from Kubernetes has its cause at the end."""
     lines: list[str] = []
-    for text in texts:
+    for text in filter(None, texts):
         lines += format_row("" if lines else "LIMIT", text)
     return lines
 

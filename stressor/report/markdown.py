@@ -72,8 +72,8 @@ def _render_markdown_lines(report: RunReport) -> Iterator[str]:
 
 def _render_headline(headline: Headline) -> Iterator[str]:
     yield f"# {headline.heading}"
-    if headline.bottleneck and headline.is_capacity:
-        yield from ("", escape_markdown(headline.bottleneck))
+    if headline.first_limit:
+        yield from ("", escape_markdown(headline.first_limit))
     if headline.sentences:
         yield from ("", " ".join(map(escape_markdown, headline.sentences)))
     yield from _render_list("Failed and slow requests", headline.misses)
@@ -84,7 +84,7 @@ def _render_headline(headline: Headline) -> Iterator[str]:
         yield from _render_resource(line)
     yield from _render_list("Limits", headline.limits)
     rows = {"Search": headline.expected_misses, "Health": headline.health, "Idle": headline.idle}
-    for label, text in (*rows.items(), ("Safety", headline.safety)):
+    for label, text in (*rows.items(), ("Safety", headline.safety), ("Note", headline.etcd_growth)):
         if text:
             yield from ("", f"**{label}:** {escape_markdown(text)}")
     yield from _render_list("Soak", headline.soak)

@@ -337,7 +337,7 @@ class RunReport:
     `manual_abort_commands` has, for each route, an abort command that needs no files. `continued` is the run that this
     one resumes. `search_status` has a line for each capacity search that an unfinished run has begun.
     `is_saved_plan`: the run was started from a saved plan, which takes no --set.
-    Only a capacity run has `idle_fsyncs`. `leader_note` says who leads etcd, if the run moved the leader and not back.
+    `leader_note` says who leads etcd, if the run moved the leader and not back.
     `verified_unix_s` is when `stressor cleanup` proved every host free of load, after a run that could not.
     `has_finished`: the controller ended the run. A run that crashed has an exit code, but has not finished.
     """
@@ -424,7 +424,7 @@ class CapacityLine:
 @wire.names()
 @dataclass(frozen=True, slots=True)
 class ClusterLimit:
-    """The component that limited the searches of `phases`.
+    """The component that limited the searches of `phases`. Without any, it is the etcd disks that are slow at idle.
 
     Only etcd's disk has times: the slowest member's mean fsync at the limit, the median member's without load, and the
     median write without load.
@@ -470,6 +470,8 @@ class Fix:
         "next_command",
         "cluster_limit",
         "health",
+        "first_limit",
+        "etcd_growth",
     ],
 )
 @dataclass(frozen=True, slots=True)
@@ -479,11 +481,11 @@ class Headline:
     `objective` says what the probe's requests were judged by. `request_limit` is only for JSON, and also covers the
     phases in which it merely says which requests are slow. `misses` are a few sentences on the failed and slow
     requests of all phases. `soak` has each soak's windows, parts and events. `is_soak`: every phase is a soak.
-    `health` says how the operator's services answered.
+    `health` says how the operator's services answered. `first_limit` is `cluster_limit` in words, and precedes the
+    answers. `etcd_growth` says how to get back the space by which etcd's database has grown.
 
     The other fields are set only in a capacity run. `limits` say what ended each search, and `expected_misses` counts
-    the misses that the searches caused on purpose, which `misses` leaves out. Its `bottleneck` is `cluster_limit` as a
-    sentence.
+    the misses that the searches caused on purpose, which `misses` leaves out. Its `bottleneck` is `first_limit`.
     """
 
     outcome: Outcome
@@ -506,6 +508,8 @@ class Headline:
     cluster_limit: ClusterLimit | None = None
     request_limit: str = ""
     health: str = ""
+    first_limit: str = ""
+    etcd_growth: str = ""
 
     @property
     def heading(self) -> str:

@@ -2,7 +2,7 @@
 
 Lists are shortened until the report fits, and say how much they leave out. Overrides and unproven hosts are the last
 to be shortened (I12). If that is not enough, the longest rows lose their last lines. No row is dropped.
-Only the causes of a capacity run's limits are never shortened, and may add lines.
+Only the first limit and the causes of a capacity run's limits are never shortened, and may add lines.
 """
 
 import shlex
@@ -97,7 +97,7 @@ def _render_summary(report: RunReport, headline: Headline, note: str, commands: 
     phases, warning_texts = list_all_phases(report), _describe_warnings(report)
     misses = _Section(partial(_render_misses, headline, phases), MAX_MISS_SENTENCES)
     answers = _Section(partial(_render_answers, headline, phases), len(headline.capacities))
-    limits = _render_limits(headline)
+    first_limit, limits = render_limits([headline.first_limit]), _render_limits(headline)
     soak = _Section(partial(_render_first, "SOAK", headline.soak), len(headline.soak))
     warnings = _Section(partial(_render_first, "WARNING", warning_texts), min(3, len(warning_texts)))
     fixes = _Section(partial(_render_fixes, headline, phases, report.next_command), len(headline.fixes))
@@ -109,6 +109,7 @@ def _render_summary(report: RunReport, headline: Headline, note: str, commands: 
         format_row("VERDICT", f"{format_verdict(report.verdict, headline.operator_stop)}  exit code {code}"),
         _render_run(report),
         _render_title(headline),
+        first_limit,
         answers,
         soak,
         limits,
@@ -118,7 +119,7 @@ def _render_summary(report: RunReport, headline: Headline, note: str, commands: 
         warnings,
         _render_reboots(report),
         fixes,
-        render_rows("NOTE", [note]),
+        render_rows("NOTE", [note, headline.etcd_growth]),
         list(_render_journal_notes(report)),
         *_list_scope_rows(report, phases),
         overrides,
@@ -135,10 +136,10 @@ def _render_summary(report: RunReport, headline: Headline, note: str, commands: 
     cuts += [(soak, 2), (answers, 4), (warnings, 0), (soak, 1), (answers, 1)]
     cuts += [(fixes, 0), (answers, 0), (soak, 0), (misses, 0)]
     cuts += [(unproven, _FEW_HOSTS), (overrides, 1), (unproven, 1), (overrides, 0)]
-    causes = limits if headline.is_capacity else []
-    _shorten_sections(layout, cuts, MAX_LINES + len(causes))
+    causes = [first_limit, limits if headline.is_capacity else []]
+    _shorten_sections(layout, cuts, MAX_LINES + sum(map(len, causes)))
     rows = [_render_layout([block]) for block in layout]
-    _fit_rows([row for row in rows if row != causes])
+    _fit_rows([row for row in rows if row not in causes])
     return "\n".join(_render_layout(rows)) + "\n"
 
 
@@ -239,7 +240,7 @@ def _render_answers(headline: Headline, phases: Sequence[PhaseResult], count: in
 
 def _render_limits(headline: Headline) -> list[str]:
     if headline.is_capacity:
-        return render_limits([text for text in (headline.bottleneck, *headline.limits) if text])
+        return render_limits(headline.limits)
     return (
         render_rows("LIMIT", [f"first bottleneck: {headline.bottleneck}"], max_lines=2) if headline.bottleneck else []
     )

@@ -29,6 +29,7 @@ SLOW, FAST = (0.043, 0.043, 0.043), (0.003, 0.003, 0.003)
 MARGIN = {"outcome": TrialOutcome.MARGIN, "margin_signal": "etcd_wal_fsync_p99_s"}
 ENDS = {"miss": {}, "saturation": {"outcome": TrialOutcome.GOOD, "is_saturated": True}, "margin": MARGIN}
 FIGURES = "even at idle, a mean fsync takes 43 ms (guideline: p99 < 10 ms), 33% of a median write."
+ADVICE = "Move etcd's data to a faster or dedicated disk; test it with fio --fdatasync=1."
 
 
 def build_api_search(fsyncs_s=SLOW, write_s=0.13, lists="60%"):
@@ -50,9 +51,9 @@ def test_disk_that_is_always_slow_is_named_under_the_verdict(end, monkeypatch):
     pods = replace_search(build_search_report("limited").phases[0], component="kubelet")
     overlay = PhaseResult("network", "network", Verdict.FAIL, "6% of host throughput")
     report = build_run(change_trial(build_api_search(), LIMIT_STEP, **ENDS[end]), pods, overlay)
-    sentence = f"etcd's disk limits this cluster's writes (phase api): {FIGURES}"
+    sentence = f"etcd's disk limits this cluster's writes (phase api): {FIGURES} {ADVICE}"
     for text in (render_screen_report(report), render_run_end(report)):
-        assert f"LIMIT {sentence}" in flatten(text)
+        assert f"LIMIT {sentence} ANSWER" in flatten(text)
         assert text.count("disk limits") == 1
     assert render_markdown_report(report).splitlines()[2] == sentence.replace("<", r"\<")
     limit = json.loads(render_json_report(report))["headline"]["cluster_limit"]
@@ -65,6 +66,8 @@ def test_disk_that_is_always_slow_is_named_under_the_verdict(end, monkeypatch):
 CONTROLS = {
     "fast disk": build_api_search(FAST, write_s=0.014),
     "margin on a fast disk": change_trial(build_api_search(FAST), LIMIT_STEP, **MARGIN),
+}
+SLOW_BUT_NO_LIMIT = {
     "one slow fsync": change_trial(build_api_search(), LIMIT_STEP, is_transient=True, **MARGIN),
     "fast quorum": build_api_search((0.003, 0.003, 0.043)),
     "unknown fsyncs": build_api_search((None, None, 0.043)),
@@ -80,10 +83,38 @@ def test_nothing_is_named_without_evidence(control):
     assert (headline.bottleneck, headline.cluster_limit) == ("", None)
 
 
+@pytest.mark.parametrize("case", SLOW_BUT_NO_LIMIT)
+def test_slow_disk_that_ended_no_search_is_called_slow_and_no_limit(case):
+    headline = build_headline(build_run(SLOW_BUT_NO_LIMIT[case]))
+    members = "cp-c" if case in ("fast quorum", "unknown fsyncs") else "cp-a, cp-b, cp-c"
+    assert headline.first_limit == (
+        f"etcd's disk on {members} is slow: even at idle, a mean fsync takes 43 ms (guideline: p99 < 10 ms). {ADVICE}"
+    )
+    assert (headline.bottleneck, headline.cluster_limit.phases) == (headline.first_limit, ())
+
+
+@pytest.mark.parametrize(("mean_s", "is_slow"), [(0.011, True), (0.009, False), (None, False)])
+def test_run_without_a_search_names_a_slow_disk_before_its_answers(mean_s, is_slow):
+    overlay = PhaseResult("network", "network", Verdict.FAIL, "6% of host throughput")
+    report = replace(build_search_report("limited"), phases=(overlay,), idle_fsyncs=(IdleFsyncFact("a", mean_s, 90),))
+    for render in (render_screen_report, render_text_report, render_markdown_report):
+        assert ("etcd's disk on a is slow" in render(report).partition("6% of host")[0]) is is_slow
+    assert ("first_limit" in json.loads(render_json_report(report))["headline"]) is is_slow
+    assert build_headline(report).bottleneck == "6% of host throughput (phase network)"
+    assert build_headline(replace(report, proofs=())).first_limit == ""
+
+
 def test_other_component_is_named_only_if_it_explains_every_limit():
-    throttled = add_series(build_api_search(), "apiserver_throttled_count", "cp-a", 0.0, 0.0, 40.0)
+    throttled = add_series(build_api_search(FAST), "apiserver_throttled_count", "cp-a", 0.0, 0.0, 40.0)
     assert "limited by API Priority and Fairness" in build_headline(build_run(throttled)).bottleneck
     assert build_headline(build_run(throttled, build_search_report("limited").phases[0])).bottleneck == ""
+
+
+def test_slow_disk_comes_first_but_is_not_blamed_for_another_components_limit():
+    throttled = add_series(build_api_search(), "apiserver_throttled_count", "cp-a", 0.0, 0.0, 40.0)
+    headline = build_headline(build_run(throttled))
+    assert headline.first_limit.startswith("etcd's disk on cp-a, cp-b, cp-c is slow")
+    assert "limited by API Priority and Fairness" in headline.limits[0]
 
 
 def test_slow_disk_does_not_hide_cpu_pressure_that_rose():

@@ -34,12 +34,12 @@ def test_load_is_not_blamed_for_a_disk_that_was_beyond_its_gate_at_idle(tmp_path
     assert report.exit_code == ExitCode.INCONCLUSIVE
     headline = build_headline(report)
     assert parse_mean_s(headline.bottleneck) == pytest.approx(0.085, rel=0.1)
-    (fix,) = headline.fixes
-    assert "faster or dedicated disk" in fix.action
+    assert "faster or dedicated disk" in headline.first_limit
+    assert headline.fixes == ()
 
     was_good_at_idle = tuple(replace(fsync, slow_count=2) for fsync in report.idle_fsyncs)
     control = build_headline(replace(report, idle_fsyncs=was_good_at_idle))
-    assert control.bottleneck == ""
+    assert "too slow for any load" not in control.bottleneck
     assert any("--phases cpu" in fix.command for fix in control.fixes)
 
 

@@ -1,4 +1,4 @@
-"""What limits the cluster in a capacity run, and etcd's fsync time without load."""
+"""What limits the cluster, and etcd's fsync time without load."""
 
 from collections import Counter, defaultdict
 from collections.abc import Sequence
@@ -11,12 +11,13 @@ from stressor.common.search_results import SearchSummary, find_idle_check
 from stressor.common.text import format_name_list
 from stressor.common.units import format_duration
 from stressor.controller.gate_margin import MIN_SLOW_SCRAPES
-from stressor.controller.slow_disk import describe_too_slow_disk
+from stressor.controller.slow_disk import FASTER_DISK_ADVICE, describe_too_slow_disk
 from stressor.journal.reader import Journal
 from stressor.journal.records import RecordKind
 from stressor.model import Verdict
 from stressor.report import records
-from stressor.report.model import ClusterLimit, IdleFsyncFact, RunReport
+from stressor.report.capacity import select_fixes
+from stressor.report.model import ClusterLimit, Headline, IdleFsyncFact, Outcome, RunReport
 from stressor.report.search.text import get_search
 from stressor.report.stop_evidence import FSYNC_P99_SIGNAL, get_breach
 from stressor.workloads.base.analysis import FSYNC_MEAN_SIGNAL
@@ -24,6 +25,22 @@ from stressor.workloads.base.spec import FSYNC_P99_LIMIT_S
 from stressor.workloads.disk.spec import ETCD_FSYNC_P99_LIMIT_S
 
 FSYNC_GUIDELINE = f"guideline: p99 < {format_duration(ETCD_FSYNC_P99_LIMIT_S)}"
+_DISK_ADVICE = f"{FASTER_DISK_ADVICE.capitalize()}."
+
+
+def add_cluster_limit(headline: Headline, report: RunReport, phases: Sequence[PhaseResult]) -> Headline:
+    """Return the headline with the limit that every format puts before the answers."""
+    if headline.outcome is Outcome.NOT_PROVEN_DEAD:
+        return headline  # Nothing may come before the load that is still alive.
+    limit = find_cluster_limit(phases if headline.outcome is Outcome.COMPLETED else (), report.idle_fsyncs)
+    text = "" if limit is None else describe_cluster_limit(limit)
+    if not headline.is_capacity:
+        return replace(headline, cluster_limit=limit, first_limit=text)
+    if cause := explain_missing_answers(report, phases):
+        # The searches' own advice is to lower the load or to try again, which cannot help.
+        other_phases = [phase for phase in phases if get_search(phase) is None]
+        headline, text = replace(headline, fixes=select_fixes(other_phases)), cause
+    return replace(headline, cluster_limit=limit, first_limit=text, bottleneck=text)
 
 
 def measure_idle_fsyncs(journal: Journal) -> tuple[IdleFsyncFact, ...]:
@@ -88,7 +105,7 @@ def explain_missing_answers(report: RunReport, phases: Sequence[PhaseResult]) ->
     for fsync in slow:
         # One slow member does not explain a breach on another.
         if 2 * len(slow) > len(report.idle_fsyncs) or (breach is not None and breach.source == fsync.member):
-            return f"{describe_too_slow_disk(fsync.member, fsync.mean_s, FSYNC_P99_LIMIT_S)}."
+            return f"{describe_too_slow_disk(fsync.member, fsync.mean_s, FSYNC_P99_LIMIT_S)}. {_DISK_ADVICE}"
     return ""
 
 
@@ -97,7 +114,7 @@ def _is_p99_slow(fsync: IdleFsyncFact) -> bool:
 
 
 def find_cluster_limit(phases: Sequence[PhaseResult], fsyncs: Sequence[IdleFsyncFact]) -> ClusterLimit | None:
-    """Return etcd's disk if it limited any search, because every write waits for it.
+    """Return etcd's disk if it limited any search or is slow at idle, because every write waits for it.
 
     The limits of different resources cannot be ranked, so any other component must explain all of them (I12).
     """
@@ -111,6 +128,9 @@ def find_cluster_limit(phases: Sequence[PhaseResult], fsyncs: Sequence[IdleFsync
             return _build_disk_limit(phase.phase, search, fsyncs)
         else:
             components.add("")  # A few slow fsyncs, or a bystander's, ended this search. The cluster's disks are fast.
+    slow_s = {fsync.member: fsync.mean_s for fsync in fsyncs if fsync.mean_s and fsync.mean_s > ETCD_FSYNC_P99_LIMIT_S}
+    if slow_s:
+        return ClusterLimit(f"etcd's disk on {format_name_list(slow_s)}", (), idle_fsync_s=median_high(slow_s.values()))
     if len(components) != 1 or "" in components:
         return None
     return ClusterLimit(components.pop(), tuple(phase.phase for phase in limited))
@@ -135,17 +155,19 @@ def _build_disk_limit(phase: str, search: SearchSummary, fsyncs: Sequence[IdleFs
 
 
 def describe_cluster_limit(limit: ClusterLimit) -> str:
-    """Describe the limit in one sentence. It names its phases, because other resources may have other limits."""
+    """Describe the limit. It names its phases, because other resources may have other limits."""
     phases = f"{'phase' if len(limit.phases) == 1 else 'phases'} {format_name_list(limit.phases)}"
     text = f"In {phases}, this cluster is limited by {limit.component}"
     if limit.idle_fsync_s is not None and limit.idle_fsync_s > ETCD_FSYNC_P99_LIMIT_S:
-        if not limit.has_several_components:
+        if not limit.phases:
+            text = f"{limit.component} is slow"
+        elif not limit.has_several_components:
             text = f"etcd's disk limits this cluster's writes ({phases})"
-        text += ": even at idle, a mean fsync takes "
-        text += f"{format_duration(limit.idle_fsync_s)} ({FSYNC_GUIDELINE})"
+        text += f": even at idle, a mean fsync takes {format_duration(limit.idle_fsync_s)} ({FSYNC_GUIDELINE})"
         if limit.idle_write_s is not None and limit.idle_write_s >= limit.idle_fsync_s:
             text += f", {limit.idle_fsync_s / limit.idle_write_s:.0%} of a median write"
-        return f"{text}."
-    if limit.fsync_s is not None:
+    elif limit.fsync_s is not None:
         text += f": at the limit, a mean fsync took {format_duration(limit.fsync_s)} ({FSYNC_GUIDELINE})"
-    return f"{text}."
+    else:
+        return f"{text}."
+    return f"{text}. {_DISK_ADVICE}"

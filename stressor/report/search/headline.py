@@ -8,11 +8,9 @@ from stressor.common.results import Capacity, Finding, PhaseResult
 from stressor.common.search_results import SearchSummary, TrialOutcome, TrialPurpose
 from stressor.common.text import format_name_list
 from stressor.common.units import format_duration, format_number
-from stressor.controller.slow_disk import FASTER_DISK_ADVICE
 from stressor.model import Verdict
 from stressor.objective.render import format_objective
 from stressor.report.capacity import (
-    MAX_FIXES,
     STOP_FINDING,
     build_capacity_line,
     format_amount,
@@ -24,13 +22,7 @@ from stressor.report.model import CapacityLine, Fix, Headline, Outcome, RunRepor
 from stressor.report.phase_progress import NOT_RUN, is_phase_pending
 from stressor.report.safety import describe_safety
 from stressor.report.search.advice import GO_HIGHER_CODES, LOWER_CEILING_CODE, NO_ANSWER_CODE, OBSTACLE_CODE
-from stressor.report.search.bottleneck import (
-    FSYNC_GUIDELINE,
-    describe_cluster_limit,
-    describe_idle_fsyncs,
-    explain_missing_answers,
-    find_cluster_limit,
-)
+from stressor.report.search.bottleneck import FSYNC_GUIDELINE, describe_idle_fsyncs
 from stressor.report.search.phases import get_resource_name
 from stressor.report.search.text import (
     describe_confirmation,
@@ -76,6 +68,7 @@ def add_search_answers(headline: Headline, report: RunReport, phases: Sequence[P
     headline = replace(
         headline,
         is_capacity=True,
+        bottleneck="",
         objective=_describe_objective(phases) or headline.objective,
         request_limit=_describe_objective(phases) or headline.request_limit,
         capacities=name_shared_resources(lines),
@@ -87,26 +80,8 @@ def add_search_answers(headline: Headline, report: RunReport, phases: Sequence[P
         next_command=report.next_command,
     )
     if headline.outcome is Outcome.COMPLETED:
-        headline = replace(headline, title=_describe_scope(phases, len(unmeasured)))
-    else:
-        headline = replace(headline, sentences=_add_stopped_level(headline, report))
-    return _add_cluster_limit(headline, report, phases)
-
-
-def _add_cluster_limit(headline: Headline, report: RunReport, phases: Sequence[PhaseResult]) -> Headline:
-    limit = find_cluster_limit(phases, report.idle_fsyncs) if headline.outcome is Outcome.COMPLETED else None
-    headline = replace(headline, bottleneck="" if limit is None else describe_cluster_limit(limit), cluster_limit=limit)
-    if headline.outcome is Outcome.NOT_PROVEN_DEAD:
-        return headline  # Nothing may come before the load that is still alive.
-    if cause := explain_missing_answers(report, phases):
-        # The searches' own advice is to lower the load or to try again, which cannot help.
-        other_phases = [phase for phase in phases if get_search(phase) is None]
-        fixes = select_fixes(other_phases, (Fix(phases[0].phase, "", FASTER_DISK_ADVICE),))
-        return replace(headline, bottleneck=cause, fixes=fixes)
-    if limit is not None and limit.fsync_s is not None:
-        fixes = (Fix(limit.phases[0], "", FASTER_DISK_ADVICE), *headline.fixes)
-        return replace(headline, fixes=fixes[:MAX_FIXES])
-    return headline
+        return replace(headline, title=_describe_scope(phases, len(unmeasured)))
+    return replace(headline, sentences=_add_stopped_level(headline, report))
 
 
 def build_resource_line(phase: PhaseResult) -> CapacityLine:
