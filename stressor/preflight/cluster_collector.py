@@ -41,7 +41,7 @@ from stressor.preflight.admission_collector import check_plan_admission
 from stressor.preflight.checks import admission, capacity, images, rbac, routes, storage
 from stressor.preflight.checks.storage import NO_PROVISIONER
 from stressor.preflight.image_collector import RuntimeInspector, check_load_image
-from stressor.probe.planning import list_extra_object_checks, list_needed_permissions
+from stressor.probe.planning import list_needed_permissions
 from stressor.ssh.base import Remote
 from stressor.ssh.connect import connect_with_fallback
 from stressor.storage import collector as storage_collector
@@ -199,9 +199,6 @@ class ClusterChecker:
             return findings
         for_probe = list_needed_permissions(plan.namespace, self.inventory)
         warnings = rbac.check_probe_permissions(kube.review_access(for_probe, deadline_s=API_DEADLINE_S))
-        if not warnings and plan.probe_write_phases:
-            for_objects = list_extra_object_checks(plan.namespace, self.inventory)
-            warnings = rbac.check_probe_objects(kube.review_access(for_objects, deadline_s=API_DEADLINE_S))
         return (*findings, *warnings)
 
     def _check_failure_domains(self, kube: Kube) -> tuple[CheckFinding, ...]:

@@ -29,8 +29,7 @@ def create_objects(kube: Kube, plan: Plan, server_count: int, halted: threading.
 
     Raises KubeThrottled if a server's first one must wait beyond CREATE_LIMIT_S. The call can then be repeated.
     """
-    needs_one = plan.probe_has_one_object or not plan.probe_write_phases
-    per_server = 1 if needs_one else spec.OBJECTS_PER_SERVER
+    per_server = spec.OBJECTS_PER_SERVER if plan.probe_write_phases else 1
     creator = _ObjectCreator(kube, halted)
     manifests = list[Mapping[str, object]]()
     for slot in range(per_server):

@@ -27,29 +27,13 @@ def _count_probed_servers(inventory: Inventory) -> int:
 
 
 def list_needed_permissions(namespace: str, inventory: Inventory) -> tuple[AccessQuery, ...]:
-    return spec.list_probe_permissions(namespace, max(1, len(list_probe_hosts(inventory))))
-
-
-def list_extra_object_checks(namespace: str, inventory: Inventory) -> tuple[AccessQuery, ...]:
-    """List the permissions that show whether the role allows all the probe's ConfigMaps.
-
-    The last object of each server stands for the others: 200 access reviews would time out on a distant cluster.
-    """
+    """Each server's first and last ConfigMap stand for all: 200 access reviews would time out on a distant cluster."""
     server_count = _count_probed_servers(inventory)
-    names = [spec.list_object_names(server_index)[-1] for server_index in range(server_count)]
-    return tuple(AccessQuery("patch", "configmaps", namespace=namespace, name=name, is_optional=True) for name in names)
-
-
-def describe_object_limit(results: Sequence[AccessResult]) -> str:
-    """Return why the probe writes one ConfigMap per server, or "" if all are known to be allowed (I11)."""
-    if all(result.allowed for result in results):
-        return ""
-    is_denied = any(result.allowed is False for result in results)
-    cause = "the login may not patch the others" if is_denied else "the permission for the others is unknown"
-    return (
-        f"it uses 1 of {spec.OBJECTS_PER_SERVER} ConfigMaps per server, because {cause}; slow writes delay each"
-        " other, and may count as unknown"
-    )
+    permissions = list(spec.list_probe_permissions(namespace, server_count))
+    for server_index in range(server_count):
+        name = spec.list_object_names(server_index)[-1]
+        permissions.append(AccessQuery("patch", "configmaps", namespace=namespace, name=name, is_optional=True))
+    return tuple(permissions)
 
 
 def find_read_only_reason(
@@ -126,7 +110,7 @@ def _list_probe_facts(plan: Plan) -> Iterator[str]:
     yield f"{spec.WRITE_SHARE:.0%} write a ConfigMap"
     if others := dict.fromkeys(step.phase for step in plan.steps if step.phase not in plan.probe_write_phases):
         yield f"it only reads in {', '.join(others)}"
-    if note := plan.probe_note or _describe_write_cap(plan):
+    if note := _describe_write_cap(plan):
         yield note
 
 

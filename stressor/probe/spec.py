@@ -81,7 +81,7 @@ def list_probe_permissions(namespace: str, server_count: int = MAX_SERVERS) -> t
 
 
 def list_extra_object_permissions(namespace: str) -> tuple[AccessQuery, ...]:
-    """List the permissions for all but the first ConfigMap of each server. Without them, a run uses only the first."""
+    """List the permissions for all but the first ConfigMap of each server."""
     permissions = list[AccessQuery]()
     for server_index in range(MAX_SERVERS):
         for name in list_object_names(server_index)[1:]:

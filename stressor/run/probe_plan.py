@@ -1,7 +1,6 @@
 """Adapt a plan's latency probe to what a run finds: the login's permissions and the accepted preflight failures."""
 
 from collections.abc import Mapping
-from dataclasses import replace
 
 from stressor.kube.model import Kube
 from stressor.model import AcceptedFailure, Inventory, Plan
@@ -28,10 +27,6 @@ def adapt_probe(plan: Plan, inventory: Inventory, kube: Kube, reasons: Mapping[s
         lacks_etcd_space=DB_SIZE_CHECK in reasons,
     )
     plan = planning.select_write_phases(plan, list_storage_kinds(), read_only_reason)
-    if plan.probe_write_phases:
-        checks = planning.list_extra_object_checks(plan.namespace, inventory)
-        if limit := planning.describe_object_limit(kube.review_access(checks, deadline_s=API_DEADLINE_S)):
-            plan = replace(plan, probe_has_one_object=True, probe_note=f"{limit}; {planning.RBAC_REMEDY}")
     if plan.workers_only and plan.probe_write_phases:
         reason = reasons[UNWATCHED_ETCD_CHECK]
         note = f"cluster: {UNWATCHED_ETCD_CHECK}: the latency probe writes; accepted: {reason}"

@@ -46,10 +46,9 @@ def test_refused_object_leaves_those_before_it(monkeypatch, slot):
     assert create_objects(api, PLAN, 3, threading.Event()) == (slot, "refused")
 
 
-@pytest.mark.parametrize("changes", [{"probe_has_one_object": True}, {"probe_write_phases": ()}])
-def test_limited_or_reading_probe_creates_one_object_per_server(changes):
+def test_reading_probe_creates_one_object_per_server():
     api = ObjectApi()
-    assert create_objects(api, replace(PLAN, **changes), 2, threading.Event()) == (1, "")
+    assert create_objects(api, replace(PLAN, probe_write_phases=()), 2, threading.Event()) == (1, "")
     assert sorted(api.requests) == ["stressor-probe-0", "stressor-probe-1"]
 
 

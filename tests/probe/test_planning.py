@@ -1,5 +1,6 @@
 """The probe in phase files, plans and preflight, and with the RBAC role of release 0.1.0."""
 
+import copy
 from dataclasses import replace
 from pathlib import Path
 
@@ -113,6 +114,21 @@ def test_current_role_allows_the_probes_requests_and_no_other_config_map(verb):
 
     assert all(map(is_allowed, spec.list_object_names(spec.MAX_SERVERS - 1)))
     assert is_allowed("coredns") == (verb is ProbeVerb.LIST)
+
+
+@pytest.mark.parametrize("is_limited", [True, False])
+def test_role_with_one_config_map_per_server_turns_the_probe_off(is_limited):
+    role = copy.deepcopy(CURRENT_ROLE)
+    first_names = [spec.get_object_name(index) for index in range(spec.MAX_SERVERS)]
+    for rule in (rule for manifest in role for rule in manifest.get("rules", ())):
+        if is_limited and first_names[0] in rule.get("resourceNames", ()):
+            rule["resourceNames"] = first_names
+    kube = FakeKube(RbacApi(role, "stressor-run"))
+    findings = ClusterChecker(INVENTORY, build_plan(), lambda name: name == "rbac").check_cluster(kube)
+    assert ("probe-not-allowed" in [finding.code for finding in findings]) == is_limited
+    plan = adapt_probe(build_plan(), INVENTORY, kube, {})
+    assert plan.probe_rate_per_s == (0.0 if is_limited else 10.0)
+    assert ("stressor manifests rbac" in render_probe_row(plan)) == is_limited
 
 
 def test_plan_warns_if_writes_within_the_objective_can_fill_the_cap():

@@ -20,7 +20,7 @@ from stressor.kube.model import (
     AccessResult,
 )
 from stressor.kube.openshift import RBAC_GROUP, SCC_GROUP
-from stressor.probe.planning import RBAC_REMEDY, describe_missing_permission, describe_object_limit
+from stressor.probe.planning import RBAC_REMEDY, describe_missing_permission
 
 RBAC_CHECK = "rbac"
 _RBAC = Check(RBAC_CHECK)
@@ -182,12 +182,6 @@ def check_probe_permissions(results: Sequence[AccessResult]) -> tuple[CheckFindi
     """WARN if the latency probe lacks a permission. The run then uses /readyz, as with the role of an older release."""
     reason = describe_missing_permission(results)
     return (_RBAC.warn(f"the latency probe is off: {reason}", RBAC_REMEDY, code="probe-not-allowed"),) if reason else ()
-
-
-def check_probe_objects(results: Sequence[AccessResult]) -> tuple[CheckFinding, ...]:
-    """WARN if the latency probe may write only one ConfigMap per server, as with the role of an older release."""
-    limit = describe_object_limit(results)
-    return (_RBAC.warn(f"the latency probe is limited: {limit}", RBAC_REMEDY, code="probe-limited"),) if limit else ()
 
 
 def _report_denied(results: Sequence[AccessResult]) -> Iterator[CheckFinding]:
