@@ -11,7 +11,7 @@ from stressor.common import userfile
 from stressor.common.addresses import is_ip_address
 from stressor.errors import ConfigError
 from stressor.inventory.agent_use import drop_unneeded_agents, probe_login
-from stressor.inventory.bastion import is_bastion_needed, route_through_bastion
+from stressor.inventory.bastion import route_through_bastion
 from stressor.inventory.host_routes import SSH_CONFIG_VARIABLE, InventorySshSettings
 from stressor.inventory.route_settings import SSH_CONFIG_WORDS, RouteSettings, list_unresolved_names
 from stressor.inventory.ssh_client import ResolutionError
@@ -65,12 +65,10 @@ def resolve_inventory(
     elif options.ssh_config is not None and options.ssh_config != USE_INVENTORY_SETTING:
         config_path = normalize_config_path(options.ssh_config, env)
     is_literal = config_path is None and all(_is_literal(r) for routes in settings.routes.values() for r in routes)
-    pins = {} if is_name_taken or (is_literal and not settings.bastions) else _read_pins(state, inventory.cluster)
-    host_settings, bastions = settings.routes, settings.bastions
-    # Without pinned routes, an emergency command has no other way to learn that it needs the bastion.
-    may_probe = options.probes_logins or not (options.uses_dns or pins)
-    if bastions and (not is_literal or is_bastion_needed(host_settings, bastions, pins, may_probe=may_probe)):
-        host_settings = route_through_bastion(host_settings, bastions)
+    pins = {} if is_name_taken or is_literal else _read_pins(state, inventory.cluster)
+    host_settings = settings.routes
+    if settings.bastions:
+        host_settings = route_through_bastion(host_settings, settings.bastions)
     hosts = [host for host in inventory.hosts if host.name in host_settings]
     pinned_routes = [route for routes in pins.values() for route in routes]
     hops = (hop for route in pinned_routes for hop in list_hops(route))

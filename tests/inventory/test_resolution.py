@@ -8,12 +8,10 @@ import pytest
 from stressor.cluster.host_merge import RunHosts, list_logins, merge_hosts
 from stressor.cluster.lifeline_update import publish_lifeline
 from stressor.errors import ConfigError
-from stressor.inventory import bastion
 from stressor.inventory.loader import open_inventory
 from stressor.inventory.resolution import ResolveOptions
 from stressor.model import Host, Route
 from stressor.plan.drift import PlanInputs, detect_drift
-from stressor.ssh.base import UnreachableReason
 from tests.support.ssh_home import SshHome
 
 
@@ -79,20 +77,9 @@ def test_kubespray_bastion_becomes_the_default_jump_host(home: SshHome) -> None:
     assert describe_routes(path) == ["gate@192.0.2.1:22 ops@node:22", "ops@10.0.0.2:22"]
 
 
-def test_ip_addresses_use_the_bastion_only_after_preflight_cannot_reach_them(
-    home: SshHome, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    path, preflight = home.write_inventory({"10.0.0.1": None}, BASTION), ResolveOptions(probes_logins=True)
-    direct = ["gate@192.0.2.1:22", "root@10.0.0.1:22"]
-    assert sorted(describe_routes(path)) == direct
-    monkeypatch.setattr(bastion, "probe_ssh_banner", lambda *_: None)
-    assert open_inventory(path, preflight) == open_inventory(path)
-
-    monkeypatch.setattr(bastion, "probe_ssh_banner", lambda *_: UnreachableReason.SILENT)
-    publish_lifeline(home.path / "state", "c", open_inventory(path, preflight).hosts, 0.0)
-    assert describe_routes(path) == ["gate@192.0.2.1:22 root@10.0.0.1:22"]
-    monkeypatch.setattr(bastion, "probe_ssh_banner", lambda *_: None)
-    assert open_inventory(path, preflight) == open_inventory(path)
+def test_ip_addresses_use_the_bastion_unless_they_have_their_own_jumps(home: SshHome) -> None:
+    path = home.write_inventory({"10.0.0.1": None, "10.0.0.2": {"stressor_jumps": []}}, BASTION)
+    assert describe_routes(path) == ["gate@192.0.2.1:22 root@10.0.0.1:22", "root@10.0.0.2:22"]
 
 
 @pytest.mark.parametrize("fault", ["dns", "no-ssh", "syntax", "config-lost"])
