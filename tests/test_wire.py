@@ -3,6 +3,7 @@
 import ast
 import importlib
 import json
+import shutil
 import subprocess
 import sys
 import typing
@@ -18,7 +19,7 @@ from stressor.controller import effects, events
 from stressor.etcd.recover import model as recover_model
 from stressor.journal.writer import encode_value, get_record_kind
 from stressor.state import lifeline
-from tests.compat.workspace import RELEASE, SECOND_RELEASE
+from tests.compat.workspace import RELEASE, RELEASES
 
 PACKAGE = Path(stressor.__file__).parent
 PINNED_NAMES = Path(__file__).parent / "fixtures" / "wire-names.txt"
@@ -203,18 +204,23 @@ def test_released_wire_names_are_still_declared(declarations):
     assert missing == UNDECLARED_SINCE_RELEASE
 
 
-def test_released_lifeline_file_is_rewritten_byte_for_byte(tmp_path):
-    released = RELEASE / "state" / "lifeline" / "lab.json"
-    content = lifeline.read_lifeline(released)
-    assert lifeline.write_lifeline(tmp_path, content).read_bytes() == released.read_bytes()
+@pytest.mark.parametrize("release", RELEASES, ids=lambda path: path.name)
+def test_closing_a_run_changes_nothing_else_in_a_released_lifeline_file(tmp_path, release):
+    shutil.copytree(release / "state" / "lifeline", tmp_path / "lifeline")
+    (path,) = tmp_path.glob("lifeline/*.json")
+    expected = json.loads(path.read_text())
+    expected["runs"][-1]["closed_unix_s"] = 5.0
+
+    lifeline.close_run(tmp_path, path.stem, expected["runs"][-1]["run"], 5.0)
+
+    assert json.loads(path.read_text()) == expected
+
+
+def test_released_lifeline_file_keeps_its_content_in_the_current_schema(tmp_path):
+    content = lifeline.read_lifeline(RELEASE / "state" / "lifeline" / "lab.json")
+    assert lifeline.read_lifeline(lifeline.write_lifeline(tmp_path, content)) == content
     # As df6fafe computes it. Another digest would invalidate every recorded drill.
     assert lifeline.compute_access_digest(content.hosts[0]) == "63ad685096d9ef98"
-
-
-def test_lifeline_file_of_fcc26c1_is_rewritten_byte_for_byte(tmp_path):
-    released = SECOND_RELEASE / "state" / "lifeline" / "lab.json"
-    content = lifeline.read_lifeline(released)
-    assert lifeline.write_lifeline(tmp_path, content).read_bytes() == released.read_bytes()
 
 
 def test_no_module_derives_a_format_from_python_names(sources):

@@ -10,10 +10,11 @@ import os
 import sys
 from pathlib import Path
 
+from stressor import wire
 from stressor.config.settings import resolve_settings
 from stressor.errors import ConfigError
 from stressor.inventory.loader import open_inventory_without_dns
-from stressor.state.lifeline import encode_host, encode_set
+from stressor.state.lifeline import encode_set
 
 
 def export_inventory(path: str | None) -> dict[str, object] | None:
@@ -28,7 +29,7 @@ def export_inventory(path: str | None) -> dict[str, object] | None:
         "path": str(source),
         "cluster": inventory.cluster,
         "cluster_uid": inventory.cluster_uid,
-        "hosts": [encode_host(host) for host in inventory.hosts],
+        "hosts": [wire.to_dict(host) for host in inventory.hosts],
         "notes": notes,
     }
 

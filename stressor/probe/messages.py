@@ -9,10 +9,11 @@ import socket
 from dataclasses import astuple, dataclass, field
 from typing import Any, NamedTuple
 
+from stressor import wire
 from stressor.kube.model import Credential
 from stressor.model import DEFAULT_OBJECTIVE, Host, ProbeVerb, ProbeWindow
 from stressor.probe.spec import OBJECTS_PER_SERVER
-from stressor.state.lifeline import encode_host, encode_set, parse_host
+from stressor.state.lifeline import encode_set, parse_host
 
 _MAX_MESSAGE_BYTES = 2**17
 
@@ -73,7 +74,7 @@ Message = Grant | Credential | Ready | CredentialRejected | list[ProbeWindow]
 
 def encode_config(config: ProbeConfig) -> bytes:
     routes = [
-        (r.server, r.url, r.proxy_url, r.tunnel_host and encode_host(r.tunnel_host), r.tunnel_address)
+        (r.server, r.url, r.proxy_url, r.tunnel_host and wire.to_dict(r.tunnel_host), r.tunnel_address)
         for r in config.routes
     ]
     authority = None if config.authority is None else config.authority.hex()

@@ -10,7 +10,7 @@ import os
 import re
 import stat
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -26,7 +26,7 @@ from stressor.model import Host, Role, Route, Transport
 SCHEMA = 2
 """Adds the route fields from ssh_config. A release that ignored them would connect to hosts in the wrong way."""
 FIRST_SCHEMA = 1
-"""Still written if no route needs more, so that the first release can abort with the file."""
+"""Read, but never written."""
 MAX_RUNS = 20
 MAX_DRILLS = 1000
 LOCK_WAIT_S = 2.0
@@ -163,6 +163,11 @@ def list_known_clusters(state: Path) -> tuple[str, ...]:
 
 def read_lifeline(path: Path) -> Lifeline:
     """Read a lifeline file. Raises ConfigError if it is missing or damaged."""
+    return _read_document(path)[1]
+
+
+def _read_document(path: Path) -> tuple[dict[str, Any], Lifeline]:
+    """Return the file's JSON, and the lifeline that it holds."""
     try:
         data = json.loads(path.read_bytes())
     except OSError as error:
@@ -170,7 +175,7 @@ def read_lifeline(path: Path) -> Lifeline:
     except (ValueError, RecursionError) as error:
         raise _build_damage_error(path, "not JSON") from error
     try:
-        return _parse_lifeline(data)
+        return data, _parse_lifeline(data)
     except (KeyError, TypeError, ValueError, AttributeError) as error:
         raise _build_damage_error(path, f"{type(error).__name__} {error}") from error
 
@@ -208,15 +213,16 @@ def write_lifeline(state: Path, lifeline: Lifeline) -> Path:
         raise ConfigError((f"{path}: {error}",)) from error
     # Keep the drills of removed hosts: each is tied to its routes, and the host may return.
     trimmed = replace(lifeline, runs=lifeline.runs[-MAX_RUNS:], drills=lifeline.drills[-MAX_DRILLS:])
-    is_first_schema = all(_fits_first_schema(route) for host in trimmed.hosts for route in host.routes)
-    schema = FIRST_SCHEMA if is_first_schema else SCHEMA
-    document = {"schema": schema, **wire.to_dict(trimmed), "hosts": [*map(encode_host, trimmed.hosts)]}
+    _write_document(path, {"schema": SCHEMA, **wire.to_dict(trimmed)})
+    return path
+
+
+def _write_document(path: Path, document: Mapping[str, object]) -> None:
     text = json.dumps(document, indent=1, default=encode_set)
     try:
         replace_file(path, text.encode("ascii") + b"\n")
     except OSError as error:
         raise ConfigError((f"{path}: cannot be written: {error.strerror}",)) from error
-    return path
 
 
 def read_or_create_lifeline(state: Path, cluster: str) -> Lifeline:
@@ -230,14 +236,22 @@ def read_or_create_lifeline(state: Path, cluster: str) -> Lifeline:
 
 def record_run(state: Path, cluster: str, entry: RunEntry) -> Path:
     """Add or replace a run. Raises ConfigError."""
-    return _update_runs(state, cluster, lambda runs: (*(r for r in runs if r.run != entry.run), entry))
+    with lock_lifeline(state, cluster) as path:
+        stored = read_lifeline(path)
+        others = (run for run in stored.runs if run.run != entry.run)
+        return write_lifeline(state, replace(stored, runs=(*others, entry)))
 
 
 def close_run(state: Path, cluster: str, run: str, now_unix_s: float) -> Path:
     """Mark the run as proven stopped. An unknown run is ignored."""
-    return _update_runs(
-        state, cluster, lambda runs: tuple(replace(r, closed_unix_s=now_unix_s) if r.run == run else r for r in runs)
-    )
+    # An abort calls this. It keeps the file's schema, so that the release that wrote it can still abort with it.
+    with lock_lifeline(state, cluster) as path:
+        document, _ = _read_document(path)
+        for entry in document.get("runs", ()):
+            if entry["run"] == run:
+                entry["closed_unix_s"] = now_unix_s
+        _write_document(path, document)
+        return path
 
 
 def record_drills(
@@ -287,15 +301,6 @@ def lock_lifeline(state: Path, cluster: str) -> Iterator[Path]:
         os.close(fd)
 
 
-_Runs = tuple[RunEntry, ...]
-
-
-def _update_runs(state: Path, cluster: str, change: Callable[[_Runs], _Runs]) -> Path:
-    with lock_lifeline(state, cluster) as path:
-        stored = read_lifeline(path)
-        return write_lifeline(state, replace(stored, runs=change(stored.runs)))
-
-
 def _acquire_lock(fd: int, path: Path) -> None:
     deadline_s = time.monotonic() + LOCK_WAIT_S
     while True:
@@ -318,23 +323,10 @@ def replace_file(path: Path, data: bytes) -> None:
         os.close(folder)
 
 
-def encode_host(host: Host) -> dict[str, Any]:
-    """Store the etcd role under a separate key. Older releases reject unknown roles but ignore unknown keys."""
-    data = wire.to_dict(replace(host, roles=host.roles - {Role.ETCD}))
-    return {**data, "etcd_role": True} if Role.ETCD in host.roles else data
-
-
 def encode_set(value: object) -> object:
     if isinstance(value, frozenset):
         return sorted(value)
     raise TypeError(f"a {type(value).__name__} cannot be stored in a lifeline file")
-
-
-def _fits_first_schema(route: Route) -> bool:
-    basic = Route(
-        route.address, route.port, route.user, route.key_path, route.host_key, route.known_hosts_path, route.jumps
-    )
-    return route == basic and is_ip_address(route.address) and all(map(_fits_first_schema, route.jumps))
 
 
 def _check_addresses(name: str, routes: tuple[Route, ...]) -> None:
@@ -363,6 +355,7 @@ def _parse_lifeline(data: dict[str, object]) -> Lifeline:
 
 def parse_host(data: dict[str, object]) -> Host:
     values = _select_known_fields(Host, data, "name")
+    # Up to release 0.4, the etcd role was stored under its own key.
     etcd_role = {Role.ETCD} if data.get("etcd_role") is True else set()
     text_lists = ("fence", "fence_check", "ceph_pools", "ceph_secondary_pools", "discovered_fields")
     host = wire.from_dict(

@@ -114,13 +114,18 @@ def test_an_etcd_host_cannot_be_declared_to_have_no_etcd(tmp_path):
         load_inventory_text(tmp_path, NATIVE.replace("etcd_metrics_port: 2390", "stressor_etcd_none: none"))
 
 
-def test_the_lifeline_file_keeps_the_role_in_a_form_that_version_1_readers_accept(tmp_path):
+def test_the_lifeline_file_keeps_the_role_and_reads_its_earlier_form(tmp_path):
     hosts = load_inventory_text(tmp_path, NATIVE).hosts
     path = lifeline.write_lifeline(tmp_path, lifeline.Lifeline("c", 1.0, hosts))
     assert lifeline.read_lifeline(path).hosts == hosts
     stored = json.loads(path.read_text())
-    assert stored["schema"] == 1
-    assert {role for host in stored["hosts"] for role in host["roles"]} == {"control_plane", "worker"}
+    for host in stored["hosts"]:
+        if "etcd" in host["roles"]:
+            host["roles"].remove("etcd")
+            host["etcd_role"] = True
+    path.write_text(json.dumps(stored | {"schema": 1}))
+    assert "etcd_role" in path.read_text()
+    assert lifeline.read_lifeline(path).hosts == hosts
 
 
 def test_an_etcd_only_node_that_is_not_in_the_inventory_fails(tmp_path):

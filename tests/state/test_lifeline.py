@@ -89,19 +89,19 @@ def test_every_field_round_trips(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("route", "schema"),
+    "route",
     [
-        (Route("10.0.0.1", key_path="/k", jumps=(Route("10.0.0.2"),)), 1),
-        (Route("10.0.0.1", jumps=(Route("10.0.0.2", agent_socket="/a"),)), 2),
-        (Route("node1.example", jumps=(Route("10.0.0.2"),)), 2),
-        (Route("10.0.0.1", jumps=(Route("10.0.0.2"), Route("inner.example"))), 2),
-        (Route("i-0abc", proxy_command=("tunnel", "i-0abc")), 2),
+        Route("10.0.0.1", key_path="/k", jumps=(Route("10.0.0.2"),)),
+        Route("10.0.0.1", jumps=(Route("10.0.0.2", agent_socket="/a"),)),
+        Route("node1.example", jumps=(Route("10.0.0.2"),)),
+        Route("10.0.0.1", jumps=(Route("10.0.0.2"), Route("inner.example"))),
+        Route("i-0abc", proxy_command=("tunnel", "i-0abc")),
     ],
 )
-def test_schema_2_is_written_only_if_a_route_needs_it(tmp_path: Path, route: Route, schema: int) -> None:
+def test_every_route_is_written_in_schema_2(tmp_path: Path, route: Route) -> None:
     stored = Lifeline("lab", 1.0, (Host("node1", (route,)),))
     path = lifeline.write_lifeline(tmp_path, stored)
-    assert json.loads(path.read_text())["schema"] == schema
+    assert json.loads(path.read_text())["schema"] == 2
     assert lifeline.read_lifeline(path) == stored
 
 
