@@ -17,34 +17,21 @@ def _parse_export_path(_ctx: click.Context, _param: click.Parameter, value: str 
     return None if value is None else Path(value)
 
 
-def _add_drill_options(command: Any) -> Any:
-    """Add the options shared by `drill` and its alias `drill abort`."""
-    for option in (
-        output_option,
-        pull_secret_option,
-        click.option(
-            "--export-sh",
-            type=click.Path(),
-            callback=_parse_export_path,
-            metavar="PATH",
-            help="Also write abort-CLUSTER.sh to PATH, for use on another machine.",
-        ),
-        click.option(
-            "--backstops",
-            is_flag=True,
-            help="Also test each backstop, the fence check and a real Job (about a minute).",
-        ),
-        click.option(
-            "--host", "names", multiple=True, metavar="NAME", help="Test only this inventory host. Repeatable."
-        ),
-        click.option("--inventory", help="Ansible inventory file (YAML). Default: $STRESSOR_INVENTORY."),
-    ):
-        command = option(command)
-    return command
-
-
 @click.group(invoke_without_command=True)
-@_add_drill_options
+@click.option("--inventory", help="Ansible inventory file (YAML). Default: $STRESSOR_INVENTORY.")
+@click.option("--host", "names", multiple=True, metavar="NAME", help="Test only this inventory host. Repeatable.")
+@click.option(
+    "--backstops", is_flag=True, help="Also test each backstop, the fence check and a real Job (about a minute)."
+)
+@click.option(
+    "--export-sh",
+    type=click.Path(),
+    callback=_parse_export_path,
+    metavar="PATH",
+    help="Also write abort-CLUSTER.sh to PATH, for use on another machine.",
+)
+@pull_secret_option
+@output_option
 @click.pass_context
 def drill(ctx: click.Context, /, **options: Any) -> None:
     """Test that load can be killed on every host.
@@ -66,16 +53,6 @@ def drill(ctx: click.Context, /, **options: Any) -> None:
         sys.exit(int(run_drill(DrillOptions(**options))))
     elif any(options[name] for name in ("inventory", "names", "backstops", "export_sh", "pull_secret")):
         raise click.UsageError(f"put options after the subcommand: drill {ctx.invoked_subcommand} ...")
-
-
-@drill.command("abort")
-@_add_drill_options
-def drill_abort(**options: Any) -> None:
-    """Same as `stressor drill`."""
-    with announce_startup():
-        from stressor.drill.service import DrillOptions, run_drill
-
-    sys.exit(int(run_drill(DrillOptions(**options))))
 
 
 @drill.command("lifeline")

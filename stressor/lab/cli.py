@@ -16,14 +16,14 @@ from stressor import wire
 from stressor.common.parameters import Duration
 from stressor.lab import cpu_quota
 from stressor.lab.errors import LabError, LabRefused
-from stressor.lab.fault_names import INCIDENT_NAMES, LabFault
+from stressor.lab.fault_names import QUORUM_LOSS, LabFault
 from stressor.lab.options import add_version_options
 from stressor.lab.paths import LabPaths, resolve_lab_paths
 from stressor.lab.presets import PROFILES, Flavour, ProfileName
 from stressor.lab.state import LabState, hold_lab_lock
 
 _F = TypeVar("_F", bound=Callable[..., Any])
-_PROFILE_CHOICE = click.Choice([*(member.label for member in ProfileName), ProfileName.STORAGE_BOUND.value])
+_PROFILE_CHOICE = click.Choice([member.value for member in ProfileName])
 
 
 def _make_progress_printer() -> Callable[[str], None]:
@@ -112,13 +112,12 @@ def select_profile(name: str | None) -> None:
 
     `lab profile NAME` equals `lab up --profile NAME`. It replaces a lab that has another profile, except
     that stock and the profiles based on it change into each other in seconds.
-    report-003 is another name for storage-bound.
     """
     if name is not None:
         _start_and_report(3, None, name)
         return
     for profile_name, preset in PROFILES.items():
-        click.echo(f"{profile_name.label}: {preset.description[0]}")
+        click.echo(f"{profile_name}: {preset.description[0]}")
         for line in preset.description[1:]:
             click.echo(f"    {line}")
 
@@ -206,7 +205,7 @@ def show_status(output: str) -> None:
             click.echo(f"problem: {line}")
         if state is not None and state.record.profile != ProfileName.PLAIN:
             slow = "intentionally slow: " if state.profile.is_slow else ""
-            click.echo(f"{slow}profile {ProfileName(state.record.profile).label}")
+            click.echo(f"{slow}profile {state.record.profile}")
         click.echo(f"state {paths.state}")
         click.echo("healthy" if not problems else "not healthy")
     if problems:
@@ -216,7 +215,7 @@ def show_status(output: str) -> None:
 @lab.command("break")
 @click.argument(
     "fault",
-    type=click.Choice([*(member.value for member in LabFault), *INCIDENT_NAMES]),
+    type=click.Choice([*(member.value for member in LabFault), QUORUM_LOSS]),
     help="Fault to inject; see the list above.",
 )
 @click.argument("node", required=False, help="Lab host, or `all` for every Kubernetes node.")
@@ -269,7 +268,6 @@ def break_lab(
     addresses NODE   the node has only --limit N pod addresses
     iops NODE        its scratch directory allows --limit N syncs a second
     quorum-loss      shared-disk load causes a lasting quorum loss (takes 5 s)
-    incident-003     the same as quorum-loss
     """
     from stressor.lab import faults as lab_faults
     from stressor.lab import incident
@@ -284,7 +282,7 @@ def break_lab(
     paths = resolve_lab_paths()
     with hold_lab_lock(paths.state):
         running_lab = lab_faults.RunningLab(_load_running_lab(paths), paths)
-        if fault in INCIDENT_NAMES:
+        if fault == QUORUM_LOSS:
             incident.reproduce_incident(running_lab, _make_progress_printer())
         else:
             lab_faults.inject_fault(

@@ -2,8 +2,8 @@
 
 from enum import StrEnum
 
-INCIDENT_NAMES = ("quorum-loss", "incident-003")
-"""Both select the quorum loss of `lab.incident`. The second is the released name."""
+QUORUM_LOSS = "quorum-loss"
+"""Selects the sequence of faults in `lab.incident`."""
 
 
 class LabFault(StrEnum):

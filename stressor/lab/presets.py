@@ -103,9 +103,6 @@ def get_layout(flavour: str) -> FlavourLayout:
 # Profiles. `lab heal` restores the profile's delays, not the defaults.
 
 
-STORAGE_BOUND_LABEL = "storage-bound"
-
-
 class ProfileName(StrEnum):
     """The values of `lab up --profile`."""
 
@@ -117,17 +114,7 @@ class ProfileName(StrEnum):
     MANAGED = "managed"
     IN_USE = "in-use"
     ETCD_TLS = "etcd-tls"
-    STORAGE_BOUND = "report-003"
-    """Lab records store this released name. Commands also accept STORAGE_BOUND_LABEL."""
-
-    @classmethod
-    def _missing_(cls, value: object) -> ProfileName | None:
-        return cls.STORAGE_BOUND if value == STORAGE_BOUND_LABEL else None
-
-    @property
-    def label(self) -> str:
-        """The name shown to users."""
-        return STORAGE_BOUND_LABEL if self is ProfileName.STORAGE_BOUND else self.value
+    STORAGE_BOUND = "storage-bound"
 
 
 _EVICTION = MappingProxyType({"memory.available": "100Mi", "nodefs.available": "1%", "imagefs.available": "1%"})

@@ -121,6 +121,9 @@ def decode_record(text: str) -> LabRecord:
         data = json.loads(text)
         if data.pop("schema_version") != SCHEMA_VERSION:
             raise LabError("lab.json was written by another version of stressor")
+        # A lab that release 0.4 started must still be found, so that it can be shut down.
+        if data.get("profile") == "report-003":
+            data["profile"] = "storage-bound"
         processes = tuple(wire.from_dict(LabProcess, entry) for entry in data.pop("processes"))
         lists: dict[str, Any] = {
             name: tuple(value) if isinstance(value, list) else value for name, value in data.items()

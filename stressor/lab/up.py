@@ -249,7 +249,7 @@ def _switch_access_profile(state: LabState, paths: LabPaths, spec: LabSpec, prog
         return
     if paths.faults_file.exists():
         raise LabUnhealthy("the lab has injected faults; run `stressor lab heal` first")
-    progress(f"changing the running lab to {name.label}: usually 2 s, or up to 40 s with in-use or etcd-tls")
+    progress(f"changing the running lab to {name}: usually 2 s, or up to 40 s with in-use or etcd-tls")
     switch_profile(RunningLab(state, paths), name)
 
 

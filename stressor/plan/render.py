@@ -143,10 +143,7 @@ class PlanPreview:
 
     @property
     def next_command(self) -> str:
-        if self.written_to is not None and not self.is_refused:
-            return shlex.join(("stressor", "run", self.written_to))
-        command = "plan" if self.is_refused else "run"
-        return shlex.join(("stressor", command, self.source, *self.args))
+        return _suggest_next_step(self).command
 
 
 def _format_plan_command(preview: PlanPreview, args: tuple[str, ...]) -> str:
@@ -156,7 +153,6 @@ def _format_plan_command(preview: PlanPreview, args: tuple[str, ...]) -> str:
 
 
 def _suggest_next_step(preview: PlanPreview) -> NextStep:
-    """Unlike `next_command`, which JSON keeps as released, consider --inventory and a missing drill."""
     inventory = ("--inventory", preview.inventory_option) if preview.inventory_option else ()
     source = preview.argument or preview.source
     if preview.required_args:

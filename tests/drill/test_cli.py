@@ -192,16 +192,16 @@ def test_result_lines_show_duration_and_reason() -> None:
 
 def test_options_before_the_subcommand_are_rejected(tmp_path: Path) -> None:
     path = write_inventory(tmp_path, 22, "/keys/id", make_key(tmp_path / "k"))
-    done = run_drill(path, tmp_path, "abort")
+    done = run_drill(path, tmp_path, "lifeline")
     assert done.returncode == 2
-    assert "put options after the subcommand: drill abort" in done.stderr
+    assert "put options after the subcommand: drill lifeline" in done.stderr
 
 
 @pytest.mark.slow
-def test_drill_abort_runs_the_drill_and_exports_the_script(tmp_path: Path) -> None:
+def test_drill_exports_the_script(tmp_path: Path) -> None:
     path = write_inventory(tmp_path, free_port(), str(tmp_path / "k"), make_key(tmp_path / "k"))
     (tmp_path / "usb").mkdir()
-    args = ("drill", "abort", "--inventory", str(path), "--export-sh", str(tmp_path / "usb"))
+    args = ("drill", "--inventory", str(path), "--export-sh", str(tmp_path / "usb"))
     done = run_isolated(sys.executable, "-m", "stressor", *args, state=tmp_path)
     assert done.returncode == 4, done.stderr
     assert "0 of 3 proven" in done.stdout

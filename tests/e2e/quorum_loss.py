@@ -116,7 +116,7 @@ def list_units(site: LabNode) -> list[str]:
 
 def cause_incident(bed: LabHarness) -> None:
     """Stall the members and stop the units that manage them."""
-    run_lab(bed, "break", "incident-003")
+    run_lab(bed, "break", "quorum-loss")
 
 
 def kill_all_members(_: LabHarness) -> None:

@@ -13,7 +13,7 @@ HOST_BACKSTOPS = frozenset({"dead-man", "deadline", "timer", "console", "late"})
 
 def run_drill(bed: LabHarness) -> tuple[int, dict[tuple[str, str], dict[str, object]], str]:
     """Return the exit code, the results by host and method, and the output."""
-    result = bed.stressor("drill", "abort", "--backstops", "-o", "json", timeout_s=240)
+    result = bed.stressor("drill", "--backstops", "-o", "json", timeout_s=240)
     document = json.loads(result.stdout)
     assert document["exit_code"] == result.returncode, result.stderr
     results = {(entry["host"], entry["what"]): entry for entry in document["rehearsals"]}

@@ -6,6 +6,7 @@ import json
 import os
 import subprocess
 import sys
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -23,7 +24,7 @@ from stressor.lab.state import LabRecord, LabState, decode_record, encode_record
 from stressor.lab.up import LabSpec
 from tests.support.inventories import load_inventory
 
-PLAIN, REPORT = get_profile("plain"), get_profile("report-003")
+PLAIN, REPORT = get_profile("plain"), get_profile("storage-bound")
 HOSTS = lab_paths.list_default_hosts(3)
 CAPACITY = kubeadm.MachineCapacity(24 << 30, 2)
 
@@ -53,7 +54,7 @@ def _index_host_files(name: str) -> dict[str, host_files.HostFile]:
 
 def test_report_003_cni_plugin_delays_only_add(tmp_path: Path) -> None:
     """Runs the generated script with a fake bridge plugin that echoes its input."""
-    files = _index_host_files("report-003")
+    files = _index_host_files("storage-bound")
     conflist = json.loads(files["etc/cni/net.d/10-stressor.conflist"].text)
     plugin = files[f"usr/lib/cni/{conflist['plugins'][0]['type']}"]
     assert plugin.mode == 0o755
@@ -84,7 +85,7 @@ def test_plain_lab_uses_the_stock_bridge_plugin() -> None:
 
 
 def test_pod_mtu_allows_for_the_vxlan_header() -> None:
-    files = _index_host_files("report-003")
+    files = _index_host_files("storage-bound")
     bridge = json.loads(files["etc/cni/net.d/10-stressor.conflist"].text)["plugins"][0]
     assert bridge["mtu"] == network.OVERLAY_MTU == 1500 - 50
 
@@ -101,7 +102,7 @@ def test_inventory_has_the_profiles_hypervisor(tmp_path: Path) -> None:
         assert result == expected
 
 
-RUNNING = LabRecord("b", "up", 3, flavour="rke2", profile="report-003")
+RUNNING = LabRecord("b", "up", 3, flavour="rke2", profile="storage-bound")
 OTHER = LabRecord("b", "up", 3, flavour="systemd")
 
 
@@ -109,12 +110,12 @@ OTHER = LabRecord("b", "up", 3, flavour="systemd")
     ("spec", "record", "expected"),
     [
         (LabSpec(), None, ("plain", "kubeadm")),
-        (LabSpec(), RUNNING, ("report-003", "rke2")),
-        (LabSpec(profile=ProfileName.STORAGE_BOUND), None, ("report-003", "rke2")),
+        (LabSpec(), RUNNING, ("storage-bound", "rke2")),
+        (LabSpec(profile=ProfileName.STORAGE_BOUND), None, ("storage-bound", "rke2")),
         (LabSpec(profile=ProfileName.PLAIN), RUNNING, ("plain", "kubeadm")),
         (LabSpec(profile=ProfileName.PLAIN), OTHER, ("plain", "systemd")),
-        (LabSpec(flavour=Flavour.KUBEADM), RUNNING, ("report-003", "kubeadm")),
-        (LabSpec(profile=ProfileName.STORAGE_BOUND, flavour=Flavour.KUBEADM), None, ("report-003", "kubeadm")),
+        (LabSpec(flavour=Flavour.KUBEADM), RUNNING, ("storage-bound", "kubeadm")),
+        (LabSpec(profile=ProfileName.STORAGE_BOUND, flavour=Flavour.KUBEADM), None, ("storage-bound", "kubeadm")),
     ],
 )
 def test_lab_keeps_its_profile_until_another_is_requested(
@@ -147,7 +148,7 @@ def test_heal_restores_the_profiles_flush_delay(tmp_path: Path) -> None:
 def test_profiles_are_listed_with_what_they_set() -> None:
     output = CliRunner().invoke(lab, ["profile"]).stdout
     for name, item in PROFILES.items():
-        assert f"{name.label}: {item.description[0]}" in output
+        assert f"{name}: {item.description[0]}" in output
         assert all(line in output for line in item.description)
 
 
@@ -201,6 +202,5 @@ def test_pods_of_two_nodes_reach_each_other_through_the_tunnel(tmp_path: Path) -
     assert completed.stdout.splitlines()[-1] == "10.244.11.1"
 
 
-def test_storage_bound_profile_has_two_names_and_stores_the_released_one() -> None:
-    assert get_profile("storage-bound") is get_profile("report-003")
-    assert (ProfileName("storage-bound").value, ProfileName("report-003").label) == ("report-003", "storage-bound")
+def test_record_with_the_former_name_of_storage_bound_is_read() -> None:
+    assert decode_record(encode_record(replace(RUNNING, profile="report-003"))) == RUNNING

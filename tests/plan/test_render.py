@@ -185,7 +185,7 @@ def test_steps_end_in_order_before_the_plan_deadline() -> None:
 def test_i4_unreachable_api_refuses_the_plan() -> None:
     silent = replace(REFUSED_PREVIEW, errors=(), notes=())
     assert silent.exit_code == 3
-    assert silent.next_command == "stressor plan p.yaml --phases warm --max-duration 1h"
+    assert silent.next_command == "stressor plan p.yaml --phases warm --max-duration 1h --dry-run=server"
     output = render_plan_text(silent)
     assert "REFUSED   the plan failed its checks" in output
     assert "PLANNED" not in output

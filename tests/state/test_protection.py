@@ -20,7 +20,6 @@ MUTATING = {
     "pull": "",
     "image load": "",
     "drill": "",
-    "drill abort": "",
     "recover": "--confirm c",
     "etcd compact": "--confirm c",
     "etcd defrag": "--confirm c",

@@ -5,7 +5,6 @@ clock offset are not collected.
 """
 
 import json
-import re
 import shlex
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
@@ -36,18 +35,12 @@ from stressor.etcd.probes.scripts import (
     build_scan_command,
     build_start_config_command,
 )
-from stressor.etcd.probes.start_config import StartConfigSearch, parse_start_config
+from stressor.etcd.probes.start_config import parse_start_config
 
 CURL_TIMEOUT_CODE = "28"
 """curl's exit code for a timeout."""
 _FILES_MARKER = "stressor-facts read_files\n"
 _LOCAL_ADDRESSES = ("localhost", "0.0.0.0", "::")
-_RENAMED_FRAMES = {
-    "look": "process_scan", "words": "cmdlines", "site": "installation", "place": "data_dir", "papers": "read_files",
-    "asks": "curl",
-}  # fmt: skip
-"""Frame names in answers files of version 0.1.0, and their current names."""
-_OLD_FRAME_MARKER = re.compile(rf"^(stressor-facts|end) ({'|'.join(_RENAMED_FRAMES)})(?=\r?$)", re.MULTILINE)
 
 
 class PlaybookQuery(StrEnum):
@@ -95,7 +88,6 @@ def parse_playbook_member(
 
 def parse_query_outputs(outputs: QueryOutputs, data_dir: str | None) -> HostResponses:
     """Parse the output that has arrived so far."""
-    outputs = {query: _update_frame_names(text) for query, text in outputs.items()}
     scan_output, member_output = outputs.get(PlaybookQuery.SCAN, ""), outputs.get(PlaybookQuery.MEMBER, "")
     scan, installation = parse_process_scan(scan_output), parse_installation(scan_output)
     responses = HostResponses(
@@ -104,7 +96,7 @@ def parse_query_outputs(outputs: QueryOutputs, data_dir: str | None) -> HostResp
         rescan=parse_process_scan(outputs.get(PlaybookQuery.RESCAN, "")),
         installation=installation,
         data_dir_info=parse_data_dir_info(member_output),
-        start_config=_parse_start_config_output(member_output),
+        start_config=parse_start_config(parse_facts("start_config", member_output)),
     )
     pieces = outputs.get(PlaybookQuery.CONFIG, "").split(_FILES_MARKER)[1:]
     parsed = (parse_etcd_config(extract_config_text(_FILES_MARKER + piece)) for piece in pieces)
@@ -120,17 +112,6 @@ def parse_query_outputs(outputs: QueryOutputs, data_dir: str | None) -> HostResp
         certificates=tuple(item for path, pem in pems.items() for item in parse_certificates(path, pem)),
         problems=() if scan is None or scan.sees_all else (HIDDEN_PROCESSES,),
     )
-
-
-def _parse_start_config_output(member_output: str) -> StartConfigSearch | None:
-    """Answers files of version 0.1.0 are complete without this search. They are only diagnosed, never acted on."""
-    if "stressor-facts start_config" not in member_output and parse_facts("curl", member_output) is not None:
-        return StartConfigSearch()
-    return parse_start_config(parse_facts("start_config", member_output))
-
-
-def _update_frame_names(text: str) -> str:
-    return _OLD_FRAME_MARKER.sub(lambda match: f"{match[1]} {_RENAMED_FRAMES[match[2]]}", text)
 
 
 def _build_member_commands(responses: HostResponses, metrics_url: str) -> Iterator[tuple[str, ...]]:

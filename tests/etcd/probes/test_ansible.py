@@ -44,21 +44,6 @@ def test_passing_health_endpoint_alone_makes_a_member_healthy() -> None:
     assert diagnose_cluster([facts], now_unix_s=0.0).members[0].state is MemberState.HEALTHY
 
 
-def test_answers_saved_by_the_first_release_give_the_same_facts() -> None:
-    config = "stressor-facts read_files\n1=name: n1\nend read_files\n"
-    member = PLACE + build_curl_output(health="200 0.001 0.004 0")
-    current = {"look": SCAN + SITE, "config": config, "member": member, "look_again": SCAN}
-    released = dict(current)
-    names = ("process_scan", "cmdlines", "installation", "data_dir", "read_files", "curl")
-    for name, old_name in zip(names, ("look", "words", "site", "place", "papers", "asks"), strict=True):
-        pattern = rf"(?m)^(stressor-facts|end) {name}$"
-        released = {query: re.sub(pattern, rf"\1 {old_name}", text) for query, text in released.items()}
-    assert all(released[query] != current[query] for query in current)
-    facts = parse_playbook_member("n1", released, ())
-    assert facts == parse_playbook_member("n1", current, ())
-    assert facts.processes
-
-
 @pytest.mark.parametrize(
     ("read", "tried"),
     [
