@@ -38,7 +38,6 @@ from stressor.report.model import RecordData, RunReport
 from stressor.report.operator_stop import classify_operator_stop
 from stressor.report.ramp_records import parse_ramps
 from stressor.report.search.text import get_search
-from stressor.workloads.registry import WORKLOADS_BY_KIND
 
 _TOLERATION_KEYS = ("tolerations", "control_plane_nodes")
 RUN_SPECIFIC_KEYS = (
@@ -73,9 +72,8 @@ def build_stored_run(journal: Journal, report: RunReport | None = None) -> Store
     plan = _get_first_record_data(journal, RecordKind.PLAN)
     mask_hosts = _build_host_masker(plan)
     snapshot = deserialize_snapshot(_get_first_record_data(journal, RecordKind.CONFIG_SNAPSHOT))
-    is_first_release = next(iter(journal.filter_records((RecordKind.VERDICT_RULES,))), None) is None
     starts = journal.filter_records((RecordKind.START_LOAD,))
-    started = None if is_first_release else [records.get_mapping(record.data, "step") for record in starts]
+    started = [records.get_mapping(record.data, "step") for record in starts]
     versions = tuple(_parse_versions(_get_first_record_data(journal, RecordKind.VERSIONS)))
     return StoredRun(
         run=run,
@@ -92,7 +90,7 @@ def build_stored_run(journal: Journal, report: RunReport | None = None) -> Store
         versions=versions,
         phases=tuple(build_stored_phase(phase, plan, report, mask_hosts, started) for phase in report.phases),
         workers_only=report.plan is not None and report.plan.workers_only,
-        conditions=None if is_first_release else _read_conditions(plan, snapshot, report.phases),
+        conditions=_read_conditions(plan, snapshot, report.phases),
         operator_stop=classify_operator_stop(report),
     )
 
@@ -200,17 +198,14 @@ def build_stored_phase(
     plan: RecordData,
     report: RunReport,
     mask_hosts: Callable[[str], str],
-    started: Sequence[RecordData] | None = None,
+    started: Sequence[RecordData],
 ) -> StoredPhase:
-    """`started` has the steps that ran. None applies the first release's rule: a doubt voids the whole phase."""
+    """`started` has the steps that ran."""
     steps = [step for step in records.get_mappings(plan, "steps") if records.get_text(step, "phase") == result.phase]
-    if started is None:
-        is_sound = _is_beyond_doubt(result, len(steps))
-    else:
-        own = [step for step in started if records.get_text(step, "phase") == result.phase]
-        ramp = records.get_mapping(records.get_mapping(plan, "ramps"), result.phase)
-        is_sound = has_sound_measurements(result, own, 0 if ramp else len(steps))
-        result = name_ramp_levels(replace(result, measurements=tuple(list_sound_measurements(result))), ramp, own)
+    own = [step for step in started if records.get_text(step, "phase") == result.phase]
+    ramp = records.get_mapping(records.get_mapping(plan, "ramps"), result.phase)
+    is_sound = has_sound_measurements(result, own, 0 if ramp else len(steps))
+    result = name_ramp_levels(replace(result, measurements=tuple(list_sound_measurements(result))), ramp, own)
     phase = _renumber_steps(result, records.get_int(steps[0], "index") or 0) if steps else result
     return StoredPhase(
         phase=phase.phase,
@@ -235,12 +230,6 @@ def _renumber_steps(phase: PhaseResult, first: int) -> PhaseResult:
         replace(measurement, source=renumber_step(measurement.source)) for measurement in phase.measurements
     )
     return replace(phase, measurements=measurements, reasons=tuple(map(renumber_step, phase.reasons)))
-
-
-def _is_beyond_doubt(phase: PhaseResult, steps: int) -> bool:
-    workload = WORKLOADS_BY_KIND.get(phase.kind)
-    is_mixed = steps > 1 and workload and workload.merges_steps and phase.reasons
-    return phase.verdict is not Verdict.UNKNOWN and not is_mixed
 
 
 def _get_invalid_reason(phase: PhaseResult, report: RunReport, *, is_sound: bool) -> str:

@@ -168,7 +168,7 @@ class StoredRun:
 
     `plan` is the plan's digest, `version` the stressor that ran, and `evaluator_version` the stressor that evaluated
     the journal. Unknown values are empty. With `workers_only`, the cluster's etcd was not watched.
-    `conditions` is None for a run of the first release. A follow-up also has the phases of the `joined_runs`.
+    `conditions` is None if the first release stored the run. A follow-up also has the phases of the `joined_runs`.
     """
 
     run: str

@@ -34,7 +34,8 @@ def read_since_checkpoint(path: Path) -> RecentJournal | None:
                 record = parse_line(line, path, 0)
                 if record.kind == RecordKind.CHECKPOINT:
                     totals = _apply_checkpoint(builder, record)
-                (builder.add_rows if record.kind in PACKED_KINDS else builder.add_record)(record)
+                for upgraded in header.upgrade_records((record,)):
+                    (builder.add_rows if record.kind in PACKED_KINDS else builder.add_record)(upgraded)
         digest = builder.finish()
     except (JournalError, *DAMAGE_ERRORS):
         return None

@@ -4,7 +4,7 @@ import contextlib
 import json
 import re
 import sys
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
@@ -16,6 +16,7 @@ from stressor.journal.digest import DigestBuilder, JournalDigest, digest_records
 from stressor.journal.records import FREQUENT_KINDS, PACKED_KINDS, JournalRecord, RecordKind
 from stressor.journal.sections import KIND_BYTES, Section, find_sections, is_checkpoint, read_lines, trim_summary
 from stressor.journal.unpacking import DAMAGE_ERRORS, RowDecoder, unpack_summary
+from stressor.journal.upgrade import upgrade_record
 
 JOURNAL_SCHEMA, PACKED_SCHEMA = 1, 4
 """A run's journal has PACKED_SCHEMA. FORMAT.md says what each version added."""
@@ -56,6 +57,11 @@ class JournalHeader:
     @property
     def is_simulated(self) -> bool:
         return tuple(self.argv) == SIMULATED_ARGV
+
+    def upgrade_records(self, records: Iterable[JournalRecord]) -> Iterator[JournalRecord]:
+        """Yield records of this header's journal in today's form."""
+        for record in records:
+            yield from upgrade_record(record, self.version, self.schema)
 
 
 @dataclass(frozen=True)
@@ -127,13 +133,15 @@ def read_journal(path: Path, max_in_memory_bytes: int = MAX_IN_MEMORY_BYTES, *, 
                 last = last if record.kind == RecordKind.CHECKPOINT else line
                 if record.kind in PACKED_KINDS:
                     builder.add_rows(record)
-                else:
-                    builder.add_record(record)
+                    continue
+                for upgraded in header.upgrade_records((record,)):
+                    builder.add_record(upgraded)
             digest = builder.finish()
-            last_records = _unpack(builder.decoder, last, path, number) if last else ()
+            last_records = tuple(header.upgrade_records(_unpack(builder.decoder, last, path, number))) if last else ()
         except DAMAGE_ERRORS as error:
             raise JournalError(f"{path}:{number}: damaged: invalid packed rows in or before this line") from error
-    return Journal(header, _StoredRecords(path, sections, use_summaries, digest, last_records[-1:]), is_truncated)
+    stored = _StoredRecords(path, header, sections, use_summaries, digest, last_records[-1:])
+    return Journal(header, stored, is_truncated)
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,6 +149,7 @@ class _StoredRecords(Sequence[JournalRecord]):
     """The records in the sections, read from disk each time. Only the last is kept."""
 
     path: Path
+    header: JournalHeader
     sections: Sequence[Section]
     may_use_summaries: bool
     digest: JournalDigest
@@ -155,7 +164,7 @@ class _StoredRecords(Sequence[JournalRecord]):
         with open_journal(self.path) as file:
             for number, line in read_lines(file, self.sections, use_summaries=use_summaries):
                 if wanted.search(line):
-                    yield from _unpack(decoder, line, self.path, number, kinds)
+                    yield from self.header.upgrade_records(_unpack(decoder, line, self.path, number, kinds))
 
     def __iter__(self) -> Iterator[JournalRecord]:
         return self.read_records()
@@ -191,7 +200,7 @@ def parse_journal(raw: bytes, name: str, decoder: RowDecoder | None = None) -> J
     records: list[JournalRecord] = []
     for number, line in enumerate(lines[1:], 2):
         if not is_checkpoint(line):
-            records += _unpack(decoder, line, name, number)
+            records += header.upgrade_records(_unpack(decoder, line, name, number))
     return Journal(header, tuple(records), is_truncated=rest != b"")
 
 

@@ -88,8 +88,7 @@ class CompactedJournal:
         )
         end = prefer_recorded(recorded, finish)
         code = None if end is None else end.exit_code
-        provisional = [ExitCode.PASS, *([ExitCode.INCONCLUSIVE] if RecordKind.VERDICT_RULES in by_kind else [])]
-        is_final = recorded is not None or code not in provisional
+        is_final = recorded is not None or code not in (ExitCode.PASS, ExitCode.INCONCLUSIVE)
         report = build_report(Journal(header, records, is_truncated=False))
         # The compacted records lack the scans that first saw the load.
         report = replace(report, stage=self._stages.name)

@@ -24,7 +24,6 @@ from stressor.report.search.text import get_search
 from stressor.report.soak.end import find_early_end
 from stressor.report.soak.parts import evaluate_started_phases
 from stressor.report.soak.text import describe_tolerated_silence
-from stressor.report.verdict import OBJECTIVE_RULES, UNATTENDED_RULES
 from stressor.workloads.base import analysis
 from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, Silence, StepEvidence, TimeWindow
 from stressor.workloads.base.paced_pods import is_self_paced
@@ -91,11 +90,7 @@ class _EvidenceBuilder:
     etcd_sources: tuple[str, ...] = ()
     silences: list[Silence] = field(default_factory=list)
     silence_note: str = ""
-    rules_version: int = 1
     anchor_unix_s: float = 0.0
-
-    def on_rules(self, record: JournalRecord) -> None:
-        self.rules_version = records.get_int(record.data, "version") or 1
 
     def on_plan(self, record: JournalRecord) -> None:
         periods_s = records.get_mapping(record.data, "periods_s")
@@ -249,10 +244,8 @@ class _EvidenceBuilder:
 
     @property
     def is_soaking(self) -> bool:
-        """Whether the last step is a soak. Older journals keep the holds that their verdicts were based on."""
-        if self.current_step is None or self.rules_version < OBJECTIVE_RULES:
-            return False
-        return self.step_info[self.current_step].kind in SOAK_KINDS
+        """Whether the last step is a soak."""
+        return self.current_step is not None and self.step_info[self.current_step].kind in SOAK_KINDS
 
     def end_soak_early(self, until_s: float) -> None:
         """End the measurement at the last contact. Later timeouts may be those of the operator's own network."""
@@ -288,7 +281,6 @@ class _EvidenceBuilder:
 
 _EVIDENCE_HANDLERS: Mapping[str, Callable[[_EvidenceBuilder, JournalRecord], None]] = {
     RecordKind.PLAN: _EvidenceBuilder.on_plan,
-    RecordKind.VERDICT_RULES: _EvidenceBuilder.on_rules,
     RecordKind.FACT: _EvidenceBuilder.on_fact,
     RecordKind.GUARD_ARMED: _EvidenceBuilder.on_armed,
     RecordKind.LEADER_MOVED: _EvidenceBuilder.on_leader_moved,
@@ -331,8 +323,6 @@ def _build_phase_evidence(
         objective=builder.objectives.get(name, DEFAULT_OBJECTIVE),
         is_objective_written=name in builder.objectives,
         is_probe_shared=name in builder.shared_probe_phases,
-        has_objective_rules=builder.rules_version >= OBJECTIVE_RULES,
-        has_unattended_rules=builder.rules_version >= UNATTENDED_RULES,
         context_hosts=_find_context_hosts(builder, kind, steps),
         anchor_unix_s=builder.anchor_unix_s,
         is_probe_planned=builder.is_probe_planned,
@@ -347,7 +337,7 @@ def _build_phase_evidence(
 def _find_context_hosts(builder: _EvidenceBuilder, kind: str, steps: Sequence[StepEvidence]) -> frozenset[str]:
     """Return the bystanders that have an etcd. Under disk load they count, because they may share the storage."""
     workload = WORKLOADS_BY_KIND.get(kind)
-    if builder.rules_version < UNATTENDED_RULES or workload is None or workload.touches_storage:
+    if workload is None or workload.touches_storage:
         return frozenset()
     if not builder.etcd_members and not builder.workers_only:
         return frozenset()  # An old inventory may list the cluster's external etcd as bystanders.

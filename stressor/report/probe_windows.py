@@ -10,7 +10,7 @@ from typing import Any
 from stressor.journal.reader import Journal
 from stressor.journal.records import JournalRecord, RecordKind
 from stressor.model import ProbeVerb, ProbeWindow
-from stressor.report import legacy_text, records
+from stressor.report import records
 from stressor.report.model import RecordData
 from stressor.workloads.base.analysis import PhaseEvidence
 
@@ -19,8 +19,6 @@ _MIN_IDLE_S = 0.5
 """In a suite without a baseline, the probe switches as the second phase starts."""
 _MAX_BUCKET, _MAX_COUNT = 1000, 100_000
 """Far above what the probe sends in five minutes. Larger values are damage, and would overflow or exhaust memory."""
-_FIRST_ERROR_SCHEMA = 3
-"""Older journals have a server's first error only in a note."""
 _OLD_ERROR_MARGIN_S = 2.0
 """A window that starts this long after the note may have failed for another reason."""
 
@@ -48,18 +46,16 @@ def read_probe_windows(journal: Journal) -> tuple[ProbeWindow, ...]:
     windows: list[ProbeWindow] = []
     for record in journal.read_summarized((RecordKind.PROBE_MEASURED,)):
         windows += parse_probe_record(record)
-    if journal.header is not None and journal.header.schema < _FIRST_ERROR_SCHEMA:
-        _add_errors_from_notes(journal, windows)
+    _add_errors_from_notes(journal, windows)
     return tuple(windows)
 
 
 def _add_errors_from_notes(journal: Journal, windows: list[ProbeWindow]) -> None:
     """Give each server's first error to its windows that had failed by then. The note names no request type."""
     for note in journal.filter_records((RecordKind.TEXT,)):
-        failure = legacy_text.parse_probe_error(records.get_text(note.data, "text"))
-        if failure is None:
+        server, error = records.get_text(note.data, "failed_server"), records.get_text(note.data, "first_error")
+        if not error:
             continue
-        server, error = failure
         for index, window in enumerate(windows):
             lacks_error = (window.errors or window.timeouts) and not window.first_error
             if lacks_error and window.server == server and window.from_s <= note.t + _OLD_ERROR_MARGIN_S:

@@ -34,7 +34,6 @@ from stressor.model import (
     UnmeasuredPhase,
     Verdict,
 )
-from stressor.report import legacy_text
 from stressor.report.model import (
     BreachFact,
     CapacityLine,
@@ -170,9 +169,7 @@ def parse_load_result(data: RecordData) -> ResultFact:
 
 def parse_termination(result: RecordData) -> Termination | None:
     value = get_text(result, "termination")
-    if value in tuple(Termination):
-        return Termination(value)
-    return legacy_text.parse_termination(get_texts(result, "problems"))
+    return Termination(value) if value in tuple(Termination) else None
 
 
 def parse_host_proof(data: RecordData, at_s: float, via_new_connection: bool) -> ProofFact:
@@ -207,15 +204,9 @@ def parse_plan_summary(data: RecordData) -> PlanFact:
         spare_steps=sum(step.get("spare") is True for step in steps),
         unmeasured=decode_list(UnmeasuredFact, data, "unmeasured"),
         excluded_nodes=parse_excluded_nodes(data),
-        storage_overrides=_parse_storage_overrides(data),
+        storage_overrides=get_texts(data, "storage_overrides"),
         accepted_failures=_parse_accepted_failures(data),
     )
-
-
-def _parse_storage_overrides(plan: RecordData) -> tuple[str, ...]:
-    if isinstance(plan.get("storage_overrides"), list):
-        return get_texts(plan, "storage_overrides")
-    return legacy_text.parse_storage_overrides(get_texts(plan, "storage_notes"))
 
 
 def _parse_accepted_failures(plan: RecordData) -> tuple[AcceptedFailure, ...]:
@@ -223,10 +214,8 @@ def _parse_accepted_failures(plan: RecordData) -> tuple[AcceptedFailure, ...]:
     stored = {get_text(entry, "note"): entry for entry in get_mappings(plan, "accepted_failures")}
     failures = []
     for note in get_texts(plan, "accepted"):
-        if entry := stored.get(note):
-            failures.append(AcceptedFailure(get_text(entry, "check"), get_text(entry, "reason"), note))
-        else:
-            failures.append(legacy_text.parse_accepted_failure(note))
+        entry = stored.get(note, {})
+        failures.append(AcceptedFailure(get_text(entry, "check"), get_text(entry, "reason"), note))
     return tuple(failures)
 
 
@@ -262,8 +251,7 @@ def parse_recovery_end(begun: RecoveryFact, data: RecordData) -> RecoveryFact:
 
 def parse_phase_result(data: RecordData) -> PhaseResult:
     """Parse a phase result from a journal or a JSON report."""
-    result = decode_fields(PhaseResult, data)
-    return replace(result, startup_limit_s=result.startup_limit_s or legacy_text.parse_startup_limit_s(result.limit))
+    return decode_fields(PhaseResult, data)
 
 
 def parse_stored_results(data: RecordData) -> tuple[dict[str, PhaseResult], bool]:

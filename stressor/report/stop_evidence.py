@@ -11,7 +11,7 @@ from stressor.controller.trip_reasons import count_slow_fsyncs
 from stressor.journal.reader import Journal
 from stressor.journal.records import JournalRecord, RecordKind
 from stressor.model import Plan, Sample, StopReason
-from stressor.report import legacy_text, records
+from stressor.report import records
 from stressor.report.model import BreachFact, LeaderOutcome, SlowFsyncFact, StopFact
 from stressor.signals.etcd import QUANTILE_MIN_COUNT
 
@@ -124,7 +124,7 @@ def _find_slow_fsync(step: _LastStep, stop: StopFact, breach: BreachFact | None)
     if slow is None:
         return None
     timeout_s = step.plan.member_timeouts_s.get(breach.source, step.plan.election_timeout_s)
-    limit_s = slow.threshold or legacy_text.parse_slow_threshold_s(slow.detail) or compute_slow_fsync_s(timeout_s)
+    limit_s = slow.threshold or compute_slow_fsync_s(timeout_s)
     for p99 in step.samples.get((FSYNC_P99_SIGNAL, breach.source), []):
         if abs(p99.at_s - slow.at_s) < _SAME_SCRAPE_S:
             return SlowFsyncFact(limit_s, p99.value, p99.n is not None and p99.n < QUANTILE_MIN_COUNT)

@@ -78,7 +78,6 @@ class _ReportBuilder:
     suspend_only: bool = False
     finish: RunVerdict | None = None
     recorded: RunVerdict | None = None
-    rules_version: int = 1
     unknown_kinds: dict[str, None] = field(default_factory=dict)
     continued: ResumedRun | None = None
     ramp_phases: frozenset[str] = frozenset()
@@ -265,9 +264,6 @@ class _ReportBuilder:
     def on_verdict(self, record: JournalRecord) -> None:
         self.recorded = read_verdict(record)
 
-    def on_rules(self, record: JournalRecord) -> None:
-        self.rules_version = records.get_int(record.data, "version") or 1
-
 
 _HANDLERS: Mapping[str, Callable[[_ReportBuilder, JournalRecord], None]] = {
     RecordKind.PLAN: _ReportBuilder.on_plan,
@@ -300,7 +296,6 @@ _HANDLERS: Mapping[str, Callable[[_ReportBuilder, JournalRecord], None]] = {
     RecordKind.CLEANUP_REPEATED: _ReportBuilder.on_cleaned,
     RecordKind.FINISH: _ReportBuilder.on_end,
     RecordKind.VERDICT: _ReportBuilder.on_verdict,
-    RecordKind.VERDICT_RULES: _ReportBuilder.on_rules,
 }
 _IGNORED_KINDS = frozenset(
     {
@@ -356,7 +351,7 @@ def _finish_report(
     evidence = _list_evidence(tuple(step for step in steps if step.phase not in analysed_phases), proofs)
     computed = builder.finish
     if computed is not None and is_analysed:
-        computed = evaluate_run(computed, phases, builder.continued, evidence, builder.rules_version)
+        computed = evaluate_run(computed, phases, builder.continued, evidence)
     elif computed is not None and computed.exit_code != ExitCode.NOT_PROVEN_DEAD:
         computed = None
     end = prefer_recorded(builder.recorded, computed)

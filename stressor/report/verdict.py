@@ -18,13 +18,7 @@ from stressor.report import records
 from stressor.report.phase_progress import is_phase_pending, list_inherited_phases
 
 RULES_VERSION = 4
-"""A journal is evaluated by the rules that it names. Without this record, it follows version 1."""
-PHASE_FAILURE_RULES = 2
-"""From this version on, a failed phase raises the controller's exit code 6 to 7."""
-OBJECTIVE_RULES = 3
-"""From this version on, failed and slow requests count against the objective."""
-UNATTENDED_RULES = 4
-"""From this version on, a leak may start late, a small drift is a note, and bystanders are context."""
+"""A run records this for releases up to 0.4, which choose their rules by it. This version has one set of rules."""
 
 
 @wire.names()
@@ -47,20 +41,14 @@ def read_verdict(record: JournalRecord) -> RunVerdict | None:
 
 
 def evaluate_run(
-    finish: RunVerdict,
-    phases: tuple[PhaseResult, ...],
-    continued: ResumedRun | None,
-    evidence: Iterable[Verdict],
-    rules_version: int,
+    finish: RunVerdict, phases: tuple[PhaseResult, ...], continued: ResumedRun | None, evidence: Iterable[Verdict]
 ) -> RunVerdict:
     """The worst of the controller's verdict, the phases, the `evidence` of steps and hosts, and the
     phases of a resumed run. A stopped run keeps the exit code of its stop."""
     if finish.exit_code not in COMPLETED_CODES:
         return finish
-    result = finish
-    if finish.exit_code == ExitCode.PASS or rules_version >= PHASE_FAILURE_RULES:
-        result = _worsen(result, (phase.verdict for phase in phases), _describe_phases(phases))
-        result = _worsen(result, evidence, "a step has no passing result or a host is unverified")
+    result = _worsen(finish, (phase.verdict for phase in phases), _describe_phases(phases))
+    result = _worsen(result, evidence, "a step has no passing result or a host is unverified")
     if continued is not None:
         before = [phase.verdict for phase in list_inherited_phases(continued, phases)]
         result = _worsen(result, before, f"before, in run {continued.run}: {merge_verdicts(before)}")

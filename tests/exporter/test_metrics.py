@@ -46,7 +46,7 @@ def test_finished_run_exports_verdict_time_and_measurements() -> None:
     assert get_value(series, "stressor_phase_verdict", phase="disk", verdict="pass") == 1
     # Two hosts have this one, so each is named.
     assert get_value(series, "stressor_figure_sync_iops", phase="disk", source="fio on node1") == 812.5
-    assert get_value(series, "stressor_run_figures", state="valid") == 2
+    assert get_value(series, "stressor_run_figures", state="valid") == 3
 
 
 def test_series_continues_when_worst_host_changes() -> None:

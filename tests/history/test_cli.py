@@ -64,7 +64,7 @@ def test_runs_are_imported_listed_and_shown(call: Call, state: Path) -> None:
     result = call(history, "import")
     assert result.exit_code == 0
     first, second, *_, last = result.stdout.splitlines()
-    assert first == "r1  2026-09-21T14:13:20Z pass, 2 of 2 measurements valid"
+    assert first == "r1  2026-09-21T14:13:20Z pass, 3 of 3 measurements valid"
     assert second == "r2  2026-09-22T14:13:20Z fail, nothing measured"
     assert last == "NEXT      stressor history show"
     assert [item.split()[1:3] for item in call(history, "list").stdout.splitlines()] == [
@@ -135,8 +135,8 @@ def test_compare_works_without_a_store(call: Call, state: Path) -> None:
     assert call(compare_command, "r1", "r2").exit_code == 6, "the second run has no valid measurement"
     _write_journal(state, "r3", encode_journal(build_passed_run()).replace(b"812.5", b"900.5"))
     document = _parse_output(call(compare_command, "r1", "r3", "-o", "json"))
-    assert [item["change"] for item in document["figures"]] == ["none", "none"]
-    assert [item["ratio"] for item in document["figures"]] == [pytest.approx(88 / 812.5), 0.0]
+    assert [item["change"] for item in document["figures"]] == ["none"] * 3
+    assert [item["ratio"] for item in document["figures"]] == [pytest.approx(88 / 812.5), 0.0, 0.0]
     assert not (state / "history.db").exists()
     call(history, "import", "r1")
     get_journal_path(state, "r1").unlink()

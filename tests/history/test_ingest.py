@@ -14,6 +14,7 @@ from stressor.common.results import Measurement, PhaseResult
 from stressor.controller import events as ev
 from stressor.errors import JournalError
 from stressor.history.ingest import build_stored_phase, build_stored_run
+from stressor.history.measurements import CAPACITY_SOURCE
 from stressor.history.model import ComponentVersion
 from stressor.journal.reader import Journal, parse_journal
 from stressor.model import AcceptedFailure, LoadResult, Verdict
@@ -52,6 +53,7 @@ def test_stored_run_has_measurements_and_evaluator_version() -> None:
     assert actual == [
         ("sync_iops", 812.5, "fio on node1", "fio on *"),
         ("sync_iops", 801.0, "fio on node2", "fio on *"),
+        ("capacity_iops", 801.0, CAPACITY_SOURCE, CAPACITY_SOURCE),
     ]
 
 
@@ -87,18 +89,6 @@ def test_i4_current_phase_of_unfinished_run_is_invalid() -> None:
     assert (disk.verdict, disk.invalid_reason) == (Verdict.PASS, "the run did not finish")
 
 
-@pytest.mark.parametrize(("kind", "is_valid"), [("disk", False), ("density", False), ("api", True)])
-def test_i4_invalid_step_invalidates_phase_of_stepless_kind(kind: str, is_valid: bool) -> None:
-    two = {"steps": [{"phase": "p", "index": 4}, {"phase": "p", "index": 5}]}
-    failed = PhaseResult("p", kind, Verdict.FAIL, "", reasons=("step 4: no load was held",))
-    report = build_report(build_journal([]))
-    assert build_stored_phase(failed, two, report, str).invalid_reason == (
-        "" if is_valid else "step 0: no load was held"
-    )
-    single = {"steps": two["steps"][:1]}
-    assert build_stored_phase(failed, single, report, str).invalid_reason == ""
-
-
 def test_steps_are_numbered_within_their_phase() -> None:
     def list_sources(first: int) -> list[str]:
         steps = [{"phase": "api", "index": first + index} for index in range(2)]
@@ -106,7 +96,7 @@ def test_steps_are_numbered_within_their_phase() -> None:
             Measurement("api_429_count", 0.0, f"clients of step 7, step {first + index}") for index in range(2)
         )
         phase_result = PhaseResult("api", "api", Verdict.PASS, "", measurements=measurements)
-        stored = build_stored_phase(phase_result, {"steps": steps}, build_report(build_journal([])), str)
+        stored = build_stored_phase(phase_result, {"steps": steps}, build_report(build_journal([])), str, steps)
         return [item.measurement.source for item in stored.measurements]
 
     assert list_sources(0) == list_sources(3) == ["clients of step 7, step 0", "clients of step 7, step 1"]
@@ -131,6 +121,7 @@ def test_host_names_are_masked_as_whole_words() -> None:
     assert [(item.measurement.source, item.source_pattern) for item in disk.measurements] == [
         ("fio on node", "fio on *"),
         ("fio on node-b", "fio on *"),
+        (CAPACITY_SOURCE, CAPACITY_SOURCE),
     ]
 
 
@@ -143,6 +134,7 @@ def test_duplicate_measurements_are_numbered() -> None:
         ("fio on node1", 8.0, "fio on *"),
         ("fio on node1 (2)", 812.5, "fio on * (2)"),
         ("fio on node2", 801.0, "fio on *"),
+        (CAPACITY_SOURCE, 8.0, CAPACITY_SOURCE),
     ]
 
 

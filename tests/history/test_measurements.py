@@ -6,7 +6,6 @@ import pytest
 
 from stressor.common.results import Capacity, Measurement, PhaseResult
 from stressor.history.ingest import build_stored_phase, build_stored_run
-from stressor.journal.records import RecordKind
 from stressor.model import Verdict
 from stressor.regression.metrics import infer_worse_direction
 from stressor.report.builder import build_report
@@ -62,9 +61,8 @@ def test_capacity_is_a_series_in_which_lower_is_worse(carried, exceeded, value):
     assert infer_worse_direction("capacity_pods", "density") is WorseDirection.LOWER
 
 
-def test_conditions_are_stored_except_for_the_first_release():
+def test_conditions_are_stored():
     setup = {"nodes": [""], "groups": [{"topic": "load tool", "on": [0], "settings": {"fio": "3.39"}}]}
-    notes = [(0.0, RecordKind.VERDICT_RULES, {"version": 2}), (0.0, "note.Setup", setup)]
+    notes = [(0.0, "note.Setup", setup)]
     conditions = build_stored_run(build_journal([*notes, *build_passed_run()])).conditions
     assert (conditions.image, conditions.tools, list(conditions.loads)) == (PLAN.image, {"fio": "3.39"}, ["disk"])
-    assert build_stored_run(build_journal(build_passed_run())).conditions is None

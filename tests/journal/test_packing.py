@@ -101,6 +101,8 @@ def test_status_from_a_checkpoint_equals_that_of_the_whole_journal(tmp_path, end
     _, recent, _ = read_status(path)
     # Only the whole journal can show that this version would give another verdict.
     whole = replace(whole, summary=whole.summary.partition("; evaluated again")[0])
+    if not ending:
+        whole = replace(whole, verdict=Verdict.UNKNOWN)  # The probe's timeouts fail the soak only in its analysis.
     assert json.loads(render_status_json(recent, 101.0)) == json.loads(render_status_json(whole, 101.0))
     assert render_status_text(recent, 101.0) == render_status_text(whole, 101.0)
 

@@ -17,7 +17,7 @@ from stressor.report.builder import build_report
 from stressor.report.html.charts import Timeline
 from stressor.report.model import LeaderOutcome
 from stressor.report.phases import collect_evidence
-from stressor.report.verdict import OBJECTIVE_RULES
+from stressor.report.verdict import RULES_VERSION
 from stressor.workloads.base.readiness import find_flaps
 from tests.scale.controller_cost import build_plan, build_probe_event, generate_events, list_scrapes
 from tests.support.journals import HEADER
@@ -45,7 +45,7 @@ def write_soak(path, length_s, change_sample=keep, change_window=keep, *, extra=
         journal.append(get_record_kind("effect" if isinstance(item, fx.Effect) else "event", item), at_s, item)
 
     journal.append("note.Plan", 0.0, plan)
-    journal.append(RecordKind.VERDICT_RULES, 0.0, {"version": OBJECTIVE_RULES})
+    journal.append(RecordKind.VERDICT_RULES, 0.0, {"version": RULES_VERSION})
     extra = {1: fx.StartLoad(replace(plan.steps[0], warm_up_s=7.0), 1.0), **(extra or {})}
     for second in range(length_s):
         if second in extra:

@@ -89,7 +89,7 @@ def test_rerun_outcome_appears_in_every_report(
     assert f"{SUSPECT} 814.5 -> 110.5 (-86%) in 2026-10-02T14:13:20Z only: {message}" in output
     assert "RERUN run r11b, exit code 0, suspected phases only" in output
     assert nightly_result.exit_code == code, "a rerun never confirms a regression"
-    (metric,) = json.loads(nightly_result_module.render_nightly_json(nightly_result))["again"]["suspects"]
+    metric, _capacity = json.loads(nightly_result_module.render_nightly_json(nightly_result))["again"]["suspects"]
     assert metric == {"metric": SUSPECT, "value": per_s, "repeat": repeat}
     summary = nightly_render.render_nightly_markdown(nightly_result)
     assert "Rerun: run r11b, exit code 0, suspected phases only" in summary

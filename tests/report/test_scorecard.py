@@ -256,5 +256,5 @@ def test_accepted_failures_of_an_old_journal_are_grouped_by_check() -> None:
 
 def test_startup_limit_of_a_stored_result_is_read_from_its_field_or_else_from_old_text() -> None:
     old = {"limit": "every pod starts, p99 under 2.5 s"}
-    assert parse_phase_result(old).startup_limit_s == 2.5
-    assert parse_phase_result({"limit": "reworded", "startup_limit_s": 4}).startup_limit_s == 4.0
+    note = (0.0, "note.Continued", {"phases": [old, {**old, "startup_limit_s": 4}, "damaged"]})
+    assert [phase.startup_limit_s for phase in build_report(build_journal([note])).continued.phases] == [2.5, 4.0]

@@ -152,15 +152,16 @@ def test_killed_run_has_no_exit_code_and_does_not_pass(path):
     check_readers(path, "unknown", None)
 
 
-@pytest.mark.parametrize(("rules_version", "code"), [(1, 6), (2, 7)])
-def test_failed_phase_outranks_an_inconclusive_step_from_rules_version_2(rules_version, code):
+def test_failed_phase_outranks_an_inconclusive_step():
     phases = (PhaseResult("api", "api", Verdict.FAIL, "overloaded"),)
-    result = evaluate_run(RunVerdict(6, ""), phases, None, [Verdict.UNKNOWN], rules_version)
-    assert result.exit_code == code
+    assert evaluate_run(RunVerdict(6, ""), phases, None, [Verdict.UNKNOWN]).exit_code == 7
 
 
-def test_journal_without_rules_keeps_the_exit_code_that_its_run_had(path):
-    path.write_bytes(journals.encode_journal(build_completed_run(Verdict.FAIL, 6)))
+@pytest.mark.parametrize("padding", [0, 2**19], ids=["in memory", "large"])
+def test_run_of_the_first_release_keeps_the_exit_code_that_it_had(path, padding):
+    note = (0.0, "note.Text", {"text": "x" * padding})
+    journal = journals.encode_journal([note, *build_completed_run(Verdict.FAIL, 6)])
+    path.write_bytes(journal.replace(b'"version": ""', b'"version": "0.1.0"', 1))
     check_readers(path, "unknown", 6)
 
 

@@ -107,17 +107,15 @@ def test_default_report_lists_the_gaps_of_every_part(soak):
 
 
 @pytest.mark.parametrize(
-    ("soak_for", "rules", "misses", "exit_code"),
+    ("soak_for", "misses", "exit_code"),
     [
-        ("10m", 4, {"timeouts": 18}, 0),
-        ("10m", 4, {"timeouts": 19}, 7),
-        ("10m", 4, {"timeouts": 10, "skipped": 10}, 6),
-        ("10m", 3, {"timeouts": 8}, 7),
-        ("2m", 4, {"timeouts": 8}, 7),
+        ("10m", {"timeouts": 18}, 0),
+        ("10m", {"timeouts": 19}, 7),
+        ("10m", {"timeouts": 10, "skipped": 10}, 6),
+        ("2m", {"timeouts": 8}, 7),
     ],
 )
-def test_short_part_has_the_allowance_of_a_full_window(soak, monkeypatch, soak_for, rules, misses, exit_code):
-    monkeypatch.setattr("tests.support.soak_parts.RULES_VERSION", rules)
+def test_short_part_has_the_allowance_of_a_full_window(soak, soak_for, misses, exit_code):
     soak.run(soak_for=soak_for, end=OPERATOR, after_s=100, extra=[build_misses(50, **misses)])
     assert soak.run("r1").exit_code == exit_code
 
@@ -134,21 +132,19 @@ def test_soak_that_lost_its_probe_passes_when_resumed(soak):
 
 
 @pytest.mark.parametrize(
-    ("boot_id", "rules", "extra", "exit_code"),
+    ("boot_id", "extra", "exit_code"),
     [
-        pytest.param("first", 4, [], 0, id="same boot"),
-        pytest.param("second", 4, [], 6, id="rebooted"),
-        pytest.param("-", 4, [], 6, id="unknown boot"),
-        pytest.param("first", 3, [], 6, id="stored run"),
-        pytest.param("first", 4, [build_misses(20, timeouts=1)], 0, id="miss long before"),
-        pytest.param("first", 4, [build_misses(350, timeouts=1)], 6, id="miss shortly before"),
-        pytest.param("first", 4, [build_misses(398, errors=1)], 6, id="error after the last contact"),
-        pytest.param("first", 4, [build_misses(20, skipped=50)], 6, id="inconclusive window"),
+        pytest.param("first", [], 0, id="same boot"),
+        pytest.param("second", [], 6, id="rebooted"),
+        pytest.param("-", [], 6, id="unknown boot"),
+        pytest.param("first", [build_misses(20, timeouts=1)], 0, id="miss long before"),
+        pytest.param("first", [build_misses(350, timeouts=1)], 6, id="miss shortly before"),
+        pytest.param("first", [build_misses(398, errors=1)], 6, id="error after the last contact"),
+        pytest.param("first", [build_misses(20, skipped=50)], 6, id="inconclusive window"),
     ],
 )
 @pytest.mark.slow
-def test_unchanged_boot_id_clears_only_the_suspected_crash(soak, monkeypatch, boot_id, rules, extra, exit_code):
-    monkeypatch.setattr("tests.support.soak_parts.RULES_VERSION", rules)
+def test_unchanged_boot_id_clears_only_the_suspected_crash(soak, boot_id, extra, exit_code):
     second_server = []
     for at_s in range(START_S + 400):
         window = ProbeWindow(WORKER, ProbeVerb.WRITE, at_s, at_s + 1, count_by_bucket([0.02] * 6))

@@ -35,7 +35,7 @@ from stressor.model import (
 )
 from stressor.plan.service import make_plan
 from stressor.report.live_requests import LiveRequests
-from stressor.report.verdict import OBJECTIVE_RULES, RunVerdict
+from stressor.report.verdict import RULES_VERSION, RunVerdict
 from stressor.stats.latency import count_by_bucket
 from stressor.workloads.registry import SOAK_KINDS, TRAITS_BY_KIND
 from tests.support.journals import HEADER
@@ -113,7 +113,7 @@ def measure_cost(
     writer = JournalWriter(path, replace(HEADER, schema=PACKED_SCHEMA), clock=float, queue_limit=10**6)
     journal = PackingJournal(writer, SoakHold(plan, SOAK_KINDS)) if is_packed else writer
     journal.append("note.Plan", 0.0, plan)
-    journal.append(RecordKind.VERDICT_RULES, 0.0, {"version": OBJECTIVE_RULES})
+    journal.append(RecordKind.VERDICT_RULES, 0.0, {"version": RULES_VERSION})
     requests = LiveRequests()
     (state, _), scrapes = start_run(plan, TRAITS_BY_KIND), list_scrapes(plan)
     for event in (event for at_s in range(length_s) for event in generate_events(plan, scrapes, at_s)):

@@ -50,5 +50,5 @@ def test_level_with_an_outage_is_bad_and_never_repeated(verbs, seconds, load_ver
     sim.run()
     assert list_cores(sim) == cores
     (phase,) = collect_evidence(to_journal(sim))
-    capacity = evaluate_phase(replace(phase, has_objective_rules=True)).capacity
+    capacity = evaluate_phase(phase).capacity
     assert (capacity.carried, capacity.exceeded) == bounds

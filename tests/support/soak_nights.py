@@ -62,9 +62,9 @@ def plan_night(folder):
     return replace(plan, sources=sources, periods_s=periods_s, guarded=(*MEMBERS, WORKER, BYSTANDER))
 
 
-def evaluate_night(plan, seed, *, has_leak=False, has_kubelet_leak=False, rules=RULES_VERSION):
+def evaluate_night(plan, seed, *, has_leak=False, has_kubelet_leak=False):
     rng = Random(seed)
-    items = [(0, RecordKind.PLAN, plan), (0, RecordKind.VERDICT_RULES, {"version": rules})]
+    items = [(0, RecordKind.PLAN, plan), (0, RecordKind.VERDICT_RULES, {"version": RULES_VERSION})]
     items += [build_event_item(ev.GuardArmed(0.0, host, ())) for host in plan.guarded]
     items.append(build_effect_item(START_S, fx.StartLoad(plan.steps[0], START_S)))
     items.append(build_event_item(ev.LoadSeen(START_S, WORKER, 3, ("stress-ng",))))

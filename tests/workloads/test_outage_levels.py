@@ -68,10 +68,9 @@ def test_capacity_stays_below_a_level_with_an_outage(kind, case):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-@pytest.mark.parametrize(("seconds", "has_objective_rules"), [(8, True), (10, False)])
-def test_shorter_failure_or_older_run_keeps_its_capacity(kind, seconds, has_objective_rules):
+def test_shorter_failure_keeps_its_capacity(kind):
     phase, load = build_three_levels(kind)
-    phase = replace(add_failed_reads(phase, phase.steps[1], seconds), has_objective_rules=has_objective_rules)
+    phase = add_failed_reads(phase, phase.steps[1], 8)
     assert evaluate_phase(phase).capacity.carried == 3 * load
 
 

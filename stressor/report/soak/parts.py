@@ -109,8 +109,7 @@ def _evaluate_part(journal: Journal, phase: PhaseEvidence, end: EarlyEnd | None)
 
 def _choose_full_window_s(journal: Journal, phase: PhaseEvidence, end: EarlyEnd | None) -> float:
     earlier_parts = [part for part in _read_earlier_parts(journal) if part.result.phase == phase.phase]
-    is_interrupted = end is not None or bool(earlier_parts)
-    if not is_interrupted or not phase.has_unattended_rules:
+    if end is None and not earlier_parts:
         return 0.0
     steps = earlier_parts[0].planned_steps if earlier_parts else len(_list_planned_holds_s(journal, phase.phase))
     # In a soak of under five minutes, a part must not allow more misses than the whole would have.
@@ -119,7 +118,7 @@ def _choose_full_window_s(journal: Journal, phase: PhaseEvidence, end: EarlyEnd 
 
 
 def _is_doubt_clearable(phase: PhaseEvidence, result: PhaseResult, end: EarlyEnd) -> bool:
-    if not phase.has_unattended_rules or not end.is_crash_suspected or result.verdict is not Verdict.PASS:
+    if not end.is_crash_suspected or result.verdict is not Verdict.PASS:
         return False
     # An overloaded host falls silent without a reboot too. Only the probe can tell that from a cut (I11).
     return result.requests is not None and not has_unexplained_misses(end, result.requests, phase.anchor_unix_s)

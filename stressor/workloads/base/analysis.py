@@ -140,8 +140,7 @@ class PhaseEvidence:
     run, by signal and source. `isolation_proofs` says, by etcd host, why no load shares its storage. With
     `workers_only`, any etcd series is a bystander's, and the cluster's API is seen only through its endpoint.
     `probe` covers the whole run in time order, and is empty without a latency probe. `ramp` is set if the run chose the
-    phase's levels, and `ramp_stop` once that search has ended. `has_objective_rules`: the run was made under verdict
-    rules 3 or later. In an older run, failed requests are reported, but change no verdict."""
+    phase's levels, and `ramp_stop` once that search has ended."""
 
     phase: str
     kind: str
@@ -155,7 +154,6 @@ class PhaseEvidence:
     ramp: Ramp | None = None
     ramp_stop: RampStop | None = None
     objective: Objective = DEFAULT_OBJECTIVE
-    has_objective_rules: bool = True
     anchor_unix_s: float = 0.0
     is_probe_planned: bool = False
     is_resumable: bool = False
@@ -168,8 +166,6 @@ class PhaseEvidence:
     """Whether `objective` is the phase's own, and not the default."""
     is_probe_shared: bool = False
     """Whether the API servers shared the probe's rate, although the phase is no search."""
-    has_unattended_rules: bool = True
-    """Whether the run was made under verdict rules 4 or later."""
     context_hosts: frozenset[str] = frozenset()
     """The bystanders whose readings and events change no verdict. Their gates still stop the run."""
     silences: tuple[Silence, ...] = ()

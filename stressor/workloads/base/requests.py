@@ -63,8 +63,6 @@ def summarize_requests(phase: PhaseEvidence, *, is_soak: bool = False) -> Reques
 
 def _has_wide_margin(phase: PhaseEvidence, summary: RequestSummary, by_server: dict[str, list[ProbeWindow]]) -> bool:
     """Return whether every server met the objective by a wide margin in every step. Unknown is not met (I11)."""
-    if not phase.has_objective_rules:
-        return False
     # An outage during a warm-up or a cool-down is in no step's counts.
     if select_outages(summary.periods) or list_unprobed_servers(phase, summary):
         return False
@@ -164,8 +162,8 @@ def _find_step_outages(phase: PhaseEvidence, step: StepEvidence) -> list[MissPer
 
 
 def describe_outage(phase: PhaseEvidence, step: StepEvidence) -> str:
-    """Describe the step's longest outage; "" if it had none, or if the run's rules do not count it."""
-    outages = _find_step_outages(phase, step) if phase.has_objective_rules else []
+    """Describe the step's longest outage; "" if it had none."""
+    outages = _find_step_outages(phase, step)
     return _describe_longest(outages) if outages else ""
 
 
@@ -247,7 +245,7 @@ def _fail_phase(result: PhaseResult, outages: Sequence[MissPeriod]) -> PhaseResu
 
 def _describe_unmeasured_load(phase: PhaseEvidence, summary: RequestSummary | None) -> str:
     """Describe a time under load in which an outage could have gone unseen (I11), or return ""."""
-    if not phase.is_probe_planned or not phase.has_objective_rules:
+    if not phase.is_probe_planned:
         return ""
     servers = [requests.server for requests in summary.servers] if summary else ["any API server"]
     judged = summary.judged if summary else RequestType.READS
@@ -282,7 +280,7 @@ def add_requests(phase: PhaseEvidence, result: PhaseResult, summary: RequestSumm
     result = replace(result, requests=summary)
     if result.verdict is Verdict.PASS and (reason := _describe_unmeasured_load(phase, summary)):
         result = replace(result, verdict=Verdict.UNKNOWN, reasons=(reason, *result.reasons))
-    if summary is None or not phase.has_objective_rules:
+    if summary is None:
         return result
     if unprobed := list_unprobed_servers(phase, summary):
         result = replace(result, findings=(*result.findings, _report_unprobed_servers(unprobed)))

@@ -32,9 +32,6 @@ def review_slowdown_advice(phase: PhaseEvidence, finding: Finding) -> Finding:
     """Return the finding without its advice, and with the reason, if a slowdown alone does not justify that advice."""
     if finding.code not in SLOWDOWN_CODES or not finding.advice:
         return finding
-    if not phase.has_objective_rules:
-        # The run had no objective, and scripts may read the fixes in its released report.
-        return finding
     servers = list_probed_servers(phase)
     if not servers or servers[0].verb is not ProbeVerb.WRITE:
         # The objective is about writes, and reads say little about etcd's write path.

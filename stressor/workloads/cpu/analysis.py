@@ -314,13 +314,10 @@ def _measure_worst_host(load: float, windows: Sequence[TimeWindow], candidates: 
 
 
 def _report_knee(phase: PhaseEvidence, outcome: RampOutcome, change: LatencyChange | None) -> Iterator[Finding]:
-    """/readyz only reads, so its knee gets no advice. A run under older rules keeps that of its released report."""
+    """/readyz only reads, so its knee gets no advice."""
     if not isinstance(outcome, Knee):
         return
-    advice = ""
-    if not phase.has_objective_rules:
-        advice = f"keep pod CPU usage on {', '.join(phase.steps[0].nodes)} low, with CPU limits, a quota or a taint"
-    yield Finding(Verdict.PASS, _summarize_ramp(outcome, change), advice, code="cpu-knee-found")
+    yield Finding(Verdict.PASS, _summarize_ramp(outcome, change), code="cpu-knee-found")
 
 
 def _report_achieved_load(phase: PhaseEvidence) -> Iterator[Finding]:

@@ -154,7 +154,7 @@ def _measure_step(label: str, step: StepEvidence) -> Iterator[Measurement]:
 
 def report_node_failures(phase: PhaseEvidence) -> Iterator[Finding]:
     for step in phase.steps:
-        unready = set(parse.describe_unready_nodes(step)) if phase.has_objective_rules else set()
+        unready = set(parse.describe_unready_nodes(step))
         for reason in parse.describe_memory_exhaustion(step):
             if reason in unready:
                 advice, code = "read the kubelet's log to find the cause", "node-not-ready"

@@ -12,7 +12,6 @@ from stressor.common.results import Finding, Measurement, PhaseResult
 from stressor.common.verdict import merge_verdicts
 from stressor.model import Verdict
 from stressor.objective.render import format_length
-from stressor.stats.knee import SLO_RATIO
 from stressor.workloads.base import api_latency
 from stressor.workloads.base.analysis import (
     FSYNC_MEAN_SIGNAL,
@@ -187,12 +186,11 @@ def _report_latency_doubts(
 
 
 def _describe_limit(phase: PhaseEvidence, *, is_long: bool) -> str:
-    drift = "no large latency drift" if phase.has_unattended_rules else f"no latency up by {SLO_RATIO:g}x"
     if phase.workers_only:
         others = f"{WORKERS_ONLY_LIMIT_TEXT}, no rising pressure" if is_long else WORKERS_ONLY_LIMIT_TEXT
     else:
         others = LONG_SOAK_LIMIT_TEXT if is_long else SOAK_LIMIT_TEXT
-    return f"{drift}, {others}"
+    return f"no large latency drift, {others}"
 
 
 def _iter_drifts(phase: PhaseEvidence, signals: Sequence[str]) -> Iterator[_SignalDrift]:
@@ -262,7 +260,7 @@ def _split_pressure_rises(
     for rise in trends.find_pressure_rises(phase, held):
         if rise.host in phase.context_hosts:
             notes.append(_report_bystander(str(rise)))
-        elif is_unloaded_worker(phase, step, rise.host):
+        elif is_unloaded_worker(step, rise.host):
             text = f"{rise}; that worker was not loaded, so this does not count"
             notes.append(Finding(Verdict.PASS, text, code="pressure-rise-context"))
         else:
@@ -284,7 +282,7 @@ def _collect_reasons(phase: PhaseEvidence, signals: Sequence[str], events: SoakE
     for step in phase.steps:
         invalid[step.index] = _find_soak_invalid_reasons(phase, step)
         # A run without polls collected no memory facts for a stopped step.
-        if not invalid[step.index] and not has_polls(phase, step):
+        if not invalid[step.index] and not has_polls(step):
             invalid[step.index] = tuple(memory_analysis.find_oom_uncertainties(step))
     yield from format_step_reasons(invalid)
     yield from events.reasons
@@ -324,9 +322,7 @@ def _report_instability(phase: PhaseEvidence, drifts: Sequence[_SignalDrift]) ->
             yield Finding(Verdict.FAIL, text, trends.DRIFT_ADVICE, code="latency-drift")
     for step in phase.steps:
         if step.held is not None and (leader_change := describe_leader_change(phase, step.held)):
-            text = f"step {step.index}: {leader_change} under load"
-            if phase.has_objective_rules:
-                text += describe_election_times(phase, step)
+            text = f"step {step.index}: {leader_change} under load{describe_election_times(phase, step)}"
             advice = "unless it was moved on purpose, members missed its heartbeats: check disk and CPU"
             yield Finding(Verdict.FAIL, text, advice, code="etcd-leader-changed")
     yield from memory_analysis.report_node_failures(phase)
@@ -347,7 +343,7 @@ def _collect_notes(phase: PhaseEvidence, drifts: Sequence[_SignalDrift]) -> Iter
             yield _report_bystander(entry.describe())
         elif entry.drift.has_increased and entry.drift.verdict is Verdict.PASS:
             yield Finding(Verdict.PASS, entry.describe(), trends.LONGER_HOLD_ADVICE, code="latency-drift-minor")
-    if any(entry.held and entry.held.length_s > EVENT_TTL_S and not has_polls(phase, entry) for entry in phase.steps):
+    if any(entry.held and entry.held.length_s > EVENT_TTL_S and not has_polls(entry) for entry in phase.steps):
         text = "evictions are known only for the last hour, because older events expire"
         yield Finding(
             Verdict.UNKNOWN, text, "look for evicted pods with `kubectl get pods -A`", code="eviction-events-expired"

@@ -90,15 +90,15 @@ class SoakEvents:
         return tuple(finding.text for finding in self.findings if finding.severity is Verdict.UNKNOWN)
 
 
-def has_polls(phase: PhaseEvidence, step: StepEvidence) -> bool:
+def has_polls(step: StepEvidence) -> bool:
     """Return whether the run polled during the step. Older runs compared only its start and its end."""
-    return phase.has_objective_rules and bool(step.get_facts(model.HOSTS_TOPIC))
+    return bool(step.get_facts(model.HOSTS_TOPIC))
 
 
-def is_unloaded_worker(phase: PhaseEvidence, step: StepEvidence, host: str) -> bool:
+def is_unloaded_worker(step: StepEvidence, host: str) -> bool:
     """A host that the run did not record as unloaded counts (I11)."""
     unloaded = step.get_first_fact(model.HOSTS_TOPIC).get("unloaded")
-    return phase.has_objective_rules and isinstance(unloaded, list | tuple) and host in unloaded
+    return isinstance(unloaded, list | tuple) and host in unloaded
 
 
 def evaluate_events(phase: PhaseEvidence) -> SoakEvents:
@@ -114,7 +114,7 @@ def evaluate_events(phase: PhaseEvidence) -> SoakEvents:
     for step in phase.steps:
         timeline += list_leader_changes(phase, step)
         timeline += list_leader_changes(phase, step, is_context=True)
-        if has_polls(phase, step):
+        if has_polls(step):
             gaps: list[tuple[CoverageGap, Verdict]] = []
             for topic, subject in _SUBJECTS.items():
                 topic_polls = list(_decode_polls(step, topic))

@@ -58,7 +58,7 @@ def sum_node_sizes(nodes: Mapping[str, NodeFacts], loaded: Collection[str]) -> M
 
 def evaluate_load_size(phase: PhaseEvidence) -> LoadNote:
     """The load is light if every step stayed below LIGHT_SHARE of both CPU and memory. Older runs get no note."""
-    steps = [step for step in phase.steps if step.held is not None and has_polls(phase, step)]
+    steps = [step for step in phase.steps if step.held is not None and has_polls(step)]
     measured = [shares for shares in map(_measure_shares, steps) if shares is not None]
     if not steps or any(shares.highest >= LIGHT_SHARE for shares in measured):
         return LoadNote()

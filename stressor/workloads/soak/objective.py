@@ -28,8 +28,6 @@ class ObjectiveResult:
 
 
 def evaluate_objective(phase: PhaseEvidence, requests: RequestSummary | None) -> ObjectiveResult:
-    if not phase.has_objective_rules:
-        return ObjectiveResult()
     if requests is None:
         return _evaluate_without_probe(phase)
     missed = [window for window in requests.windows if window.verdict is Verdict.FAIL]

@@ -8,7 +8,6 @@ import math
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from itertools import pairwise
 from statistics import median
 
 from stressor.common.results import Finding, Measurement
@@ -79,8 +78,6 @@ class LatencyDrift:
 
 def compute_harmless_latency_s(phase: PhaseEvidence, signal: str = "") -> float:
     """Return the median up to which a drift is only a note: that of a signal, or else of the probe's requests."""
-    if not phase.has_unattended_rules:
-        return 0.0
     limit_s = FSYNC_P99_LIMIT_S if signal == FSYNC_MEAN_SIGNAL else phase.objective.within_s
     return HARMLESS_LATENCY_SHARE * limit_s
 
@@ -267,7 +264,6 @@ class MemoryTrend:
     floors: tuple[float, ...]
     sixths: tuple[float, ...]
     n: int
-    has_unattended_rules: bool
 
     @property
     def subject(self) -> str:
@@ -288,9 +284,6 @@ class MemoryTrend:
         """Whether it rose in each of the last two spans of some length. A cache levels off, and a jump rises once."""
         if not self.floors or not self.growth_bytes:
             return False
-        if not self.has_unattended_rules:
-            rises = [later - earlier for earlier, later in pairwise(self.floors)]
-            return min(rises) > 0 and rises[-1] >= sum(rises) / len(rises) / 2
         lasting_floors = self._remove_brief_peaks()
         for span in range(1, round(MAX_SPAN_SHARE * len(self.floors)) + 1):
             first, middle, last = self.floors[-1 - 2 * span :: span]
@@ -320,7 +313,7 @@ class MemoryTrend:
         """Whether the growth is worth a note."""
         if not self.floors or self.floors[-1] < REPORTED_GROWTH_RATIO * min(self.floors):
             return False
-        return self.is_rising or (self.has_unattended_rules and self.growth_bytes >= MIN_LEAK_BYTES)
+        return self.is_rising or self.growth_bytes >= MIN_LEAK_BYTES
 
     @property
     def is_fast_leak(self) -> bool:
@@ -357,13 +350,13 @@ def measure_memory_trends(phase: PhaseEvidence, step: StepEvidence, held: TimeWi
             for key, size in _parse_resident_sizes(fact.data):
                 by_process[key].append((elapsed_share, size))
     count = LEAK_INTERVALS
-    if phase.has_unattended_rules and held.length_s > MIN_LEAK_HOLD_S:
+    if held.length_s > MIN_LEAK_HOLD_S:
         count = min(MAX_LEAK_INTERVALS, int(held.length_s / MIN_LEAK_INTERVAL_S))
     trends = []
     for key, records in sorted(by_process.items()):
         sixths = _compute_floors(records, LEAK_INTERVALS)
         floors = _compute_floors(records, count) or sixths
-        trends.append(MemoryTrend(*key, floors, sixths, len(records), phase.has_unattended_rules))
+        trends.append(MemoryTrend(*key, floors, sixths, len(records)))
     return tuple(trends)
 
 

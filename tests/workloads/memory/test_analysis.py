@@ -90,14 +90,12 @@ def test_a_node_that_ran_out_fails_the_phase(after: Data, message: str) -> None:
     assert result.findings[0].code == "node-out-of-memory"
 
 
-@pytest.mark.parametrize(
-    ("is_new", "bottleneck", "code"), [(True, "", "node-not-ready"), (False, "memory", "node-out-of-memory")]
-)
-def test_not_ready_node_fails_but_only_old_runs_call_it_memory_exhaustion(is_new, bottleneck, code):
-    phase = build_memory_phase((*FACTS, *build_node_facts("n1", {"ready": False})))
-    result = evaluate_phase(replace(phase, has_objective_rules=is_new))
-    assert (result.verdict, result.bottleneck) == (Verdict.FAIL, bottleneck)
-    assert [(entry.code, entry.text) for entry in result.findings] == [(code, "step 0: n1 is no longer ready")]
+def test_not_ready_node_fails_but_is_no_memory_exhaustion():
+    result = evaluate_phase(build_memory_phase((*FACTS, *build_node_facts("n1", {"ready": False}))))
+    assert (result.verdict, result.bottleneck) == (Verdict.FAIL, "")
+    assert [(entry.code, entry.text) for entry in result.findings] == [
+        ("node-not-ready", "step 0: n1 is no longer ready")
+    ]
 
 
 def test_victim_comes_before_the_condition():

@@ -247,5 +247,5 @@ def test_long_soak_warns_that_eviction_events_expire() -> None:
 
 def test_node_that_only_lost_readiness_is_not_out_of_memory() -> None:
     unready = StepFact(212.0, "node", {"node": "n1", "when": "after", "ready": False})
-    result = evaluate_phase(replace(build_soak(facts=(*FACTS, unready)), has_objective_rules=True))
+    result = evaluate_phase(build_soak(facts=(*FACTS, unready)))
     assert [finding.code for finding in result.findings if finding.severity is Verdict.FAIL] == ["node-not-ready"]

@@ -401,12 +401,12 @@ def test_timeline_has_one_event_per_election_and_flap():
 
 
 @pytest.mark.parametrize(
-    ("host", "has_rules", "code"),
-    [("idle", True, "pressure-rise-context"), ("cp", True, "pressure-rising"), ("idle", False, "pressure-rising")],
+    ("host", "code"),
+    [("idle", "pressure-rise-context"), ("cp", "pressure-rising")],
 )
-def test_rising_pressure_is_context_only_on_an_unloaded_worker_of_a_new_run(soak, host, has_rules, code):
+def test_rising_pressure_is_context_only_on_an_unloaded_worker(soak, host, code):
     rising = build_series("psi_cpu_some_ratio", host, {float(at): at / 4000 for at in range(2000)})
-    evidence = replace(soak.finish(2000), series={(rising.signal, host): rising}, has_objective_rules=has_rules)
+    evidence = replace(soak.finish(2000), series={(rising.signal, host): rising})
     assert [finding.code for finding in evaluate_phase(evidence).findings if "tasks on" in finding.text] == [code]
 
 

@@ -69,7 +69,7 @@ def test_busy_bystander_counts_only_in_a_stored_run_with_disk_load_or_without_me
     with_disk = replace(plan, steps=(replace(plan.steps[0], kind="soak_disk"),))
     without_members = replace(plan, sources={**plan.sources, "etcd_db_size_bytes": ()})
     expected = {"latency-drift", "etcd-leader-changed", "pressure-rising", "node-out-of-memory"}
-    for result in (evaluate_night(plan, 0, rules=3), evaluate_night(with_disk, 0), evaluate_night(without_members, 0)):
+    for result in (evaluate_night(with_disk, 0), evaluate_night(without_members, 0)):
         assert collect_codes(result, Verdict.FAIL) >= expected
 
 
@@ -98,11 +98,9 @@ def test_election_and_outage_count_only_in_the_tested_cluster(host, counts):
     ],
 )
 def test_growth_is_in_the_short_report_and_fails_a_new_run_if_it_continues(mib, verdict):
-    phase = build_long_soak(mib, hold_s=7200)
-    result, stored = evaluate_phase(phase), evaluate_phase(replace(phase, has_unattended_rules=False))
-    assert (result.verdict, stored.verdict) == (verdict, Verdict.PASS)
+    result = evaluate_phase(build_long_soak(mib, hold_s=7200))
+    assert result.verdict is verdict
     assert any("the memory of the API server on n2 grew" in fix.problem for fix in select_fixes([result]))
-    assert result.measurements == stored.measurements
 
 
 def test_leak_is_found_although_a_short_interval_has_no_reading():
@@ -129,7 +127,6 @@ def test_i12_short_report_names_the_checks_that_were_not_made():
 def test_drift_fails_a_new_run_only_above_a_tenth_of_its_limit(signal, first_s, verdict):
     phase = build_soak(build_noisy_series(signal, "n1", build_drift(4.0, first_s)))
     assert evaluate_phase(phase).verdict is verdict
-    assert evaluate_phase(replace(phase, has_unattended_rules=False)).verdict is Verdict.FAIL
 
 
 @pytest.mark.parametrize("growth", [1.84, 4.0])
@@ -140,15 +137,13 @@ def test_probe_drift_far_below_the_objective_is_a_note(growth):
 
 
 @pytest.mark.parametrize(
-    ("rules", "last_s", "code"),
-    [(4, 0.06, "latency-drift-minor"), (4, 0.2, "latency-drift"), (3, 0.06, "latency-drift")],
+    ("last_s", "code"),
+    [(0.06, "latency-drift-minor"), (0.2, "latency-drift")],
 )
-def test_drift_across_parts_follows_the_rules_of_the_newest_run(tmp_path, monkeypatch, rules, last_s, code):
+def test_drift_across_parts_fails_only_above_a_tenth_of_the_objective(tmp_path, monkeypatch, last_s, code):
     monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
     soak = soak_parts.ImitatedSoak(tmp_path)
-    monkeypatch.setattr(soak_parts, "RULES_VERSION", 3)
     soak.run(soak_for="3m", end=soak_parts.CUT, after_s=90)
-    monkeypatch.setattr(soak_parts, "RULES_VERSION", rules)
     (result,) = soak.run("r1", latency_s=last_s).phases
     assert [finding.code for finding in result.findings if finding.code.startswith("latency-drift")] == [code]
 

@@ -71,12 +71,6 @@ def test_i11_planned_probe_without_data_prevents_a_pass():
     assert evaluate_phase(replace(build_soak(), is_probe_planned=True)).verdict is Verdict.UNKNOWN
 
 
-def test_stored_run_shows_its_outage_and_keeps_its_verdict():
-    result = evaluate(plant(TIMEOUT, 100, 40), has_objective_rules=False)
-    assert result.verdict is Verdict.PASS
-    assert [(period.server, period.outage_s) for period in result.requests.periods] == [("n2", 40)]
-
-
 @pytest.mark.parametrize(("length_s", "verdict"), [(8, Verdict.PASS), (10, Verdict.FAIL)])
 def test_i12_outage_fails_a_phase_of_any_kind(length_s, verdict):
     result = evaluate(plant(ERROR, 100.4, length_s), kind="other")

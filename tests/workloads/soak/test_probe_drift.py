@@ -40,10 +40,6 @@ def test_verdict_follows_the_interval_of_the_drift(growth, verdict, code):
     assert ratio.low < growth ** (2 / 3) < ratio.high
 
 
-def test_undecided_drift_of_a_stored_run_stays_inconclusive():
-    assert evaluate_phase(replace(build_probed_soak(1.84), has_objective_rules=False)).verdict is Verdict.UNKNOWN
-
-
 def test_reads_are_used_where_the_probe_does_not_write():
     assert evaluate_phase(build_probed_soak(4.0, ProbeVerb.GET)).bottleneck == "reads through n2"
 
