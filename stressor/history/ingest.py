@@ -54,6 +54,7 @@ RUN_SPECIFIC_KEYS = (
     "probe_has_one_object",
     "unmeasured",
     "excluded_nodes",
+    "has_readyz_figures",
 )
 """Plan keys that differ between runs of the same load."""
 _LOAD_KEYS = ("kind", "params", "warm_up_s", "hold_s")

@@ -16,6 +16,8 @@ from stressor.model import Termination
 _FIRST_RELEASE = ("0.1.0", 1)
 """Its version and schema. The second release has the same version."""
 _FIRST_ERROR_SCHEMA = 3
+_READYZ_VERSIONS = ("0.1.", "0.2.", "0.3.", "0.4.")
+"""Without the probe, these compared the latency of /readyz."""
 _STORAGE_OVERRIDE = re.compile(r"; (allowed (?:because the inventory says|by the operator:) .*)", re.DOTALL)
 _ACCEPTED_FAILURE = re.compile(r"\S+: (?P<check>\S+): .*?; accepted: (?P<reason>.*)")
 _SLOW_THRESHOLD = re.compile(r"took more than (\d+(?:\.\d+)?) s")
@@ -28,6 +30,8 @@ _Fields = Mapping[str, Any]
 def upgrade_record(record: JournalRecord, version: str, schema: int) -> tuple[JournalRecord, ...]:
     """Return the records that today's version would have written. `version` and `schema` are the journal's."""
     added = _UPGRADES[record.kind](record.data) if record.kind in _UPGRADES else {}
+    if record.kind == RecordKind.PLAN and version.startswith(_READYZ_VERSIONS):
+        added = {**added, "has_readyz_figures": True}
     if record.kind == RecordKind.TEXT and schema < _FIRST_ERROR_SCHEMA:
         added = _parse_probe_error(record.data)
     is_inconclusive = record.kind == RecordKind.FINISH and record.data.get("exit_code") == ExitCode.INCONCLUSIVE

@@ -82,7 +82,7 @@ def describe_missing_permission(results: Sequence[AccessResult]) -> str:
         return ""
     action = f"{missing.query.verb} {missing.query.resource}"
     cause = f"the login may not {action}" if missing.allowed is False else f"the permission to {action} is unknown"
-    return f"{cause}, so API latency comes from /readyz"
+    return f"{cause}, so API latency is not judged"
 
 
 def remove_probe(plan: Plan, reason: str) -> Plan:

@@ -86,6 +86,7 @@ class _EvidenceBuilder:
     objectives: Mapping[str, Objective] = field(default_factory=dict)
     shared_probe_phases: tuple[str, ...] = ()
     is_probe_planned: bool = False
+    has_readyz_figures: bool = False
     etcd_members: tuple[str, ...] = ()
     etcd_sources: tuple[str, ...] = ()
     silences: list[Silence] = field(default_factory=list)
@@ -105,6 +106,7 @@ class _EvidenceBuilder:
         self.objectives = records.parse_objectives(record.data)
         self.shared_probe_phases = records.get_texts(record.data, "shared_probe_phases")
         self.is_probe_planned = bool(records.get_number(record.data, "probe_rate_per_s"))
+        self.has_readyz_figures = record.data.get("has_readyz_figures") is True
         self.probe_write_phases = records.get_texts(record.data, "probe_write_phases")
         tolerated_s = records.get_number(record.data, "tolerate_silence_s")
         if tolerated_s and (timeout_s := records.get_number(record.data, "beat_timeout_s")):
@@ -326,6 +328,7 @@ def _build_phase_evidence(
         context_hosts=_find_context_hosts(builder, kind, steps),
         anchor_unix_s=builder.anchor_unix_s,
         is_probe_planned=builder.is_probe_planned,
+        has_readyz_figures=builder.has_readyz_figures,
         trials=tuple(builder.trials.get(name, ())),
         etcd_members=builder.etcd_members,
         has_probe_writes=name in builder.probe_write_phases,

@@ -74,7 +74,7 @@ class LatencyProbe:
                 limits_s=plan.probe_limits_s,
             )
         except (OSError, RuntimeError, KubeError) as error:
-            self._report_problem(f"cannot start: {error}; API latency comes from /readyz")
+            self._report_problem(f"cannot start: {error}; API latency is not judged")
             return
         self._server_count = len(routes)
         self._process.wait_until_ready()
@@ -206,7 +206,7 @@ class LatencyProbe:
 
 def _describe_missing_objects(created: CreatedObjects) -> str:
     if not created.per_server:
-        return f"cannot create its ConfigMaps: {created.error}; API latency comes from /readyz"
+        return f"cannot create its ConfigMaps: {created.error}; API latency is not judged"
     return (
         f"it has only {created.per_server} of {spec.OBJECTS_PER_SERVER} ConfigMaps per server, and skips writes while"
         f" all are busy: {created.error}; check the quotas and admission webhooks for ConfigMaps"

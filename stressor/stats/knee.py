@@ -6,13 +6,12 @@ invalid step never counts as fast: it makes the result inconclusive, unless the 
 
 import math
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import groupby, pairwise
+from itertools import combinations, groupby, pairwise
 from operator import attrgetter
 from statistics import fmean, median
 
-from stressor.common.units import format_duration, format_number
 from stressor.stats.inference import draw_uniform, split_into_batches
 
 # Fit a hinge: flat latency up to a load, then a linear rise.
@@ -118,10 +117,6 @@ MIN_RISE_Z = 3.0
 slow steps in a row by chance, and 4 of those reached it. Five fast and ten slow samples can reach it."""
 
 
-LoadFormatter = Callable[[float], str]
-"""Formats a load with its unit."""
-
-
 @dataclass(frozen=True, slots=True)
 class RampStep:
     """One measured step of a ramp, without its warm-up.
@@ -132,7 +127,7 @@ class RampStep:
 
     load: float
     latencies_s: tuple[float | None, ...]
-    invalid_reasons: tuple[str, ...] = ()
+    is_valid: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,15 +151,6 @@ class NoKnee:
 
     up_to: float
     ratio: float
-    baseline_s: float
-
-
-@dataclass(frozen=True, slots=True)
-class InconclusiveRamp:
-    """Why the ramp has no answer. There was no knee up to `flat_up_to`, if that is known."""
-
-    reasons: tuple[str, ...]
-    flat_up_to: float | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -177,43 +163,26 @@ class _LoadLevel:
     ratio: float
 
 
-def find_knee(
-    steps: Sequence[RampStep],
-    *,
-    seed: int,
-    slo_ratio: float = SLO_RATIO,
-    format_load: LoadFormatter = lambda load: f"load {format_number(load)}",
-) -> Knee | NoKnee | InconclusiveRamp:
-    """Find the knee in steps of any order. `seed` is for the hinge's interval."""
-    invalid = {step: f"{format_load(step.load)}: {problem}" for step in steps if (problem := _get_invalid_reason(step))}
-    levels = _group_by_load(step for step in steps if step not in invalid)
-    if not levels or levels[0].load > min(step.load for step in steps):
-        return InconclusiveRamp((*invalid.values(), "the ramp has no baseline"))
-    if confound := _detect_confound(levels, slo_ratio, format_load):
-        return InconclusiveRamp((*invalid.values(), confound))
-    slow = _find_first_slow(levels, slo_ratio)
+def find_knee(steps: Sequence[RampStep], *, seed: int) -> Knee | NoKnee | None:
+    """Find the knee in steps of any order, or return None if they are inconclusive. `seed` is for the hinge."""
+    levels = _group_by_load(filter(_is_usable, steps))
+    if len(levels) < 2 or levels[0].load > min(step.load for step in steps) or _is_confounded(levels):
+        return None
+    slow = _find_first_slow(levels)
     if slow is None:
-        return _conclude_without_knee(levels, invalid, slo_ratio, format_load)
-    knee_level, below = levels[slow], levels[slow - 1]
+        top = levels[-1]
+        is_flat = top.load == max(step.load for step in steps) and top.ratio <= SLO_RATIO
+        return NoKnee(top.load, max(level.ratio for level in levels)) if is_flat else None
     if _compute_rise_z(levels, slow) < MIN_RISE_Z:
-        reason = f"{format_load(knee_level.load)}: the latency rise is within the noise"
-        return InconclusiveRamp((*invalid.values(), reason))
-    baseline_s = median(levels[0].latencies_s)
+        return None
     hinge = find_hinge([level.load for level in levels], [level.latencies_s for level in levels], seed=seed)
-    return Knee(knee_level.load, below.load, knee_level.ratio, baseline_s, hinge)
+    return Knee(levels[slow].load, levels[slow - 1].load, levels[slow].ratio, median(levels[0].latencies_s), hinge)
 
 
-def _get_invalid_reason(step: RampStep) -> str:
+def _is_usable(step: RampStep) -> bool:
     answered = [latency for latency in step.latencies_s if latency is not None]
-    if step.invalid_reasons:
-        return "; ".join(step.invalid_reasons)
-    if not all(0 < latency < math.inf for latency in answered):
-        return "a latency is not a positive number"
-    if len(step.latencies_s) < MIN_SAMPLES:
-        return f"{len(step.latencies_s)} samples are too few: {MIN_SAMPLES} are needed"
-    if 2 * len(answered) <= len(step.latencies_s):
-        return f"only {len(answered)} of {len(step.latencies_s)} requests were answered in time"
-    return ""
+    has_enough = len(step.latencies_s) >= MIN_SAMPLES and 2 * len(answered) > len(step.latencies_s)
+    return step.is_valid and has_enough and all(0 < latency < math.inf for latency in answered)
 
 
 def _group_by_load(steps: Iterable[RampStep]) -> list[_LoadLevel]:
@@ -234,29 +203,20 @@ def _fill_timeouts(step: RampStep) -> tuple[float, ...]:
     return tuple(slowest if latency is None else latency for latency in step.latencies_s)
 
 
-def _detect_confound(levels: Sequence[_LoadLevel], slo_ratio: float, format_load: LoadFormatter) -> str:
-    """Return a reason if something other than the load moves the latency: it fell as much as a knee rises."""
-    if len(levels) < 2:
-        return "the ramp has only one load level"
-    lowest, highest = min(levels[0].medians_s), max(levels[0].medians_s)
-    if highest > slo_ratio * lowest:
-        return f"the baseline latency varied from {format_duration(lowest)} to {format_duration(highest)}"
-    top = levels[0]
-    for level in levels:
-        if top.ratio > slo_ratio * level.ratio:
-            fell = f"from {format_number(top.ratio, 2)} to {format_number(level.ratio, 2)} times the baseline"
-            return f"latency fell {fell} while load grew: {format_load(top.load)}, {format_load(level.load)}"
-        top = max(top, level, key=lambda candidate: candidate.ratio)
-    return ""
+def _is_confounded(levels: Sequence[_LoadLevel]) -> bool:
+    """Return whether something other than the load moves the latency: it varied or fell as much as a knee rises."""
+    if max(levels[0].medians_s) > SLO_RATIO * min(levels[0].medians_s):
+        return True
+    return any(lower.ratio > SLO_RATIO * higher.ratio for lower, higher in combinations(levels, 2))
 
 
-def _find_first_slow(levels: Sequence[_LoadLevel], slo_ratio: float) -> int | None:
+def _find_first_slow(levels: Sequence[_LoadLevel]) -> int | None:
     """Return the first slow level that the next level or a repeat confirms."""
-    limit_s = slo_ratio * median(levels[0].latencies_s)
+    limit_s = SLO_RATIO * median(levels[0].latencies_s)
     for index, level in enumerate(levels):
         is_repeated = sum(median_s > limit_s for median_s in level.medians_s) > 1
-        is_next_slow = index + 1 < len(levels) and levels[index + 1].ratio > slo_ratio
-        if level.ratio > slo_ratio and (is_repeated or is_next_slow):
+        is_next_slow = index + 1 < len(levels) and levels[index + 1].ratio > SLO_RATIO
+        if level.ratio > SLO_RATIO and (is_repeated or is_next_slow):
             return index
     return None
 
@@ -271,25 +231,6 @@ def _compute_rise_z(levels: Sequence[_LoadLevel], slow: int) -> float:
     wins = sum(bisect_left(below, latency_s) + bisect_right(below, latency_s) for latency_s in above) / 2
     pairs = len(below) * len(above)
     return (wins - pairs / 2) / math.sqrt(pairs * (len(below) + len(above) + 1) / 12)
-
-
-def _conclude_without_knee(
-    levels: Sequence[_LoadLevel], invalid: dict[RampStep, str], slo_ratio: float, format_load: LoadFormatter
-) -> NoKnee | InconclusiveRamp:
-    """Without a confirmed rise, return NoKnee only if the highest load was valid and fast."""
-    top, below = levels[-1], levels[-2]
-    if top.ratio > slo_ratio:
-        # Two slow steps of one load would have been a knee.
-        count = len(top.medians_s)
-        caveat = "and nothing confirms it" if count == 1 else f"but only 1 of {count} steps was slow"
-        rise = f"{format_load(top.load)}: {format_number(top.ratio, 2)} times the baseline latency"
-        reason = f"{rise}, {caveat}: repeat the step, or add a higher one"
-        return InconclusiveRamp((*invalid.values(), reason), below.load)
-    above = {step: problem for step, problem in invalid.items() if step.load > top.load}
-    if above:
-        return InconclusiveRamp(tuple(above.values()), top.load)
-    ratio = max(level.ratio for level in levels)
-    return NoKnee(top.load, ratio, median(levels[0].latencies_s))
 
 
 _MAX_FITTED_RATIO = 1000.0

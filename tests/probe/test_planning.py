@@ -99,7 +99,7 @@ def test_role_of_the_last_release_passes_preflight_and_runs_without_the_probe():
     assert "probe-not-allowed" in [finding.code for finding in findings]
     plan = adapt_probe(build_plan(), INVENTORY, kube, {})
     assert plan.probe_rate_per_s == 0.0
-    assert render_probe_row(plan).startswith("off: the login may not create configmaps, so API latency comes from")
+    assert render_probe_row(plan).startswith("off: the login may not create configmaps, so API latency is not")
     journal = Journal(HEADER, (JournalRecord(0.0, "note.Plan", encode_value(plan)),), is_truncated=False)
     assert build_report(journal).plan.probe_note == render_probe_row(plan)
 

@@ -71,7 +71,7 @@ def test_failed_health_check_is_excused_only_if_every_host_was_silent(soak, reas
 
 def test_i12_part_without_the_probe_narrows_the_joined_headline(part):
     without_probe = replace(part, result=replace(part.result, requests=None))
-    assert "judged on /readyz only" in join_parts([without_probe, part]).measured
+    assert "API latency not judged" in join_parts([without_probe, part]).measured
     assert join_parts([part, part]).measured.endswith("in 2 parts, node sizes unknown")
 
 

@@ -2,12 +2,13 @@
 
 import random
 from dataclasses import replace
+from typing import Any
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from stressor.stats.knee import MIN_SAMPLES, InconclusiveRamp, Knee, NoKnee, RampStep, find_knee
+from stressor.stats.knee import MIN_SAMPLES, Knee, NoKnee, RampStep, find_knee
 
 
 def build_ramp(*ratios: float, samples: int = MIN_SAMPLES) -> list[RampStep]:
@@ -44,8 +45,7 @@ def test_scattered_latencies_make_no_knee() -> None:
 def test_rise_within_noise_is_inconclusive() -> None:
     wide = (0.05, 0.1, 0.1, 0.4, 0.4)
     result = find_knee([RampStep(0, wide), *(RampStep(i, wide[::-1][:3] + wide[2:4]) for i in (1, 2))], seed=1)
-    assert isinstance(result, InconclusiveRamp)
-    assert result.reasons == ("load 1: the latency rise is within the noise",)
+    assert result is None
 
 
 @pytest.mark.slow
@@ -63,19 +63,8 @@ def test_noisy_knee_is_located_correctly() -> None:
 def test_single_slow_step_needs_confirmation() -> None:
     """API latency of 173, 157 and about 2.6 times as many milliseconds at 0, 2 and 4 workers."""
     steps = [RampStep(load, (s,) * 9) for load, s in ((0, 0.173), (2, 0.157), (4, 0.408))]
-    once = find_knee(steps, seed=1)
-    assert once == InconclusiveRamp(
-        ("load 4: 2.4 times the baseline latency, and nothing confirms it: repeat the step, or add a higher one",),
-        flat_up_to=2,
-    )
-    fast_repeat = find_knee([*steps, RampStep(4, (0.2,) * 8)], seed=1, format_load="{:g} workers".format)
-    assert fast_repeat == InconclusiveRamp(
-        (
-            "4 workers: 2.4 times the baseline latency, but only 1 of 2 steps was slow:"
-            " repeat the step, or add a higher one",
-        ),
-        flat_up_to=2,
-    )
+    assert find_knee(steps, seed=1) is None
+    assert find_knee([*steps, RampStep(4, (0.2,) * 8)], seed=1) is None
     twice = find_knee([*steps, steps[-1]], seed=1)
     assert isinstance(twice, Knee)
     assert (twice.flat_up_to, twice.load, twice.baseline_s, twice.hinge) == (2, 4, 0.173, None)
@@ -88,56 +77,48 @@ def test_the_first_confirmed_step_is_the_knee() -> None:
 
 
 def test_latency_exactly_at_slo_ratio_is_not_slow() -> None:
-    result = find_knee(build_ramp(1, 2, 2), seed=1, slo_ratio=2.0)
-    assert result == NoKnee(2, 2, 0.1)
-    assert isinstance(find_knee(build_ramp(1, 2, 2), seed=1, slo_ratio=1.99), Knee)
+    steps = [RampStep(load, (latency_s,) * MIN_SAMPLES) for load, latency_s in enumerate((1.0, 1.5, 1.5))]
+    assert find_knee(steps, seed=1) == NoKnee(2, 1.5)
+    assert isinstance(find_knee(build_ramp(1, 1.51, 1.51), seed=1), Knee)
 
 
 @pytest.mark.parametrize(
-    ("steps", "reason"),
+    "steps",
     [
-        ([], "the ramp has no baseline"),
-        (build_ramp(1), "the ramp has only one load level"),
-        (build_ramp(1, 2.6, 1, 1), "latency fell from 2.6 to 1 times the baseline while load grew"),
-        (build_ramp(1, 1, 3, 3, 1.1), "latency fell from 3 to 1.1 times the baseline while load grew"),
-        ([*build_ramp(1, 1, 1), *build_ramp(2)], "the baseline latency varied from 100 ms to 200 ms"),
-        (build_ramp(1, 1, 1, samples=MIN_SAMPLES - 1), "load 0: 4 samples are too few: 5 are needed"),
+        pytest.param([], id="no baseline"),
+        pytest.param(build_ramp(1), id="one level"),
+        pytest.param(build_ramp(1, 2.6, 1, 1), id="latency fell"),
+        pytest.param(build_ramp(1, 1, 3, 3, 1.1), id="latency fell after a knee"),
+        pytest.param([*build_ramp(1, 1, 1), *build_ramp(2)], id="the baseline varied"),
+        pytest.param(build_ramp(1, 1, 1, samples=MIN_SAMPLES - 1), id="too few samples"),
     ],
 )
-def test_inconclusive_ramp_has_a_reason(steps: list[RampStep], reason: str) -> None:
-    result = find_knee(steps, seed=1)
-    assert isinstance(result, InconclusiveRamp)
-    assert result.flat_up_to is None
-    assert reason in " ".join(result.reasons)
+def test_inconclusive_ramp_has_no_result(steps: list[RampStep]) -> None:
+    assert find_knee(steps, seed=1) is None
 
 
 @pytest.mark.parametrize(
-    ("change", "reason"),
+    "change",
     [
-        ({"invalid_reasons": ("the leader moved", "a worker was killed")}, "the leader moved; a worker was"),
-        ({"latencies_s": (0.1,) * 3 + (None,) * 3}, "only 3 of 6 requests were answered in time"),
-        ({"latencies_s": (None,) * 6}, "only 0 of 6 requests were answered in time"),
-        ({"latencies_s": ()}, "0 samples are too few"),
-        ({"latencies_s": (-0.1, *(0.1,) * 5)}, "a latency is not a positive number"),
-        ({"latencies_s": (float("nan"), *(0.1,) * 5)}, "a latency is not a positive number"),
+        {"is_valid": False},
+        {"latencies_s": (0.1,) * 3 + (None,) * 3},
+        {"latencies_s": (None,) * 6},
+        {"latencies_s": ()},
+        {"latencies_s": (-0.1, *(0.1,) * 5)},
+        {"latencies_s": (float("nan"), *(0.1,) * 5)},
     ],
 )
-def test_invalid_step_never_counts_as_fast(change: dict[str, object], reason: str) -> None:
+def test_invalid_step_never_counts_as_fast(change: dict[str, Any]) -> None:
     steps = build_ramp(1, 1, 1, 1)
-    top = find_knee([*steps[:3], replace(steps[3], **change)], seed=1)  # type: ignore[arg-type]
-    assert isinstance(top, InconclusiveRamp)
-    assert top.flat_up_to == 2
-    assert f"load 3: {reason}" in top.reasons[0]
+    assert find_knee([*steps[:3], replace(steps[3], **change)], seed=1) is None
     # A fast higher load covers an invalid lower one, but nothing replaces the baseline.
-    assert find_knee([*steps[:2], replace(steps[2], **change), steps[3]], seed=1) == NoKnee(3, 1, 0.1)  # type: ignore[arg-type]
-    base = find_knee([replace(steps[0], **change), *steps[1:]], seed=1)  # type: ignore[arg-type]
-    assert isinstance(base, InconclusiveRamp)
-    assert base.reasons[-1] == "the ramp has no baseline"
+    assert find_knee([*steps[:2], replace(steps[2], **change), steps[3]], seed=1) == NoKnee(3, 1)
+    assert find_knee([replace(steps[0], **change), *steps[1:]], seed=1) is None
 
 
 def test_invalid_step_widens_the_knee_interval() -> None:
     steps = build_ramp(1, 1, 1, 2, 3)
-    result = find_knee([*steps[:2], replace(steps[2], invalid_reasons=("void",)), *steps[3:]], seed=1)
+    result = find_knee([*steps[:2], replace(steps[2], is_valid=False), *steps[3:]], seed=1)
     assert isinstance(result, Knee)
     assert (result.flat_up_to, result.load) == (1, 3)
 

@@ -179,7 +179,7 @@ def check_permissions(results: Sequence[AccessResult]) -> tuple[CheckFinding, ..
 
 
 def check_probe_permissions(results: Sequence[AccessResult]) -> tuple[CheckFinding, ...]:
-    """WARN if the latency probe lacks a permission. The run then uses /readyz, as with the role of an older release."""
+    """WARN if the latency probe lacks a permission. The run then does not judge API latency."""
     reason = describe_missing_permission(results)
     return (_RBAC.warn(f"the latency probe is off: {reason}", RBAC_REMEDY, code="probe-not-allowed"),) if reason else ()
 

@@ -156,6 +156,8 @@ class PhaseEvidence:
     objective: Objective = DEFAULT_OBJECTIVE
     anchor_unix_s: float = 0.0
     is_probe_planned: bool = False
+    has_readyz_figures: bool = False
+    """Whether the run compared /readyz where it had no probe, and so has figures that today's runs lack."""
     is_resumable: bool = False
     """A part of a soak with --for. Its stop does not invalidate what it measured before."""
     trials: tuple[SearchTrial, ...] = ()

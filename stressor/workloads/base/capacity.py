@@ -5,14 +5,14 @@ limit of the cluster: messages must not call it capacity.
 """
 
 import math
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import accumulate, takewhile
 
 from stressor.common.results import Capacity, CurveGap, CurvePoint, Finding, LatencyChange
 from stressor.model import RampStopReason, Verdict
 from stressor.objective.misses import count_misses
-from stressor.stats.knee import SLO_RATIO, LoadFormatter, interpolate_crossing
+from stressor.stats.knee import SLO_RATIO, interpolate_crossing
 from stressor.stats.sequential import LatencyComparison, LatencyDecision, estimate_median
 from stressor.workloads.base.analysis import READYZ_LATENCY_SIGNAL, PhaseEvidence, TimeWindow
 from stressor.workloads.base.probe_latency import ProbedServer, drop_unbounded
@@ -23,6 +23,8 @@ from stressor.workloads.base.slowdown import (
     select_largest_change,
 )
 
+LoadFormatter = Callable[[float], str]
+"""Formats a load with its unit."""
 FIRST_LEVEL = "first level"
 """The label of a search's measurements. Only its first level is the same in every run, so only that forms a series."""
 

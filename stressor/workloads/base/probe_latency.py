@@ -15,6 +15,8 @@ from stressor.workloads.base.analysis import PhaseEvidence, TimeWindow
 
 PROBE_SOURCE = "the latency probe"
 """The source of probe-based measurements. It identifies their series in the history."""
+UNJUDGED_SCOPE = "API latency not judged"
+"""What a verdict without the probe must say that it left out (I12)."""
 MIN_ROUND_TRIP_S = 0.01
 """A GET on a local network takes a few milliseconds. If none is faster than this, the network probably adds to it."""
 
@@ -99,6 +101,12 @@ def measure_slowest_median(label: str, servers: Sequence[ProbedServer], *spans: 
 def drop_unbounded(value: float | None) -> float | None:
     """Return None for the 0 or infinity of an open interval, which JSON and charts cannot show."""
     return value if value and value != float("inf") else None
+
+
+def report_unjudged_latency(severity: Verdict) -> Finding:
+    text = "API latency was not judged, because the latency probe did not measure it"
+    advice = "remove `probe: off`, or apply the role from `stressor manifests rbac --profile run`"
+    return Finding(severity, text, advice, code="latency-not-judged")
 
 
 def report_long_round_trip(phase: PhaseEvidence, servers: Sequence[ProbedServer]) -> Iterator[Finding]:

@@ -3,15 +3,13 @@
 import math
 from collections.abc import Iterable
 from dataclasses import replace
-from statistics import median
 
 from stressor.common.request_results import RequestType
 from stressor.common.results import Finding, LatencyChange
 from stressor.common.units import format_duration
 from stressor.model import ProbeVerb
-from stressor.stats.knee import Knee
 from stressor.stats.sequential import estimate_median
-from stressor.workloads.base.analysis import READYZ_LATENCY_SIGNAL, PhaseEvidence, TimeWindow
+from stressor.workloads.base.analysis import PhaseEvidence, TimeWindow
 from stressor.workloads.base.probe_latency import ProbedServer, list_probed_servers
 from stressor.workloads.base.requests import summarize_requests
 
@@ -54,24 +52,6 @@ def measure_latency_change(server: ProbedServer, *spans: TimeWindow | None, has_
         return None
     request_type = RequestType.WRITES if server.verb is ProbeVerb.WRITE else RequestType.READS
     return _drop_unusable(LatencyChange(server.name, request_type, idle.value_s, loaded.value_s, has_risen))
-
-
-def convert_readyz_knee(server: str, knee: Knee) -> LatencyChange:
-    """Return the rise of /readyz latency at a knee."""
-    return LatencyChange(server, RequestType.READS, knee.baseline_s, knee.baseline_s * knee.ratio, has_risen=True)
-
-
-def measure_steady_readyz(
-    phase: PhaseEvidence, baseline: TimeWindow | None, *spans: TimeWindow | None
-) -> LatencyChange | None:
-    """Measure /readyz in spans without a knee, on the server that slowed down most."""
-    changes = []
-    for series in phase.get_series(READYZ_LATENCY_SIGNAL):
-        idle_s, loaded_s = series.get_values(baseline), series.get_values(*spans)
-        if idle_s and loaded_s:
-            change = LatencyChange(series.source, RequestType.READS, median(idle_s), median(loaded_s), has_risen=False)
-            changes.append(_drop_unusable(change))
-    return select_largest_change(changes)
 
 
 def select_largest_change(changes: Iterable[LatencyChange | None]) -> LatencyChange | None:

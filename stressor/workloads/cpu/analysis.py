@@ -1,7 +1,6 @@
 """Evaluate a CPU phase: the load at which the API slows down (a ramp), or the effect of load placement.
 
-The verdict uses the latency probe, or without one the client-side /readyz latency, polled once a second. Server-side
-latency, etcd fsyncs and CPU pressure are reported beside it.
+The verdict uses the latency probe. /readyz, server-side latency, etcd fsyncs and CPU pressure are reported beside it.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -9,34 +8,35 @@ from dataclasses import replace
 from functools import partial
 from statistics import median
 
-from stressor.common.results import Capacity, Finding, LatencyChange, Measurement, PhaseResult
-from stressor.common.series_names import format_cores_prefix, format_step_reason, parse_cores
+from stressor.common.results import Capacity, Finding, Measurement, PhaseResult
+from stressor.common.series_names import format_cores_prefix, parse_cores
 from stressor.common.units import format_number
 from stressor.model import Verdict
-from stressor.stats.knee import MIN_SAMPLES, SLO_RATIO, InconclusiveRamp, Knee, NoKnee, RampStep, find_knee
-from stressor.workloads.base import api_latency, slowdown
+from stressor.workloads.base import api_latency, readyz_figures, slowdown
 from stressor.workloads.base.analysis import (
     READYZ_LATENCY_SIGNAL,
     PhaseEvidence,
     SignalSeries,
     StepEvidence,
     TimeWindow,
-    describe_leader_change,
-    describe_missing_readings,
     evaluate_load_only_phase,
     find_highest_median,
     find_invalid_reasons,
+    format_step_reasons,
 )
-from stressor.workloads.base.capacity import describe_latency_bounds, describe_node_scope
-from stressor.workloads.base.probe_latency import ProbedServer, list_probed_servers
+from stressor.workloads.base.capacity import describe_node_scope
+from stressor.workloads.base.probe_latency import (
+    UNJUDGED_SCOPE,
+    ProbedServer,
+    list_probed_servers,
+    report_unjudged_latency,
+)
 from stressor.workloads.base.requests import describe_first_outage
 from stressor.workloads.cpu import knee, leader_effect, placement
 from stressor.workloads.cpu.cores import (
     BusyCores,
     find_ramp_invalid_reasons,
-    format_cores,
     measure_busy_cores,
-    round_cores,
 )
 
 CPU_PRESSURE_SIGNAL = "psi_cpu_some_ratio"
@@ -48,13 +48,9 @@ RAMP_SIGNALS: Mapping[str, tuple[str, str]] = {
     CPU_PRESSURE_SIGNAL: (CPU_PRESSURE_SIGNAL, "the kernel of {}"),
 }
 """By signal, the name and source of the measurement that is reported at each load."""
-HINGE_SEED = 1
-"""Fixed, so that a journal always gives the same hinge interval."""
 
-KNEE_CORES, HINGE_CORES = knee.KNEE_CORES, "hinge_cores"
+KNEE_CORES = knee.KNEE_CORES
 _CLIENT_LATENCY_NAME = RAMP_SIGNALS[READYZ_LATENCY_SIGNAL][0]
-
-RampOutcome = Knee | NoKnee | InconclusiveRamp
 
 
 def evaluate_cpu_phase(phase: PhaseEvidence) -> PhaseResult:
@@ -67,18 +63,24 @@ def evaluate_cpu_phase(phase: PhaseEvidence) -> PhaseResult:
 def _evaluate_steps(phase: PhaseEvidence) -> PhaseResult:
     servers = list_probed_servers(phase)
     if is_ramp(phase):
-        result = _evaluate_probed_ramp(phase, servers) if servers else _evaluate_ramp(phase)
-        return replace(result, is_cpu_ramp=True)
-    if any(step.leader for step in phase.steps):
-        return placement.evaluate_leader_rotation(phase, partial(_find_rotation_invalid_reasons, phase))
-    placements = {step.nodes for step in phase.steps}
-    if len(placements) > 1 and all(len(nodes) == 1 for nodes in placements):
-        result = leader_effect.evaluate_leader_effect(phase)
-        return replace(result, findings=(*result.findings, *_report_achieved_load(phase)))
-    if len(placements) > 1:
-        return placement.evaluate_node_rotation(phase, partial(_find_rotation_invalid_reasons, phase))
+        return _evaluate_ramp(phase, servers)
+    if any(step.leader for step in phase.steps) or len({step.nodes for step in phase.steps}) > 1:
+        if servers:
+            return evaluate_placement(phase)
+        result = _build_unjudged_result(phase, partial(_find_rotation_invalid_reasons, phase))
+        return replace(result, measurements=evaluate_placement(phase).measurements if phase.has_readyz_figures else ())
     capacity = knee.find_single_load_capacity(phase, servers)
     return replace(evaluate_load_only_phase(phase), findings=tuple(_report_starvation(phase)), capacity=capacity)
+
+
+def evaluate_placement(phase: PhaseEvidence) -> PhaseResult:
+    """Compare the placements of one load. Without the probe, only the measurements may be used."""
+    if any(step.leader for step in phase.steps):
+        return placement.evaluate_leader_rotation(phase, partial(_find_rotation_invalid_reasons, phase))
+    if all(len(step.nodes) == 1 for step in phase.steps):
+        result = leader_effect.evaluate_leader_effect(phase)
+        return replace(result, findings=(*result.findings, *_report_achieved_load(phase)))
+    return placement.evaluate_node_rotation(phase, partial(_find_rotation_invalid_reasons, phase))
 
 
 def is_ramp(phase: PhaseEvidence) -> bool:
@@ -94,84 +96,44 @@ def _find_rotation_invalid_reasons(phase: PhaseEvidence, step: StepEvidence) -> 
     return (*find_invalid_reasons(phase, step), *((str(busy),) if busy.is_starved else ()))
 
 
-def _evaluate_probed_ramp(phase: PhaseEvidence, servers: Sequence[ProbedServer]) -> PhaseResult:
-    """Add the other signals at each written level. A search's levels differ between runs, so they form no series."""
-    result = knee.evaluate_probed_ramp(phase, servers)
-    signals = _measure_signals(phase, _map_achieved_cores(phase)) if phase.ramp is None else ()
+def _evaluate_ramp(phase: PhaseEvidence, servers: Sequence[ProbedServer]) -> PhaseResult:
+    """Add the other signals at each level. A probed search's levels differ between runs, so they form no series."""
+    result = knee.evaluate_probed_ramp(phase, servers) if servers else _evaluate_unprobed_ramp(phase)
+    signals = () if phase.ramp is not None and servers else _measure_signals(phase, _map_achieved_cores(phase))
     return replace(
         result,
         measurements=(*result.measurements, *signals),
         findings=(*result.findings, *_report_starvation(phase), *_report_workers_only(phase)),
+        is_cpu_ramp=True,
     )
 
 
-def _evaluate_ramp(phase: PhaseEvidence) -> PhaseResult:
-    """Find a knee in the /readyz latency of each API server. The lowest counts."""
-    servers = phase.get_series(READYZ_LATENCY_SIGNAL)
-    outcomes = {
-        entry.source: find_knee(tuple(_build_load_steps(phase, entry)), seed=HINGE_SEED, format_load=format_cores)
-        for entry in servers
-    }
-    achieved = _map_achieved_cores(phase)
-    server, outcome = _combine_outcomes(
-        {name: _restate_in_achieved_cores(entry, achieved) for name, entry in outcomes.items()}
-    )
-    if outage := describe_first_outage(phase, phase.steps):
-        # The probe has too little data for a comparison, but /readyz can stay fast while every write fails.
-        outcome = InconclusiveRamp((outage,), None)
+def _evaluate_unprobed_ramp(phase: PhaseEvidence) -> PhaseResult:
+    figures = readyz_figures.ReadyzFigures()
+    # /readyz can stay fast while every write fails.
+    if phase.has_readyz_figures and not describe_first_outage(phase, phase.steps):
+        loads = []
+        for step in phase.steps:
+            held = None if find_ramp_invalid_reasons(phase, step) else step.held
+            loads.append(readyz_figures.HeldLoad(measure_busy_cores(step).requested, held))
+        available = None if phase.ramp is None else phase.ramp.available
+        capacity = Capacity(knee.RESOURCE, knee.UNIT, describe_node_scope(phase), None, None, available)
+        figures = readyz_figures.measure_cpu_ramp(phase, loads, _map_achieved_cores(phase), capacity)
     recoveries = api_latency.evaluate_recoveries(phase)
-    unrecovered = tuple(api_latency.describe_unrecovered_servers(recoveries))
-    invalid = (
-        format_step_reason(step.index, reason)
-        for step in phase.steps
-        for reason in find_ramp_invalid_reasons(phase, step)
-    )
-    valid = not isinstance(outcome, InconclusiveRamp) and not unrecovered
-    change = _measure_readyz_change(phase, server, outcome)
-    return PhaseResult(
-        phase=phase.phase,
-        kind=phase.kind,
-        verdict=Verdict.PASS if valid else Verdict.UNKNOWN,
-        measured=_summarize_ramp(outcome, change),
-        limit=f"{SLO_RATIO:g} times the baseline latency",
-        bottleneck="CPU" if isinstance(outcome, Knee) else "",
-        confidence=_format_confidence(phase),
-        no_knee_up_to_cores=round_cores(outcome.up_to) if isinstance(outcome, NoKnee) else None,
-        measurements=(
-            *_measure_knee(outcome, server),
-            *api_latency.measure_recovery_time(recoveries),
-            *_measure_signals(phase, achieved),
-        ),
-        reasons=(*(outcome.reasons if isinstance(outcome, InconclusiveRamp) else invalid), *unrecovered),
-        findings=(
-            *_report_knee(phase, outcome, change),
-            *_report_starvation(phase),
-            *api_latency.report_unconfirmed_recovery(recoveries),
-            *_report_workers_only(phase),
-        ),
-        capacity=_build_capacity(phase, outcome, change) if valid else None,
+    result = _build_unjudged_result(phase, partial(find_ramp_invalid_reasons, phase))
+    return replace(
+        result,
+        measurements=(*figures.measurements, *api_latency.measure_recovery_time(recoveries)),
+        findings=(*result.findings, *api_latency.report_recovery(phase, recoveries)),
+        capacity=figures.capacity,
     )
 
 
-def _measure_readyz_change(phase: PhaseEvidence, server: str, outcome: RampOutcome) -> LatencyChange | None:
-    """Measure the latency at the knee, or without one at the highest valid load."""
-    if isinstance(outcome, Knee):
-        return slowdown.convert_readyz_knee(server, outcome)
-    valid_steps = [step for step in phase.steps if not find_ramp_invalid_reasons(phase, step)]
-    if isinstance(outcome, InconclusiveRamp) or not valid_steps:
-        return None
-    valid_steps.sort(key=lambda step: measure_busy_cores(step).requested)
-    # Without idle time, the lowest load is the baseline.
-    return slowdown.measure_steady_readyz(phase, phase.before or valid_steps[0].held, valid_steps[-1].held)
-
-
-def _build_capacity(phase: PhaseEvidence, outcome: RampOutcome, change: LatencyChange | None) -> Capacity | None:
-    available = None if phase.ramp is None else phase.ramp.available
-    capacity = Capacity(knee.RESOURCE, knee.UNIT, describe_node_scope(phase), None, None, available, latency=change)
-    if isinstance(outcome, Knee):
-        limit = "" if change is None else slowdown.describe_latency_change(change)
-        return replace(capacity, carried=outcome.flat_up_to or None, exceeded=outcome.load, limited_by=limit)
-    return replace(capacity, carried=outcome.up_to) if isinstance(outcome, NoKnee) else None
+def _build_unjudged_result(phase: PhaseEvidence, validate_step: placement.StepValidator) -> PhaseResult:
+    """Latency is the phase's only question, so without the probe it has no answer."""
+    finding = report_unjudged_latency(Verdict.UNKNOWN)
+    reasons = (finding.text, *format_step_reasons({step.index: validate_step(step) for step in phase.steps}))
+    return PhaseResult(phase.phase, phase.kind, Verdict.UNKNOWN, UNJUDGED_SCOPE, reasons=reasons, findings=(finding,))
 
 
 def _report_workers_only(phase: PhaseEvidence) -> Iterator[Finding]:
@@ -180,79 +142,10 @@ def _report_workers_only(phase: PhaseEvidence) -> Iterator[Finding]:
         yield Finding(Verdict.PASS, text, code="control-plane-not-loaded")
 
 
-def _build_load_steps(phase: PhaseEvidence, server: SignalSeries) -> Iterator[RampStep]:
-    """Yield the steps, with the baseline as load 0 if it has enough samples."""
-    if phase.before is not None and not describe_leader_change(phase, phase.before):
-        baseline = server.get_samples(phase.before)
-        if len(baseline) >= MIN_SAMPLES:
-            yield RampStep(0.0, baseline)
-    for step in phase.steps:
-        reasons, latencies_s = find_ramp_invalid_reasons(phase, step), server.get_samples(step.held)
-        if step.held is not None and (gap := describe_missing_readings(server, step.held)):
-            reasons = (*reasons, gap)
-        yield RampStep(measure_busy_cores(step).requested, latencies_s, reasons)
-
-
-def _combine_outcomes(outcomes: Mapping[str, RampOutcome]) -> tuple[str, RampOutcome]:
-    """Return the outcome of the whole ramp, and the server that had the knee, if any."""
-    knees = [(outcome.load, -outcome.ratio, name) for name, outcome in outcomes.items() if isinstance(outcome, Knee)]
-    if knees:
-        name = min(knees)[2]
-        return name, outcomes[name]
-    inconclusive = {name: outcome for name, outcome in outcomes.items() if isinstance(outcome, InconclusiveRamp)}
-    without_knee = [outcome for outcome in outcomes.values() if isinstance(outcome, NoKnee)]
-    if without_knee and not inconclusive:
-        return "", min(without_knee, key=lambda outcome: (outcome.up_to, -outcome.ratio))
-    sustained = [outcome.flat_up_to for outcome in inconclusive.values() if outcome.flat_up_to is not None]
-    is_complete = bool(sustained) and len(sustained) == len(inconclusive)
-    lowest = min((*sustained, *(outcome.up_to for outcome in without_knee))) if is_complete else None
-    return "", InconclusiveRamp(tuple(_merge_reasons(inconclusive)) or ("API latency was not measured",), lowest)
-
-
-def _merge_reasons(inconclusive: Mapping[str, InconclusiveRamp]) -> dict[str, None]:
-    """Deduplicate reasons, and prefix the server's name unless all servers share the reason."""
-    return dict.fromkeys(
-        reason if all(reason in other.reasons for other in inconclusive.values()) else f"{name}: {reason}"
-        for name, outcome in inconclusive.items()
-        for reason in outcome.reasons
-    )
-
-
 def _map_achieved_cores(phase: PhaseEvidence) -> Mapping[float | None, float]:
     """Map requested cores to achieved cores, where those were much fewer."""
     per_step = [measure_busy_cores(step) for step in phase.steps]
     return {busy.requested: busy.achieved for busy in per_step if busy.is_starved and busy.achieved is not None}
-
-
-def _restate_in_achieved_cores(outcome: RampOutcome, achieved: Mapping[float | None, float]) -> RampOutcome:
-    """Restate the outcome in achieved rather than requested cores."""
-    match outcome:
-        case Knee(load=load, flat_up_to=sustained):
-            sustained = achieved.get(sustained, sustained)
-            return replace(outcome, load=achieved.get(load, load), flat_up_to=sustained)
-        case NoKnee(up_to=up_to):
-            return replace(outcome, up_to=achieved.get(up_to, up_to))
-        case InconclusiveRamp(flat_up_to=last_sustained):
-            return replace(outcome, flat_up_to=achieved.get(last_sustained, last_sustained))
-
-
-def _summarize_ramp(outcome: RampOutcome, change: LatencyChange | None) -> str:
-    match outcome:
-        case Knee():
-            lower = format_cores(outcome.flat_up_to) if outcome.flat_up_to else ""
-            rise = describe_latency_bounds(lower, format_cores(outcome.load), has_risen=True)
-            return slowdown.append_latency_change(rise, change)
-        case NoKnee():
-            return slowdown.append_latency_change(f"no knee up to {format_cores(outcome.up_to)}", change)
-        case InconclusiveRamp(flat_up_to=None):
-            return "knee: inconclusive"
-        case InconclusiveRamp():
-            return f"knee: inconclusive above {format_number(outcome.flat_up_to, 2)} busy cores per node"
-
-
-def _format_confidence(phase: PhaseEvidence) -> str:
-    valid = sum(not find_ramp_invalid_reasons(phase, step) for step in phase.steps)
-    return f"{valid} of {len(phase.steps)} steps, {len(phase.get_series(READYZ_LATENCY_SIGNAL))} API servers"
 
 
 def get_ramp_latencies_s(result: PhaseResult) -> tuple[tuple[float, float], ...]:
@@ -273,16 +166,6 @@ def list_unmeasured_cores(result: PhaseResult) -> list[float]:
         if cores is not None and measurement.value is None:
             unmeasured.append(cores)
     return unmeasured
-
-
-def _measure_knee(outcome: RampOutcome, server: str) -> Iterator[Measurement]:
-    if not isinstance(outcome, Knee):
-        return
-    source = RAMP_SIGNALS[READYZ_LATENCY_SIGNAL][1].format(server)
-    yield Measurement(KNEE_CORES, outcome.load, source, low=outcome.flat_up_to, high=outcome.load)
-    if outcome.hinge is not None:
-        hinge = outcome.hinge
-        yield Measurement(HINGE_CORES, hinge.at, source, low=hinge.low, high=hinge.high)
 
 
 def _measure_signals(phase: PhaseEvidence, achieved: Mapping[float | None, float]) -> Iterator[Measurement]:
@@ -311,13 +194,6 @@ def _measure_worst_host(load: float, windows: Sequence[TimeWindow], candidates: 
     expected = sum(int(window.length_s / candidates[0].period_s) for window in windows)
     name = format_cores_prefix(load) + name
     return Measurement(name, value, source.format(host or candidates[0].source), count, expected)
-
-
-def _report_knee(phase: PhaseEvidence, outcome: RampOutcome, change: LatencyChange | None) -> Iterator[Finding]:
-    """/readyz only reads, so its knee gets no advice."""
-    if not isinstance(outcome, Knee):
-        return
-    yield Finding(Verdict.PASS, _summarize_ramp(outcome, change), code="cpu-knee-found")
 
 
 def _report_achieved_load(phase: PhaseEvidence) -> Iterator[Finding]:

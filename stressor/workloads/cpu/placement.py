@@ -118,8 +118,8 @@ def classify_node(phase: PhaseEvidence, node: str, held: TimeWindow) -> Placemen
 def measure_server_medians(
     phase: PhaseEvidence, servers: Sequence[ProbedServer], held: TimeWindow
 ) -> dict[str, float | None]:
-    """Return each server's median latency from the probe, or without one from /readyz. A failed request counts as
-    infinitely slow. None: too few were answered."""
+    """Return each server's median latency from the probe, or in a run with `has_readyz_figures` from /readyz. A failed
+    request counts as infinitely slow. None: too few were answered."""
     readings = {server.name: list_latencies_s(server.get_covering_windows(held)) for server in servers} or {
         series.source: [math.inf if value is None else value for value in series.get_samples(held)]
         for series in phase.get_series(READYZ_LATENCY_SIGNAL)

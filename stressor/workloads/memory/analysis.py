@@ -1,11 +1,12 @@
 """Evaluate a memory phase: OOM kills, evictions, and API latency while the memory is held."""
 
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
 
 from stressor.common.results import Finding, Measurement, PhaseResult
 from stressor.model import RampStopReason, Verdict
 from stressor.stats.knee import SLO_RATIO
-from stressor.workloads.base import capacity
+from stressor.workloads.base import capacity, readyz_figures
 from stressor.workloads.base.analysis import (
     PhaseEvidence,
     StepEvidence,
@@ -14,7 +15,12 @@ from stressor.workloads.base.analysis import (
     get_number,
     sort_findings,
 )
-from stressor.workloads.base.probe_latency import list_probed_servers
+from stressor.workloads.base.probe_latency import (
+    UNJUDGED_SCOPE,
+    ProbedServer,
+    list_probed_servers,
+    report_unjudged_latency,
+)
 from stressor.workloads.base.slowdown import review_slowdown_advice
 from stressor.workloads.memory import latency, parse
 from stressor.workloads.memory.kernel_log import OomLimit
@@ -37,7 +43,8 @@ def evaluate_memory_phase(phase: PhaseEvidence) -> PhaseResult:
         step.index: find_invalid_reasons(phase, step) or tuple(_find_incomplete_reasons(step)) for step in phase.steps
     }
     valid_steps = [step for step in phase.steps if not invalid[step.index]]
-    result = _evaluate_latency(phase, valid_steps)
+    servers = list_probed_servers(phase) if is_latency_compared(phase) else ()
+    result = _evaluate_latency(phase, servers, valid_steps)
     bounds, is_search = result.bounds, phase.ramp is not None
     # A search's bounds rest on its valid steps, whatever became of the others.
     is_known = bool(valid_steps) and not result.reasons and (is_search or not any(invalid.values()))
@@ -47,23 +54,41 @@ def evaluate_memory_phase(phase: PhaseEvidence) -> PhaseResult:
     available = None if phase.ramp is None else phase.ramp.available
     scope = capacity.describe_node_scope(phase)
     notes = capacity.report_capacity_notes(phase, bounds, format_size) if is_known else ()
-    return PhaseResult(
+    answer = None if result.reasons or unexplained else bounds.build_capacity("memory", "bytes", scope, available)
+    is_unjudged = is_latency_compared(phase) and not servers
+    if is_unjudged and phase.has_readyz_figures and valid_steps:
+        loads = [readyz_figures.HeldLoad(parse.get_requested_bytes(step) or 0.0, step.held) for step in valid_steps]
+        ratios, answer = readyz_figures.measure_memory_steps(phase, loads, answer)
+        result = replace(result, measurements=ratios)
+    evaluated = PhaseResult(
         phase=phase.phase,
         kind=phase.kind,
         verdict=Verdict.FAIL if failures or (result.slowdowns and not is_search) else verdict,
         measured=capacity.describe_bounds(bounds, format_size)
         if is_search and is_known
         else _summarize_load(valid_steps, len(phase.steps)),
-        limit=LIMIT_WITH_LATENCY if is_latency_compared(phase) else LIMIT_WITHOUT_LATENCY,
+        limit=LIMIT_WITH_LATENCY if servers else LIMIT_WITHOUT_LATENCY,
         bottleneck="memory" if is_exhausted or (is_search and result.slowdowns) else "",
         confidence=result.confidence,
         measurements=tuple(_collect_measurements(phase, valid_steps, result)),
         reasons=(*unexplained, *format_step_reasons(invalid), *result.reasons),
         findings=sort_findings((*failures, *_collect_findings(phase, result.slowdowns), *result.findings, *notes)),
-        capacity=None if result.reasons or unexplained else bounds.build_capacity("memory", "bytes", scope, available),
+        capacity=answer,
         curve=capacity.build_curve(phase, bounds) if len(bounds.results) > 1 else (),
         curve_gaps=capacity.find_curve_gaps(phase, bounds) if len(bounds.results) > 1 else (),
     )
+    return _add_unjudged_scope(phase, evaluated) if is_unjudged else evaluated
+
+
+def _add_unjudged_scope(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
+    """Without the probe, the verdict covers only OOM kills and evictions."""
+    note, answer = report_unjudged_latency(Verdict.PASS), result.capacity
+    result = replace(result, measured=f"{result.measured}, {UNJUDGED_SCOPE}", findings=(*result.findings, note))
+    was_steady = answer is not None and not (answer.latency and answer.latency.has_risen)
+    if phase.has_readyz_figures and result.verdict is Verdict.PASS and not was_steady:
+        # This kept the phase from passing when it ran, so a later version must not pass it either (I11).
+        return replace(result, verdict=Verdict.UNKNOWN, reasons=("/readyz was not shown to stay fast",))
+    return result
 
 
 def _describe_unexplained_stop(phase: PhaseEvidence, is_exhausted: bool) -> tuple[str, ...]:
@@ -74,18 +99,22 @@ def _describe_unexplained_stop(phase: PhaseEvidence, is_exhausted: bool) -> tupl
     return (f"{stop.detail}; it is unknown which level caused that, if any",)
 
 
-def _evaluate_latency(phase: PhaseEvidence, valid_steps: Sequence[StepEvidence]) -> MemoryLatency:
+def _evaluate_latency(
+    phase: PhaseEvidence, servers: Sequence[ProbedServer], valid_steps: Sequence[StepEvidence]
+) -> MemoryLatency:
     levels = latency.list_levels(phase, valid_steps)
-    if not valid_steps or not levels or not is_latency_compared(phase):
+    if not valid_steps or not levels or not servers:
         return MemoryLatency(capacity.find_capacity_range((), levels))
-    if servers := list_probed_servers(phase):
-        slow_steps = () if phase.ramp is None else latency.find_slow_incomplete_steps(phase, servers, valid_steps)
-        return latency.evaluate_probed_latency(phase, servers, latency.list_levels(phase, (*valid_steps, *slow_steps)))
-    return latency.evaluate_readyz_latency(phase, valid_steps, levels)
+    slow_steps = () if phase.ramp is None else latency.find_slow_incomplete_steps(phase, servers, valid_steps)
+    return latency.evaluate_probed_latency(phase, servers, latency.list_levels(phase, (*valid_steps, *slow_steps)))
+
+
+def is_latency_judged(phase: PhaseEvidence) -> bool:
+    return is_latency_compared(phase) and bool(list_probed_servers(phase))
 
 
 def is_latency_compared(phase: PhaseEvidence) -> bool:
-    """Return whether API latency is part of the verdict: it is unless every step opts out."""
+    """Return whether API latency is to be part of the verdict: it is unless every step opts out."""
     return any(step.params.get("compare_latency", True) for step in phase.steps)
 
 

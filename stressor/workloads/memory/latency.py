@@ -1,31 +1,27 @@
-"""API latency while memory is held, from the latency probe or else from /readyz."""
+"""API latency while memory is held."""
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from statistics import median
 
-from stressor.common.results import Finding, LatencyChange, Measurement
+from stressor.common.results import Finding, Measurement
 from stressor.common.units import format_number
-from stressor.stats.knee import InconclusiveRamp, Knee, RampStep, find_knee
 from stressor.stats.sequential import LatencyDecision
-from stressor.workloads.base import api_latency, capacity, slowdown
+from stressor.workloads.base import api_latency, capacity
 from stressor.workloads.base.analysis import (
     READYZ_LATENCY_SIGNAL,
     PhaseEvidence,
     SignalSeries,
     StepEvidence,
     TimeWindow,
-    describe_missing_readings,
     find_invalid_reasons,
 )
-from stressor.workloads.base.api_latency import LatencyRecoveryState
 from stressor.workloads.base.capacity import CapacityRange, LoadLevel
 from stressor.workloads.base.probe_latency import ProbedServer, measure_slowest_median, report_long_round_trip
 from stressor.workloads.base.requests import describe_outage
 from stressor.workloads.memory import parse
 
-_SEED = 7
 _GIB, _MIB = 2**30, 2**20
 
 
@@ -107,99 +103,6 @@ def _measure_probed_levels(
         return
     for level in levels:
         yield measure_slowest_median(f"at {format_size(level.load)}", servers, *level.spans)
-
-
-def evaluate_readyz_latency(
-    phase: PhaseEvidence, valid_steps: Sequence[StepEvidence], levels: Sequence[LoadLevel]
-) -> MemoryLatency:
-    """Look for a knee at each API server."""
-    servers = [_evaluate_server(phase, series, valid_steps) for series in phase.get_series(READYZ_LATENCY_SIGNAL)]
-    reasons = tuple(f"{server.source}: {reason}" for server in servers for reason in server.unknown_reasons)
-    compared = sum(server.ratio is not None for server in servers)
-    return MemoryLatency(
-        _find_readyz_bounds(phase, servers, levels),
-        tuple(server.slowdown for server in servers if server.slowdown),
-        reasons if servers else ("API latency was not measured",),
-        f"{compared} of {len(servers)} API servers compared" if servers else "",
-        tuple(Measurement("apiserver_readyz_ratio", s.ratio, f"a client of {s.source}") for s in servers),
-    )
-
-
-@dataclass(frozen=True, slots=True)
-class _ServerLatency:
-    """One API server's /readyz latency against its baseline. `slowdown` describes a proven slowdown, if any.
-    `unknown_reasons` says what could not be determined."""
-
-    source: str
-    slowdown: str = ""
-    unknown_reasons: tuple[str, ...] = ()
-    ratio: float | None = None
-    slow_from_bytes: float = 0.0
-    change: LatencyChange | None = None
-
-
-def _find_readyz_bounds(
-    phase: PhaseEvidence, servers: Sequence[_ServerLatency], levels: Sequence[LoadLevel]
-) -> CapacityRange:
-    """Count every level as bad from the first server's knee on."""
-    bounds = capacity.find_capacity_range((), levels)
-    slow_servers = [server for server in servers if server.slowdown]
-    if not slow_servers:
-        if bounds.carried is None or bounds.exceeded is not None:
-            return bounds
-        return replace(bounds, latency=slowdown.measure_steady_readyz(phase, phase.before, *bounds.carried.level.spans))
-    first = min(slow_servers, key=lambda server: (server.slow_from_bytes, server.source))
-    if bounds.exceeded is not None and bounds.exceeded.level.load <= first.slow_from_bytes:
-        # A failure came first, and must not be reported as a mere rise in latency.
-        return bounds
-    marked = []
-    for level in levels:
-        is_slow = level.load >= first.slow_from_bytes
-        marked.append(replace(level, failure=level.failure or first.slowdown) if is_slow else level)
-    return replace(capacity.find_capacity_range((), marked), latency=first.change)
-
-
-def _evaluate_server(phase: PhaseEvidence, series: SignalSeries, steps: Sequence[StepEvidence]) -> _ServerLatency:
-    """Test each step in two halves: a slowdown in only one has another cause."""
-    if phase.before is None:
-        return _ServerLatency(series.source, unknown_reasons=("no baseline before the load",))
-    loads = [_build_load_step(0.0, series, phase.before)]
-    for step in steps:
-        halves = () if step.held is None else _split_window(step.held)
-        loads += [_build_load_step(parse.get_requested_bytes(step) or 0.0, series, half) for half in halves]
-    outcome = find_knee(loads, seed=_SEED, format_load=lambda size: f"{format_size(size)} held")
-    reasons = tuple(_check_recovery(phase, series, steps[-1]))
-    if isinstance(outcome, InconclusiveRamp):
-        return _ServerLatency(series.source, unknown_reasons=(*outcome.reasons, *reasons))
-    if not isinstance(outcome, Knee):
-        return _ServerLatency(series.source, "", reasons, outcome.ratio)
-    change = slowdown.convert_readyz_knee(series.source, outcome)
-    text = _describe_rise(outcome.load, slowdown.describe_latency_change(change))
-    return _ServerLatency(series.source, text, reasons, outcome.ratio, outcome.load, change)
-
-
-def _check_recovery(phase: PhaseEvidence, series: SignalSeries, last: StepEvidence) -> Iterator[str]:
-    """Yield why recovery to the baseline latency is not confirmed."""
-    if phase.after is None or last.held is None:
-        yield "no cool-down after the load"
-        return
-    recovery = api_latency.evaluate_server_recovery(phase, series, last.held.to_s)
-    if recovery.state is LatencyRecoveryState.NOT_RECOVERED:
-        # As in a CPU phase, lasting damage cannot be distinguished from other work.
-        end_s = phase.after.to_s - last.held.to_s
-        still = f"requests take {format_number(recovery.ratio, 2)} times as long {end_s:.0f} s after the load"
-        yield f"{still}: it has not recovered, or other work is slowing it"
-    elif recovery.state is LatencyRecoveryState.UNKNOWN:
-        yield f"could not confirm that latency returned to baseline: {recovery.reason}"
-
-
-def _build_load_step(load: float, series: SignalSeries, window: TimeWindow) -> RampStep:
-    return RampStep(load, series.get_samples(window), tuple(filter(None, (describe_missing_readings(series, window),))))
-
-
-def _split_window(window: TimeWindow) -> tuple[TimeWindow, TimeWindow]:
-    middle_s = (window.from_s + window.to_s) / 2
-    return TimeWindow(window.from_s, middle_s), TimeWindow(middle_s, window.to_s)
 
 
 def measure_readyz_latencies(

@@ -24,7 +24,7 @@ WORKLOAD = Workload(
     find_evidence_gaps=planning.find_evidence_gaps,
     evaluate=analysis.evaluate_memory_phase,
     gains_from_time=True,
-    evaluates_api_recovery=analysis.is_latency_compared,
+    evaluates_api_recovery=analysis.is_latency_judged,
     worse_directions={
         # The load's duration and volume should stay as requested.
         "held_s|written_bytes": WorseDirection.EITHER,

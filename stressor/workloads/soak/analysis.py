@@ -50,7 +50,7 @@ DRIFT_SIGNALS: Mapping[str, str] = {
     READYZ_LATENCY_SIGNAL: "answers of the API on {}",
     FSYNC_MEAN_SIGNAL: "fsyncs of the etcd on {}",
 }
-"""The latencies that must not drift, with the source of their measurements."""
+"""The latencies whose drift is measured, with the source of their measurements."""
 SOAK_LIMIT_TEXT = "no flap, no restart, one leader"
 LONG_SOAK_LIMIT_TEXT = f"{SOAK_LIMIT_TEXT}, no leak, no rising pressure"
 WORKERS_ONLY_LIMIT_TEXT = "no flap"
@@ -64,6 +64,10 @@ class _SignalDrift:
 
     signal: str
     drift: LatencyDrift
+
+    @property
+    def is_judged(self) -> bool:
+        return self.signal != READYZ_LATENCY_SIGNAL
 
     @property
     def subject(self) -> str:
@@ -94,10 +98,9 @@ def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
     holds = [step.held for step in phase.steps if step.held is not None]
     harmless_s = trends.compute_harmless_latency_s(phase)
     probed = tuple(probe_drift.measure_probe_drifts(list_probed_servers(phase), holds, harmless_s))
-    # The probe replaces /readyz.
-    signals = (FSYNC_MEAN_SIGNAL,) if probed else tuple(DRIFT_SIGNALS)
-    all_drifts = tuple(_iter_drifts(phase, signals))
-    drifts = [entry for entry in all_drifts if entry.drift.source not in phase.context_hosts]
+    # Without the probe, the drift of /readyz is shown in its place, but not judged.
+    all_drifts = tuple(_iter_drifts(phase, (FSYNC_MEAN_SIGNAL,) if probed else tuple(DRIFT_SIGNALS)))
+    drifts = [entry for entry in all_drifts if entry.is_judged and entry.drift.source not in phase.context_hosts]
     curve, curve_gaps = probe_drift.build_drift_curve(probed, phase.objective)
     ready = evaluate_readiness(phase)
     recoveries = api_latency.evaluate_recoveries(phase)
@@ -128,7 +131,7 @@ def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
         *(entry.subject for entry in probed if entry.is_above_limit),
         *(entry.subject for entry in drifts if entry.drift.verdict is Verdict.FAIL),
     )
-    reasons = (*_collect_reasons(phase, signals, events), *objective.reasons, *doubt_reasons, *ready.reasons)
+    reasons = (*_collect_reasons(phase, all_drifts, events), *objective.reasons, *doubt_reasons, *ready.reasons)
     reasons += tuple(finding.text for finding in gap_findings if finding.severity is Verdict.UNKNOWN)
     reasons += churn.reasons
     has_failure = any(entry.severity is Verdict.FAIL for entry in findings)
@@ -172,7 +175,10 @@ def _report_latency_doubts(
     """Return the undecided drifts and the servers that stayed slow after the load, as notes and as reasons."""
     undecided = [*_explain_unknown_drifts(drifts), *probe_drift.explain_undecided_drifts(probed)]
     if not as_notes:
-        return [], [*undecided, *api_latency.describe_unrecovered_servers(recoveries)]
+        slow = list(api_latency.describe_unrecovered_servers(recoveries))
+        if probed:
+            return [], [*undecided, *slow]
+        return [Finding(Verdict.PASS, text, code="api-slower-after-load") for text in slow], undecided
     notes = [Finding(Verdict.PASS, text, code="latency-drift-undecided") for text in undecided]
     reasons = []
     for server, recovery in recoveries.items():
@@ -190,6 +196,8 @@ def _describe_limit(phase: PhaseEvidence, *, is_long: bool) -> str:
         others = f"{WORKERS_ONLY_LIMIT_TEXT}, no rising pressure" if is_long else WORKERS_ONLY_LIMIT_TEXT
     else:
         others = LONG_SOAK_LIMIT_TEXT if is_long else SOAK_LIMIT_TEXT
+    if not list_probed_servers(phase):
+        return others if phase.workers_only else f"no large fsync drift, {others}"
     return f"no large latency drift, {others}"
 
 
@@ -277,7 +285,7 @@ def _find_soak_invalid_reasons(phase: PhaseEvidence, step: StepEvidence) -> tupl
     return (*reasons, *part_results.find_part_problems(step))
 
 
-def _collect_reasons(phase: PhaseEvidence, signals: Sequence[str], events: SoakEvents) -> Iterator[str]:
+def _collect_reasons(phase: PhaseEvidence, drifts: Sequence[_SignalDrift], events: SoakEvents) -> Iterator[str]:
     invalid = {}
     for step in phase.steps:
         invalid[step.index] = _find_soak_invalid_reasons(phase, step)
@@ -286,10 +294,11 @@ def _collect_reasons(phase: PhaseEvidence, signals: Sequence[str], events: SoakE
             invalid[step.index] = tuple(memory_analysis.find_oom_uncertainties(step))
     yield from format_step_reasons(invalid)
     yield from events.reasons
-    for signal in signals:
-        is_expected = not (phase.workers_only and signal == FSYNC_MEAN_SIGNAL)
-        if is_expected and not phase.get_tested_series(signal):
-            yield f"no readings for {DRIFT_SIGNALS[signal].partition(' on ')[0]}"
+    if not phase.workers_only and not phase.get_tested_series(FSYNC_MEAN_SIGNAL):
+        yield "no readings for fsyncs of the etcd"
+    if phase.has_readyz_figures:
+        # This failed the soak when it ran, so a later version must not pass it (I11).
+        yield from (entry.describe() for entry in drifts if not entry.is_judged and entry.drift.verdict is Verdict.FAIL)
     has_restart_evidence = events.has_restart_evidence or find_restarted_servers(phase) is not None
     if not phase.workers_only and not has_restart_evidence and _has_readiness_gaps(phase):
         yield "API servers were briefly unavailable, and it is unknown whether one restarted"
@@ -341,7 +350,7 @@ def _collect_notes(phase: PhaseEvidence, drifts: Sequence[_SignalDrift]) -> Iter
     for entry in drifts:
         if entry.drift.has_increased and entry.drift.source in phase.context_hosts:
             yield _report_bystander(entry.describe())
-        elif entry.drift.has_increased and entry.drift.verdict is Verdict.PASS:
+        elif entry.drift.has_increased and (entry.drift.verdict is Verdict.PASS or not entry.is_judged):
             yield Finding(Verdict.PASS, entry.describe(), trends.LONGER_HOLD_ADVICE, code="latency-drift-minor")
     if any(entry.held and entry.held.length_s > EVENT_TTL_S and not has_polls(entry) for entry in phase.steps):
         text = "evictions are known only for the last hour, because older events expire"

@@ -14,6 +14,7 @@ from stressor.model import Verdict
 from stressor.objective.render import format_length
 from stressor.objective.summary import join_summaries
 from stressor.workloads.base.analysis import sort_findings
+from stressor.workloads.base.probe_latency import UNJUDGED_SCOPE
 from stressor.workloads.base.requests import UNPROBED_SCOPE
 from stressor.workloads.soak.analysis import STABILITY_BY_VERDICT
 from stressor.workloads.soak.events import limit_timeline
@@ -100,7 +101,7 @@ def _summarize_result(result: PhaseResult, summary: SoakSummary, parts: Sequence
     if result.requests is not None and result.requests.judged is RequestType.READS:
         scopes.append("judged on reads only")
     if any(part.summary.loaded_s and part.result.requests is None for part in parts):
-        scopes.append("judged on /readyz only")
+        scopes.append(UNJUDGED_SCOPE)
     return _join_distinct((text, *scopes), ", ")
 
 

@@ -25,7 +25,7 @@ from stressor.workloads.soak.trends import (
 POINTS_PER_SOAK = 72
 MIN_POINT_S = 3.0
 _SUBJECTS = {
-    **DRIFT_SIGNALS,
+    FSYNC_MEAN_SIGNAL: DRIFT_SIGNALS[FSYNC_MEAN_SIGNAL],
     RequestType.WRITES.value: "writes through {}",
     RequestType.READS.value: "reads through {}",
 }
@@ -34,21 +34,19 @@ _SUBJECTS = {
 def sample_latencies(
     phase: PhaseEvidence, requests: RequestSummary | None, required_s: float
 ) -> dict[str, tuple[LatencyPoint, ...]]:
-    """Reduce each drift signal and the probe's judged requests to a few medians, by signal or request type."""
+    """Reduce etcd's fsyncs and the probe's judged requests to a few medians, by signal or request type."""
     held = phase.steps[0].held
     if held is None:
         return {}
     point_s = max(MIN_POINT_S, required_s / POINTS_PER_SOAK)
     starts_s = [held.from_s + index * point_s for index in range(int(held.length_s / point_s))]
-    latencies = {}
-    for signal in (FSYNC_MEAN_SIGNAL,) if phase.probe else DRIFT_SIGNALS:
-        points = []
-        for series in phase.get_tested_series(signal):
-            for from_s in starts_s:
-                if values := series.get_values(TimeWindow(from_s, from_s + point_s)):
-                    from_unix_s = phase.anchor_unix_s + from_s
-                    points.append(LatencyPoint(series.source, from_unix_s, from_unix_s + point_s, median(values), None))
-        latencies[signal] = tuple(points)
+    points = []
+    for series in phase.get_tested_series(FSYNC_MEAN_SIGNAL):
+        for from_s in starts_s:
+            if values := series.get_values(TimeWindow(from_s, from_s + point_s)):
+                from_unix_s = phase.anchor_unix_s + from_s
+                points.append(LatencyPoint(series.source, from_unix_s, from_unix_s + point_s, median(values), None))
+    latencies = {FSYNC_MEAN_SIGNAL: tuple(points)}
     if requests is not None:
         latencies[requests.judged.value] = tuple(_sample_probe(phase, requests, starts_s, point_s))
     return latencies

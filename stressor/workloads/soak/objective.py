@@ -8,6 +8,7 @@ from stressor.common.text import format_name_list
 from stressor.model import Verdict
 from stressor.objective.render import describe_objective, format_time
 from stressor.workloads.base.analysis import PhaseEvidence
+from stressor.workloads.base.probe_latency import UNJUDGED_SCOPE
 from stressor.workloads.base.requests import (
     UNPROBED_SCOPE,
     build_log_advice,
@@ -51,7 +52,7 @@ def _evaluate_without_probe(phase: PhaseEvidence) -> ObjectiveResult:
         return ObjectiveResult(reasons=(reason,))
     # The joined result of a resumed soak takes its scope from the findings of its parts (I12).
     note = Finding(Verdict.PASS, "the latency probe was off, so no requests were judged", code="objective-not-judged")
-    return ObjectiveResult(findings=(note,) if phase.is_resumable else (), scope="judged on /readyz only")
+    return ObjectiveResult(findings=(note,) if phase.is_resumable else (), scope=UNJUDGED_SCOPE)
 
 
 def _select_servers(phase: PhaseEvidence, window: ObjectiveWindow) -> list[ServerRequests]:

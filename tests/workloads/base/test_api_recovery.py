@@ -64,10 +64,16 @@ def test_stopped_phase_gets_no_recovery_finding() -> None:
 
 
 @pytest.mark.parametrize(
-    "evidence", [build_ramp(0.1, 0.1), build_ended_phase("memory", 0.1), build_ended_phase("soak_disk", 0.1)]
+    "evidence",
+    [
+        build_ramp(0.1, 0.1),
+        add_probe(build_ended_phase("memory", 0.1), lambda *_: 1.0),
+        build_ended_phase("soak_disk", 0.1),
+    ],
 )
 def test_latency_based_phases_get_no_duplicate_recovery_result(evidence: PhaseEvidence) -> None:
-    assert evaluate_phase(evidence) == get_workload(evidence.kind).evaluate(evidence)
+    result, own = evaluate_phase(evidence), get_workload(evidence.kind).evaluate(evidence)
+    assert (result.measurements, result.findings) == (own.measurements, own.findings)
 
 
 def test_recovery_time_from_the_probe_is_a_series_of_its_own() -> None:

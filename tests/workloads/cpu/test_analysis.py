@@ -1,4 +1,4 @@
-"""Evaluating a CPU ramp, from evidence with a known answer."""
+"""A CPU ramp without the probe: it is not judged, and a stored run keeps its figures from /readyz."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -36,10 +36,10 @@ def build_latency_series(signal: str, source: str, during_s: Sequence[float], af
 
 
 def build_ramp(*during_s: float, after_s: float = 0.1, cpu_share: float = 1.0) -> PhaseEvidence:
-    """Build a ramp of 1, 2, 3 … workers per node, with equal latency at every API server."""
+    """Build a ramp of 1, 2, 3 … workers per node, with equal latency at every API server, as a stored run."""
     steps = [build_cpu_step(index, index + 1, cpu_share) for index in range(len(during_s))]
     signals = [build_latency_series("apiserver_readyz_s", node, during_s, after_s) for node in NODES]
-    return build_phase("cpu", steps, signals)
+    return replace(build_phase("cpu", steps, signals), has_readyz_figures=True)
 
 
 def get_value(evidence: PhaseEvidence, name: str) -> float | None:
@@ -47,27 +47,40 @@ def get_value(evidence: PhaseEvidence, name: str) -> float | None:
     return value
 
 
-def test_knee_is_found_at_first_slow_load() -> None:
+def get_bounds(evidence: PhaseEvidence) -> tuple[float | None, float | None] | None:
+    capacity = evaluate_phase(evidence).capacity
+    return None if capacity is None else (capacity.carried, capacity.exceeded)
+
+
+@pytest.mark.parametrize("during_s", [(0.1, 0.1, 0.1, 0.1), (0.1, 0.1, 0.26, 0.4)], ids=["flat", "knee"])
+def test_i12_new_ramp_is_inconclusive_whatever_readyz_shows(during_s: tuple[float, ...]) -> None:
+    result = evaluate_phase(replace(build_ramp(*during_s), has_readyz_figures=False))
+    assert (result.verdict, result.measured, result.capacity) == (Verdict.UNKNOWN, "API latency not judged", None)
+    assert [finding.code for finding in result.findings] == ["latency-not-judged"]
+    assert not any("knee" in measurement.name for measurement in result.measurements)
+
+
+def test_stored_ramp_keeps_its_knee_but_gets_no_verdict_from_it() -> None:
     result = evaluate_phase(build_ramp(0.1, 0.1, 0.26, 0.4))
-    assert result.verdict is Verdict.PASS
-    assert result.measured == (
-        "latency starts to rise between 1 and 1.5 busy cores per node;"
-        " only reads measured: median from 100 ms to 260 ms (2.6 times) on n1"
-    )
-    assert (result.bottleneck, result.reasons) == ("CPU", ())
+    assert (result.verdict, result.bottleneck) == (Verdict.UNKNOWN, "")
     (knee,) = [measurement for measurement in result.measurements if measurement.name == "knee_cores"]
     assert (knee.value, knee.low, knee.high) == (1.5, 1.0, 1.5)
-    (finding,) = result.findings
-    assert finding.code == "cpu-knee-found"
-    assert (finding.text, finding.advice) == (result.measured, "")
+    assert result.capacity.limited_by == "only reads measured: median from 100 ms to 260 ms (2.6 times) on n1"
+    assert get_value(build_ramp(0.1, 0.1, 0.3, 0.3), "back_to_quiet_within_s") == pytest.approx(4.0)
 
 
-def test_a_flat_ramp_has_no_knee_up_to_its_highest_load() -> None:
-    result = evaluate_phase(build_ramp(0.1, 0.11, 0.1, 0.105))
-    assert result.verdict is Verdict.PASS
-    assert result.measured.startswith("no knee up to 2 busy cores per node; only reads measured: median from ")
-    assert result.findings == ()
-    assert [measurement.name for measurement in result.measurements if "knee" in measurement.name] == []
+@pytest.mark.parametrize(
+    ("evidence", "bounds"),
+    [
+        pytest.param(build_ramp(0.1, 0.11, 0.1, 0.105), (2.0, None), id="flat"),
+        pytest.param(build_ramp(0.1, 0.1, 0.3), None, id="unconfirmed rise"),
+        pytest.param(build_ramp(0.1, 0.1, 0.1, cpu_share=0.4), (pytest.approx(0.6), None), id="starved"),
+        pytest.param(replace(build_ramp(0.2, 0.2, 0.6, 0.6), before=None), (1.0, 1.5), id="no baseline"),
+        pytest.param(replace(build_ramp(0.1, 0.1), series={}), None, id="no readings"),
+    ],
+)
+def test_stored_ramp_keeps_its_bounds(evidence: PhaseEvidence, bounds: object) -> None:
+    assert get_bounds(evidence) == bounds
 
 
 def test_the_lowest_knee_of_a_single_server_counts() -> None:
@@ -76,32 +89,18 @@ def test_the_lowest_knee_of_a_single_server_counts() -> None:
     slow = build_latency_series("apiserver_readyz_s", "n2", (0.1, 0.3, 0.3, 0.3))
     later = build_latency_series("apiserver_readyz_s", "n3", (0.1, 0.1, 0.5, 0.5))
     replaced = {(each.signal, each.source): each for each in (slow, later)}
-    result = evaluate_phase(replace(evidence, series={**evidence.series, **replaced}))
-    assert result.measured.startswith("latency starts to rise between 0.5 and 1 busy cores per node")
-    assert "(3.0 times) on n2" in result.findings[0].text
-
-
-def test_a_rise_that_nothing_confirms_is_inconclusive() -> None:
-    result = evaluate_phase(build_ramp(0.1, 0.1, 0.3))
-    assert result.verdict is Verdict.UNKNOWN
-    assert result.measured == "knee: inconclusive above 1 busy cores per node"
-    (reason,) = result.reasons
-    assert reason.startswith("1.5 busy cores per node: 3 times the baseline latency")
-    assert reason.endswith("nothing confirms it: repeat the step, or add a higher one")
+    capacity = evaluate_phase(replace(evidence, series={**evidence.series, **replaced})).capacity
+    assert (capacity.carried, capacity.exceeded, capacity.latency.server) == (0.5, 1.0, "n2")
 
 
 def test_invalid_step_is_reported_and_excluded() -> None:
     evidence = build_ramp(0.1, 0.5, 0.1, 0.1)
     steps = list(evidence.steps)
     steps[1] = replace(steps[1], seen={"n1": 3, "n2": 3})
-    result = evaluate_phase(replace(evidence, steps=tuple(steps)))
-    assert result.measured.startswith("no knee up to 2 busy cores per node; only reads measured: median from ")
-    assert result.reasons == ("step 1: n3: no guard saw the load",)
-    assert result.confidence == "3 of 4 steps, 3 API servers"
+    assert get_bounds(replace(evidence, steps=tuple(steps))) == (2.0, None)
+    assert "step 1: n3: no guard saw the load" in evaluate_phase(replace(evidence, steps=tuple(steps))).reasons
     steps[3] = replace(steps[3], results=())
-    result = evaluate_phase(replace(evidence, steps=tuple(steps)))
-    assert result.verdict is Verdict.UNKNOWN
-    assert "no result from n1" in result.reasons[0]
+    assert get_bounds(replace(evidence, steps=tuple(steps))) is None
 
 
 def test_leader_change_between_steps_invalidates_later_ones() -> None:
@@ -115,59 +114,31 @@ def test_leader_change_between_steps_invalidates_later_ones() -> None:
     ]
     by_key = {(each.signal, each.source): each for each in led}
     result = evaluate_phase(replace(evidence, series={**evidence.series, **by_key}))
-    assert result.measured == "knee: inconclusive above 1.5 busy cores per node"
-    assert result.reasons == ("2 busy cores per node: the etcd leader is now n3",)
+    assert result.reasons[1:] == ("step 3: the etcd leader is now n3",)
 
 
-def test_starved_load_is_reported_in_achieved_cores() -> None:
+@pytest.mark.parametrize(
+    ("pressure", "cause"),
+    [
+        (0.8, "80% of the time: other work used the rest"),
+        (0.02, "it was not other work: stress-ng itself fell short"),
+        (None, "the cause is unknown"),
+    ],
+)
+def test_starved_load_is_reported_with_its_cause(pressure: float | None, cause: str) -> None:
     evidence = build_ramp(0.1, 0.1, 0.1, cpu_share=0.4)
-    pressure = build_latency_series("psi_cpu_some_ratio", "n1", (0.8, 0.8, 0.8))
-    busy = replace(evidence, series={**evidence.series, ("psi_cpu_some_ratio", "n1"): pressure})
-    result = evaluate_phase(busy)
-    assert result.measured.startswith("no knee up to 0.6 busy cores per node; only reads measured: median from ")
-    assert [finding.severity for finding in result.findings] == [Verdict.PASS] * 3
-    assert result.findings[2].code == "cpu-load-starved"
-    assert result.findings[2].text.startswith("step 2: the load got 0.6 of the 1.5 requested cores")
-    assert result.findings[2].text.endswith("80% of the time: other work used the rest")
-    assert evaluate_phase(evidence).findings[0].text.endswith("the cause is unknown")
-    idle = build_latency_series("psi_cpu_some_ratio", "n1", (0.02, 0.02, 0.02))
-    idle_result = evaluate_phase(replace(evidence, series={**evidence.series, ("psi_cpu_some_ratio", "n1"): idle}))
-    assert idle_result.findings[0].text.endswith("it was not other work: stress-ng itself fell short")
+    if pressure is not None:
+        series = build_latency_series("psi_cpu_some_ratio", "n1", (pressure,) * 3)
+        evidence = replace(evidence, series={**evidence.series, ("psi_cpu_some_ratio", "n1"): series})
+    finding = evaluate_phase(evidence).findings[-1]
+    assert (finding.severity, finding.code) == (Verdict.PASS, "cpu-load-starved")
+    assert finding.text.startswith("step 2: the load got 0.6 of the 1.5 requested cores")
+    assert finding.text.endswith(cause)
 
 
-def test_unrecovered_api_makes_ramp_unknown() -> None:
+def test_unrecovered_api_is_reported() -> None:
     result = evaluate_phase(build_ramp(0.1, 0.1, 0.3, 0.3, after_s=0.3))
-    assert result.verdict is Verdict.UNKNOWN
-    assert len(result.reasons) == 3
-    assert result.reasons[0].startswith("n1 still took 3.0 times its baseline latency after the load")
-    assert get_value(build_ramp(0.1, 0.1, 0.3, 0.3), "back_to_quiet_within_s") == pytest.approx(4.0)
-
-
-def test_missing_cool_down_adds_a_note() -> None:
-    result = evaluate_phase(replace(build_ramp(0.1, 0.1, 0.1), after=None))
-    assert result.verdict is Verdict.PASS
-    (finding,) = result.findings
-    assert finding.severity is Verdict.PASS
-    assert finding.code == "api-recovery-unconfirmed"
-    assert "no baseline or no cool-down" in finding.text
-
-
-def test_zero_latencies_give_unknown() -> None:
-    evidence = build_ramp(0.1, 0.1, 0.1)
-    none = {key: replace(o, values=(0.0,) * len(o.values)) for key, o in evidence.series.items()}
-    result = evaluate_phase(replace(evidence, series=none))
-    assert result.verdict is Verdict.UNKNOWN
-    assert "a latency is not a positive number" in result.reasons[0]
-
-
-def test_lowest_load_is_baseline_without_idle_window() -> None:
-    result = evaluate_phase(replace(build_ramp(0.2, 0.2, 0.6, 0.6), before=None))
-    assert result.measured.endswith("median from 200 ms to 600 ms (3.0 times) on n1")
-
-
-def test_missing_api_latency_gives_unknown() -> None:
-    result = evaluate_phase(build_phase("cpu", [build_cpu_step(0, 1), build_cpu_step(1, 2)]))
-    assert (result.verdict, result.reasons) == (Verdict.UNKNOWN, ("API latency was not measured",))
+    assert result.findings[1].text.startswith("n1 still took 3.0 times its baseline latency after the load")
 
 
 def test_single_load_is_only_checked_for_completion() -> None:

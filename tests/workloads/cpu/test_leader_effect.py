@@ -85,14 +85,13 @@ def test_two_rounds_are_inconclusive() -> None:
     assert result.findings[0].settings == ("placement.turns=6",)
 
 
-def test_without_the_probe_readyz_is_compared_in_a_series_of_its_own() -> None:
+def test_stored_run_without_the_probe_keeps_its_ratio_in_a_series_of_its_own() -> None:
     phase = build_rounds(saturate)
     readings = {second / 2: 0.05 for second in map(float, range(1000))}
     readyz = {("apiserver_readyz_s", node): build_series("apiserver_readyz_s", node, readings) for node in SERVERS}
-    result = evaluate_phase(replace(phase, probe=(), series={**phase.series, **readyz}))
-    assert result.verdict is Verdict.PASS
+    result = evaluate_phase(replace(phase, probe=(), series={**phase.series, **readyz}, has_readyz_figures=True))
+    assert result.verdict is Verdict.UNKNOWN
     assert get_ratio(result).source != get_ratio(evaluate_phase(phase)).source
-    assert "cpu-leader-writes-not-measured" in [finding.code for finding in result.findings]
 
 
 def test_turns_with_spread_load_use_the_probe_for_their_own_comparison() -> None:

@@ -8,7 +8,7 @@ from stressor.common.results import PhaseResult
 from stressor.controller import schedule
 from stressor.model import Verdict
 from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence, TimeWindow
-from stressor.workloads.registry import evaluate_phase
+from stressor.workloads.cpu.analysis import evaluate_placement
 from tests.support.phase_evidence import BASELINE_S, GAP_S, HOLD_S, build_phase, build_series, build_step
 
 LOADED_NODE, OTHERS = "n1", ("n2", "n3")
@@ -67,20 +67,19 @@ def get_ratio(result: PhaseResult, prefix: str = "") -> float | None:
 
 
 def test_a_busy_leader_is_slower_than_a_busy_follower() -> None:
-    result = evaluate_phase(build_rotation(6))
+    result = evaluate_placement(build_rotation(6))
     assert (result.verdict, result.reasons) == (Verdict.PASS, ())
     assert result.measured.startswith("load on the etcd leader gives 1.59 (1.59 to 1.59) times")
     assert (get_ratio(result), get_ratio(result, "without_load_")) == pytest.approx((1.59, 1.0))
     first, second = result.findings
     assert "the load stayed on n1 while leadership moved to n2, n3 and back" in first.text
-    assert first.text.endswith("reads alone are no basis for advice")
-    assert first.advice == ""
+    assert first.advice
     assert second.text.startswith("without load, leader against follower: 1.00 times")
     assert result.bottleneck == "CPU on the etcd leader"
 
 
 def test_a_member_that_is_slow_without_load_too_gives_no_advice() -> None:
-    result = evaluate_phase(build_rotation(6, idle=1.5))
+    result = evaluate_placement(build_rotation(6, idle=1.5))
     assert [finding.advice for finding in result.findings] == ["", ""]
     assert result.findings[1].text.endswith("the member itself may be slow, regardless of the load")
     assert result.bottleneck == ""
@@ -88,19 +87,19 @@ def test_a_member_that_is_slow_without_load_too_gives_no_advice() -> None:
 
 def test_i4_missing_idle_window_gives_no_advice() -> None:
     evidence = build_rotation(6)
-    result = evaluate_phase(replace(evidence, steps=tuple(replace(step, idle=None) for step in evidence.steps)))
+    result = evaluate_placement(replace(evidence, steps=tuple(replace(step, idle=None) for step in evidence.steps)))
     assert (result.verdict, result.bottleneck) == (Verdict.PASS, "")
     assert [finding.severity for finding in result.findings] == [Verdict.PASS, Verdict.UNKNOWN]
     assert result.findings[0].advice == ""
 
 
 def test_no_difference_passes_without_advice() -> None:
-    result = evaluate_phase(build_rotation(6, loaded=1.0))
+    result = evaluate_placement(build_rotation(6, loaded=1.0))
     assert (result.verdict, result.bottleneck, result.findings[0].advice) == (Verdict.PASS, "", "")
 
 
 def test_too_few_blocks_give_unknown() -> None:
-    result = evaluate_phase(build_rotation(2))
+    result = evaluate_placement(build_rotation(2))
     assert (result.verdict, result.findings) == (Verdict.UNKNOWN, ())
     assert result.reasons[-1].endswith("too few blocks for p below 0.5: 6 are needed")
 
@@ -118,7 +117,7 @@ def test_unplanned_leader_change_invalidates_its_step() -> None:
             for at, value in zip(signal.at_s, signal.values, strict=True)
         )
         leader_series[key] = replace(signal, values=values)
-    result = evaluate_phase(replace(evidence, series={**evidence.series, **leader_series}))
+    result = evaluate_placement(replace(evidence, series={**evidence.series, **leader_series}))
     assert result.reasons == ("step 5: etcd's leader moved",)
     assert (result.verdict, result.measurements[0].n, result.measurements[0].expected) == (Verdict.PASS, 6, 7)
 
@@ -126,7 +125,7 @@ def test_unplanned_leader_change_invalidates_its_step() -> None:
 def test_wrong_leader_invalidates_step() -> None:
     evidence = build_rotation(7)
     wrong = replace(evidence.steps[0], leader="n3" if evidence.steps[0].leader == "n2" else "n2")
-    result = evaluate_phase(replace(evidence, steps=(wrong, *evidence.steps[1:])))
+    result = evaluate_placement(replace(evidence, steps=(wrong, *evidence.steps[1:])))
     assert result.reasons == (f"step 0: {wrong.leader} was not confirmed as the etcd leader",)
     assert result.measurements[0].n == 6
 
@@ -134,5 +133,5 @@ def test_wrong_leader_invalidates_step() -> None:
 def test_unknown_leader_invalidates_every_step() -> None:
     evidence = build_rotation(6)
     remaining = {key: signal for key, signal in evidence.series.items() if key[0] != "etcd_is_leader"}
-    result = evaluate_phase(replace(evidence, series=remaining))
+    result = evaluate_placement(replace(evidence, series=remaining))
     assert (result.verdict, get_ratio(result), len(result.reasons)) == (Verdict.UNKNOWN, None, 24 + 1)

@@ -9,6 +9,7 @@ from stressor.common.results import PhaseResult
 from stressor.controller import schedule
 from stressor.model import Verdict
 from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence
+from stressor.workloads.cpu.analysis import evaluate_placement
 from stressor.workloads.registry import evaluate_phase
 from tests.support.phase_evidence import BASELINE_S, GAP_S, HOLD_S, build_phase, build_series, build_step
 
@@ -67,30 +68,28 @@ def get_ratio(result: PhaseResult, against: str) -> float | None:
     return value
 
 
-def test_slower_load_on_leader_is_reported_without_advice_from_readyz() -> None:
-    result = evaluate_phase(build_rotation(6))
+def test_slower_load_on_leader_is_reported() -> None:
+    result = evaluate_placement(build_rotation(6))
     assert (result.verdict, result.reasons) == (Verdict.PASS, ())
     assert result.measured == ("load on the etcd leader gives 1.59 (1.59 to 1.59) times the latency of spread load")
     assert get_ratio(result, "spread") == pytest.approx(1.59)
     assert get_ratio(result, "follower") == pytest.approx(1.59)
     first, second = result.findings
     assert first.code == "cpu-leader-vs-spread"
-    assert first.text.endswith("reads alone are no basis for advice")
-    assert first.advice == ""
     assert second.text.startswith("leader against follower: 1.59 times")
     assert result.bottleneck == "CPU on the etcd leader"
 
 
 @pytest.mark.parametrize("leader_s", [0.1, 0.08])
 def test_no_advice_where_the_leader_is_no_worse(leader_s: float) -> None:
-    result = evaluate_phase(build_rotation(6, leader_s))
+    result = evaluate_placement(build_rotation(6, leader_s))
     assert result.verdict is Verdict.PASS
     assert [finding.advice for finding in result.findings] == ["", ""]
     assert result.bottleneck == ""
 
 
 def test_too_few_blocks_give_unknown() -> None:
-    result = evaluate_phase(build_rotation(2))
+    result = evaluate_placement(build_rotation(2))
     assert result.verdict is Verdict.UNKNOWN
     assert get_ratio(result, "spread") == pytest.approx(1.59)
     assert result.reasons[-1].endswith("too few blocks for p below 0.5: 6 are needed")
@@ -103,7 +102,7 @@ def test_leader_change_invalidates_its_step(turn: int, spread: int, follower: in
     arms."""
     assert [len(entry.nodes) for entry in build_rotation(7).steps[:3]] == [1, 1, 3]
     moves_s = BASELINE_S + turn * PERIOD_S + HOLD_S / 2
-    result = evaluate_phase(build_rotation(7, leader_at=lambda at: "n1" if at < moves_s else "n3"))
+    result = evaluate_placement(build_rotation(7, leader_at=lambda at: "n1" if at < moves_s else "n3"))
     assert result.reasons == (f"step {turn}: etcd's leader moved between n1 and n3",)
     assert result.verdict is Verdict.PASS
     assert get_ratio(result, "spread") == pytest.approx(1.59)
@@ -113,7 +112,7 @@ def test_leader_change_invalidates_its_step(turn: int, spread: int, follower: in
 def test_unknown_leader_invalidates_every_step() -> None:
     evidence = build_rotation(6)
     remaining = {key: entry for key, entry in evidence.series.items() if key[0] != "etcd_is_leader"}
-    result = evaluate_phase(replace(evidence, series=remaining))
+    result = evaluate_placement(replace(evidence, series=remaining))
     assert result.verdict is Verdict.UNKNOWN
     assert result.reasons[0] == "step 0: the etcd leader is unknown"
     assert result.reasons[-1] == "leader against spread: unknown, no valid block; 6 invalid"
@@ -128,7 +127,7 @@ def test_starved_step_is_invalid(node: str, spread: int) -> None:
     (original,) = steps[at].results
     starved = replace(original, metrics={"cpu_time_s": 1.2 * HOLD_S, "wall_s": HOLD_S})
     steps[at] = replace(steps[at], results=(starved,))
-    result = evaluate_phase(replace(evidence, steps=tuple(steps)))
+    result = evaluate_placement(replace(evidence, steps=tuple(steps)))
     reason = f"step {at}: the load got 1.2 of the 3 requested cores per node"
     assert result.reasons == (reason,)
     assert [evidence.n for evidence in result.measurements[:2]] == [spread, 6]
@@ -138,21 +137,29 @@ def test_timeouts_invalidate_step() -> None:
     evidence = build_rotation(6)
     key = ("apiserver_readyz_s", "n1")
     lost = replace(evidence.series[key], values=(None,) * len(evidence.series[key].values))
-    result = evaluate_phase(replace(evidence, series={**evidence.series, key: lost}))
+    result = evaluate_placement(replace(evidence, series={**evidence.series, key: lost}))
     assert result.reasons[0] == "step 0: apiserver_readyz_s of n1 has too few readings"
     assert get_ratio(result, "spread") is None
 
 
 def test_run_ended_mid_block_uses_complete_blocks() -> None:
     evidence = build_rotation(7)
-    result = evaluate_phase(replace(evidence, steps=evidence.steps[:-3]))
+    result = evaluate_placement(replace(evidence, steps=evidence.steps[:-3]))
     assert result.verdict is Verdict.PASS
     assert {entry.n for entry in result.measurements[:2]} <= {6, 7}
-    assert evaluate_phase(replace(evidence, steps=evidence.steps[:3])).verdict is Verdict.UNKNOWN
+    assert evaluate_placement(replace(evidence, steps=evidence.steps[:3])).verdict is Verdict.UNKNOWN
 
 
 def test_a_node_without_etcd_is_no_follower() -> None:
     evidence = build_rotation(6, n3_s=5.0)
-    assert get_ratio(evaluate_phase(evidence), "follower") == pytest.approx(0.159 / (0.1 * 5.0) ** 0.5)
+    assert get_ratio(evaluate_placement(evidence), "follower") == pytest.approx(0.159 / (0.1 * 5.0) ** 0.5)
     remaining = {key: entry for key, entry in evidence.series.items() if key != ("etcd_is_leader", "n3")}
-    assert get_ratio(evaluate_phase(replace(evidence, series=remaining)), "follower") == pytest.approx(1.59)
+    assert get_ratio(evaluate_placement(replace(evidence, series=remaining)), "follower") == pytest.approx(1.59)
+
+
+@pytest.mark.parametrize(("has_readyz_figures", "ratios"), [(False, []), (True, [1.59, 1.59])])
+def test_i12_without_the_probe_placement_is_not_judged(has_readyz_figures: bool, ratios: list[float]) -> None:
+    result = evaluate_phase(replace(build_rotation(6), has_readyz_figures=has_readyz_figures))
+    assert (result.verdict, result.measured, result.bottleneck) == (Verdict.UNKNOWN, "API latency not judged", "")
+    assert [finding.code for finding in result.findings] == ["latency-not-judged"]
+    assert [entry.value for entry in result.measurements if "against" in entry.name] == pytest.approx(ratios)

@@ -51,7 +51,8 @@ def build_latency_series(during_s: float = 0.1, after_s: float = 0.1, source: st
 
 
 def build_memory_phase(facts: Sequence[StepFact] = FACTS, *signals: SignalSeries) -> PhaseEvidence:
-    return build_phase("memory", [build_memory_step(facts)], signals or [build_latency_series()])
+    phase = build_phase("memory", [build_memory_step(facts)], signals or [build_latency_series()])
+    return phase if signals else add_probe(phase, lambda *_: 1.0)
 
 
 def omit_topics(*topics: str) -> tuple[StepFact, ...]:
@@ -71,7 +72,6 @@ def test_held_memory_without_kill_or_eviction_passes() -> None:
     assert values["at 4 GiB: held_s"] == HOLD_S
     assert (values["at 4 GiB: oom_kills_count"], values["at 4 GiB: evictions_count"]) == (0, 0)
     assert values["at 4 GiB: available_held_bytes"] == 2 * GIB
-    assert values["apiserver_readyz_ratio"] == pytest.approx(1.0, abs=0.05)
     for at in ("quiet", "at 4 GiB"):
         assert values[f"{at}: apiserver_readyz_p50_s"] == 0.1
 
@@ -137,7 +137,7 @@ def test_load_that_was_evicted_fails_the_phase_and_not_only_its_step() -> None:
     )
     assert result.verdict is Verdict.FAIL
     assert result.reasons == (f"step 0: n1: {problem}",)
-    assert result.measured == "0 of 1 steps completed"
+    assert result.measured == "0 of 1 steps completed, API latency not judged"
 
 
 def test_stopped_run_reports_only_the_stop() -> None:
@@ -204,35 +204,40 @@ def test_missing_facts_give_unknown(facts: Sequence[StepFact], reason: str) -> N
     assert f"step 0: {reason}" in result.reasons
 
 
-def test_an_api_that_becomes_slow_fails_the_phase() -> None:
-    result = evaluate_phase(build_memory_phase(FACTS, build_latency_series(0.26)))
-    assert result.verdict is Verdict.FAIL
-    assert result.findings[0].text == (
-        "latency is higher while 4 GiB are held; only reads measured: median from 100 ms to 260 ms (2.6 times) on n1;"
-        " reads alone are no basis for advice"
-    )
-    assert result.findings[0].advice == ""
-    assert get_values(result)["apiserver_readyz_ratio"] == pytest.approx(2.6, abs=0.1)
+@pytest.mark.parametrize("during_s", [0.1, 0.26])
+def test_i12_without_the_probe_the_verdict_says_that_latency_was_not_judged(during_s: float) -> None:
+    result = evaluate_phase(build_memory_phase(FACTS, build_latency_series(during_s)))
+    assert (result.verdict, result.limit) == (Verdict.PASS, "no OOM kill or eviction")
+    assert result.measured == "4 GiB held on 2 nodes for 20 s, API latency not judged"
+    assert [finding.code for finding in result.findings] == ["latency-not-judged"]
+    assert "apiserver_readyz_ratio" not in get_values(result)
 
 
-def test_unrecovered_api_gives_unknown() -> None:
+@pytest.mark.parametrize(("during_s", "verdict"), [(0.1, Verdict.PASS), (0.26, Verdict.UNKNOWN)])
+def test_stored_run_keeps_its_ratio_and_does_not_pass_if_readyz_was_slow(during_s: float, verdict: Verdict) -> None:
+    result = evaluate_phase(replace(build_memory_phase(FACTS, build_latency_series(during_s)), has_readyz_figures=True))
+    assert result.verdict is verdict
+    assert get_values(result)["apiserver_readyz_ratio"] == pytest.approx(during_s / 0.1, abs=0.1)
+
+
+def test_unrecovered_api_is_reported_without_the_probe() -> None:
     result = evaluate_phase(build_memory_phase(FACTS, build_latency_series(0.1, 0.3)))
-    assert result.verdict is Verdict.UNKNOWN
-    assert "3 times as long 40 s after the load" in result.reasons[0]
+    assert result.findings[0].code == "api-latency-not-recovered"
 
 
 def test_missing_cool_down_is_a_note_with_the_probe() -> None:
-    phase = replace(build_memory_phase(), after=None)
-    assert evaluate_phase(phase).reasons == ("n1: no cool-down after the load",)
-    result = evaluate_phase(add_probe(phase, lambda *_: 1.0))
+    result = evaluate_phase(replace(build_memory_phase(), after=None))
     assert result.verdict is Verdict.PASS
     assert [(entry.code, entry.severity) for entry in result.findings] == [("api-recovery-unconfirmed", Verdict.PASS)]
 
 
 def test_missing_baseline_gives_unknown() -> None:
-    result = evaluate_phase(replace(build_memory_phase(), before=None))
-    assert (result.verdict, result.reasons) == (Verdict.UNKNOWN, ("n1: no baseline before the load",))
-    assert evaluate_phase(build_phase("memory", [build_memory_step()])).reasons == ("API latency was not measured",)
+    assert evaluate_phase(replace(build_memory_phase(), before=None)).verdict is Verdict.UNKNOWN
+
+
+def test_i11_planned_probe_without_data_prevents_a_pass() -> None:
+    phase = replace(build_memory_phase(FACTS, build_latency_series()), is_probe_planned=True)
+    assert evaluate_phase(phase).verdict is Verdict.UNKNOWN
 
 
 def test_equal_eviction_configs_share_one_finding() -> None:
@@ -272,10 +277,8 @@ def without_latency(facts=FACTS):
 
 
 def test_latency_is_left_out_of_the_verdict_when_the_phase_opts_out():
-    assert (
-        evaluate_phase(build_memory_phase(FACTS, build_latency_series(during_s=0.3, after_s=0.3))).verdict
-        is Verdict.FAIL
-    )
+    slowed = add_probe(build_memory_phase(FACTS, build_latency_series()), lambda *_: 3.0)
+    assert evaluate_phase(slowed).verdict is Verdict.FAIL
     result = evaluate_phase(without_latency())
     assert (result.verdict, result.reasons) == (Verdict.PASS, ())
     assert "API" not in result.limit

@@ -218,7 +218,7 @@ def test_collected_facts_feed_the_phase_analysis(harness: Harness) -> None:
     latency = build_series("apiserver_readyz_s", "n1", {float(at): 0.1 for at in range(100)})
     result = evaluate_phase(build_phase("memory", [replace(held, facts=tuple(facts))], [latency]))
     assert (result.verdict, result.reasons) == (Verdict.PASS, ())
-    (setup,) = result.findings
+    setup, _unjudged = result.findings
     assert setup.code == "node-eviction-config"
     assert setup.text.startswith("n1: no memory.available")
 

@@ -102,7 +102,7 @@ def build_workers_only_soak(*changed: SignalSeries) -> PhaseEvidence:
 def test_workers_only_soak_passes_without_etcd_and_claims_nothing_about_it() -> None:
     evidence = build_workers_only_soak(build_ready_series(ENDPOINT, 100.0, value=None))
     result = evaluate_phase(evidence)
-    assert (result.verdict, result.limit) == (Verdict.PASS, "no large latency drift, no flap")
+    assert (result.verdict, result.limit) == (Verdict.PASS, "no flap")
     assert "control-plane-not-watched" in [finding.code for finding in result.findings]
     assert "no readings for fsyncs of the etcd" in evaluate_phase(replace(evidence, workers_only=False)).reasons
 
@@ -110,11 +110,10 @@ def test_workers_only_soak_passes_without_etcd_and_claims_nothing_about_it() -> 
 @pytest.mark.parametrize(
     "series",
     [
-        build_noisy_series("apiserver_readyz_s", ENDPOINT, build_drift(4.0, 0.05)),
         build_ready_series(ENDPOINT, 100.0, 101.0, 102.0),
         build_noisy_series("etcd_wal_fsync_mean_s", "bystander", build_drift(4.0, 0.005)),
     ],
-    ids=["endpoint-drift", "endpoint-outage", "bystander-drift"],
+    ids=["endpoint-outage", "bystander-drift"],
 )
 def test_workers_only_soak_fails_on_what_it_can_see(series: SignalSeries) -> None:
     assert evaluate_phase(build_workers_only_soak(series)).verdict is Verdict.FAIL
@@ -124,8 +123,8 @@ def test_unchanged_cluster_is_stable() -> None:
     result = evaluate_phase(build_soak())
     assert (result.verdict, result.reasons) == (Verdict.PASS, ())
     assert [entry.code for entry in result.findings] == ["soak-too-short"]
-    assert result.measured == "stable over 180 s, judged on /readyz only"
-    assert result.confidence == "4 of 4 latencies compared"
+    assert result.measured == "stable over 180 s, API latency not judged"
+    assert result.confidence == "2 of 2 latencies compared"
     measurements = {(entry.name, entry.source): entry for entry in result.measurements}
     drift_ratio = measurements["apiserver_readyz_drift_ratio", "answers of the API on n1"]
     assert drift_ratio.value == pytest.approx(1.0, abs=0.05)
@@ -133,17 +132,20 @@ def test_unchanged_cluster_is_stable() -> None:
     assert measurements["last third: psi_cpu_some_ratio", "the kernel of n1"].value == 0.2
 
 
-@pytest.mark.parametrize(
-    ("signal", "base_s", "subject"),
-    [
-        ("apiserver_readyz_s", 0.05, "answers of the API on n2"),
-        ("etcd_wal_fsync_mean_s", 0.005, "fsyncs of the etcd on n2"),
-    ],
-)
-def test_latency_that_quadruples_fails(signal: str, base_s: float, subject: str) -> None:
-    result = evaluate_phase(build_soak(build_noisy_series(signal, "n2", build_drift(4.0, base_s))))
+@pytest.mark.parametrize(("is_stored", "verdict"), [(False, Verdict.PASS), (True, Verdict.UNKNOWN)])
+def test_i12_drift_of_readyz_is_shown_but_not_judged(is_stored: bool, verdict: Verdict) -> None:
+    phase = build_soak(build_noisy_series("apiserver_readyz_s", "n2", build_drift(4.0, 0.05)))
+    result = evaluate_phase(replace(phase, has_readyz_figures=is_stored))
+    assert result.verdict is verdict
+    assert result.measured.endswith("API latency not judged")
+    assert result.findings[0].text.startswith("answers of the API on n2 took 2.5 times as long")
+
+
+def test_fsync_latency_that_quadruples_fails() -> None:
+    subject = "fsyncs of the etcd on n2"
+    result = evaluate_phase(build_soak(build_noisy_series("etcd_wal_fsync_mean_s", "n2", build_drift(4.0, 0.005))))
     assert (result.verdict, result.bottleneck) == (Verdict.FAIL, subject)
-    assert result.measured == "not stable over 180 s, judged on /readyz only"
+    assert result.measured == "not stable over 180 s, API latency not judged"
     (text,) = list_failure_texts(result)
     assert text.startswith(f"{subject} took 2.5 times as long in the last third as in the first")
 
@@ -158,21 +160,18 @@ def test_small_drift_is_reported_and_passes() -> None:
 
 def test_very_noisy_latency_is_unknown() -> None:
     noise = draw_uniform(1, END_S)
-    wild = build_noisy_series("apiserver_readyz_s", "n1", lambda at: 0.02 * 50 ** noise[int(at / 5)])
+    wild = build_noisy_series("etcd_wal_fsync_mean_s", "n1", lambda at: 0.02 * 50 ** noise[int(at / 5)])
     result = evaluate_phase(build_soak(wild))
     assert result.verdict is Verdict.UNKNOWN
     (reason,) = result.reasons
-    assert reason.startswith("answers of the API on n1: ")
+    assert reason.startswith("fsyncs of the etcd on n1: ")
     assert reason.endswith("which is inconclusive")
 
 
 def test_short_soak_gives_one_reason_per_signal() -> None:
     result = evaluate_phase(build_soak(held=TimeWindow(30.0, 60.0)))
     assert result.verdict is Verdict.UNKNOWN
-    assert result.reasons == (
-        "answers of the API on n1, n2: only 11 readings in a third of the time (minimum 18)",
-        "fsyncs of the etcd on n1, n2: only 11 readings in a third of the time (minimum 18)",
-    )
+    assert result.reasons == ("fsyncs of the etcd on n1, n2: only 11 readings in a third of the time (minimum 18)",)
 
 
 def test_an_api_server_that_flaps_is_not_stable() -> None:
@@ -216,7 +215,7 @@ def test_stopped_soak_is_unknown_unless_it_drifted() -> None:
     result = evaluate_phase(stopped)
     assert result.verdict is Verdict.UNKNOWN
     assert result.reasons[0] == "step 0: the run was stopped during this step"
-    assert result.confidence == "4 of 4 latencies compared"
+    assert result.confidence == "2 of 2 latencies compared"
     drifted = build_soak(build_noisy_series("etcd_wal_fsync_mean_s", "n1", build_drift(4.0, 0.005)))
     result = evaluate_phase(replace_step(drifted, stopped=True, results=(), facts=()))
     assert result.verdict is Verdict.FAIL

@@ -120,8 +120,6 @@ def test_i12_short_report_names_the_checks_that_were_not_made():
     [
         ("etcd_wal_fsync_mean_s", 0.0035, Verdict.PASS),
         ("etcd_wal_fsync_mean_s", 0.0045, Verdict.FAIL),
-        ("apiserver_readyz_s", 0.028, Verdict.PASS),
-        ("apiserver_readyz_s", 0.035, Verdict.FAIL),
     ],
 )
 def test_drift_fails_a_new_run_only_above_a_tenth_of_its_limit(signal, first_s, verdict):

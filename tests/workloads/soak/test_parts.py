@@ -164,7 +164,7 @@ def evaluate(step, changed=None):
 def test_result_names_the_parts_that_ran_and_those_left_out():
     assert (
         evaluate(plan_step()).measured
-        == "stable over 180 s, with idle pods, network traffic, API load, judged on /readyz only"
+        == "stable over 180 s, with idle pods, network traffic, API load, API latency not judged"
     )
     alone = evaluate(plan_step(nodes=NODES[:1]))
     assert (alone.verdict, "network" in alone.measured) == (Verdict.PASS, False)
