@@ -503,12 +503,14 @@ class SearchRules:
 @wire.names(optional=["fills_memory", "rules"])
 @dataclass(frozen=True, slots=True)
 class Ramp:
-    """A search for the load at which latency starts to rise or, with `rules`, for the highest that meets the objective.
+    """The levels of a capacity search, which tries at most `max_steps` of them.
 
-    `levels` ascend, and the last is the ceiling. The ramp rises by at most `stride` levels at a time, then bisects
-    between the last good and the first bad level, in at most `max_steps` steps. `available` is what pods can use on
-    the node, in `unit` (None: unknown or not applicable). A level is also bad if a metric of its load's result exceeds
-    its entry in `limits`. With `fills_memory`, the ramp goes on only while no node has run out of memory.
+    `levels` ascend, and the last is the ceiling. A rise spans `stride` levels. `available` is what pods can use on the
+    node, in `unit` (None: unknown or not applicable). With `fills_memory`, the search goes on only while no node has
+    run out of memory.
+
+    Journals up to release 0.4 also have ramps without `rules`, which looked for the knee of latency. In those, a level
+    is bad if a metric of its load's result exceeds its entry in `limits`.
     """
 
     unit: str
@@ -529,15 +531,13 @@ class Ramp:
 class RampRange:
     """A phase's `ramp` as written (None: the default). Planning turns it into a `Ramp`.
 
-    `growth` is set exactly in a capacity search. Planning takes its `margins` and `load_budget` from the cluster.
+    Planning takes its `margins` and `load_budget` from the cluster.
     """
 
     start: ParamValue | None = None
     ceiling: ParamValue | None = None
-    step: ParamValue | None = None
-    resolution: ParamValue | None = None
     allows_all_etcd_hosts: bool = False
-    growth: ParamValue | None = None
+    growth: ParamValue = "25%"
     margins: tuple[Gate, ...] = ()
     load_budget: float | None = None
 
@@ -572,19 +572,6 @@ class RampStop:
     detail: str
     confirmed_level: int | None = None
     limit_step: int | None = None
-
-
-@wire.names()
-@dataclass(frozen=True, slots=True)
-class Extension:
-    """The longest baseline, total hold per level and final cool-down of a phase, used only while a result is undecided.
-
-    A hold is extended by repeating the step, because a Job's deadline is fixed when it starts (I2).
-    """
-
-    baseline_s: float = 0.0
-    hold_s: float = 0.0
-    cool_down_s: float = 0.0
 
 
 @wire.names(renamed={"explanation": "said"})
@@ -641,7 +628,7 @@ class NodeChoice:
         "tolerations",
         "control_plane_nodes",
         "ramp",
-        "extension",
+        "repeats_after_stall",
         "ramp_range",
         "objective",
         "pinned_params",
@@ -663,7 +650,8 @@ class Phase:
     `tolerations` apply to every Job. The Jobs on `control_plane_nodes` also tolerate the control-plane taints.
 
     `objective` is None unless the phase sets one. `pinned_params` are the operator's, so planning keeps them.
-    A phase that `is_optional` is left out where it cannot run safely.
+    A phase that `is_optional` is left out where it cannot run safely. With `repeats_after_stall`, each step has a
+    spare one.
     """
 
     name: str
@@ -683,7 +671,7 @@ class Phase:
     tolerations: tuple[Toleration, ...] = ()
     control_plane_nodes: tuple[str, ...] = ()
     ramp: Ramp | None = None
-    extension: Extension | None = None
+    repeats_after_stall: bool = False
     ramp_range: RampRange | None = None
     objective: Objective | None = None
     pinned_params: tuple[str, ...] = ()
@@ -794,8 +782,8 @@ class Step:
 
     `index` numbers the steps of the whole suite from 0. `leader` is the host that is made etcd leader before the load
     starts (empty: no transfer). `parts` run at the same time as the step's own load. `part` is set only in the steps
-    that `controller.parts` derives from them. A spare step runs only if a ramp or an undecided result needs it.
-    `max_extension_s` is the most that extended idle periods can add to the step's duration.
+    that `controller.parts` derives from them. A spare step runs only if a search or a stall needs it.
+    `max_extension_s` is the most that idle checks and waits for the probe can add to the step's duration.
     """
 
     index: int
@@ -837,7 +825,7 @@ class AcceptedFailure:
         "member_timeouts_s",
         "probe_rate_per_s",
         "ramps",
-        "extensions",
+        "stall_repeat_phases",
         "probe_write_phases",
         "probe_note",
         "probe_has_one_object",
@@ -877,7 +865,8 @@ class Plan:
     `shared_probe_phases`: they are no search, but give a capacity answer too, and have the same rate.
     `probe_write_phases`: in all other phases it only reads. `probe_note`: why it is off or limited.
     `probe_has_one_object`: the login may write only one ConfigMap per API server.
-    `ramps`, `extensions`: by phase. Such a phase's `steps` are the most that it may run, each at its highest load.
+    `ramps`: by phase. Such a phase's `steps` are the most that it may run, each at its highest load.
+    `stall_repeat_phases`: each of their steps has a spare one, which runs in its place if the API stalled.
     `objectives`: by phase, for those that set one.
     `soak_for_s`: the loaded time that `--for` asked of each soak phase, over this run and those that it resumes.
     `unmeasured`: the optional phases that were left out.
@@ -912,7 +901,7 @@ class Plan:
     member_timeouts_s: Mapping[str, float] = field(default_factory=dict)
     probe_rate_per_s: float = 0.0
     ramps: Mapping[str, Ramp] = field(default_factory=dict)
-    extensions: Mapping[str, Extension] = field(default_factory=dict)
+    stall_repeat_phases: tuple[str, ...] = ()
     probe_write_phases: tuple[str, ...] = ()
     probe_note: str = ""
     probe_has_one_object: bool = False
@@ -951,7 +940,7 @@ class Plan:
     @property
     def is_adaptive(self) -> bool:
         """Whether the run chooses some of its levels or durations."""
-        return bool(self.ramps or self.extensions)
+        return bool(self.ramps or self.stall_repeat_phases)
 
 
 class HostState(StrEnum):

@@ -12,7 +12,16 @@ from pydantic_core import ErrorDetails
 
 from stressor.common.units import format_duration, parse_duration, parse_percent
 from stressor.config.yaml_loader import YamlPath, did_you_mean
-from stressor.model import DEFAULT_OBJECTIVE, TRIP_LIMITS, GateAction, GuardRules, ParamValue, Trip, TripLimit
+from stressor.model import (
+    DEFAULT_OBJECTIVE,
+    TRIP_LIMITS,
+    GateAction,
+    GuardRules,
+    ParamValue,
+    RampRange,
+    Trip,
+    TripLimit,
+)
 
 # The `guard` section.
 
@@ -226,18 +235,8 @@ class RampEntry(StrictModel):
 
     start: Any = Field(default=None, alias="from")
     to: Any = None
-    step: Any = None
-    resolution: Any = None
-    growth: Any = None
+    growth: Any = RampRange().growth
     all_etcd_hosts: bool = False
-
-
-class ExtendEntry(StrictModel):
-    """The longest baseline, total hold per level and final cool-down. An omitted one is not extended."""
-
-    baseline: Duration = 0.0
-    hold: Duration = 0.0
-    cool_down: Duration = 0.0
 
 
 class ObjectiveEntry(StrictModel):
@@ -260,14 +259,6 @@ def _parse_ramp_switch(value: object) -> object:
     return {} if value is True else None if _is_off(value) else value
 
 
-def _parse_extend_switch(value: object) -> object:
-    if _is_off(value):
-        return None
-    if not isinstance(value, dict) or not value:
-        raise ValueError("must be `off`, or the longest durations, like {baseline: 30s, hold: 20s, cool_down: 30s}")
-    return value
-
-
 class PhaseEntry(StrictModel):
     """One item under `phases`."""
 
@@ -283,7 +274,6 @@ class PhaseEntry(StrictModel):
     params: Params = Field(default_factory=dict)
     steps: list[Params] = Field(default=[{}], min_length=1)
     ramp: Annotated[RampEntry | None, BeforeValidator(_parse_ramp_switch)] = None
-    extend: Annotated[ExtendEntry | None, BeforeValidator(_parse_extend_switch)] = None
     objective: Annotated[ObjectiveEntry | None, BeforeValidator(_require_objective_mapping)] = None
     gates: list[GateEntry] = Field(default_factory=list)
     needs: list[str] = Field(default_factory=list)
@@ -316,10 +306,19 @@ _MODELS_BY_LOCATION: Mapping[tuple[str, ...], type[BaseModel]] = {
     ("phases", "placement", "workers_only"): NodeSelectionEntry,
     ("phases", "tolerations"): TolerationEntry,
     ("phases", "ramp"): RampEntry,
-    ("phases", "extend"): ExtendEntry,
     ("phases", "objective"): ObjectiveEntry,
     ("phases", "gates"): GateEntry,
     ("guard",): GuardEntry,
+}
+_RAMP_BY_LATENCY = (
+    "a `ramp` now searches for the capacity: remove `step` and `resolution` and set `hold: 120s`, "
+    "or list the levels under `steps` to find where latency starts to rise"
+)
+_REMEDIES_BY_REMOVED_KEY: Mapping[tuple[str, ...], str] = {
+    ("phases", "ramp", "step"): _RAMP_BY_LATENCY,
+    ("phases", "ramp", "resolution"): _RAMP_BY_LATENCY,
+    ("phases", "extend"): "delete it, and write the full lengths as the phase's `hold` and `cool_down` and the "
+    "suite's `baseline`",
 }
 _MESSAGES_BY_ERROR_TYPE = {
     "string_type": "must be text (put it in quotes if it is)",
@@ -345,6 +344,9 @@ def describe_validation_error(
     location = _strip_union_member(error["loc"])
     key = str(location[-1]) if location else "the file"
     if error["type"] == "extra_forbidden":
+        remedy = _REMEDIES_BY_REMOVED_KEY.get(tuple(part for part in location if isinstance(part, str)))
+        if remedy:
+            return location, f"`{key}` was removed in release 0.5.0; {remedy}"
         return location, f"unknown key `{key}`{did_you_mean(key, _list_valid_keys(location, models))}"
     if error["type"] == "missing":
         return location[:-1], f"missing `{key}`"

@@ -119,26 +119,6 @@ class RecordDecision:
     next_level: int | None = None
 
 
-@wire.names(tag="ExtendIdle")
-@dataclass(frozen=True, slots=True)
-class ExtendIdle:
-    """Record that a phase's `period`, "baseline" or "cool-down", continues for up to `limit_s` in total."""
-
-    phase: str
-    period: str
-    limit_s: float
-    reason: str
-
-
-@wire.names(tag="SetBaseline")
-@dataclass(frozen=True, slots=True)
-class SetBaseline:
-    """Record that a phase's baseline starts at `from_s`, because latency was still high from the previous phase."""
-
-    phase: str
-    from_s: float
-
-
 @wire.names(tag="RecordSilence")
 @dataclass(frozen=True, slots=True)
 class RecordSilence:
@@ -254,8 +234,6 @@ Effect = (
     | MoveLeader
     | SkipPhase
     | RecordDecision
-    | ExtendIdle
-    | SetBaseline
     | RecordSilence
     | EndStep
     | ProveClean

@@ -17,6 +17,7 @@ from stressor.controller import events as ev
 from stressor.controller import (
     health_checks,
     leader_transfer,
+    next_step,
     pod_coverage,
     pod_grants,
     pod_start,
@@ -26,6 +27,7 @@ from stressor.controller import (
     step_end,
     stop,
 )
+from stressor.controller.capacity import evidence as search_evidence
 from stressor.controller.capacity import trial as capacity_trial
 from stressor.controller.dependencies import skip_current_phase
 from stressor.controller.probe_grants import (
@@ -34,8 +36,6 @@ from stressor.controller.probe_grants import (
     describe_lost_probe,
     is_waiting_for_probe,
 )
-from stressor.controller.ramps import evidence as search_evidence
-from stressor.controller.ramps import search
 from stressor.controller.schedule import validate_plan
 from stressor.controller.state import STOPPED_STAGES, RunState, Stage
 from stressor.controller.stop import Decision, stop_run
@@ -240,7 +240,7 @@ def _end_step_early(state: RunState, at_s: float, reason: str) -> Decision:
 
 
 def _advance_idle_stage(state: RunState, at_s: float) -> Decision:
-    state, decisions, may_end = search.advance_idle_period(state, at_s)
+    state, decisions, may_end = next_step.advance_idle_period(state, at_s)
     if not may_end or is_waiting_for_probe(state, at_s) or not _has_all_gate_samples(state, at_s):
         return state, decisions
     state, effects = (_begin_step if state.stage is Stage.BASELINE else _advance_to_next_step)(state, at_s)
@@ -263,7 +263,7 @@ def _has_all_gate_samples(state: RunState, at_s: float) -> bool:
 
 def _begin_step(state: RunState, at_s: float) -> Decision:
     """Start the current step, after a leader transfer if it needs one."""
-    state, decisions = search.begin_step(state, at_s)
+    state, decisions = next_step.begin_step(state)
     to = state.step.leader
     state, effects = _request_transfer(state, to, at_s) if to else _start_load(state, at_s)
     return state, (*decisions, *effects)
@@ -323,7 +323,7 @@ def _start_load(state: RunState, at_s: float) -> Decision:
     until_s = None if is_granted else at_s + stop.START_BY_S
     state = replace(state, pods=1, granted=0, paced_since_s=None, arrivals_until_s=until_s)
     state = replace(state, filled_s=None, is_draining=False, churn_due=0, is_churn_over=False)
-    return search.watch_load(state.monitor_gates(state.step.gates, at_s)), (fx.StartLoad(state.step, at_s),)
+    return next_step.watch_load(state.monitor_gates(state.step.gates, at_s)), (fx.StartLoad(state.step, at_s),)
 
 
 def _handle_pods(state: RunState, event: ev.PodsPending | ev.PodsChecked | ev.PodsListed | ev.PodsFilled) -> Decision:

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from stressor.model import Objective, ProbeWindow
-from stressor.objective.misses import OUTAGE_S, count_misses, find_miss_periods, group_into_batches, select_outages
+from stressor.objective.misses import OUTAGE_S, count_misses, find_miss_periods, select_outages
 
 _HISTORY_S = 3 * OUTAGE_S
 """Enough to see any outage, even if the probe skipped most requests during it."""
@@ -30,14 +30,6 @@ class OutageLog:
         if not any(count_misses(window, objective).missed for window in windows):
             return OutageLog((), self.outage)
         return OutageLog(windows, self.outage or _describe_outage(windows, objective))
-
-    def is_failing(self, objective: Objective) -> bool:
-        """Return whether all the latest writes, or reads, to a server missed. That may still become an outage."""
-        for batches in group_into_batches(self.windows, objective).values():
-            measured = [batch for batch in batches if batch.sent]
-            if measured and not measured[-1].has_success:
-                return True
-        return False
 
 
 def _describe_outage(windows: Sequence[ProbeWindow], objective: Objective) -> str:

@@ -5,7 +5,7 @@ from itertools import pairwise
 
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
-from stressor.controller.ramps.state import compute_probe_wait_s
+from stressor.controller.capacity.step_state import compute_probe_wait_s
 from stressor.controller.rate_limit import GRANT_LIFETIME_S
 from stressor.controller.state import STOPPED_STAGES, RunState, Stage
 from stressor.controller.stop import Decision

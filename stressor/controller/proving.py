@@ -10,7 +10,6 @@ from stressor.common.verdict import merge_verdicts
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.dependencies import skip_blocked_phases
-from stressor.controller.latency_log import LatencyLog
 from stressor.controller.parts import is_part_source, list_result_sources
 from stressor.controller.pod_coverage import describe_unseen_load, find_unseen_load
 from stressor.controller.proof_order import has_survivors
@@ -131,10 +130,8 @@ def _get_step_deadline_s(state: RunState) -> float:
 
 
 def begin_cooldown(state: RunState, at_s: float) -> Decision:
-    """Enter the cool-down. If the next step depends on this one's latencies, `ramps.search` prepares it later."""
+    """Enter the cool-down. If the next step depends on this one's requests, `next_step` prepares it later."""
     state = state.enter_stage(Stage.COOLING, at_s)
-    if state.plan.is_adaptive:
-        state = replace(state, search=replace(state.search, idle=LatencyLog(at_s)))
     return (state, ()) if state.search.is_pending else prepare_next_step(state, at_s)
 
 

@@ -13,19 +13,18 @@ from stressor.common.search_results import TrialPurpose
 from stressor.common.units import format_number
 from stressor.controller import leader_transfer
 from stressor.controller.arms import order_arms
+from stressor.controller.capacity.levels import validate_ramp
 from stressor.controller.capacity.rule import NextTrial, choose_next_trial
 from stressor.controller.capacity.state import QUIET_LIMIT_S, QUIET_S
+from stressor.controller.capacity.step_state import PROBE_WAIT_S
 from stressor.controller.capacity.trial_limits import TRIES, compute_trial_s
 from stressor.controller.parts import expand_parts
 from stressor.controller.quorum import list_etcd_hosts
-from stressor.controller.ramps.ramp import validate_ramp
-from stressor.controller.ramps.state import PROBE_WAIT_S, RECOVERY_LIMIT_S
 from stressor.controller.stop import ABORT_BUDGET_S
 from stressor.controller.traits import TraitsByKind
 from stressor.model import (
     API_ENDPOINT_SOURCE,
     HEALTH_GATE,
-    Extension,
     Gate,
     GateAction,
     Host,
@@ -79,8 +78,8 @@ def build_plan(
         for index, (phase, load) in enumerate(placements)
     )
     ramps = {phase.name: phase.ramp for phase in suite.phases if phase.ramp}
-    extensions = {phase.name: phase.extension for phase in suite.phases if phase.extension}
-    steps = _add_max_extensions(_extend_phase_cooldowns(steps, suite.baseline_s), ramps, extensions)
+    stall_repeat_phases = tuple(phase.name for phase in suite.phases if phase.repeats_after_stall)
+    steps = _add_max_extensions(_extend_phase_cooldowns(steps, suite.baseline_s), ramps, stall_repeat_phases)
     return Plan(
         run=run,
         cluster=inventory.cluster,
@@ -102,7 +101,7 @@ def build_plan(
         workers_only=inventory.workers_only,
         omitted_gates=omitted,
         ramps=ramps,
-        extensions=extensions,
+        stall_repeat_phases=stall_repeat_phases,
         objectives={phase.name: phase.objective for phase in suite.phases if phase.objective},
         soak_for_s=suite.soak_for_s,
         tolerate_silence_s=suite.tolerate_silence_s,
@@ -135,38 +134,30 @@ def _extend_phase_cooldowns(steps: tuple[Step, ...], baseline_s: float) -> tuple
 
 
 def _add_max_extensions(
-    steps: Sequence[Step], ramps: Mapping[str, Ramp], extensions: Mapping[str, Extension]
+    steps: Sequence[Step], ramps: Mapping[str, Ramp], stall_repeat_phases: Sequence[str]
 ) -> tuple[Step, ...]:
-    return tuple(replace(s, max_extension_s=_compute_max_extension_s(steps, s, ramps, extensions)) for s in steps)
-
-
-def _compute_max_extension_s(
-    steps: Sequence[Step], step: Step, ramps: Mapping[str, Ramp], extensions: Mapping[str, Extension]
-) -> float:
-    """Return the most idle time that `controller.ramps.search` can add around a step.
+    """Give each step the most idle time that `controller.next_step` can add around it.
 
     A phase that ends early takes its last cool-down from the time of the steps that it drops.
     """
-    extension = extensions.get(step.phase)
-    if extension is None and step.phase not in ramps:
-        return 0.0
-    extension = extension or Extension()
+    extended = []
+    for step in steps:
+        added_s = 0.0
+        if step.phase in ramps:
+            added_s = max(0.0, QUIET_LIMIT_S - step.cool_down_s) + _compute_idle_checks_s(steps, step)
+        elif step.phase in stall_repeat_phases:
+            added_s = max(0.0, PROBE_WAIT_S - step.cool_down_s)
+        extended.append(replace(step, max_extension_s=added_s))
+    return tuple(extended)
+
+
+def _compute_idle_checks_s(steps: Sequence[Step], step: Step) -> float:
+    """Return the worst case of the idle checks before a search's first step and after its last."""
     is_first = step.index == 0 or steps[step.index - 1].phase != step.phase
     is_last = all(following.phase != step.phase for following in steps[step.index + 1 : step.index + 2])
-    wait_s = RECOVERY_LIMIT_S if step.phase in ramps else PROBE_WAIT_S
-    idle_checks_s = 0.0
-    if step.phase in ramps and ramps[step.phase].rules is not None:
-        wait_s = QUIET_LIMIT_S
-        try_s = QUIET_S + compute_trial_s(TrialPurpose.IDLE_BEFORE, step.hold_s) + IDLE_REPORT_S
-        # The last wait for a quiet API precedes the check, and the next phase's baseline follows it.
-        idle_checks_s = (is_first + is_last) * TRIES * try_s + (QUIET_LIMIT_S if is_last else 0.0)
-    cool_down_s = max(wait_s, extension.cool_down_s if is_last else 0.0)
-    return (extension.baseline_s if is_first else 0.0) + max(0.0, cool_down_s - step.cool_down_s) + idle_checks_s
-
-
-def count_steps_per_level(hold_s: float, extension: Extension | None) -> int:
-    """Return how many holds of `hold_s` fit into the longest total hold of one level; at least one."""
-    return 1 if extension is None or hold_s <= 0 else max(1, math.floor(round(extension.hold_s / hold_s, 6)))
+    try_s = QUIET_S + compute_trial_s(TrialPurpose.IDLE_BEFORE, step.hold_s) + IDLE_REPORT_S
+    # The last wait for a quiet API precedes the check, and the next phase's baseline follows it.
+    return (is_first + is_last) * TRIES * try_s + (QUIET_LIMIT_S if is_last else 0.0)
 
 
 def resolve_trip_limits(limits: Iterable[TripLimit], slow_fsync_s: float) -> tuple[TripLimit, ...]:
@@ -287,23 +278,17 @@ def _validate_searches(plan: Plan, traits: TraitsByKind) -> Iterator[str]:
     """Check that no search can exceed the load or the time that was planned and checked."""
     for step in plan.steps:
         is_first = step.index == 0 or plan.steps[step.index - 1].phase != step.phase
-        if step.is_spare and (is_first or step.phase not in {*plan.ramps, *plan.extensions}):
+        if step.is_spare and (is_first or step.phase not in {*plan.ramps, *plan.stall_repeat_phases}):
             yield f"step {step.index} ({step.phase}): it is a spare step, but has no step to repeat"
     for phase, kind in dict.fromkeys((step.phase, step.kind) for step in plan.steps if step.is_spare):
-        is_capacity_search = phase in plan.ramps and plan.ramps[phase].rules is not None
-        if not traits[kind].is_repeatable and not is_capacity_search:
-            yield f"phase {phase}: steps of kind `{kind}` cannot be repeated: remove `hold` under `extend`"
+        if phase not in plan.ramps and not traits[kind].repeats_only_after_stall:
+            yield f"phase {phase}: steps of kind `{kind}` cannot be repeated; run `stressor plan` again"
     for phase, ramp in plan.ramps.items():
         steps = [step for step in plan.steps if step.phase == phase]
         errors = tuple(validate_ramp(ramp, steps)) or tuple(_validate_capacity_search(plan, ramp, steps))
         yield from (f"the ramp of phase {phase}: {error}" for error in errors)
-    for phase, extension in plan.extensions.items():
-        if not all(
-            0 <= span_s < math.inf for span_s in (extension.baseline_s, extension.hold_s, extension.cool_down_s)
-        ):
-            yield f"the extension of phase {phase}: its durations must be finite and not negative"
     if plan.is_adaptive:
-        extended_steps = _add_max_extensions(plan.steps, plan.ramps, plan.extensions)
+        extended_steps = _add_max_extensions(plan.steps, plan.ramps, plan.stall_repeat_phases)
         needed_s = compute_run_deadline_s(plan.baseline_s, extended_steps, plan.ramps)
         if plan.deadline_s < needed_s - 1.0:
             yield (
@@ -314,6 +299,7 @@ def _validate_searches(plan: Plan, traits: TraitsByKind) -> Iterator[str]:
 
 def _validate_capacity_search(plan: Plan, ramp: Ramp, steps: Sequence[Step]) -> Iterator[str]:
     if ramp.rules is None:
+        yield "it is no capacity search; run `stressor plan` again"
         return
     if not plan.probe_rate_per_s:
         yield f"a capacity search needs the latency probe, which is {plan.probe_note or 'off'}"
@@ -389,8 +375,10 @@ def _list_placements(phase: Phase, members: Sequence[str]) -> Iterator[_Placemen
         yield from (_Placement(phase.nodes, ceiling, is_spare=number > 0) for number in range(phase.ramp.max_steps))
         return
     if phase.turns is None:
-        repeats = range(count_steps_per_level(phase.hold_s, phase.extension))
-        yield from (_Placement(phase.nodes, step, is_spare=number > 0) for step in phase.steps for number in repeats)
+        for step in phase.steps:
+            yield _Placement(phase.nodes, step)
+            if phase.repeats_after_stall:
+                yield _Placement(phase.nodes, step, is_spare=True)
         return
     if phase.turns.move_leader:
         yield from _list_leader_placements(phase, members)

@@ -6,6 +6,7 @@ from enum import StrEnum
 from functools import partial
 
 from stressor.controller.capacity.state import CapacityState
+from stressor.controller.capacity.step_state import SearchState
 from stressor.controller.effects import RecordSilence
 from stressor.controller.election_timeout import adjust_gate
 from stressor.controller.events import PodsChecked
@@ -13,7 +14,6 @@ from stressor.controller.leader_transfer import LEADER_SETTLE_S, LeaderState
 from stressor.controller.persistent import MonitorSet, PersistentMap
 from stressor.controller.pod_schedule import PodSchedule
 from stressor.controller.proof_order import ScanTime, has_survivors
-from stressor.controller.ramps.state import SearchState
 from stressor.controller.thresholds import GateMonitor, build_monitors
 from stressor.controller.traits import TraitsByKind
 from stressor.model import PROVEN, Gate, HostProof, LoadResult, PendingPod, Plan, Sample, Step, StopReason, Verdict

@@ -1,12 +1,10 @@
-"""Describe a plan's ramps, extensions and relative levels in a few rows."""
+"""Describe a plan's capacity searches and relative levels in a few rows."""
 
 from collections.abc import Iterator, Sequence
-from itertools import pairwise
 
 from stressor.common.text import format_name_list, format_row
 from stressor.common.units import format_number
-from stressor.controller.capacity.duration import USUAL_STEP_OVERHEAD_S
-from stressor.model import Extension, Phase, Ramp, SearchRules
+from stressor.model import Phase, Ramp, SearchRules
 from stressor.plan.levels import (
     PERCENT_UNIT,
     UsableByHost,
@@ -15,7 +13,6 @@ from stressor.plan.levels import (
     map_usable_amounts,
     resolve_levels,
 )
-from stressor.plan.overview import format_span
 from stressor.plan.search_ranges import is_capacity_search
 from stressor.workloads.base.scaling import LoadScale
 from stressor.workloads.registry import get_workload
@@ -34,11 +31,6 @@ def render_level_rows(phases: Sequence[Phase], usable: UsableByHost, *, verbose:
     for phase in resolved:
         if phase.ramp is not None and phase.ramp.rules is not None:
             yield from format_row("SEARCH", f"{phase.name}: {_describe_search(phase, phase.ramp, phase.ramp.rules)}")
-        elif phase.ramp is not None:
-            yield from format_row("RAMP", f"{phase.name}: {_describe_ramp(phase, phase.ramp)}")
-    for phase in phases:
-        if verbose and phase.extension is not None:
-            yield from format_row("EXTEND", f"{phase.name}: while undecided, {_describe_extension(phase.extension)}")
     unresolved = []
     for phase, planned in zip(phases, resolved, strict=True):
         sizes = [_describe_size(phase, scale, usable) for scale in list_sized_scales(phase)]
@@ -74,29 +66,6 @@ def _describe_search(phase: Phase, ramp: Ramp, rules: SearchRules) -> str:
     if phase.ramp_range is None or not phase.ramp_range.margins:
         return f"{text}, or less if etcd's free quota requires it"
     return f"{text}, within etcd's free quota"
-
-
-def _describe_ramp(phase: Phase, ramp: Ramp) -> str:
-    scale = get_workload(phase.kind).scale
-    assert scale is not None
-    values = [level.value for level in ramp.levels]
-    first = min(ramp.stride, len(values)) - 1
-    visited = [*values[first :: ramp.stride], values[-1]]
-    rise = max(high - low for low, high in pairwise(visited))
-    is_relative = ramp.unit == PERCENT_UNIT
-    start, ceiling, step = (
-        f"{value:g}%" if is_relative else scale.format_amount(value) for value in (values[first], values[-1], rise)
-    )
-    if is_relative:
-        ceiling += f" of {_RESOURCE_NAMES[scale.param]}"
-    path = f"from {start}, in rises of up to {step}" if rise else f"from {start}"
-    longest_s = ramp.max_steps * (phase.warm_up_s + phase.hold_s + phase.cool_down_s + USUAL_STEP_OVERHEAD_S)
-    return f"ceiling {ceiling}; {path}; {format_span(longest_s)} if all {ramp.max_steps} steps run"
-
-
-def _describe_extension(extension: Extension) -> str:
-    spans_s = {"baseline": extension.baseline_s, "hold": extension.hold_s, "cool-down": extension.cool_down_s}
-    return "up to " + ", ".join(f"{format_number(span_s)} s {name}" for name, span_s in spans_s.items() if span_s)
 
 
 def _describe_size(phase: Phase, scale: LoadScale, usable: UsableByHost) -> str | None:

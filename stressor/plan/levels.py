@@ -11,7 +11,6 @@ from types import MappingProxyType
 
 from stressor.controller.capacity.duration import compute_time_budget_s
 from stressor.model import DEFAULT_OBJECTIVE, Phase, Ramp, RampLevel, RampRange, SearchRules
-from stressor.plan.ramps import RampGrid, build_grid, count_max_steps
 from stressor.plan.search_ranges import (
     LEVELS_PER_RISE,
     choose_first_level,
@@ -85,10 +84,8 @@ def find_smallest_amount(amounts: Mapping[str, float | None]) -> float | None:
 
 def resolve_levels(phase: Phase, usable: UsableByHost) -> Phase:
     """Return the phase with absolute parameters and its ramp's levels, as far as `usable` allows."""
-    if phase.ramp_range is not None and phase.ramp_range.growth is not None:
-        return _resolve_search(phase, phase.ramp_range, usable)
     if phase.ramp_range is not None:
-        return _resolve_ramp(phase, usable)
+        return _resolve_search(phase, phase.ramp_range, usable)
     if not has_planned_levels(phase):
         return _ensure_paced_warm_up(phase)
     steps = tuple(_resolve_params(phase, params, usable) for params in _list_step_params(phase))
@@ -175,33 +172,11 @@ def _ensure_paced_warm_up(phase: Phase) -> Phase:
     return _allow_time_for(phase, scale, max(map(scale.measure_params, _list_step_params(phase))))
 
 
-def _resolve_ramp(phase: Phase, usable: UsableByHost) -> Phase:
-    scale = get_workload(phase.kind).scale
-    assert scale is not None
-    assert phase.ramp_range is not None
-    grid = build_grid(phase.ramp_range, scale)
-    available = find_smallest_amount(map_usable_amounts(phase, scale, usable))
-    if grid.is_relative and available is None:
-        percentages = (round(100 * share, 6) for share in grid.list_values())
-        levels = tuple(RampLevel(percent, {scale.param: f"{percent:g}%"}) for percent in percentages)
-        unit, max_rise = PERCENT_UNIT, 100 * grid.step
-    else:
-        whole = available or 0.0 if grid.is_relative else 1.0
-        amounts = [value * whole for value in grid.list_values()]
-        phase, levels = _add_warm_ups(phase, scale, _list_ramp_levels(phase, scale, amounts, available, usable))
-        unit, max_rise = scale.unit, grid.step * whole
-    stride = _choose_stride(levels, grid, max_rise)
-    max_steps = count_max_steps(phase, len(levels), stride)
-    limits = scale.build_limits(phase.params)
-    return replace(phase, ramp=Ramp(unit, levels, stride, max_steps, available, limits, scale.fills_memory))
-
-
 def _resolve_search(phase: Phase, written: RampRange, usable: UsableByHost) -> Phase:
     workload = get_workload(phase.kind)
     scale, spec = workload.scale, workload.search
     assert scale is not None
     assert spec is not None
-    assert written.growth is not None
     scale = spec.scale or scale
     fitted = spec.fit_params(phase.params, [usable.get(node, UsableResources()) for node in phase.nodes])
     phase = replace(phase, params={**phase.params, **fitted})
@@ -262,12 +237,3 @@ def _list_ramp_levels(
             wind_down_s, usual_fill_s = scale.estimate_wind_down_s(size), scale.estimate_usual_fill_s(size)
             levels[size] = RampLevel(size, params, wind_down_s=wind_down_s, usual_fill_s=usual_fill_s)
     return tuple(levels.values()) or (RampLevel(size, params),)
-
-
-def _choose_stride(levels: tuple[RampLevel, ...], grid: RampGrid, max_rise: float) -> int:
-    """Return the levels per rise. They are fewer than on the grid if rounding merged levels, as with few pods."""
-    stride = max(1, math.floor(grid.step / grid.resolution + _TOLERANCE))
-    if len(levels) < 2 or len(levels) == len(grid.list_values()):
-        return stride
-    mean_gap = (levels[-1].value - levels[0].value) / (len(levels) - 1)
-    return max(1, min(stride, math.floor(max_rise / mean_gap + _TOLERANCE)))

@@ -18,7 +18,6 @@ from stressor.plan.search_ranges import has_search
 from stressor.plan.silence import render_tolerated_silence
 from stressor.probe.planning import describe_probe
 from stressor.report.builder import describe_leader_moves
-from stressor.workloads.base.scaling import count_typical_steps
 from stressor.workloads.registry import count_step_jobs, get_workload
 
 _HEADINGS = ("PHASE", "KIND", "STEPS", "TIME", "NODES")
@@ -56,14 +55,12 @@ def render_phase_table(plan: Plan) -> Iterator[str]:
 def _estimate_typical_s(plan: Plan, steps: Sequence[Step]) -> float:
     """Return the expected time of a phase's steps if none is repeated. The last cool-down always counts."""
     ramp = plan.ramps.get(steps[0].phase)
-    if ramp is not None and ramp.rules is not None:
+    if ramp is not None:
         previous = plan.steps[steps[0].index - 1].phase if steps[0].index else ""
         if has_search(plan, previous) and is_check_reusable(plan, previous, steps[0].phase):
             return estimate_later_s(ramp, steps[0], TrialPurpose.IDLE_BEFORE, IDLE_LEVEL) + steps[-1].cool_down_s
         return estimate_search_s(ramp, steps[0]) + steps[-1].cool_down_s
     used = [step for step in steps if not step.is_spare]
-    if ramp is not None:
-        used = list(steps[: count_typical_steps(len(ramp.levels), ramp.stride)])
     return sum_planned_s(used) + len(used) * USUAL_STEP_OVERHEAD_S - used[-1].cool_down_s + steps[-1].cool_down_s
 
 

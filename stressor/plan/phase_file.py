@@ -36,9 +36,9 @@ from stressor.config.yaml_loader import (
 from stressor.controller.quorum import can_recover_unattended
 from stressor.errors import ConfigError
 from stressor.model import (
+    DEFAULT_OBJECTIVE,
     BlockDesign,
     Comparison,
-    Extension,
     Gate,
     GuardRules,
     Inventory,
@@ -67,10 +67,10 @@ from stressor.plan.placement import (
     list_hosts,
     select_control_plane_nodes,
     select_nodes,
+    validate_ramp_hosts,
     validate_toleration,
 )
-from stressor.plan.ramps import validate_extension, validate_ramp_hosts, validate_ramp_range
-from stressor.plan.search_ranges import is_capacity_search, select_search
+from stressor.plan.search_ranges import is_capacity_search, validate_search_range
 from stressor.plan.turns import build_turns, validate_leader_nodes, validate_turn_limits
 from stressor.plan.workers_only import NO_CONTROL_PLANE, NO_RECOVERY, describe_unsupported_phase
 from stressor.signals.registry import SIGNALS
@@ -155,15 +155,16 @@ def _complete_search(phase: Phase, inventory: Inventory) -> Phase:
 def _build_phase(entry: PhaseEntry, inventory: Inventory | None) -> Phase:
     selection = get_node_selection(entry.placement, inventory)
     tolerations = tuple(map(_build_toleration, entry.tolerations))
-    nodes, ramp, extend = select_nodes(selection, inventory, tolerations), entry.ramp, entry.extend
+    nodes, ramp = select_nodes(selection, inventory, tolerations), entry.ramp
     workload = WORKLOADS_BY_KIND.get(entry.kind)
     if ramp is not None and not ramp.all_etcd_hosts and inventory is not None:
         nodes = limit_to_one_etcd_host(nodes, inventory)
     is_fill = workload is not None and workload.fill_scale is not None and workload.fill_scale.param in entry.params
-    extension = None if extend is None else Extension(extend.baseline, extend.hold, extend.cool_down)
-    if workload is not None and workload.traits.repeats_only_after_stall and entry.objective is not None:
-        # Its steps are so short that one stall would miss the objective. Each gets a spare step.
-        extension = replace(extension or Extension(), hold_s=2 * entry.hold)
+    objective = None if ramp is None else DEFAULT_OBJECTIVE
+    if entry.objective is not None:
+        objective = Objective(entry.objective.within, entry.objective.share)
+    # Its steps are so short that one stall would miss the objective. Each gets a spare step.
+    repeats_after_stall = workload is not None and workload.traits.repeats_only_after_stall and objective is not None
     return Phase(
         name=entry.name,
         kind=entry.kind,
@@ -180,17 +181,16 @@ def _build_phase(entry: PhaseEntry, inventory: Inventory | None) -> Phase:
         turns=_build_phase_turns(entry, len(nodes)),
         tolerations=tolerations,
         control_plane_nodes=select_control_plane_nodes(entry.placement, inventory, nodes),
-        extension=extension,
-        ramp_range=None if ramp is None else _build_ramp_range(ramp, workload, has_objective=bool(entry.objective)),
-        objective=None if entry.objective is None else Objective(entry.objective.within, entry.objective.share),
+        repeats_after_stall=repeats_after_stall,
+        ramp_range=None if ramp is None else _build_ramp_range(ramp),
+        objective=objective,
         is_optional=entry.optional,
         node_choice=build_node_choice(selection, inventory, tolerations, is_fill=is_fill),
     )
 
 
-def _build_ramp_range(entry: RampEntry, workload: Workload | None, *, has_objective: bool) -> RampRange:
-    ramp = RampRange(entry.start, entry.to, entry.step, entry.resolution, entry.all_etcd_hosts, entry.growth)
-    return select_search(ramp, workload, has_objective=has_objective)
+def _build_ramp_range(entry: RampEntry) -> RampRange:
+    return RampRange(entry.start, entry.to, entry.all_etcd_hosts, entry.growth)
 
 
 def _build_toleration(entry: TolerationEntry) -> Toleration:
@@ -260,7 +260,6 @@ class _SuiteValidator:
             yield from self._validate_deadline(location, phase)
             yield from host_validator._validate_turns(location, phase)
             yield from host_validator._validate_ramp(location, phase)
-            yield from self._validate_extend((*location, "extend"), phase)
             for gate_location, gate in self._iter_items(phase, (*location, "gates")):
                 yield from self._validate_gate(gate_location, gate)
 
@@ -520,15 +519,12 @@ class _SuiteValidator:
             entry = RampEntry.model_validate({} if value is True else value)
         except ValidationError:
             return  # Absent, off, or reported by the schema.
-        ramp = _build_ramp_range(entry, workload, has_objective="objective" in phase)
-        if ramp.growth is not None and isinstance(phase.get("extend"), dict):
-            text = "`extend` cannot be used with a capacity search, which times its own trials: remove it"
-            yield self._make_error((*location, "extend"), text)
+        ramp = _build_ramp_range(entry)
         placement, params = phase.get("placement"), phase.get("params")
         if "steps" in phase:
             yield self._make_error((*location, "steps"), "`steps` cannot be used with `ramp`, which chooses the steps")
         if workload is not None:
-            for key, text in validate_ramp_range(ramp, workload):
+            for key, text in validate_search_range(ramp, workload):
                 yield self._make_error((*location, "ramp", key), text)
             if workload.scale is not None and isinstance(params, dict) and (name := workload.scale.param) in params:
                 text = f"`{name}` cannot be used with `ramp`, which varies it: set the ramp's `to` instead"
@@ -540,21 +536,6 @@ class _SuiteValidator:
         elif self.inventory is not None and self._get_selection(placement).keys() & {"nodes", "count"}:
             errors = validate_ramp_hosts(ramp, self._select_node_names(placement, phase), self.inventory.hosts)
             yield from (self._make_error((*location, "placement"), text) for text in errors)
-
-    def _validate_extend(self, location: YamlPath, phase: dict[str, object]) -> Iterator[FileError]:
-        extend, placement = phase.get("extend"), phase.get("placement")
-        if not isinstance(extend, dict):
-            return
-        durations_s = {key: _parse_duration_or_none(value) or 0.0 for key, value in extend.items()}
-        hold_s = _parse_duration_or_none(phase.get("hold")) or 0.0
-        has_turns = isinstance(placement, dict) and placement.get("turns") is not None
-        extension = Extension(*(durations_s.get(key, 0.0) for key in ("baseline", "hold", "cool_down")))
-        workload = WORKLOADS_BY_KIND.get(str(phase.get("kind")))
-        if extension.hold_s and workload is not None and workload.traits.repeats_only_after_stall:
-            text = f"steps of kind `{workload.kind}` are repeated only after a stall: remove `hold` under `extend`"
-            yield self._make_error((*location, "hold"), text)
-        for key, text in validate_extension(extension, hold_s, has_turns=has_turns):
-            yield self._make_error((*location, key), text)
 
     def _validate_load_split(self, location: YamlPath, phase: dict[str, object], nodes: int) -> Iterator[FileError]:
         """Check that the load can be split across nodes, if its parameters are valid."""

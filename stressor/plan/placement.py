@@ -3,9 +3,10 @@
 import re
 from collections.abc import Iterable, Iterator, Sequence
 
+from stressor.common.text import format_name_list
 from stressor.config.schema import NodeSelectionEntry, PlacementEntry
 from stressor.kube.taints import EFFECTS, NODE_CONDITION_PREFIX, find_blocking_taints, is_node_condition
-from stressor.model import Host, Inventory, NodeChoice, NodeRule, Role, Toleration
+from stressor.model import Host, Inventory, NodeChoice, NodeRule, RampRange, Role, Toleration
 
 ANY_ROLE = "any"
 LOAD_ROLES = (Role.CONTROL_PLANE, Role.WORKER)
@@ -149,3 +150,13 @@ def _is_qualified_name(key: str) -> bool:
     if slash and not (len(prefix) <= _MAX_PREFIX_LENGTH and _DNS_SUBDOMAIN.fullmatch(prefix)):
         return False
     return bool(_NAME.fullmatch(name))
+
+
+def validate_ramp_hosts(ramp: RampRange, nodes: Sequence[str], hosts: Iterable[Host]) -> Iterator[str]:
+    """Yield an error if the ramp would load several etcd hosts without being allowed to."""
+    etcd_hosts = list_possible_etcd_hosts(nodes, hosts)
+    if len(etcd_hosts) > 1 and not ramp.allows_all_etcd_hosts:
+        yield (
+            f"the ramp would load {len(etcd_hosts)} etcd hosts at once ({format_name_list(etcd_hosts)}), which can "
+            "cost the quorum: place it on one of them, or set `all_etcd_hosts: true` under `ramp`"
+        )

@@ -9,7 +9,7 @@ import hashlib
 import json
 import math
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, is_dataclass
 from enum import Enum
 from pathlib import Path
@@ -38,8 +38,8 @@ from stressor.model import Host, Inventory, Phase, Suite
 from stressor.plan.drift import PlanInputs
 from stressor.plan.levels import validate_level_params
 from stressor.plan.outline import PlanOutline
-from stressor.plan.placement import LOAD_ROLES, validate_toleration
-from stressor.plan.ramps import validate_phase_search
+from stressor.plan.placement import LOAD_ROLES, validate_ramp_hosts, validate_toleration
+from stressor.plan.search_ranges import validate_search_range
 from stressor.plan.silence import SILENCE_MAX_S, SILENCE_MIN_S, SILENCE_RANGE
 from stressor.plan.turns import validate_phase_turns
 from stressor.plan.workers_only import NO_RECOVERY, describe_unsupported_phase
@@ -173,7 +173,7 @@ def _validate_inputs(inputs: PlanInputs) -> Iterator[str]:
             *_validate_nodes(phase, hosts),
             *(text for toleration in phase.tolerations for _, text in validate_toleration(toleration)),
             *validate_phase_turns(phase, hosts.values()),
-            *validate_phase_search(phase, hosts.values()),
+            *_validate_phase_search(phase, hosts.values()),
             *filter(
                 None, (describe_unsupported_phase(phase.kind, inputs.inventory, has_turns=phase.turns is not None),)
             ),
@@ -207,13 +207,23 @@ def _validate_objective(phase: Phase) -> Iterator[str]:
         yield f"the objective's `share` is not between {SHARE_MIN:.0%} and 100%"
 
 
+def _validate_phase_search(phase: Phase, hosts: Iterable[Host]) -> Iterator[str]:
+    """Yield errors for a ramp that no valid phase file could produce with these hosts."""
+    if phase.ramp is not None:
+        yield "it lists the levels of a ramp, which only planning may choose"
+    if phase.ramp_range is None or phase.kind not in WORKLOADS_BY_KIND:
+        return
+    if phase.turns is not None or phase.steps != ({},):
+        yield "it has a `ramp` together with `turns` or `steps`"
+    yield from (text for _, text in validate_search_range(phase.ramp_range, WORKLOADS_BY_KIND[phase.kind]))
+    yield from validate_ramp_hosts(phase.ramp_range, phase.nodes, hosts)
+
+
 def _validate_search_limits(phase: Phase) -> Iterator[str]:
     """No phase file can set these. Planning takes them from the cluster."""
     ramp = phase.ramp_range
     if ramp is None:
         return
-    if ramp.growth is None and (ramp.margins or ramp.load_budget is not None):
-        yield "it has safety margins or a load budget, but is not a capacity search"
     if ramp.load_budget is not None and ramp.load_budget <= 0:
         yield f"its load budget of {ramp.load_budget:g} is not above 0"
     signal_names = {signal.name for signal in SIGNALS}

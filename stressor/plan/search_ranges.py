@@ -2,7 +2,6 @@
 
 import math
 from collections.abc import Iterator
-from dataclasses import replace
 
 from stressor.common.units import try_parse_percent
 from stressor.controller.capacity.rule import MAX_EXTRA_HOLDS, RETREAT_SHARES, list_rises
@@ -13,7 +12,6 @@ from stressor.workloads.base.spec import parse_ratio_param
 from stressor.workloads.base.workload import Workload
 from stressor.workloads.registry import WORKLOADS
 
-DEFAULT_GROWTH = "25%"
 MIN_GROWTH, MAX_GROWTH = 0.1, 0.25
 """A larger rise overshoots so far that a gate fires before the step can be ended."""
 LEVELS_PER_RISE = 5
@@ -28,7 +26,7 @@ _SPARE_STEPS = 10
 
 
 def is_capacity_search(phase: Phase) -> bool:
-    return phase.ramp_range is not None and phase.ramp_range.growth is not None
+    return phase.ramp_range is not None
 
 
 def has_search(plan: Plan, phase: str) -> bool:
@@ -36,26 +34,13 @@ def has_search(plan: Plan, phase: str) -> bool:
     return phase in plan.ramps and plan.ramps[phase].rules is not None
 
 
-def select_search(ramp: RampRange, workload: Workload | None, *, has_objective: bool) -> RampRange:
-    """Give the ramp a growth if it is a capacity search. A written `step` or `resolution` keeps it one by latency."""
-    if ramp.growth is not None or workload is None or workload.search is None:
-        return ramp
-    has_grid = ramp.step is not None or ramp.resolution is not None
-    if workload.search.is_only_ramp or (has_objective and not has_grid):
-        return replace(ramp, growth=DEFAULT_GROWTH)
-    return ramp
-
-
 def validate_search_range(ramp: RampRange, workload: Workload) -> Iterator[tuple[str, str]]:
     """Yield the key and the message of each error."""
     scale, spec = workload.scale, workload.search
     if scale is None or spec is None:
         supported = ", ".join(f"`{other.kind}`" for other in WORKLOADS if other.search)
-        yield "growth", f"load of kind `{workload.kind}` has no capacity search (supported: {supported})"
+        yield "", f"`ramp`: load of kind `{workload.kind}` has no capacity search (supported: {supported}): use `steps`"
         return
-    for key, value in (("step", ramp.step), ("resolution", ramp.resolution)):
-        if value is not None:
-            yield key, f"`{key}` cannot be used in a capacity search, which rises by `growth`: remove it"
     growth = try_parse_percent(ramp.growth)
     if growth is None or not MIN_GROWTH <= growth <= MAX_GROWTH:
         yield "growth", f"`growth` must be {MIN_GROWTH:.0%} to {MAX_GROWTH:.0%}: {ramp.growth!r}"
@@ -118,7 +103,6 @@ def list_search_amounts(
         start = min(_resolve_amount(ramp.start, scale, whole), ceiling)
     if start <= 0:
         return [ceiling], ceiling
-    assert ramp.growth is not None
     ratio = (1 + parse_ratio_param(ramp.growth)) ** (1 / LEVELS_PER_RISE)
     lowest = math.floor(math.log(FLOOR_SHARE, ratio))
     # The last level below the ceiling is at least half a level away from it.

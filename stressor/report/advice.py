@@ -114,7 +114,7 @@ def choose_change(finding: Finding, phase: PhaseResult, steps: Sequence[Step]) -
     if finding.code in _LONGER_HOLD_CODES:
         return _lengthen_soak(phase, steps) if phase.kind in SOAK_KINDS else _lengthen_hold(steps[-1])
     if finding.code == "api-recovery-unconfirmed":
-        return PhaseChange(phase.phase, _lengthen_idle_times(steps[-1]))
+        return _lengthen_cool_down(steps[-1])
     if finding.code == "soak-part-left-out":
         return next(list_node_changes(steps), None)
     if finding.code == "overlay-share-uncertain":
@@ -147,16 +147,12 @@ def _lengthen_soak(phase: PhaseResult, steps: Sequence[Step]) -> PhaseChange | N
 
 def _lengthen_hold(step: Step) -> PhaseChange | None:
     hold_s = _choose_longer(step.hold_s, _HOLD_LENGTHS_S)
-    if hold_s is None:
-        return None
-    return PhaseChange(step.phase, (f"hold={format_duration_literal(hold_s)}", *_lengthen_idle_times(step)))
+    return None if hold_s is None else PhaseChange(step.phase, (f"hold={format_duration_literal(hold_s)}",))
 
 
-def _lengthen_idle_times(step: Step) -> tuple[str, ...]:
-    """An extension is used only while the comparison with the baseline is undecided."""
-    length_s = _choose_longer(max(step.hold_s, step.cool_down_s), _HOLD_LENGTHS_S) or _HOLD_LENGTHS_S[-1]
-    length = format_duration_literal(length_s)
-    return (f"extend.baseline={length}", f"extend.cool_down={length}")
+def _lengthen_cool_down(step: Step) -> PhaseChange | None:
+    length_s = _choose_longer(step.cool_down_s, _HOLD_LENGTHS_S)
+    return None if length_s is None else PhaseChange(step.phase, (f"cool_down={format_duration_literal(length_s)}",))
 
 
 def _scale_param(step: Step, name: str, factor: float) -> PhaseChange | None:

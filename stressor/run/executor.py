@@ -71,14 +71,7 @@ class EffectExecutor:
                 try_start_thread(partial(self._clean_up, effect.suspend_only), "clean-up")
             case fx.Disarm():
                 self._disarm_guards()
-            case (
-                fx.Finish()
-                | fx.SkipPhase()
-                | fx.RecordDecision()
-                | fx.ExtendIdle()
-                | fx.SetBaseline()
-                | fx.RecordSilence()
-            ):
+            case fx.Finish() | fx.SkipPhase() | fx.RecordDecision() | fx.RecordSilence():
                 pass
             case _:
                 assert_never(effect)

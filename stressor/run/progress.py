@@ -376,8 +376,6 @@ def _format_effect(effect: fx.Effect) -> str | None:
         case fx.KillOverSsh():
             detail = effect.unseen_load or "no proof yet, killing over a new SSH connection"
             return f"abort  {effect.host}: {detail}"
-        case fx.ExtendIdle():
-            return f"wait   extending the {effect.period} to at most {effect.limit_s:g} s: {effect.reason}"
         case fx.RecordSilence():
             return f"guard  {effect.host} answers again after {effect.to_s - effect.from_s:.1f} s of silence"
         case fx.SkipPhase():

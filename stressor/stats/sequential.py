@@ -22,8 +22,6 @@ from stressor.stats.latency import GROWTH, RankedLatencies
 _PRIOR_COUNT = 4.0
 """Both parameters of the beta prior. This makes the interval tightest at 50 to 100 requests, the size of one step."""
 _MAX_LOG_EVIDENCE = math.log(1 / ALPHA)
-MAX_BASELINE_SPREAD = 1.2
-"""The widest interval of a precise baseline, as upper over lower bound. It leaves most of SLO_RATIO to the steps."""
 
 
 class LatencyDecision(StrEnum):
@@ -90,14 +88,6 @@ def estimate_median(windows: Sequence[ProbeWindow]) -> MedianLatency | None:
         return None
     low_s, high_s = sample.get_bounds_s(sample.find_largest_offset(_MAX_LOG_EVIDENCE))
     return MedianLatency(sample.median_s, low_s, high_s, sample.latencies.count)
-
-
-def is_baseline_precise(windows: Sequence[ProbeWindow]) -> bool:
-    """Return whether the median is known well enough that a longer baseline would add little."""
-    estimate = estimate_median(windows)
-    if estimate is None or math.isinf(estimate.high_s):
-        return False
-    return estimate.high_s <= MAX_BASELINE_SPREAD * estimate.low_s
 
 
 @dataclass(frozen=True, slots=True)

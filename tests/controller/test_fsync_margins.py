@@ -5,9 +5,9 @@ import random
 
 import pytest
 
+from stressor.controller.capacity.evidence import record_margins
+from stressor.controller.capacity.step_state import SearchState
 from stressor.controller.gate_margin import build_margin_monitors
-from stressor.controller.ramps.evidence import record_margins
-from stressor.controller.ramps.state import SearchState
 from stressor.controller.thresholds import apply_sample, build_monitors, detect_breach
 from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.model import Trip, TripLimit

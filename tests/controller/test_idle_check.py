@@ -8,7 +8,7 @@ from stressor.controller.state import Stage
 from stressor.errors import ExitCode
 from stressor.lab.simulation.capacity_runs import make_cpu_search
 from stressor.model import Objective
-from tests.support.capacity_plans import make_latency_ramp
+from tests.support.capacity_plans import make_fixed_phase
 from tests.support.capacity_scenario import make_search, start_scenario
 
 BASELINE_S = 6
@@ -49,14 +49,14 @@ def test_one_burst_of_errors_fails_only_the_first_try():
 
 
 def test_failed_check_skips_the_phases_that_need_the_search():
-    scenario = start_scenario(make_search(), make_latency_ramp("next", ("cpu",))).finish_run(errors=1)
+    scenario = start_scenario(make_search(), make_fixed_phase("next", ("cpu",))).finish_run(errors=1)
     skips = [(skip.phase, skip.has_failed) for skip in scenario.list_effects(fx.SkipPhase)]
     assert (skips, scenario.exit_code) == ([("cpu", True), ("next", False)], ExitCode.FAILED)
 
 
 @pytest.mark.parametrize("loaded_steps", [0, 1])
 def test_phase_without_an_idle_check_gets_no_load_after_a_failed_one(loaded_steps):
-    scenario = start_scenario(make_search(), make_latency_ramp("next"))
+    scenario = start_scenario(make_search(), make_fixed_phase("next"))
     if loaded_steps:
         scenario.start_load().finish_load().run_seconds(2)
     skip = scenario.finish_run(errors=1).list_effects(fx.SkipPhase)[-1]
@@ -65,13 +65,13 @@ def test_phase_without_an_idle_check_gets_no_load_after_a_failed_one(loaded_step
 
 
 def test_search_that_finds_the_cluster_well_again_lets_later_phases_run():
-    scenario = start_scenario(make_search(), make_search("second"), make_latency_ramp("next"))
+    scenario = start_scenario(make_search(), make_search("second"), make_fixed_phase("next"))
     scenario.run_until(Stage.COOLING, errors=1).start_load().finish_load().start_load()
     assert scenario.state.step.phase == "next"
 
 
 def test_i12_cluster_that_is_unwell_afterwards_has_no_answer_for_later_phases():
-    scenario = start_scenario(make_search(), make_latency_ramp("next", ("cpu",))).start_load().finish_load()
+    scenario = start_scenario(make_search(), make_fixed_phase("next", ("cpu",))).start_load().finish_load()
     scenario.run_seconds(2).finish_run(errors=1)
     assert list_outcomes(scenario, TrialPurpose.IDLE_AFTER) == [TrialOutcome.MISSED] * 2
     assert [skip.phase for skip in scenario.list_effects(fx.SkipPhase)] == ["next"]
@@ -110,7 +110,7 @@ def test_check_after_a_search_serves_the_next_unless_that_is_stricter(objective,
 
 
 def test_i10_read_only_phase_after_a_search_gets_a_baseline_without_writes():
-    scenario = start_scenario(make_search(), make_latency_ramp("next"), probe_write_phases=("cpu",))
+    scenario = start_scenario(make_search(), make_fixed_phase("next"), probe_write_phases=("cpu",))
     scenario.start_load().finish_load().start_load()
     assert list_outcomes(scenario, TrialPurpose.IDLE_AFTER) == [TrialOutcome.GOOD]
     assert not any(grant.may_write for grant in scenario.list_effects(fx.GrantProbe)[-BASELINE_S:])

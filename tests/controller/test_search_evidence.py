@@ -1,29 +1,12 @@
-"""Evaluating a finished step of a ramp."""
+"""Evaluating a finished step of a search."""
 
 import pytest
 
 from stressor.controller.capacity.trial import _describe_margin, _is_margin_transient
-from stressor.controller.ramps.evidence import evaluate_step
-from stressor.controller.ramps.state import SearchState
 from stressor.controller.state import RunState, Stage
 from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.model import LoadResult, Termination, Verdict
 from stressor.workloads.registry import TRAITS_BY_KIND
-
-
-@pytest.mark.parametrize("termination", [*Termination, None])
-def test_leader_change_does_not_hide_an_oom_kill_or_eviction(termination: Termination | None) -> None:
-    is_overload = termination is not None
-    state = RunState(
-        make_plan(make_step(nodes=("n1",))),
-        Stage.COOLING,
-        0.0,
-        TRAITS_BY_KIND,
-        finished=(LoadResult("n1", Verdict.UNKNOWN, termination=termination),),
-        search=SearchState(has_leader_changed=True),
-    )
-    trial = evaluate_step(state, {})
-    assert (bool(trial.overload), bool(trial.invalid)) == (is_overload, not is_overload)
 
 
 @pytest.mark.parametrize(

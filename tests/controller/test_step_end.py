@@ -11,8 +11,10 @@ from stressor.controller.proving import PROVING_LIMIT_S, SLOW_PROOF_LIMIT_S
 from stressor.controller.state import Stage
 from stressor.controller.stop import START_BY_S
 from stressor.errors import ExitCode
-from stressor.lab.simulation.scenarios import FSYNC_GATE, NODES, make_plan, make_step
-from stressor.model import HostState, Ramp, RampLevel, RampStopReason, StopReason
+from stressor.lab.simulation.scenarios import FSYNC_GATE, HOSTS, NODES, make_plan, make_step
+from stressor.model import HostState, Phase, Ramp, RampLevel, RampStopReason, SearchRules, StopReason
+from tests.support.capacity_plans import make_short_plan
+from tests.support.capacity_scenario import CapacityScenario
 from tests.support.controller_scenario import ControllerScenario
 
 VICTIM = "pod shop/web-0 was evicted from n1"
@@ -21,11 +23,14 @@ LEVELS = (RampLevel(1.0, {"bytes": "1GiB"}, warm_up_s=2.0), RampLevel(2.0, {"byt
 
 
 def start_ramp(levels=LEVELS):
-    step = make_step(phase="memory", kind="memory", params=LEVELS[-1].params, warm_up_s=4.0, deadline_s=120.0)
-    steps = (step, replace(step, index=1, is_spare=True), make_step(2, phase="next"))
-    ramp = Ramp("bytes", levels, 1, 2, fills_memory=True)
-    plan = make_plan(*steps, ramps={"memory": ramp}, needs={"next": ("memory",)}, deadline_s=700.0)
-    return ControllerScenario(plan).arm_guards().run_healthy(3.25)
+    """Start a search of the lower level, once the idle cluster has passed its check."""
+    ramp = Ramp("bytes", levels, 1, 2, fills_memory=True, rules=SearchRules(0.25))
+    search = Phase("memory", "memory", NODES, 30.0, 120.0, warm_up_s=4.0, cool_down_s=2.0, ramp=ramp)
+    later = Phase("next", "disk", NODES, 30.0, 60.0, needs=("memory",))
+    plan = make_short_plan(search, later)
+    sources = {**plan.sources, FSYNC_GATE.signal: ("cp",)}
+    scenario = CapacityScenario(replace(plan, guarded=HOSTS, sources=sources))
+    return scenario.arm_guards().run_until(Stage.STARTING)
 
 
 def report_memory(scenario, *faults, **fields):

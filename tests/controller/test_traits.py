@@ -11,8 +11,8 @@ from stressor.controller.traits import KindTraits, LoadOrigin
 from stressor.errors import ExitCode
 from stressor.lab.simulation.scenarios import NODES, make_plan, make_step
 from stressor.model import StepPart
+from tests.support.capacity_plans import make_repeating_phase, make_short_plan
 from tests.support.controller_scenario import ControllerScenario
-from tests.support.ramp_plans import make_cpu_phase, make_cpu_ramp, make_search_plan
 
 KIND = "made_up"
 PODS = KindTraits(origin=LoadOrigin.PODS, is_repeatable=False)
@@ -51,9 +51,9 @@ def test_part_gets_grants_only_if_it_sends_api_requests(origin: LoadOrigin) -> N
     assert bool(scenario.count_effects(fx.GrantRequests)) is (origin is LoadOrigin.API_REQUESTS)
 
 
-def test_only_a_repeatable_kind_may_ramp() -> None:
-    plan = make_search_plan(make_cpu_phase("p", kind=KIND, ramp=make_cpu_ramp()))
-    assert validate_plan(plan, {KIND: replace(PODS, is_repeatable=True)}) == ()
+def test_only_a_kind_that_allows_it_repeats_a_written_step() -> None:
+    plan = make_short_plan(replace(make_repeating_phase(), kind=KIND))
+    assert validate_plan(plan, {KIND: replace(PODS, repeats_only_after_stall=True)}) == ()
     (error,) = validate_plan(plan, {KIND: PODS})
     assert "`made_up` cannot be repeated" in error
 

@@ -6,6 +6,7 @@ import pytest
 
 from stressor.errors import ConfigError
 from stressor.kube.capacity import FreeResources
+from stressor.model import Objective
 from stressor.plan.level_summary import render_level_rows
 from stressor.plan.phase_file import load_suite
 from stressor.plan.service import make_plan
@@ -124,8 +125,8 @@ def test_a_memory_level_keeps_the_written_warm_up(plan_phase):
 
 
 def test_an_absolute_ceiling_is_lowered_to_what_the_node_can_spare(plan_phase):
-    _, plan = plan_phase(f"{ON_WORKERS}, kind: memory, ramp: {{from: 1GiB, to: 64GiB, step: 4GiB, resolution: 1GiB}}")
-    assert [level.value / GIB for level in plan.ramps["p"].levels] == [1, 2, 3, 4, 5, 6, 7, 8]
+    _, plan = plan_phase(f"{ON_WORKERS}, kind: memory, ramp: {{to: 64GiB}}")
+    assert [level.value / GIB for level in plan.ramps["p"].levels] == [2, 4, 6, 8]
 
 
 @pytest.mark.parametrize(
@@ -149,8 +150,14 @@ def test_a_ramp_loads_one_etcd_host_unless_all_are_allowed(plan_phase, keys, nod
 )
 def test_an_include_with_its_own_levels_does_not_search(plan_phase, entry, options):
     _, plan = plan_phase(entry)
-    assert (len(plan.steps), plan.ramps, plan.extensions) == (1, {}, {})
+    assert (len(plan.steps), plan.ramps) == (1, {})
     assert options in build_command(plan.steps[0])
+
+
+@pytest.mark.parametrize("ramp", ["true", "{to: 50%}"])
+def test_a_ramp_without_an_objective_searches_with_the_default_one(plan_phase, ramp):
+    _, plan = plan_phase(f"{ON_WORKERS}, kind: cpu, ramp: {ramp}")
+    assert (plan.ramps["p"].rules.growth, plan.objectives) == (0.25, {"p": Objective(1.0, 0.99)})
 
 
 def test_an_include_can_replace_steps_with_a_ramp(plan_phase):
@@ -166,20 +173,18 @@ def test_an_include_can_replace_steps_with_a_ramp(plan_phase):
         ("kind: cpu, ramp: {form: 5%}", "unknown key `form` (did you mean `from`?)"),
         ("kind: cpu, ramp: null", "`ramp`: is empty"),
         ("kind: cpu, ramp: {to: [1]}", "`to` is not an amount of CPU"),
-        ("kind: cpu, ramp: {step: 500m}", "use percentages for both, or amounts for both"),
-        ("kind: cpu, ramp: {from: 60%, to: 50%}", "must be below `to`"),
-        ("kind: cpu, ramp: {step: 5%, resolution: 10%}", "`resolution` is larger than `step`"),
-        ("kind: cpu, ramp: {step: 1%}", "needs 99 rises"),
-        ("kind: cpu, ramp: {to: 4, step: 0}", "`step` must be above 0"),
-        ("kind: cpu, ramp: {to: 4, resolution: 1m}", "levels (limit 200)"),
+        ("kind: cpu, ramp: {from: 60%, to: 50%}", "must not be above `to`"),
+        ("kind: cpu, ramp: {to: 50%, step: 25%}", "`step` was removed in release 0.5.0; a `ramp` now searches for the"),
+        ("kind: cpu, ramp: {resolution: 5%}, objective: {within: 1s}", "list the levels under `steps`"),
+        ("kind: cpu, ramp: {growth: 25%, step: null}", "`step` was removed"),
         ("kind: cpu, ramp: true, steps: [{}]", "`steps` cannot be used with `ramp`"),
         ("kind: memory, ramp: true, params: {bytes: 1GiB}", "`bytes` cannot be used with `ramp`"),
         ("kind: api, ramp: {to: 500}", "`to` must be 1 requests/s to 100 requests/s"),
         ("kind: api, ramp: {to: 50%}", "`to` is not a whole number"),
-        ("kind: soak, ramp: true", "cannot ramp"),
-        ("kind: cpu, extend: true", "`extend`: must be `off`, or the longest durations"),
-        ("kind: cpu, extend: {hold: 15s}", "use 20s to 50s"),
-        ("kind: cpu, extend: {baseline: 30}", "`30` is not a duration"),
+        ("kind: soak, ramp: true", "has no capacity search"),
+        ("kind: density, ramp: {to: 50%}", "has no capacity search"),
+        ("kind: cpu, extend: {hold: 20s}", "`extend` was removed in release 0.5.0; delete it, and write the full"),
+        ("kind: cpu, extend: off", "`extend` was removed"),
     ],
 )
 def test_an_invalid_key_is_reported_with_its_line(plan_phase, keys, error):

@@ -35,7 +35,7 @@ SETTINGS = {
     [
         ("soak", "soak-too-short", "--for 1h"),
         ("soak", "soak-light-load", "soak.params.cpu=50%"),
-        ("soak", "api-recovery-unconfirmed", "soak.extend.cool_down=5m"),
+        ("soak", "api-recovery-unconfirmed", "soak.cool_down=1m"),
         ("soak-full", "soak-requests-failed", "soak.params.requests_per_s=3"),
         ("soak-full", "soak-throughput-low", "soak.params.network_mbps=10"),
         ("smoke", "ramp-level-undecided", "cpu-ramp.hold=1m"),
@@ -48,7 +48,7 @@ SETTINGS = {
         ("api-distributed", "api-distributed-saturated", "api-reads.params.connections=40"),
         ("disk", "fsync-probe-intrusive", "fsync.params.rate_iops=2"),
         ("network", "overlay-share-uncertain", "network.steps=[{"),
-        ("network", "api-recovery-unconfirmed", "network.extend.baseline=1m"),
+        ("network", "api-recovery-unconfirmed", "network.cool_down=1m"),
     ],
 )
 def test_advised_command_plans(suite, code, expected):

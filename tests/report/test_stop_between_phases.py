@@ -10,8 +10,8 @@ from stressor.model import Verdict
 from stressor.report.builder import build_report
 from stressor.report.capacity import was_stopped
 from stressor.report.screen import render_screen_report
-from tests.sim.test_search import to_journal
 from tests.support.capacity_plans import make_short_plan
+from tests.support.seeded_clusters import to_journal
 
 
 class BreakingCluster(CapacityCluster):

@@ -169,7 +169,7 @@ def test_i2_job_that_admission_changed_stops_the_run():
 
 @pytest.mark.parametrize("model", [ClusterModel(setups_per_s=0.4), ClusterModel(addresses=1)], ids=["slow", "full"])
 def test_i5_early_end_withdraws_the_grants_deletes_the_queue_and_waits_for_late_pods(model):
-    run = PacedRun("pod_rate", model, hold_s=120.0, deadline_s=240.0, ramp_range=RampRange(growth="25%"))
+    run = PacedRun("pod_rate", model, hold_s=120.0, deadline_s=240.0, ramp_range=RampRange())
     run.run_until(lambda: len(run.api.starts_s) >= 2).writes_s = [0.6] * 6
     run.run_until(lambda: run.state.stage is Stage.ENDING).writes_s = [0.015] * 6
     margin_s = run.clock.now_s()

@@ -29,7 +29,6 @@ from stressor.lab.simulation.capacity_runs import CONTROL_PLANE, make_capacity_p
 from stressor.lab.simulation.cluster import InvariantViolation
 from stressor.model import Verdict
 from stressor.report.builder import build_report
-from tests.sim.test_search import to_journal
 from tests.support.capacity_models import (
     create_disturbed_search,
     run_search,
@@ -40,6 +39,7 @@ from tests.support.capacity_models import (
 )
 from tests.support.capacity_plans import KNEE_RANGES, SHORT_HOLD_S, create_model_search, make_short_plan
 from tests.support.checkpoints import load_checkpoint, save_checkpoint
+from tests.support.seeded_clusters import to_journal
 
 HEALTHY_MODELS = [name for name, model in API_MODELS.items() if model.has_capacity]
 

@@ -12,8 +12,8 @@ from stressor.lab.simulation.capacity_runs import GIB, make_capacity_plan, make_
 from stressor.model import Verdict
 from stressor.report.builder import build_report
 from stressor.report.search.headline import build_resource_line, describe_limit
-from tests.sim.test_search import to_journal
 from tests.support import suite_run
+from tests.support.seeded_clusters import to_journal
 from tests.support.suite_clusters import LARGE
 
 

@@ -15,8 +15,8 @@ from stressor.lab.simulation.capacity_cluster import CapacityCluster
 from stressor.lab.simulation.capacity_runs import make_cpu_search
 from stressor.model import DEFAULT_OBJECTIVE, RampStopReason, Verdict
 from stressor.report.builder import build_report
-from tests.sim.test_search import to_journal
 from tests.support.capacity_plans import make_api_search, make_short_plan
+from tests.support.seeded_clusters import to_journal
 
 
 def limit_time(phase, budget_s):

@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from stressor.model import ProbeWindow
-from stressor.stats.sequential import LatencyDecision, compare_latency, estimate_median, is_baseline_precise
+from stressor.stats.sequential import LatencyDecision, compare_latency, estimate_median
 from tests.support.probe_windows import IDLE_S, draw_windows
 
 
@@ -54,7 +54,6 @@ def test_failed_requests_are_infinitely_slow() -> None:
     comparison = compare_latency(draw_windows(rng, 15), failing)
     assert (comparison.ratio, comparison.decision) == (math.inf, LatencyDecision.ABOVE)
     assert compare_latency(failing, draw_windows(rng, 8)).ratio is None
-    assert not is_baseline_precise(failing)
 
 
 @pytest.mark.parametrize(("baseline_s", "loaded_s"), [(0, 8), (15, 0), (15, 1), (1, 8)])
@@ -62,14 +61,6 @@ def test_i4_too_few_requests_decide_nothing(baseline_s: int, loaded_s: int) -> N
     rng = Random(6)
     comparison = compare_latency(draw_windows(rng, baseline_s), draw_windows(rng, loaded_s))
     assert (comparison.low, comparison.high, comparison.decision) == (0.0, math.inf, LatencyDecision.UNDECIDED)
-
-
-def test_typical_baseline_is_precise_and_a_short_or_noisy_one_is_not() -> None:
-    rng = Random(7)
-    assert sum(is_baseline_precise(draw_windows(rng, 25)) for _ in range(50)) >= 45
-    assert not is_baseline_precise(draw_windows(rng, 2))
-    assert not is_baseline_precise(draw_windows(rng, 15, scatter=0.8))
-    assert not is_baseline_precise([])
 
 
 def test_median_has_an_interval() -> None:

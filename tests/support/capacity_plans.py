@@ -25,11 +25,9 @@ from stressor.model import (
     RampRange,
 )
 from stressor.plan.levels import resolve_levels
-from stressor.plan.search_ranges import DEFAULT_GROWTH
 from stressor.workloads.api_distributed.budget import fit_to_etcd_space
 from stressor.workloads.base.etcd_space import remove_size_margin
 from stressor.workloads.base.spec import Params
-from tests.support.ramp_plans import make_cpu_phase, make_cpu_ramp
 
 ETCD_SIZE_BYTES, ETCD_QUOTA_BYTES = GIB // 4, 2 * GIB
 NODE_CORES = (2, 4, 8, 16, 32, 64, 128)
@@ -42,7 +40,7 @@ KNEE_RANGES: Mapping[str, tuple[float, float]] = {"api": (0.05, 0.6), "cpu": (0.
 
 def make_api_search(hold_s: float = HOLD_S) -> Phase:
     """Build a search of the default range, with the built-in suite's share of writes."""
-    phase = replace(make_search_phase("api", "api_distributed", hold_s), ramp_range=RampRange(growth=DEFAULT_GROWTH))
+    phase = replace(make_search_phase("api", "api_distributed", hold_s), ramp_range=RampRange())
     params: Params = {"pods": 1, "writes": "30%", "servers": f"https://{CONTROL_PLANE[0]}.invalid"}
     fitted = fit_to_etcd_space(replace(phase, params=params), ETCD_SIZE_BYTES, ETCD_QUOTA_BYTES)
     assert fitted is not None
@@ -67,11 +65,17 @@ def create_model_search(
 
 
 def make_short_plan(*phases: Phase, baseline_s: float = 6.0) -> Plan:
-    """Plan `phases` for one server, with the signals that faults, elections and ramps by latency need."""
+    """Plan `phases` for one server, with the signals that faults and elections need."""
     signals = (READY_SIGNAL, READYZ_SIGNAL, LEADER_CHANGES_SIGNAL, FSYNC_GATE.signal)
     return make_capacity_plan(*phases, signals=signals, servers=CONTROL_PLANE[:1], baseline_s=baseline_s)
 
 
-def make_latency_ramp(name: str, needs: tuple[str, ...] = ()) -> Phase:
-    """Build a short ramp by latency, for suites that mix both kinds of ramp."""
-    return make_cpu_phase(name, nodes=CONTROL_PLANE[:1], needs=needs, ramp=make_cpu_ramp(1, 2, 1, 2))
+def make_fixed_phase(name: str, needs: tuple[str, ...] = ()) -> Phase:
+    """Build a CPU phase of one short step, for suites that mix searches with other load."""
+    return Phase(name, "cpu", CONTROL_PLANE[:1], 8.0, 25.0, cool_down_s=1.0, needs=needs)
+
+
+def make_repeating_phase(name: str = "network") -> Phase:
+    """Build a phase of two short steps, one of which may be repeated after a stall."""
+    steps = ({"path": "host"}, {"path": "pod"})
+    return replace(make_fixed_phase(name), kind="network", steps=steps, repeats_after_stall=True)

@@ -19,15 +19,13 @@ from tests.support.journals import HEADER
 from tests.support.seeded_clusters import (
     create_seeded_capacity_run,
     create_seeded_cluster,
-    create_seeded_memory_ramp,
-    create_seeded_search,
+    create_seeded_memory_search,
 )
 from tests.support.simulated_abort import simulate_abort
 from tests.support.simulated_services import create_churning_soak, create_service_search
 
-SEARCH_EVERY = 8
-"""One seed in so many runs ramps and extensions, which take more simulated time."""
-MEMORY_RAMP_EVERY = 16
+MEMORY_SEARCH_EVERY = 16
+"""One seed in so many runs a search, which takes more simulated time."""
 CAPACITY_EVERY = 16
 HEALTH_CHECK_EVERY = 16
 
@@ -51,15 +49,13 @@ def run_seed(seed: int, sim: SimCluster | None = None) -> SimCluster:
 
 
 def _create_simulation(seed: int) -> SimCluster:
-    if seed % SEARCH_EVERY == SEARCH_EVERY - 1:
-        return create_seeded_search(seed)
     if seed % HEALTH_CHECK_EVERY == 2:
         return create_churning_soak(seed)
     if seed % HEALTH_CHECK_EVERY == 10:
         return create_service_search(seed)
-    if seed % CAPACITY_EVERY == 14:
+    if seed % CAPACITY_EVERY in (7, 14):
         return create_seeded_capacity_run(seed)
-    return create_seeded_memory_ramp(seed) if seed % MEMORY_RAMP_EVERY == 6 else create_seeded_cluster(seed)
+    return create_seeded_memory_search(seed) if seed % MEMORY_SEARCH_EVERY == 6 else create_seeded_cluster(seed)
 
 
 def restart_run(sim: SimCluster) -> SimCluster:

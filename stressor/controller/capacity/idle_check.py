@@ -11,6 +11,7 @@ from stressor.controller import effects as fx
 from stressor.controller import proving
 from stressor.controller.capacity.search import describe_counts
 from stressor.controller.capacity.state import QUIET_S, CapacityState, RunningTrial
+from stressor.controller.capacity.step_state import compute_probe_wait_s
 from stressor.controller.capacity.trial import (
     add_request_counts,
     describe_excess_misses,
@@ -23,7 +24,6 @@ from stressor.controller.capacity.trial import (
 from stressor.controller.capacity.trial_limits import TRIES, compute_long_idle_check_s
 from stressor.controller.dependencies import skip_current_phase
 from stressor.controller.probe_grants import MAX_BASELINE_DELAY_S
-from stressor.controller.ramps.state import compute_probe_wait_s
 from stressor.controller.spare_steps import take_over_cool_down
 from stressor.controller.state import RunState, Stage
 from stressor.controller.stop import Decision

@@ -18,9 +18,9 @@ from stressor.common.search_results import (
     TrialPurpose,
     list_good_trials_since_miss,
 )
+from stressor.controller.capacity.levels import format_level
 from stressor.controller.capacity.trial_limits import TRIES, compute_trial_s, get_provable_share
 from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
-from stressor.controller.ramps.ramp import format_level
 from stressor.model import DEFAULT_OBJECTIVE, GateAction, Objective, Ramp, RampStop, RampStopReason, SearchRules
 
 SERVED_SHARE = 0.9

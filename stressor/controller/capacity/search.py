@@ -7,13 +7,13 @@ from stressor.common.search_results import IDLE_LEVEL, SearchTrial, TrialOutcome
 from stressor.common.units import format_duration
 from stressor.controller import effects as fx
 from stressor.controller.capacity.backlog import MAX_IN_FLIGHT, compute_max_in_flight
+from stressor.controller.capacity.levels import format_level
 from stressor.controller.capacity.rule import NextTrial, choose_next_trial
 from stressor.controller.capacity.state import QUIET_LIMIT_S, QUIET_S, CapacityState
+from stressor.controller.capacity.step_state import Hold
 from stressor.controller.capacity.trial import describe_probe_silence, judge_step, plan_trial
 from stressor.controller.health_checks import are_services_healthy
-from stressor.controller.latency_log import LatencyLog
 from stressor.controller.proving import prepare_next_step
-from stressor.controller.ramps.ramp import format_level
 from stressor.controller.spare_steps import drop_steps, list_spare_steps, set_level, set_param, shorten_hold
 from stressor.controller.state import RunState
 from stressor.controller.stop import Decision
@@ -65,7 +65,7 @@ def decide_next_step(state: RunState, ramp: Ramp, at_s: float) -> Decision:
     if not is_quiet:
         detail = f"{QUIET_LIMIT_S:g} s after the load ended, requests still missed or were not measured"
         choice = RampStop(RampStopReason.NOT_RECOVERED, detail, limit_step=trial.step)
-    search = replace(state.search, is_pending=False, hold=LatencyLog())
+    search = replace(state.search, is_pending=False, hold=Hold())
     # A level that is not good is a result. Load that no guard saw still cannot pass (I4).
     is_seen = state.seen >= set(state.step.nodes)
     verdicts = (*state.verdicts[:-1], Verdict.PASS if is_seen else Verdict.UNKNOWN)

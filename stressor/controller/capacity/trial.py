@@ -10,14 +10,14 @@ from stressor.common.text import format_signal_value
 from stressor.common.units import format_duration
 from stressor.controller import events as ev
 from stressor.controller.capacity.backlog import get_max_in_flight, is_backlog_full
+from stressor.controller.capacity.evidence import list_load_problems
 from stressor.controller.capacity.fill_misses import ToleratedMisses, count_tolerated_misses
 from stressor.controller.capacity.request_log import SLOW_SECONDS, SLOW_SHARE, RequestLog, ServerLog
 from stressor.controller.capacity.state import CapacityState, RunningTrial
+from stressor.controller.capacity.step_state import compute_probe_wait_s
 from stressor.controller.capacity.trial_limits import STEERING_PURPOSES, compute_trial_s, count_allowed_misses
 from stressor.controller.gate_margin import READY_SIGNAL, describe_unanswered_server
 from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
-from stressor.controller.ramps.evidence import list_load_problems
-from stressor.controller.ramps.state import compute_probe_wait_s
 from stressor.controller.state import RunState, Stage
 from stressor.model import (
     PROBE_WRITE_SHARE,

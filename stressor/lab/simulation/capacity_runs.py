@@ -20,7 +20,6 @@ from stressor.model import (
     Suite,
 )
 from stressor.plan.levels import resolve_levels
-from stressor.plan.search_ranges import DEFAULT_GROWTH
 from stressor.probe.planning import share_probe_budget
 from stressor.signals.registry import SIGNALS
 from stressor.workloads.base.scaling import UsableResources
@@ -35,12 +34,12 @@ _FSYNC_SIGNAL = SignalSpec(FSYNC_GATE.signal, SignalSubject.ETCD, 1.0, "fsync la
 
 
 def make_cpu_search(cores: int, hold_s: float = HOLD_S, name: str = "cpu", start: str | None = None) -> Phase:
-    phase = replace(make_search_phase(name, "cpu", hold_s), ramp_range=RampRange(start=start, growth=DEFAULT_GROWTH))
+    phase = replace(make_search_phase(name, "cpu", hold_s), ramp_range=RampRange(start=start))
     return resolve_levels(phase, {CONTROL_PLANE[0]: UsableResources(cores, cores)})
 
 
 def make_memory_search(memory_gib: int, hold_s: float = HOLD_S) -> Phase:
-    phase = replace(make_search_phase("memory", "memory", hold_s), ramp_range=RampRange(growth=DEFAULT_GROWTH))
+    phase = replace(make_search_phase("memory", "memory", hold_s), ramp_range=RampRange())
     return resolve_levels(phase, {CONTROL_PLANE[0]: UsableResources(memory_bytes=memory_gib * GIB)})
 
 

@@ -627,15 +627,15 @@ class SimCluster:
         if self._has_fault(SimFault.PROBE_NONE):
             return None
         if signal == READYZ_SIGNAL:
-            return self.latency.draw_latency_s(self.find_slowing_step(source), self.rng)
+            return self.latency.draw_latency_s(self.rng)
         if self._has_fault(SimFault.SLOW_FSYNC):
             return 0.6
         return self.latency.compute_fsync_s(self.find_slowing_step(source))
 
     def find_slowing_step(self, host: str) -> Step | None:
-        """Return the step whose load slows the host's API server, if any, in the middle of the last second."""
+        """Return the step whose load slows the host's disk, if any, in the middle of the last second."""
         step, until_s = self._last_loads.get(host, (None, 0.0))
-        return step if self.at_s - 0.5 < until_s + self.latency.linger_s else None
+        return step if self.at_s - 0.5 < until_s else None
 
     def _measure_probe(self) -> None:
         rate_per_s = self._probe.get_rate_per_s(self.plan)
@@ -644,9 +644,7 @@ class SimCluster:
         windows = (
             window
             for server in self.plan.sources.get(READYZ_SIGNAL, ())
-            for window in self.latency.draw_windows(
-                server, self.find_slowing_step(server), self.at_s, rate_per_s, self.rng
-            )
+            for window in self.latency.draw_windows(server, self.at_s, rate_per_s, self.rng)
         )
         if measured := tuple(windows):
             self._dispatch_event(ev.ProbeMeasured(self.at_s, measured))

@@ -1,4 +1,4 @@
-"""Check ramps and extensions from the controller's events and effects alone, without its code."""
+"""Check searches and repeated steps from the controller's events and effects alone, without its code."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
@@ -14,13 +14,12 @@ NEAR_RATIO = 0.75
 
 @dataclass(slots=True)
 class SearchChecker:
-    """`step` started last, and `passed` has its nodes with a passing result. `levels` has the level of each step of its
-    ramp so far. `ended` holds the phases whose ramp has ended. `is_near_gate`: a signal reached NEAR_RATIO of a
-    stopping gate's limit while load was running in this step."""
+    """`step` started last, and `passed` has its nodes with a passing result. `ended` holds the phases whose search has
+    ended. `is_near_gate`: a signal reached NEAR_RATIO of a stopping gate's limit while load was running in this step.
+    """
 
     step: Step | None = None
     passed: set[str] = field(default_factory=set)
-    levels: list[int] = field(default_factory=list)
     ended: set[str] = field(default_factory=set)
     is_stopped: bool = False
     is_near_gate: bool = False
@@ -44,7 +43,7 @@ class SearchChecker:
                 self.step, self.passed, self.is_near_gate = effect.step, set(), False
             case fx.StopLoad():
                 self.is_stopped = True
-            case fx.RecordDecision() | fx.ExtendIdle() if self.is_stopped:
+            case fx.RecordDecision() if self.is_stopped:
                 yield "the search continued after a stop (I3)"
             case fx.RecordDecision() if effect.stop is not None:
                 self.ended.add(effect.phase)
@@ -65,24 +64,11 @@ class SearchChecker:
             return
         if step.phase in self.ended:
             yield "a step started after its ramp had ended"
-        if self.step is None or self.step.phase != step.phase:
-            self.levels = []
         params = [{**planned.params, **level.params} for level in ramp.levels]
         # CapacityChecker has the rule for the one parameter that a search adds.
         level_params = {name: value for name, value in step.params.items() if name != MAX_IN_FLIGHT}
         if level_params not in params:
             yield f"{step.params} is not a level of the ramp, and may exceed its ceiling"
-            return
-        if ramp.rules is not None:
-            return  # CapacityChecker has the rules for its levels.
-        level = params.index(level_params)
-        if level > max(self.levels, default=-1) + ramp.stride:
-            yield f"the ramp rose to level {level}, by more than its stride"
-        if self.levels and level > self.levels[-1] and not self.passed >= set(step.nodes):
-            yield "the ramp rose after a step without a passing result (I4)"
-        if self.levels and level >= self.levels[-1] and self.is_near_gate:
-            yield "the ramp did not stop before a gate"
-        self.levels.append(level)
 
 
 def _is_as_planned(plan: Plan, step: Step) -> bool:
@@ -93,7 +79,7 @@ def _is_as_planned(plan: Plan, step: Step) -> bool:
         planned = replace(planned, cool_down_s=step.cool_down_s)
     if ramp is None:
         return step == planned
-    if ramp.rules is not None and step.hold_s < planned.hold_s:
+    if step.hold_s < planned.hold_s:
         # A short trial must lose as much of its deadline as of its hold.
         saved_s = planned.hold_s - step.hold_s
         planned = replace(planned, hold_s=step.hold_s, deadline_s=planned.deadline_s - saved_s)

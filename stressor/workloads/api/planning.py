@@ -7,7 +7,6 @@ from stressor.controller.rate_limit import GRANT_LIFETIME_S, count_step_requests
 from stressor.model import Inventory, Plan, Step
 from stressor.storage.isolation import check_bystanders_declared
 from stressor.workloads.api import spec
-from stressor.workloads.base.evidence_gaps import EvidenceGap, PlannedEvidence, find_latency_gaps
 
 
 def validate_api_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
@@ -21,7 +20,7 @@ def validate_api_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
         if step.warm_up_s:
             yield f"{label} API load does not support `warm_up`: remove it"
         if spec.measures_cpu(step.params) and sum(other.phase == step.phase for other in steps) > 1:
-            yield f"phase {step.phase}: `{spec.MEASURE_CPU_PARAM}` needs one step: remove `steps`, `ramp` and `extend`"
+            yield f"phase {step.phase}: `{spec.MEASURE_CPU_PARAM}` needs one step: remove `steps` and `ramp`"
         if inventory.workers_only and len(step.nodes) != 1:
             yield f"{label} API load goes to the one API endpoint in workers-only mode: set `count: 1` in the placement"
         for node in () if inventory.workers_only else step.nodes:
@@ -31,12 +30,6 @@ def validate_api_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
         needed_s = step.hold_s + spec.REQUEST_TIMEOUT_S + spec.METRICS_TIMEOUT_S * (len(step.nodes) + 1)
         if step.deadline_s < needed_s:
             yield f"{label} `deadline` must be {needed_s:g} s or more, to allow time to read the API servers' metrics"
-
-
-def find_evidence_gaps(planned: PlannedEvidence) -> Iterator[EvidenceGap]:
-    """Only a ramp compares latency with the baseline."""
-    if planned.phase.ramp is not None:
-        yield from find_latency_gaps(planned)
 
 
 def describe_api_load(step: Step) -> Iterator[str]:

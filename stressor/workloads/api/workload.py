@@ -25,7 +25,6 @@ WORKLOAD = Workload(
     validate_plan=planning.validate_api_plan,
     describe_step=planning.describe_api_load,
     list_objects=planning.list_config_maps,
-    find_evidence_gaps=planning.find_evidence_gaps,
     judges_written_objective=spec.measures_cpu,
     evaluate=cpu_cost.evaluate_phase,
     plan_costs=spec.plan_costs,

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from stressor.common.phase_change import PhaseChange
 from stressor.common.units import format_number
-from stressor.model import Extension, Phase, ProbeVerb, ProbeWindow
+from stressor.model import Phase, ProbeVerb, ProbeWindow
 from stressor.stats.knee import MIN_SAMPLES
 from stressor.stats.sequential import LatencyDecision, compare_latency
 from stressor.workloads.base.spec import Params
@@ -36,10 +36,6 @@ class PlannedEvidence:
     cool_down_s: float
     probe_per_s: float = 0.0
 
-    @property
-    def extension(self) -> Extension:
-        return self.phase.extension or Extension()
-
     def list_step_params(self) -> list[Params]:
         return [{**self.phase.params, **step} for step in self.phase.steps]
 
@@ -47,14 +43,14 @@ class PlannedEvidence:
 def find_latency_gaps(planned: PlannedEvidence, *, readyz_parts: int = 1) -> Iterator[EvidenceGap]:
     """Yield a reason if the baseline or the hold is too short to compare their latencies.
 
-    Without the probe, each hold is tested in `readyz_parts` parts and is never extended.
+    Without the probe, each hold is tested in `readyz_parts` parts.
     """
-    baseline_s, hold_s = max(planned.baseline_s, planned.extension.baseline_s), planned.phase.hold_s
+    baseline_s, hold_s = planned.baseline_s, planned.phase.hold_s
     if not planned.probe_per_s:
         yield from describe_short_span(planned, "baseline", baseline_s, MIN_SAMPLES, "samples of /readyz")
         yield from describe_short_span(planned, "hold", hold_s, readyz_parts * MIN_SAMPLES, "samples of /readyz")
         return
-    hold_s, rate_per_s = max(hold_s, planned.extension.hold_s), planned.probe_per_s
+    rate_per_s = planned.probe_per_s
     # The one-second window at an edge of each span is lost.
     baseline, loaded = (max(0, math.floor((span_s - 1) * rate_per_s)) for span_s in (baseline_s, hold_s))
     if not _can_decide(baseline, loaded):
@@ -83,7 +79,6 @@ def describe_short_span(
     """Yield a reason if the duration under `key` in the phase file is shorter than needed."""
     if span_s < needed_s:
         needed = f"{format_number(needed_s)}s"
-        # The suite's baseline is no key of a phase, but a phase can extend it.
-        phase_key = "extend.baseline" if key == "baseline" else key
         text = f"a `{key}` of {format_number(span_s)}s has too few {samples}: use {needed} or more"
-        yield EvidenceGap(text, PhaseChange(planned.phase.name, (f"{phase_key}={needed}",)))
+        # The suite's baseline is no key of a phase, so no option can change it.
+        yield EvidenceGap(text, None if key == "baseline" else PhaseChange(planned.phase.name, (f"{key}={needed}",)))

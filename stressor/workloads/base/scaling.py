@@ -1,6 +1,5 @@
 """The parameter that sets the size of a load, for levels relative to a node and for ramps."""
 
-import math
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
@@ -74,8 +73,3 @@ def allow_relative(validate_absolute: ParamValidator) -> ParamValidator:
     """Return a validator that also accepts a percentage of the node."""
     validate_share = require_range(parse_ratio_param, "1%", "100%")
     return lambda value: validate_share(value) if str(value).endswith("%") else validate_absolute(value)
-
-
-def count_typical_steps(levels: int, stride: int) -> int:
-    """Return the steps of a ramp for every rise and the bisection of one rise."""
-    return math.ceil(levels / stride) + math.ceil(math.log2(stride))

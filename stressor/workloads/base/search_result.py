@@ -18,9 +18,9 @@ from stressor.common.search_results import (
     list_good_trials_since_miss,
 )
 from stressor.common.text import format_name_list
+from stressor.controller.capacity.levels import format_level
 from stressor.controller.capacity.rule import is_fill, list_good_rises
 from stressor.controller.capacity.trial_limits import CONFIRMING_PURPOSES, count_needed_requests, get_provable_share
-from stressor.controller.ramps.ramp import format_level
 from stressor.model import HEALTH_SIGNAL, Ramp, RampStop, RampStopReason, Verdict
 from stressor.workloads.base.analysis import PhaseEvidence
 from stressor.workloads.base.limiting_component import LimitingComponent, find_limiting_component, list_limit_tries

@@ -24,5 +24,5 @@ def find_evidence_gaps(planned: PlannedEvidence) -> Iterator[EvidenceGap]:
             yield from describe_short_span(planned, "hold", phase.hold_s, placement.MIN_READINGS, "samples of /readyz")
         return
     loads = {(params.get("cpu"), spec.build_cpu_options(params)) for params in planned.list_step_params()}
-    if phase.ramp is not None or len(loads) > 1:
+    if len(loads) > 1:
         yield from find_latency_gaps(planned)

@@ -12,5 +12,4 @@ def find_evidence_gaps(planned: PlannedEvidence) -> Iterator[EvidenceGap]:
         return
     yield from find_latency_gaps(planned, readyz_parts=2)
     if not planned.probe_per_s:
-        cool_down_s = max(planned.cool_down_s, planned.extension.cool_down_s)
-        yield from describe_short_span(planned, "cool_down", cool_down_s, MIN_COOL_DOWN_S, "samples of /readyz")
+        yield from describe_short_span(planned, "cool_down", planned.cool_down_s, MIN_COOL_DOWN_S, "samples of /readyz")

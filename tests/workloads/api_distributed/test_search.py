@@ -51,7 +51,7 @@ from tests.workloads.api_distributed.test_workload import FAST_US, READY, build_
 
 MIB, QUOTA = 2**20, 2 * 2**30
 PARAMS = {"writes": "30%", "pods": 1}
-PHASE = Phase("api", spec.KIND, ("node4",), 120.0, 180.0, params=PARAMS, ramp_range=RampRange(growth="25%"))
+PHASE = Phase("api", spec.KIND, ("node4",), 120.0, 180.0, params=PARAMS, ramp_range=RampRange())
 OVER_1_S_US = BOUNDS_US[92]
 
 
@@ -168,7 +168,7 @@ def test_invalid_share_of_writes_is_named(writes):
 @pytest.mark.parametrize(
     ("changes", "message"),
     [
-        ({"ramp_range": RampRange(ceiling=5001, growth="25%")}, "use --set api.params.pods=2"),
+        ({"ramp_range": RampRange(ceiling=5001)}, "use --set api.params.pods=2"),
         ({"ramp_range": None, "params": {"writes": "30%", "pods": 8}}, "28,800 writes (limit 25,000)"),
         ({"ramp_range": None, "steps": ({"requests_per_s": 400},) * 2}, "28,800 writes (limit 25,000)"),
     ],
@@ -185,7 +185,7 @@ def test_search_or_writes_on_two_nodes_are_refused(changes):
 
 
 def test_pods_of_a_search_share_its_rate_and_its_requests_in_flight():
-    phase = replace(PHASE, params={**PARAMS, "pods": 4}, ramp_range=RampRange(ceiling=8000, growth="25%"))
+    phase = replace(PHASE, params={**PARAMS, "pods": 4}, ramp_range=RampRange(ceiling=8000))
     step = plan_phase(phase).steps[0]
     command = " ".join(spec.build_command({**step.params, "max_in_flight": 1600}, 120.0))
     assert list_errors(phase) == []
@@ -313,7 +313,7 @@ def test_no_search_fits_a_nearly_full_database(size):
 
 
 def test_fitting_never_raises_the_operators_ceiling():
-    phase = replace(PHASE, ramp_range=RampRange(ceiling=40, growth="25%"))
+    phase = replace(PHASE, ramp_range=RampRange(ceiling=40))
     assert budget.fit_to_etcd_space(phase, 0, QUOTA).ramp_range.ceiling == 40
 
 
@@ -340,7 +340,7 @@ def test_only_the_clusters_own_database_reaches_the_margin(source, size, is_reac
     [(None, 500, SearchLimit.GENERATOR), (None, 70, SearchLimit.OBJECTIVE), (60, 500, SearchLimit.CEILING)],
 )
 def test_fallback_blames_the_generator_only_at_its_cap(ceiling, capacity_per_s, ended_by):
-    fitted = budget.fit_to_etcd_space(replace(PHASE, ramp_range=RampRange(ceiling=ceiling, growth="25%")), 0, QUOTA)
+    fitted = budget.fit_to_etcd_space(replace(PHASE, ramp_range=RampRange(ceiling=ceiling)), 0, QUOTA)
     phase = replace(budget.build_fallback_phase(fitted), nodes=("node3",))
     assert (phase.kind, phase.ramp_range.margins, list_errors(phase)) == ("api", (), [])
     capacity = run_search(phase, capacity_per_s)[0].capacity

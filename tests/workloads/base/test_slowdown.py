@@ -7,7 +7,6 @@ from dataclasses import replace
 import pytest
 
 from stressor.common.results import Finding, PhaseResult
-from stressor.controller.latency_log import LatencyLog, measure_slowdown
 from stressor.journal.writer import encode_value
 from stressor.model import Objective, ProbeVerb, ProbeWindow, Verdict
 from stressor.report.builder import build_report
@@ -170,17 +169,6 @@ def test_every_format_gives_the_rise_in_milliseconds_and_no_capacity(build: Phas
         assert "median write from 7.06 ms to 12.1 ms (1.7 times) on cp-b" in output
         assert not any(word in output.lower() for word in ("capacity is", "capacity:", "carries"))
     assert len(render_screen_report(report).splitlines()) <= MAX_LINES
-
-
-@pytest.mark.parametrize(("verb", "word"), [(ProbeVerb.WRITE, "write"), (ProbeVerb.GET, "read")])
-def test_progress_line_gives_milliseconds_and_the_request_type(verb: ProbeVerb, word: str) -> None:
-    def build_log(latency_s: float) -> LatencyLog:
-        window = ProbeWindow("cp-b", verb, 0.0, 10.0, count_by_bucket([latency_s] * 60))
-        return LatencyLog(series={verb.value: {"cp-b": (window,)}})
-
-    slowdown = measure_slowdown(build_log(0.007), [build_log(0.012)])
-    assert slowdown is not None
-    assert slowdown.describe() == f"{word} latency at cp-b went from 7.06 ms to 12.1 ms (1.71 times, limit 1.5)"
 
 
 def test_ramp_without_a_rise_says_how_far_latency_is_steady() -> None:

@@ -53,15 +53,6 @@ def test_bad_range_is_refused(plan_phase, ramp):  # noqa: F811
         plan_phase(f"{PHASE}, ramp: {ramp}")
 
 
-def test_include_with_its_own_rate_drops_a_search_but_keeps_extend(plan_phase, tmp_path):  # noqa: F811
-    def include(keys):
-        (tmp_path / "base.yaml").write_text(f"suite: base\nbaseline: 10s\nphases:\n  - {{{PHASE}, {keys}}}\n")
-        return plan_phase("from: base.yaml, params: {rate_iops: 5}")[0][0]
-
-    assert include("ramp: true").ramp_range is None
-    assert include("extend: {cool_down: 30s}").extension.cool_down_s == 30
-
-
 @pytest.mark.parametrize("name", ["normal.txt", "debian13/fsync.txt"])
 def test_fio_reports_every_metric_of_the_limits(name):
     metrics = fio.parse_result((FIXTURE_DIR / "fio" / name).read_text(), 0, 1.0, "w1").metrics

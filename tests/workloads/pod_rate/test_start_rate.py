@@ -15,7 +15,7 @@ from stressor.workloads.registry import TRAITS_BY_KIND
 from tests.support.journals import build_journal
 from tests.support.paced_cluster import ClusterModel, PacedRun, plan_paced_phase
 
-SEARCH = {"hold_s": 120.0, "deadline_s": 240.0, "ramp_range": RampRange(growth="25%"), "nodes": ("n1",)}
+SEARCH = {"hold_s": 120.0, "deadline_s": 240.0, "ramp_range": RampRange(), "nodes": ("n1",)}
 RATES = (0.2, 1.0, 2.0)
 
 
@@ -99,7 +99,7 @@ def test_node_with_a_queue_is_the_limit_and_its_start_times_are_given():
     ],
 )
 def test_fast_node_gives_at_least_and_names_the_limit(model, ceiling, low, high, cause):
-    result = finish(start_search(model, ramp_range=RampRange(0.2, ceiling, growth="25%")))
+    result = finish(start_search(model, ramp_range=RampRange(0.2, ceiling)))
     assert low <= result.capacity.carried <= high
     assert describe_row(result).startswith("at least ")
     assert cause in describe_row(result)

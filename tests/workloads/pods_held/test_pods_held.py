@@ -28,7 +28,7 @@ from tests.support.fake_kube import ApiFault, make_quota_conflict
 from tests.support.journals import build_journal
 from tests.support.paced_cluster import NO_ADDRESS, ClusterModel, PacedRun, plan_paced_phase
 
-SEARCH = {"ramp_range": RampRange(ceiling="80%", growth="25%")}
+SEARCH = {"ramp_range": RampRange(ceiling="80%")}
 
 
 def search(model, denied=()):

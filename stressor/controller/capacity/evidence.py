@@ -1,21 +1,18 @@
-"""Collect the evidence for ramps and extensions from events, and evaluate a finished step.
+"""Collect from events the evidence of a step that decides the next one.
 
-A hold is timed as `report.phases` times it, so that the search and the analyses compare the same latencies.
+A hold is timed as `report.phases` times it, so that the search and the analyses judge the same requests.
 """
 
 import math
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from dataclasses import replace
 
-from stressor.common.units import format_number
 from stressor.controller import events as ev
 from stressor.controller import rate_limit
+from stressor.controller.capacity.step_state import Hold, SearchState, compute_probe_wait_s
 from stressor.controller.gate_margin import check_margins, record_idle_value
-from stressor.controller.latency_log import READYZ_SIGNAL, LatencyLog, measure_slowdown
 from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
 from stressor.controller.memory_check import MEMORY_CHECK_WAIT_S
-from stressor.controller.ramps.ramp import Trial
-from stressor.controller.ramps.state import SearchState, compute_probe_wait_s
 from stressor.controller.state import RunState, Stage
 from stressor.model import Sample, Verdict
 
@@ -32,12 +29,10 @@ def record_event(state: RunState, event: ev.Event) -> RunState:
             search = _record_sample(state, event.sample)
         case ev.MemoryChecked() if event.step == state.step.index:
             search = replace(search, memory=search.memory.add_event(event))
-        case ev.GuardArmed() if state.stage is Stage.BASELINE and math.isinf(search.idle.from_s):
-            search = replace(search, idle=LatencyLog(event.at_s))
         case ev.LoadSeen() | ev.Tick() if search.is_pending and math.isinf(search.hold.from_s):
             search = _begin_hold(state, event.at_s)
         case ev.LoadFinished() if search.is_pending and state.finished and event.at_s < search.hold.to_s:
-            search = replace(search, hold=search.hold.restrict_to(min(search.hold.from_s, event.at_s), event.at_s))
+            search = replace(search, hold=Hold(min(search.hold.from_s, event.at_s), event.at_s))
         case _:
             pass
     return state if search is state.search else state.with_changes(search=search)
@@ -45,11 +40,13 @@ def record_event(state: RunState, event: ev.Event) -> RunState:
 
 def _record_probe_windows(state: RunState, event: ev.ProbeMeasured) -> SearchState:
     search = state.search
+    windows = search.windows
+    if search.is_pending and state.step.phase not in state.plan.ramps:
+        hold = search.hold
+        windows += tuple(window for window in event.windows if hold.from_s <= window.from_s < hold.to_s)
     return replace(
         search,
-        baseline=search.baseline.add_probe_windows(event.windows),
-        hold=search.hold.add_probe_windows(event.windows),
-        idle=search.idle.add_probe_windows(event.windows),
+        windows=windows,
         outages=search.outages.add_windows(event.windows, state.plan.get_objective(state.step.phase)),
         probe_until_s={**search.probe_until_s, **{window.server: window.to_s for window in event.windows}},
     )
@@ -57,8 +54,6 @@ def _record_probe_windows(state: RunState, event: ev.ProbeMeasured) -> SearchSta
 
 def _record_sample(state: RunState, sample: Sample) -> SearchState:
     search = state.search
-    if sample.signal == READYZ_SIGNAL:
-        search = replace(search, hold=search.hold.add_readyz_sample(sample), idle=search.idle.add_readyz_sample(sample))
     if not search.is_pending:
         is_before_phase = state.stage is Stage.BASELINE or (state.stage is Stage.COOLING and state.is_phase_complete)
         return replace(search, idle_values=record_idle_value(search.idle_values, sample)) if is_before_phase else search
@@ -90,16 +85,16 @@ def _begin_hold(state: RunState, at_s: float) -> SearchState:
     """The hold lasts from the end of the last node's warm-up until the first node's load is due to end."""
     search, step = state.search, state.step
     if rate_limit.is_request_load(step, state.traits):
-        return replace(search, hold=LatencyLog(at_s, at_s + step.hold_s)) if state.granted else search
+        return replace(search, hold=Hold(at_s, at_s + step.hold_s)) if state.granted else search
     if state.is_pod_fill:
         filled_s, hold_s = state.filled_s, 0.0 if state.is_fill_measured else step.hold_s
-        return search if filled_s is None else replace(search, hold=LatencyLog(filled_s, filled_s + hold_s))
+        return search if filled_s is None else replace(search, hold=Hold(filled_s, filled_s + hold_s))
     if state.seen and search.first_seen_s is None:
         search = replace(search, first_seen_s=at_s)
     # Paced pods reach their nodes in turn, and that is already their full load.
     if search.first_seen_s is None or (state.stage is not Stage.LOADING and not state.is_paced):
         return search
-    return replace(search, hold=LatencyLog(at_s + step.warm_up_s, search.first_seen_s + step.warm_up_s + step.hold_s))
+    return replace(search, hold=Hold(at_s + step.warm_up_s, search.first_seen_s + step.warm_up_s + step.hold_s))
 
 
 def is_probe_data_due(state: RunState, at_s: float) -> bool:
@@ -110,7 +105,7 @@ def is_probe_data_due(state: RunState, at_s: float) -> bool:
 
 
 def needs_memory_check(state: RunState) -> bool:
-    """A memory ramp needs the final check of every step. Written steps need it after a fault, to name the victims."""
+    """A memory search needs the final check of every step. Written steps need it after a fault, to name the victims."""
     ramp, memory = state.plan.ramps.get(state.step.phase), state.search.memory
     if ramp is None:
         return bool(memory.faults) and not memory.has_ended_phase
@@ -121,42 +116,6 @@ def is_memory_check_due(state: RunState, at_s: float) -> bool:
     """Return whether the final check is needed, and may still arrive."""
     may_arrive = not state.search.memory.is_final and at_s - state.stage_since_s < MEMORY_CHECK_WAIT_S
     return may_arrive and needs_memory_check(state)
-
-
-def evaluate_step(state: RunState, limits: Mapping[str, float]) -> Trial:
-    """Evaluate the step that has just finished. `limits` apply to the metrics of its load."""
-    search = state.search
-    latencies = search.hold.drop_sparse_probe_series()
-    trial = Trial(search.level, latencies, near_gate=search.near_gate)
-    # An outage may itself change the leader or lose the load's result. It comes first, so it is never repeated.
-    if search.outages.outage:
-        return replace(trial, overload=search.outages.outage)
-    # An invalid step is repeated, which a level that caused an OOM kill or an eviction must never be.
-    was_terminated = any(result.termination for result in state.finished)
-    if search.has_leader_changed and not was_terminated:
-        return replace(trial, invalid="etcd's leader changed")
-    if overload := next(_list_overloads(state, limits), ""):
-        return replace(trial, overload=overload)
-    if problem := next(list_load_problems(state), ""):
-        return replace(trial, invalid=problem)
-    slowdown = measure_slowdown(search.baseline, (latencies,))
-    if slowdown is None:
-        return replace(trial, invalid="there are too few API latency samples from the baseline or the hold")
-    earlier = [other.latencies for other in search.trials if other.level == search.level and not other.invalid]
-    pooled = measure_slowdown(search.baseline, (*earlier, latencies)) if earlier else slowdown
-    return replace(trial, slowdown=slowdown, pooled=pooled)
-
-
-def _list_overloads(state: RunState, limits: Mapping[str, float]) -> Iterator[str]:
-    for result in state.finished:
-        if result.node not in state.step.nodes:
-            continue
-        for name, limit in limits.items():
-            if (value := result.metrics.get(name)) is not None and value > limit:
-                yield f"{name} on {result.node} is {format_number(value, 3)} (limit {format_number(limit)})"
-        problems = "; ".join(result.problems)
-        if result.verdict is Verdict.FAIL or result.termination is not None:
-            yield f"the load on {result.node} failed{': ' if problems else ''}{problems}"
 
 
 def list_load_problems(state: RunState) -> Iterator[str]:

@@ -1,21 +1,20 @@
-"""What the controller remembers for ramps and extensions. It covers only the current phase, so its size is bounded."""
+"""What the controller remembers of a step that decides the next one: a search's trial, or one that may be repeated."""
 
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from stressor.controller.gate_margin import IdleValues, MarginMonitor
-from stressor.controller.latency_log import MAX_DELAY_S, LatencyLog
 from stressor.controller.memory_check import MemoryCheck
 from stressor.controller.outage_log import OutageLog
 from stressor.controller.persistent import MonitorSet, PersistentMap
-from stressor.controller.ramps.ramp import Trial
-from stressor.model import DEFAULT_OBJECTIVE, Plan
+from stressor.model import DEFAULT_OBJECTIVE, Plan, ProbeWindow
 
-PROBE_WAIT_S = MAX_DELAY_S + 2.0
-"""How long after a hold the controller waits for its last probe window, which may end a second later."""
+PROBE_WAIT_S = 6.0
+"""How long after a hold the controller waits for its last probe window, which may end a second later. A window waits
+for its slowest request, and arrives up to 4 s after its end."""
 RECOVERY_LIMIT_S = 30.0
-"""How long a ramp waits between steps for latency to return to the baseline."""
+"""How long a service that failed its health check during a search may take to recover."""
 
 
 def compute_probe_wait_s(plan: Plan) -> float:
@@ -24,26 +23,29 @@ def compute_probe_wait_s(plan: Plan) -> float:
 
 
 @dataclass(frozen=True, slots=True)
-class SearchState:
-    """`baseline` is the current phase's, `hold` the current step's, and `idle` covers the time since the last load.
+class Hold:
+    """The measured time of a step. The default has not begun."""
 
-    `trials`: the evaluated steps of the ramp, or of the written step that is being repeated.
+    from_s: float = math.inf
+    to_s: float = math.inf
+
+
+@dataclass(frozen=True, slots=True)
+class SearchState:
+    """`hold` is the current step's. `windows` are the probe's during it, kept only outside a capacity search.
+
     `level`: the index of the current or next step's level. `is_pending`: the step has started and is not yet evaluated.
     `first_seen_s`: when its load was first seen. `leaders`: the last etcd_is_leader sample of each member during it.
     `is_near_gate_transient`: `near_gate` describes one slow fsync or stall, and no sustained margin was reached.
     `failed_service`: the health check that failed during the step. Its gate is excused until `recover_by_s`.
     `probe_until_s`: the end of the last probe window of each server.
-    `quiet_since_s`: when latency was last still high after a load. The next baseline starts there.
-    `checked_s`: when latencies were last compared. `announced`: the extensions of this idle period in the journal.
     `stalled_phase` has already repeated a step after a stall.
     """
 
-    baseline: LatencyLog = field(default_factory=LatencyLog)
-    hold: LatencyLog = field(default_factory=LatencyLog)
-    idle: LatencyLog = field(default_factory=LatencyLog)
+    hold: Hold = Hold()
+    windows: tuple[ProbeWindow, ...] = ()
     outages: OutageLog = field(default_factory=OutageLog)
     memory: MemoryCheck = field(default_factory=MemoryCheck)
-    trials: tuple[Trial, ...] = ()
     level: int = 0
     is_pending: bool = False
     first_seen_s: float | None = None
@@ -57,7 +59,4 @@ class SearchState:
     failed_service: str = ""
     recover_by_s: float = -math.inf
     probe_until_s: Mapping[str, float] = field(default_factory=dict)
-    quiet_since_s: float = 0.0
-    checked_s: float = -1.0
-    announced: frozenset[str] = frozenset()
     stalled_phase: str = ""
