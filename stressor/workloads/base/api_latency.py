@@ -40,13 +40,18 @@ class LatencyRecoveryState(StrEnum):
 @dataclass(frozen=True, slots=True)
 class LatencyRecovery:
     """`within_s` is the time from the end of the load until latency stayed at baseline. `ratio` compares the last
-    latencies with the baseline. Both are None if unknown. `source` names the instrument, for the history."""
+    latencies with the baseline. Both are None if unknown. `reason` says why the state is UNKNOWN, if the operator
+    should know. `source` names the instrument, for the history."""
 
     state: LatencyRecoveryState
     within_s: float | None = None
     ratio: float | None = None
     reason: str = ""
     source: str = "a client of each API server"
+
+    @property
+    def seems_slow(self) -> bool:
+        return self.ratio is not None and self.ratio > SLO_RATIO
 
 
 def evaluate_latency_recovery(
@@ -113,7 +118,11 @@ def add_api_recovery(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
     if phase.after is None or any(step.stopped for step in phase.steps):
         return result
     recoveries = evaluate_recoveries(phase)
-    added = tuple(report_recovery(phase, recoveries))
+    reported = recoveries
+    if phase.after.length_s < MIN_COOL_DOWN_S:
+        # Such a cool-down only separates the loads, and no verdict relies on it. Report only a slowdown that it shows.
+        reported = {server: recovery for server, recovery in recoveries.items() if recovery.seems_slow}
+    added = tuple(report_recovery(phase, reported))
     findings = sort_findings((*result.findings, *added)) if added else result.findings
     return replace(result, measurements=(*result.measurements, *measure_recovery_time(recoveries)), findings=findings)
 
@@ -142,7 +151,7 @@ MIN_TAIL_S = 6.0
 """The end of a cool-down that is compared with the baseline: its second half, but at least this."""
 _ROLLING_WINDOWS = 3
 _WIDER_TAIL_S = 11.0
-"""Ten whole windows, as many as the controller uses to end an extended cool-down."""
+"""Ten whole windows."""
 
 
 def _evaluate_probed_recovery(phase: PhaseEvidence, server: ProbedServer) -> LatencyRecovery:
@@ -161,7 +170,9 @@ def _evaluate_probed_recovery(phase: PhaseEvidence, server: ProbedServer) -> Lat
     if tail.ratio <= SLO_RATIO and LatencyDecision.WITHIN in (tail.decision, wider.decision):
         within_s = _find_first_fast_s(server, after)
         return replace(unknown, state=LatencyRecoveryState.RECOVERED, within_s=within_s, ratio=tail.ratio)
-    return replace(unknown, ratio=tail.ratio, reason=f"the {after.length_s:.0f} s cool-down was too short to decide")
+    # A median within the limit whose interval is wide gives no recovery time, but nothing to act on either.
+    reason = f"it was still high when the {after.length_s:.0f} s cool-down ended" if tail.ratio > SLO_RATIO else ""
+    return replace(unknown, ratio=tail.ratio, reason=reason)
 
 
 def _find_first_fast_s(server: ProbedServer, after: TimeWindow) -> float:
@@ -203,12 +214,10 @@ def describe_unrecovered_servers(recoveries: Mapping[str, LatencyRecovery]) -> I
 
 def report_unconfirmed_recovery(recoveries: Mapping[str, LatencyRecovery]) -> Iterator[Finding]:
     """Yield a note if recovery could not be determined for some server."""
-    reasons = dict.fromkeys(
-        recovery.reason for recovery in recoveries.values() if recovery.state is LatencyRecoveryState.UNKNOWN
-    )
+    reasons = dict.fromkeys(recovery.reason for recovery in recoveries.values() if recovery.reason)
     if reasons:
         text = f"could not confirm that API latency returned to baseline: {'; '.join(reasons)}"
-        advice = "measure for longer before and after the load"
+        advice = "to see whether it does, lengthen the cool-down"
         yield Finding(Verdict.PASS, text, advice, code="api-recovery-unconfirmed")
 
 
