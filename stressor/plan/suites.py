@@ -20,10 +20,10 @@ SUITE_GROUPS = {
         ("regression", 5, "Did the kubelet, the runtime or the API get slower?"),
     ),
     "Specialised suites": (
-        ("cpu", 3, "At what CPU load does API latency start to rise?"),
+        ("cpu", 6, "How much CPU load can the etcd leader carry?"),
         ("cpu-placement", 3, "Does CPU load on the etcd leader slow writes?"),
-        ("memory", 6, "Does memory load cause evictions or OOM kills?"),
-        ("api", 3, "At what rate does one API server slow down?"),
+        ("memory", 4, "How much memory can pods hold on a worker?"),
+        ("api", 9, "How many requests can one API server answer?"),
         ("api-distributed", 3, "How many reads can all API servers answer?"),
         ("control-plane", 6, "Do the API servers and etcd carry a fixed load?"),
         ("density", 2, "How fast does a burst of pods start?"),
@@ -31,7 +31,7 @@ SUITE_GROUPS = {
         ("isolation", 5, "Does disk load on a worker slow any etcd?"),
         ("network", 4, "Is the pod network slower than the node network?"),
         ("soak-full", 7, "Does a soak pass with all kinds of load at once?"),
-        ("staging-full", 45, "Does each resource pass its test, then a soak?"),
+        ("staging-full", 50, "Does each resource pass its test, then a soak?"),
     ),
 }
 """The name, usual minutes and question of each suite. Those for demos and experiments are left out, but still run."""

@@ -11,9 +11,9 @@ from stressor.controller.proving import PROVING_LIMIT_S, SLOW_PROOF_LIMIT_S
 from stressor.controller.state import Stage
 from stressor.controller.stop import START_BY_S
 from stressor.errors import ExitCode
+from stressor.lab.simulation.capacity_runs import make_capacity_plan
 from stressor.lab.simulation.scenarios import FSYNC_GATE, HOSTS, NODES, make_plan, make_step
 from stressor.model import HostState, Phase, Ramp, RampLevel, RampStopReason, SearchRules, StopReason
-from tests.support.capacity_plans import make_short_plan
 from tests.support.capacity_scenario import CapacityScenario
 from tests.support.controller_scenario import ControllerScenario
 
@@ -27,9 +27,8 @@ def start_ramp(levels=LEVELS):
     ramp = Ramp("bytes", levels, 1, 2, fills_memory=True, rules=SearchRules(0.25))
     search = Phase("memory", "memory", NODES, 30.0, 120.0, warm_up_s=4.0, cool_down_s=2.0, ramp=ramp)
     later = Phase("next", "disk", NODES, 30.0, 60.0, needs=("memory",))
-    plan = make_short_plan(search, later)
-    sources = {**plan.sources, FSYNC_GATE.signal: ("cp",)}
-    scenario = CapacityScenario(replace(plan, guarded=HOSTS, sources=sources))
+    plan = make_capacity_plan(search, later, signals=(FSYNC_GATE.signal,), servers=("cp",))
+    scenario = CapacityScenario(replace(plan, guarded=HOSTS))
     return scenario.arm_guards().run_until(Stage.STARTING)
 
 

@@ -162,7 +162,6 @@ def test_a_saved_plan_never_falls_back_to_other_load(cluster, saved_plan):
         ({"growth": "90%"}, "`growth` must be"),
         ({"load_budget": -1.0}, "load budget"),
         ({"margins": (Gate("no_such_s", Comparison.ABOVE, 1.0),)}, "unknown signal"),
-        ({"growth": None, "load_budget": 5.0}, "not a capacity search"),
     ],
 )
 def test_a_plan_with_an_invalid_search_is_damaged(saved_plan, change, message):

@@ -42,6 +42,26 @@ def read_error(suite, *overrides, **options):
     return problem
 
 
+@pytest.mark.parametrize(
+    ("suite", "option"),
+    [
+        ("cpu", "cpu-ramp.steps=[{workers: 1}]"),
+        ("cpu", "cpu-ramp.params.cpu=500m"),
+        ("memory", "memory.params={bytes: 1GiB}"),
+        ("api", "api-ramp.params.requests_per_s=20"),
+    ],
+)
+def test_fixed_level_replaces_the_ramp(suite, option):
+    plan = load(suite, option).plan
+    assert (len(plan.steps), plan.ramps) == (1, {})
+    assert load(suite, option, f"{option.partition('.')[0]}.ramp=null").plan.steps == plan.steps
+
+
+def test_ramp_stays_with_other_parameters_and_is_not_dropped_if_an_option_sets_it():
+    assert load("cpu", "cpu-ramp.params.smooth=false").plan.ramps
+    assert "cannot be used with `ramp`" in read_error("cpu", "cpu-ramp.ramp.to=50%", "cpu-ramp.steps=[{workers: 1}]")
+
+
 def test_for_sets_the_hold_and_keeps_the_margin_and_the_load():
     short, long = load("soak").plan, load("soak", soak_for="8h").plan
     assert long.steps == (replace(short.steps[0], hold_s=28800, deadline_s=28860),)

@@ -40,7 +40,8 @@ def run_plan(tmp_path, *args):
 def test_built_in_suite_runs_on_the_workers_with_a_gate_on_the_endpoint(name):
     plan = plan_suite(load_built_in_suite(name))
     assert validate_plan(plan, TRAITS_BY_KIND) == ()
-    assert {step.nodes for step in plan.steps} == {plan.guarded} == {("w1", "w2")}
+    assert {step.nodes for step in plan.steps} == {plan.guarded}
+    assert plan.guarded == (("w1",) if plan.ramps else ("w1", "w2"))
     assert plan.sources["apiserver_ready"] == plan.sources["apiserver_readyz_s"] == (API_ENDPOINT_SOURCE,)
     signals = {gate.signal for step in plan.steps for gate in step.gates}
     assert signals == {"apiserver_ready", "psi_io_full_ratio", "psi_memory_full_ratio"}

@@ -25,10 +25,10 @@ def test_healthy_search_ends_no_step_early():
 
 
 def test_report_measures_an_ended_step_only_until_its_end():
-    sim = simulate(33.0)
+    sim = simulate(38.0)
     (end,) = (item for _, item in sim.history if isinstance(item, fx.EndStep) and item.reason)
     assert (end.step, end.reason) == (0, VICTIM)
-    assert sim.ended_steps[0] - 33.0 < 1.0
+    assert sim.ended_steps[0] - 38.0 < 1.0
     search, later = collect_evidence(to_journal(sim))
     assert [step.is_cut_short for step in search.steps] == [True]
     assert search.steps[0].held.to_s == pytest.approx(sim.ended_steps[0])

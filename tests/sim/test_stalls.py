@@ -38,7 +38,7 @@ def run_network_phase(monkeypatch, folder, stalls):
         ({4: (6, 7)}, 5, Verdict.PASS),
         ({2: (6, 7), 3: (6, 7)}, 5, Verdict.FAIL),
         ({1: (6, 7), 4: (6, 7)}, 5, Verdict.FAIL),
-        ({2: (5, 11)}, 4, Verdict.FAIL),
+        ({2: (6, 12)}, 4, Verdict.FAIL),
     ],
 )
 def test_only_one_stall_repeats_a_network_step(monkeypatch, tmp_path, stalls, steps, verdict):

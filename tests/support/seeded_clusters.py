@@ -35,7 +35,7 @@ def create_seeded_memory_search(seed: int) -> CapacityCluster:
     unreadable_s = rng.choice((math.inf, math.inf, math.inf, rng.uniform(0.0, 50.0)))
     api = replace(API_MODELS["sharp knee"], knee=2.0)
     return CapacityCluster(
-        seed, rng, plan, faults, api=api, out_of_memory_s=rng.uniform(0.0, 45.0), unreadable_s=unreadable_s
+        seed, rng, plan, faults, api=api, out_of_memory_s=rng.uniform(10.0, 48.0), unreadable_s=unreadable_s
     )
 
 

@@ -51,11 +51,10 @@ def test_unrecovered_api_adds_finding(kind: str) -> None:
     ]
 
 
-@pytest.mark.parametrize(("watched_s", "detail"), [(2.0, "3 samples"), (6.0, "the 6 s cool-down ended")])
-def test_short_cool_down_adds_informational_finding(watched_s: float, detail: str) -> None:
-    (finding,) = get_added_findings(build_ended_phase("disk", 0.3, watched_s))
-    assert (finding.severity, detail in finding.text) == (Verdict.PASS, True)
-    assert "longer before and after the load" in finding.advice
+def test_short_cool_down_adds_a_note_only_if_it_shows_a_slowdown() -> None:
+    (finding,) = get_added_findings(build_ended_phase("disk", 0.3, 6.0))
+    assert (finding.severity, "still high when the 6 s cool-down ended" in finding.text) == (Verdict.PASS, True)
+    assert get_added_findings(build_ended_phase("disk", 0.3, 2.0)) == []
 
 
 def test_stopped_phase_gets_no_recovery_finding() -> None:
