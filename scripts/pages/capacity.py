@@ -11,7 +11,6 @@ from stressor.errors import ExitCode
 
 PROBE_TOLERANCE, PROBE_TOLERANCE_MS = 0.15, 1
 MIN_RATE_SHARE = 0.9
-MAX_KNEE_SPREAD, KNEE_LIMIT_S = 0.1, 300
 UNDECIDABLE_PHASES = ("cpu-ramp", "pulses")
 """On shared cores, latency may rise too gradually for a knee. Only a storage system such as Ceph can prove that disks
 are separate, and the lab has none."""
@@ -46,22 +45,6 @@ def _evaluate_pod_growth(data: Data) -> Evaluation:
 def _evaluate_pod_throughput(data: Data) -> Evaluation:
     monitored_share = median(rates["pods"] / rates["monitored"] for rates in data["rounds"])
     return f"{monitored_share:.0%} of vegeta's rate", monitored_share >= MIN_RATE_SHARE
-
-
-def _evaluate_knee(data: Data) -> Evaluation:
-    groups = data["runs"]
-    knees = [run["value"] for run in groups["quota"]]
-    higher_knee = groups["higher_quota"][0]["value"]
-    if None in knees or higher_knee is None:
-        return "a saturating run found no knee", False
-    false_count = sum(run["value"] is not None for run in groups["light_load"])
-    runs = [run for group in groups.values() for run in group]
-    failed_count = sum(run["exit_code"] != ExitCode.PASS or run["took_s"] > KNEE_LIMIT_S for run in runs)
-    text = f"{format_range(knees, '.2f')} cores"
-    if failed_count:
-        text += f"; {failed_count} of {len(runs)} runs did not pass"
-    is_repeatable = max(knees) - min(knees) <= MAX_KNEE_SPREAD * data["quota_cores"]
-    return text, is_repeatable and higher_knee > max(knees) and not false_count and not failed_count
 
 
 def _evaluate_placement(data: Data) -> Evaluation:
@@ -168,8 +151,7 @@ CASES = (
         _RATE_TARGET,
         _evaluate_pod_throughput,
     ),
-    Case("knee", "CPU knee", "the-cpu-knee", f"spread {MAX_KNEE_SPREAD:.0%} of quota, all pass", _evaluate_knee),
-    Case("placement", "Load beside the etcd leader", "the-cpu-knee", "above 1 only under load", _evaluate_placement),
+    Case("placement", "Load beside the etcd leader", "cpu-placement", "above 1 only under load", _evaluate_placement),
     Case(
         "healthy",
         "Healthy runs",

@@ -25,11 +25,9 @@ class LoadOrigin(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KindTraits:
-    """The traits of one kind. The first two have no default, because no value is safe for every kind."""
+    """The traits of one kind. The first has no default, because no value is safe for every kind."""
 
     origin: LoadOrigin
-    is_repeatable: bool
-    """Whether a step may run again, in a ramp or an extended hold. The kind's analysis must pool such steps."""
     repeats_only_after_stall: bool = False
     """Whether a spare step runs only in place of one in which the API stalled, and only once in a phase."""
     is_soak: bool = False

@@ -61,8 +61,7 @@ def share_probe_budget(plan: Plan, inventory: Inventory, other_phases: tuple[str
 
     The full rate can be more than a slow disk carries, and the load of those phases would get the blame.
     """
-    has_search = any(ramp.rules for ramp in plan.ramps.values())
-    if not plan.probe_rate_per_s or not (has_search or other_phases):
+    if not plan.probe_rate_per_s or not (plan.ramps or other_phases):
         return plan
     rate_per_s = SEARCH_PROBE_PER_S / _count_probed_servers(inventory)
     return replace(plan, search_probe_rate_per_s=rate_per_s, shared_probe_phases=other_phases)

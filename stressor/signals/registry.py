@@ -20,7 +20,7 @@ SIGNALS: tuple[SignalSpec, ...] = (
 def list_suite_signals(suite: Suite) -> tuple[SignalSpec, ...]:
     """Return SIGNALS with their periods in a run of `suite`. A capacity search reads the API servers' metrics less
     often, because their cost lowers its answer."""
-    has_search = any(phase.ramp is not None and phase.ramp.rules is not None for phase in suite.phases)
+    has_search = any(phase.ramp is not None for phase in suite.phases)
     scraped = {spec.name for spec in apiserver_metrics.LATENCY_SIGNALS}
     gated = {gate.signal for phase in suite.phases for gate in phase.gates}
     # A gate must react as fast in a search as in any other run. No built-in gate uses these signals.

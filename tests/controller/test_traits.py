@@ -15,7 +15,7 @@ from tests.support.capacity_plans import make_repeating_phase, make_short_plan
 from tests.support.controller_scenario import ControllerScenario
 
 KIND = "made_up"
-PODS = KindTraits(origin=LoadOrigin.PODS, is_repeatable=False)
+PODS = KindTraits(origin=LoadOrigin.PODS)
 
 
 def start_load(origin: LoadOrigin, kind: str = KIND) -> ControllerScenario:

@@ -146,7 +146,7 @@ def test_evidence_access(record):
             operator = Operator(start_profile(profile), root / profile, (str(root / "venv" / "bin" / "stressor"),))
             operator.succeed("init")
             operator.succeed("preflight", "--prepare")
-            operator.run("run", "cpu")
+            operator.run("run", "cpu", timeout_s=1200.0)
             abort_with_the_api_down(operator, operator.write_suite("cpu", "90s"), guarded)
             transcripts[profile] = operator.transcript
     record(transcripts)

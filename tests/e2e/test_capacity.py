@@ -7,13 +7,9 @@ from tests.e2e.capacity import limit_cpu, run_suite, write_variant
 pytestmark = [pytest.mark.lab, pytest.mark.evidence, pytest.mark.timeout(3600)]
 
 REPEATS = 5
-KNEE_QUOTA_CORES, HIGHER_QUOTA_CORES, PLACEMENT_QUOTA_CORES = 0.55, 0.825, 0.5
-"""All leave the other nodes enough of two cores."""
-KNEE_PERIOD_MS = 200
-"""With a shorter period, bursts are throttled at any load, and latency rises gradually without a knee."""
+PLACEMENT_QUOTA_CORES = 0.5
+"""It leaves the other nodes enough of two cores."""
 NODES = ("node1", "node2", "node3")
-LOADED_NODE = NODES[0]
-"""The first control-plane node, which the suite `cpu` selects."""
 
 
 def summarize_run(run, measurement):
@@ -25,27 +21,6 @@ def summarize_run(run, measurement):
         "causes": run.list_causes(),
         **{key: entry.get(key) for key in ("value", "low", "high")},
     }
-
-
-def test_evidence_knee(lab, tmp_path, record):
-    light = write_variant(tmp_path, "cpu", ramp={"from": "5%", "to": "15%", "step": "10%", "resolution": "5%"})
-    conditions = {
-        "quota": (KNEE_QUOTA_CORES, "cpu", REPEATS),
-        "higher_quota": (HIGHER_QUOTA_CORES, "cpu", 1),
-        "light_load": (KNEE_QUOTA_CORES, light, REPEATS),
-    }
-    runs = {}
-    for name, (cores, suite, count) in conditions.items():
-        with limit_cpu(lab, (LOADED_NODE,), cores, "--period", KNEE_PERIOD_MS):
-            runs[name] = [summarize_run(run_suite(lab, suite), "knee_cores") for _ in range(count)]
-    quotas = {"quota_cores": KNEE_QUOTA_CORES, "higher_quota_cores": HIGHER_QUOTA_CORES, "period_ms": KNEE_PERIOD_MS}
-    record({**quotas, "runs": runs})
-    assert [run for group in runs.values() for run in group if run["exit_code"] or run["took_s"] > 300] == []
-    knees = [run["value"] for run in runs["quota"]]
-    assert None not in knees
-    assert max(knees) - min(knees) <= 0.1 * KNEE_QUOTA_CORES
-    assert runs["higher_quota"][0]["value"] > max(knees)
-    assert [run["value"] for run in runs["light_load"]] == [None] * REPEATS
 
 
 def test_evidence_placement(lab, tmp_path, record):

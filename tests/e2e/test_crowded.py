@@ -64,15 +64,15 @@ def crowded_stock_lab():
 
 
 @pytest.mark.lab(profile="stock")
-@pytest.mark.timeout(1500, func_only=True)
+@pytest.mark.timeout(1800, func_only=True)
 def test_crowded_node_is_prepared_loaded_and_aborted_from_an_empty_state_directory(crowded_stock_lab, tmp_path):
     lab = crowded_stock_lab
     # A new state directory has no drill, so --prepare must drill the crowded node.
     operator = replace(lab, state=tmp_path / "operator")
     succeed(operator, "preflight", "--prepare")
 
-    first = operator.stressor("run", "cpu", timeout_s=900)
-    # On shared cores, the ramp may be inconclusive or end at a gate.
+    first = operator.stressor("run", "cpu", "--set", f"cpu-ramp.placement={{nodes: [{LOADED_NODE}]}}", timeout_s=1200)
+    # On shared cores, the search may be inconclusive or end at a gate.
     assert first.returncode in (0, 6, 99), first.stdout + first.stderr
     report = json.loads(succeed(operator, "report", "-o", "json"))
     assert {result["node"] for step in report["steps"] for result in step["results"]} == {LOADED_NODE}

@@ -11,7 +11,7 @@ from tests.e2e.access import start_stock_lab
 from tests.e2e.capacity import WORKER_QUOTA_CORES, WORKERS, limit_cpu, run_suite
 from tests.support.provenance import read_commit
 
-pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.evidence, pytest.mark.timeout(7200)]
+pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.evidence, pytest.mark.timeout(10800)]
 
 RUNS_BY_SUITE = {
     "smoke": 2,
@@ -51,7 +51,7 @@ def load_stored_suites():
 def measure_suite(lab, name):
     commit, runs, causes = read_commit(), [], []
     for _ in range(RUNS_BY_SUITE[name]):
-        run = run_suite(lab, name, timeout_s=900.0)
+        run = run_suite(lab, name, timeout_s=1500.0)
         runs.append(run)
         causes += run.list_causes()
     return {

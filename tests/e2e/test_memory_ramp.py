@@ -1,4 +1,4 @@
-"""A memory ramp on a worker where the kernel kills another process during the second step."""
+"""A memory search on a worker where the kernel kills another process during its first trial."""
 
 import json
 
@@ -21,8 +21,7 @@ phases:
     hold: 20s
     cool_down: 2s
     deadline: 90s
-    params: {compare_latency: false}
-    ramp: {from: 32MiB, to: 128MiB, step: 32MiB, resolution: 32MiB}
+    ramp: {to: 128MiB}
 """
 # This imitates a node without memory: the limit belongs to no pod or service. A real shortage would be a race between
 # the kernel and the kubelet's eviction.
@@ -44,7 +43,7 @@ def test_first_oom_kill_ends_the_ramp_and_names_the_victim(stock, tmp_path):
     (tmp_path / "ramp.yaml").write_text(PHASES)
     run = stock.start(tmp_path / "ramp.yaml", log=tmp_path / "run.log", nodes=(WORKER,))
     try:
-        wait_for(lambda: run.list_kinds().count("effect.StartLoad") == 2 or None, 120.0, run.read_output)
+        wait_for(lambda: run.list_kinds().count("effect.StartLoad") == 1 or None, 120.0, run.read_output)
         run.wait_load((WORKER,))
         assert "killed" in stock.ssh(WORKER, "sh", "-ec", KILL_NEIGHBOUR)
         assert run.wait_for_exit(120.0) == 7, run.read_output()
@@ -53,7 +52,7 @@ def test_first_oom_kill_ends_the_ramp_and_names_the_victim(stock, tmp_path):
     print(run.read_output())
     records = list(run.read_records())
     starts = [record for record in records if record["kind"] == "effect.StartLoad"]
-    assert [start["data"]["step"]["params"]["bytes"] for start in starts] == ["32MiB", "64MiB"]
+    assert [start["data"]["step"]["params"]["bytes"] for start in starts] == ["128MiB"]
     end = next(record for record in records if record["kind"] == "effect.EndStep")
     assert "the kernel killed dd[" in end["data"]["reason"]
     proofs = [record for record in records if record["kind"] == "event.HostProven" and record["t"] > end["t"]]
@@ -62,5 +61,5 @@ def test_first_oom_kill_ends_the_ramp_and_names_the_victim(stock, tmp_path):
     assert stopped["t"] - end["t"] < 4.0
     assert "effect.StopLoad" not in run.list_kinds()
     (phase,) = json.loads(stock.stressor("report", run.name, "-o", "json").stdout)["phases"]
-    assert phase["capacity"]["exceeded"] == 64 * 2**20
+    assert (phase["verdict"], phase["capacity"]["carried"]) == ("fail", None)
     assert "dd[" in stock.stressor("report", run.name).stdout

@@ -25,7 +25,7 @@ def test_phase_of_unknown_kind_is_checked_for_having_run() -> None:
 
 def test_safety_traits_have_no_default() -> None:
     required = {field.name for field in (*fields(Workload), *fields(KindTraits)) if field.default is MISSING}
-    assert required >= {"traits", "touches_storage", "writes_to_etcd", "origin", "is_repeatable"}
+    assert required >= {"traits", "touches_storage", "writes_to_etcd", "origin"}
 
 
 @pytest.mark.parametrize("workload", WORKLOADS, ids=lambda workload: workload.kind)
@@ -34,6 +34,4 @@ def test_traits_agree_with_the_rest_of_the_workload(workload: Workload) -> None:
     needs, origin = workload.get_requirements({}), workload.traits.origin
     assert needs.on_host is (origin is not LoadOrigin.PODS)
     assert needs.from_here is (origin is LoadOrigin.API_REQUESTS)
-    has_only_search = workload.search is not None and workload.search.is_only_ramp
-    assert workload.traits.is_repeatable or workload.scale is None or has_only_search
     assert (workload.pacing is None) is (workload.traits.schedule_pods is None)

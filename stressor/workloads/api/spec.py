@@ -137,6 +137,4 @@ SCALE = LoadScale(
     format_amount=lambda rate_per_s: f"{rate_per_s:g} requests/s",
     minimum=1,
     maximum=MAX_RATE_PER_S,
-    default_ceiling=MAX_RATE_PER_S,
-    build_limits=lambda params: {"requests_failed_ratio": MAX_FAILED_RATIO},
 )

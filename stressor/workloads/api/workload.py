@@ -17,7 +17,7 @@ WORKLOAD = Workload(
     get_requirements=spec.get_requirements,
     build_command=spec.build_command,
     parse_result=spec.parse_result,
-    traits=KindTraits(origin=LoadOrigin.API_REQUESTS, is_repeatable=True),
+    traits=KindTraits(origin=LoadOrigin.API_REQUESTS),
     touches_storage=False,
     writes_to_etcd=True,
     scale=spec.SCALE,

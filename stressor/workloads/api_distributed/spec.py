@@ -192,5 +192,4 @@ SCALE = LoadScale(
     minimum=MIN_RATE_PER_S,
     maximum=MAX_PODS * MAX_RATE_PER_S,
     compute_search_floor=lambda phase: MIN_RATE_PER_S * get_count(phase.params, "pods"),
-    default_ceiling=DEFAULT_CEILING_PER_S,
 )

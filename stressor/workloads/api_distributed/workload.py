@@ -13,7 +13,7 @@ WORKLOAD = Workload(
     build_command=spec.build_command,
     parse_result=parse.parse_result,
     add_up_pods=parse.add_up_pods,
-    traits=KindTraits(origin=LoadOrigin.PODS, is_repeatable=False),
+    traits=KindTraits(origin=LoadOrigin.PODS),
     touches_storage=False,
     writes_to_etcd=False,  # With `writes`, its requirements say that it does.
     startup_allowance_s=spec.STARTUP_ALLOWANCE_S,

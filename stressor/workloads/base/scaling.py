@@ -1,6 +1,6 @@
-"""The parameter that sets the size of a load, for levels relative to a node and for ramps."""
+"""The parameter that sets the size of a load, for levels relative to a node and for capacity searches."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import dataclass
 
 from stressor import wire
@@ -42,14 +42,11 @@ class LoadScale:
     format_amount: Callable[[float], str]
     minimum: float
     maximum: float
-    default_ceiling: ParamValue
     get_usable: Callable[[UsableResources, Params], float | None] | None = None
     """Returns the amount that 100% stands for on a node. Without it, the parameter cannot be relative."""
     resolve_share: Callable[[UsableResources, Params], Params] | None = None
     """Set if the percentage is of the node's maxPods. Returns the parameters for one node, and `get_usable` then
     returns the whole amount."""
-    build_limits: Callable[[Params], Mapping[str, float]] = lambda params: {}
-    """Returns `Ramp.limits`."""
     estimate_warm_up_s: Callable[[float], float] = lambda amount: 0.0
     """Returns the time that the load needs to reach an amount."""
     estimate_wind_down_s: Callable[[float], float] = lambda amount: 0.0

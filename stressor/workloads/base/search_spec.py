@@ -26,10 +26,8 @@ class SearchSpec:
     """Without a written `from`, the search begins this many rises above `start`. It can still go as low."""
     is_self_paced: bool = False
     """Becomes `SearchRules.is_self_paced`. The lower levels of such a fill are close together, instead of quarters."""
-    is_only_ramp: bool = False
-    """Whether the kind has no ramp by latency, so that every `ramp` of it is a capacity search."""
     scale: LoadScale | None = None
-    """Replaces the kind's scale when the levels are built, so that a ramp by latency keeps its load."""
+    """Replaces the kind's scale when the levels are built, so that a written level keeps its load."""
     fit_params: Callable[[Params, Sequence[UsableResources]], Params] = lambda params, nodes: {}
     """Returns the parameters that planning sets from the size of the phase's nodes, the same for all levels."""
     build_limits: Callable[[Params, Objective], tuple[LoadLimit, ...]] = lambda params, objective: ()

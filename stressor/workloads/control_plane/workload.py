@@ -14,7 +14,7 @@ WORKLOAD = Workload(
     get_requirements=spec.get_requirements,
     build_command=spec.build_command,
     parse_result=spec.parse_result,
-    traits=KindTraits(origin=LoadOrigin.ETCD_CLIENT, is_repeatable=False),
+    traits=KindTraits(origin=LoadOrigin.ETCD_CLIENT),
     touches_storage=False,
     writes_to_etcd=True,
     validate_plan=planning.validate_etcd_write_plan,

@@ -127,7 +127,6 @@ SCALE = LoadScale(
     format_amount=lambda cores: f"{format_number(cores, 4)} core{'' if cores == 1 else 's'}",
     minimum=0.01,
     maximum=1024,
-    default_ceiling="100%",
     get_usable=lambda node, params: node.cpu_cores,
     other_params=("workers", "load"),
 )

@@ -81,11 +81,6 @@ def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: s
     return LoadResult(node, Verdict.UNKNOWN, {}, (problem,))
 
 
-def _build_ramp_limits(params: Params) -> Mapping[str, float]:
-    limit_s = _parse_seconds(params.get("startup_limit_s", DEFAULT_STARTUP_LIMIT_S))
-    return {"pod_startup_p99_s": limit_s, "pods_not_started_count": 0.0}
-
-
 SCALE = LoadScale(
     param="pods",
     unit="pods",
@@ -95,7 +90,5 @@ SCALE = LoadScale(
     format_amount=lambda pods: f"{pods:g} pods",
     minimum=MIN_PODS,
     maximum=MAX_PODS,
-    default_ceiling="80%",
     get_usable=lambda node, params: count_free_slots(node.free, get_requirements(params)),
-    build_limits=_build_ramp_limits,
 )

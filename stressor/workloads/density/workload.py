@@ -15,7 +15,7 @@ WORKLOAD = Workload(
     build_command=spec.build_command,
     parse_result=spec.parse_result,
     has_silent_pods=True,
-    traits=KindTraits(origin=LoadOrigin.PODS, is_repeatable=True),
+    traits=KindTraits(origin=LoadOrigin.PODS),
     touches_storage=False,
     writes_to_etcd=False,
     needs_node_memory=True,

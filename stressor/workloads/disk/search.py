@@ -127,14 +127,12 @@ SCALE = LoadScale(
     format_amount=lambda iops: f"{iops:.0f} IOPS",
     minimum=1,
     maximum=spec.MAX_RATE_IOPS,
-    default_ceiling=_DEFAULT_CEILING,
 )
 SEARCH = SearchSpec(
     resource="Disk",
     measurement="capacity_iops",
     start=_DEFAULT_START,
     ceiling=_DEFAULT_CEILING,
-    is_only_ramp=True,
     build_limits=lambda params, objective: _LIMITS,
     # A level passes with 90% of its rate, so the level itself may be above what the disk can do.
     achieved_metric=_IOPS_METRIC,

@@ -14,7 +14,7 @@ WORKLOAD = Workload(
     get_requirements=spec.get_requirements,
     build_command=spec.build_command,
     parse_result=fio.parse_result,
-    traits=KindTraits(origin=LoadOrigin.PODS, is_repeatable=False),
+    traits=KindTraits(origin=LoadOrigin.PODS),
     touches_storage=True,
     writes_to_etcd=False,
     gates=DISK_GATES,

@@ -54,7 +54,7 @@ class MemoryPoller:
     def _find_next_rise_bytes(self, step: Step) -> float | None:
         """Return the level that a capacity search may try after this step, if it has not held that much before."""
         held_bytes = spec.get_requirements(step.params).held_bytes
-        if self.ramp is None or self.ramp.rules is None or held_bytes < self._highest_bytes:
+        if self.ramp is None or held_bytes < self._highest_bytes:
             return None
         self._highest_bytes = held_bytes
         return next((level.value for level in self.ramp.levels if level.value > held_bytes), None)

@@ -112,7 +112,6 @@ SCALE = LoadScale(
     format_amount=lambda size_bytes: f"{int(size_bytes) // MIB} MiB",
     minimum=MIB,
     maximum=16 * 2**40,
-    default_ceiling="80%",
     get_usable=lambda node, params: node.memory_bytes,
     estimate_warm_up_s=_estimate_fill_s,
     fills_memory=True,

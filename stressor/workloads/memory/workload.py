@@ -15,7 +15,7 @@ WORKLOAD = Workload(
     get_requirements=spec.get_requirements,
     build_command=spec.build_command,
     parse_result=spec.parse_result,
-    traits=KindTraits(origin=LoadOrigin.PODS, is_repeatable=True),
+    traits=KindTraits(origin=LoadOrigin.PODS),
     touches_storage=False,
     writes_to_etcd=False,
     needs_node_memory=True,

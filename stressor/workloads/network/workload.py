@@ -15,7 +15,6 @@ WORKLOAD = Workload(
     parse_result=spec.parse_result,
     traits=KindTraits(
         origin=LoadOrigin.PODS,
-        is_repeatable=True,
         repeats_only_after_stall=True,
         is_missing_reference=host_port.is_missing_reference,
     ),

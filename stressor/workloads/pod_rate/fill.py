@@ -70,7 +70,7 @@ def validate_step(step: Step, plan: Plan) -> Iterator[str]:
         setting = f"{step.phase}.placement.max_count=1"
         yield f"phase {step.phase}: a fill needs one node, but has {len(step.nodes)}: use --set {setting}"
     if step.phase in plan.ramps or sum(other.phase == step.phase for other in plan.steps) > 1:
-        yield f"phase {step.phase}: a fill is one step: remove `steps`, `ramp` and `extend`"
+        yield f"phase {step.phase}: a fill is one step: remove `steps` and `ramp`"
 
 
 def count_pods(params: Params) -> int:
@@ -189,7 +189,6 @@ SCALE = LoadScale(
     format_amount=lambda pods: f"{pods:g} pods",
     minimum=MIN_PODS,
     maximum=MAX_PODS,
-    default_ceiling="80%",
     get_usable=_count_added_pods,
     resolve_share=_resolve_share,
     estimate_warm_up_s=pod_fill.estimate_warm_up_s,

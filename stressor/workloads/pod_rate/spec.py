@@ -146,5 +146,4 @@ SCALE = LoadScale(
     format_amount=lambda rate: f"{rate:.3g} pods/s",
     minimum=MIN_RATE_PER_S,
     maximum=MAX_RATE_PER_S,
-    default_ceiling=MAX_RATE_PER_S,
 )

@@ -26,7 +26,7 @@ WORKLOAD = Workload(
     parse_result=paced_pods.parse_sleep_result,
     pacing=rules.PACING,
     choose_fill_pacing=_choose_fill_pacing,
-    traits=KindTraits(origin=LoadOrigin.PODS, is_repeatable=True, schedule_pods=spec.build_schedule),
+    traits=KindTraits(origin=LoadOrigin.PODS, schedule_pods=spec.build_schedule),
     touches_storage=False,
     # Every start writes a Job, a pod and their events, many times a second.
     writes_to_etcd=True,
@@ -42,7 +42,6 @@ WORKLOAD = Workload(
         measurement="capacity_pod_starts_per_s",
         start=None,
         ceiling=pod_fill.MAX_JOBS_PER_S,
-        is_only_ramp=True,
         is_self_paced=True,
         scale=replace(spec.SCALE, maximum=pod_fill.MAX_JOBS_PER_S),
         fit_params=lambda params, nodes: {paced_pods.SELF_PACED_PARAM: True},

@@ -99,7 +99,6 @@ SCALE = LoadScale(
     format_amount=lambda pods: f"{pods:g} pods",
     minimum=MIN_PODS,
     maximum=MAX_PODS,
-    default_ceiling="80%",
     get_usable=lambda node, params: count_free_slots(node.free, size_idle_pod(params)),
     estimate_warm_up_s=estimate_warm_up_s,
     estimate_wind_down_s=estimate_wind_down_s,
