@@ -122,7 +122,7 @@ def test_a_blocker_that_a_run_can_accept_names_the_way_on(cluster):
 
 def test_only_undrilled_hosts_and_the_load_nodes_of_a_phase_file_are_prepared(cluster):
     cluster.undrilled = {"cp2"}
-    assert run_prepare("memory").stdout.splitlines()[-1] == "NEXT      stressor run memory"
+    assert run_prepare("soak").stdout.splitlines()[-1] == "NEXT      stressor run soak"
     assert cluster.actions == [("drill", ["cp2"]), ("image", ["w1", "w2"])]
 
 

@@ -6,8 +6,8 @@ from stressor.signals.apiserver_metrics import LATENCY_SIGNALS
 from stressor.signals.registry import SIGNALS, list_suite_signals
 
 
-def list_changed_periods(rules, gated_signal):
-    phase = SimpleNamespace(ramp=SimpleNamespace(rules=rules), gates=[SimpleNamespace(signal=gated_signal)])
+def list_changed_periods(ramp, gated_signal):
+    phase = SimpleNamespace(ramp=ramp, gates=[SimpleNamespace(signal=gated_signal)])
     specs = list_suite_signals(SimpleNamespace(phases=[phase]))
     return {spec.name: spec.period_s for spec in specs if spec not in SIGNALS}
 
