@@ -77,5 +77,6 @@ def make_fixed_phase(name: str, needs: tuple[str, ...] = ()) -> Phase:
 
 def make_repeating_phase(name: str = "network") -> Phase:
     """Build a phase of two short steps, one of which may be repeated after a stall."""
+    nodes = (CONTROL_PLANE[0], "other")
     steps = ({"path": "host"}, {"path": "pod"})
-    return replace(make_fixed_phase(name), kind="network", steps=steps, repeats_after_stall=True)
+    return replace(make_fixed_phase(name), kind="network", nodes=nodes, steps=steps, repeats_after_stall=True)

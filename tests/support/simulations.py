@@ -96,4 +96,6 @@ def _is_reported(sim: SimCluster) -> bool:
     if sim.exit_code == ExitCode.NOT_PROVEN_DEAD:
         all_clean = bool(report.proofs) and all(proof.proven for proof in report.proofs)
         return not all_clean and (report.exit_code, report.next_command) == (98, f"stressor abort --run {HEADER.run}")
+    if (sim.exit_code, report.exit_code) == (ExitCode.INCONCLUSIVE, ExitCode.FAILED):
+        return True  # The controller leaves it to the analysis to fail a phase, as after an OOM kill.
     return sim.exit_code == ExitCode.PASS or (report.exit_code == sim.exit_code and report.verdict is not Verdict.PASS)
