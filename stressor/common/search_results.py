@@ -38,7 +38,16 @@ class TrialOutcome(StrEnum):
 
 
 @wire.names(
-    optional=["unknown", "total_sent", "total_missed", "p50_s", "is_saturated", "is_transient", "failed_service"]
+    optional=[
+        "unknown",
+        "total_sent",
+        "total_missed",
+        "p50_s",
+        "is_saturated",
+        "is_transient",
+        "failed_service",
+        "is_pace_suspected",
+    ]
 )
 @dataclass(frozen=True, slots=True)
 class SearchTrial:
@@ -57,7 +66,8 @@ class SearchTrial:
     `total_sent` and `total_missed` count the requests to all servers, and `p50_s` is the slowest server's median.
     Journals of 0.2 lack them. `is_saturated`: the shortfall is the cluster's, because the load was waiting for answers.
     `is_transient`: one stall or one slow fsync can explain why the trial was not good.
-    `failed_service` names the health check that failed during it.
+    `failed_service` names the health check that failed during it. `is_pace_suspected`: it failed in a fill at the
+    node's own pace, so it says nothing about the pods that the node can hold.
     """
 
     purpose: TrialPurpose
@@ -84,6 +94,7 @@ class SearchTrial:
     is_saturated: bool = False
     is_transient: bool = False
     failed_service: str = ""
+    is_pace_suspected: bool = False
 
     @property
     def is_good(self) -> bool:

@@ -9,6 +9,7 @@ from stressor.common.search_results import IDLE_LEVEL, TrialPurpose
 from stressor.common.text import WIDTH, escape_to_ascii, format_name_list, format_row
 from stressor.controller.capacity.duration import USUAL_STEP_OVERHEAD_S, estimate_later_s, estimate_search_s
 from stressor.controller.capacity.idle_check import is_check_reusable
+from stressor.controller.capacity.shared_fill import find_rate_step
 from stressor.controller.parts import expand_parts
 from stressor.controller.probe_grants import add_probe_baselines
 from stressor.controller.state import sum_planned_s
@@ -18,7 +19,7 @@ from stressor.plan.search_ranges import has_search
 from stressor.plan.silence import render_tolerated_silence
 from stressor.probe.planning import describe_probe
 from stressor.report.builder import describe_leader_moves
-from stressor.workloads.registry import count_step_jobs, get_workload
+from stressor.workloads.registry import TRAITS_BY_KIND, count_step_jobs, get_workload
 
 _HEADINGS = ("PHASE", "KIND", "STEPS", "TIME", "NODES")
 _MAX_PHASE_WIDTH = 24
@@ -57,6 +58,8 @@ def _estimate_typical_s(plan: Plan, steps: Sequence[Step]) -> float:
     ramp = plan.ramps.get(steps[0].phase)
     if ramp is not None:
         previous = plan.steps[steps[0].index - 1].phase if steps[0].index else ""
+        if previous and find_rate_step(plan, TRAITS_BY_KIND, previous):
+            return steps[-1].cool_down_s
         if has_search(plan, previous) and is_check_reusable(plan, previous, steps[0].phase):
             return estimate_later_s(ramp, steps[0], TrialPurpose.IDLE_BEFORE, IDLE_LEVEL) + steps[-1].cool_down_s
         return estimate_search_s(ramp, steps[0]) + steps[-1].cool_down_s
@@ -95,6 +98,10 @@ def render_risks(plan: Plan, inventory: Inventory) -> Iterator[str]:
         risks.extend(get_workload(step.kind).describe_risks(step))
     for risk in dict.fromkeys(risks):
         yield from format_row("CAUTION", risk)
+    for phase in plan.ramps:
+        if rate_step := find_rate_step(plan, TRAITS_BY_KIND, phase):
+            text = f"{phase} fills at the pace of {rate_step.phase}, which runs its own fill only if that gives no rate"
+            yield from format_row("PODS", text)
     yield from render_tolerated_silence(plan)
     if plan.probe_rate_per_s or plan.probe_note:
         yield from format_row("PROBE", describe_probe(plan))

@@ -16,7 +16,7 @@ from stressor.controller.dependencies import (
 )
 from stressor.errors import ConfigError, Refused
 from stressor.journal.reader import read_journal
-from stressor.model import UnmeasuredPhase
+from stressor.model import UnmeasuredPhase, Verdict
 from stressor.plan.service import PlanSource, build_plan_args, restrict_to_phases
 from stressor.plan.soak_remainder import plan_remainder
 from stressor.plan.soak_runs import SoakRun
@@ -57,7 +57,9 @@ def resume_from_report(
     Soaks get their levels from the phases that they depend on. Raises ConfigError if the run used another suite,
     cluster or phase file, and Refused if no phases remain.
     """
-    names = list_remaining_phases(report.phases, {step.phase for step in report.steps})
+    # The pod start rate can pass without a step of its own.
+    passed = {phase.phase for phase in report.phases if phase.verdict is Verdict.PASS}
+    names = list_remaining_phases(report.phases, passed | {step.phase for step in report.steps})
     if soak_parts:
         soak = soak_parts[0].result.phase
         names = tuple(name for name in names if name != soak)

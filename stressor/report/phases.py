@@ -29,6 +29,7 @@ from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, Silenc
 from stressor.workloads.base.paced_pods import is_self_paced
 from stressor.workloads.cpu import analysis as cpu_analysis
 from stressor.workloads.memory import spec as memory_spec
+from stressor.workloads.pods_held import spec as pods_held_spec
 from stressor.workloads.registry import SOAK_KINDS, WORKLOADS_BY_KIND
 from stressor.workloads.soak.inherited_levels import CPU, CPU_SHARE, MEMORY
 from stressor.workloads.soak.levels import derive_capacity_share, derive_search_load
@@ -48,7 +49,11 @@ def collect_evidence(journal: Journal) -> tuple[PhaseEvidence, ...]:
         for (signal, source), readings in journal.digest.series.items()
     }
     phases = dict.fromkeys((info.phase, info.kind) for info in builder.step_info.values())
-    return add_probe_evidence(journal, (_build_phase_evidence(builder, *phase, series, end_s) for phase in phases))
+    evidence = []
+    for phase in phases:
+        evidence.append(_build_phase_evidence(builder, *phase, series, end_s))
+        evidence += _build_shared_fill_evidence(builder, evidence[-1])
+    return add_probe_evidence(journal, evidence)
 
 
 class _StepInfo(NamedTuple):
@@ -67,6 +72,7 @@ class _EvidenceBuilder:
     """
 
     periods_s: dict[str, float] = field(default_factory=dict)
+    kinds: dict[str, str] = field(default_factory=dict)
     storage_isolation: dict[str, str] = field(default_factory=dict)
     workers_only: bool = False
     steps: dict[int, StepEvidence] = field(default_factory=dict)
@@ -103,6 +109,8 @@ class _EvidenceBuilder:
         self.etcd_members = records.parse_etcd_members(record.data)
         self.etcd_sources = records.get_texts(records.get_mapping(record.data, "sources"), analysis.FSYNC_MEAN_SIGNAL)
         self.ramps = parse_ramps(record.data)
+        for step in records.get_mappings(record.data, "steps"):
+            self.kinds[records.get_text(step, "phase")] = records.get_text(step, "kind")
         self.objectives = records.parse_objectives(record.data)
         self.shared_probe_phases = records.get_texts(record.data, "shared_probe_phases")
         self.is_probe_planned = bool(records.get_number(record.data, "probe_rate_per_s"))
@@ -197,7 +205,7 @@ class _EvidenceBuilder:
         index = records.get_int(record.data, "step")
         if index is None or index not in self.steps or self.steps[index].stopped or self.steps[index].is_cut_short:
             return
-        if is_self_paced(self.steps[index].params):
+        if is_self_paced(self.steps[index].params) and self.step_info[index].kind != pods_held_spec.KIND:
             self.until_s[index] = record.t  # The fill itself is measured, from its first grant on.
             return
         self.until_s[index] = record.t + self.step_info[index].hold_s
@@ -335,6 +343,21 @@ def _build_phase_evidence(
         silences=tuple(silence for silence in builder.silences if silence.to_s > from_s and silence.from_s < to_s),
         silence_note=builder.silence_note,
     )
+
+
+def _build_shared_fill_evidence(builder: _EvidenceBuilder, held: PhaseEvidence) -> list[PhaseEvidence]:
+    """Return the evidence of a search that has no step of its own, because the fill of `held` answered it."""
+    step = held.steps[0]
+    for name, trials in builder.trials.items():
+        if name != held.phase and name in builder.kinds and trials[0].step == step.index:
+            filled = replace(step, held=TimeWindow(trials[0].from_s, trials[0].to_s))
+            # The idle checks around that step count for both answers.
+            shared = tuple(trials[0] if trial.step == step.index else trial for trial in held.trials)
+            evidence = replace(held, phase=name, kind=builder.kinds[name], steps=(filled,), before=None, after=None)
+            return [
+                replace(evidence, ramp=builder.ramps.get(name), ramp_stop=builder.ramp_stops.get(name), trials=shared)
+            ]
+    return []
 
 
 def _find_context_hosts(builder: _EvidenceBuilder, kind: str, steps: Sequence[StepEvidence]) -> frozenset[str]:

@@ -163,7 +163,8 @@ class ProgressPrinter:
         """The answer is provisional: the report also checks the whole phase for gaps and outages."""
         trial, search = decision.trial, self._searches.searches[decision.phase]
         if trial is not None and trial.purpose is TrialPurpose.IDLE_AFTER and trial.is_good:
-            self.print_line(at_s, f"ANSWER {decision.phase} (provisional): {search.describe_answer()}")
+            for answered in filter(None, (search, search.sharer)):
+                self.print_line(at_s, f"ANSWER {answered.step.phase} (provisional): {answered.describe_answer()}")
 
     def _is_searching(self, state: RunState) -> bool:
         return self._searches.current is not None and state.stop is None

@@ -200,14 +200,17 @@ class VirtualHalt(threading.Event):
 
 
 def plan_paced_phase(kind, slots=110, **changes):
-    phase = replace(Phase("p", kind, NODES, 20.0, 140.0), **changes)
+    return plan_paced_phases((replace(Phase("p", kind, NODES, 20.0, 140.0), **changes),), slots)
+
+
+def plan_paced_phases(phases, slots=110):
     usable = dict.fromkeys(NODES, UsableResources(free=FreeResources(1.9, 4 * 2**30, slots)))
     cp = Host("cp", (), frozenset({Role.CONTROL_PLANE}), etcd_metrics_url="simulated", apiserver_url="simulated")
     inventory = Inventory("c", (cp, *(Host(node, (), frozenset({Role.WORKER})) for node in NODES)))
     signals = (SignalSpec(FSYNC_GATE.signal, SignalSubject.ETCD, 1.0, "fsync latency"),)
-    suite = Suite("s", 2.0, (resolve_levels(phase, usable),))
+    suite = Suite("s", 2.0, tuple(resolve_levels(phase, usable) for phase in phases))
     plan = build_plan(suite, inventory, run="r1", image="load:1", signals=signals, safety_gates=(FSYNC_GATE,))
-    return replace(plan, probe_rate_per_s=10.0, probe_write_phases=("p",)) if phase.ramp_range else plan
+    return replace(plan, probe_rate_per_s=10.0, probe_write_phases=tuple(plan.ramps)) if plan.ramps else plan
 
 
 class PacedRun:

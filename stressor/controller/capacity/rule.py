@@ -243,7 +243,7 @@ class _Search:
         """
         sent = missed = 0
         for trial in self.trials:
-            if trial.level <= level and not trial.has_stall:
+            if trial.level <= level and not trial.has_stall and not trial.is_pace_suspected:
                 sent += trial.sent
                 missed += trial.missed
         allowed_share = 1 - get_provable_share(self.objective)
@@ -298,7 +298,7 @@ class _Search:
         """One stall or slow fsync is no limit. But a repeated margin could fire the gate, so that is risked once."""
         if trial.outcome is TrialOutcome.MARGIN and self.rules.has_final_margins:
             return False
-        return trial.is_transient and trial.outcome not in self.retried
+        return (trial.is_transient or trial.is_pace_suspected) and trial.outcome not in self.retried
 
     def _run_trial(self, level: int, purpose: TrialPurpose) -> _Trials[SearchTrial]:
         self._check_budget(level, purpose)

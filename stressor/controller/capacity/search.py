@@ -6,6 +6,7 @@ from dataclasses import replace
 from stressor.common.search_results import IDLE_LEVEL, SearchTrial, TrialOutcome, TrialPurpose
 from stressor.common.units import format_duration
 from stressor.controller import effects as fx
+from stressor.controller.capacity import shared_fill
 from stressor.controller.capacity.backlog import MAX_IN_FLIGHT, compute_max_in_flight
 from stressor.controller.capacity.levels import format_level
 from stressor.controller.capacity.rule import NextTrial, choose_next_trial
@@ -40,6 +41,9 @@ def begin_search(state: RunState, ramp: Ramp) -> Decision:
     first = choose_next_trial(ramp, step.hold_s, idle_trials)
     assert isinstance(first, NextTrial), "validate_ramp checks that the budget allows the first trial"
     state = _prepare_trial(state, ramp, step.index, first)
+    if rate_step := shared_fill.find_rate_step(state.plan, state.traits, step.phase):
+        for name, value in rate_step.params.items():
+            state = set_param(state, step.index, name, value)
     text = f"starting at {format_level(ramp, first.level)}"
     return state, (fx.RecordDecision(step.phase, text, next_purpose=first.purpose, next_level=first.level),)
 
@@ -57,6 +61,7 @@ def decide_next_step(state: RunState, ramp: Ramp, at_s: float) -> Decision:
     if not are_services_healthy(state, at_s):
         return state, ()
     trial = judge_step(state, ramp, capacity.running)
+    trial = replace(trial, is_pace_suspected=shared_fill.is_pace_suspected(state, trial))
     trials = (*capacity.trials, trial)
     objective = state.plan.get_objective(state.step.phase)
     choice = choose_next_trial(ramp, capacity.hold_s, trials, objective)
@@ -65,6 +70,7 @@ def decide_next_step(state: RunState, ramp: Ramp, at_s: float) -> Decision:
     if not is_quiet:
         detail = f"{QUIET_LIMIT_S:g} s after the load ended, requests still missed or were not measured"
         choice = RampStop(RampStopReason.NOT_RECOVERED, detail, limit_step=trial.step)
+    rate_decisions = _decide_start_rate(state, trial, choice)
     search = replace(state.search, is_pending=False, hold=Hold())
     # A level that is not good is a result. Load that no guard saw still cannot pass (I4).
     is_seen = state.seen >= set(state.step.nodes)
@@ -74,8 +80,25 @@ def decide_next_step(state: RunState, ramp: Ramp, at_s: float) -> Decision:
         state, decision = _end_search(state, ramp, trial, choice)
     else:
         state, decision = _continue_search(state, ramp, trial, choice)
+    for rate_decision in rate_decisions:
+        state = drop_steps(state, state.plan.steps[state.next_step_index :][: rate_decision.dropped_steps])
     state, skipped = prepare_next_step(state, at_s)
-    return state, (decision, *skipped)
+    return state, (decision, *rate_decisions, *skipped)
+
+
+def _decide_start_rate(state: RunState, held: SearchTrial, choice: NextTrial | RampStop) -> list[fx.RecordDecision]:
+    """End the search for the start rate too, if a shared fill has its answer. Otherwise it runs as planned."""
+    has_answer = isinstance(choice, RampStop) and choice.confirmed_level is not None
+    if not has_answer or not shared_fill.is_shared_fill(state) or (held.achieved or 0) < shared_fill.MIN_PODS:
+        return []
+    step = shared_fill.find_rate_step(state.plan, state.traits, state.step.phase)
+    assert step is not None
+    ramp, trial = state.plan.ramps[step.phase], shared_fill.judge_fill(state, step)
+    stop = choose_next_trial(ramp, step.hold_s, (trial,), state.plan.get_objective(step.phase))
+    if isinstance(stop, NextTrial) or stop.confirmed_level is None:
+        return []
+    text = f"{_describe_trial(ramp, trial)}; that was the fill of {state.step.phase}, so no other is needed"
+    return [fx.RecordDecision(step.phase, text, ramp.max_steps, stop, trial)]
 
 
 def _find_time_budget_stop(
@@ -124,7 +147,7 @@ def _continue_search(
     state = _prepare_trial(state, ramp, state.step.index + 1, choice)
     action = _ACTIONS[choice.purpose]
     if choice.purpose is trial.purpose and choice.level == trial.level:
-        action = "repeating"
+        action = "filling more slowly to" if trial.is_pace_suspected else "repeating"
     elif choice.purpose is TrialPurpose.RISE and choice.level < trial.level:
         action = "trying"
     text = f"{_describe_trial(ramp, trial)}; {action} {format_level(ramp, choice.level)}"

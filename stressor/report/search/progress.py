@@ -42,6 +42,7 @@ class SearchProgress:
     `purpose` and `level` belong to the trial that runs or comes next, which was chosen at `since_s`. `purpose` is None
     before the search begins. `loaded_level` is that of the last step that started. `good` and `bad` are the sizes that
     bound the answer so far. `started_steps` ran, and `facts` has what was recorded about each, by its index.
+    `sharer` is a later search that this one's fill has answered. The idle check that follows counts for both.
     """
 
     step: Step
@@ -59,6 +60,7 @@ class SearchProgress:
     is_over: bool = False
     started_steps: list[Step] = field(default_factory=list)
     facts: dict[int, list[StepFact]] = field(default_factory=dict)
+    sharer: "SearchProgress | None" = None
 
     def apply_decision(self, decision: fx.RecordDecision, at_s: float) -> None:
         trial, self.since_s = decision.trial, at_s
@@ -185,8 +187,7 @@ class SearchTracker:
 
     def apply_effect(self, effect: fx.Effect, at_s: float) -> None:
         if isinstance(effect, fx.RecordDecision):
-            if search := self._enter_phase(effect.phase):
-                search.apply_decision(effect, at_s)
+            self._apply_decision(effect, at_s)
         elif isinstance(effect, fx.StartLoad):
             if search := self._enter_phase(effect.step.phase):
                 search.loaded_level = search.level
@@ -197,11 +198,24 @@ class SearchTracker:
         elif isinstance(effect, fx.StopLoad | fx.CleanUp):
             self._end_current_search()
 
+    def _apply_decision(self, decision: fx.RecordDecision, at_s: float) -> None:
+        search = self.searches.get(decision.phase)
+        for other in self.searches.values():
+            if search is not None and other is not search and decision.trial and decision.trial.step in other.facts:
+                search.started_steps, search.facts, other.sharer = other.started_steps, other.facts, search
+                search.apply_decision(decision, at_s)
+                return
+        if search := self._enter_phase(decision.phase):
+            search.apply_decision(decision, at_s)
+            if search.sharer is not None:
+                search.sharer.apply_decision(decision, at_s)
+
     def add_fact(self, step: int, topic: str, data: Mapping[str, object], at_s: float) -> None:
         """Keep a fact about a search's step, which may explain its end. Any thread may call this."""
         for search in tuple(self.searches.values()):
             if step in search.facts:
                 search.facts[step].append(StepFact(at_s, topic, data))
+                return
 
     def _end_current_search(self) -> None:
         if (current := self.current) is not None:

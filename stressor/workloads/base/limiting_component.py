@@ -182,6 +182,8 @@ def list_limit_tries(phase: PhaseEvidence, limit: SearchTrial) -> list[SearchTri
         is_same_signal = (trial.margin_signal, trial.failed_service) == (limit.margin_signal, limit.failed_service)
         is_same_margin = is_same_signal and trial.outcome is limit.outcome is TrialOutcome.MARGIN
         has_fallen_short = bool(trial.shortfall) or not trial.is_good
+        if trial.is_pace_suspected and trial is not limit:
+            continue
         if (trial.level == limit.level and has_fallen_short) or (trial.level > limit.level and is_same_margin):
             tries.append(trial)
     return tries

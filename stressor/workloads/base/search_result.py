@@ -206,7 +206,7 @@ def _can_chance_explain_stalls(phase: PhaseEvidence, limit: SearchTrial) -> bool
     # A self-paced fill writes to the API all the time, so its stalls are the API's limit.
     if ramp is None or ramp.rules is None or not is_fill(ramp) or ramp.rules.is_self_paced:
         return False
-    stalled = [trial for trial in phase.trials if trial.has_stall]
+    stalled = [trial for trial in phase.trials if trial.has_stall and not trial.is_pace_suspected]
     if limit.is_transient and any(trial.level < limit.level for trial in stalled):
         return True
     if not (limit.has_stall and limit.is_transient):

@@ -83,7 +83,10 @@ def validate_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
 
 
 def describe_step(step: Step) -> Iterator[str]:
-    yield f"adds and deletes at most {NODE_RATE_PER_S:g} pod a second on each node; the warm-up ends when all are Ready"
+    yield (
+        f"adds and deletes at most {NODE_RATE_PER_S:g} pod a second on each node, except in a fill that answers the pod"
+        " start rate too; the warm-up ends when all are Ready"
+    )
 
 
 def build_limits(params: Params, objective: Objective) -> tuple[LoadLimit, ...]:

@@ -92,10 +92,10 @@ def test_node_with_a_queue_is_the_limit_and_its_start_times_are_given():
 @pytest.mark.parametrize(
     ("model", "ceiling", "low", "high", "cause"),
     [
-        (ClusterModel(setups_per_s=10.0, start_s=0.5), None, 2.7, 3.0, "no more was tried"),
+        (ClusterModel(setups_per_s=10.0, start_s=0.5), None, 2.7, 3.0, "stressor's ceiling ended the search"),
         (ClusterModel(setups_per_s=10.0, start_s=2.0), None, 1.4, 2.0, "limited by the pods in flight"),
         (ClusterModel(creations_per_s=1.0, start_s=0.5), None, 0.9, 1.0, "limited by the Job controller"),
-        (ClusterModel(), 0.5, 0.45, 0.5, "no more was tried"),
+        (ClusterModel(), 0.5, 0.45, 0.5, "stressor's ceiling ended the search"),
     ],
 )
 def test_fast_node_gives_at_least_and_names_the_limit(model, ceiling, low, high, cause):
