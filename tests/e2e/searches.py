@@ -49,9 +49,10 @@ class Search:
 
     @property
     def first_step(self):
-        """The phase's first step as it ran, by its keys in the journal."""
+        """The step of the phase's first trial as it ran, by its keys in the journal. Two phases may share one."""
+        index = next(trial.step for trial in self.trials if trial.step is not None)
         steps = (record.data["step"] for record in self.journal.filter_records(("effect.StartLoad",)))
-        return next(step for step in steps if step["phase"] == self.phase.phase)
+        return next(step for step in steps if step["index"] == index)
 
     def summarize(self):
         ends = measure_early_ends(self.journal, self.trials)
@@ -84,8 +85,8 @@ class Search:
         assert [end for end in measure_early_ends(self.journal, self.trials) if end.gone_s > STOP_LIMIT_S] == []
 
 
-def build_search_options(phase, settings):
-    options = ["--phases", phase]
+def build_search_options(phase, settings, after=()):
+    options = ["--phases", ",".join((*after, phase))]
     for key, value in settings.items():
         options += ["--set", f"{phase}.{key}={value}"]
     return options
@@ -108,9 +109,9 @@ def run_to_end(argv, env, folder, limit_s, program=FROM_CHECKOUT):
     return process.returncode, stdout.decode()
 
 
-def run_search(env, phase, settings, *options, folder=None, program=FROM_CHECKOUT) -> Search:
-    """Run one phase, and fail unless it gives an answer."""
-    argv = ("run", "capacity", *build_search_options(phase, settings), *options, "-o", "json")
+def run_search(env, phase, settings, *options, after=(), folder=None, program=FROM_CHECKOUT) -> Search:
+    """Run one phase after those in `after`, and fail unless it gives an answer."""
+    argv = ("run", "capacity", *build_search_options(phase, settings, after), *options, "-o", "json")
     exit_code, stdout = run_to_end(argv, env, folder, SEARCH_LIMIT_S, program)
     document = json.loads(stdout or "{}")
     assert document.get("phases"), f"nothing was measured (exit {exit_code}): {stdout[-3000:]}"

@@ -23,12 +23,14 @@ from stressor.kube.job import RUN_LABEL
 from stressor.lab.paths import SCRATCH_DIR, list_stock_hosts, resolve_lab_paths
 from stressor.lab.pod_network_limits import count_pod_addresses
 from stressor.lab.throttled_disk import BURST_S
+from stressor.report.builder import build_report
 from stressor.state.lifeline import get_journal_path, get_state_dir
 from stressor.workloads.base.paced_pods import SANDBOX_COMPONENT
 from stressor.workloads.disk.search import SEARCH as DISK_SEARCH
 from tests.e2e.access import WORKERS, start_stock_lab
 from tests.e2e.searches import (
     SEARCH_LIMIT_S,
+    Search,
     build_search_options,
     list_stops,
     run_search,
@@ -124,8 +126,8 @@ def test_evidence_planted_pod_rate(stock, record, seed):
     wait_until_settled(stock)
     plant_limit(stock, "podrate", WORKERS, pods_per_s)
     with check_planted_limit(record, seed, pods_per_s, SANDBOX_COMPONENT) as result:
-        search = run_search(stock.make_env(), "pod-starts", {})
-        assert len(search.first_step["nodes"]) == 1
+        search = run_search(stock.make_env(), "pod-starts", {}, after=("pods-held",))
+        assert (search.first_step["phase"], len(search.first_step["nodes"])) == ("pods-held", 1)
         result.update(search.summarize(), found=search.capacity.carried, tolerance=POD_RATE_TOLERANCE)
     search.check_safety()
 
@@ -140,7 +142,9 @@ def test_evidence_planted_addresses(stock, record, seed):
     for worker, root in roots.items():
         plant_limit(stock, "addresses", [worker], addresses + count_pod_addresses(root))
     with check_planted_limit(record, seed, addresses, SANDBOX_COMPONENT, is_exact=True) as result:
-        search = run_search(stock.make_env(), "pods-held", {"hold": "40s"})
+        # With both phases, the fill is as fast as in the whole suite.
+        starts = run_search(stock.make_env(), "pod-starts", {}, "--set", "pods-held.hold=40s", after=("pods-held",))
+        search = Search(starts.journal, build_report(starts.journal).phases[0])
         result.update(search.summarize(), found=search.capacity.carried)
     search.check_safety()
     stock.heal()

@@ -103,12 +103,14 @@ def summarize_run(journal):
     for phase in report.phases:
         if phase.capacity is None or phase.capacity.carried is None:
             continue
+        # The step that answers the pod start rate usually belongs to pods-held.
+        indexes = {trial.step for trial in phase.capacity.search.trials} if phase.capacity.search else ()
         answers[phase.phase] = {
             "carried": phase.capacity.carried,
             "unit": phase.capacity.unit,
             "kind": phase.kind,
             "judged": get_judged_type(phase),
-            "hold_s": max(step["hold_s"] for step in steps if step["phase"] == phase.phase),
+            "hold_s": max(step["hold_s"] for step in steps if step["phase"] == phase.phase or step["index"] in indexes),
         }
     return {
         "run": journal.header.run,

@@ -79,7 +79,7 @@ def test_evidence_pod_start_rate(tmp_path, record):
     with record_attempt(record, "pod-start-rate", resolve_commit()) as attempt:
         attempt["before"] = measure_plain_fill()
         wait_until_settled(lab)
-        search = run_search(lab.make_env(), "pod-starts", {}, folder=tmp_path)
+        search = run_search(lab.make_env(), "pod-starts", {}, after=("pods-held",), folder=tmp_path)
         assert (search.first_step["nodes"], search.capacity.search.pod_starts) == ([WORKERS[0]], FILL_PODS)
         attempt["search"] = search.summarize()
         attempt["after"] = measure_plain_fill()

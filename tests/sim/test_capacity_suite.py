@@ -57,6 +57,7 @@ def test_storage_bound_cluster_gets_six_answers_and_its_limit(tmp_path):
     assert capacities["memory"].search.ended_by is SearchLimit.CEILING
     assert capacities["pods-held"].carried == 88
     assert 0.3 <= capacities["pod-starts"].carried <= 0.4
+    assert "pod-starts" not in {step.phase for step in report.steps}
     assert capacities["network"].carried == pytest.approx(0.8, rel=0.03)
     assert_api_limit_found(report, STORAGE_BOUND)
 

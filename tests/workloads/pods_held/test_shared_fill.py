@@ -59,7 +59,7 @@ def test_node_that_outruns_stressor_blames_no_component():
     assert (starts.exceeded, starts.search.ended_by, starts.search.component) == (None, SearchLimit.CEILING, "")
 
 
-@pytest.mark.parametrize(("addresses", "loaded"), [(25, ["held"]), (13, ["held", "starts"])])
+@pytest.mark.parametrize(("addresses", "loaded"), [(25, ["held"]), (8, ["held", "starts"])])
 def test_answer_is_the_ready_count_if_addresses_run_out(addresses, loaded):
     run = SharedRun(addresses=addresses, setups_per_s=1.5)
     held, _ = run.evaluate_both()
