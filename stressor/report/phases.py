@@ -29,7 +29,6 @@ from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, Silenc
 from stressor.workloads.base.paced_pods import is_self_paced
 from stressor.workloads.cpu import analysis as cpu_analysis
 from stressor.workloads.memory import spec as memory_spec
-from stressor.workloads.pods_held import spec as pods_held_spec
 from stressor.workloads.registry import SOAK_KINDS, WORKLOADS_BY_KIND
 from stressor.workloads.soak.inherited_levels import CPU, CPU_SHARE, MEMORY
 from stressor.workloads.soak.levels import derive_capacity_share, derive_search_load
@@ -205,7 +204,8 @@ class _EvidenceBuilder:
         index = records.get_int(record.data, "step")
         if index is None or index not in self.steps or self.steps[index].stopped or self.steps[index].is_cut_short:
             return
-        if is_self_paced(self.steps[index].params) and self.step_info[index].kind != pods_held_spec.KIND:
+        workload = WORKLOADS_BY_KIND.get(self.step_info[index].kind)
+        if is_self_paced(self.steps[index].params) and workload and workload.search and workload.search.is_self_paced:
             self.until_s[index] = record.t  # The fill itself is measured, from its first grant on.
             return
         self.until_s[index] = record.t + self.step_info[index].hold_s
