@@ -64,6 +64,11 @@ def test_phases_after_the_last_started_one_are_planned(source: PlanSource) -> No
     assert [phase.phase for phase in continued.phases] == ["a", "b"]
 
 
+def test_phase_that_passed_without_a_step_of_its_own_is_not_repeated(source: PlanSource) -> None:
+    resumed_source, _ = resume_from_report(make_report("a", a=Verdict.PASS, b=Verdict.PASS), source)
+    assert [phase.name for phase in resumed_source.suite.phases] == ["c", "d", "e"]
+
+
 def test_i12_resumed_run_still_lists_what_was_not_measured(source: PlanSource) -> None:
     disk = UnmeasuredFact("disk", "disk", "storage separation is not proven", "stressor init")
     first = make_report("ab", a=Verdict.PASS)
