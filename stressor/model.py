@@ -472,7 +472,9 @@ class LoadLimit:
     is_shortfall: bool = False
 
 
-@wire.names(optional=["time_budget_s", "backlog_metric", "is_rate", "has_final_margins", "is_self_paced"])
+@wire.names(
+    optional=["time_budget_s", "backlog_metric", "is_rate", "has_final_margins", "is_self_paced", "has_large_rises"]
+)
 @dataclass(frozen=True, slots=True)
 class SearchRules:
     """What makes a ramp a capacity search. It starts at `first_level`, and each rise adds the share `growth`.
@@ -485,6 +487,7 @@ class SearchRules:
     With `backlog_metric`, which gives the load's mean latency, the controller bounds its requests in flight.
     `is_rate`: the throughput is measured again after the confirmation. `has_final_margins`: none gets another try.
     `is_self_paced`: the node sets the load's pace, and a level only caps it.
+    `has_large_rises`: a rise that meets the objective by far may be followed by one of twice the growth.
     """
 
     growth: float
@@ -498,6 +501,7 @@ class SearchRules:
     is_rate: bool = False
     has_final_margins: bool = False
     is_self_paced: bool = False
+    has_large_rises: bool = False
 
 
 @wire.names(optional=["fills_memory", "rules"])
@@ -560,18 +564,20 @@ class RampStopReason(StrEnum):
     SATURATED = "saturated"
 
 
-@wire.names(optional=["confirmed_level", "limit_step"])
+@wire.names(optional=["confirmed_level", "limit_step", "skips_idle_check"])
 @dataclass(frozen=True, slots=True)
 class RampStop:
     """The end of a ramp. `detail` explains it to the operator.
 
     A capacity search has an answer only with a `confirmed_level`. `limit_step` is the step that showed its limit.
+    `skips_idle_check`: no request missed, and the next search follows at once and ends with a check for both.
     """
 
     reason: RampStopReason
     detail: str
     confirmed_level: int | None = None
     limit_step: int | None = None
+    skips_idle_check: bool = False
 
 
 @wire.names(renamed={"explanation": "said"})

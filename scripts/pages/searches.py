@@ -11,7 +11,7 @@ MIN_FOUND_SHARE, MAX_FOUND_SHARE, STOP_LIMIT_S = 0.75, 1.05, 4
 FOUND_LIMITS = ("objective", "margin", "saturated")
 """After any other end, the answer is only a lower bound."""
 MIN_VEGETA_SHARE, API_TRIES, NEEDED_API_TRIES = 0.65, 3, 2
-QUICK_START_MINUTES, QUICK_START_HOLD_S, NEEDED_QUICK_STARTS = 30, 120, 3
+QUICK_START_MINUTES, QUICK_START_HOLD_S, NEEDED_QUICK_STARTS = 18, 120, 2
 EXCUSING_STEAL_RATIO, MAX_EXCUSED = 0.1, 2
 MAX_ADDED_CPU_RATIO, MAX_RUN_CPU_RATIO = 1.0, 0.5
 QUICK_START_PHASES = {"cpu", "memory", "api", "pods-held", "pod-starts", "network"}

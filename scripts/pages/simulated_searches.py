@@ -9,7 +9,7 @@ from stressor.lab.simulation.api_models import API_MODELS, Curve
 Row = Mapping[str, Any]
 
 MIN_ANSWERED_SHARE, MIN_ANSWERED_SHARE_WITH_STALLS = 0.95, 0.85
-MAX_FALSE_PASS_SHARES = {"unhealthy at idle": 0.0, "one unhealthy server": 0.05, "stall every minute": 0.05}
+MAX_FALSE_PASS_SHARES = {"unhealthy at idle": 0.0, "one unhealthy server": 0.05, "stall every minute": 0.03}
 DISTURBANCES = ("stall", "slow fsync")
 MIN_UNAFFECTED_SHARE, MAX_ANSWER_CHANGE, MAX_DURATION_RATIO = 0.95, 0.15, 1.5
 MAX_SHARE_OF_CAPACITY = 1.05

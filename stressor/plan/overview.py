@@ -7,9 +7,10 @@ from itertools import groupby
 from stressor.common.excluded_nodes import describe_excluded_nodes
 from stressor.common.search_results import IDLE_LEVEL, TrialPurpose
 from stressor.common.text import WIDTH, escape_to_ascii, format_name_list, format_row
-from stressor.controller.capacity.duration import USUAL_STEP_OVERHEAD_S, estimate_later_s, estimate_search_s
+from stressor.controller.capacity.duration import USUAL_STEP_OVERHEAD_S, estimate_search_s, estimate_trial_s
 from stressor.controller.capacity.idle_check import is_check_reusable
 from stressor.controller.capacity.shared_fill import find_rate_step
+from stressor.controller.capacity.trial import are_searches_judged_alike
 from stressor.controller.parts import expand_parts
 from stressor.controller.probe_grants import add_probe_baselines
 from stressor.controller.state import sum_planned_s
@@ -57,12 +58,17 @@ def _estimate_typical_s(plan: Plan, steps: Sequence[Step]) -> float:
     """Return the expected time of a phase's steps if none is repeated. The last cool-down always counts."""
     ramp = plan.ramps.get(steps[0].phase)
     if ramp is not None:
+        phase = steps[0].phase
         previous = plan.steps[steps[0].index - 1].phase if steps[0].index else ""
+        following = next((step.phase for step in plan.steps[steps[-1].index + 1 :]), "")
         if previous and find_rate_step(plan, TRAITS_BY_KIND, previous):
             return steps[-1].cool_down_s
-        if has_search(plan, previous) and is_check_reusable(plan, previous, steps[0].phase):
-            return estimate_later_s(ramp, steps[0], TrialPurpose.IDLE_BEFORE, IDLE_LEVEL) + steps[-1].cool_down_s
-        return estimate_search_s(ramp, steps[0]) + steps[-1].cool_down_s
+        search_s = estimate_search_s(ramp, steps[0]) + steps[-1].cool_down_s
+        if has_search(plan, previous) and is_check_reusable(plan, previous, phase):
+            search_s -= estimate_trial_s(ramp, steps[0], TrialPurpose.IDLE_BEFORE, IDLE_LEVEL)
+        if are_searches_judged_alike(plan, phase, following) and not find_rate_step(plan, TRAITS_BY_KIND, phase):
+            search_s -= estimate_trial_s(ramp, steps[0], TrialPurpose.IDLE_AFTER, IDLE_LEVEL)
+        return search_s
     used = [step for step in steps if not step.is_spare]
     return sum_planned_s(used) + len(used) * USUAL_STEP_OVERHEAD_S - used[-1].cool_down_s + steps[-1].cool_down_s
 

@@ -13,7 +13,7 @@ from stressor.workloads.base.workload import Workload
 from stressor.workloads.registry import WORKLOADS
 
 MIN_GROWTH, MAX_GROWTH = 0.1, 0.25
-"""A larger rise overshoots so far that a gate fires before the step can be ended."""
+"""Near the limit, a larger rise overshoots so far that a gate fires before the step can be ended."""
 LEVELS_PER_RISE = 5
 """With the default growth, levels lie 4.6% apart."""
 FLOOR_SHARE = 0.2

@@ -80,4 +80,5 @@ def parse_ramp_stop(decision: RecordData) -> RampStop | None:
     if reason not in tuple(RampStopReason):
         return None
     confirmed_level, limit_step = get_int(stop, "confirmed_level"), get_int(stop, "limit_step")
-    return RampStop(RampStopReason(reason), get_text(stop, "detail"), confirmed_level, limit_step)
+    skips_idle_check = stop.get("skips_idle_check") is True
+    return RampStop(RampStopReason(reason), get_text(stop, "detail"), confirmed_level, limit_step, skips_idle_check)

@@ -14,7 +14,6 @@ from typing import TextIO
 from stressor.abort.console import DRAIN_S, start_stream_writer
 from stressor.common.clock import Clock
 from stressor.common.log import TextStream
-from stressor.common.search_results import TrialPurpose
 from stressor.common.text import escape_to_ascii, format_elapsed, format_name_list, format_signal_value, wrap_hanging
 from stressor.common.units import format_duration, format_number
 from stressor.controller import effects as fx
@@ -161,8 +160,8 @@ class ProgressPrinter:
 
     def _print_answer(self, decision: fx.RecordDecision, at_s: float) -> None:
         """The answer is provisional: the report also checks the whole phase for gaps and outages."""
-        trial, search = decision.trial, self._searches.searches[decision.phase]
-        if trial is not None and trial.purpose is TrialPurpose.IDLE_AFTER and trial.is_good:
+        search = self._searches.searches[decision.phase]
+        if search.is_over and search.stop is not None and search.stop.confirmed_level is not None:
             for answered in filter(None, (search, search.sharer)):
                 self.print_line(at_s, f"ANSWER {answered.step.phase} (provisional): {answered.describe_answer()}")
 

@@ -23,6 +23,8 @@ WRITES_PER_S = 5.5 / 3
 IDLE = SearchTrial(TrialPurpose.IDLE_BEFORE, IDLE_LEVEL, 0.0, TrialOutcome.GOOD, sent=110)
 RESULTS = {
     "good": {"outcome": TrialOutcome.GOOD},
+    "easy": {"outcome": TrialOutcome.GOOD, "p99_s": 0.1},
+    "slower": {"outcome": TrialOutcome.GOOD, "p99_s": 0.11},
     "short": {"outcome": TrialOutcome.GOOD, "shortfall": "the generator fell behind"},
     "saturated": {"outcome": TrialOutcome.GOOD, "shortfall": "the API fell behind", "is_saturated": True},
     "missed": {"outcome": TrialOutcome.MISSED, "missed": 1},
@@ -54,13 +56,14 @@ def follow_script(script, ramp=RAMP, idle=(IDLE,)):
 
 
 DISK = replace(RAMP, rules=replace(RAMP.rules, is_rate=True, has_final_margins=True))
+LARGE = replace(RAMP, rules=replace(RAMP.rules, first_level=5, has_large_rises=True))
 UP_TO_20 = "rise 15, rise 20, rise 25 missed, rise 25 missed"
 SATURATED = "rise 15, rise 20, rise 25 saturated, rise 25 saturated"
 STALLS = "rise 15 stalled, rise 15, rise 20 stalled, rise 20, rise 25"
 SCRIPTS = {
     "ceiling": (RAMP, "rise 15, rise 20, rise 25, confirm 30", "ceiling", 30),
     "ceiling of a rate": (RATE, "rise 15, rise 20, rise 25, rise 30, confirm 30", "ceiling", 30),
-    "second miss": (RAMP, f"{UP_TO_20}, confirm 20", "bracketed", 20),
+    "second miss": (RAMP, f"{UP_TO_20}, confirm 20, confirm 20", "bracketed", 20),
     "stray miss": (RAMP, "rise 15, rise 20 missed, rise 20, rise 25, confirm 30", "ceiling", 30),
     "stray shortfall": (RAMP, "rise 15, rise 20 short, rise 20, rise 25, confirm 30", "ceiling", 30),
     "saturation": (RATE, f"{SATURATED}, confirm 20, recheck 25 saturated", "saturated", 20),
@@ -68,14 +71,19 @@ SCRIPTS = {
     "margin in the recheck": (RATE, f"{SATURATED}, confirm 20, recheck 25 margin", "saturated", 20),
     "load falls behind": (RATE, f"{SATURATED}, confirm 20 short, confirm 16, recheck 25", "saturated", 16),
     "slow generator": (RATE, "rise 15, rise 20 short, rise 20 short, confirm 15, recheck 20", "shortfall", 15),
-    "missed confirmation": (RAMP, f"{UP_TO_20}, confirm 20 missed, confirm 16", "bracketed", 16),
-    "one stall": (RAMP, f"{UP_TO_20}, confirm 20 stalled, confirm 20", "bracketed", 20),
+    "missed confirmation": (RAMP, f"{UP_TO_20}, confirm 20 missed" + ", confirm 16" * 3, "bracketed", 16),
+    "one stall": (RAMP, f"{UP_TO_20}, confirm 20 stalled" + ", confirm 20" * 3, "bracketed", 20),
     "one slow fsync": (RAMP, "rise 15, rise 20 fsync, rise 20, rise 25, confirm 30", "ceiling", 30),
-    "second slow fsync": (RAMP, "rise 15 fsync, rise 15, rise 20 fsync, confirm 15", "near_gate", 15),
-    "slow fsync after a miss": (RAMP, "rise 15, rise 20 missed, rise 20 fsync, confirm 15", "near_gate", 15),
+    "second slow fsync": (RAMP, "rise 15 fsync, rise 15, rise 20 fsync, confirm 15, confirm 15", "near_gate", 15),
+    "slow fsync after a miss": (
+        RAMP,
+        "rise 15, rise 20 missed, rise 20 fsync, confirm 15, confirm 15",
+        "near_gate",
+        15,
+    ),
     "slow fsync under disk load": (DISK, "rise 15, rise 20 fsync, confirm 15", "near_gate", 15),
     "other margin": (RATE, "rise 15, rise 20 margin, confirm 15", "near_gate", 15),
-    "election while confirming": (RAMP, f"{UP_TO_20}, confirm 20 election, confirm 15", "near_gate", 15),
+    "election while confirming": (RAMP, f"{UP_TO_20}, confirm 20 election" + ", confirm 15" * 3, "near_gate", 15),
     "election at the first level": (RAMP, "rise 15 election, rise 0, confirm 0", "near_gate", 0),
     "first level is bad": (RAMP, "rise 15 margin, rise 0, rise 5, rise 10, confirm 10", "near_gate", 10),
     "lowest level is bad": (RAMP, "rise 15 margin, rise 0 missed, rise 0 missed", "bracketed", None),
@@ -89,13 +97,41 @@ SCRIPTS = {
     ),
     "a margin between two holds": (
         RAMP,
-        f"{STALLS}, confirm 30, confirm 30 fsync, confirm 30, confirm 30",
+        f"{STALLS}, confirm 30, confirm 30 fsync" + ", confirm 30" * 3,
         "ceiling",
         30,
     ),
     "one fill": (QUARTERS, "confirm 3", "ceiling", 3),
     "fill with a shortage": (QUARTERS, "confirm 3 short", "shortfall", 3),
-    "fill that misses": (QUARTERS, "confirm 3 missed, confirm 2 margin, confirm 1", "near_gate", 1),
+    "fill that misses": (QUARTERS, "confirm 3 missed, confirm 2 margin, confirm 1, confirm 1", "near_gate", 1),
+    "large rises": (LARGE, "rise 5 easy, rise 14 easy, rise 23 easy, rise 28 easy, confirm 30", "ceiling", 30),
+    "too slow for a large rise": (
+        LARGE,
+        "rise 5 easy, rise 14 slower, rise 19, rise 24, rise 29, confirm 30",
+        "ceiling",
+        30,
+    ),
+    "no large rise for other load": (RAMP, "rise 15 easy, rise 20 easy, rise 25 easy, confirm 30", "ceiling", 30),
+    "no large rise after a miss": (
+        LARGE,
+        "rise 5 easy, rise 14 missed, rise 10 easy, rise 15 easy, rise 20 easy, rise 25 easy, confirm 30",
+        "ceiling",
+        30,
+    ),
+    "no large rise after a margin": (
+        LARGE,
+        "rise 5 fsync, rise 5 easy, rise 10 easy, rise 15 easy, rise 20 easy, rise 25 easy, confirm 30",
+        "ceiling",
+        30,
+    ),
+    "slow fsync in a large rise": (
+        LARGE,
+        "rise 5 easy, rise 14 fsync, rise 10 easy, rise 15 fsync, confirm 10, confirm 10",
+        "near_gate",
+        10,
+    ),
+    "large rise over the limit": (LARGE, "rise 5 easy, rise 14 margin, rise 9 easy, confirm 9", "near_gate", 9),
+    "election in a large rise": (LARGE, "rise 5 easy, rise 14 election, confirm 5", "near_gate", 5),
 }
 
 
@@ -104,6 +140,12 @@ def test_scripted_outcomes_give_the_expected_trials_and_end(name):
     ramp, script, reason, level = SCRIPTS[name]
     _, stop = follow_script(script, ramp)
     assert (stop.reason, stop.confirmed_level) == (reason, level)
+
+
+def test_only_cpu_and_the_api_have_large_rises():
+    assert make_cpu_search(4).ramp.rules.has_large_rises
+    assert make_api_search().ramp.rules.has_large_rises
+    assert not QUARTERS.rules.has_large_rises
 
 
 def test_search_gives_up_at_a_quarter_of_its_highest_good_level():
@@ -173,7 +215,7 @@ def search_randomly(seed):
     ramp = rng.choice((make_cpu_search(rng.choice((2, 128))).ramp, make_api_search().ramp, QUARTERS))
     budget = rng.choice((None, None, 900 * ramp.levels[-1].value))
     ramp = replace(ramp, rules=replace(ramp.rules, load_budget=budget))
-    weights = (rng.choice((5, 20, 60)), 0.3, 0.3, 4, 1, 1, 1, 0.3, 1)
+    weights = (rng.choice((5, 20, 60)), rng.choice((0, 30)), 1, 0.3, 0.3, 4, 1, 1, 1, 0.3, 1)
     trials = []
     while isinstance(choice := choose_next_trial(ramp, HOLD_S, trials), NextTrial):
         (result,) = rng.choices(tuple(RESULTS), weights)
@@ -208,11 +250,14 @@ def test_no_level_runs_at_or_above_a_margin_again_except_once_after_a_stall(sear
 def test_i4_no_rise_exceeds_the_growth_from_a_good_level(searches):
     for ramp, trials, _ in searches:
         allowed = ramp.levels[ramp.rules.first_level].value
+        has_missed = False
         for trial in trials:
             assert trial.value <= allowed
+            has_missed |= trial.outcome in (TrialOutcome.MISSED, TrialOutcome.MARGIN)
             if trial.is_good:
+                growth = 1.5 if trial.p99_s == 0.1 and not has_missed else 1.25
                 next_level = ramp.levels[min(trial.level + 1, len(ramp.levels) - 1)]
-                allowed = max(allowed, trial.value * 1.25 * 1.02, next_level.value)
+                allowed = max(allowed, trial.value * growth * 1.02, next_level.value)
 
 
 def test_i2_no_search_exceeds_its_ceiling_or_its_budgets(searches):

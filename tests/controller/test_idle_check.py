@@ -97,7 +97,7 @@ def test_i12_recurring_stalls_need_a_long_check_after_the_search(has_earlier_sta
 @pytest.mark.parametrize(
     ("objective", "write_phases", "checks"),
     [
-        (Objective(), ("cpu", "next"), 2),
+        (Objective(), ("cpu", "next"), 1),
         (Objective(), ("cpu",), 2),
         (Objective(), ("next",), 3),
         (Objective(0.5, 0.99), ("cpu", "next"), 3),
@@ -107,6 +107,35 @@ def test_check_after_a_search_serves_the_next_unless_that_is_stricter(objective,
     phases = make_search(), make_search("next", objective=objective)
     scenario = start_scenario(*phases, probe_write_phases=write_phases).start_load().finish_load().start_load()
     assert (scenario.state.step.phase, count_checks(scenario)) == ("next", checks)
+
+
+def test_searches_without_a_miss_are_checked_only_before_the_first_and_after_the_last():
+    scenario = start_scenario(make_search(), make_search("second"), make_search("third"))
+    for _ in range(3):
+        scenario.start_load().finish_load()
+    assert (scenario.finish_run().exit_code, count_checks(scenario)) == (ExitCode.PASS, 2)
+    assert list_outcomes(scenario, TrialPurpose.IDLE_AFTER) == [TrialOutcome.GOOD]
+
+
+def test_search_with_a_miss_is_checked_before_the_next_one():
+    scenario = start_scenario(make_search(), make_search("second"))
+    scenario.start_load().run_seconds(3).run_seconds(1, errors=6).prove_early_end()
+    scenario.start_load().finish_load().start_load()
+    assert scenario.state.step.phase == "second"
+    assert list_outcomes(scenario, TrialPurpose.IDLE_AFTER) == [TrialOutcome.GOOD]
+
+
+def test_i12_harm_that_shows_only_at_the_end_is_no_pass():
+    scenario = start_scenario(make_search(), make_search("second"))
+    scenario.start_load().finish_load().start_load().finish_load().run_seconds(2)
+    assert scenario.finish_run(errors=1).exit_code == ExitCode.INCONCLUSIVE
+
+
+def test_samples_right_after_a_search_do_not_move_the_next_ones_margins():
+    scenario = start_scenario(make_search(), make_search("second"), baseline_s=2.0).start_load()
+    idle_values = scenario.state.search.idle_values
+    scenario.finish_load().start_load()
+    assert scenario.state.search.idle_values is idle_values
 
 
 def test_i10_read_only_phase_after_a_search_gets_a_baseline_without_writes():

@@ -14,7 +14,7 @@ from stressor.controller.gate_margin import READY_SIGNAL
 from stressor.errors import ExitCode
 from stressor.lab.simulation.api_models import API_MODELS
 from stressor.lab.simulation.capacity_cluster import CapacityCluster, Interruption
-from stressor.lab.simulation.capacity_runs import CONTROL_PLANE
+from stressor.lab.simulation.capacity_runs import CONTROL_PLANE, HOLD_S
 from stressor.model import Sample
 from stressor.signals.etcd import FSYNC_SIGNALS
 from stressor.signals.sampler import EtcdReader
@@ -130,7 +130,9 @@ class DisturbedOutcome:
         if self.undisturbed.share is None or self.disturbed.share is None:
             return False
         change = abs(self.disturbed.share / self.undisturbed.share - 1)
-        return change <= MAX_ANSWER_CHANGE and self.disturbed.minutes <= MAX_DURATION_RATIO * self.undisturbed.minutes
+        # Like any miss, the disturbance can cost an extra hold.
+        limit_minutes = MAX_DURATION_RATIO * self.undisturbed.minutes + HOLD_S / 60
+        return change <= MAX_ANSWER_CHANGE and self.disturbed.minutes <= limit_minutes
 
 
 def choose_healthy_case(seed: int) -> tuple[str, str]:

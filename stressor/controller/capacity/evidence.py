@@ -56,7 +56,10 @@ def _record_sample(state: RunState, sample: Sample) -> SearchState:
     search = state.search
     if not search.is_pending:
         is_before_phase = state.stage is Stage.BASELINE or (state.stage is Stage.COOLING and state.is_phase_complete)
-        return replace(search, idle_values=record_idle_value(search.idle_values, sample)) if is_before_phase else search
+        # Without a new check, the next samples still show the last load, and would move the margins towards the gates.
+        if not is_before_phase or state.capacity.passed_idle:
+            return search
+        return replace(search, idle_values=record_idle_value(search.idle_values, sample))
     search = record_margins(search, sample)
     if sample.signal == LEADER_CHANGES_SIGNAL and sample.value:
         return replace(search, has_leader_changed=True)

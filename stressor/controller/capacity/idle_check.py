@@ -1,4 +1,5 @@
-"""Check that the cluster meets the objective without load, before and after a capacity search.
+"""Check that the cluster meets the objective without load: before the first search, after one with a miss or a margin,
+and after the last.
 
 A cluster that misses it while idle gets no load. One that misses it afterwards has no valid answer.
 """
@@ -75,7 +76,7 @@ def _find_next_search_step(state: RunState) -> Step | None:
 
 
 def is_check_reusable(plan: Plan, checked: str, phase: str) -> bool:
-    """The check after one search also serves the next, unless that one is judged more strictly."""
+    """The last check of one search also serves the next, unless that one is judged more strictly."""
     if not checked or plan.get_objective(checked) != plan.get_objective(phase):
         return False
     return get_judged_type(plan, checked) is RequestType.WRITES or get_judged_type(plan, phase) is RequestType.READS

@@ -30,7 +30,9 @@ RETREAT_SHARES = (0.85, 0.85, 0.7, 0.5)
 FILL_RETREAT_SHARE = 0.75
 """Of the memory or the pods that a fill had reached when it missed."""
 MAX_EXTRA_HOLDS = 2
-"""A search with several stalls, or too many misses in all, holds its level up to this many more times."""
+"""A search in which several trials missed, or too many requests in all, holds its level up to this many more times."""
+LARGE_RISE_HEADROOM = 10
+"""A large rise follows only a rise whose p99 met the objective this many times over."""
 _DESCENT_RISES = 3
 """Without a good level, the search goes down by this many rises, which about halves the load."""
 _ROUNDING = 1.02
@@ -88,11 +90,11 @@ def is_fill(ramp: Ramp) -> bool:
     return ramp.stride == 1
 
 
-def find_rise(ramp: Ramp, level: int) -> int:
-    """Return the level that one rise from `level` reaches."""
+def find_rise(ramp: Ramp, level: int, size: int = 1) -> int:
+    """Return the level that one rise from `level` reaches, if it adds `size` times the growth."""
     assert ramp.rules is not None
-    highest_value = ramp.levels[level].value * (1 + ramp.rules.growth) * _ROUNDING
-    target = min(level + ramp.stride, len(ramp.levels) - 1)
+    highest_value = ramp.levels[level].value * (1 + size * ramp.rules.growth) * _ROUNDING
+    target = min(level + size * ramp.stride, len(ramp.levels) - 1)
     while target > level + 1 and ramp.levels[target].value > highest_value:
         target -= 1
     return target
@@ -109,6 +111,11 @@ def list_rises(ramp: Ramp) -> list[int]:
 
 def list_good_rises(trials: Sequence[SearchTrial]) -> list[SearchTrial]:
     return [trial for trial in trials if trial.purpose is TrialPurpose.RISE and trial.is_good]
+
+
+def _has_miss_or_margin(trial: SearchTrial) -> bool:
+    """A trial can be good although the API stalled, because it allows a few misses."""
+    return trial.outcome in (TrialOutcome.MISSED, TrialOutcome.MARGIN) or trial.has_stall
 
 
 def _find_level_at_most(ramp: Ramp, amount: float) -> int:
@@ -153,8 +160,9 @@ class _Search:
                 self.limit = trial
                 return min(level, _find_level_at_most(self.ramp, SERVED_SHARE * self._estimate_throughput()))
             if trial.is_good:
-                good, level = level, find_rise(self.ramp, level)
-                if level == good or self._is_barred(level):
+                good = yield from self._rise_fast(trial)
+                level = self._find_usual_rise(good)
+                if level == good:
                     return good
             else:
                 self.limit = trial
@@ -164,18 +172,46 @@ class _Search:
                     return good
                 level = max(0, level - _DESCENT_RISES * self.ramp.stride)
 
+    def _rise_fast(self, good: SearchTrial) -> _Trials[int]:
+        """Make large rises while they are safe, and return the last good level. One that fails is not repeated: the
+        usual rises approach its level again, unless a margin bars that."""
+        while self._may_rise_further(good):
+            level = find_rise(self.ramp, good.level, 2)
+            if level == len(self.ramp.levels) - 1 or level == find_rise(self.ramp, good.level):
+                break  # The trial at the ceiling may be a confirmation, which is repeated after a stall.
+            trial = yield from self._run_trial(level, TrialPurpose.RISE)
+            if self._has_passed(trial):
+                good = trial
+            elif trial.outcome is TrialOutcome.MARGIN and self._may_retry(trial):
+                self.retried.add(trial.outcome)
+            elif trial.outcome is TrialOutcome.MARGIN:
+                self.limit = trial
+        return good.level
+
+    def _find_usual_rise(self, good: int) -> int:
+        """Return the next level, or `good` if the search may not rise."""
+        if self.limit is None:
+            return find_rise(self.ramp, good)
+        if self.limit.margin_signal == LEADER_CHANGES_SIGNAL:
+            return good  # The next election fires a gate without any warning.
+        # After a margin, a confirmation must be a whole rise lower.
+        return max(good, min(find_rise(self.ramp, good), self.limit.level - self.ramp.stride))
+
+    def _may_rise_further(self, rise: SearchTrial) -> bool:
+        """A large rise must not overshoot into a gate, so there must be no sign of a limit so far."""
+        if not self.rules.has_large_rises or rise.p99_s is None:
+            return False
+        for trial in self.trials:
+            if _has_miss_or_margin(trial) or (trial.level != IDLE_LEVEL and not self._has_passed(trial)):
+                return False
+        return rise.p99_s * LARGE_RISE_HEADROOM <= self.objective.within_s
+
     def _estimate_throughput(self) -> float:
         """Average the tries of each level. The better of two is often more than a whole hold can serve."""
         served_by_level: dict[int, list[float]] = {}
         for trial in list_good_rises(self.trials):
             served_by_level.setdefault(trial.level, []).append(trial.achieved or 0.0)
         return max(map(mean, served_by_level.values()))
-
-    def _is_barred(self, level: int) -> bool:
-        if self.limit is None:
-            return False
-        # The next election fires a gate without any warning, so the search does not rise again after one.
-        return level >= self.limit.level or self.limit.margin_signal == LEADER_CHANGES_SIGNAL
 
     def _confirm_at_or_below(self, level: int) -> _Trials[None]:
         failure = yield from self._confirm(level)
@@ -231,10 +267,11 @@ class _Search:
             self.limit = confirmation
 
     def _count_extra_holds(self) -> int:
-        """One stall decides nothing. But with several tries, a confirmation can fall between the stalls of a cluster
-        that has no capacity at all, so each further stall needs one more good hold."""
-        stalls = sum(trial.has_stall for trial in self.trials)
-        return min(max(0, stalls - 1), MAX_EXTRA_HOLDS)
+        """One miss decides nothing. But with several tries, a confirmation can fall between the stalls of a cluster
+        that has no capacity at all, so each further miss or margin needs one more good hold. A stall is not always
+        recognised as one, so all count."""
+        misses = sum(_has_miss_or_margin(trial) for trial in self.trials)
+        return min(max(0, misses - 1), MAX_EXTRA_HOLDS)
 
     def _describe_excess_misses(self, level: int) -> str:
         """Describe how the trials up to `level` together miss the objective between stalls, or return "".

@@ -1,9 +1,10 @@
 """Run a capacity search within its planned steps: record each trial, and prepare the one that the rule chooses."""
 
+import math
 from collections.abc import Sequence
 from dataclasses import replace
 
-from stressor.common.search_results import IDLE_LEVEL, SearchTrial, TrialOutcome, TrialPurpose
+from stressor.common.search_results import IDLE_LEVEL, SearchTrial, TrialOutcome, TrialPurpose, find_idle_check
 from stressor.common.units import format_duration
 from stressor.controller import effects as fx
 from stressor.controller.capacity import shared_fill
@@ -12,7 +13,7 @@ from stressor.controller.capacity.levels import format_level
 from stressor.controller.capacity.rule import NextTrial, choose_next_trial
 from stressor.controller.capacity.state import QUIET_LIMIT_S, QUIET_S, CapacityState
 from stressor.controller.capacity.step_state import Hold
-from stressor.controller.capacity.trial import describe_probe_silence, judge_step, plan_trial
+from stressor.controller.capacity.trial import are_searches_judged_alike, describe_probe_silence, judge_step, plan_trial
 from stressor.controller.health_checks import are_services_healthy
 from stressor.controller.proving import prepare_next_step
 from stressor.controller.spare_steps import drop_steps, list_spare_steps, set_level, set_param, shorten_hold
@@ -77,13 +78,10 @@ def decide_next_step(state: RunState, ramp: Ramp, at_s: float) -> Decision:
     verdicts = (*state.verdicts[:-1], Verdict.PASS if is_seen else Verdict.UNKNOWN)
     state = replace(state, search=search, verdicts=verdicts, capacity=replace(capacity, trials=trials))
     if isinstance(choice, RampStop):
-        state, decision = _end_search(state, ramp, trial, choice)
-    else:
-        state, decision = _continue_search(state, ramp, trial, choice)
-    for rate_decision in rate_decisions:
-        state = drop_steps(state, state.plan.steps[state.next_step_index :][: rate_decision.dropped_steps])
+        return _end_search(state, ramp, trial, choice, rate_decisions, at_s)
+    state, decision = _continue_search(state, ramp, trial, choice)
     state, skipped = prepare_next_step(state, at_s)
-    return state, (decision, *rate_decisions, *skipped)
+    return state, (decision, *skipped)
 
 
 def _decide_start_rate(state: RunState, held: SearchTrial, choice: NextTrial | RampStop) -> list[fx.RecordDecision]:
@@ -156,17 +154,44 @@ def _continue_search(
     return state, replace(decision, next_purpose=choice.purpose, next_level=choice.level)
 
 
-def _end_search(state: RunState, ramp: Ramp, trial: SearchTrial, stop: RampStop) -> tuple[RunState, fx.RecordDecision]:
-    spare = list_spare_steps(state)
+def _end_search(
+    state: RunState,
+    ramp: Ramp,
+    trial: SearchTrial,
+    stop: RampStop,
+    rate_decisions: Sequence[fx.RecordDecision],
+    at_s: float,
+) -> Decision:
+    spare, ended, phase = list_spare_steps(state), state.capacity, state.step.phase
     has_answer = stop.confirmed_level is not None
-    has_stalled = any(other.has_stall for other in state.capacity.trials)
-    capacity = CapacityState(hold_s=state.capacity.hold_s, needs_idle_after=has_answer, has_search_stalled=has_stalled)
+    verdicts = state.verdicts if has_answer else (*state.verdicts[:-1], Verdict.UNKNOWN)
+    state = drop_steps(replace(state, verdicts=verdicts), spare)
+    for rate_decision in rate_decisions:
+        state = drop_steps(state, state.plan.steps[state.next_step_index :][: rate_decision.dropped_steps])
+    state, skipped = prepare_next_step(state, at_s)
+    idle_check = find_idle_check(ended.trials)
+    if has_answer and idle_check is not None and not rate_decisions and _may_skip_idle_check(state):
+        stop = replace(stop, skips_idle_check=True)
+        capacity = CapacityState(passed_idle=(idle_check,), idle_phase=phase)
+    else:
+        has_stalled = any(other.has_stall for other in ended.trials)
+        capacity = CapacityState(hold_s=ended.hold_s, needs_idle_after=has_answer, has_search_stalled=has_stalled)
     if stop.reason is RampStopReason.NOT_RECOVERED:
         capacity = replace(capacity, idle_problem=stop.detail)
-    verdicts = state.verdicts if has_answer else (*state.verdicts[:-1], Verdict.UNKNOWN)
-    state = drop_steps(replace(state, capacity=capacity, verdicts=verdicts), spare)
     text = f"{_describe_trial(ramp, trial)}; the search ends: {stop.detail}"
-    return state, fx.RecordDecision(state.step.phase, text, len(spare), stop, trial)
+    decision = fx.RecordDecision(phase, text, len(spare), stop, trial)
+    return replace(state, capacity=capacity), (decision, *rate_decisions, *skipped)
+
+
+def _may_skip_idle_check(state: RunState) -> bool:
+    """Nothing suggests harm, and the next search would show any: by its own trials, or by the check at its end."""
+    if math.isfinite(state.capacity.last_miss_s):
+        return False
+    for trial in state.capacity.trials:
+        if trial.level != IDLE_LEVEL and (not trial.is_good or trial.has_stall or trial.total_missed):
+            return False
+    following = next(iter(state.upcoming_steps), None)
+    return following is not None and are_searches_judged_alike(state.plan, state.step.phase, following.phase)
 
 
 def _describe_trial(ramp: Ramp, trial: SearchTrial) -> str:

@@ -37,7 +37,7 @@ class CapacityState:
     `early_end_s`: when its load was ended early. `last_miss_s`: when the API was last known to be unwell.
     `needs_idle_after`: a level is confirmed, but the idle cluster is not yet checked again.
     `has_search_stalled`: the API stalled during that search.
-    `passed_idle`: the trials of the check that the cluster passed since the last load, and `idle_phase` its phase.
+    `passed_idle`: the trials of the check that the cluster passed since the last miss, and `idle_phase` its phase.
     `idle_problem`: how the cluster was last found unwell without load.
     """
 

@@ -52,6 +52,14 @@ def get_judged_type(plan: Plan, phase: str) -> RequestType:
     return RequestType.WRITES if phase in plan.probe_write_phases else RequestType.READS
 
 
+def are_searches_judged_alike(plan: Plan, phase: str, other: str) -> bool:
+    """Return whether both phases are searches, and one check of the idle cluster can stand for both."""
+    if phase not in plan.ramps or other not in plan.ramps:
+        return False
+    has_same_objective = plan.get_objective(phase) == plan.get_objective(other)
+    return has_same_objective and get_judged_type(plan, phase) is get_judged_type(plan, other)
+
+
 def plan_trial(plan: Plan, phase: str, purpose: TrialPurpose, hold_s: float) -> RunningTrial:
     length_s = compute_trial_s(purpose, hold_s)
     share = PROBE_WRITE_SHARE if get_judged_type(plan, phase) is RequestType.WRITES else 1.0

@@ -29,7 +29,7 @@ MAX_BACKLOG_S = 1.0
 class ObservedStep:
     """What the events showed of one step of a search. `seen_s` is when a guard first saw its load on each node.
 
-    `may_retry`: its margin does not count as reached, provided that the next step repeats its level.
+    `may_retry`: its margin does not count as reached, provided that the next step leads to its level again.
     """
 
     step: Step
@@ -50,6 +50,10 @@ class ObservedStep:
     def is_complete(self) -> bool:
         nodes = set(self.step.nodes)
         return self.ended_early_s is None and self.passed >= nodes and self.seen_s.keys() >= nodes
+
+    @property
+    def is_clean(self) -> bool:
+        return self.ended_early_s is None and not (self.has_reached_margin or self.may_retry or self.missed.total())
 
     def add_window(self, window: ProbeWindow) -> None:
         if not self.seen_s or window.verb is not self.judged_verb:
@@ -77,6 +81,7 @@ class CapacityChecker:
     """`steps` are those of the running search. `probed_s` is when the probe last reported.
 
     `idle_before`, `answered` and `idle_after` hold the phases that passed each of these three stages.
+    `unchecked` are those that ended without a miss or a margin, so that a later check may stand for theirs.
     """
 
     steps: list[ObservedStep] = field(default_factory=list)
@@ -84,6 +89,7 @@ class CapacityChecker:
     idle_before: set[str] = field(default_factory=set)
     answered: set[str] = field(default_factory=set)
     idle_after: set[str] = field(default_factory=set)
+    unchecked: set[str] = field(default_factory=set)
 
     def observe_event(self, event: ev.Event, *, is_near_gate: bool) -> None:
         if isinstance(event, ev.ProbeMeasured):
@@ -137,12 +143,14 @@ class CapacityChecker:
         if trial.is_good and trial.purpose is TrialPurpose.IDLE_BEFORE:
             self.idle_before.add(decision.phase)
         if trial.is_good and trial.purpose is TrialPurpose.IDLE_AFTER:
-            self.idle_after.add(decision.phase)
+            self.idle_after |= {decision.phase, *self.unchecked}
         if trial.outcome is TrialOutcome.MARGIN:
             self._record_margin(plan.ramps[decision.phase], trial)
         if decision.stop is None or decision.stop.confirmed_level is None:
             return
         self.answered.add(decision.phase)
+        if all(step.is_clean for step in self.steps):
+            self.unchecked.add(decision.phase)
         level, hold_s = decision.stop.confirmed_level, plan.steps[self.steps[0].step.index].hold_s
         confirmations = [step for step in self.steps if step.level == level and step.is_confirmation(hold_s)]
         if not confirmations:
@@ -175,7 +183,7 @@ class CapacityChecker:
         level = find_step_level(ramp, step)
         if level is None:
             return
-        if self.steps and self.steps[-1].may_retry and level != self.steps[-1].level:
+        if self.steps and self.steps[-1].may_retry and not self._leads_to_retry(ramp, level):
             self.steps[-1].may_retry, self.steps[-1].has_reached_margin = False, True
         in_flight = float(step.params.get(MAX_IN_FLIGHT, math.inf))
         if ramp.rules.backlog_metric and in_flight > MAX_BACKLOG_S * ramp.levels[level].value:
@@ -183,6 +191,13 @@ class CapacityChecker:
         yield from self._check_level(ramp, level)
         verb = ProbeVerb.WRITE if step.phase in plan.probe_write_phases else ProbeVerb.GET
         self.steps.append(ObservedStep(step, level, verb))
+
+    def _leads_to_retry(self, ramp: Ramp, level: int) -> bool:
+        """A usual rise is repeated at once. After a large one, the search approaches that level again from below."""
+        *earlier, last = self.steps
+        if earlier and last.level - earlier[-1].level > ramp.stride and last.step.hold_s == earlier[-1].step.hold_s:
+            return earlier[-1].level < level < last.level
+        return level == last.level
 
     def _check_level(self, ramp: Ramp, level: int) -> Iterator[str]:
         assert ramp.rules is not None
@@ -202,7 +217,8 @@ class CapacityChecker:
         if highest is None:
             yield "the search rose without a passing step (I4)"
         elif level > highest + 1:
-            limit = ramp.levels[highest].value * (1 + ramp.rules.growth) * ROUNDING
+            is_large = ramp.rules.has_large_rises and all(earlier.is_clean for earlier in self.steps)
+            limit = ramp.levels[highest].value * (1 + (2 if is_large else 1) * ramp.rules.growth) * ROUNDING
             if ramp.levels[level].value > limit:
                 yield f"the search rose from level {highest} to {level}, by more than its growth"
 

@@ -232,10 +232,10 @@ def _describe_idle_checks(phases: Sequence[PhaseResult]) -> str:
         if problem := _find_idle_problem(search):
             resources_by_problem.setdefault(problem, []).append(capacity.resource)
     if not resources_by_problem:
-        return "met the objective before and after each search" if searches else ""
+        return "met the objective at every check" if searches else ""
     clauses = [f"{problem} {format_name_list(resources)}" for problem, resources in resources_by_problem.items()]
     if sum(map(len, resources_by_problem.values())) < len(searches):
-        clauses.append("met the objective around the other searches")
+        clauses.append("met the objective at the other checks")
     return "; ".join(clauses)
 
 
@@ -247,7 +247,8 @@ def _find_idle_problem(search: SearchSummary) -> str:
     for purpose, when in ((TrialPurpose.IDLE_BEFORE, "before"), (TrialPurpose.IDLE_AFTER, "after")):
         checks = [trial for trial in search.trials if trial.purpose is purpose]
         if not checks:
-            return f"not checked {when}"
+            # An answer stands without a check after it only if the search had no miss.
+            return "" if purpose is TrialPurpose.IDLE_AFTER and search.ended_by else f"not checked {when}"
         if checks[-1].outcome is TrialOutcome.MISSED:
             return f"MISSED the objective {when}"
         if not checks[-1].is_good:

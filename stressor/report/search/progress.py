@@ -72,7 +72,7 @@ class SearchProgress:
             self.good, self.bad = decision.good, decision.bad
         if decision.stop is not None:
             self.stop, self.purpose, self.level = decision.stop, TrialPurpose.IDLE_AFTER, None
-            self.is_over = decision.stop.confirmed_level is None
+            self.is_over = decision.stop.confirmed_level is None or decision.stop.skips_idle_check
         if trial is not None and trial.purpose is TrialPurpose.IDLE_AFTER and trial.is_good:
             self.is_over = True
 
@@ -110,7 +110,7 @@ class SearchProgress:
         return ", ".join(clauses)
 
     def build_answer(self) -> Capacity | None:
-        """Return the answer by the report's own rule, once the idle check after the search has passed."""
+        """Return the answer by the report's own rule, once the search and its idle check are over."""
         # Not at the top: `status` rarely needs the workloads, and they take half of its import time.
         from stressor.workloads.registry import WORKLOADS_BY_KIND
 

@@ -24,6 +24,8 @@ class SearchSpec:
     ceiling: ParamValue
     skipped_rises: int = 0
     """Without a written `from`, the search begins this many rises above `start`. It can still go as low."""
+    has_large_rises: bool = False
+    """Whether too much of this load does no harm that outlasts it, so that the search may rise faster."""
     is_self_paced: bool = False
     """Becomes `SearchRules.is_self_paced`. The lower levels of such a fill are close together, instead of quarters."""
     scale: LoadScale | None = None

@@ -131,6 +131,7 @@ SEARCH = SearchSpec(
     start="25%",
     ceiling="100%",
     skipped_rises=2,
+    has_large_rises=True,
     achieved_metric=spec.BUSY_CORES_METRIC,
     fit_params=fit_request,
     complete_result=complete_result,
