@@ -379,14 +379,12 @@ class BlockDesign:
     """A randomised block design: the same load on each node alone and on all nodes together.
 
     `seed` determines the order within each of the `blocks`. `share` holds the per-node parameters that keep the total
-    load constant on all nodes. With `move_leader`, the load stays on one node, and the etcd leader alternates between
-    that node and another. Without `spread`, the load is never on all nodes together.
+    load constant on all nodes. Without `spread`, the load is never on all nodes together.
     """
 
     blocks: int
     seed: int
     share: Mapping[str, ParamValue]
-    move_leader: bool = False
     spread: bool = True
 
 
@@ -786,8 +784,8 @@ class StepPart:
 class Step:
     """One load level of a phase, with merged parameters.
 
-    `index` numbers the steps of the whole suite from 0. `leader` is the host that is made etcd leader before the load
-    starts (empty: no transfer). `parts` run at the same time as the step's own load. `part` is set only in the steps
+    `index` numbers the steps of the whole suite from 0. Only stored runs have a `leader`: the host that
+    was made etcd leader first. `parts` run at the same time as the step's own load. `part` is set only in the steps
     that `controller.parts` derives from them. A spare step runs only if a search or a stall needs it.
     `max_extension_s` is the most that idle checks and waits for the probe can add to the step's duration.
     """
@@ -859,7 +857,7 @@ class Plan:
     `accepted_failures`: the preflight failures that the operator accepted. `accepted` has their notes.
     `limits`: the limits that the guards enforce.
     `needs`: the prerequisites of each phase.
-    `members`: the etcd hosts, if a step sets the leader.
+    `members`: the etcd hosts, in a stored run whose steps have a `leader`.
     `deferred`: the phases of the suite that have no steps in this run.
     `levels`: for each soak phase, the source of its load levels.
     `workers_only`: the cluster's own etcd is not watched, and API signals come from its endpoint.

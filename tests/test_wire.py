@@ -181,14 +181,18 @@ def list_required_keys(cls):
 
 
 UNDECLARED_SINCE_RELEASE = [
+    "-: blocks seed share move_leader",
     "-: changes outliers unknown settled",
     "-: figure doubt",
     "-: nights digest judgement",
     "-: nights outliers start borders digest",
     "-: phase component functions flame_graph why",
     "-: phase name source before after change",
+    "LeaderMoved: at_s to was now problem",
+    "MoveLeader: to issued_at_s",
 ]
-"""A cache that is rebuilt, the `profiles` of `nightly`, and the rows of `compare`, whose keys tests/compat checks."""
+"""A cache that is rebuilt, the `profiles` of `nightly`, the rows of `compare`, whose keys tests/compat checks, and what
+`move_leader` wrote."""
 
 
 def test_released_wire_names_are_still_declared(declarations):

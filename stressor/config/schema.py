@@ -199,14 +199,12 @@ class NodeSelectionEntry(StrictModel):
 
 
 class PlacementEntry(NodeSelectionEntry):
-    """`turns` rotates the load (or, with `move_leader`, the etcd leader) over the selected nodes in an order drawn from
-    `seed`. `spread: false` omits the turn in which all nodes share the load. On a cluster in workers-only mode,
-    `workers_only` selects the nodes instead."""
+    """`turns` rotates the load over the selected nodes in an order drawn from `seed`. `spread: false` omits the turn in
+    which all nodes share the load. On a cluster in workers-only mode, `workers_only` selects the nodes instead."""
 
     workers_only: NodeSelectionEntry | None = None
     turns: int | None = Field(default=None, ge=1)
     seed: int | None = None
-    move_leader: bool = False
     spread: bool = True
 
 
@@ -343,6 +341,11 @@ def describe_validation_error(
     """
     location = _strip_union_member(error["loc"])
     key = str(location[-1]) if location else "the file"
+    if error["type"] == "extra_forbidden" and location[-2:] == ("placement", "move_leader"):
+        return (
+            location,
+            "`move_leader` was removed: use `turns` on all control-plane nodes, which moves the load",
+        )
     if error["type"] == "extra_forbidden":
         remedy = _REMEDIES_BY_REMOVED_KEY.get(tuple(part for part in location if isinstance(part, str)))
         if remedy:

@@ -73,15 +73,6 @@ class StopProbe:
     """End the latency probe and cut its pending requests."""
 
 
-@wire.names(tag="MoveLeader")
-@dataclass(frozen=True, slots=True)
-class MoveLeader:
-    """Transfer etcd leadership to host `to`, only while no load runs. Expires TRANSFER_EXPIRY_S after `issued_at_s`."""
-
-    to: str
-    issued_at_s: float
-
-
 @wire.names(tag="SkipPhase", renamed={"reason": "why"}, optional=["has_failed"])
 @dataclass(frozen=True, slots=True)
 class SkipPhase:
@@ -231,7 +222,6 @@ Effect = (
     | GrantRequests
     | GrantProbe
     | StopProbe
-    | MoveLeader
     | SkipPhase
     | RecordDecision
     | RecordSilence

@@ -219,22 +219,6 @@ class LoadMissed:
     is_margin: bool = False
 
 
-@wire.names(tag="LeaderMoved", renamed={"previous": "was", "current": "now"})
-@dataclass(frozen=True, slots=True)
-class LeaderMoved:
-    """The result of a leader transfer to `to`.
-
-    `previous` and `current` are the leaders before and after, or None if the members disagreed. `problem` is empty if
-    `to` is confirmed as leader.
-    """
-
-    at_s: float
-    to: str
-    previous: str | None
-    current: str | None
-    problem: str = ""
-
-
 @wire.names(tag="HostProven", renamed={"over_new_connection": "cold"})
 @dataclass(frozen=True, slots=True)
 class HostProven:
@@ -285,7 +269,6 @@ Event = (
     | LoadFinished
     | MemoryChecked
     | LoadMissed
-    | LeaderMoved
     | HostProven
     | StopRequested
     | CleanupDone

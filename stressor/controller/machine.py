@@ -1,9 +1,8 @@
 """The controller: the pure state machine `handle_event(state, event) -> (state, effects)` (I9).
 
 A run passes through arming → baseline → (for each step) starting → appearing → loading → proving → cooling, then
-cleaning → ended. The moving stage precedes a step that needs a specific etcd leader, and follows the last such step.
-The ending stage precedes proving if a step is cut short. Any failure leads to `controller.stop`, from which no
-transition restarts load (I3). Times are seconds on the run's clock and arrive with the events.
+cleaning → ended. The ending stage precedes proving if a step is cut short. Any failure leads to `controller.stop`,
+from which no transition restarts load (I3). Times are seconds on the run's clock and arrive with the events.
 """
 
 import math
@@ -16,7 +15,6 @@ from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller import (
     health_checks,
-    leader_transfer,
     next_step,
     pod_coverage,
     pod_grants,
@@ -29,7 +27,6 @@ from stressor.controller import (
 )
 from stressor.controller.capacity import evidence as search_evidence
 from stressor.controller.capacity import trial as capacity_trial
-from stressor.controller.dependencies import skip_current_phase
 from stressor.controller.probe_grants import (
     add_probe_baselines,
     add_probe_effects,
@@ -100,8 +97,6 @@ def _dispatch_event(state: RunState, event: ev.Event) -> Decision:
             return _handle_load_event(state, event)
         case ev.PodsPending() | ev.PodsChecked() | ev.PodsListed() | ev.PodsFilled():
             return _handle_pods(state, event)
-        case ev.LeaderMoved():
-            return _handle_transfer_result(state, event)
         case ev.HostProven() if state.stage is Stage.ENDING:
             return step_end.handle_kill_result(state, event.proof, event.at_s)
         case ev.HostProven():
@@ -157,9 +152,8 @@ def _handle_guard_armed(state: RunState, event: ev.GuardArmed) -> Decision:
 def _handle_sample(state: RunState, sample: Sample, at_s: float) -> Decision:
     """Evaluate only the gates of the sample's series; ticks detect stale ones. Evaluating all gates for every sample
     would be quadratic in the number of hosts."""
-    leader_state, sample = leader_transfer.discount_requested_change(state.leader_state, sample)
     monitors, updated = apply_sample_to_all(state.monitors, sample)
-    state = health_checks.record_sample(state.with_changes(leader_state=leader_state, monitors=monitors), sample)
+    state = health_checks.record_sample(state.with_changes(monitors=monitors), sample)
     return _evaluate_gates(state, updated, at_s)
 
 
@@ -212,8 +206,6 @@ def _advance_stage(state: RunState, at_s: float) -> Decision:
             return stop_run(state, at_s, StopReason.GUARD_LOST, detail)
         case Stage.BASELINE | Stage.COOLING:
             return _advance_idle_stage(state, at_s)
-        case Stage.MOVING:
-            return _await_leader(state, at_s)
         case Stage.APPEARING | Stage.LOADING if reason := _find_early_end_reason(state):
             return _end_step_early(state, at_s, reason)
         case Stage.STARTING | Stage.APPEARING | Stage.LOADING:
@@ -258,59 +250,13 @@ def _has_all_gate_samples(state: RunState, at_s: float) -> bool:
     return all(monitor.last_good_s is not None for monitor in stopping)
 
 
-# --- etcd leader transfer
+# --- load
 
 
 def _begin_step(state: RunState, at_s: float) -> Decision:
-    """Start the current step, after a leader transfer if it needs one."""
     state, decisions = next_step.begin_step(state)
-    to = state.step.leader
-    state, effects = _request_transfer(state, to, at_s) if to else _start_load(state, at_s)
+    state, effects = _start_load(state, at_s)
     return state, (*decisions, *effects)
-
-
-def _request_transfer(state: RunState, to: str, at_s: float, *, is_restoring: bool = False) -> Decision:
-    state = replace(
-        state, leader_state=state.leader_state.begin_transfer(to, state.plan.members, is_restoring=is_restoring)
-    )
-    return state.enter_stage(Stage.MOVING, at_s), (fx.MoveLeader(to, at_s),)
-
-
-def _handle_transfer_result(state: RunState, event: ev.LeaderMoved) -> Decision:
-    if state.stage is not Stage.MOVING or not state.leader_state.pending or event.to != state.leader_state.target:
-        return state, ()
-    monitors = state.monitors
-    for sample in leader_transfer.list_unrequested_changes(state.leader_state, state.plan.members, event):
-        # The next tick evaluates these before it starts anything.
-        monitors, _ = apply_sample_to_all(monitors, sample)
-    state = replace(state, leader_state=state.leader_state.apply_result(event), monitors=monitors)
-    return _handle_transfer_failure(state, event.at_s, event.problem) if event.problem else (state, ())
-
-
-def _await_leader(state: RunState, at_s: float) -> Decision:
-    leader_state = state.leader_state
-    if leader_state.since_s is None:
-        if at_s - state.stage_since_s <= leader_transfer.TRANSFER_TIMEOUT_S:
-            return state, ()
-        detail = f"no transfer result within {leader_transfer.TRANSFER_TIMEOUT_S:.0f} s"
-        return _handle_transfer_failure(replace(state, leader_state=leader_state.apply_timeout()), at_s, detail)
-    if at_s - leader_state.since_s < leader_transfer.LEADER_SETTLE_S or not _has_all_gate_samples(state, at_s):
-        return state, ()
-    state = replace(state, leader_state=leader_state.finish_settling())
-    return _advance_to_next_step(state, at_s) if leader_state.is_restoring else _start_load(state, at_s)
-
-
-def _handle_transfer_failure(state: RunState, at_s: float, detail: str) -> Decision:
-    """Skip the rest of the phase rather than retry. A failed restore is reported at the end of the run."""
-    if state.leader_state.is_restoring:
-        return _advance_to_next_step(state, at_s)
-    detail = f"etcd leader transfer to {state.leader_state.target} failed: {detail}"
-    verdicts, skip = skip_current_phase(state.plan, state.verdicts, detail)
-    state, effects = proving.begin_cooldown(replace(state, verdicts=verdicts), at_s)
-    return state, (skip, *effects)
-
-
-# --- load
 
 
 def _start_load(state: RunState, at_s: float) -> Decision:
@@ -409,9 +355,7 @@ def _handle_load_seen(state: RunState, event: ev.LoadSeen) -> Decision:
 
 
 def _advance_to_next_step(state: RunState, at_s: float) -> Decision:
-    """Begin the next step or finish. Restore the original etcd leader first, unless the next step transfers it."""
-    if state.leader_state.restore_target and not any(step.leader for step in state.upcoming_steps):
-        return _request_transfer(state, state.leader_state.restore_target, at_s, is_restoring=True)
+    """Begin the next step or finish."""
     if state.upcoming_steps:
         return _begin_step(replace(state, step_index=state.next_step_index), at_s)
     if not state.started:

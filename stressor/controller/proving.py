@@ -71,8 +71,7 @@ def handle_load_after_end(state: RunState, event: ev.LoadSeen) -> Decision:
 
 def handle_proof(state: RunState, proof: HostProof, at_s: float) -> Decision:
     """Record a host's proof. The last one completes the step."""
-    is_idle = state.stage in (Stage.COOLING, Stage.MOVING)
-    if is_idle and has_survivors(proof):
+    if state.stage is Stage.COOLING and has_survivors(proof):
         detail = f"load was found on {proof.host} after the host was proven clean"
         return stop_run(state, at_s, StopReason.LEFTOVERS, detail)
     overdue = state.stage is Stage.PROVING and at_s >= _get_step_deadline_s(state)

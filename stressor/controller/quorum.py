@@ -12,6 +12,7 @@ from stressor.controller.thresholds import STALE_PERIODS
 from stressor.model import Host, Inventory, Role, Sample
 
 HAS_LEADER_SIGNAL = "etcd_has_leader"
+LEADER_CHANGES_SIGNAL = "etcd_leader_changes_count"
 WAL_FSYNC_SIGNAL = "etcd_wal_fsync_mean_s"
 """Has a value only if a write completed. A leader with a hung disk still claims leadership (etcd #13527)."""
 

@@ -11,7 +11,6 @@ from types import MappingProxyType
 
 from stressor.common.search_results import TrialPurpose
 from stressor.common.units import format_number
-from stressor.controller import leader_transfer
 from stressor.controller.arms import order_arms
 from stressor.controller.capacity.levels import validate_ramp
 from stressor.controller.capacity.rule import NextTrial, choose_next_trial
@@ -19,7 +18,6 @@ from stressor.controller.capacity.state import QUIET_LIMIT_S, QUIET_S
 from stressor.controller.capacity.step_state import PROBE_WAIT_S
 from stressor.controller.capacity.trial_limits import TRIES, compute_trial_s
 from stressor.controller.parts import expand_parts
-from stressor.controller.quorum import list_etcd_hosts
 from stressor.controller.stop import ABORT_BUDGET_S
 from stressor.controller.traits import TraitsByKind
 from stressor.model import (
@@ -67,8 +65,7 @@ def build_plan(
     specs = tuple(spec for spec in signals if inventory.health_checks or spec.subject is not SignalSubject.HEALTH_CHECK)
     if inventory.health_checks:
         safety_gates = (*safety_gates, HEALTH_GATE)
-    members = tuple(host.name for host in list_etcd_hosts(inventory.hosts))
-    placements = [(phase, placement) for phase in suite.phases for placement in _list_placements(phase, members)]
+    placements = [(phase, placement) for phase in suite.phases for placement in _list_placements(phase)]
     guarded = list_guarded_hosts(inventory, (node for _, placement in placements for node in placement.nodes))
     sources = map_signal_sources(specs, inventory, guarded)
     built_in = {phase.kind: (*safety_gates, *kind_gates.get(phase.kind, ())) for phase in suite.phases}
@@ -97,7 +94,6 @@ def build_plan(
         limits=resolve_trip_limits(suite.guard.limits, slow_fsync_s),
         recover_s=suite.recover_s,
         needs={phase.name: phase.needs for phase in suite.phases if phase.needs},
-        members=members if any(step.leader for step in steps) else (),
         workers_only=inventory.workers_only,
         omitted_gates=omitted,
         ramps=ramps,
@@ -197,8 +193,7 @@ def compute_run_deadline_s(baseline_s: float, steps: Iterable[Step], ramps: Mapp
         return STEP_OVERHEAD_S + baseline_s + ABORT_BUDGET_S
     last = all_steps[-1]
     last_end_s = compute_step_deadlines_s(baseline_s, all_steps, ramps)[-1]
-    restore_s = leader_transfer.MAX_TRANSFER_S if last.leader else 0.0
-    return last_end_s + last.cool_down_s + restore_s + ABORT_BUDGET_S
+    return last_end_s + last.cool_down_s + ABORT_BUDGET_S
 
 
 def compute_step_deadlines_s(baseline_s: float, steps: Sequence[Step], ramps: Mapping[str, Ramp]) -> tuple[float, ...]:
@@ -206,7 +201,8 @@ def compute_step_deadlines_s(baseline_s: float, steps: Sequence[Step], ramps: Ma
     ends_s = []
     at_s = STEP_OVERHEAD_S + baseline_s
     latest_spare_start_s = math.inf
-    for step, before_s in zip(steps, _list_step_overheads_s(steps), strict=True):
+    for step in steps:
+        before_s = STEP_OVERHEAD_S + step.max_extension_s
         if step.is_spare:
             at_s = min(at_s, latest_spare_start_s)
         else:
@@ -222,15 +218,6 @@ def _get_time_budget_s(ramp: Ramp | None) -> float:
     if ramp is None or ramp.rules is None or ramp.rules.time_budget_s is None:
         return math.inf
     return ramp.rules.time_budget_s
-
-
-def _list_step_overheads_s(steps: Sequence[Step]) -> Iterator[float]:
-    """Yield the worst-case overhead before each step, including a leader transfer or restore, and its extensions."""
-    previous_moved_leader = False
-    for step in steps:
-        transfer_s = leader_transfer.MAX_TRANSFER_S if step.leader or previous_moved_leader else 0.0
-        yield STEP_OVERHEAD_S + transfer_s + step.max_extension_s
-        previous_moved_leader = bool(step.leader)
 
 
 def compute_load_bounds_unix_s(requested_unix_s: float, deadline_s: float) -> tuple[int, int]:
@@ -360,16 +347,15 @@ def _is_signal_source(host: Host, subject: SignalSubject) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class _Placement:
-    """A step's nodes, its parameter overrides and the etcd leader that it needs."""
+    """A step's nodes and its parameter overrides."""
 
     nodes: tuple[str, ...]
     params: Mapping[str, ParamValue]
-    leader: str = ""
     is_spare: bool = False
 
 
-def _list_placements(phase: Phase, members: Sequence[str]) -> Iterator[_Placement]:
-    """Yield one placement per step of the phase. `members` are the etcd hosts."""
+def _list_placements(phase: Phase) -> Iterator[_Placement]:
+    """Yield one placement per step of the phase."""
     if phase.ramp is not None:
         ceiling = phase.ramp.levels[-1].params
         yield from (_Placement(phase.nodes, ceiling, is_spare=number > 0) for number in range(phase.ramp.max_steps))
@@ -380,29 +366,10 @@ def _list_placements(phase: Phase, members: Sequence[str]) -> Iterator[_Placemen
             if phase.repeats_after_stall:
                 yield _Placement(phase.nodes, step, is_spare=True)
         return
-    if phase.turns.move_leader:
-        yield from _list_leader_placements(phase, members)
-        return
     alone = (_Placement((node,), phase.steps[0]) for node in phase.nodes)
     placements = (*alone, _Placement(phase.nodes, phase.turns.share)) if phase.turns.spread else tuple(alone)
     for block in order_arms(placements, phase.turns.blocks, phase.turns.seed):
         yield from block
-
-
-def _list_leader_placements(phase: Phase, members: Sequence[str]) -> Iterator[_Placement]:
-    """Alternate the leader between the load's node and another member.
-
-    The other member rotates by block, so that no single member's speed biases the result. Phase validation guarantees
-    that one exists.
-    """
-    (load_node,), rounds = phase.nodes, phase.turns
-    assert rounds is not None
-    others = [member for member in members if member != load_node]
-    for number, block in enumerate(order_arms((True, False), rounds.blocks, rounds.seed)):
-        other = others[number % len(others)]
-        yield from (
-            _Placement(phase.nodes, phase.steps[0], load_node if is_colocated else other) for is_colocated in block
-        )
 
 
 def _build_step(index: int, phase: Phase, placement: _Placement, safety_gates: tuple[Gate, ...]) -> Step:
@@ -419,7 +386,6 @@ def _build_step(index: int, phase: Phase, placement: _Placement, safety_gates: t
         cool_down_s=phase.cool_down_s,
         deadline_s=phase.deadline_s,
         gates=(*phase.gates, *added),
-        leader=placement.leader,
         tolerations=phase.tolerations,
         control_plane_nodes=tuple(n for n in placement.nodes if n in phase.control_plane_nodes),
         is_spare=placement.is_spare,

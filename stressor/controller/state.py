@@ -10,7 +10,6 @@ from stressor.controller.capacity.step_state import SearchState
 from stressor.controller.effects import RecordSilence
 from stressor.controller.election_timeout import adjust_gate
 from stressor.controller.events import PodsChecked
-from stressor.controller.leader_transfer import LEADER_SETTLE_S, LeaderState
 from stressor.controller.persistent import MonitorSet, PersistentMap
 from stressor.controller.pod_schedule import PodSchedule
 from stressor.controller.proof_order import ScanTime, has_survivors
@@ -24,7 +23,6 @@ class Stage(StrEnum):
 
     ARMING = "arming"
     BASELINE = "baseline"
-    MOVING = "moving"
     STARTING = "starting"
     APPEARING = "appearing"
     LOADING = "loading"
@@ -130,7 +128,6 @@ class RunState:
     cleaned: bool = False
     probe_until_s: float | None = None
     stop: StopCause | None = None
-    leader_state: LeaderState = field(default_factory=LeaderState)
     search: SearchState = field(default_factory=SearchState)
     capacity: CapacityState = field(default_factory=CapacityState)
     dropped_steps: int = 0
@@ -258,8 +255,6 @@ def _estimate_step_remaining_s(state: RunState, at_s: float) -> float:
     match state.stage:
         case Stage.BASELINE:
             return max(0.0, state.plan.baseline_s - elapsed_s) + sum_planned_s((step,))
-        case Stage.MOVING:  # A restore comes after the step.
-            return 0.0 if state.leader_state.is_restoring else sum_planned_s((step,))
         case Stage.LOADING if state.filled_s is not None:
             return max(0.0, state.filled_s + step.hold_s - at_s) + step.cool_down_s
         case Stage.LOADING:
@@ -274,6 +269,4 @@ def _estimate_step_remaining_s(state: RunState, at_s: float) -> float:
 
 def sum_planned_s(steps: Iterable[Step]) -> float:
     """Return the planned duration of `steps`, without the time to start and to verify their load."""
-    return sum(
-        step.warm_up_s + step.hold_s + step.cool_down_s + (LEADER_SETTLE_S if step.leader else 0.0) for step in steps
-    )
+    return sum(step.warm_up_s + step.hold_s + step.cool_down_s for step in steps)

@@ -62,12 +62,10 @@ def stop_run(
     """Stop the run: refuse if no load was started, otherwise kill and prove.
 
     If load may still start, its Jobs are suspended at once. The proof still waits for the start deadline, because the
-    API may be down. A transferred etcd leader is reported but not restored.
+    API may be down.
     """
     if state.stop is not None:
         return state, ()
-    if not state.leader_state.is_original_leader:
-        detail = f"{detail}; {state.leader_state.describe_status()}"
     state = replace(state, stop=StopCause(at_s, reason, detail, is_automatic))
     if not state.started:
         return _end_without_load(state, at_s, int(get_refusal_exit_code(reason)), detail)
@@ -179,8 +177,6 @@ def end_without_phases(state: RunState, at_s: float) -> Decision:
     """End a run whose phases were all skipped. An idle cluster that missed the objective is a result, not a refusal."""
     if Verdict.FAIL in state.verdicts:
         return _end_without_load(state, at_s, int(ExitCode.FAILED), "the idle cluster missed the objective")
-    if leader_status := state.leader_state.describe_status():
-        return refuse_run(state, at_s, f"no phase could start; {leader_status}")
     return _end_without_load(state, at_s, int(ExitCode.INCONCLUSIVE), "the idle cluster could not be judged")
 
 
@@ -300,10 +296,8 @@ def decide_outcome(state: RunState) -> tuple[int, str]:
         detail = detail if cause in detail else f"{detail}; {cause}"
         return int(ExitCode.NOT_PROVEN_DEAD), f"NOT PROVEN DEAD on {', '.join(missing)}: {detail}"
     if state.stop is None:
-        leader = state.leader_state
-        verdict = merge_verdicts(state.verdicts if leader.is_original_leader else (*state.verdicts, Verdict.UNKNOWN))
-        summary = "; ".join(filter(None, (f"all steps completed: {verdict}", leader.describe_status())))
-        return int(verdict_to_exit_code(verdict)), summary
+        verdict = merge_verdicts(state.verdicts)
+        return int(verdict_to_exit_code(verdict)), f"all steps completed: {verdict}"
     code = int(get_stop_exit_code(state.stop.reason, proven=True))
     return code, f"stopped, every host proven clean: {state.stop.detail}"
 

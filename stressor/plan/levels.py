@@ -97,9 +97,7 @@ def resolve_levels(phase: Phase, usable: UsableByHost) -> Phase:
     if phase.turns is None:
         return replace(phase, params={}, steps=steps)
     turns = phase.turns
-    divided = build_turns(
-        phase.kind, steps[0], len(phase.nodes), turns.blocks, turns.seed, turns.move_leader, spread=turns.spread
-    )
+    divided = build_turns(phase.kind, steps[0], len(phase.nodes), turns.blocks, turns.seed, spread=turns.spread)
     return replace(phase, params=steps[0], turns=replace(turns, share=divided.share))
 
 
@@ -140,7 +138,7 @@ def _build_level_params(
     amount = min(max(amount, scale.minimum), scale.maximum)
     if scale is not _CPU:
         return scale.build_params(amount)
-    if phase.turns is not None and phase.turns.spread and not phase.turns.move_leader and phase.nodes:
+    if phase.turns is not None and phase.turns.spread and phase.nodes:
         # The workers must divide equally among the nodes.
         total = _find_host_cores(phase, usable, amount) if is_full else amount
         share = scale.build_params(total / len(phase.nodes))

@@ -19,7 +19,6 @@ from stressor.plan.objective_rows import render_objectives
 from stressor.plan.search_ranges import has_search
 from stressor.plan.silence import render_tolerated_silence
 from stressor.probe.planning import describe_probe
-from stressor.report.builder import describe_leader_moves
 from stressor.workloads.registry import TRAITS_BY_KIND, count_step_jobs, get_workload
 
 _HEADINGS = ("PHASE", "KIND", "STEPS", "TIME", "NODES")
@@ -113,8 +112,6 @@ def render_risks(plan: Plan, inventory: Inventory) -> Iterator[str]:
         yield from format_row("PROBE", describe_probe(plan))
     yield from render_objectives(plan, inventory)
     yield from render_health_checks(plan, inventory)
-    if plan.members:
-        yield from format_row("LEADER", describe_leader_moves(plan))
 
 
 def render_health_checks(plan: Plan, inventory: Inventory) -> Iterator[str]:

@@ -71,7 +71,7 @@ from stressor.plan.placement import (
     validate_toleration,
 )
 from stressor.plan.search_ranges import is_capacity_search, validate_search_range
-from stressor.plan.turns import build_turns, validate_leader_nodes, validate_turn_limits
+from stressor.plan.turns import build_turns, validate_turn_limits
 from stressor.plan.workers_only import NO_CONTROL_PLANE, NO_RECOVERY, describe_unsupported_phase
 from stressor.signals.registry import SIGNALS
 from stressor.workloads.base.spec import IndivisibleLoad
@@ -201,8 +201,7 @@ def _build_phase_turns(entry: PhaseEntry, nodes: int) -> BlockDesign | None:
     blocks, seed = entry.placement.turns, entry.placement.seed or 0
     if blocks is None:
         return None
-    move = entry.placement.move_leader
-    return build_turns(entry.kind, entry.params, nodes, blocks, seed, move, spread=entry.placement.spread)
+    return build_turns(entry.kind, entry.params, nodes, blocks, seed, spread=entry.placement.spread)
 
 
 def _build_gate(entry: GateEntry) -> Gate:
@@ -496,8 +495,8 @@ class _SuiteValidator:
         if not isinstance(placement, dict):
             return
         blocks, field_location = placement.get("turns"), (*location, "placement", "turns")
-        move, spread = placement.get("move_leader", False) is not False, placement.get("spread") is not False
-        for key in ("seed", "move_leader", "spread") if blocks is None else ():
+        spread = placement.get("spread") is not False
+        for key in ("seed", "spread") if blocks is None else ():
             if placement.get(key) is not None:
                 yield self._make_error((*location, "placement", key), f"`{key}` requires `turns`")
         if not isinstance(blocks, int) or blocks < 1:
@@ -507,11 +506,9 @@ class _SuiteValidator:
         nodes = self._select_node_names(placement, phase)
         load_s, cool_down_s = (_parse_duration_or_none(phase.get(key, 0)) or 0.0 for key in ("deadline", "cool_down"))
         if nodes:
-            errors = tuple(validate_turn_limits(blocks, len(nodes), load_s, cool_down_s, move, spread=spread))
-            if move and not errors and self.inventory is not None:
-                errors = tuple(validate_leader_nodes(nodes, self.inventory.hosts))
+            errors = validate_turn_limits(blocks, len(nodes), load_s, cool_down_s, spread=spread)
             yield from (self._make_error(field_location, text) for text in errors)
-        yield from self._validate_load_split(location, phase, len(nodes) if spread and not move else 0)
+        yield from self._validate_load_split(location, phase, len(nodes) if spread else 0)
 
     def _validate_ramp(self, location: YamlPath, phase: dict[str, object]) -> Iterator[FileError]:
         value, workload = phase.get("ramp"), self.workloads.get(str(phase.get("kind")))

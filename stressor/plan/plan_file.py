@@ -172,7 +172,7 @@ def _validate_inputs(inputs: PlanInputs) -> Iterator[str]:
             *_validate_workload(phase),
             *_validate_nodes(phase, hosts),
             *(text for toleration in phase.tolerations for _, text in validate_toleration(toleration)),
-            *validate_phase_turns(phase, hosts.values()),
+            *validate_phase_turns(phase),
             *_validate_phase_search(phase, hosts.values()),
             *filter(
                 None, (describe_unsupported_phase(phase.kind, inputs.inventory, has_turns=phase.turns is not None),)

@@ -47,7 +47,6 @@ from stressor.plan.search_ranges import has_search
 from stressor.plan.silence import render_tolerated_silence
 from stressor.plan.verdict_warnings import list_verdict_warnings
 from stressor.plan.workers_only import ACCEPT_OPTION, describe_workers_only_plan, list_phases_needing_reason
-from stressor.report.builder import LEADERSHIP_RESTORE_NOTE, describe_leader_moves
 from stressor.report.recovery import describe_recovery_policy
 from stressor.workloads.registry import (
     count_step_jobs,
@@ -256,9 +255,6 @@ def _render_lines(preview: PlanPreview) -> Iterator[str]:
     for text in describe_deferred_phases(plan, has_follow_up=preview.has_follow_up):
         yield from format_row("LATER", text)
     yield ""
-    if plan.members:
-        yield from format_row("LEADER", describe_leader_moves(plan))
-        yield ""
     yield from _render_guards(preview)
     yield from render_tolerated_silence(plan)
     yield ""
@@ -278,8 +274,6 @@ def _render_lines(preview: PlanPreview) -> Iterator[str]:
     yield from format_row("STOP", "stressor abort   (from any terminal; does not need the API)")
     yield from format_row("UNDO", "stressor cleanup --run RUN   (removes the namespace, its Jobs, and on hosts")
     yield from format_item("/run/stressor/RUN and the host timer)", 10)
-    if plan.members:
-        yield from format_item(LEADERSHIP_RESTORE_NOTE, 10)
     for warning in _list_cleanup_gaps(preview):
         yield from format_item(warning, 10)
     yield from format_row("RECOVER", describe_recovery_policy(plan.recover_s, workers_only=plan.workers_only))
@@ -357,8 +351,6 @@ def _render_step(preview: PlanPreview, step: Step, end_s: float) -> Iterator[str
         yield from format_item(f"skipped unless the load of {needed} was sustained")
     if step.phase in preview.plan.ramps:
         yield from format_item("shown at the ramp's ceiling; the run chooses each step's level")
-    if step.leader:
-        yield from format_item(f"etcd leadership is moved to {step.leader} first")
     if has_relative_level(step.params):
         levels = ", ".join(f"{name} {value}" for name, value in step.params.items())
         yield from format_item(f"not resolved: {levels}; the command and the limits depend on the size of the nodes")

@@ -1,6 +1,6 @@
-"""Locate etcdctl or etcd's JSON gateway for etcd load and leader transfers, and remove keys that an abort left."""
+"""Locate etcdctl or etcd's JSON gateway for etcd load, and remove keys that an abort left."""
 
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import replace
@@ -42,14 +42,11 @@ _RELEVANT_RECORDS = (RecordKind.START_LOAD.encode(), RecordKind.FACT.encode())
 
 
 def require_etcdctls(plan: Plan, inventory: Inventory) -> Mapping[str, Etcdctl]:
-    """Locate etcdctl on each node that writes to etcd, and on all members if the plan moves the leader.
-
-    Raises Refused if a host lacks a requirement.
-    """
+    """Locate etcdctl on each node that writes to etcd. Raises Refused if a host lacks a requirement."""
     hosts = _list_etcdctl_hosts(plan, inventory)
     if not hosts:
         return {}
-    clients = locate_etcdctls(hosts, _list_loaded_nodes(plan))
+    clients = locate_etcdctls(hosts)
     _refuse_if_any((client for client in clients.values() if isinstance(client, EtcdAccessProblem)), plan)
     return {name: client for name, client in clients.items() if isinstance(client, Etcdctl)}
 
@@ -69,7 +66,7 @@ def check_etcd_access(plan: Plan | None, inventory: Inventory) -> tuple[CheckFin
     """Check access to etcd for preflight. Empty if no load needs it."""
     if plan is None:
         return ()
-    etcdctls = locate_etcdctls(_list_etcdctl_hosts(plan, inventory), _list_loaded_nodes(plan))
+    etcdctls = locate_etcdctls(_list_etcdctl_hosts(plan, inventory))
     gateways = _map_members(
         [inventory.get_host(node) for node in _list_gateway_nodes(plan)], gateway_driver.locate_gateway
     )
@@ -102,13 +99,9 @@ def _describe_remedy(problem: EtcdAccessProblem, plan: Plan) -> str:
 
 
 def _list_etcdctl_hosts(plan: Plan, inventory: Inventory) -> list[Host]:
-    names = dict.fromkeys((*_list_loaded_nodes(plan), *plan.members))
-    return [inventory.get_host(name) for name in names]
-
-
-def _list_loaded_nodes(plan: Plan) -> tuple[str, ...]:
     steps = (step for step in list_etcd_write_steps(plan) if not is_gateway_client(step.params))
-    return tuple(dict.fromkeys(node for step in steps for node in step.nodes))
+    names = dict.fromkeys(node for step in steps for node in step.nodes)
+    return [inventory.get_host(name) for name in names]
 
 
 def _list_gateway_nodes(plan: Plan) -> tuple[str, ...]:
@@ -165,11 +158,9 @@ def _delete_prefix(client: Etcdctl | EtcdGateway, key_prefix: str) -> int | None
         remote.close()
 
 
-def locate_etcdctls(hosts: Sequence[Host], loaded: Collection[str]) -> dict[str, Etcdctl | EtcdAccessProblem]:
-    """Locate etcdctl on each host, or report what is missing. `loaded` hosts have more requirements."""
-    return _map_members(
-        hosts, lambda remote, member: locate_etcdctl(remote, member, for_load=remote.host.name in loaded)
-    )
+def locate_etcdctls(hosts: Sequence[Host]) -> dict[str, Etcdctl | EtcdAccessProblem]:
+    """Locate an etcdctl that can apply load on each host, or report what is missing."""
+    return _map_members(hosts, locate_etcdctl)
 
 
 def _map_members(hosts: Sequence[Host], find: Callable[[Remote, MemberFacts], T]) -> dict[str, T]:
@@ -198,6 +189,5 @@ def _refuse_if_any(problems: Iterable[EtcdAccessProblem], plan: Plan) -> None:
             changes.append(PhaseChange(phase, (_USE_GATEWAY,)))
     if lines:
         message = "\n".join(("REFUSED: the plan needs etcd access that is not available. Nothing was started.", *lines))
-        steps = (*list_etcd_write_steps(plan), *(step for step in plan.steps if step.leader))
-        phases = dict.fromkeys(step.phase for step in steps)
+        phases = dict.fromkeys(step.phase for step in list_etcd_write_steps(plan))
         raise FixableRefusal(message, changes, code="etcd-access-missing", phases=phases)

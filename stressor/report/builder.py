@@ -5,10 +5,8 @@ the verdict; a run without an end never passes (I5).
 """
 
 from dataclasses import replace
-from itertools import pairwise
 
 from stressor.journal.reader import Journal
-from stressor.model import Plan
 from stressor.report.advice import add_advice_commands
 from stressor.report.health_checks import summarize_health_checks
 from stressor.report.model import (
@@ -19,26 +17,6 @@ from stressor.report.search.advice import add_search_advice
 from stressor.report.search.bottleneck import measure_idle_fsyncs
 from stressor.report.stop_evidence import add_stop_evidence
 from stressor.report.summary import summarize_run
-
-# etcd leadership: what a plan does to it, and who leads after a run that died.
-
-LEADERSHIP_RESTORE_NOTE = (
-    "etcd leadership returns to the original leader automatically; after an abort it stays "
-    "where it is, and the run reports the current leader"
-)
-
-
-def describe_leader_moves(plan: Plan) -> str:
-    """Describe how often leadership moves and what that costs (docs/phases/compute.md).
-
-    The initial leader is unknown, so the first and last moves may not be needed.
-    """
-    leaders = [step.leader for step in plan.steps if step.leader]
-    max_moves = 2 + sum(leader != next_leader for leader, next_leader in pairwise(leaders))
-    return (
-        f"etcd leadership is moved up to {max_moves} times, between steps. Each move makes some "
-        "client writes fail, immediately or after 7 s, so they must be retried"
-    )
 
 
 def build_report(journal: Journal) -> RunReport:

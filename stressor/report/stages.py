@@ -62,12 +62,9 @@ class StageTracker:
         if self.stage is Stage.ARMING and self._armed >= self._guarded:
             self._enter(Stage.BASELINE, record)
 
-    def on_move(self, record: JournalRecord) -> None:
-        self._enter(Stage.MOVING, record)
-
     def on_skip(self, record: JournalRecord) -> None:
-        """A phase that fails its idle check or its leader transfer ends without load."""
-        if self.stage in (Stage.BASELINE, Stage.MOVING):
+        """A phase that fails its idle check ends without load."""
+        if self.stage is Stage.BASELINE:
             self._enter(Stage.COOLING, record)
 
     def on_start(self, record: JournalRecord) -> None:
@@ -159,7 +156,6 @@ _HANDLERS: Mapping[str, Callable[[StageTracker, JournalRecord], None]] = {
     RecordKind.PLAN: StageTracker.on_plan,
     RecordKind.ARM_GUARDS: StageTracker.on_arm,
     RecordKind.GUARD_ARMED: StageTracker.on_armed,
-    RecordKind.MOVE_LEADER: StageTracker.on_move,
     RecordKind.SKIP_PHASE: StageTracker.on_skip,
     RecordKind.START_LOAD: StageTracker.on_start,
     RecordKind.LOAD_CREATED: StageTracker.on_created,

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from stressor.controller.election_timeout import compute_slow_fsync_s
-from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
+from stressor.controller.quorum import LEADER_CHANGES_SIGNAL
 from stressor.controller.trip_reasons import count_slow_fsyncs
 from stressor.journal.reader import Journal
 from stressor.journal.records import JournalRecord, RecordKind

@@ -7,8 +7,6 @@ from typing import Any
 from stressor.common.results import PhaseResult
 from stressor.common.verdict import merge_verdicts
 from stressor.controller.dependencies import ResumedRun
-from stressor.controller.events import LeaderMoved
-from stressor.controller.leader_transfer import LeaderState
 from stressor.controller.parts import is_part_source
 from stressor.controller.state import Stage
 from stressor.errors import ExitCode
@@ -426,14 +424,18 @@ def _add_host_timings(builder: _ReportBuilder) -> StopFact | None:
 
 
 def describe_final_leader(journal: Journal) -> str:
-    """Describe who leads etcd after the run; "" if leadership was not moved or was restored."""
-    leadership = LeaderState()
-    for record in journal.filter_records((RecordKind.MOVE_LEADER, RecordKind.LEADER_MOVED)):
-        to = records.get_text(record.data, "to")
+    """Describe who leads etcd after a stored run with `move_leader`; "" if it did not move or was restored."""
+    original = current = pending = ""
+    moves = tuple(journal.filter_records((RecordKind.MOVE_LEADER, RecordKind.LEADER_MOVED)))
+    for record in moves:
         if record.kind == RecordKind.MOVE_LEADER:
-            leadership = leadership.begin_transfer(to, ())
+            pending = records.get_text(record.data, "to")
         else:
-            was, now = (records.get_text(record.data, key) or None for key in ("was", "now"))
-            problem = records.get_text(record.data, "problem")
-            leadership = leadership.apply_result(LeaderMoved(record.t, to, was, now, problem))
-    return "" if leadership.is_original_leader else leadership.describe_status()
+            original = original or records.get_text(record.data, "was")
+            current, pending = records.get_text(record.data, "now"), ""
+    before = f" ({original} was leader before this run)" if original else ""
+    if pending:
+        return f"etcd leader may now be {pending}{before}"
+    if moves and not current:
+        return f"etcd leader unknown{before}"
+    return "" if current == original else f"etcd leader is now {current}{before}"

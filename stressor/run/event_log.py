@@ -43,15 +43,6 @@ def _log_event(log: Logger, event: ev.Event) -> None:
         case ev.PodsPending():
             for pod in event.pods:
                 log.debug("pod pending", node=pod.node, reason=pod.reason, blocked=pod.blocked)
-        case ev.LeaderMoved():
-            write = log.warning if event.problem else log.info
-            write(
-                "etcd leader transfer",
-                to=event.to,
-                was=event.previous,
-                now=event.current,
-                problem=event.problem,
-            )
         case ev.HostProven():
             _log_proof(log, event)
         case ev.StopRequested():
@@ -115,8 +106,6 @@ def _log_effect(log: Logger, effect: fx.Effect) -> None:
         case fx.StartLoad():
             step = effect.step
             log.info("load requested", step=step.index, kind=step.kind, nodes=step.nodes)
-        case fx.MoveLeader():
-            log.info("leader transfer requested", to=effect.to)
         case fx.SkipPhase():
             log.warning("phase skipped", skipped=effect.phase, why=effect.reason)
         case fx.RecordDecision():

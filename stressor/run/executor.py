@@ -6,7 +6,7 @@ Guard commands are non-blocking writes. Everything else runs in threads that rep
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import Protocol, assert_never
+from typing import assert_never
 
 from stressor.abort.kill import SshKiller
 from stressor.common.clock import Clock
@@ -28,15 +28,9 @@ SUSPEND_BUDGET_S = 10.0
 CLEANUP_BUDGET_S = 35.0
 
 
-class LeaderMover(Protocol):
-    """Transfers etcd leadership without blocking."""
-
-    def transfer_leader(self, effect: fx.MoveLeader) -> None: ...
-
-
 @dataclass(slots=True)
 class EffectExecutor:
-    """Executes the effects of one run. `leader_mover` is None if no step needs a specific etcd leader."""
+    """Executes the effects of one run."""
 
     plan: Plan
     hosts: dict[str, Host]
@@ -47,7 +41,6 @@ class EffectExecutor:
     killer: SshKiller
     build_cleanup_command: Callable[[bool], tuple[str, ...]]
     warn: Callable[[Breach], None]
-    leader_mover: LeaderMover | None = None
     probe: LatencyProbe | None = None
 
     def execute_effect(self, effect: fx.Effect) -> None:
@@ -57,9 +50,6 @@ class EffectExecutor:
                 self._command_guards(effect)
             case fx.StartLoad() | fx.GrantRequests() | fx.GrantProbe() | fx.StopProbe():
                 self._dispatch_load(effect)
-            case fx.MoveLeader():
-                assert self.leader_mover is not None
-                self.leader_mover.transfer_leader(effect)
             case fx.WarnOperator():
                 self.warn(effect.breach)
             case fx.StopLoad():

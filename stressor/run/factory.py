@@ -38,7 +38,6 @@ from stressor.run.executor import EffectExecutor
 from stressor.run.job_watcher import JobWatcher
 from stressor.run.latency_probe import LatencyProbe
 from stressor.run.launcher import LoadLauncher
-from stressor.run.leader_transfer import EtcdLeaderMover
 from stressor.run.loop import EventLoop
 from stressor.run.miss_progress import MissReporter
 from stressor.run.monitors import ServerStatsRecorder
@@ -82,7 +81,7 @@ class RunRequest:
     """Everything needed to execute a planned run.
 
     `hostnames` maps inventory names to kubernetes.io/hostname labels. `screen` must never block. `etcdctls` cover the
-    hosts with non-pod load, and all members if the plan transfers leadership. `hypervisors` are as Nova reports them.
+    hosts with non-pod load. `hypervisors` are as Nova reports them.
     `versions` lists each node's component versions.
     """
 
@@ -266,9 +265,6 @@ def _build_executor(
     probe: LatencyProbe,
 ) -> EffectExecutor:
     plan, clock, events = launcher.plan, launcher.clock, launcher.events
-    journal = output.recorder.journal
-    members = {name: request.etcdctls[name] for name in plan.members}
-    leader_mover = EtcdLeaderMover(clock, events, journal, members, connect_with_fallback, launcher.halted)
     return EffectExecutor(
         plan,
         {host.name: host for host in request.inventory.hosts},
@@ -279,7 +275,6 @@ def _build_executor(
         killer,
         partial(build_cleanup_command, plan.run),
         output.printer.print_warning,
-        leader_mover,
         probe,
     )
 

@@ -36,7 +36,7 @@ LIST_GAP_S = 5.0
 """After a longer gap between two pod lists, a pod may have run and been deleted unnoticed."""
 SLOW_START_S = 20.0
 """Pods that make progress are reported only after this long, to explain a later timeout."""
-_STEADY_STAGES = frozenset({Stage.ARMING, Stage.BASELINE, Stage.MOVING, Stage.LOADING, Stage.COOLING})
+_STEADY_STAGES = frozenset({Stage.ARMING, Stage.BASELINE, Stage.LOADING, Stage.COOLING})
 
 
 @dataclass(slots=True)

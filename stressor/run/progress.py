@@ -322,11 +322,6 @@ def _format_event(event: ev.Event, *, verbose: bool) -> str | None:
             return f"guard  {event.host} TRIPPED: {describe_trip_reason(event.reason)}"
         case ev.LoadFinished():
             return _format_result(event.result, verbose=verbose)
-        case ev.LeaderMoved():
-            if not event.problem:
-                return f"leader {event.current} is etcd leader, confirmed by all members"
-            current = f"leader is {event.current or 'unknown'}"
-            return f"leader NOT moved to {event.to}: {event.problem}; {current}"
         case ev.HostProven():
             return _format_proof(event, verbose=verbose)
         case ev.StartDropped():
@@ -365,8 +360,6 @@ def _format_effect(effect: fx.Effect) -> str | None:
             jobs = count_step_jobs(expand_parts((step,)))
             size = f"{jobs} Job{'' if jobs == 1 else 's'}" if jobs else "without pods"
             return f"START  phase {step.phase} ({step.kind}), {size}"
-        case fx.MoveLeader():
-            return f"LEADER transferring etcd leadership to {effect.to}; no load pod is running"
         case fx.EndStep() if effect.reason:
             action = "killing" if effect.hosts else "draining"
             return f"END    {action} this step's load: {effect.reason}"

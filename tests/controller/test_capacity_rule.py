@@ -9,7 +9,7 @@ import pytest
 from stressor.common.search_results import IDLE_LEVEL, SearchTrial, TrialOutcome, TrialPurpose
 from stressor.controller.capacity.rule import NextTrial, choose_next_trial
 from stressor.controller.capacity.trial_limits import compute_trial_s
-from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
+from stressor.controller.quorum import LEADER_CHANGES_SIGNAL
 from stressor.lab.simulation.capacity_runs import make_cpu_search, make_memory_search
 from stressor.model import Comparison, Gate, Ramp, RampLevel, RampStopReason, SearchRules
 from tests.support.capacity_plans import make_api_search

@@ -10,7 +10,7 @@ from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.capacity.state import QUIET_LIMIT_S, QUIET_S
 from stressor.controller.gate_margin import READY_SIGNAL
-from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
+from stressor.controller.quorum import LEADER_CHANGES_SIGNAL
 from stressor.controller.state import Stage
 from stressor.errors import ExitCode
 from stressor.lab.simulation.scenarios import FSYNC_GATE

@@ -21,7 +21,6 @@ from tests.controller.test_step_end import end_loaded_step
 from tests.support.controller_scenario import WARN_GATE, ControllerScenario
 
 PLAN = make_plan(make_step(deadline_s=20.0), make_step(1, deadline_s=20.0))
-LEADER_PLAN = make_plan(make_step(leader="cp"), make_step(1, leader="n1"), members=("cp", "n1"))
 hosts = st.sampled_from((*HOSTS, "stranger"))
 indexes = st.integers(0, 2)
 durations = st.sampled_from((None, 0.0, 0.2, 30.0))
@@ -31,7 +30,6 @@ results = st.builds(LoadResult, hosts, st.sampled_from(Verdict))
 
 
 text = st.just("x")
-problems = st.sampled_from(("", "refused"))
 samples = values.map(lambda v: Sample(4.0, "fsync_p99_s", "cp", v))
 event_strategy = st.one_of(
     st.tuples(st.just(ev.Tick), st.sampled_from((0.0, 0.0, 0.0, 5.0))),
@@ -46,7 +44,6 @@ event_strategy = st.one_of(
     st.tuples(st.just(ev.LoadSeen), hosts, st.integers(0, 2), st.just(())),
     st.tuples(st.just(ev.LoadFinished), indexes, results),
     st.tuples(st.just(ev.HostProven), proofs),
-    st.tuples(st.just(ev.LeaderMoved), hosts, st.none() | hosts, st.none() | hosts, problems),
     st.tuples(st.just(ev.StopRequested), st.sampled_from(StopReason), text),
     st.tuples(st.just(ev.CleanupDone), st.booleans(), text),
 )
@@ -81,7 +78,7 @@ def build_story(stages: int, event_specs: list[TimedEvent], plan: Plan = PLAN) -
     return scenario
 
 
-stories = st.builds(build_story, st.integers(0, STAGE_COUNT), event_sequences, st.sampled_from((PLAN, LEADER_PLAN)))
+stories = st.builds(build_story, st.integers(0, STAGE_COUNT), event_sequences)
 
 
 def test_i1_no_start_before_all_guards_and_gates_are_ready() -> None:
@@ -101,7 +98,7 @@ def test_i1_holds_after_any_events(scenario: ControllerScenario) -> None:
         assert scenario.state.armed >= frozenset(HOSTS)
 
 
-STARTING_EFFECTS = fx.StartLoad | fx.ArmGuards | fx.SendHeartbeat | fx.MoveLeader
+STARTING_EFFECTS = fx.StartLoad | fx.ArmGuards | fx.SendHeartbeat
 
 
 @settings(max_examples=40, deadline=None)
@@ -240,7 +237,6 @@ def test_complaint_25_ctrl_c_ends_every_wait_at_once() -> None:
     waiting = [
         ControllerScenario(),
         ControllerScenario().arm_guards(),
-        ControllerScenario(LEADER_PLAN).advance_to_starting(),
         end_loaded_step(),
     ]
     waiting += [build_story(stages, []) for stages in range(1, STAGE_COUNT)]

@@ -1,7 +1,5 @@
 """Estimates of the remaining time of a phase and a run."""
 
-from stressor.controller import events as ev
-from stressor.controller.leader_transfer import LEADER_SETTLE_S
 from stressor.controller.state import RemainingTime, estimate_remaining_time
 from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.model import Verdict
@@ -40,13 +38,3 @@ def test_skipped_steps_take_no_time_and_stopped_run_has_no_estimate() -> None:
         assert estimate(scenario) == (RemainingTime(34.0, 66.0) if index == 0 else RemainingTime(2.0, 2.0))
         scenario.run_healthy(2.25 if index == 0 else 0.0)
     assert estimate(ControllerScenario(PLAN).advance_to_loading().request_stop()) is None
-
-
-def test_leader_settling_counts_and_restore_adds_no_load() -> None:
-    scenario = ControllerScenario(make_plan(make_step(leader="n1"), members=("cp", "n1")))
-    assert estimate(scenario.arm_guards()) == RemainingTime(34.0 + LEADER_SETTLE_S, 34.0 + LEADER_SETTLE_S)
-    assert estimate(scenario.run_healthy(2.25)) == RemainingTime(32.0 + LEADER_SETTLE_S, 32.0 + LEADER_SETTLE_S)
-    scenario.send_events(ev.LeaderMoved(scenario.at_s, "n1", "cp", "n1")).run_healthy(LEADER_SETTLE_S)
-    assert estimate(scenario) == RemainingTime(32.0, 32.0)
-    scenario.report_created().report_load_seen().report_finished().report_proofs().run_healthy(2.25)
-    assert (scenario.state.leader_state.target, estimate(scenario)) == ("cp", RemainingTime(0.0, 0.0))

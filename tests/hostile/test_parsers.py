@@ -81,7 +81,6 @@ PARSERS: Mapping[str, tuple[str, Callable[[str], object]]] = {
     "iperf3": (f"{TOOLS}/iperf3/*.txt", make_tool_parser("network")),
     "etcdctl-perf": (f"{TOOLS}/etcdctl/*.txt", make_tool_parser("control_plane")),
     "etcdctl-sizes": (f"{PROBES}/etcdctl/status.json", control_plane_parse.parse_endpoint_sizes),
-    "etcdctl-seat": (f"{PROBES}/etcdctl/status.json", control_plane_parse.parse_member_status),
     "etcdctl-keys": (f"{PROBES}/etcdctl/get*.json", control_plane_parse.parse_key_count),
     "etcd-metrics": (f"{PROBES}/etcd/*.txt", etcd.parse_etcd_metrics),
     "etcd-counters": (f"{PROBES}/etcd/*.txt", lambda s: probes_api.parse_counters(s.encode(), at_s=1.0)),

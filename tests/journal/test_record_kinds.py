@@ -22,7 +22,7 @@ UNTAGGED_KINDS = """
     note.Verdict note.RecoveryBegun note.RecoveryTold note.RecoveryEnded packed.Rows packed.Checkpoint
     effect.PlanBegun effect.StageBegun event.StepEnded event.PlanEnded note.Interrupted event.Watched
     event.RecoveryEnded note.Maintenance note.CleanupRepeated note.HostUptime note.HostsVerified note.Results
-    effect.ExtendIdle effect.SetBaseline
+    effect.ExtendIdle effect.SetBaseline effect.MoveLeader event.LeaderMoved
 """.split()
 
 

@@ -202,11 +202,6 @@ def test_missing_nested_key_is_refused(tmp_path: Path) -> None:
             {"nodes": ("node3", "node4"), "params": {"workers": 4}, "turns": BlockDesign(2, 0, {"workers": 4})},
             "its nodes do not share the load equally",
         ),
-        (
-            {"nodes": ("node3", "node4"), "turns": BlockDesign(2, 0, {}, move_leader=True)},
-            "`move_leader` needs exactly 1 node, but the phase has 2",
-        ),
-        ({"turns": BlockDesign(2, 0, {}, move_leader=True)}, "`move_leader`: node4 has no etcd member"),
         ({"gates": (replace(GATE, signal="nobody_s"),)}, "unknown signal `nobody_s`"),
     ],
 )

@@ -111,19 +111,6 @@ def test_repeated_step_takes_one_line() -> None:
     assert "all load (12 steps) ends" in output
 
 
-def test_leader_transfer_is_shown_with_its_undo() -> None:
-    phase = replace(CPU, nodes=("cp1",), steps=({},), params={}, turns=BlockDesign(1, 0, {}, move_leader=True))
-    first = INVENTORY.get_host("cp1")
-    plane = replace(INVENTORY, hosts=(first, replace(first, name="cp2")))
-    preview = PlanPreview(build_plan(phase, inventory=plane), plane, "p.yaml", (), storage=False)
-    output = " ".join(render_plan_text(preview).split())
-    for name in ("cp1", "cp2"):
-        assert output.count(f"etcd leadership is moved to {name} first") == 1
-    assert "up to 4 times" in output
-    assert "etcd leadership returns to the original leader" in output
-    assert "leadership" not in render_plan_text(make_preview(CPU))
-
-
 def test_every_job_is_named_as_the_run_will_name_it() -> None:
     document = json.loads(render_plan_json(make_preview()))
     expected = [

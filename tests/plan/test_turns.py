@@ -1,6 +1,5 @@
 """`turns` in phase files, and its validation errors."""
 
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -41,39 +40,17 @@ def test_load_is_split_equally_across_nodes(tmp_path: Path) -> None:
     assert load_phase(tmp_path, GOOD.replace(", turns: 6", "")).turns is None
 
 
-MOVED = GOOD.replace("turns: 6", "count: 1, turns: 6, move_leader: true")
-
-
-def test_move_leader_keeps_the_load_on_one_node(tmp_path: Path) -> None:
-    phase = load_phase(tmp_path, MOVED.replace("workers: 6", "workers: 5"))
-    assert (phase.nodes, phase.turns) == (("cp1",), BlockDesign(6, 0, {}, move_leader=True))
-    assert load_phase(tmp_path, MOVED, None).turns == BlockDesign(6, 0, {}, move_leader=True)
-    assert load_phase(tmp_path, GOOD.replace("turns: 6", "turns: 6, move_leader: false")).turns == BlockDesign(
-        6, 0, {"workers": 2}
-    )
-
-
-SINGLE_MEMBER = replace(INVENTORY, hosts=(INVENTORY.hosts[0], *INVENTORY.hosts[3:]))
-
-
 @pytest.mark.parametrize(
-    ("old", "new", "expected", "inventory"),
+    ("new", "expected"),
     [
-        ("count: 1, ", "", "`move_leader` needs exactly 1 node, but the phase has 3", INVENTORY),
-        ("control_plane", "worker", "`move_leader`: w1 has no etcd member", INVENTORY),
-        ("turns", "turns", "`move_leader`: cp1 has the only etcd member", SINGLE_MEMBER),
-        ("turns: 6, ", "", "`move_leader` requires `turns`", INVENTORY),
-        ("turns: 6", "turns: 6, spread: false", "`spread` cannot be used with `move_leader`", INVENTORY),
-        ("turns: 6, move_leader: true", "spread: false", "`spread` requires `turns`", INVENTORY),
-        ("true", "1", "`move_leader` must be true or false", INVENTORY),
-        ("turns: 6", "turns: 13", "`turns` is 13 (limit 12)", INVENTORY),
+        ("turns: 6, move_leader: true", "`move_leader` was removed: use `turns`"),
+        ("spread: false", "`spread` requires `turns`"),
+        ("turns: 13", "`turns` is 13 (limit 12)"),
     ],
 )
-def test_invalid_move_leader_is_reported_with_its_line(
-    tmp_path: Path, old: str, new: str, expected: str, inventory: Inventory
-) -> None:
+def test_invalid_placement_is_reported_with_its_line(tmp_path: Path, new: str, expected: str) -> None:
     with pytest.raises(ConfigError) as error:
-        load_phase(tmp_path, MOVED.replace(old, new, 1), inventory)
+        load_phase(tmp_path, GOOD.replace("turns: 6", new, 1))
     (message,) = error.value.problems
     assert message.startswith(f"{tmp_path}/p.yaml:5: {expected}")
 

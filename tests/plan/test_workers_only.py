@@ -82,7 +82,6 @@ def test_only_the_selection_that_applies_is_compared_with_the_inventory(tmp_path
         ("role: worker, workers_only: {role: worker, count: 3}", "needs 3 of role `worker`"),
         ("role: worker, workers_only: {role: worker, cont: 1}", "did you mean `count`"),
         ("role: worker, workers_only: worker", "`workers_only` must be a mapping"),
-        ("nodes: [w1], turns: 6, move_leader: true", "`turns` compares load on the etcd leader"),
     ],
 )
 def test_invalid_placement_has_one_error(tmp_path, placement, message):

@@ -3,14 +3,10 @@
 from dataclasses import replace
 from pathlib import Path
 
-import pytest
-
 from stressor.controller import effects as fx
-from stressor.errors import Refused
-from stressor.model import Host, Inventory, Route
-from stressor.preflight.etcd_access import remove_leftover_keys, require_etcdctls
+from stressor.model import Host, Route
+from stressor.preflight.etcd_access import remove_leftover_keys
 from tests.support.journals import (
-    PLAN,
     STEP,
     Item,
     build_armed_run,
@@ -45,15 +41,6 @@ def test_i4_keys_may_remain_until_etcd_confirms_deletion(tmp_path: Path) -> None
     for items in ((started,), (started, make_key_count_record(None)), (started, make_key_count_record(7))):
         (line,) = clean_up_after(tmp_path, *items)
         assert line.startswith("etcd: keys under /stressor/7f3a/ may remain: node1: ")
-
-
-def test_leader_transfer_needs_etcdctl_on_every_member() -> None:
-    members = tuple(replace(UNREACHABLE_HOST, name=name) for name in ("node1", "node2"))
-    plan = replace(PLAN, members=("node1", "node2"))
-    with pytest.raises(Refused) as refused:
-        require_etcdctls(plan, Inventory("c", members))
-    assert [line.split(":")[0].strip() for line in str(refused.value).splitlines()[1:]] == ["node1", "node2"]
-    assert require_etcdctls(PLAN, Inventory("c", members)) == {}
 
 
 def test_missing_journal_contacts_no_host(tmp_path: Path) -> None:

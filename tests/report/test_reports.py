@@ -109,10 +109,10 @@ def test_i8_a_journal_cut_at_every_byte_is_reported() -> None:
 
 def test_killed_run_reports_moved_etcd_leader() -> None:
     moved = [
-        build_effect_item(1.0, fx.MoveLeader("node1", 1.0)),
-        build_event_item(ev.LeaderMoved(2.0, "node1", "node2", "node1")),
-        build_effect_item(3.0, fx.MoveLeader("node2", 3.0)),
-        build_event_item(ev.LeaderMoved(4.0, "node2", "node1", "node2")),
+        (1.0, "effect.MoveLeader", {"to": "node1"}),
+        (2.0, "event.LeaderMoved", {"to": "node1", "was": "node2", "now": "node1", "problem": ""}),
+        (3.0, "effect.MoveLeader", {"to": "node2"}),
+        (4.0, "event.LeaderMoved", {"to": "node2", "was": "node1", "now": "node2", "problem": ""}),
     ]
     reports = [build_report(build_journal([*build_armed_run(), *moved[:count]])) for count in range(5)]
     by_node1 = "etcd leader is now node1 (node2 was leader before this run)"

@@ -49,14 +49,6 @@ def _capture_log(stage: Stage, event: ev.Event, *effects: fx.Effect, level: LogL
         (ev.CleanupDone(1.0, False, "down"), 'warning event="api not cleaned" detail=down'),
         (ev.CleanupDone(1.0, True, "gone"), 'info event="api cleaned" detail=gone'),
         (
-            ev.LeaderMoved(1.0, "n1", "n2", "n1"),
-            'info event="etcd leader transfer" to=n1 was=n2 now=n1 problem=',
-        ),
-        (
-            ev.LeaderMoved(1.0, "n1", "n2", None, "refused"),
-            'warning event="etcd leader transfer" to=n1 was=n2 now=? problem=refused',
-        ),
-        (
             ev.HostProven(1.0, HostProof("n1", HostState.CLEAN, took_s=0.25)),
             'info event="host proven" node=n1 state=CLEAN stopped=0 took_s=0.25 cold=false detail=',
         ),
@@ -86,7 +78,6 @@ def test_state_changing_effects_are_logged() -> None:
         fx.StopLoad(StopReason.STALE, "no value", breach),
         fx.StopLoad(StopReason.OPERATOR, "asked"),
         fx.KillOverSsh("n2"),
-        fx.MoveLeader("n1", 1.0),
         fx.SendHeartbeat(),
         fx.Finish(99, "stopped"),
     )
@@ -97,7 +88,6 @@ def test_state_changing_effects_are_logged() -> None:
         'level=error event="stopping load" ' + gate.format('reason=stale detail="no value" '),
         'level=error event="stopping load" reason=operator detail=asked',
         'level=warning event="kill over new SSH connection" node=n2',
-        'level=info event="leader transfer requested" to=n1',
         'level=info event="run ended" exit_code=99 summary=stopped',
     ]
 

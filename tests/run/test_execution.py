@@ -59,10 +59,9 @@ def build_request(step: Step) -> RunRequest:
     "step",
     [
         make_step(kind="cpu", params={"workers": 1, "load": "10%"}),
-        make_step(kind="cpu", params={"workers": 1, "load": "10%"}, leader="cp"),
         make_step(kind="api", nodes=("cp",)),
     ],
-    ids=["plain", "led", "api"],
+    ids=["plain", "api"],
 )
 def test_run_ends_before_load_if_hosts_cannot_be_armed(
     step: Step, state: Path, monkeypatch: pytest.MonkeyPatch
@@ -79,7 +78,7 @@ def test_run_ends_before_load_if_hosts_cannot_be_armed(
     assert data_by_kind["note.Versions"] == {"nodes": {"n1": {"kubelet": "v1.34.2"}}}
     assert deserialize_snapshot(data_by_kind["note.Setup"]) == SETUP
     kinds = {item.kind for item in journal.records}
-    assert not kinds & {"effect.StartLoad", "effect.MoveLeader", "effect.GrantRequests"}
+    assert not kinds & {"effect.StartLoad", "effect.GrantRequests"}
     assert data_by_kind["note.VerdictRules"] == {"version": 4}
 
 

@@ -72,15 +72,6 @@ def capture_events(capsys: pytest.CaptureFixture[str], stage: Stage, *events: ev
     return [line for line in capsys.readouterr().err.splitlines() if "ARMED" not in line]
 
 
-def test_leader_transfer_result_and_problem_are_printed(capsys: pytest.CaptureFixture[str]) -> None:
-    seen = ev.LeaderMoved(1.0, "n1", "n2", "n1")
-    refused = ev.LeaderMoved(2.0, "n1", "n2", None, "no answer")
-    assert [line.split("s  ", 1)[1] for line in capture_events(capsys, Stage.MOVING, seen, refused)] == [
-        "leader n1 is etcd leader, confirmed by all members",
-        "leader NOT moved to n1: no answer; leader is unknown",
-    ]
-
-
 TRIPPED = ev.GuardTripped(1.0, "n1", "tombstone")
 
 

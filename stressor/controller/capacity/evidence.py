@@ -11,8 +11,8 @@ from stressor.controller import events as ev
 from stressor.controller import rate_limit
 from stressor.controller.capacity.step_state import Hold, SearchState, compute_probe_wait_s
 from stressor.controller.gate_margin import check_margins, record_idle_value
-from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
 from stressor.controller.memory_check import MEMORY_CHECK_WAIT_S
+from stressor.controller.quorum import LEADER_CHANGES_SIGNAL
 from stressor.controller.state import RunState, Stage
 from stressor.model import Sample, Verdict
 

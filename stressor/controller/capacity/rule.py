@@ -20,7 +20,7 @@ from stressor.common.search_results import (
 )
 from stressor.controller.capacity.levels import format_level
 from stressor.controller.capacity.trial_limits import TRIES, compute_trial_s, get_provable_share
-from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
+from stressor.controller.quorum import LEADER_CHANGES_SIGNAL
 from stressor.model import DEFAULT_OBJECTIVE, GateAction, Objective, Ramp, RampStop, RampStopReason, SearchRules
 
 SERVED_SHARE = 0.9

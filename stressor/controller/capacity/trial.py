@@ -17,7 +17,7 @@ from stressor.controller.capacity.state import CapacityState, RunningTrial
 from stressor.controller.capacity.step_state import compute_probe_wait_s
 from stressor.controller.capacity.trial_limits import STEERING_PURPOSES, compute_trial_s, count_allowed_misses
 from stressor.controller.gate_margin import READY_SIGNAL, describe_unanswered_server
-from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
+from stressor.controller.quorum import LEADER_CHANGES_SIGNAL
 from stressor.controller.state import RunState, Stage
 from stressor.model import (
     PROBE_WRITE_SHARE,

@@ -11,7 +11,7 @@ from enum import StrEnum
 from itertools import groupby
 
 from stressor.common.text import format_signal_value
-from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
+from stressor.controller.quorum import LEADER_CHANGES_SIGNAL
 from stressor.controller.thresholds import STALE_PERIODS
 from stressor.journal.digest import JournalDigest
 from stressor.journal.records import JournalRecord, RecordKind, is_note

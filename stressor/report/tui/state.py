@@ -9,11 +9,8 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from stressor.common.verdict import is_operator_request
-from stressor.controller import leader_transfer
 from stressor.controller.effects import Finish
 from stressor.controller.election_timeout import adjust_gate
-from stressor.controller.events import LeaderMoved
-from stressor.controller.leader_transfer import LEADER_SETTLE_S
 from stressor.controller.machine import ARMING_LIMIT_S
 from stressor.controller.state import LOAD_STAGES, RemainingTime, RunState, Stage
 from stressor.controller.thresholds import GateMonitor, apply_sample, build_monitors
@@ -57,7 +54,6 @@ class StepTimings:
         if self._last is not None:
             last, since_s = self._last
             planned_s = last.warm_up_s + last.hold_s + last.cool_down_s
-            planned_s += LEADER_SETTLE_S if step.leader else 0.0
             self.took_s[last.phase] = self.took_s.get(last.phase, 0.0) + at_s - since_s
             self._total_overhead_s += max(0.0, at_s - since_s - planned_s)
             self._finished_steps += 1
@@ -117,7 +113,6 @@ class DashboardState:
     event_count: int = 0
     requests: LiveRequests = field(default_factory=LiveRequests)
     searches: SearchTracker = field(default_factory=SearchTracker)
-    _leadership: leader_transfer.LeaderState = field(default_factory=leader_transfer.LeaderState)
 
     @property
     def stage(self) -> Stage:
@@ -235,24 +230,15 @@ class DashboardState:
         key, value = (get_text(data, "signal"), get_text(data, "source")), get_number(data, "value")
         if key not in self.watched or value is None:
             return
-        taken = Sample(get_number(data, "at_s") or record.t, *key, value)
-        self._leadership, sample = leader_transfer.discount_requested_change(self._leadership, taken)
+        sample = Sample(get_number(data, "at_s") or record.t, *key, value)
         self.watched[key] = [apply_sample(watch, sample) for watch in self.watched[key]]
         recent = self.recent_values.setdefault(key, deque())
         recent.append((record.t, value))
         while record.t - recent[0][0] > SPARKLINE_WINDOW_S:
             recent.popleft()
 
-    def on_move(self, record: JournalRecord) -> None:
-        self._leadership = self._leadership.begin_transfer(get_text(record.data, "to"), self.plan.members)
-
-    def on_moved(self, record: JournalRecord) -> None:
-        fields = (get_text(record.data, key) for key in ("to", "was", "now", "problem"))
-        self._leadership = self._leadership.apply_result(LeaderMoved(record.t, *fields))
-
     def on_start(self, record: JournalRecord) -> None:
         self.step, self.load = parse_step(get_mapping(record.data, "step")), {}
-        self._leadership = self._leadership.finish_settling()
         self.timings.record_start(self.step, record.t)
         self._watch_gates((self.step,), record.t)
 
@@ -297,10 +283,8 @@ _HANDLERS: Mapping[str, Callable[[DashboardState, JournalRecord], None]] = {
     RecordKind.GUARD_LOST: DashboardState.on_guard_problem,
     RecordKind.GUARD_TRIPPED: DashboardState.on_guard_problem,
     RecordKind.SAMPLE_TAKEN: DashboardState.on_sample,
-    RecordKind.LEADER_MOVED: DashboardState.on_moved,
     RecordKind.LOAD_SEEN: DashboardState.on_seen,
     RecordKind.LOAD_FINISHED: DashboardState.on_finished,
-    RecordKind.MOVE_LEADER: DashboardState.on_move,
     RecordKind.START_LOAD: DashboardState.on_start,
     RecordKind.GRANT_REQUESTS: DashboardState.on_granted,
     RecordKind.SKIP_PHASE: DashboardState.on_skip,

@@ -38,7 +38,6 @@ LOCATE_TIMEOUT_S = 20.0
 """An SSH login, plus 5 s for each command that may hang."""
 QUERY_TIMEOUT_S = 8
 """For one query on the host. Each unresponsive member costs 2 s."""
-STATUS_TIMEOUT_S = 3
 DELETE_TIMEOUT_S = 30
 """The same as etcdctl allows for deleting the keys of `check perf`."""
 ETCDCTL_ENVIRONMENT = ("env", "-i", "PATH=/usr/sbin:/usr/bin:/sbin:/bin", "ETCDCTL_API=3")
@@ -105,8 +104,8 @@ class EtcdAccessProblem:
         return f"{self.host}: {self.reason}: {self.remedy}"
 
 
-def locate_etcdctl(remote: Remote, member: MemberFacts, *, for_load: bool = True) -> Etcdctl | EtcdAccessProblem:
-    """Find a working etcdctl on the member's host. With `for_load`, a systemd scope is required too."""
+def locate_etcdctl(remote: Remote, member: MemberFacts) -> Etcdctl | EtcdAccessProblem:
+    """Find a working etcdctl on the member's host, and check that it can run in a systemd scope."""
     files, gateway, port = member.client_files, member.gateway, member.client_port
     if files is None or gateway is None or port is None:
         reason = member.problem or "no client certificate for etcd was found"
@@ -122,9 +121,9 @@ def locate_etcdctl(remote: Remote, member: MemberFacts, *, for_load: bool = True
         version = member.status[-1].version if member.status else "(same version as etcd)"
         remedy = f"install etcdctl {version} in /usr/local/bin"
         return EtcdAccessProblem(
-            member.host, "no etcdctl on the host or in the etcd container", remedy, can_use_gateway=for_load
+            member.host, "no etcdctl on the host or in the etcd container", remedy, can_use_gateway=True
         )
-    if for_load and scope != "yes":
+    if scope != "yes":
         remedy = "install systemd 244 or newer"
         return EtcdAccessProblem(
             member.host, f"cannot create a systemd scope with a time limit: {scope}", remedy, can_use_gateway=True
@@ -167,22 +166,11 @@ def _count_keys(remote: Remote, ctl: Etcdctl, prefix: str) -> int | None:
     return None if output is None else parse.parse_key_count(output)
 
 
-def query_member_status(remote: Remote, ctl: Etcdctl) -> parse.MemberLeaderStatus | None:
-    """Return the id and leader of the host's member, or None without a response."""
-    output = _query_etcdctl(remote, ctl, STATUS_TIMEOUT_S, "endpoint", "status", "--command-timeout=2s")
-    return None if output is None else parse.parse_member_status(output)
-
-
-def run_etcdctl(remote: Remote, ctl: Etcdctl, timeout_s: int, *args: str) -> CommandOutcome:
-    """Run etcdctl with `args`. The host kills it after `timeout_s`."""
-    timeout = ("timeout", "-s", "KILL", str(timeout_s))
-    argv = (*ETCDCTL_ENVIRONMENT, *timeout, *ctl.argv, "--write-out=json", *args)
-    return remote.run(argv, deadline_s=timeout_s + 2.0)
-
-
 def _query_etcdctl(remote: Remote, ctl: Etcdctl, timeout_s: int, *args: str) -> str | None:
     """Return stdout, or None if the command did not complete. Unreachable members appear only in stderr."""
-    outcome = run_etcdctl(remote, ctl, timeout_s, *args)
+    timeout = ("timeout", "-s", "KILL", str(timeout_s))
+    argv = (*ETCDCTL_ENVIRONMENT, *timeout, *ctl.argv, "--write-out=json", *args)
+    outcome = remote.run(argv, deadline_s=timeout_s + 2.0)
     return outcome.stdout.decode("utf-8", "replace") if isinstance(outcome, Completed) else None
 
 

@@ -19,38 +19,6 @@ class MemberEndpoint:
     size: DbSize
 
 
-@dataclass(frozen=True, slots=True)
-class MemberLeaderStatus:
-    """A member's id and its leader's id (0: none). `leadership_blocker` says why it should not lead, if anything."""
-
-    member: int
-    leader: int
-    leadership_blocker: str = ""
-
-
-def parse_member_status(text: str) -> MemberLeaderStatus | None:
-    """Parse `endpoint status` for exactly one member. Return None for any other output."""
-    rows = _load_last_json_line(text)
-    if not isinstance(rows, list) or len(rows) != 1 or not isinstance(rows[0], dict):
-        return None
-    status = rows[0].get("Status")
-    header = status.get("header") if isinstance(status, dict) else None
-    if not isinstance(status, dict) or not isinstance(header, dict):
-        return None
-    member = _get_int_or_zero(header.get("member_id"))
-    leader = _get_int_or_zero(status.get("leader"))
-    return MemberLeaderStatus(member, leader, _find_leadership_blocker(status)) if member else None
-
-
-def _find_leadership_blocker(status: Mapping[str, object]) -> str:
-    """etcd omits both fields when they are empty. Its errors include alarms."""
-    if status.get("isLearner", False) is not False:
-        return "it is a non-voting learner"
-    errors = status.get("errors") or []
-    messages = errors if isinstance(errors, list) else (errors,)
-    return "; ".join(str(message).strip() for message in messages)
-
-
 def parse_endpoint_sizes(text: str) -> tuple[MemberEndpoint, ...] | None:
     """Parse `endpoint status --cluster`, one entry per member id. Return None for invalid output."""
     rows = _load_last_json_line(text)

@@ -63,11 +63,6 @@ def test_missing_prerequisite_has_reason_and_remedy(
     assert result.remedy
 
 
-def test_scope_is_not_required_without_load(host: FakeHost, tmp_path: Path) -> None:
-    write_fake_program(tmp_path, "systemd-run", "exit 1")
-    assert isinstance(locate_etcdctl(FakeRemote(host), MEMBER, for_load=False), Etcdctl)
-
-
 def test_search_includes_the_etcd_container(host: FakeHost, tmp_path: Path) -> None:
     """The container's binary is reached through /proc/PID/root."""
     outcome = FakeRemote(host).run(("sh", "-c", "echo $$"), deadline_s=1.0)

@@ -6,10 +6,8 @@ import pytest
 
 from stressor.workloads.control_plane.parse import (
     MemberEndpoint,
-    MemberLeaderStatus,
     parse_endpoint_sizes,
     parse_key_count,
-    parse_member_status,
 )
 from stressor.workloads.control_plane.spec import DbSize
 from tests.support.paths import FIXTURE_DIR
@@ -37,20 +35,6 @@ def test_db_size_is_listed_once_per_member() -> None:
     assert len(parse_endpoint_sizes(json.dumps(doubled)) or ()) == 3
 
 
-def test_member_status_has_member_and_leader_ids() -> None:
-    (_, second, _) = json.loads(read_fixture("status"))
-    assert parse_member_status(json.dumps([second])) == MemberLeaderStatus(12426150358283876695, 7889420379162159005)
-    del second["Status"]["leader"]
-    assert parse_member_status(json.dumps([second])) == MemberLeaderStatus(12426150358283876695, 0), (
-        "etcd omits zero values"
-    )
-    second["Status"]["isLearner"] = True
-    assert parse_member_status(json.dumps([second])) == MemberLeaderStatus(
-        12426150358283876695, 0, "it is a non-voting learner"
-    )
-    assert parse_member_status(read_fixture("status")) is None, "the status of several members is ambiguous"
-
-
 def test_warnings_before_json_are_ignored() -> None:
     assert parse_endpoint_sizes('{"level":"warn","msg":"x"}\n' + read_fixture("status")) == parse_endpoint_sizes(
         read_fixture("status")
@@ -66,4 +50,3 @@ def test_key_count_ignores_limit() -> None:
 def test_i4_invalid_output_is_unknown(text: str) -> None:
     assert parse_key_count(text) is None
     assert not parse_endpoint_sizes(text)
-    assert parse_member_status(text) is None
