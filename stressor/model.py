@@ -832,7 +832,6 @@ class AcceptedFailure:
         "stall_repeat_phases",
         "probe_write_phases",
         "probe_note",
-        "probe_has_one_object",
         "objectives",
         "soak_for_s",
         "unmeasured",
@@ -868,7 +867,6 @@ class Plan:
     `search_probe_rate_per_s`: in capacity searches, each server's share of SEARCH_PROBE_PER_S, or 0 for no change.
     `shared_probe_phases`: they are no search, but give a capacity answer too, and have the same rate.
     `probe_write_phases`: in all other phases it only reads. `probe_note`: why it is off or limited.
-    `probe_has_one_object`: the login may write only one ConfigMap per API server.
     `ramps`: by phase. Such a phase's `steps` are the most that it may run, each at its highest load.
     `stall_repeat_phases`: each of their steps has a spare one, which runs in its place if the API stalled.
     `objectives`: by phase, for those that set one.
@@ -908,7 +906,6 @@ class Plan:
     stall_repeat_phases: tuple[str, ...] = ()
     probe_write_phases: tuple[str, ...] = ()
     probe_note: str = ""
-    probe_has_one_object: bool = False
     objectives: Mapping[str, Objective] = field(default_factory=dict)
     soak_for_s: float | None = None
     unmeasured: tuple[UnmeasuredPhase, ...] = ()
