@@ -44,8 +44,7 @@ def validate_search_range(ramp: RampRange, workload: Workload) -> Iterator[tuple
     growth = try_parse_percent(ramp.growth)
     if growth is None or not MIN_GROWTH <= growth <= MAX_GROWTH:
         yield "growth", f"`growth` must be {MIN_GROWTH:.0%} to {MAX_GROWTH:.0%}: {ramp.growth!r}"
-    # Up to release 0.3, the search for the pod start rate rose from `from`. Such files still run.
-    if ramp.start is not None and spec.start is None and not spec.is_self_paced:
+    if ramp.start is not None and spec.start is None:
         yield (
             "from",
             f"`from` cannot be used: a search of kind `{workload.kind}` fills the node up to `to` in one trial",

@@ -103,6 +103,7 @@ def test_offline_levels_are_percentages_unless_the_ceiling_is_an_amount(
         ("cpu", ("ramp.from=80%", "ramp.to=50%"), "`from` must not be above `to`"),
         ("cpu", ("extend.hold=240s",), "`extend` was removed"),
         ("memory", ("ramp.from=10%",), "in one trial"),
+        ("pod-starts", ("ramp.from=1",), "`from` cannot be used"),
         ("disk", ("ramp.to=IOPS",), "`to` "),
         ("disk", ("ramp.to=50%",), "`to` "),
         ("network", ("steps=null", "ramp.growth=25%"), "has no capacity search"),
