@@ -95,12 +95,12 @@ def _report_full_storage(phase: PhaseResult, report: RunReport) -> list[Finding]
 
 
 def _needs_more_time(phase: PhaseResult, report: RunReport) -> bool:
-    """More time does not help a phase whose load did not run as planned."""
+    """More time does not help a phase whose load did not run as planned, or that had no latency probe."""
     if get_search(phase) is not None:
         return False
     step_verdicts = {step.verdict for step in report.steps if step.phase == phase.phase}
     is_inconclusive = phase.verdict is Verdict.UNKNOWN and step_verdicts == {Verdict.PASS}
-    if any(finding.code in _LOST_CONTACT_CODES for finding in phase.findings):
+    if any(finding.code in (*_LOST_CONTACT_CODES, "latency-not-judged") for finding in phase.findings):
         return False
     return is_inconclusive and phase.kind in _KINDS_THAT_GAIN_FROM_TIME
 

@@ -213,6 +213,7 @@ def test_a_ramp_that_names_two_etcd_hosts_is_refused(plan_phase):
         ("from: network, steps: [{path: host}, {path: pod}]", "baseline: 5s", "too few pairs"),
         ("from: isolation, steps: [{arm: pulse}]", "baseline: 5s", "too few rounds"),
         (f"{ON_WORKERS}, kind: soak", "probe: off", "use 54s or more"),
+        (TWO_STEPS, "probe: off", "cannot reach a verdict: it compares latencies, but the latency probe is off"),
         ("from: soak", "probe: off", "soak cannot judge its objective"),
         ("from: soak, hold: 4s", "baseline: 5s", None),
     ],

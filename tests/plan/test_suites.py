@@ -134,7 +134,9 @@ def test_every_phase_measures_enough_to_reach_a_verdict(name, probe_rate_per_s, 
     plan = make_plan(suite, inventory, run="r", image="i", election_timeout_s=1.0)
     judged = [phase.name for phase in suite.phases if phase.name == "soak" or phase.objective]
     warnings = [text.partition(":")[0] for text in list_verdict_warnings(suite.phases, {}, plan)]
-    assert warnings == ([] if probe_rate_per_s else [f"{name} cannot judge its objective" for name in judged])
+    without_probe = [f"{phase.name} cannot reach a verdict" for phase in suite.phases if phase.name == "cpu-placement"]
+    without_probe += [f"{name} cannot judge its objective" for name in judged]
+    assert warnings == ([] if probe_rate_per_s else without_probe)
 
 
 @pytest.mark.parametrize("file_name", ["smoke", "smoke.yaml"])

@@ -120,13 +120,9 @@ def test_command_lets_a_phase_reach_a_verdict(args):
     assert "CHANGE" not in run_plan(find_advised_command(output))
 
 
-@pytest.mark.parametrize(
-    "args",
-    [("soak", "--for", "10s"), ("cpu-placement", "--set", "cpu-placement.hold=2s")],
-)
-def test_command_lets_a_phase_reach_a_verdict_without_the_probe(args, monkeypatch):
+def test_command_lets_a_soak_reach_a_verdict_without_the_probe(monkeypatch):
     monkeypatch.setattr("stressor.plan.service.add_probe", lambda plan, *_: replace(plan, probe_rate_per_s=0.0))
-    output = run_plan(shlex.join(("stressor", "plan", *args)))
+    output = run_plan("stressor plan soak --for 10s")
     assert "cannot reach a verdict" in output
     assert "cannot reach a verdict" not in run_plan(find_advised_command(output))
 

@@ -100,6 +100,16 @@ def test_only_a_completed_run_is_advised_to_run_for_longer(build):
     assert ("--for 1h" in render_screen_report(report)) == (build is journals.build_passed_run)
 
 
+@pytest.mark.parametrize(("code", "is_advised"), [("latency-not-judged", False), ("other", True)])
+def test_phase_without_the_probe_is_not_advised_to_measure_for_longer(code, is_advised):
+    journal = journals.build_journal(journals.build_passed_run())
+    cpu = PhaseResult(
+        journals.STEP.phase, "cpu", Verdict.UNKNOWN, "", findings=(Finding(Verdict.UNKNOWN, "", "", code),)
+    )
+    (phase,) = add_advice_commands(replace(build_report(journal), phases=(cpu,)), journal).phases
+    assert (phase.findings[0].code == "measurement-inconclusive") is is_advised
+
+
 @pytest.mark.parametrize(("suite", "name", "kind"), [("disk", "fsync", "disk"), ("soak-full", "soak", "soak_disk")])
 def test_full_storage_is_advised_a_smaller_file(suite, name, kind, monkeypatch):
     argv = ("stressor", "run", suite, "--inventory", INVENTORY, "--image", "load:1")

@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from stressor.common.phase_change import PhaseChange
 from stressor.common.units import format_number
 from stressor.model import Phase, ProbeVerb, ProbeWindow
-from stressor.stats.knee import MIN_SAMPLES
 from stressor.stats.sequential import LatencyDecision, compare_latency
 from stressor.workloads.base.spec import Params
 
@@ -27,8 +26,7 @@ class EvidenceGap:
 class PlannedEvidence:
     """What a phase will measure. `baseline_s` and `cool_down_s` are the planned idle times before and after it.
 
-    `probe_per_s` counts the probe's requests of the type that verdicts use, per server. If it is 0, latency comes from
-    one /readyz request a second.
+    `probe_per_s` counts the probe's requests of the type that verdicts use, per server. It is 0 without the probe.
     """
 
     phase: Phase
@@ -40,16 +38,11 @@ class PlannedEvidence:
         return [{**self.phase.params, **step} for step in self.phase.steps]
 
 
-def find_latency_gaps(planned: PlannedEvidence, *, readyz_parts: int = 1) -> Iterator[EvidenceGap]:
-    """Yield a reason if the baseline or the hold is too short to compare their latencies.
-
-    Without the probe, each hold is tested in `readyz_parts` parts.
-    """
-    baseline_s, hold_s = planned.baseline_s, planned.phase.hold_s
+def find_latency_gaps(planned: PlannedEvidence) -> Iterator[EvidenceGap]:
+    """Yield a reason if the baseline or the hold is too short for the probe to compare their latencies."""
     if not planned.probe_per_s:
-        yield from describe_short_span(planned, "baseline", baseline_s, MIN_SAMPLES, "samples of /readyz")
-        yield from describe_short_span(planned, "hold", hold_s, readyz_parts * MIN_SAMPLES, "samples of /readyz")
         return
+    baseline_s, hold_s = planned.baseline_s, planned.phase.hold_s
     rate_per_s = planned.probe_per_s
     # The one-second window at an edge of each span is lost.
     baseline, loaded = (max(0, math.floor((span_s - 1) * rate_per_s)) for span_s in (baseline_s, hold_s))

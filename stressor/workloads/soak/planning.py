@@ -9,7 +9,7 @@ from stressor.workloads.soak import trends
 
 
 def find_evidence_gaps(planned: PlannedEvidence) -> Iterator[EvidenceGap]:
-    """Without the probe, the verdict rests on drift: the first third of the hold is compared with the last."""
+    """Without the probe, the verdict rests on the drift of etcd's fsyncs: the hold's first third against its last."""
     if planned.probe_per_s:
         return  # The objective decides, and an undecided drift is only a note.
     phase, needed_s = planned.phase, 3 * trends.MIN_GROUP_SIZE * count_pairs_needed()
