@@ -14,6 +14,7 @@ from stressor.plan.levels import (
     resolve_levels,
 )
 from stressor.plan.search_ranges import is_capacity_search
+from stressor.workloads.base.paced_pods import TOTAL_PARAM, limit_total_pods
 from stressor.workloads.base.scaling import LoadScale
 from stressor.workloads.registry import get_workload
 
@@ -38,6 +39,9 @@ def render_level_rows(phases: Sequence[Phase], usable: UsableByHost, *, verbose:
             unresolved.append(phase.name)
         # A search's own row already has its levels as amounts.
         elif sizes and (verbose or not is_capacity_search(phase)):
+            if TOTAL_PARAM in phase.params:
+                pods = get_workload(phase.kind).get_requirements(planned.steps[-1]).pods * len(phase.nodes)
+                sizes.append(f"it holds {limit_total_pods(phase.params, pods)} pods in total")
             if planned.warm_up_s > phase.warm_up_s:
                 sizes.append(f"the warm-up is raised to {format_number(planned.warm_up_s)} s to fill it")
             yield from format_row("SIZE", f"{phase.name}: {'; '.join(map(str, sizes))}")

@@ -23,6 +23,7 @@ from stressor.psi.options import ExperimentOptions, MetricsSourceOptions, Reboot
 from stressor.psi.reboot.render import MaintenanceResult, format_switch_plan
 from stressor.psi.reboot.service import ActiveMaintenance, map_psi_by_host, open_maintenance_context, run_maintenance
 from stressor.psi.reboot.session import MaintenanceHalted, wait_until_clear
+from stressor.report import records
 from stressor.report.metrics_cli import load_phase_spans, parse_assignments
 from stressor.run.child_process import ChildRunResult, build_run_command, supervise_run
 
@@ -111,7 +112,10 @@ def run_psi_experiment(
 
     def run_steps(maintenance: ActiveMaintenance) -> MaintenanceResult:
         enable = partial(maintenance.switch_hosts, [*boots], on=True)
-        return observe_and_compare(monitor, partial(_observe_period, maintenance, options), enable)
+        loads: dict[str, str] = {}
+        result = observe_and_compare(monitor, partial(_observe_period, maintenance, options, loads), enable)
+        rows = [line for name, load in loads.items() for line in format_row("LOAD", f"{name}: {load}")]
+        return replace(result, lines=(*rows, *result.lines), facts={**result.facts, "loads": loads})
 
     return run_maintenance(context, run_steps)
 
@@ -137,7 +141,10 @@ def _describe_period(label: str, options: ExperimentOptions) -> Iterator[str]:
     yield from format_row(label, f"settle for {options.settle_s:g} s; {activity}")
 
 
-def _observe_period(maintenance: ActiveMaintenance, options: ExperimentOptions, name: str) -> TimeSpan:
+def _observe_period(
+    maintenance: ActiveMaintenance, options: ExperimentOptions, loads: dict[str, str], name: str
+) -> TimeSpan:
+    """With a load, add what its last phase measured to `loads`, such as the number of pods."""
     session = maintenance.session
     session.record_note("", f"{name}: settle for {options.settle_s:g} s")
     session.wait(options.settle_s)
@@ -147,13 +154,16 @@ def _observe_period(maintenance: ActiveMaintenance, options: ExperimentOptions, 
         session.wait(options.observe_s)
         span = TimeSpan(name, started_unix_s, started_unix_s + options.observe_s)
     else:
-        span = resolve_span(name, _run_load(maintenance, options.load))
+        child = _run_load(maintenance, options.load)
+        span = resolve_span(name, child.run)
+        for phase in records.get_mappings(child.report, "phases")[-1:]:
+            loads[name] = records.get_text(phase, "measured")
     session.record_note("", f"--{name} {format_timestamp(span.from_unix_s)}/{format_timestamp(span.to_unix_s)}")
     return span
 
 
-def _run_load(maintenance: ActiveMaintenance, load: Path) -> str:
-    """Start the load as a separate run, with the usual gates and guards. Returns the run's name."""
+def _run_load(maintenance: ActiveMaintenance, load: Path) -> ChildRunResult:
+    """Start the load as a separate run, with the usual gates and guards."""
     args = (str(load.absolute()), "--inventory", maintenance.context.inventory.source_path)
     wait_until_clear(
         maintenance.session, lambda: maintenance.permit.check_permit(()), maintenance.context.options.timeout_s
@@ -164,7 +174,7 @@ def _run_load(maintenance: ActiveMaintenance, load: Path) -> str:
             report = f": `stressor report {child.run}`" if child.run else ""
             raise MaintenanceHalted(f"the load run exited with {child.exit_code}{report}", map_run_exit_code(child))
     maintenance.permit.acquire(())
-    return child.run
+    return child
 
 
 def map_run_exit_code(child: ChildRunResult) -> ExitCode:

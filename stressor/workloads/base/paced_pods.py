@@ -21,7 +21,7 @@ from stressor.workloads.base.analysis import (
     format_step_reasons,
 )
 from stressor.workloads.base.pod_ledger import PacedJob, PodLedger
-from stressor.workloads.base.spec import Params, ParamValidator, parse_size_param, require_range
+from stressor.workloads.base.spec import Params, ParamValidator, parse_int_param, parse_size_param, require_range
 
 PACED_TOPIC = "paced_pods"
 """The fact topic of a `NodeOutcome`."""
@@ -29,6 +29,7 @@ CHURN_TOPIC = "churn"
 """That of a `ChurnRecord`."""
 SELF_PACED_PARAM = "self_paced"
 """Planning adds it to the steps of a search whose load the node paces."""
+TOTAL_PARAM = "max_total_pods"
 SANDBOX_FAILURE = "FailedCreatePodSandBox"
 """The reason of the kubelet's event when the network plug-in or the runtime cannot set a pod up."""
 SANDBOX_COMPONENT = "network plug-in or container runtime"
@@ -135,6 +136,10 @@ class PodPacing:
 
 def is_self_paced(params: Mapping[str, object]) -> bool:
     return params.get(SELF_PACED_PARAM) is True
+
+
+def limit_total_pods(params: Params, pods: int) -> int:
+    return min(pods, parse_int_param(params.get(TOTAL_PARAM, pods)))
 
 
 def build_sleep_command(params: Params, run_s: float) -> tuple[str, ...]:

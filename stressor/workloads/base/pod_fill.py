@@ -58,7 +58,9 @@ def is_node_stuck(ledger: PodLedger, node: str) -> bool:
 
 
 def count_wanted_pods(ledger: PodLedger, node: str) -> int:
-    planned = ledger.schedule.jobs // len(ledger.step.nodes)
+    planned, remainder = divmod(ledger.schedule.jobs, len(ledger.step.nodes))
+    if node in ledger.step.nodes[:remainder]:
+        planned += 1
     if node not in ledger.free_slots:
         return planned
     return min(planned, math.floor(SLOT_SHARE * ledger.free_slots[node]))

@@ -32,12 +32,13 @@ def evaluate_pods_held_phase(phase: PhaseEvidence) -> PhaseResult:
     for step in phase.steps:
         pods_by_node = {outcome.node: outcome.pods for outcome in list_outcomes(step)}
         if pods_by_node and pods_by_node.keys() == set(step.nodes) and not find_invalid_reasons(phase, step):
-            counts.append((min(pods_by_node.values()), step.nodes))
+            counts.append((min(pods_by_node.values()), sum(pods_by_node.values()), step.nodes))
     if not counts:
         return result
-    pods, nodes = max(counts)
+    pods, total, nodes = max(counts)
     noun = "pod" if pods == 1 else "pods"
-    return replace(result, measured=f"{pods} Ready {noun} held per worker ({format_name_list(nodes)})")
+    measured = f"{pods} Ready {noun} held per worker ({format_name_list(nodes)})"
+    return replace(result, measured=f"{measured}, {total} in total" if len(nodes) > 1 else measured)
 
 
 def _judge_shortfall(step: StepEvidence) -> Iterator[Finding]:

@@ -8,7 +8,14 @@ from stressor.kube.capacity import compute_pod_capacity
 from stressor.kube.job import LoadRequirements
 from stressor.model import Comparison, Inventory, LoadLimit, Objective, Plan, Step
 from stressor.workloads.base.fill_rules import READY_METRIC
-from stressor.workloads.base.paced_pods import REQUEST_CHECKS, count_free_slots, is_self_paced, size_idle_pod
+from stressor.workloads.base.paced_pods import (
+    REQUEST_CHECKS,
+    TOTAL_PARAM,
+    count_free_slots,
+    is_self_paced,
+    limit_total_pods,
+    size_idle_pod,
+)
 from stressor.workloads.base.pod_fill import MAX_JOBS_PER_S, STUCK_AFTER_S, estimate_warm_up_s, estimate_wind_down_s
 from stressor.workloads.base.scaling import LoadScale, UsableResources, allow_relative, is_relative
 from stressor.workloads.base.spec import (
@@ -32,6 +39,7 @@ MAX_NODES = 6
 
 _CHECKS: Mapping[str, ParamValidator] = {
     PARAM: allow_relative(require_range(parse_int_param, str(MIN_PODS), str(MAX_PODS))),
+    TOTAL_PARAM: require_range(parse_int_param, str(MAX_NODES), str(MAX_NODES * MAX_PODS)),
     **REQUEST_CHECKS,
 }
 
@@ -65,7 +73,7 @@ def build_schedule(step: Step) -> PodSchedule:
     is_timed = is_self_paced(step.params)
     return PodSchedule(
         nodes=step.nodes,
-        jobs=count_held_pods(step.params) * len(step.nodes),
+        jobs=limit_total_pods(step.params, count_held_pods(step.params) * len(step.nodes)),
         jobs_per_s=get_rate_limit(step.params) if is_timed else min(NODE_RATE_PER_S * len(step.nodes), MAX_JOBS_PER_S),
         start_within_s=STUCK_AFTER_S,
         fill_s=step.warm_up_s - STUCK_AFTER_S,
@@ -75,6 +83,8 @@ def build_schedule(step: Step) -> PodSchedule:
 
 def validate_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
     for step in plan.steps:
+        if TOTAL_PARAM in step.params and step.phase in plan.ramps:
+            yield f"phase {step.phase}: `{TOTAL_PARAM}` cannot be used with `ramp`: remove it, and set `ramp.to`"
         if step.kind == KIND and len(step.nodes) > MAX_NODES:
             yield (
                 f"phase {step.phase}: `{KIND}` has {len(step.nodes)} nodes (limit {MAX_NODES}): "
