@@ -47,7 +47,7 @@ def test_expected_time_on_large_nodes_is_at_most_40_minutes(cluster):
     for name in ("cp1", "cp2", "cp3", "w1", "w2"):
         cluster.get_node(name)["status"]["allocatable"] |= {"cpu": "8", "memory": "128Gi"}
     times = re.findall(r"(\d+)m(\d\d)s", "\n".join(render_phase_table(cluster.fit().source.plan)))
-    assert len(times) == 7
+    assert len(times) == 6  # The pod starts take no time of their own.
     total_minutes = sum(int(minutes) + int(seconds) / 60 for minutes, seconds in times)
     assert 30 <= total_minutes <= 40
 
@@ -58,7 +58,8 @@ def test_the_short_plan_has_each_ceiling_and_a_realistic_time(cluster):
     assert "SEARCH cpu: from 39% to a ceiling of 100% of usable CPU" in join_lines(result)
     assert result.stdout.count("SEARCH") == 6
     minutes = [int(text) for text in re.findall(r"up to \d+ +(\d+)m\d\ds", result.stdout)]
-    assert len(minutes) == 7
+    assert len(minutes) == 6
+    assert "PODS pods-held fills at the pace of pod-starts" in join_lines(result)
     assert 1 <= min(minutes) <= max(minutes) <= 12
     assert len(result.stdout.splitlines()) <= 44
 
