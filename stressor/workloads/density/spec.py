@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from stressor.kube.job import LoadRequirements
 from stressor.model import LoadResult, ParamValue, Verdict
-from stressor.workloads.base.paced_pods import REQUEST_CHECKS, count_free_slots, size_idle_pod
+from stressor.workloads.base.paced_pods import REQUEST_CHECKS, count_free_slots, parse_sleep_result, size_idle_pod
 from stressor.workloads.base.scaling import LoadScale, allow_relative, is_relative
 from stressor.workloads.base.spec import (
     ParamError,
@@ -66,19 +66,11 @@ def get_requirements(params: Params) -> LoadRequirements:
     )
 
 
-def build_command(params: Params, hold_s: float) -> tuple[str, ...]:
-    """Each pod sleeps for `hold_s` seconds from its own start."""
-    return ("sleep", str(max(1, round(hold_s))))
-
-
 def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
     """PASS: the pod slept to its end. FAIL: it came up after the start deadline. Anything else is UNKNOWN."""
-    if exit_code == 0:
-        return LoadResult(node, Verdict.PASS)
     if exit_code == _REFUSED and "too late" in stdout:
         return LoadResult(node, Verdict.FAIL, {}, ("came up too late to start",))
-    problem = "the exit code is not known" if exit_code is None else f"exited with status {exit_code}"
-    return LoadResult(node, Verdict.UNKNOWN, {}, (problem,))
+    return parse_sleep_result(stdout, exit_code, requested_s, node)
 
 
 SCALE = LoadScale(

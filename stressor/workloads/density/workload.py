@@ -1,6 +1,7 @@
 """The definition of the `density` workload."""
 
 from stressor.controller.traits import KindTraits, LoadOrigin
+from stressor.workloads.base.paced_pods import build_sleep_command
 from stressor.workloads.base.workload import Workload
 from stressor.workloads.density import analysis, spec
 
@@ -12,7 +13,7 @@ WORKLOAD = Workload(
     defaults=spec.DEFAULTS,
     validate_params=spec.validate_params,
     get_requirements=spec.get_requirements,
-    build_command=spec.build_command,
+    build_command=build_sleep_command,
     parse_result=spec.parse_result,
     has_silent_pods=True,
     traits=KindTraits(origin=LoadOrigin.PODS),

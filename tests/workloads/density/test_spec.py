@@ -4,6 +4,7 @@ import pytest
 
 from stressor.model import ParamValue, Verdict
 from stressor.workloads.density import spec as density_spec
+from stressor.workloads.density.workload import WORKLOAD
 from tests.support.param_errors import list_messages
 
 
@@ -37,8 +38,8 @@ def test_pods_use_configured_requests_and_minimum_limits() -> None:
 
 
 def test_a_pod_sleeps_and_ends_by_itself() -> None:
-    assert density_spec.build_command({}, 20.0) == ("sleep", "20")
-    assert density_spec.build_command({}, 0.2) == ("sleep", "1")
+    assert WORKLOAD.build_command({}, 20.0) == ("sleep", "20")
+    assert WORKLOAD.build_command({}, 0.2) == ("sleep", "1")
 
 
 @pytest.mark.parametrize(
