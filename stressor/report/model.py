@@ -267,18 +267,20 @@ class RecoveryFact:
     exit_code: int | None = None
 
 
-@wire.names()
+@wire.names(optional=["median_s"])
 @dataclass(frozen=True, slots=True)
 class IdleFsyncFact:
     """The mean of an etcd member's `count` WAL fsyncs before the run's first load.
 
     At least `slow_count` of them took longer than the default gate allows for the p99.
+    `median_s` is the median of the scrapes' means, which one slow fsync does not move.
     """
 
     member: str
     mean_s: float | None
     count: int
     slow_count: int = 0
+    median_s: float | None = None
 
 
 @wire.names()

@@ -17,9 +17,12 @@ from stressor.report.json import render_json_report
 from stressor.report.markdown import render_markdown_report
 from stressor.report.model import IdleFsyncFact
 from stressor.report.screen import render_screen_report
+from stressor.report.search.bottleneck import find_cluster_limit, measure_idle_fsyncs
 from stressor.report.text import render_text_report
+from stressor.signals.etcd import DB_SIZE_SIGNAL
 from stressor.workloads.registry import evaluate_phase
 from tests.report.test_search_report import flatten
+from tests.support.journals import build_journal
 from tests.support.search_evidence import LIMIT_STEP, add_series, build_search, change_trial
 from tests.support.search_runs import NO_DISK, build_search_journal, build_search_report, list_records, replace_search
 from tests.support.summaries import render_run_end
@@ -41,8 +44,12 @@ def build_api_search(fsyncs_s=SLOW, write_s=0.13, lists="60%"):
     return add_series(phase, FSYNC, "bystander", 0.02, 0.02, 0.05)
 
 
+def build_idle_fsync(member, fsync_s):
+    return IdleFsyncFact(member, fsync_s, 100, median_s=fsync_s)
+
+
 def build_run(api, *others):
-    fsyncs = tuple(IdleFsyncFact(member, api.series[FSYNC, member].values[0], 100) for member in MEMBERS)
+    fsyncs = tuple(build_idle_fsync(member, api.series[FSYNC, member].values[0]) for member in MEMBERS)
     return replace(build_search_report("limited"), phases=(*others, evaluate_phase(api)), idle_fsyncs=fsyncs)
 
 
@@ -96,7 +103,7 @@ def test_slow_disk_that_ended_no_search_is_called_slow_and_no_limit(case):
 @pytest.mark.parametrize(("mean_s", "is_slow"), [(0.011, True), (0.009, False), (None, False)])
 def test_run_without_a_search_names_a_slow_disk_before_its_answers(mean_s, is_slow):
     overlay = PhaseResult("network", "network", Verdict.FAIL, "6% of host throughput")
-    report = replace(build_search_report("limited"), phases=(overlay,), idle_fsyncs=(IdleFsyncFact("a", mean_s, 90),))
+    report = replace(build_search_report("limited"), phases=(overlay,), idle_fsyncs=(build_idle_fsync("a", mean_s),))
     for render in (render_screen_report, render_text_report, render_markdown_report):
         assert ("etcd's disk on a is slow" in render(report).partition("6% of host")[0]) is is_slow
     assert ("first_limit" in json.loads(render_json_report(report))["headline"]) is is_slow
@@ -152,3 +159,14 @@ def test_phase_that_met_no_limit_is_no_bottleneck(kind, cell):
     phase = PhaseResult(kind, kind, Verdict.PASS, "measured", bottleneck=cell)
     assert find_first_bottleneck([phase]) == "none found at the loads tested"
     assert find_first_bottleneck([replace(phase, verdict=Verdict.FAIL)]).endswith(f"(phase {kind})")
+
+
+@pytest.mark.parametrize(("fsyncs_s", "is_slow"), [([0.003] * 29 + [0.25], False), ([0.012] * 29 + [0.003], True)])
+def test_one_stall_at_idle_is_not_a_slow_disk(fsyncs_s, is_slow):
+    records = [(0.0, RecordKind.PLAN, {"sources": {DB_SIZE_SIGNAL: ["cp-a"]}})]
+    for second, value in enumerate(fsyncs_s):
+        sample = {"signal": FSYNC, "source": "cp-a", "value": value, "n": 1}
+        records.append((float(second), RecordKind.SAMPLE_TAKEN, {"sample": sample}))
+    (fsync,) = measure_idle_fsyncs(build_journal(records))
+    assert (fsync.mean_s, fsync.count) == (pytest.approx(sum(fsyncs_s) / 30), 30)
+    assert (find_cluster_limit((), [fsync]) is not None) is is_slow

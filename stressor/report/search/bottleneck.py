@@ -3,7 +3,7 @@
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 from dataclasses import replace
-from statistics import median_high
+from statistics import median_high, median_low
 
 from stressor.common.request_results import RequestType
 from stressor.common.results import PhaseResult
@@ -49,6 +49,7 @@ def measure_idle_fsyncs(journal: Journal) -> tuple[IdleFsyncFact, ...]:
     counts: Counter[str] = Counter()
     slow_counts: Counter[str] = Counter()
     totals_s: defaultdict[str, float] = defaultdict(float)
+    scrapes_s: defaultdict[str, list[float]] = defaultdict(list)
     for record in journal.filter_records((RecordKind.PLAN, RecordKind.START_LOAD, RecordKind.SAMPLE_TAKEN)):
         if record.kind == RecordKind.START_LOAD:
             break
@@ -62,12 +63,14 @@ def measure_idle_fsyncs(journal: Journal) -> tuple[IdleFsyncFact, ...]:
         if signal == FSYNC_MEAN_SIGNAL:
             counts[source] += count
             totals_s[source] += value_s * count
+            scrapes_s[source].append(value_s)
         elif signal == FSYNC_P99_SIGNAL and value_s > FSYNC_P99_LIMIT_S:
             slow_counts[source] += 1
     facts = []
     for member in members:
         mean_s = totals_s[member] / counts[member] if counts[member] else None
-        facts.append(IdleFsyncFact(member, mean_s, counts[member], slow_counts[member]))
+        median_s = median_low(scrapes_s[member]) if counts[member] else None
+        facts.append(IdleFsyncFact(member, mean_s, counts[member], slow_counts[member], median_s))
     return tuple(facts)
 
 
@@ -128,7 +131,8 @@ def find_cluster_limit(phases: Sequence[PhaseResult], fsyncs: Sequence[IdleFsync
             return _build_disk_limit(phase.phase, search, fsyncs)
         else:
             components.add("")  # A few slow fsyncs, or a bystander's, ended this search. The cluster's disks are fast.
-    slow_s = {fsync.member: fsync.mean_s for fsync in fsyncs if fsync.mean_s and fsync.mean_s > ETCD_FSYNC_P99_LIMIT_S}
+    medians_s = {fsync.member: fsync.median_s for fsync in fsyncs if fsync.median_s is not None}
+    slow_s = {member: median_s for member, median_s in medians_s.items() if median_s > ETCD_FSYNC_P99_LIMIT_S}
     if slow_s:
         return ClusterLimit(f"etcd's disk on {format_name_list(slow_s)}", (), idle_fsync_s=median_high(slow_s.values()))
     if len(components) != 1 or "" in components:
