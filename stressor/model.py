@@ -568,7 +568,7 @@ class RampStop:
     """The end of a ramp. `detail` explains it to the operator.
 
     A capacity search has an answer only with a `confirmed_level`. `limit_step` is the step that showed its limit.
-    `skips_idle_check`: no request missed, and the next search follows at once and ends with a check for both.
+    `skips_idle_check`: no request missed and another search follows, so a later good trial stands for the check.
     """
 
     reason: RampStopReason

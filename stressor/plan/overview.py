@@ -8,9 +8,8 @@ from stressor.common.excluded_nodes import describe_excluded_nodes
 from stressor.common.search_results import IDLE_LEVEL, TrialPurpose
 from stressor.common.text import WIDTH, escape_to_ascii, format_name_list, format_row
 from stressor.controller.capacity.duration import USUAL_STEP_OVERHEAD_S, estimate_search_s, estimate_trial_s
-from stressor.controller.capacity.idle_check import is_check_reusable
 from stressor.controller.capacity.shared_fill import find_rate_step
-from stressor.controller.capacity.trial import are_searches_judged_alike
+from stressor.controller.capacity.trial import are_searches_judged_alike, is_check_reusable
 from stressor.controller.parts import expand_parts
 from stressor.controller.probe_grants import add_probe_baselines
 from stressor.controller.state import sum_planned_s

@@ -325,6 +325,8 @@ def _build_phase_evidence(
         before = replace(before, from_s=max(before.from_s, builder.baseline_from_s.get(name, 0.0)))
     from_s = steps[0].ordered_s if before is None else before.from_s
     to_s = math.inf if after is None else after.to_s
+    last_start_s = steps[-1].ordered_s
+    later_trials = [trial for other, trials in builder.trials.items() if other != name for trial in trials]
     evidence = PhaseEvidence(name, kind, steps, series, before, after, builder.storage_isolation, builder.workers_only)
     return replace(
         evidence,
@@ -338,6 +340,7 @@ def _build_phase_evidence(
         is_probe_planned=builder.is_probe_planned,
         has_readyz_figures=builder.has_readyz_figures,
         trials=tuple(builder.trials.get(name, ())),
+        has_later_good_trial=any(trial.is_good and trial.from_s > last_start_s for trial in later_trials),
         etcd_members=builder.etcd_members,
         has_probe_writes=name in builder.probe_write_phases,
         silences=tuple(silence for silence in builder.silences if silence.to_s > from_s and silence.from_s < to_s),

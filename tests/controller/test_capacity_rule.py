@@ -114,7 +114,7 @@ SCRIPTS = {
     "no large rise for other load": (RAMP, "rise 15 easy, rise 20 easy, rise 25 easy, confirm 30", "ceiling", 30),
     "no large rise after a miss": (
         LARGE,
-        "rise 5 easy, rise 14 missed, rise 10 easy, rise 15 easy, rise 20 easy, rise 25 easy, confirm 30",
+        "rise 5 easy, rise 14 missed, rise 9 easy, rise 14 easy, rise 19 easy, rise 24 easy, rise 29 easy, confirm 30",
         "ceiling",
         30,
     ),
@@ -126,9 +126,15 @@ SCRIPTS = {
     ),
     "slow fsync in a large rise": (
         LARGE,
-        "rise 5 easy, rise 14 fsync, rise 10 easy, rise 15 fsync, confirm 10, confirm 10",
+        "rise 5 easy, rise 14 fsync, rise 9, rise 14 fsync, confirm 9, confirm 9",
         "near_gate",
-        10,
+        9,
+    ),
+    "margin where a large rise missed": (
+        LARGE,
+        "rise 5 easy, rise 14 missed, rise 9, rise 14 fsync, confirm 9, confirm 9",
+        "near_gate",
+        9,
     ),
     "large rise over the limit": (LARGE, "rise 5 easy, rise 14 margin, rise 9 easy, confirm 9", "near_gate", 9),
     "election in a large rise": (LARGE, "rise 5 easy, rise 14 election, confirm 5", "near_gate", 5),

@@ -7,7 +7,7 @@ from stressor.controller import effects as fx
 from stressor.controller.state import Stage
 from stressor.errors import ExitCode
 from stressor.lab.simulation.capacity_runs import make_cpu_search
-from stressor.model import Objective
+from stressor.model import Objective, Verdict
 from tests.support.capacity_plans import make_fixed_phase
 from tests.support.capacity_scenario import make_search, start_scenario
 
@@ -123,6 +123,13 @@ def test_search_with_a_miss_is_checked_before_the_next_one():
     scenario.start_load().finish_load().start_load()
     assert scenario.state.step.phase == "second"
     assert list_outcomes(scenario, TrialPurpose.IDLE_AFTER) == [TrialOutcome.GOOD]
+
+
+def test_last_search_is_checked_also_without_an_answer():
+    scenario = start_scenario(make_search(), make_search("second")).start_load().finish_load()
+    while scenario.state.capacity.passed_idle or scenario.state.upcoming_steps:
+        scenario.start_load().finish_load(Verdict.FAIL).run_seconds(3)
+    assert list_outcomes(scenario.finish_run(), TrialPurpose.IDLE_AFTER) == [TrialOutcome.GOOD]
 
 
 def test_i12_harm_that_shows_only_at_the_end_is_no_pass():

@@ -117,7 +117,7 @@ def test_every_kind_has_a_provisional_answer_from_its_journal_records(tmp_path, 
 def test_status_shows_the_trial_and_not_the_spare_steps():
     report = build_report(build_search_journal("limited", records=list_records_until(35.0)))
     text = " ".join(render_status_text(report, 35.0).split())
-    assert "cpu: trial 2: rising to 3.92 cores; good at 3.12 cores, ceiling 8 cores; about" in text
+    assert "cpu: trial 2: rising to 4.65 cores; good at 3.12 cores, ceiling 8 cores; about" in text
     assert "at most" not in text
     assert not build_search_report("limited").search_status
 
@@ -127,7 +127,8 @@ def test_progress_has_few_lines_and_each_answer_before_the_next_search():
     cpu, memory = (phase.capacity for phase in build_search_report("limited").phases)
     answer = next(n for n, line in enumerate(lines) if f"ANSWER cpu (provisional): {cpu.carried:g} cores" in line)
     assert not any("search memory" in line for line in lines[:answer])
-    assert len(lines) < 2.5 * (len(cpu.search.trials) + len(memory.search.trials))
+    # One line for each trial, and at most eight around each search.
+    assert len(lines) <= len(cpu.search.trials) + len(memory.search.trials) + 2 * 8
     assert not miss_lines
 
 

@@ -44,14 +44,14 @@ def test_answer_has_its_limit_and_confirmation_and_no_incident():
     assert f"keep pod CPU usage there below {cpu.carried:g} cores" in flatten(text)
     assert f"CPU {cpu.carried:g} cores on " in flatten(text)
     assert re.search(
-        r"confirmed for 24 s: 0 of \d+ missed, p99 \d+ ms; 4.9 cores reached a safety margin; too few",
+        r"confirmed for 24 s: 0 of \d+ missed, p99 \d+ ms; 5.82 cores reached a safety margin; too few",
         flatten(render_text_report(report)),
     )
     assert "too few requests" in flatten(text)
     assert f"LIMIT CPU: {cpu.limited_by}" in flatten(text)
     assert f"CPU at {cpu.exceeded:g} cores: {cpu.limited_by}" in flatten(render_text_report(report))
     assert "at least" not in text
-    assert "IDLE      met the objective before and after each search" in render_text_report(report)
+    assert "IDLE      met the objective at every check" in render_text_report(report)
 
 
 @pytest.mark.parametrize(("share", "prefix"), [(1.0, ""), (0.6, "trying to use ")])
@@ -164,7 +164,7 @@ def test_gate_names_the_level_and_a_run_with_a_lower_ceiling():
     report = build_search_report("gate")
     text = flatten(render_screen_report(report))
     assert report.exit_code == 99
-    assert "STOPPED at 3.92 cores: The API server on cp-1 was unready for 3 s." in text
+    assert "STOPPED at 4.65 cores: The API server on cp-1 was unready for 3 s." in text
     assert "CPU FAIL, no answer: 3.12 cores held 8 s, unconfirmed Memory" in text
     assert "load was stopped" not in text
     assert "stressor run capacity -i lab.yaml --set cpu.ramp.to=3.12" in text

@@ -16,7 +16,7 @@ FAR = {**NEAR, "search": {"carried": 129}}
 ANSWER = {"kind": "api_distributed", "judged": "writes", "hold_s": 120}
 ANSWERS = dict.fromkeys(("cpu", "memory", "api", "pods-held", "pod-starts", "network"), ANSWER)
 UNFINISHED = {"commit": "a", "steal_ratio": 0.01, "last_command": "run"}
-PASSED = {**UNFINISHED, "exit_code": 0, "minutes": 29, "answers": ANSWERS, "stops": 0, "is_cleaned_up": True}
+PASSED = {**UNFINISHED, "exit_code": 0, "minutes": 17.9, "answers": ANSWERS, "stops": 0, "is_cleaned_up": True}
 STOLEN = {**PASSED, "exit_code": 99, "steal_ratio": 0.11}
 TWO_PODS_A_SECOND = {**PASSED, "answers": {"pod-starts": {"carried": 2.0}}}
 HALF_A_POD_A_SECOND = {**PASSED, "answers": {"pod-starts": {"carried": 0.5}}}
@@ -49,7 +49,6 @@ BAD_VALUES = {
     "Is the reported API latency right?": ("conditions", "idle", "probe", "p99_ms", 1000),
     "Paced API load from pods": ("growth", 0, "offered_per_s", 1),
     "Saturating API load from pods": ("rounds", [{"pods": 89, "monitored": 100, "alone": 100}]),
-    "CPU knee": ("runs", "light_load", 0, "value", 0.1),
     "Load beside the etcd leader": ("runs", "idle", 0, "low", 1.1),
     "Healthy runs": ("smoke", "exit_codes", [99]),
     "staging-full": ("exit_code", 99),
@@ -90,8 +89,8 @@ def make_attempts(*attempts):
     return [{"attempts": attempts}]
 
 
-def make_third_attempt(**changes):
-    return make_attempts(PASSED, PASSED, PASSED | changes)
+def make_second_attempt(**changes):
+    return make_attempts(PASSED, PASSED | changes)
 
 
 def make_suite(exit_code, phase, verdict, *causes):
@@ -130,18 +129,18 @@ def make_transcript(*last_exit_codes):
         ("staging-full", make_suite(7, "fsync", "fail"), Status.MISSED),
         ("staging-full", make_suite(7, "fsync", "fail", SLOW_FSYNC), Status.UNDECIDED),
         ("Fault simulation", [{"seeds": 1000, "mutants": {"a": "seed 0"}}], Status.UNDECIDED),
-        ("Quick start", make_attempts(UNFINISHED, PASSED, STOLEN, STOLEN, PASSED, PASSED), Status.MET),
-        ("Quick start", make_attempts(PASSED, STOLEN, STOLEN, STOLEN, PASSED, PASSED), Status.MISSED),
-        ("Quick start", make_attempts(PASSED, UNFINISHED, PASSED, PASSED), Status.MISSED),
-        ("Quick start", make_third_attempt(commit="b"), Status.UNDECIDED),
-        ("Quick start", make_third_attempt(minutes=30.1), Status.MISSED),
-        ("Quick start", make_third_attempt(task_pages={"soak.md": {"exit_code": 2}}), Status.MISSED),
-        ("Quick start", make_third_attempt(stops=1), Status.MISSED),
-        ("Quick start", make_third_attempt(is_cleaned_up=False), Status.MISSED),
-        ("Quick start", make_third_attempt(answers={**ANSWERS, "api": {**ANSWER, "kind": "api"}}), Status.MISSED),
-        ("Quick start", make_third_attempt(answers={**ANSWERS, "cpu": {**ANSWER, "judged": "reads"}}), Status.MISSED),
-        ("Quick start", make_third_attempt(answers={**ANSWERS, "cpu": {**ANSWER, "hold_s": 60}}), Status.MISSED),
-        ("Quick start", make_third_attempt(answers={"cpu": ANSWER}), Status.MISSED),
+        ("Quick start", make_attempts(UNFINISHED, PASSED, STOLEN, STOLEN, PASSED), Status.MET),
+        ("Quick start", make_attempts(PASSED, STOLEN, STOLEN, STOLEN, PASSED), Status.MISSED),
+        ("Quick start", make_attempts(PASSED, UNFINISHED, PASSED), Status.MISSED),
+        ("Quick start", make_second_attempt(commit="b"), Status.UNDECIDED),
+        ("Quick start", make_second_attempt(minutes=18.1), Status.MISSED),
+        ("Quick start", make_second_attempt(task_pages={"soak.md": {"exit_code": 2}}), Status.MISSED),
+        ("Quick start", make_second_attempt(stops=1), Status.MISSED),
+        ("Quick start", make_second_attempt(is_cleaned_up=False), Status.MISSED),
+        ("Quick start", make_second_attempt(answers={**ANSWERS, "api": {**ANSWER, "kind": "api"}}), Status.MISSED),
+        ("Quick start", make_second_attempt(answers={**ANSWERS, "cpu": {**ANSWER, "judged": "reads"}}), Status.MISSED),
+        ("Quick start", make_second_attempt(answers={**ANSWERS, "cpu": {**ANSWER, "hold_s": 60}}), Status.MISSED),
+        ("Quick start", make_second_attempt(answers={"cpu": ANSWER}), Status.MISSED),
         ("A cluster in use", [make_transcript(0, 0)], Status.MET),
         ("A cluster in use", [make_transcript(0, 6)], Status.MISSED),
         ("A cluster in use", [make_transcript(0, 3)], Status.MISSED),

@@ -6,7 +6,6 @@ A cluster that misses it while idle gets no load. One that misses it afterwards 
 
 from dataclasses import replace
 
-from stressor.common.request_results import RequestType
 from stressor.common.search_results import IDLE_LEVEL, SearchTrial, TrialOutcome, TrialPurpose
 from stressor.controller import effects as fx
 from stressor.controller import proving
@@ -17,7 +16,7 @@ from stressor.controller.capacity.trial import (
     add_request_counts,
     describe_excess_misses,
     find_capacity_ramp,
-    get_judged_type,
+    is_check_reusable,
     list_probe_gaps,
     open_request_log,
     plan_trial,
@@ -28,7 +27,7 @@ from stressor.controller.probe_grants import MAX_BASELINE_DELAY_S
 from stressor.controller.spare_steps import take_over_cool_down
 from stressor.controller.state import RunState, Stage
 from stressor.controller.stop import Decision
-from stressor.model import Plan, Step, Verdict
+from stressor.model import Step, Verdict
 
 _SWITCH_S = 1.0
 """The probe's next grant may be its first that allows writes."""
@@ -73,13 +72,6 @@ def _find_next_search_step(state: RunState) -> Step | None:
     if step is None or step.is_spare or find_capacity_ramp(state.plan, step.phase) is None:
         return None
     return step
-
-
-def is_check_reusable(plan: Plan, checked: str, phase: str) -> bool:
-    """The last check of one search also serves the next, unless that one is judged more strictly."""
-    if not checked or plan.get_objective(checked) != plan.get_objective(phase):
-        return False
-    return get_judged_type(plan, checked) is RequestType.WRITES or get_judged_type(plan, phase) is RequestType.READS
 
 
 def _reuse_check(state: RunState, phase: str) -> Decision:

@@ -126,7 +126,7 @@ def _find_level_at_most(ramp: Ramp, amount: float) -> int:
 @dataclass(slots=True)
 class _Search:
     """`limit` is the trial that keeps the search from going higher. `retried` are the outcomes that have had their one
-    more try after a stall."""
+    more try after a stall. `failed_large_rise` is the level of one that was not good."""
 
     ramp: Ramp
     rules: SearchRules
@@ -135,6 +135,7 @@ class _Search:
     trials: list[SearchTrial]
     limit: SearchTrial | None = None
     confirmed: int | None = None
+    failed_large_rise: int | None = None
     retried: set[TrialOutcome] = field(default_factory=set)
 
     def run(self) -> _Trials[RampStop]:
@@ -173,8 +174,8 @@ class _Search:
                 level = max(0, level - _DESCENT_RISES * self.ramp.stride)
 
     def _rise_fast(self, good: SearchTrial) -> _Trials[int]:
-        """Make large rises while they are safe, and return the last good level. One that fails is not repeated: the
-        usual rises approach its level again, unless a margin bars that."""
+        """Make large rises while they are safe, and return the last good level. One that fails gets its second try
+        from a usual rise below it."""
         while self._may_rise_further(good):
             level = find_rise(self.ramp, good.level, 2)
             if level == len(self.ramp.levels) - 1 or level == find_rise(self.ramp, good.level):
@@ -182,7 +183,9 @@ class _Search:
             trial = yield from self._run_trial(level, TrialPurpose.RISE)
             if self._has_passed(trial):
                 good = trial
-            elif trial.outcome is TrialOutcome.MARGIN and self._may_retry(trial):
+                continue
+            self.failed_large_rise = level
+            if trial.outcome is TrialOutcome.MARGIN and self._may_retry(trial):
                 self.retried.add(trial.outcome)
             elif trial.outcome is TrialOutcome.MARGIN:
                 self.limit = trial
@@ -190,12 +193,16 @@ class _Search:
 
     def _find_usual_rise(self, good: int) -> int:
         """Return the next level, or `good` if the search may not rise."""
+        level, failed = find_rise(self.ramp, good), self.failed_large_rise
+        if failed is not None and good < failed:
+            below = failed - self.ramp.stride
+            level = min(level, below if good < below else failed)
         if self.limit is None:
-            return find_rise(self.ramp, good)
+            return level
         if self.limit.margin_signal == LEADER_CHANGES_SIGNAL:
             return good  # The next election fires a gate without any warning.
         # After a margin, a confirmation must be a whole rise lower.
-        return max(good, min(find_rise(self.ramp, good), self.limit.level - self.ramp.stride))
+        return max(good, min(level, self.limit.level - self.ramp.stride))
 
     def _may_rise_further(self, rise: SearchTrial) -> bool:
         """A large rise must not overshoot into a gate, so there must be no sign of a limit so far."""
@@ -314,7 +321,7 @@ class _Search:
 
     def _measure(self, level: int, purpose: TrialPurpose) -> _Trials[SearchTrial]:
         """Run a trial, and repeat it where one result must not decide. Return the last."""
-        tries = 0
+        tries = 1 if purpose is TrialPurpose.RISE and level == self.failed_large_rise else 0
         while True:
             trial = yield from self._run_trial(level, purpose)
             if self._has_passed(trial):

@@ -136,7 +136,8 @@ def _prepare_trial(state: RunState, ramp: Ramp, index: int, trial: NextTrial) ->
         objective = state.plan.get_objective(running.phase)
         bound = compute_max_in_flight(ramp.levels[trial.level].value, capacity.trials, objective)
         state = set_param(state, index, MAX_IN_FLIGHT, bound)
-    return replace(state, capacity=CapacityState(capacity.trials, capacity.hold_s, running))
+    capacity = CapacityState(capacity.trials, capacity.hold_s, running, last_miss_s=capacity.last_miss_s)
+    return replace(state, capacity=capacity)
 
 
 def _continue_search(
@@ -175,9 +176,12 @@ def _end_search(
         capacity = CapacityState(passed_idle=(idle_check,), idle_phase=phase)
     else:
         has_stalled = any(other.has_stall for other in ended.trials)
-        capacity = CapacityState(hold_s=ended.hold_s, needs_idle_after=has_answer, has_search_stalled=has_stalled)
+        # Earlier answers may wait for this check. A search that follows one without an answer begins with its own.
+        is_last = all(step.phase not in state.plan.ramps for step in state.upcoming_steps)
+        is_due = has_answer or is_last
+        capacity = CapacityState(hold_s=ended.hold_s, needs_idle_after=is_due, has_search_stalled=has_stalled)
     if stop.reason is RampStopReason.NOT_RECOVERED:
-        capacity = replace(capacity, idle_problem=stop.detail)
+        capacity = CapacityState(idle_problem=stop.detail)
     text = f"{_describe_trial(ramp, trial)}; the search ends: {stop.detail}"
     decision = fx.RecordDecision(phase, text, len(spare), stop, trial)
     return replace(state, capacity=capacity), (decision, *rate_decisions, *skipped)

@@ -35,7 +35,7 @@ class CapacityState:
     `requests`: those of the running trial. `load_miss`: how its load reported that it missed its own objective.
     `load_margin`: how it reported that it did harm. `probe_silence`: how the probe fell silent under that load.
     `early_end_s`: when its load was ended early. `last_miss_s`: when the API was last known to be unwell.
-    `needs_idle_after`: a level is confirmed, but the idle cluster is not yet checked again.
+    `needs_idle_after`: the search has ended, but the idle cluster is not yet checked again.
     `has_search_stalled`: the API stalled during that search.
     `passed_idle`: the trials of the check that the cluster passed since the last miss, and `idle_phase` its phase.
     `idle_problem`: how the cluster was last found unwell without load.

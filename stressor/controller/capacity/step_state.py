@@ -13,8 +13,6 @@ from stressor.model import DEFAULT_OBJECTIVE, Plan, ProbeWindow
 PROBE_WAIT_S = 6.0
 """How long after a hold the controller waits for its last probe window, which may end a second later. A window waits
 for its slowest request, and arrives up to 4 s after its end."""
-RECOVERY_LIMIT_S = 30.0
-"""How long a service that failed its health check during a search may take to recover."""
 
 
 def compute_probe_wait_s(plan: Plan) -> float:

@@ -52,12 +52,16 @@ def get_judged_type(plan: Plan, phase: str) -> RequestType:
     return RequestType.WRITES if phase in plan.probe_write_phases else RequestType.READS
 
 
-def are_searches_judged_alike(plan: Plan, phase: str, other: str) -> bool:
-    """Return whether both phases are searches, and one check of the idle cluster can stand for both."""
-    if phase not in plan.ramps or other not in plan.ramps:
+def is_check_reusable(plan: Plan, checked: str, phase: str) -> bool:
+    """The last check of one search also serves the next, unless that one is judged more strictly."""
+    if not checked or plan.get_objective(checked) != plan.get_objective(phase):
         return False
-    has_same_objective = plan.get_objective(phase) == plan.get_objective(other)
-    return has_same_objective and get_judged_type(plan, phase) is get_judged_type(plan, other)
+    return get_judged_type(plan, checked) is RequestType.WRITES or get_judged_type(plan, phase) is RequestType.READS
+
+
+def are_searches_judged_alike(plan: Plan, phase: str, other: str) -> bool:
+    """Return whether `other` is a search too, and one check of the idle cluster can stand for both."""
+    return other in plan.ramps and is_check_reusable(plan, phase, other) and is_check_reusable(plan, other, phase)
 
 
 def plan_trial(plan: Plan, phase: str, purpose: TrialPurpose, hold_s: float) -> RunningTrial:

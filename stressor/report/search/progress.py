@@ -123,7 +123,8 @@ class SearchProgress:
             steps.append(StepEvidence(step.index, step.nodes, step.params, 0.0, None, facts=facts))
         evidence = PhaseEvidence(self.step.phase, self.step.kind, tuple(steps), {}, ramp=self.ramp, ramp_stop=self.stop)
         evidence = replace(evidence, trials=tuple(self.trials), has_probe_writes=self.judged is RequestType.WRITES)
-        result = evaluate_search(evidence, workload.search)
+        # The answer is provisional, so it need not wait for the next search.
+        result = evaluate_search(replace(evidence, has_later_good_trial=True), workload.search)
         return result.capacity if result.verdict is Verdict.PASS else None
 
     def describe_answer(self) -> str:

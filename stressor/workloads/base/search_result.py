@@ -172,7 +172,7 @@ def _describe_idle_problem(phase: PhaseEvidence) -> str:
     checks = [trial for trial in phase.trials if trial.purpose is TrialPurpose.IDLE_AFTER]
     if not checks:
         is_skipped = phase.ramp_stop is not None and phase.ramp_stop.skips_idle_check
-        return "" if is_skipped else "the idle cluster was not checked after the search"
+        return "" if is_skipped and phase.has_later_good_trial else "the idle cluster was not checked after the search"
     # A second try forgives a few misses, but not an outage, whichever level ran last.
     problem = describe_outage_during(phase, (checks[0].from_s, checks[-1].to_s))
     if checks[-1].is_good and not problem:

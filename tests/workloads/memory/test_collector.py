@@ -283,11 +283,9 @@ def test_final_check_of_a_ramp_names_what_it_could_not_read(harness):
     )
 
 
-@pytest.mark.parametrize(
-    ("rules", "next_gib", "fits"), [(SearchRules(0.25), 4, True), (SearchRules(0.25), 5, False), (None, 5, True)]
-)
-def test_search_checks_that_the_next_level_fits_after_an_early_end(harness, rules, next_gib, fits):
-    ramp = replace(RAMP, levels=(*RAMP.levels, RampLevel(next_gib * 2.0**30, {})), rules=rules)
+@pytest.mark.parametrize(("next_gib", "fits"), [(4, True), (5, False)])
+def test_search_checks_that_the_next_level_fits_after_an_early_end(harness, next_gib, fits):
+    ramp = replace(RAMP, levels=(*RAMP.levels, RampLevel(next_gib * 2.0**30, {})), rules=SearchRules(0.25))
     observe = observe_ramp(harness, Stage.STARTING, ramp=ramp)
     wait_for_first_readings(harness)
     for stage in (Stage.ENDING, Stage.PROVING):
