@@ -1,6 +1,6 @@
 """The figures that releases up to 0.4 took from /readyz in a run without the probe. Stored runs keep them.
 
-Only a phase with `has_readyz_figures` comes here. No figure here makes a phase pass or fail.
+Only a phase with `has_readyz_figures` comes here. It takes its verdict from them, as it did when it ran.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -11,7 +11,7 @@ from typing import NamedTuple
 from stressor.common.request_results import RequestType
 from stressor.common.results import Capacity, LatencyChange, Measurement
 from stressor.stats.knee import MIN_SAMPLES, Knee, NoKnee, RampStep, find_knee
-from stressor.workloads.base import slowdown
+from stressor.workloads.base import api_latency, slowdown
 from stressor.workloads.base.analysis import (
     READYZ_LATENCY_SIGNAL,
     PhaseEvidence,
@@ -34,10 +34,12 @@ class HeldLoad(NamedTuple):
 
 
 class ReadyzFigures(NamedTuple):
-    """`capacity` is None if the comparison was inconclusive."""
+    """`capacity` is None if the comparison was inconclusive. Only memory steps give the last two."""
 
     measurements: tuple[Measurement, ...] = ()
     capacity: Capacity | None = None
+    has_knee: bool = False
+    is_conclusive: bool = False
 
 
 def measure_cpu_ramp(
@@ -73,18 +75,22 @@ def measure_memory_steps(phase: PhaseEvidence, loads: Sequence[HeldLoad], capaci
         if held is not None:
             middle_s = (held.from_s + held.to_s) / 2
             halves += [HeldLoad(load, replace(held, to_s=middle_s)), HeldLoad(load, replace(held, from_s=middle_s))]
-    outcomes, measurements = {}, []
+    outcomes, measurements, recoveries = {}, [], set()
     for series in phase.get_series(READYZ_LATENCY_SIGNAL):
         steps = [_build_step(series, *load) for load in (HeldLoad(0.0, phase.before), *halves)]
         outcome = outcomes[series.source] = find_knee(steps, seed=_HINGE_SEED)
         ratio = None if outcome is None else outcome.ratio
         measurements.append(Measurement("apiserver_readyz_ratio", ratio, f"a client of {series.source}"))
+        if halves and halves[-1].held and phase.after:
+            recoveries.add(api_latency.evaluate_server_recovery(phase, series, halves[-1].held.to_s).state)
+    has_recovered = recoveries == {api_latency.LatencyRecoveryState.RECOVERED}
+    is_conclusive = has_recovered and phase.before is not None and None not in outcomes.values()
     lowest = _find_lowest_knee(outcomes)
     if capacity is not None and lowest is not None:
         capacity = _bound_at_knee(capacity, *lowest)
     elif capacity is not None and capacity.exceeded is None:
         capacity = _add_steady_latency(phase, outcomes, loads, capacity)
-    return ReadyzFigures(tuple(measurements), capacity)
+    return ReadyzFigures(tuple(measurements), capacity, lowest is not None, is_conclusive)
 
 
 def _build_step(series: SignalSeries, load: float, held: TimeWindow | None) -> RampStep:

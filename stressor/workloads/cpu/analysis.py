@@ -24,7 +24,7 @@ from stressor.workloads.base.analysis import (
     find_invalid_reasons,
     format_step_reasons,
 )
-from stressor.workloads.base.capacity import describe_node_scope
+from stressor.workloads.base.capacity import describe_latency_bounds, describe_node_scope
 from stressor.workloads.base.probe_latency import (
     UNJUDGED_SCOPE,
     ProbedServer,
@@ -36,7 +36,9 @@ from stressor.workloads.cpu import knee, leader_effect, placement
 from stressor.workloads.cpu.cores import (
     BusyCores,
     find_ramp_invalid_reasons,
+    format_cores,
     measure_busy_cores,
+    round_cores,
 )
 
 CPU_PRESSURE_SIGNAL = "psi_cpu_some_ratio"
@@ -65,16 +67,15 @@ def _evaluate_steps(phase: PhaseEvidence) -> PhaseResult:
     if is_ramp(phase):
         return _evaluate_ramp(phase, servers)
     if any(step.leader for step in phase.steps) or len({step.nodes for step in phase.steps}) > 1:
-        if servers:
+        if servers or phase.has_readyz_figures:
             return evaluate_placement(phase)
-        result = _build_unjudged_result(phase, partial(_find_rotation_invalid_reasons, phase))
-        return replace(result, measurements=evaluate_placement(phase).measurements if phase.has_readyz_figures else ())
+        return _build_unjudged_result(phase, partial(_find_rotation_invalid_reasons, phase))
     capacity = knee.find_single_load_capacity(phase, servers)
     return replace(evaluate_load_only_phase(phase), findings=tuple(_report_starvation(phase)), capacity=capacity)
 
 
 def evaluate_placement(phase: PhaseEvidence) -> PhaseResult:
-    """Compare the placements of one load. Without the probe, only the measurements may be used."""
+    """Compare the placements of one load."""
     if any(step.leader for step in phase.steps):
         return placement.evaluate_leader_rotation(phase, partial(_find_rotation_invalid_reasons, phase))
     if all(len(step.nodes) == 1 for step in phase.steps):
@@ -121,12 +122,25 @@ def _evaluate_unprobed_ramp(phase: PhaseEvidence) -> PhaseResult:
         figures = readyz_figures.measure_cpu_ramp(phase, loads, _map_achieved_cores(phase), capacity)
     recoveries = api_latency.evaluate_recoveries(phase)
     result = _build_unjudged_result(phase, partial(find_ramp_invalid_reasons, phase))
+    if figures.capacity is not None and not any(api_latency.describe_unrecovered_servers(recoveries)):
+        result = _build_readyz_result(phase, figures.capacity)
     return replace(
         result,
         measurements=(*figures.measurements, *api_latency.measure_recovery_time(recoveries)),
         findings=(*result.findings, *api_latency.report_recovery(phase, recoveries)),
         capacity=figures.capacity,
     )
+
+
+def _build_readyz_result(phase: PhaseEvidence, capacity: Capacity) -> PhaseResult:
+    """A stored ramp passed if /readyz showed a knee, or that there was none."""
+    lower, upper = (format_cores(cores) if cores else "" for cores in (capacity.carried, capacity.exceeded))
+    measured = describe_latency_bounds(lower, upper, has_risen=bool(upper))
+    reasons = format_step_reasons({step.index: find_ramp_invalid_reasons(phase, step) for step in phase.steps})
+    result = PhaseResult(phase.phase, phase.kind, Verdict.PASS, measured, reasons=tuple(reasons))
+    if upper:
+        return replace(result, bottleneck="CPU")
+    return replace(result, no_knee_up_to_cores=round_cores(capacity.carried or 0.0))
 
 
 def _build_unjudged_result(phase: PhaseEvidence, validate_step: placement.StepValidator) -> PhaseResult:

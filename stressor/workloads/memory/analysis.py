@@ -55,11 +55,12 @@ def evaluate_memory_phase(phase: PhaseEvidence) -> PhaseResult:
     scope = capacity.describe_node_scope(phase)
     notes = capacity.report_capacity_notes(phase, bounds, format_size) if is_known else ()
     answer = None if result.reasons or unexplained else bounds.build_capacity("memory", "bytes", scope, available)
-    is_unjudged = is_latency_compared(phase) and not servers
-    if is_unjudged and phase.has_readyz_figures and valid_steps:
+    if is_latency_judged(phase) and not servers and valid_steps:
         loads = [readyz_figures.HeldLoad(parse.get_requested_bytes(step) or 0.0, step.held) for step in valid_steps]
-        ratios, answer = readyz_figures.measure_memory_steps(phase, loads, answer)
-        result = replace(result, measurements=ratios)
+        ratios, answer, has_knee, is_conclusive = readyz_figures.measure_memory_steps(phase, loads, answer)
+        result = replace(result, measurements=ratios, slowdowns=("/readyz slowed down",) if has_knee else ())
+        if not is_conclusive:
+            verdict, result = Verdict.UNKNOWN, replace(result, reasons=("/readyz was not shown to stay fast",))
     evaluated = PhaseResult(
         phase=phase.phase,
         kind=phase.kind,
@@ -67,7 +68,7 @@ def evaluate_memory_phase(phase: PhaseEvidence) -> PhaseResult:
         measured=capacity.describe_bounds(bounds, format_size)
         if is_search and is_known
         else _summarize_load(valid_steps, len(phase.steps)),
-        limit=LIMIT_WITH_LATENCY if servers else LIMIT_WITHOUT_LATENCY,
+        limit=LIMIT_WITH_LATENCY if is_latency_judged(phase) else LIMIT_WITHOUT_LATENCY,
         bottleneck="memory" if is_exhausted or (is_search and result.slowdowns) else "",
         confidence=result.confidence,
         measurements=tuple(_collect_measurements(phase, valid_steps, result)),
@@ -77,18 +78,14 @@ def evaluate_memory_phase(phase: PhaseEvidence) -> PhaseResult:
         curve=capacity.build_curve(phase, bounds) if len(bounds.results) > 1 else (),
         curve_gaps=capacity.find_curve_gaps(phase, bounds) if len(bounds.results) > 1 else (),
     )
-    return _add_unjudged_scope(phase, evaluated) if is_unjudged else evaluated
+    is_unjudged = is_latency_compared(phase) and not is_latency_judged(phase)
+    return _add_unjudged_scope(evaluated) if is_unjudged else evaluated
 
 
-def _add_unjudged_scope(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
+def _add_unjudged_scope(result: PhaseResult) -> PhaseResult:
     """Without the probe, the verdict covers only OOM kills and evictions."""
-    note, answer = report_unjudged_latency(Verdict.PASS), result.capacity
-    result = replace(result, measured=f"{result.measured}, {UNJUDGED_SCOPE}", findings=(*result.findings, note))
-    was_steady = answer is not None and not (answer.latency and answer.latency.has_risen)
-    if phase.has_readyz_figures and result.verdict is Verdict.PASS and not was_steady:
-        # This kept the phase from passing when it ran, so a later version must not pass it either (I11).
-        return replace(result, verdict=Verdict.UNKNOWN, reasons=("/readyz was not shown to stay fast",))
-    return result
+    note = report_unjudged_latency(Verdict.PASS)
+    return replace(result, measured=f"{result.measured}, {UNJUDGED_SCOPE}", findings=(*result.findings, note))
 
 
 def _describe_unexplained_stop(phase: PhaseEvidence, is_exhausted: bool) -> tuple[str, ...]:
@@ -110,7 +107,7 @@ def _evaluate_latency(
 
 
 def is_latency_judged(phase: PhaseEvidence) -> bool:
-    return is_latency_compared(phase) and bool(list_probed_servers(phase))
+    return is_latency_compared(phase) and (phase.has_readyz_figures or bool(list_probed_servers(phase)))
 
 
 def is_latency_compared(phase: PhaseEvidence) -> bool:

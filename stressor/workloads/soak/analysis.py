@@ -64,10 +64,7 @@ class _SignalDrift:
 
     signal: str
     drift: LatencyDrift
-
-    @property
-    def is_judged(self) -> bool:
-        return self.signal != READYZ_LATENCY_SIGNAL
+    is_judged: bool
 
     @property
     def subject(self) -> str:
@@ -98,7 +95,7 @@ def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
     holds = [step.held for step in phase.steps if step.held is not None]
     harmless_s = trends.compute_harmless_latency_s(phase)
     probed = tuple(probe_drift.measure_probe_drifts(list_probed_servers(phase), holds, harmless_s))
-    # Without the probe, the drift of /readyz is shown in its place, but not judged.
+    # Without the probe, the drift of /readyz is shown in its place, but judged only with `has_readyz_figures`.
     all_drifts = tuple(_iter_drifts(phase, (FSYNC_MEAN_SIGNAL,) if probed else tuple(DRIFT_SIGNALS)))
     drifts = [entry for entry in all_drifts if entry.is_judged and entry.drift.source not in phase.context_hosts]
     curve, curve_gaps = probe_drift.build_drift_curve(probed, phase.objective)
@@ -110,7 +107,9 @@ def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
     objective = evaluate_objective(phase, requests)
     events, load_note, churn = evaluate_events(phase), evaluate_load_size(phase), evaluate_churn(phase)
     # Once the objective has answered, a doubt about relative slowdown is only a note.
-    doubt_notes, doubt_reasons = _report_latency_doubts(drifts, probed, recoveries, as_notes=objective.is_decided)
+    doubt_notes, doubt_reasons = _report_latency_doubts(
+        phase, drifts, probed, recoveries, as_notes=objective.is_decided
+    )
     findings = (
         *objective.findings,
         *report_failing_services(phase),
@@ -131,7 +130,7 @@ def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
         *(entry.subject for entry in probed if entry.is_above_limit),
         *(entry.subject for entry in drifts if entry.drift.verdict is Verdict.FAIL),
     )
-    reasons = (*_collect_reasons(phase, all_drifts, events), *objective.reasons, *doubt_reasons, *ready.reasons)
+    reasons = (*_collect_reasons(phase, events), *objective.reasons, *doubt_reasons, *ready.reasons)
     reasons += tuple(finding.text for finding in gap_findings if finding.severity is Verdict.UNKNOWN)
     reasons += churn.reasons
     has_failure = any(entry.severity is Verdict.FAIL for entry in findings)
@@ -166,6 +165,7 @@ def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
 
 
 def _report_latency_doubts(
+    phase: PhaseEvidence,
     drifts: Sequence[_SignalDrift],
     probed: Sequence[probe_drift.ProbeDrift],
     recoveries: Mapping[str, api_latency.LatencyRecovery],
@@ -176,7 +176,7 @@ def _report_latency_doubts(
     undecided = [*_explain_unknown_drifts(drifts), *probe_drift.explain_undecided_drifts(probed)]
     if not as_notes:
         slow = list(api_latency.describe_unrecovered_servers(recoveries))
-        if probed:
+        if probed or phase.has_readyz_figures:
             return [], [*undecided, *slow]
         return [Finding(Verdict.PASS, text, code="api-slower-after-load") for text in slow], undecided
     notes = [Finding(Verdict.PASS, text, code="latency-drift-undecided") for text in undecided]
@@ -196,7 +196,7 @@ def _describe_limit(phase: PhaseEvidence, *, is_long: bool) -> str:
         others = f"{WORKERS_ONLY_LIMIT_TEXT}, no rising pressure" if is_long else WORKERS_ONLY_LIMIT_TEXT
     else:
         others = LONG_SOAK_LIMIT_TEXT if is_long else SOAK_LIMIT_TEXT
-    if not list_probed_servers(phase):
+    if not list_probed_servers(phase) and not phase.has_readyz_figures:
         return others if phase.workers_only else f"no large fsync drift, {others}"
     return f"no large latency drift, {others}"
 
@@ -207,11 +207,12 @@ def _iter_drifts(phase: PhaseEvidence, signals: Sequence[str]) -> Iterator[_Sign
         if step.held is None:
             continue
         for signal in signals:
+            is_judged = signal != READYZ_LATENCY_SIGNAL or phase.has_readyz_figures
             missing_value = math.inf if signal == READYZ_LATENCY_SIGNAL else None
             harmless_s = trends.compute_harmless_latency_s(phase, signal)
             for series in phase.get_series(signal):
                 drift = measure_drift(series, step.held, missing_value=missing_value)
-                yield _SignalDrift(signal, replace(drift, harmless_s=harmless_s))
+                yield _SignalDrift(signal, replace(drift, harmless_s=harmless_s), is_judged)
 
 
 def _evaluate_resource_trends(phase: PhaseEvidence, step: StepEvidence, held: TimeWindow) -> _ResourceTrends:
@@ -285,7 +286,7 @@ def _find_soak_invalid_reasons(phase: PhaseEvidence, step: StepEvidence) -> tupl
     return (*reasons, *part_results.find_part_problems(step))
 
 
-def _collect_reasons(phase: PhaseEvidence, drifts: Sequence[_SignalDrift], events: SoakEvents) -> Iterator[str]:
+def _collect_reasons(phase: PhaseEvidence, events: SoakEvents) -> Iterator[str]:
     invalid = {}
     for step in phase.steps:
         invalid[step.index] = _find_soak_invalid_reasons(phase, step)
@@ -296,9 +297,12 @@ def _collect_reasons(phase: PhaseEvidence, drifts: Sequence[_SignalDrift], event
     yield from events.reasons
     if not phase.workers_only and not phase.get_tested_series(FSYNC_MEAN_SIGNAL):
         yield "no readings for fsyncs of the etcd"
-    if phase.has_readyz_figures:
-        # This failed the soak when it ran, so a later version must not pass it (I11).
-        yield from (entry.describe() for entry in drifts if not entry.is_judged and entry.drift.verdict is Verdict.FAIL)
+    if (
+        phase.has_readyz_figures
+        and not list_probed_servers(phase)
+        and not phase.get_tested_series(READYZ_LATENCY_SIGNAL)
+    ):
+        yield "no readings for answers of the API"
     has_restart_evidence = events.has_restart_evidence or find_restarted_servers(phase) is not None
     if not phase.workers_only and not has_restart_evidence and _has_readiness_gaps(phase):
         yield "API servers were briefly unavailable, and it is unknown whether one restarted"

@@ -52,7 +52,8 @@ def _evaluate_without_probe(phase: PhaseEvidence) -> ObjectiveResult:
         return ObjectiveResult(reasons=(reason,))
     # The joined result of a resumed soak takes its scope from the findings of its parts (I12).
     note = Finding(Verdict.PASS, "the latency probe was off, so no requests were judged", code="objective-not-judged")
-    return ObjectiveResult(findings=(note,) if phase.is_resumable else (), scope=UNJUDGED_SCOPE)
+    scope = "" if phase.has_readyz_figures else UNJUDGED_SCOPE
+    return ObjectiveResult(findings=(note,) if phase.is_resumable else (), scope=scope)
 
 
 def _select_servers(phase: PhaseEvidence, window: ObjectiveWindow) -> list[ServerRequests]:

@@ -60,9 +60,9 @@ def test_i12_new_ramp_is_inconclusive_whatever_readyz_shows(during_s: tuple[floa
     assert not any("knee" in measurement.name for measurement in result.measurements)
 
 
-def test_stored_ramp_keeps_its_knee_but_gets_no_verdict_from_it() -> None:
+def test_stored_ramp_keeps_its_knee_and_its_verdict() -> None:
     result = evaluate_phase(build_ramp(0.1, 0.1, 0.26, 0.4))
-    assert (result.verdict, result.bottleneck) == (Verdict.UNKNOWN, "")
+    assert (result.verdict, result.bottleneck) == (Verdict.PASS, "CPU")
     (knee,) = [measurement for measurement in result.measurements if measurement.name == "knee_cores"]
     assert (knee.value, knee.low, knee.high) == (1.5, 1.0, 1.5)
     assert result.capacity.limited_by == "only reads measured: median from 100 ms to 260 ms (2.6 times) on n1"
@@ -81,6 +81,11 @@ def test_stored_ramp_keeps_its_knee_but_gets_no_verdict_from_it() -> None:
 )
 def test_stored_ramp_keeps_its_bounds(evidence: PhaseEvidence, bounds: object) -> None:
     assert get_bounds(evidence) == bounds
+    assert evaluate_phase(evidence).verdict is (Verdict.PASS if bounds else Verdict.UNKNOWN)
+
+
+def test_stored_ramp_after_which_the_api_stayed_slow_stays_inconclusive() -> None:
+    assert evaluate_phase(build_ramp(0.1, 0.1, 0.1, after_s=0.4)).verdict is Verdict.UNKNOWN
 
 
 def test_the_lowest_knee_of_a_single_server_counts() -> None:

@@ -90,7 +90,7 @@ def test_stored_run_without_the_probe_keeps_its_ratio_in_a_series_of_its_own() -
     readings = {second / 2: 0.05 for second in map(float, range(1000))}
     readyz = {("apiserver_readyz_s", node): build_series("apiserver_readyz_s", node, readings) for node in SERVERS}
     result = evaluate_phase(replace(phase, probe=(), series={**phase.series, **readyz}, has_readyz_figures=True))
-    assert result.verdict is Verdict.UNKNOWN
+    assert result.verdict is Verdict.PASS
     assert get_ratio(result).source != get_ratio(evaluate_phase(phase)).source
 
 

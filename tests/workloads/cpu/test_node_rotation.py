@@ -157,9 +157,13 @@ def test_a_node_without_etcd_is_no_follower() -> None:
     assert get_ratio(evaluate_placement(replace(evidence, series=remaining)), "follower") == pytest.approx(1.59)
 
 
-@pytest.mark.parametrize(("has_readyz_figures", "ratios"), [(False, []), (True, [1.59, 1.59])])
-def test_i12_without_the_probe_placement_is_not_judged(has_readyz_figures: bool, ratios: list[float]) -> None:
-    result = evaluate_phase(replace(build_rotation(6), has_readyz_figures=has_readyz_figures))
+def test_i12_without_the_probe_placement_is_not_judged() -> None:
+    result = evaluate_phase(build_rotation(6))
     assert (result.verdict, result.measured, result.bottleneck) == (Verdict.UNKNOWN, "API latency not judged", "")
     assert [finding.code for finding in result.findings] == ["latency-not-judged"]
-    assert [entry.value for entry in result.measurements if "against" in entry.name] == pytest.approx(ratios)
+
+
+def test_stored_placement_keeps_its_ratios_and_its_verdict() -> None:
+    result = evaluate_phase(replace(build_rotation(6), has_readyz_figures=True))
+    assert result.verdict is Verdict.PASS
+    assert [entry.value for entry in result.measurements if "against" in entry.name] == pytest.approx([1.59, 1.59])

@@ -213,11 +213,17 @@ def test_i12_without_the_probe_the_verdict_says_that_latency_was_not_judged(duri
     assert "apiserver_readyz_ratio" not in get_values(result)
 
 
-@pytest.mark.parametrize(("during_s", "verdict"), [(0.1, Verdict.PASS), (0.26, Verdict.UNKNOWN)])
-def test_stored_run_keeps_its_ratio_and_does_not_pass_if_readyz_was_slow(during_s: float, verdict: Verdict) -> None:
+@pytest.mark.parametrize(("during_s", "verdict"), [(0.1, Verdict.PASS), (0.26, Verdict.FAIL)])
+def test_stored_run_keeps_its_ratio_and_its_verdict(during_s: float, verdict: Verdict) -> None:
     result = evaluate_phase(replace(build_memory_phase(FACTS, build_latency_series(during_s)), has_readyz_figures=True))
     assert result.verdict is verdict
     assert get_values(result)["apiserver_readyz_ratio"] == pytest.approx(during_s / 0.1, abs=0.1)
+
+
+@pytest.mark.parametrize("changes", [{"before": None}, {"after": None}, {"series": {}}], ids=str)
+def test_stored_run_that_readyz_left_inconclusive_does_not_pass(changes: dict[str, object]) -> None:
+    phase = replace(build_memory_phase(FACTS, build_latency_series(0.1)), has_readyz_figures=True, **changes)
+    assert evaluate_phase(phase).verdict is Verdict.UNKNOWN
 
 
 def test_unrecovered_api_is_reported_without_the_probe() -> None:

@@ -132,13 +132,20 @@ def test_unchanged_cluster_is_stable() -> None:
     assert measurements["last third: psi_cpu_some_ratio", "the kernel of n1"].value == 0.2
 
 
-@pytest.mark.parametrize(("is_stored", "verdict"), [(False, Verdict.PASS), (True, Verdict.UNKNOWN)])
-def test_i12_drift_of_readyz_is_shown_but_not_judged(is_stored: bool, verdict: Verdict) -> None:
+@pytest.mark.parametrize(("is_stored", "verdict"), [(False, Verdict.PASS), (True, Verdict.FAIL)])
+def test_i12_drift_of_readyz_is_judged_only_in_a_stored_run(is_stored: bool, verdict: Verdict) -> None:
     phase = build_soak(build_noisy_series("apiserver_readyz_s", "n2", build_drift(4.0, 0.05)))
     result = evaluate_phase(replace(phase, has_readyz_figures=is_stored))
     assert result.verdict is verdict
-    assert result.measured.endswith("API latency not judged")
+    assert result.measured.endswith("API latency not judged") is not is_stored
     assert result.findings[0].text.startswith("answers of the API on n2 took 2.5 times as long")
+
+
+def test_stored_soak_without_readings_of_readyz_stays_inconclusive() -> None:
+    phase = build_soak()
+    series = {key: entry for key, entry in phase.series.items() if entry.signal != "apiserver_readyz_s"}
+    assert evaluate_phase(replace(phase, series=series)).verdict is Verdict.PASS
+    assert evaluate_phase(replace(phase, series=series, has_readyz_figures=True)).verdict is Verdict.UNKNOWN
 
 
 def test_fsync_latency_that_quadruples_fails() -> None:
