@@ -72,11 +72,11 @@ def import_runs(
     with open_store(resolve_store_location(store)) as database:
         for path in journals:
             saved, problem = import_journal(database, path, CiJob(revision or "", build_url or ""), detected_job)
-            run, kept_phases = saved or (None, ())
+            run, kept, invalidated = saved or (None, (), ())
             entry = {"journal": str(path), "run": run.run if run else None, "problem": problem or None}
-            entries.append({**entry, "kept_phases": kept_phases})
+            entries.append({**entry, "kept_phases": kept, "invalidated_phases": invalidated})
             if output == "text":
-                _print_lines(render.render_import_result(run, problem, kept_phases))
+                _print_lines(render.render_import_result(run, problem, kept, invalidated))
         name = database.name
     imported_count = sum(entry["run"] is not None for entry in entries)
     code = ExitCode.PASS if imported_count == len(entries) else ExitCode.INCONCLUSIVE

@@ -12,7 +12,7 @@ from stressor.cluster.config_snapshot import ConfigSnapshot, ConfigTopic, deseri
 from stressor.common.ci import CiJob
 from stressor.common.results import Measurement, PhaseResult
 from stressor.common.series_names import STEP_REFERENCE, format_step
-from stressor.errors import JournalError
+from stressor.errors import COMPLETED_CODES, JournalError
 from stressor.history.measurements import (
     has_sound_measurements,
     list_sound_measurements,
@@ -93,6 +93,7 @@ def build_stored_run(journal: Journal, report: RunReport | None = None) -> Store
         workers_only=report.plan is not None and report.plan.workers_only,
         conditions=_read_conditions(plan, snapshot, report.phases),
         operator_stop=classify_operator_stop(report),
+        has_recorded_code=report.exit_code not in COMPLETED_CODES or any(journal.filter_records((RecordKind.VERDICT,))),
     )
 
 

@@ -3,7 +3,7 @@
 from collections import Counter
 from dataclasses import replace
 
-from stressor.history.model import StoredPhase, StoredRun
+from stressor.history.model import StoredMeasurement, StoredPhase, StoredRun
 
 
 def join_runs(earlier: StoredRun, run: StoredRun) -> StoredRun:
@@ -25,7 +25,7 @@ def join_runs(earlier: StoredRun, run: StoredRun) -> StoredRun:
 
 
 def keep_stored_figures(stored: StoredRun, run: StoredRun) -> tuple[StoredRun, list[str]]:
-    """Return `run` with each stored phase of which it lacks a figure, and the names of those phases.
+    """Return `run` with the stored figures that it lacks, and the names of their phases.
 
     The history may be the only place that still has such a figure: an analysis was removed, or a file is gone.
     """
@@ -39,7 +39,7 @@ def keep_stored_figures(stored: StoredRun, run: StoredRun) -> tuple[StoredRun, l
         elif has_finished_since and phase.invalid_reason:
             continue  # The phase was still running, so its stored figures were not its result.
         elif _count_figures(phase) - _count_figures(new_phase):
-            kept[phase.phase] = _add_new_measurements(phase, new_phase)
+            kept[phase.phase] = _add_missing_figures(phase, new_phase) if _count_figures(new_phase) else phase
     if not kept:
         return run, []
     joined = join_runs(stored, run)
@@ -53,7 +53,34 @@ def _count_figures(phase: StoredPhase) -> Counter[str]:
     return figures
 
 
-def _add_new_measurements(stored: StoredPhase, new: StoredPhase) -> StoredPhase:
-    names = {entry.measurement.name for entry in stored.measurements}
-    added = [entry for entry in new.measurements if entry.measurement.name not in names]
-    return replace(stored, measurements=(*stored.measurements, *added))
+def _add_missing_figures(stored: StoredPhase, new: StoredPhase) -> StoredPhase:
+    missing = _count_figures(stored) - _count_figures(new)
+    known = {_get_series_key(entry) for entry in new.measurements if entry.measurement.value is not None}
+    added = []
+    for entry in stored.measurements:
+        name = entry.measurement.name
+        if missing[name] and entry.measurement.value is not None and _get_series_key(entry) not in known:
+            missing[name] -= 1
+            added.append(entry)
+    added_keys = set(map(_get_series_key, added))
+    measurements = [entry for entry in new.measurements if _get_series_key(entry) not in added_keys]
+    profiles = {profile.component: profile for profile in new.profiles}
+    for profile in stored.profiles:
+        if missing[f"profile of {profile.component}"]:
+            profiles[profile.component] = profile
+            profiles.pop("", None)  # This said why the phase has no profile.
+        elif profile.component:
+            profiles.setdefault(profile.component, profile)
+    # A figure that was invalid must not become valid by being kept.
+    reason = new.invalid_reason or stored.invalid_reason
+    return replace(new, measurements=(*measurements, *added), profiles=tuple(profiles.values()), invalid_reason=reason)
+
+
+def _get_series_key(entry: StoredMeasurement) -> tuple[str, str]:
+    return entry.measurement.name, entry.measurement.source
+
+
+def list_invalidated_phases(stored: StoredRun, run: StoredRun) -> list[str]:
+    """Return the phases whose stored figures were valid, and are not valid in `run`."""
+    valid = {phase.phase for phase in stored.phases if _count_figures(phase) and not phase.invalid_reason}
+    return [phase.phase for phase in run.phases if phase.invalid_reason and phase.phase in valid]

@@ -160,7 +160,7 @@ class RunConditions:
 
 @wire.names(
     renamed={"evaluator_version": "judged_by", "config_snapshot": "setup"},
-    optional=["workers_only", "conditions", "operator_stop", "joined_runs"],
+    optional=["workers_only", "conditions", "operator_stop", "joined_runs", "has_recorded_code"],
 )
 @dataclass(frozen=True, slots=True)
 class StoredRun:
@@ -169,6 +169,7 @@ class StoredRun:
     `plan` is the plan's digest, `version` the stressor that ran, and `evaluator_version` the stressor that evaluated
     the journal. Unknown values are empty. With `workers_only`, the cluster's etcd was not watched.
     `conditions` is None if the first release stored the run. A follow-up also has the phases of the `joined_runs`.
+    `has_recorded_code` is False in an import whose journal recorded no final exit code, so that it was computed.
     """
 
     run: str
@@ -188,6 +189,7 @@ class StoredRun:
     conditions: RunConditions | None = None
     operator_stop: OperatorStop | None = None
     joined_runs: tuple[str, ...] = ()
+    has_recorded_code: bool = field(default=True, compare=False)
 
 
 @wire.names()

@@ -34,15 +34,20 @@ MAX_NAMED_NODES = 9
 _OPERATOR_STOP_CELLS = {OperatorStop.STOPPED: "STOPPED", OperatorStop.AFTER_FAILURE: "FAIL"}
 
 
-def render_import_result(run: StoredRun | None, problem: str, kept_phases: Sequence[str] = ()) -> list[str]:
+def render_import_result(
+    run: StoredRun | None, problem: str, kept: Sequence[str] = (), invalidated: Sequence[str] = ()
+) -> list[str]:
     if run is None:
         return format_row("FAILED", f"not imported: {problem}")
     valid, total = count_valid_measurements(run)
     ended = "" if run.exit_code is not None else "; not finished"
     summary = f"{valid} of {total} measurements valid" if total else "nothing measured"
     verdict = format_verdict(run.verdict, run.operator_stop).lower()
-    kept = f"; kept the stored {', '.join(kept_phases)}: the run's files now give fewer figures" if kept_phases else ""
-    return format_item(f"{run.run}  {format_timestamp(run.started_unix_s)} {verdict}, {summary}{ended}{kept}", 0)
+    changes = f"; kept stored figures of {', '.join(kept)}: the run's files no longer give them" if kept else ""
+    for phase in run.phases:
+        if phase.phase in invalidated:
+            changes += f"; the figures of {phase.phase} are no longer valid: {phase.invalid_reason}"
+    return format_item(f"{run.run}  {format_timestamp(run.started_unix_s)} {verdict}, {summary}{ended}{changes}", 0)
 
 
 def count_valid_measurements(run: StoredRun) -> tuple[int, int]:

@@ -42,7 +42,7 @@ from stressor.history.db import (
     read_transaction,
     write_transaction,
 )
-from stressor.history.merging import keep_stored_figures
+from stressor.history.merging import keep_stored_figures, list_invalidated_phases
 from stressor.history.model import (
     NOT_MEASURED,
     ComponentVersion,
@@ -77,10 +77,11 @@ RowValues = dict[str, object]
 
 
 class SavedRun(NamedTuple):
-    """A run as it is now stored. `kept_phases` stayed as they were, because the new copy had fewer figures."""
+    """A run as it is now stored. `kept_phases` have stored figures that the new copy lacked."""
 
     run: StoredRun
-    kept_phases: tuple[str, ...]
+    kept_phases: tuple[str, ...] = ()
+    invalidated_phases: tuple[str, ...] = ()
 
 
 @contextmanager
@@ -114,11 +115,16 @@ class HistoryStore:
         with write_transaction(self.engine) as connection:
             old = connection.execute(select(RUNS).where(same_run)).first()
             if old is not None and old.exit_code is not None and run.exit_code is None:
-                return SavedRun(_read_run(connection, old), ())
-            kept_phases = []
+                return SavedRun(_read_run(connection, old))
+            if old is not None and old.exit_code is not None and not run.has_recorded_code:
+                # This version computed the code, and a finished run keeps the one that it had.
+                run = replace(run, exit_code=old.exit_code, verdict=_row_to_run(old).verdict)
+            kept_phases, invalidated_phases = [], []
             for replaced_row in connection.execute(select(RUNS).where(replaced)).all():
-                run, names = keep_stored_figures(_read_run(connection, replaced_row), run)
+                stored = _read_run(connection, replaced_row)
+                run, names = keep_stored_figures(stored, run)
                 kept_phases += names
+                invalidated_phases += list_invalidated_phases(stored, run)
             row = _record_to_row(run, RUNS)
             jobs = (run.job, NO_JOB if old is None else _row_to_run(old).job, fallback_job)
             row["revision"] = _sanitize_value(next((job.revision for job in jobs if job.revision), ""))
@@ -133,7 +139,7 @@ class HistoryStore:
             _insert_rows(connection, PHASES, key[0], _records_to_rows(run.phases, PHASES))
             _insert_rows(connection, MEASUREMENTS, key[0], _build_measurement_rows(run))
             _insert_rows(connection, PROFILES, key[0], _build_profile_rows(run))
-        return SavedRun(run, tuple(kept_phases))
+        return SavedRun(run, tuple(kept_phases), tuple(invalidated_phases))
 
     def list_runs(self) -> tuple[StoredRun, ...]:
         """Return all runs by start time, without phases and versions."""

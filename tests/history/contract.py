@@ -12,6 +12,7 @@ from stressor.common.ci import CiJob
 from stressor.history.db import PROFILES, REVISION_TABLE, write_transaction
 from stressor.history.model import NOT_MEASURED, ComponentVersion, HistoryMetric, StoredProfile
 from stressor.history.store import HistoryStore, open_store
+from stressor.model import Verdict
 from tests.support.pprof_fixtures import load_kubelet_shares
 from tests.support.stored_runs import build_measurement, build_phase, build_run
 
@@ -97,20 +98,50 @@ class StoreContract:
             assert len(store.list_runs()) == 1
             assert store.list_metrics() == (P99,)
 
-    def test_reimport_keeps_each_phase_that_would_lose_a_figure(self, location: str) -> None:
+    def test_reimport_loses_no_figure(self, location: str) -> None:
         p99, rate = build_measurement("fsync_p99_s", 1.0), build_measurement("fsyncs_per_s", 2.0)
         corrected, extra = build_measurement("fsync_p99_s", 3.0, "node2"), build_measurement("extra_s", 4.0)
         stored = {name: build_phase(p99, rate, name=name) for name in ("emptied", "unknown", "gone", "corrected")}
-        emptied = build_phase(extra, name="emptied", invalid_reason="nothing was measured")
-        unknown = build_phase(p99, build_measurement("fsyncs_per_s", None), name="unknown")
+        emptied = build_phase(name="emptied", invalid_reason="nothing was measured")
+        unknown = build_phase(corrected, extra, build_measurement("fsyncs_per_s", None), name="unknown")
+        unknown, unprofiled = (
+            replace(unknown, verdict=Verdict.FAIL),
+            replace(PROFILED_PHASE, profiles=(), measured="new"),
+        )
         whole = build_phase(corrected, rate, name="corrected")
         with open_store(location) as store:
             store.save_run(build_run(1, *stored.values(), PROFILED_PHASE))
-            saved = store.save_run(build_run(1, emptied, unknown, whole, replace(PROFILED_PHASE, profiles=())))
+            saved = store.save_run(build_run(1, emptied, unknown, whole, unprofiled))
             assert store.get_run("r1") == saved.run
         assert saved.kept_phases == ("emptied", "unknown", "gone", "disk")
-        extended = build_phase(p99, rate, extra, name="emptied")
-        assert saved.run.phases == (extended, stored["unknown"], stored["gone"], whole, PROFILED_PHASE)
+        filled = replace(build_phase(corrected, extra, rate, name="unknown"), verdict=Verdict.FAIL)
+        profiled = replace(PROFILED_PHASE, measured="new")
+        assert saved.run.phases == (stored["emptied"], filled, stored["gone"], whole, profiled)
+
+    def test_reimport_does_not_make_a_kept_figure_valid(self, location: str) -> None:
+        p99, rate = build_measurement("fsync_p99_s", 1.0), build_measurement("fsyncs_per_s", 2.0)
+        invalid = build_phase(p99, rate, invalid_reason="the leader changed")
+        with open_store(location) as store:
+            store.save_run(build_run(1, invalid))
+            assert store.save_run(build_run(1, build_phase(p99))).run.phases == (
+                replace(invalid, verdict=Verdict.PASS),
+            )
+
+    def test_reimport_names_a_phase_whose_figures_became_invalid(self, location: str) -> None:
+        valid = build_phase(build_measurement("fsync_p99_s", 1.0), name="disk")
+        run = build_run(1, replace(valid, invalid_reason="the leader changed"))
+        with open_store(location) as store:
+            store.save_run(build_run(1, valid))
+            assert store.save_run(run).invalidated_phases == ("disk",)
+            assert store.save_run(run).invalidated_phases == ()
+
+    def test_only_a_recorded_exit_code_replaces_the_stored_one(self, location: str) -> None:
+        passed = replace(build_run(1), exit_code=0, verdict=Verdict.PASS)
+        inconclusive = replace(passed, exit_code=6, verdict=Verdict.UNKNOWN)
+        with open_store(location) as store:
+            store.save_run(passed)
+            assert store.save_run(replace(inconclusive, has_recorded_code=False)).run == passed
+            assert store.save_run(inconclusive).run == inconclusive
 
     def test_follow_up_keeps_the_figures_of_the_run_that_it_replaces(self, location: str) -> None:
         measured = build_phase(build_measurement("fsync_p99_s", 1.0))
@@ -124,7 +155,7 @@ class StoreContract:
         finished = build_run(1, build_phase(build_measurement("fsync_p99_s", 1.0)))
         with open_store(location) as store:
             store.save_run(replace(build_run(1, running), exit_code=None))
-            assert store.save_run(finished) == (finished, ())
+            assert store.save_run(finished) == (finished, (), ())
 
     def test_unfinished_copy_does_not_replace_finished_run(self, location: str) -> None:
         unfinished, finished = (

@@ -74,7 +74,9 @@ def test_import_line_counts_valid_measurements() -> None:
     assert render_import_result(build_run(1, half, invalid), "") == [
         "r1  2026-09-22T14:13:20Z pass, 1 of 3 measurements valid"
     ]
-    assert "kept the stored disk" in " ".join(render_import_result(build_run(1, half), "", ("disk",)))
+    assert "kept stored figures of" in " ".join(render_import_result(build_run(1, half), "", ("disk",)))
+    lines = render_import_result(build_run(1, build_phase(invalid_reason="no leader")), "", (), ("disk",))
+    assert "the figures of disk are no longer valid: no leader" in " ".join(" ".join(lines).split())
     assert re.match("FAILED +not imported: damaged", render_import_result(None, "damaged")[0])
 
 
