@@ -55,9 +55,6 @@ def resolve_phase_levels(source: PlanSource, connect: Connect) -> tuple[PlanSour
         return source, {}
     hosts = {node for phase, _ in scales for node in phase.nodes}
     usable, errors = fetch_usable_resources(source.inventory, hosts, connect)
-    if not any(scale.resolve_share for _, scale in scales):
-        # Without it, the plan file keeps a format that earlier releases read.
-        usable = {host: replace(resources, max_pods=None) for host, resources in usable.items()}
     problems = {phase.name: list_level_problems((phase,), usable, errors) for phase in phases}
     if source.is_saved_plan and source.inputs.usable:
         sized_phases = [phase for phase in phases if not problems[phase.name]]

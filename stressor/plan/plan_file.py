@@ -99,11 +99,9 @@ def read_outline(path: Path) -> PlanOutline:
 
 
 def read_plan(path: Path) -> PlanFile:
-    """Read a plan. Raises ConfigError if it is damaged, was edited or has another format."""
+    """Read a plan whose outline has this version's format. Raises ConfigError if it is damaged or was edited."""
     document = _read_document(path)
-    schema = document.pop(MARKER, None)
-    if schema != SCHEMA:
-        raise ConfigError((f"{path}: has plan format {schema!r}, not {SCHEMA}: {_REMEDY}",))
+    document.pop(MARKER, None)
     return _parse_plan(path, document)
 
 

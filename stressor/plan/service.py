@@ -633,9 +633,6 @@ def _refuse_other_version(path: Path, outline: PlanOutline, inventory: str | Non
     # Another version may turn the same steps into other load, which nobody has reviewed.
     if outline.plan_format == SCHEMA and saved.stressor_version == __version__:
         return
-    args = ("--inventory", inventory or outline.inventory_path, *_list_saved_options(outline).to_args())
-    phasefile = format_saved_phase_file(Path(outline.phasefile))
-    command = _format_replan_command(str(path), phasefile, args, has_cluster=saved.cluster is not None)
     lines = [
         f"REFUSED: {path} was saved by stressor {saved.stressor_version} in plan format {outline.plan_format}."
         f" This is {__version__}, which runs only its own plans (format {SCHEMA}). Nothing was started.",
@@ -643,6 +640,12 @@ def _refuse_other_version(path: Path, outline: PlanOutline, inventory: str | Non
     ]
     for phase in saved.suite.phases:
         lines.append(f"phase {phase.name}: {phase.kind} on {', '.join(phase.nodes)}")
+    phasefile = format_saved_phase_file(Path(outline.phasefile))
+    if phasefile is None:
+        lines.append(f"-> the built-in suite {Path(outline.phasefile).stem} is gone: CHANGELOG.md has its upgrade step")
+        raise Refused("\n  ".join(map(escape_to_ascii, lines)), code="plan-out-of-date")
+    args = ("--inventory", inventory or outline.inventory_path, *_list_saved_options(outline).to_args())
+    command = _format_replan_command(str(path), phasefile, args, has_cluster=saved.cluster is not None)
     lines = [*map(escape_to_ascii, lines), f"-> plan it again, and review the new plan: {command}"]
     raise Refused("\n  ".join(lines), code="plan-out-of-date", fields={"next_command": command})
 

@@ -74,10 +74,12 @@ def format_phase_file_argument(path: Path) -> str:
     return path.stem if is_builtin else str(path)
 
 
-def format_saved_phase_file(path: Path) -> str:
-    """The PHASEFILE argument for the path in another version's plan. An upgrade may have moved its built-in suites."""
-    was_builtin = path.parent.parts[-3:] == ("stressor", "shipped", "phases")
-    return format_phase_file_argument(shipped.get_data_dir("phases") / path.name if was_builtin else path)
+def format_saved_phase_file(path: Path) -> str | None:
+    """The PHASEFILE argument for the path in another version's plan, or None for a built-in suite that is gone."""
+    if path.parent.parts[-3:] != ("stressor", "shipped", "phases"):
+        return format_phase_file_argument(path)
+    moved = shipped.get_data_dir("phases") / path.name
+    return format_phase_file_argument(moved) if moved.exists() else None
 
 
 class PhaseFileType(click.Path):

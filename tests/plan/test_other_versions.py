@@ -104,3 +104,12 @@ def test_refused_run_still_names_its_cluster_and_suite(document):
     save_document(document)
     subject = read_run_subject(PLAN, None)
     assert (subject.cluster, subject.suite) == ("lab", "soak")
+
+
+@pytest.mark.parametrize("suite", ["report-003", "nightly"])
+def test_removed_suite_gets_no_command_that_names_its_file(document, suite):
+    document["phasefile"] = f"/opt/old/site-packages/stressor/shipped/phases/{suite}.yaml"
+    save_document(document)
+    with pytest.raises(Refused, match=f"built-in suite {suite} is gone.*CHANGELOG.md") as refused:
+        load_plan_source(PLAN, PlanOptions(), {})
+    assert "next_command" not in refused.value.fields

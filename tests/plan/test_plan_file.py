@@ -155,11 +155,6 @@ def test_an_edited_value_is_refused(tmp_path: Path) -> None:
     assert "does not match its sha256" in read_error(path)
 
 
-@pytest.mark.parametrize("schema", [0, 9, 11, "10", None, True])
-def test_another_format_is_refused(tmp_path: Path, schema: object) -> None:
-    assert f"has plan format {schema!r}, not 10" in read_error(write_edited(tmp_path, {"stressor_plan": schema}))
-
-
 @pytest.mark.parametrize(
     ("change", "expected"),
     [

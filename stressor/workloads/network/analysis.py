@@ -140,7 +140,7 @@ def evaluate_variants(phase: PhaseEvidence) -> tuple[VariantResult, ...]:
     invalid = {step.index: find_invalid_reasons(phase, step) for step in phase.steps}
     results = tuple(map(_evaluate_variant, _group_into_variants(phase.steps, invalid)))
     if phase.probe:
-        # Journals without the probe may come from an earlier release, and keep the verdict that it gave.
+        # A doubt about throughput is accepted only if the probe judged the API under that load.
         results = _accept_confirmed_variants(tuple(map(_accept_single_pair, results)))
     return results
 

@@ -126,10 +126,10 @@ def test_reset_flag_counts_only_in_the_members_process():
         (make_frame("start_config", ["unread=/etc/etcd.env", "searched=yes"]), False),
         ("stressor-facts start_config\n" + make_frame("curl", []), False),
         ("", False),
-        (make_frame("curl", []), True),
+        (make_frame("curl", []), False),
     ],
 )
-def test_i11_restart_is_safe_only_after_a_complete_search_or_in_an_old_answers_file(member_output, is_safe):
+def test_i11_restart_is_safe_only_after_a_complete_search(member_output, is_safe):
     assert read_member(MAIN, member_output=member_output).is_restart_safe is is_safe
 
 
