@@ -20,6 +20,7 @@ from stressor.report.markdown import render_markdown_report
 from stressor.report.screen import render_screen_report
 from stressor.report.text import render_text_report
 from stressor.signals.etcd import DB_SIZE_SIGNAL
+from tests.support.journals import build_aborted_run, build_journal
 from tests.support.paths import ROOT
 
 JOURNAL = ROOT / "tests/compat/6897d6e3/state/runs/r61908c/journal.jsonl.gz"
@@ -90,3 +91,9 @@ def test_run_that_defragmented_etcd_gets_no_advice(report, reclaimed_bytes, has_
 
 def test_defragmentation_is_not_advised_while_load_may_be_alive(report):
     assert build_headline(replace(report, proofs=())).etcd_growth == ""
+
+
+def test_after_a_stop_etcd_is_diagnosed_before_it_is_defragmented(report):
+    stopped = replace(report, stop=build_report(build_journal(build_aborted_run())).stop)
+    commands = re.findall(r"`stressor (\w+)", build_headline(stopped).etcd_growth)
+    assert commands == ["diagnose", "etcd", "etcd"]
