@@ -1,6 +1,7 @@
 """Append one record to a journal whose writer has closed it.
 
-As a child process it takes the arguments PATH KIND JSON, so that a hung disk cannot keep the caller from exiting.
+As a child process it takes the arguments PATH KIND, and JSON on stdin, so that a hung disk cannot keep the caller from
+exiting.
 """
 
 import json
@@ -18,15 +19,25 @@ from stressor.journal.writer import format_record
 def append_record(path: Path, kind: str, data: object) -> None:
     """Raises OSError, and JournalError if the last line is incomplete: readers drop such a line
     only while it is the last."""
-    with open(os.open(path, os.O_RDWR | os.O_APPEND | os.O_NOFOLLOW), "r+b") as file:
+    with open(os.open(path, os.O_RDWR | os.O_APPEND | os.O_NOFOLLOW), "rb") as file:
         header = parse_journal(file.readline(), str(path)).header
         size = os.fstat(file.fileno()).st_size
         if header is None or os.pread(file.fileno(), 1, size - 1) != b"\n":
             raise JournalError(f"{path}: the last line is incomplete")
         at_s = time.clock_gettime(time.CLOCK_BOOTTIME) - header.anchor_boot_s
-        file.write(format_record(kind, at_s, data))
-        file.flush()
-        os.fsync(file.fileno())
+        _append_line(file.fileno(), format_record(kind, at_s, data))
+
+
+def _append_line(descriptor: int, line: bytes) -> None:
+    size = os.fstat(descriptor).st_size
+    try:
+        while line:
+            line = line[os.write(descriptor, line) :]
+        os.fsync(descriptor)
+    except OSError:
+        # An incomplete last line would make the journal look unclosed for ever, and block every later note.
+        os.ftruncate(descriptor, size)
+        raise
 
 
 def is_closed(journal: Journal) -> bool:
@@ -42,10 +53,9 @@ def append_late_note(path: Path, journal: Journal, kind: str, data: object) -> N
     line = format_record(kind, journal.digest.last_s or 0.0, data)
     with open(os.open(path, os.O_WRONLY | os.O_APPEND | os.O_NOFOLLOW), "ab") as file:
         before = os.fstat(file.fileno())
-        file.write(line)
-        file.flush()
+        _append_line(file.fileno(), line)
         os.utime(file.fileno(), ns=(before.st_atime_ns, before.st_mtime_ns))
 
 
 if __name__ == "__main__":
-    append_record(Path(sys.argv[1]), sys.argv[2], json.loads(sys.argv[3]))
+    append_record(Path(sys.argv[1]), sys.argv[2], json.load(sys.stdin))

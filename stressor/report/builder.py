@@ -7,6 +7,7 @@ the verdict; a run without an end never passes (I5).
 from dataclasses import replace
 
 from stressor.journal.reader import Journal
+from stressor.journal.records import RecordKind
 from stressor.report.advice import add_advice_commands
 from stressor.report.health_checks import summarize_health_checks
 from stressor.report.model import (
@@ -23,7 +24,9 @@ def build_report(journal: Journal) -> RunReport:
     """Build the report. Records of unknown kinds are listed and otherwise ignored."""
     report = summarize_run(journal, evaluate_phases(journal))
     report = replace(report, health_checks=tuple(summarize_health_checks(journal)))
-    report = add_search_advice(add_advice_commands(report, journal), journal)
+    # Stored results are those of a report, and have their advice already.
+    if not any(journal.filter_records((RecordKind.RESULTS,))):
+        report = add_search_advice(add_advice_commands(report, journal), journal)
     report = replace(report, idle_fsyncs=measure_idle_fsyncs(journal))
     is_saved_plan = journal.header is not None and bool(journal.header.saved_plan_args)
     return replace(report, stop=report.stop and add_stop_evidence(report.stop, journal), is_saved_plan=is_saved_plan)

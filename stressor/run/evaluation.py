@@ -1,4 +1,4 @@
-"""Evaluate a completed run's measurements with `stressor report`, and record the verdict.
+"""Evaluate a completed run's measurements with `stressor report`, and record the verdict and the results.
 
 A stopped run already has its exit code.
 """
@@ -10,7 +10,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
-from stressor import wire
 from stressor.common.concurrency import DeadlineExceeded
 from stressor.common.results import PhaseResult
 from stressor.common.text import render_json_document
@@ -18,6 +17,7 @@ from stressor.common.verdict import exit_code_to_verdict
 from stressor.controller.effects import Finish
 from stressor.errors import COMPLETED_CODES, ExitCode, StressorError
 from stressor.journal.records import RecordKind
+from stressor.journal.writer import encode_value
 from stressor.report import records
 from stressor.report.model import Headline
 from stressor.report.verdict import RunVerdict
@@ -68,9 +68,17 @@ def record_verdict(journal: Path, finish: Finish) -> bool:
     record, because the exit code in its `effect.Finish` is final."""
     if finish.exit_code not in COMPLETED_CODES:
         return True
-    data = json.dumps(wire.to_dict(RunVerdict(int(finish.exit_code), finish.summary)))
-    argv = (sys.executable, "-m", "stressor.journal.append", str(journal), RecordKind.VERDICT, data)
-    return run_detached_write(argv, RECORD_LIMIT_S) is True
+    return _append_note(journal, RecordKind.VERDICT, RunVerdict(int(finish.exit_code), finish.summary))
+
+
+def record_results(journal: Path, phases: tuple[PhaseResult, ...]) -> None:
+    """Store the phases, so that they outlive the analyses that computed them. If this fails, reports compute them."""
+    _append_note(journal, RecordKind.RESULTS, {"count": len(phases), "phases": phases})
+
+
+def _append_note(journal: Path, kind: str, data: object) -> bool:
+    argv = (sys.executable, "-m", "stressor.journal.append", str(journal), kind)
+    return run_detached_write(argv, RECORD_LIMIT_S, json.dumps(encode_value(data)).encode()) is True
 
 
 def fetch_json_report(

@@ -4,7 +4,6 @@ import contextlib
 import os
 import sys
 from dataclasses import dataclass, replace
-from pathlib import Path
 
 import click
 
@@ -15,7 +14,7 @@ from stressor.common.text import escape_to_ascii
 from stressor.config.cli import get_global_flags, start_logging
 from stressor.config.settings import resolve_settings
 from stressor.controller.effects import Finish
-from stressor.errors import COMPLETED_CODES, NOT_STARTED_CODES, LockHeld, StressorError
+from stressor.errors import NOT_STARTED_CODES, LockHeld, StressorError
 from stressor.plan.advised_options import FixableRefusal
 from stressor.plan.service import (
     PlanSource,
@@ -25,7 +24,7 @@ from stressor.report.json import render_json_report
 from stressor.report.model import Headline, RecoveryFact, RunReport
 from stressor.report.screen import render_screen_report
 from stressor.run import follow_up
-from stressor.run.evaluation import RunEvaluation, evaluate_run, fetch_json_report, record_verdict
+from stressor.run.evaluation import RunEvaluation, evaluate_run, fetch_json_report, record_results, record_verdict
 from stressor.run.execution import execute_run
 from stressor.run.factory import RunRequest
 from stressor.run.final_summary import EndedRun, render_final_summary
@@ -38,7 +37,6 @@ from stressor.run.refusal import add_next_commands
 from stressor.run.soak_resume import (
     build_soak_resume_command,
 )
-from stressor.run.stored_results import store_results
 from stressor.run.tui import open_live_screen
 from stressor.run.watch.terminal import is_colour_terminal, is_interactive_terminal
 from stressor.ssh.standby import keep_standby_connections
@@ -47,7 +45,7 @@ from stressor.state.lifeline import get_journal_path, get_state_dir
 
 @dataclass(frozen=True, slots=True)
 class RunOutcome:
-    """A finished and evaluated run. `phases` and `journals` include those of the runs that it followed."""
+    """A finished and evaluated run. `phases` includes those of the runs that it followed."""
 
     request: RunRequest
     source: PlanSource
@@ -55,7 +53,6 @@ class RunOutcome:
     recovery: RecoveryFact | None
     phases: tuple[PhaseResult, ...]
     headline: Headline | None
-    journals: tuple[Path, ...]
     is_recorded: bool = True
 
 
@@ -86,10 +83,6 @@ def _run_and_print_verdict(options: RunOptions, screen: NonBlockingStream) -> in
     # This logs in to every host, so it follows the verdict.
     if not follow_up.is_reservation_kept(finish.exit_code, was_stop_requested=request.was_stop_requested()):
         follow_up.release_reservation(request.reservation)
-    has_report_failed = finish.exit_code in COMPLETED_CODES and outcome.headline is None
-    # After either failure the disk may hang, and the limit for a long run's report is many minutes.
-    if outcome.is_recorded and not has_report_failed:
-        store_results(outcome.journals, finish.exit_code, request.plan.deadline_s)
     return finish.exit_code
 
 
@@ -113,7 +106,10 @@ def _run_once(options: RunOptions, screen: NonBlockingStream) -> RunOutcome:
     is_recorded = record_verdict(journal, finish)
     if not is_recorded:
         screen.write(f"WARNING  could not write the verdict to {journal}; check its disk\n")
-    return RunOutcome(request, source, finish, recovery, phases, headline, (journal,), is_recorded)
+    elif phases:
+        # A stopped run has none, so nothing more is written to a disk that stopped the run.
+        record_results(journal, phases)
+    return RunOutcome(request, source, finish, recovery, phases, headline, is_recorded)
 
 
 def _start_logging(screen: TextStream) -> contextlib.AbstractContextManager[Logger]:
@@ -148,8 +144,7 @@ def _run_follow_ups(outcome: RunOutcome, options: RunOptions, screen: NonBlockin
             screen.write(f"NOTE  {escape_to_ascii(problem)}\n")
             summary = f"{outcome.finish.summary}; {problem}"
             return replace(outcome, finish=replace(outcome.finish, summary=summary))
-        phases = follow_up.merge_phase_results(outcome.phases, later.phases)
-        outcome = replace(later, phases=phases, journals=(*outcome.journals, *later.journals))
+        outcome = replace(later, phases=follow_up.merge_phase_results(outcome.phases, later.phases))
     return outcome
 
 

@@ -22,14 +22,15 @@ def mark_runs_ended(state: Path, cluster: str, *runs: str) -> bool | None:
     return run_detached_write(argv, WAIT_S)
 
 
-def run_detached_write(argv: tuple[str, ...], wait_s: float) -> bool | None:
+def run_detached_write(argv: tuple[str, ...], wait_s: float, stdin: bytes = b"") -> bool | None:
     """Return whether the child succeeded, or None if it did not start or still runs after `wait_s`."""
 
     def run_writer() -> bool:
         child = subprocess.Popen(
-            argv, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, start_new_session=True
+            argv, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, start_new_session=True
         )
-        return child.wait() == 0
+        child.communicate(stdin)
+        return child.returncode == 0
 
     try:
         # Starting the child can also block, on the disk that holds the interpreter.

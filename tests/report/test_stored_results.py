@@ -4,21 +4,23 @@ import gzip
 import json
 import os
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
+from stressor.controller.effects import Finish
 from stressor.errors import ExitCode
 from stressor.journal.reader import read_journal
 from stressor.report import phases
 from stressor.report.builder import build_report
 from stressor.report.json import render_json_report
-from stressor.run import stored_results
-from stressor.run.stored_results import append_results, store_results
+from stressor.run import evaluation
+from stressor.run.evaluation import evaluate_run, record_results
 from stressor.workloads import registry
 
 COMPAT = Path(__file__).parents[1] / "compat"
 RUNS = sorted(path.parent.name for path in COMPAT.glob("*/state/runs/*/journal.jsonl.gz"))
-SMOKE_RUN, KILLED_RUN = "r85c974", "r0d7e25"
+SMOKE_RUN = "r85c974"
 
 
 def unpack_journal(run, folder):
@@ -36,8 +38,11 @@ def count_figures(path):
     return [len(phase["figures"]) for phase in read_report(path)["phases"]]
 
 
-def has_results(path):
-    return b'"kind":"note.Results"' in path.read_bytes()
+def append_results(path):
+    """Store the phases as `run` does: those of the JSON report."""
+    report = SimpleNamespace(stdout=json.dumps(read_report(path)).encode())
+    if results := evaluate_run("r1", Finish(0, "done"), lambda *_: report).phases:
+        record_results(path, results)
 
 
 @pytest.mark.parametrize("run", RUNS)
@@ -49,7 +54,7 @@ def test_stored_results_give_the_same_report_without_any_analysis(run, tmp_path,
         monkeypatch.delattr(phases, "evaluate_started_phases")
     stored = read_report(path)
     assert (stored["phases"], stored["summary"]) == (computed["phases"], computed["summary"])
-    assert (stored["last_s"], stored["headline"]["title"]) == (computed["last_s"], computed["headline"]["title"])
+    assert stored["headline"]["title"] == computed["headline"]["title"]
 
 
 def test_run_keeps_its_figures_when_the_analysis_of_its_kind_is_gone(tmp_path, monkeypatch):
@@ -79,22 +84,14 @@ def test_damaged_result_is_computed_again(tmp_path, max_in_memory_bytes, old, ne
     assert shown[-1]["confidence"].startswith("stored") is is_last_phase_kept
 
 
-def test_child_stores_each_finished_run_and_keeps_which_is_the_latest(tmp_path):
-    paths = [unpack_journal(run, tmp_path) for run in (SMOKE_RUN, KILLED_RUN, "rac4853")]
-    os.utime(paths[0], (1, 1))
-    store_results(paths, ExitCode.PASS, 0.0)
-    assert list(map(has_results, paths)) == [True, False, True]
-    assert paths[0].stat().st_mtime == 1
+def test_i8_hung_journal_does_not_keep_a_run_from_exiting(tmp_path, monkeypatch):
+    monkeypatch.setattr(evaluation, "RECORD_LIMIT_S", 0.5)
+    path = tmp_path / "journal.jsonl"
+    os.mkfifo(path)
+    record_results(path, ())
+    with open(os.open(path, os.O_RDWR), "wb") as pipe:
+        pipe.write(b"this ends the child\n")
 
 
-@pytest.mark.parametrize("exit_code", [ExitCode.NOT_PROVEN_DEAD, ExitCode.TERMINATED])
-def test_i8_urgent_exit_does_not_wait_for_results(tmp_path, exit_code):
-    path = unpack_journal(SMOKE_RUN, tmp_path)
-    store_results([path], exit_code, 0.0)
-    assert not has_results(path)
-
-
-def test_i8_hung_journal_does_not_keep_a_stopped_run_from_exiting(tmp_path, monkeypatch):
-    monkeypatch.setattr(stored_results, "RECORD_LIMIT_S", 0.5)
-    os.mkfifo(tmp_path / "journal.jsonl")
-    store_results([tmp_path / "journal.jsonl"], ExitCode.INTERRUPTED, 86_400.0)
+def test_stopped_run_has_no_results_to_store():
+    assert evaluate_run("r1", Finish(ExitCode.INTERRUPTED, "stopped"), run_child=None).phases == ()

@@ -1,6 +1,9 @@
 """`follow_up: true`: when the deferred phases start, and the one result of both runs. Runs are imitated."""
 
+import contextlib
+import io
 import json
+import os
 import signal
 import threading
 from collections.abc import Iterator
@@ -17,9 +20,11 @@ from stressor.controller import events as ev
 from stressor.controller.dependencies import ResumedRun
 from stressor.controller.effects import Finish
 from stressor.errors import Refused
+from stressor.journal.reader import read_journal
 from stressor.model import DEFAULT_OBJECTIVE, ProbeVerb, ProbeWindow, StopReason, Verdict
 from stressor.plan.service import PlanOptions, PlanSource, load_plan_source, restrict_to_phases
 from stressor.report.phase_progress import NOT_RUN
+from stressor.report.phases import evaluate_phases
 from stressor.run import cli, evaluation, factory, follow_up, service
 from stressor.run.options import RunOptions
 from stressor.run.subcommand import SubcommandResult
@@ -27,6 +32,7 @@ from stressor.run.watch.follow_up import wait_for_follow_up
 from stressor.run.watch.terminal import RunFollower
 from stressor.state.lifeline import get_journal_path
 from tests.support import journals
+from tests.support.journals import build_passed_run, encode_journal
 
 SUITE = """\
 suite: demo
@@ -66,7 +72,7 @@ def source(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[PlanSour
 
 def build_outcome(source: PlanSource, run: str, code: int, *phases: PhaseResult) -> service.RunOutcome:
     request = factory.RunRequest(replace(source.plan, run=run), source.inventory, None, {}, 0.5, "", None)  # type: ignore[arg-type]
-    return service.RunOutcome(request, source, Finish(code, f"summary of {run}"), None, phases, None, (Path(run),))
+    return service.RunOutcome(request, source, Finish(code, f"summary of {run}"), None, phases, None)
 
 
 @dataclass
@@ -235,3 +241,20 @@ def test_i12_summary_without_a_report_shows_the_misses(source, monkeypatch, code
     assert result.exit_code == code
     assert "MISSED 6 failed and 0 slow of 6 API requests" in summary
     assert "01:00:05 UTC for 1 s on cp-b: 6 of 6 writes failed; first error: HTTP 500" in summary
+
+
+@pytest.mark.parametrize(("is_recorded", "stored"), [(True, ["disk"]), (False, [])])
+def test_run_stores_its_results_before_any_follow_up(source, monkeypatch, is_recorded, stored):
+    request, finish = factory.RunRequest(source.plan, source.inventory, None, {}, 0.5, "", None), Finish(0, "done")
+    journal = service.get_journal_path(service.get_state_dir(os.environ), source.plan.run)
+    journal.parent.mkdir(parents=True)
+    journal.write_bytes(encode_journal(build_passed_run()))
+    phases = (PhaseResult("disk", "disk", Verdict.PASS, "as evaluated"),)
+    monkeypatch.setattr(service, "prepare_request", lambda *_: (request, source))
+    monkeypatch.setattr(service, "_start_logging", lambda _: contextlib.nullcontext())
+    monkeypatch.setattr(service, "_execute_with_display", lambda *_, **__: (finish, None))
+    monkeypatch.setattr(service, "evaluate_run", lambda *_, **__: (finish, phases, None))
+    monkeypatch.setattr(service, "record_verdict", lambda *_: is_recorded)
+    service._run_once(SimpleNamespace(follows=None, plain=True), io.StringIO())
+    shown = evaluate_phases(read_journal(journal))
+    assert [phase.phase for phase in shown if phase.measured == "as evaluated"] == stored
