@@ -16,6 +16,8 @@ UNDECIDABLE_PHASES = ("cpu-ramp", "pulses")
 are separate, and the lab has none."""
 SLOW_LAB_CODES = {"fsync-rate-below-minimum", "fsync-p99-above-limit"}
 """The lab may really be too slow for etcd's limits. No other tool checks that, so these failures decide nothing."""
+SLOW_BURST_CODE = "kubelet-startup-slow"
+"""On two cores, the kubelets cannot start the default burst of `density` within its limit. That failure is expected."""
 STARTUP_METRIC = "density/startup_mean_s"
 PLANTED_SOAK_CODES = {"apiserver-restarted", "latency-drift", "memory-leak"}
 
@@ -65,7 +67,7 @@ def _describe_causes(causes: Sequence[Data]) -> str:
 def _has_only_slow_lab_failures(causes: Sequence[Data]) -> bool:
     """A failure without a recorded cause may be a false FAIL, so it is never excused."""
     codes = {cause["code"] for cause in causes if cause["severity"] == "fail"}
-    return bool(codes) and codes <= SLOW_LAB_CODES
+    return bool(codes) and codes <= {*SLOW_LAB_CODES, SLOW_BURST_CODE}
 
 
 def evaluate_healthy(data: Data) -> Evaluation:

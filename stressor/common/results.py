@@ -70,7 +70,7 @@ class LatencyChange:
         return self.loaded_s / self.idle_s
 
 
-@wire.names(optional=["latency", "is_burst", "paced_at", "search"])
+@wire.names(optional=["latency", "is_burst", "paced_at", "search", "burst_nodes"])
 @dataclass(frozen=True, slots=True)
 class Capacity:
     """A phase's answer for one resource, such as "CPU" in "cores" with the scope "per control-plane node".
@@ -83,7 +83,8 @@ class Capacity:
     bounds say where latency starts to rise. With `is_burst`, they count pods that started at once. `paced_at` is the
     rate that the load was held to, and reached.
 
-    With `search`, `carried` is the confirmed answer of a capacity search.
+    With `search`, `carried` is the confirmed answer of a capacity search. `burst_nodes` is set if all bursts had
+    one size.
     """
 
     resource: str
@@ -97,6 +98,7 @@ class Capacity:
     is_burst: bool = False
     paced_at: float | None = None
     search: SearchSummary | None = None
+    burst_nodes: tuple[str, ...] = ()
 
 
 @wire.names()

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import partial
 
+from stressor.common.search_results import SearchTrial
 from stressor.controller.capacity.state import CapacityState
 from stressor.controller.capacity.step_state import SearchState
 from stressor.controller.effects import RecordSilence
@@ -86,6 +87,7 @@ class RunState:
     `cleaned`: the last API cleanup has ended.
     `probe_until_s`: the end of the latency probe's last window. None before its first.
     `dropped_steps`: the number of spare steps that were not needed. Their verdict is PASS.
+    `failed_fills`: by phase, a shared fill that reached a margin, as the first trial of that phase's search.
     """
 
     plan: Plan
@@ -131,6 +133,7 @@ class RunState:
     search: SearchState = field(default_factory=SearchState)
     capacity: CapacityState = field(default_factory=CapacityState)
     dropped_steps: int = 0
+    failed_fills: Mapping[str, SearchTrial] = field(default_factory=dict)
 
     @property
     def step(self) -> Step:

@@ -86,7 +86,11 @@ def build_capacity_line(phase: PhaseResult) -> CapacityLine:
     detail = append_latency_change(", ".join(filter(None, (capacity.scope, total))), capacity.latency)
     if capacity.is_burst and phase.startup_limit_s is None:
         # Only a stored ramp searched for the size of a burst. Written steps answer how long each stage took.
-        detail = f"within the limit: {describe_capacity(capacity)} {detail}"
+        if capacity.burst_nodes:
+            pods = format_amount(capacity.carried or capacity.exceeded or 0, capacity.unit)
+            detail = f"a burst of {pods} per node, on {', '.join(capacity.burst_nodes)}"
+        else:
+            detail = f"within the limit: {describe_capacity(capacity)} {detail}"
         return CapacityLine(phase.phase, resource, phase.verdict, phase.measured, detail)
     if capacity.paced_at is not None:
         detail += "; limit not measured"

@@ -352,10 +352,12 @@ def _build_shared_fill_evidence(builder: _EvidenceBuilder, held: PhaseEvidence) 
     """Return the evidence of a search that has no step of its own, because the fill of `held` answered it."""
     step = held.steps[0]
     for name, trials in builder.trials.items():
-        if name != held.phase and name in builder.kinds and trials[0].step == step.index:
+        has_own_step = any(info.phase == name for info in builder.step_info.values())
+        if not has_own_step and name in builder.kinds and trials[0].step == step.index:
             filled = replace(step, held=TimeWindow(trials[0].from_s, trials[0].to_s))
             # The idle checks around that step count for both answers.
-            shared = tuple(trials[0] if trial.step == step.index else trial for trial in held.trials)
+            around = [trial for trial in held.trials if trial.step in (None, step.index)]
+            shared = tuple(trials[0] if trial.step == step.index else trial for trial in around)
             evidence = replace(held, phase=name, kind=builder.kinds[name], steps=(filled,), before=None, after=None)
             return [
                 replace(evidence, ramp=builder.ramps.get(name), ramp_stop=builder.ramp_stops.get(name), trials=shared)

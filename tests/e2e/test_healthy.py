@@ -5,7 +5,7 @@ from statistics import median
 
 import pytest
 
-from scripts.pages.capacity import evaluate_healthy
+from scripts.pages.capacity import SLOW_BURST_CODE, evaluate_healthy
 from scripts.pages.results import load_results
 from tests.e2e.access import start_stock_lab
 from tests.e2e.capacity import WORKER_QUOTA_CORES, WORKERS, limit_cpu, run_suite
@@ -72,3 +72,6 @@ def test_evidence_healthy(record):
     record(suites)
     text, is_met = evaluate_healthy(suites)
     assert is_met is not False, text
+    if "density" in names:
+        causes = [cause["code"] for cause in suites["density"]["causes"]]
+        assert causes == [SLOW_BURST_CODE] * RUNS_BY_SUITE["density"]

@@ -2,7 +2,8 @@
 
 import pytest
 
-from scripts.pages.capacity import evaluate_suite
+from scripts.pages.capacity import SLOW_BURST_CODE, evaluate_suite
+from stressor.errors import ExitCode
 from stressor.plan.phase_file import load_suite
 from stressor.plan.suites import resolve_phase_file
 from tests.e2e.access import start_stock_lab
@@ -30,4 +31,5 @@ def test_evidence_suite(record):
     assert list(by_name) == [phase.name for phase in load_suite(resolve_phase_file(SUITE), inventory=None).phases]
     text, is_met = evaluate_suite(data)
     assert is_met is not False, text
-    assert run.exit_code in (6, 7)
+    assert run.exit_code == ExitCode.FAILED
+    assert {cause["code"] for cause in list_phase_causes(by_name["density"])} == {SLOW_BURST_CODE}

@@ -37,16 +37,20 @@ _OUTCOMES = {
 def begin_search(state: RunState, ramp: Ramp) -> Decision:
     """Prepare the phase's first step. The idle cluster has just passed its check."""
     step = state.step
-    idle_trials = state.capacity.passed_idle
-    state = replace(state, capacity=CapacityState(idle_trials, step.hold_s))
-    first = choose_next_trial(ramp, step.hold_s, idle_trials)
+    trials = state.capacity.passed_idle
+    if failed_fill := state.failed_fills.get(step.phase):
+        trials = (*trials, failed_fill)
+    state = replace(state, capacity=CapacityState(trials, step.hold_s))
+    first = choose_next_trial(ramp, step.hold_s, trials)
     assert isinstance(first, NextTrial), "validate_ramp checks that the budget allows the first trial"
     state = _prepare_trial(state, ramp, step.index, first)
     if rate_step := shared_fill.find_rate_step(state.plan, state.traits, step.phase):
-        for name, value in rate_step.params.items():
-            state = set_param(state, step.index, name, value)
+        state = shared_fill.share_fill(state, rate_step)
     text = f"starting at {format_level(ramp, first.level)}"
-    return state, (fx.RecordDecision(step.phase, text, next_purpose=first.purpose, next_level=first.level),)
+    if failed_fill:
+        text = f"in the shared fill, {_describe_trial(ramp, failed_fill)}; {text}"
+    decision = fx.RecordDecision(step.phase, text, trial=failed_fill)
+    return state, (replace(decision, next_purpose=first.purpose, next_level=first.level),)
 
 
 def decide_next_step(state: RunState, ramp: Ramp, at_s: float) -> Decision:
@@ -63,6 +67,7 @@ def decide_next_step(state: RunState, ramp: Ramp, at_s: float) -> Decision:
         return state, ()
     trial = judge_step(state, ramp, capacity.running)
     trial = replace(trial, is_pace_suspected=shared_fill.is_pace_suspected(state, trial))
+    state = shared_fill.pass_on_margin(state, trial)
     trials = (*capacity.trials, trial)
     objective = state.plan.get_objective(state.step.phase)
     choice = choose_next_trial(ramp, capacity.hold_s, trials, objective)
@@ -85,17 +90,20 @@ def decide_next_step(state: RunState, ramp: Ramp, at_s: float) -> Decision:
 
 
 def _decide_start_rate(state: RunState, held: SearchTrial, choice: NextTrial | RampStop) -> list[fx.RecordDecision]:
-    """End the search for the start rate too, if a shared fill has its answer. Otherwise it runs as planned."""
-    has_answer = isinstance(choice, RampStop) and choice.confirmed_level is not None
-    if not has_answer or not shared_fill.is_shared_fill(state) or (held.achieved or 0) < shared_fill.MIN_PODS:
-        return []
+    """End the search for the start rate too, if a shared fill has its answer, or a margin that allows no other fill."""
     step = shared_fill.find_rate_step(state.plan, state.traits, state.step.phase)
-    assert step is not None
-    ramp, trial = state.plan.ramps[step.phase], shared_fill.judge_fill(state, step)
-    stop = choose_next_trial(ramp, step.hold_s, (trial,), state.plan.get_objective(step.phase))
-    if isinstance(stop, NextTrial) or stop.confirmed_level is None:
+    if step is None or isinstance(choice, NextTrial):
         return []
-    text = f"{_describe_trial(ramp, trial)}; that was the fill of {state.step.phase}, so no other is needed"
+    ramp, trial = state.plan.ramps[step.phase], state.failed_fills.get(step.phase)
+    if trial is None:
+        has_enough_pods = choice.confirmed_level is not None and (held.achieved or 0) >= shared_fill.MIN_PODS
+        if not has_enough_pods or not shared_fill.is_shared_fill(state):
+            return []
+        trial = shared_fill.judge_fill(state, step)
+    stop = choose_next_trial(ramp, step.hold_s, (trial,), state.plan.get_objective(step.phase))
+    if isinstance(stop, NextTrial) or (stop.confirmed_level is None and trial.outcome is not TrialOutcome.MARGIN):
+        return []
+    text = f"{_describe_trial(ramp, trial)}; that was the fill of {state.step.phase}, and no other follows"
     return [fx.RecordDecision(step.phase, text, ramp.max_steps, stop, trial)]
 
 

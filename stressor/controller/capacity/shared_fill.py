@@ -8,7 +8,8 @@ from dataclasses import replace
 
 from stressor.common.search_results import SearchTrial, TrialOutcome
 from stressor.controller.capacity.step_state import Hold
-from stressor.controller.capacity.trial import find_capacity_ramp, judge_step
+from stressor.controller.capacity.trial import find_capacity_ramp, has_done_harm, judge_step
+from stressor.controller.spare_steps import set_param
 from stressor.controller.state import RunState
 from stressor.controller.traits import TraitsByKind
 from stressor.model import Plan, Step
@@ -45,16 +46,44 @@ def is_shared_fill(state: RunState) -> bool:
     return schedule is not None and schedule.is_held and schedule.is_timed
 
 
+def share_fill(state: RunState, rate_step: Step) -> RunState:
+    """Give the current step the pace of `rate_step`, and its search the margins that this pace needs."""
+    for name, value in rate_step.params.items():
+        state = set_param(state, state.step.index, name, value)
+    ramps = state.plan.ramps
+    ramp, rate_rules = ramps[state.step.phase], ramps[rate_step.phase].rules
+    assert ramp.rules is not None
+    assert rate_rules is not None
+    ramp = replace(ramp, rules=replace(ramp.rules, margins=(*ramp.rules.margins, *rate_rules.margins)))
+    return replace(state, plan=replace(state.plan, ramps={**ramps, state.step.phase: ramp}))
+
+
+def _has_failed_at_pace(state: RunState, trial: SearchTrial) -> bool:
+    """Return whether a shared fill failed while pods were added or deleted. A failure in the hold is the level's."""
+    if trial.is_good or not is_shared_fill(state):
+        return False
+    held_s = round(trial.held_s, 3)
+    # Misses count only until the hold ends, so only a margin can come from the deletion.
+    return held_s == 0 or (trial.outcome is TrialOutcome.MARGIN and held_s >= state.step.hold_s)
+
+
 def is_pace_suspected(state: RunState, trial: SearchTrial) -> bool:
     """Return whether the speed of a shared fill can explain its failure, so that a slow fill must decide.
 
-    A level is never repeated after it has harmed a node or the API, or has reached a margin while its pods were held.
+    A level is never repeated after it has done harm. That includes an election, because the next one fires a gate.
     """
-    if trial.is_good or not is_shared_fill(state):
-        return False
-    has_done_harm = state.capacity.load_margin or state.search.outages.outage
-    has_ended_in_hold = 0 < round(trial.held_s, 3) < state.step.hold_s
-    return trial.outcome is not TrialOutcome.MARGIN or not (has_done_harm or has_ended_in_hold)
+    return _has_failed_at_pace(state, trial) and not has_done_harm(state)
+
+
+def pass_on_margin(state: RunState, trial: SearchTrial) -> RunState:
+    """Make a margin of the fast fill the first trial of the search for the start rate, which would repeat that pace."""
+    if trial.outcome is not TrialOutcome.MARGIN or not _has_failed_at_pace(state, trial):
+        return state
+    rate_step = find_rate_step(state.plan, state.traits, state.step.phase)
+    assert rate_step is not None
+    levels = state.plan.ramps[rate_step.phase].levels
+    trial = replace(trial, level=len(levels) - 1, value=levels[-1].value, achieved=None, is_pace_suspected=False)
+    return replace(state, failed_fills={rate_step.phase: trial})
 
 
 def judge_fill(state: RunState, rate_step: Step) -> SearchTrial:

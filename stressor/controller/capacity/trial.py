@@ -260,11 +260,16 @@ def _add_fill_requests(state: RunState, running: RunningTrial, trial: SearchTria
     return replace(trial, has_stall=trial.has_stall or tolerated.in_stall > 0)
 
 
+def has_done_harm(state: RunState) -> bool:
+    was_terminated = any(result.termination for result in state.finished)
+    search = state.search
+    return bool(state.capacity.load_margin or was_terminated or search.has_leader_changed or search.outages.outage)
+
+
 def _is_margin_transient(state: RunState) -> bool:
     """Return whether one stall or one slow fsync explains every margin that the trial reached."""
     search, requests = state.search, state.capacity.requests
-    has_done_harm = state.capacity.load_margin or any(result.termination for result in state.finished)
-    if has_done_harm or search.has_leader_changed or search.outages.outage or requests.has_queue:
+    if has_done_harm(state) or requests.has_queue:
         return False
     if requests.find_slow_server() and not requests.has_stall:
         return False

@@ -201,8 +201,9 @@ class SearchTracker:
 
     def _apply_decision(self, decision: fx.RecordDecision, at_s: float) -> None:
         search = self.searches.get(decision.phase)
+        last_trial = decision.trial if decision.stop is not None else None
         for other in self.searches.values():
-            if search is not None and other is not search and decision.trial and decision.trial.step in other.facts:
+            if search is not None and other is not search and last_trial and last_trial.step in other.facts:
                 search.started_steps, search.facts, other.sharer = other.started_steps, other.facts, search
                 search.apply_decision(decision, at_s)
                 return

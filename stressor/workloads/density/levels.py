@@ -88,8 +88,10 @@ def _evaluate_level(phase: PhaseEvidence, pods: int, candidates: Sequence[Burst]
         is_carried, limited_by = False, outage
     elif bursts[0].invalid_reasons:
         limited_by = ""
-    elif limited_by and (phase.ramp or startup.verdict is not Verdict.FAIL):
+    elif limited_by and phase.ramp:
         is_carried = False
+    elif limited_by and startup.verdict is not Verdict.FAIL:
+        is_carried, startup = False, _report_waiting_pods(startup, bursts, limited_by, pull)
     elif phase.ramp is not None:
         is_carried, limited_by = _apply_ramp_limits(phase, steps, watched, may_include_pull=bool(pull))
         if is_carried and (server := _find_slow_server(phase, steps)):
@@ -114,12 +116,13 @@ def _evaluate_startup(phase: PhaseEvidence, burst: Burst, watched: WatchedPods, 
     verdict = merge_verdicts(verdicts.values())
     if watched.unknown and verdict is Verdict.UNKNOWN:
         return stamped
+    started = sum(pod.running_s is not None for pod in watched.timings)
     return replace(
         stamped,
         verdict=verdict,
         measured=", ".join(f"{stage.name} p50 {_format_median(stage)}" for stage in stages),
         bottleneck=name_slow_stages(verdicts),
-        confidence=f"{len(watched.timings)} of {watched.expected} pods, to {WATCH_ERROR_S:g} s",
+        confidence=f"{started} of {watched.expected} pods, to {WATCH_ERROR_S:g} s",
         reasons=tuple(text for verdict, text in outcomes.values() if verdict is Verdict.UNKNOWN),
         findings=tuple(
             Finding(verdict, text, ADVICE[name], code=f"{name}-startup-slow")
@@ -163,6 +166,17 @@ def _list_metric(steps: Sequence[StepEvidence], name: str) -> list[float]:
 def _describe_missing_pods(steps: Sequence[StepEvidence], expected: int) -> str:
     missing = sum(_list_metric(steps, NOT_STARTED_METRIC))
     return f"{missing:.0f} of {expected} pods found their node full or never started" if missing else ""
+
+
+def _report_waiting_pods(startup: PhaseResult, bursts: Sequence[Burst], missing: str, pull: str) -> PhaseResult:
+    """A good median must not hide pods that never started (I12). Name the stage in which they waited."""
+    pods = [pod for burst in bursts for pod in burst.pods]
+    has_waited_for_kubelet = any(pod.scheduled_s is not None and pod.started_s is None for pod in pods)
+    if has_waited_for_kubelet and pull:
+        return replace(startup, verdict=Verdict.UNKNOWN, reasons=(pull,))
+    stage = "kubelet" if has_waited_for_kubelet else "scheduler"
+    finding = Finding(Verdict.FAIL, f"{COMPONENTS[stage]}: {missing}", ADVICE[stage], code=f"{stage}-startup-slow")
+    return replace(startup, verdict=Verdict.FAIL, bottleneck=COMPONENTS[stage], reasons=(), findings=(finding,))
 
 
 def _apply_ramp_limits(
@@ -211,6 +225,7 @@ def find_capacity(levels: Sequence[DensityLevel]) -> Capacity | None:
         limited_by="" if exceeded is None else exceeded.limited_by,
         latency=None if exceeded is None else exceeded.latency,
         is_burst=True,
+        burst_nodes=levels[0].bursts[0].step.nodes if len(levels) == 1 else (),
     )
 
 

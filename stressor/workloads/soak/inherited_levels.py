@@ -96,7 +96,7 @@ def _list_level_problems(phase: Phase, kind: str, loads: Sequence[SustainedLoad]
     if _has_step_levels(phase, kind):
         yield "its steps set their own levels"
     if not loads and kind in _PART_PARAMS:
-        yield f"no earlier {kind} phase found a good level"
+        yield f"no earlier {kind} phase gave it a level"
     elif not loads:
         yield f"no {'CPU ramp' if kind == CPU else f'{kind} phase'} result is available"
     for source in loads:

@@ -4,7 +4,10 @@ from dataclasses import replace
 
 import pytest
 
+from stressor.controller.dependencies import find_skip_reason
 from stressor.model import Ramp, Verdict
+from stressor.plan.phase_file import load_suite
+from stressor.plan.suites import resolve_phase_file
 from stressor.report.capacity import build_capacity_line, find_first_bottleneck
 from stressor.workloads.base.analysis import StepFact
 from stressor.workloads.density.timeline import PodTiming
@@ -72,6 +75,31 @@ def test_late_pods_count_as_the_slowest_and_the_slow_stage_is_named(pods_per_s, 
     assert (result.verdict, result.bottleneck) == (Verdict.FAIL, "kubelet, runtime and network")
     assert build_capacity_line(result).amount == f"scheduler p50 50 ms, kubelet p50 {kubelet}"
     assert f"kubelet, runtime and network: p50 {kubelet} (limit 5 s); " in find_first_bottleneck([result])
+
+
+@pytest.mark.parametrize("problem", ["", "this login may not watch pods"])
+@pytest.mark.parametrize(
+    ("late", "stage"), [(PodTiming(0.0, 0.05), "kubelet"), (PodTiming(0.0), "scheduler"), (UNSCHEDULABLE, "scheduler")]
+)
+def test_i12_pods_that_never_start_fail_a_burst_with_a_good_median(late, stage, problem):
+    result = evaluate(build_watched_step(0, [*[build_timing(2.0)] * 11, *[late] * 9], problem=problem))
+    (finding,) = (item for item in result.findings if item.severity is Verdict.FAIL)
+    assert (result.verdict, finding.code) == (Verdict.FAIL, f"{stage}-startup-slow")
+    assert finding.text.startswith(f"{result.bottleneck}: 18 of 40 pods")
+    assert result.measured.startswith("scheduler p50")
+    assert "kubelet p50" in result.measured
+
+
+@pytest.mark.parametrize("total_s", [2.0, 36.0])
+def test_one_burst_says_how_many_pods_on_which_nodes(total_s):
+    result = evaluate(build_level(0, 20, total_s))
+    assert build_capacity_line(result).detail == "a burst of 20 pods per node, on n1, n2"
+
+
+def test_failed_burst_does_not_skip_the_soak_of_staging_full():
+    soak = load_suite(resolve_phase_file("staging-full"), inventory=None).phases[-1]
+    assert not find_skip_reason(soak, {"density": Verdict.FAIL})
+    assert find_skip_reason(soak, {"memory": Verdict.FAIL})
 
 
 def test_kubelet_is_not_blamed_for_pods_that_were_never_scheduled():
