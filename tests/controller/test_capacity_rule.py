@@ -104,6 +104,12 @@ SCRIPTS = {
     "one fill": (QUARTERS, "confirm 3", "ceiling", 3),
     "fill with a shortage": (QUARTERS, "confirm 3 short", "shortfall", 3),
     "fill that misses": (QUARTERS, "confirm 3 missed, confirm 2 margin, confirm 1, confirm 1", "near_gate", 1),
+    "stalls at a fill's lowest level": (
+        QUARTERS,
+        "confirm 3 margin, confirm 2 margin, confirm 1 margin" + ", confirm 0 stalled" * 2 + ", confirm 0" * 3,
+        "bracketed",
+        0,
+    ),
     "large rises": (LARGE, "rise 5 easy, rise 14 easy, rise 23 easy, rise 28 easy, confirm 30", "ceiling", 30),
     "too slow for a large rise": (
         LARGE,

@@ -223,7 +223,11 @@ class _Search:
     def _confirm_at_or_below(self, level: int) -> _Trials[None]:
         failure = yield from self._confirm(level)
         for share in RETREAT_SHARES:
-            if failure is None or not self._can_lower_level_help(failure):
+            if failure is None:
+                return
+            # A fill has few levels. Its lowest gets the remaining tries, or rare stalls would often leave no answer.
+            has_stalled = failure.outcome is TrialOutcome.MISSED and failure.is_transient
+            if not has_stalled and not self._can_lower_level_help(failure):
                 return
             failure = yield from self._confirm(self._choose_lower_level(failure, share))
 
