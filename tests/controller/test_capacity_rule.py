@@ -110,6 +110,12 @@ SCRIPTS = {
         "bracketed",
         0,
     ),
+    "lowest level held before it stalled": (
+        QUARTERS,
+        "confirm 3 margin, confirm 2 margin, confirm 1 margin, confirm 0" + ", confirm 0 stalled" * 3,
+        "unconfirmed",
+        None,
+    ),
     "large rises": (LARGE, "rise 5 easy, rise 14 easy, rise 23 easy, rise 28 easy, confirm 30", "ceiling", 30),
     "too slow for a large rise": (
         LARGE,

@@ -380,7 +380,9 @@ class _Search:
         detail = f"at {format_level(self.ramp, limit.level)}, {limit.detail or limit.shortfall}"
         if self.confirmed is not None:
             return RampStop(reason, detail, self.confirmed, limit.step)
-        if self._can_lower_level_help(limit):
+        # A level that was held in full, and then met a stall, has not been shown to be bad.
+        holds = [trial for trial in self.trials if trial.level == limit.level and trial.purpose is TrialPurpose.CONFIRM]
+        if self._can_lower_level_help(limit) or (limit.is_transient and any(map(self._has_passed, holds))):
             return RampStop(RampStopReason.UNCONFIRMED, f"no level could be confirmed; {detail}", None, limit.step)
         detail = limit.detail if limit.level > 0 else f"the lowest level is not good: {detail}"
         return RampStop(reason, detail, None, limit.step)
