@@ -6,7 +6,6 @@ from stressor.common.text import format_row
 from stressor.common.units import format_duration
 from stressor.controller.capacity.duration import estimate_search_s
 from stressor.model import Inventory, Plan
-from stressor.plan.search_ranges import has_search
 from stressor.probe.planning import list_probe_hosts
 from stressor.probe.spec import WRITE_SHARE
 from stressor.workloads.registry import SOAK_KINDS, get_workload
@@ -47,7 +46,7 @@ def _describe_objective(plan: Plan, phase: str) -> str:
     within = format_duration(objective.within_s)
     first = next(step for step in plan.steps if step.phase == phase)
     workload = get_workload(first.kind)
-    if not (workload.is_soak or workload.judges_written_objective(first.params) or has_search(plan, phase)):
+    if not (workload.is_soak or workload.judges_written_objective(first.params) or phase in plan.ramps):
         return f"{requests} count as slow after {within}; only a soak is judged by their share"
     servers = "the API endpoint" if plan.workers_only else "each API server"
     if plan.has_probe_budget(phase) and not plan.workers_only:
@@ -61,7 +60,7 @@ def _estimate_history_bytes(plan: Plan, inventory: Inventory) -> float:
         if step.phase not in plan.probe_write_phases:
             continue
         rate_per_s = plan.get_probe_rate_per_s(step.phase)
-        if not has_search(plan, step.phase):
+        if step.phase not in plan.ramps:
             requests_per_server += rate_per_s * (step.warm_up_s + step.hold_s)
         elif not step.is_spare:
             requests_per_server += rate_per_s * estimate_search_s(plan.ramps[step.phase], step)

@@ -5,17 +5,14 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
 
 from stressor.common.excluded_nodes import describe_excluded_nodes
-from stressor.common.search_results import IDLE_LEVEL, TrialPurpose
 from stressor.common.text import WIDTH, escape_to_ascii, format_name_list, format_row
-from stressor.controller.capacity.duration import USUAL_STEP_OVERHEAD_S, estimate_search_s, estimate_trial_s
+from stressor.controller.capacity.duration import USUAL_STEP_OVERHEAD_S, estimate_search_in_plan_s
 from stressor.controller.capacity.shared_fill import find_rate_step
-from stressor.controller.capacity.trial import are_searches_judged_alike, is_check_reusable
 from stressor.controller.parts import expand_parts
 from stressor.controller.probe_grants import add_probe_baselines
 from stressor.controller.state import sum_planned_s
 from stressor.model import HEALTH_GATE, HEALTH_SIGNAL, Inventory, Plan, Role, Step, UnmeasuredPhase
 from stressor.plan.objective_rows import render_objectives
-from stressor.plan.search_ranges import has_search
 from stressor.plan.silence import render_tolerated_silence
 from stressor.probe.planning import describe_probe
 from stressor.workloads.registry import TRAITS_BY_KIND, count_step_jobs, get_workload
@@ -54,19 +51,8 @@ def render_phase_table(plan: Plan) -> Iterator[str]:
 
 def _estimate_typical_s(plan: Plan, steps: Sequence[Step]) -> float:
     """Return the expected time of a phase's steps if none is repeated. The last cool-down always counts."""
-    ramp = plan.ramps.get(steps[0].phase)
-    if ramp is not None:
-        phase = steps[0].phase
-        previous = plan.steps[steps[0].index - 1].phase if steps[0].index else ""
-        following = next((step.phase for step in plan.steps[steps[-1].index + 1 :]), "")
-        if previous and find_rate_step(plan, TRAITS_BY_KIND, previous):
-            return steps[-1].cool_down_s
-        search_s = estimate_search_s(ramp, steps[0]) + steps[-1].cool_down_s
-        if has_search(plan, previous) and is_check_reusable(plan, previous, phase):
-            search_s -= estimate_trial_s(ramp, steps[0], TrialPurpose.IDLE_BEFORE, IDLE_LEVEL)
-        if are_searches_judged_alike(plan, phase, following) and not find_rate_step(plan, TRAITS_BY_KIND, phase):
-            search_s -= estimate_trial_s(ramp, steps[0], TrialPurpose.IDLE_AFTER, IDLE_LEVEL)
-        return search_s
+    if steps[0].phase in plan.ramps:
+        return estimate_search_in_plan_s(plan, TRAITS_BY_KIND, steps[0].phase) + steps[-1].cool_down_s
     used = [step for step in steps if not step.is_spare]
     return sum_planned_s(used) + len(used) * USUAL_STEP_OVERHEAD_S - used[-1].cool_down_s + steps[-1].cool_down_s
 

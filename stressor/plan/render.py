@@ -43,7 +43,6 @@ from stressor.plan.overview import (
     render_unmeasured,
 )
 from stressor.plan.part_rows import render_parts
-from stressor.plan.search_ranges import has_search
 from stressor.plan.silence import render_tolerated_silence
 from stressor.plan.verdict_warnings import list_verdict_warnings
 from stressor.plan.workers_only import ACCEPT_OPTION, describe_workers_only_plan, list_phases_needing_reason
@@ -301,7 +300,7 @@ def _render_steps(preview: PlanPreview) -> Iterator[str]:
 
 def _is_spare_search_step(plan: Plan, step: Step) -> bool:
     """A search has dozens of these, all equal to its first step, so they are not listed one by one."""
-    return step.is_spare and has_search(plan, step.phase)
+    return step.is_spare and step.phase in plan.ramps
 
 
 def _render_spare_search_steps(plan: Plan, step: Step, end_s: float) -> Iterator[str]:
@@ -376,7 +375,7 @@ def _render_step(preview: PlanPreview, step: Step, end_s: float) -> Iterator[str
 def _render_gates(plan: Plan, step: Step) -> Iterator[str]:
     """A search names only the gates that the plan's first step lacks, and then its safety margins."""
     gates, first = step.gates, plan.steps[0]
-    is_search = has_search(plan, step.phase)
+    is_search = step.phase in plan.ramps
     if is_search and step.index > 0 and set(first.gates) <= set(gates):
         yield from format_item("gates: those of step 0")
         gates = tuple(gate for gate in gates if gate not in first.gates)
@@ -540,7 +539,7 @@ def _list_objects(preview: PlanPreview) -> Iterator[str]:
     for step in pod_steps:
         if _is_spare_search_step(plan, step):
             continue
-        others = ", and one for each further step" if has_search(plan, step.phase) else ""
+        others = ", and one for each further step" if step.phase in plan.ramps else ""
         for node in step.nodes:
             yield f"Job stressor-RUN/{_format_job_name(preview, step, node)}: step {step.index} on {node}{others}"
     for step in expand_parts(plan.steps):

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 from stressor.common.units import try_parse_percent
 from stressor.controller.capacity.rule import MAX_EXTRA_HOLDS, RETREAT_SHARES, list_rises
-from stressor.model import ParamValue, Phase, Plan, Ramp, RampRange
+from stressor.model import ParamValue, Phase, Ramp, RampRange
 from stressor.workloads.base.scaling import LoadScale, is_relative
 from stressor.workloads.base.search_spec import SearchSpec
 from stressor.workloads.base.spec import parse_ratio_param
@@ -27,11 +27,6 @@ _SPARE_STEPS = 10
 
 def is_capacity_search(phase: Phase) -> bool:
     return phase.ramp_range is not None
-
-
-def has_search(plan: Plan, phase: str) -> bool:
-    """Return whether the plan's phase of that name is a capacity search."""
-    return phase in plan.ramps and plan.ramps[phase].rules is not None
 
 
 def validate_search_range(ramp: RampRange, workload: Workload) -> Iterator[tuple[str, str]]:

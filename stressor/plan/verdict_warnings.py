@@ -9,7 +9,7 @@ from stressor.controller.capacity.trial_limits import count_needed_requests, get
 from stressor.model import DEFAULT_OBJECTIVE, SEARCH_PROBE_PER_S, Phase, Plan, ProbeVerb
 from stressor.plan.levels import UsableByHost, resolve_levels
 from stressor.plan.objective_rows import list_objective_phases
-from stressor.plan.search_ranges import has_search, is_capacity_search
+from stressor.plan.search_ranges import is_capacity_search
 from stressor.probe import spec as probe_spec
 from stressor.workloads.base.evidence_gaps import EvidenceGap, PlannedEvidence
 from stressor.workloads.registry import get_workload
@@ -61,7 +61,7 @@ def list_warning_changes(phases: Sequence[Phase], usable: UsableByHost, plan: Pl
 def list_verdict_warnings(phases: Sequence[Phase], usable: UsableByHost, plan: Plan) -> Iterator[str]:
     """Yield a warning for each gap in the evidence of `phases`, which are the plan's, as written."""
     for name, gap in _find_gaps(phases, usable, plan):
-        problem = "may report too high a capacity" if has_search(plan, name) else "cannot reach a verdict"
+        problem = "may report too high a capacity" if name in plan.ramps else "cannot reach a verdict"
         yield f"{name} {problem}: {gap.text}"
     if not plan.probe_rate_per_s:
         for name in list_objective_phases(plan):

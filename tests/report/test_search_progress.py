@@ -6,7 +6,7 @@ import pytest
 
 from stressor.common.search_results import IDLE_LEVEL, SearchTrial, TrialOutcome, TrialPurpose
 from stressor.controller import effects as fx
-from stressor.controller.capacity.duration import estimate_search_s
+from stressor.controller.capacity.duration import estimate_search_s, estimate_trial_s
 from stressor.controller.machine import handle_event, start_run
 from stressor.journal.records import JournalRecord
 from stressor.journal.writer import encode_value
@@ -81,6 +81,15 @@ def test_remaining_time_is_near_the_real_one_and_far_below_the_plan(at_s):
     estimate_s = dashboard.estimate_remaining(at_s).run_s
     assert 0.4 < estimate_s / (cluster.ended_s - at_s) < 2.5
     assert estimate_s < sum(step.warm_up_s + step.hold_s for step in cluster.plan.steps) / 3
+
+
+def test_time_left_counts_no_idle_check_that_searches_share():
+    plan = simulate("limited").plan
+    dashboard = replay_dashboard(8.0)
+    cpu, memory = dashboard.searches.searches.values()
+    alone_s = cpu.estimate_remaining_s(8.0) + estimate_search_s(memory.ramp, memory.step)
+    check_s = estimate_trial_s(plan.ramps["memory"], memory.step, TrialPurpose.IDLE_BEFORE, IDLE_LEVEL)
+    assert dashboard.estimate_remaining(8.0).run_s == pytest.approx(alone_s - check_s)
 
 
 def test_time_left_before_a_search_begins_is_the_plans_estimate():

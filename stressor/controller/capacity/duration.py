@@ -2,9 +2,12 @@
 
 from stressor.common.search_results import IDLE_LEVEL, TrialPurpose
 from stressor.controller.capacity.rule import list_rises
+from stressor.controller.capacity.shared_fill import find_rate_step
 from stressor.controller.capacity.state import QUIET_S
+from stressor.controller.capacity.trial import are_searches_judged_alike, is_check_reusable
 from stressor.controller.capacity.trial_limits import compute_trial_s
-from stressor.model import Phase, Ramp, Step
+from stressor.controller.traits import TraitsByKind
+from stressor.model import Phase, Plan, Ramp, Step
 
 USUAL_STEP_OVERHEAD_S = 4.0
 """What a step takes on the lab beyond its planned time: starting its pods, and proving that they have ended."""
@@ -24,6 +27,22 @@ def estimate_search_s(ramp: Ramp, planned: Phase | Step) -> float:
     """Return the time of a whole search. `planned` gives its warm-up, hold and cool-down."""
     first = TrialPurpose.IDLE_BEFORE
     return estimate_trial_s(ramp, planned, first, IDLE_LEVEL) + estimate_later_s(ramp, planned, first, IDLE_LEVEL)
+
+
+def estimate_search_in_plan_s(plan: Plan, traits: TraitsByKind, phase: str) -> float:
+    """Return the time of a search, without the idle checks and the fill that it usually shares with its neighbours."""
+    ramp, first = plan.ramps[phase], next(step for step in plan.steps if step.phase == phase)
+    phases = ["", *dict.fromkeys(step.phase for step in plan.steps), ""]
+    position = phases.index(phase, 1)
+    previous, following = phases[position - 1], phases[position + 1]
+    if previous and find_rate_step(plan, traits, previous):
+        return 0.0
+    search_s = estimate_search_s(ramp, first)
+    if previous in plan.ramps and is_check_reusable(plan, previous, phase):
+        search_s -= estimate_trial_s(ramp, first, TrialPurpose.IDLE_BEFORE, IDLE_LEVEL)
+    if are_searches_judged_alike(plan, phase, following) and not find_rate_step(plan, traits, phase):
+        search_s -= estimate_trial_s(ramp, first, TrialPurpose.IDLE_AFTER, IDLE_LEVEL)
+    return search_s
 
 
 def estimate_later_s(ramp: Ramp, planned: Phase | Step, purpose: TrialPurpose, level: int) -> float:

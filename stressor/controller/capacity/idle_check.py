@@ -77,7 +77,8 @@ def _find_next_search_step(state: RunState) -> Step | None:
 def _reuse_check(state: RunState, phase: str) -> Decision:
     trials = tuple(replace(trial, purpose=TrialPurpose.IDLE_BEFORE) for trial in state.capacity.passed_idle)
     state = replace(state, capacity=CapacityState(passed_idle=trials, idle_phase=phase))
-    return state, tuple(fx.RecordDecision(phase, _describe_trial(trial), trial=trial) for trial in trials)
+    decisions = (fx.RecordDecision(phase, f"at the last check, {_describe_trial(t)}", trial=t) for t in trials)
+    return state, tuple(decisions)
 
 
 def _begin_check(state: RunState, phase: str, purpose: TrialPurpose, hold_s: float, at_s: float) -> Decision:
@@ -174,5 +175,5 @@ def _skip_unchecked_phase(state: RunState, at_s: float) -> Decision:
 
 def _describe_trial(trial: SearchTrial) -> str:
     if trial.is_good:
-        return f"the idle cluster meets the objective: {describe_counts(trial)}"
-    return f"the idle cluster is not good: {trial.detail}"
+        return f"the idle cluster met the objective: {describe_counts(trial)}"
+    return f"the idle cluster was not good: {trial.detail}"

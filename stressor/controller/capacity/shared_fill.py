@@ -21,7 +21,7 @@ MIN_PODS = 24
 def find_rate_step(plan: Plan, traits: TraitsByKind, phase: str) -> Step | None:
     """Return the first step of the search for the start rate, if the first fill of `phase` can take its place."""
     held = next(step for step in reversed(plan.steps) if step.phase == phase)
-    if held is plan.steps[-1]:
+    if held is plan.steps[-1] or held.kind not in traits:
         return None
     timed = plan.steps[held.index + 1]
     held_ramp, timed_ramp = find_capacity_ramp(plan, phase), find_capacity_ramp(plan, timed.phase)

@@ -8,7 +8,7 @@ from stressor.common.results import Capacity
 from stressor.common.search_results import IDLE_LEVEL, SearchTrial, TrialPurpose
 from stressor.common.text import format_elapsed
 from stressor.controller import effects as fx
-from stressor.controller.capacity.duration import estimate_later_s, estimate_trial_s
+from stressor.controller.capacity.duration import estimate_later_s, estimate_search_in_plan_s, estimate_trial_s
 from stressor.controller.capacity.trial import find_capacity_ramp, get_judged_type
 from stressor.controller.state import RemainingTime, RunState, estimate_remaining_time, sum_planned_s
 from stressor.journal.records import JournalRecord, RecordKind
@@ -159,8 +159,10 @@ class SearchTracker:
     """The searches by phase, in plan order. It reads journal records, or the plan and the controller's effects."""
 
     searches: dict[str, SearchProgress] = field(default_factory=dict)
+    plan: Plan | None = None
 
     def set_plan(self, plan: Plan) -> None:
+        self.plan = plan
         for step in plan.steps:
             ramp = find_capacity_ramp(plan, step.phase)
             if ramp is not None and step.phase not in self.searches:
@@ -251,11 +253,15 @@ class SearchTracker:
     def estimate_remaining(self, state: RunState, now_s: float) -> RemainingTime | None:
         """Like `estimate_remaining_time`, with each search at its usual length."""
         planned = estimate_remaining_time(state, now_s)
-        if planned is None or not self.searches:
+        if planned is None or self.plan is None or not self.searches:
             return planned
         later_steps = state.plan.steps[state.next_step_index :]
         run_s = sum_planned_s(step for step in later_steps if step.phase not in self.searches)
-        run_s += sum(search.estimate_remaining_s(now_s) for search in self.searches.values())
+        for phase, other in self.searches.items():
+            if other.purpose is None and not other.is_over:
+                run_s += estimate_search_in_plan_s(self.plan, state.traits, phase)
+            elif self.current is None or other is not self.current.sharer:
+                run_s += other.estimate_remaining_s(now_s)
         search = self.current or self.searches.get(state.step.phase)
         if search is not None:
             return RemainingTime(search.estimate_remaining_s(now_s), run_s)
