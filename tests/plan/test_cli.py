@@ -229,7 +229,7 @@ def test_json_carries_the_verdict_and_the_whole_plan(tmp_path: Path) -> None:
     document = json.loads(output)
     assert (code, document["exit_code"], document["verdict"]) == (0, 0, "pass")
     assert document["schema_version"] == 1
-    assert document["next_command"].startswith("stressor run ")
+    assert document["next_command"].startswith("stressor preflight --prepare ")
     assert [step["phase"] for step in document["plan"]["steps"]] == ["warm"]
     assert document["plan"]["guarded"] == ["n1", "n2"]
 

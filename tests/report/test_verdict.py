@@ -123,7 +123,7 @@ def check_run_and_readers(path, monkeypatch, verdict, code, label=None):
     line = f"VERDICT   {label or verdict.upper()}  exit code {code}\n"
     assert line in screen
     assert "WARNING" not in screen.partition("VERDICT")[0]
-    assert any(read_journal(path).filter_records(("note.Results",))) is (code not in (98, 143))
+    assert any(read_journal(path).filter_records(("note.Results",))) is (code in (0, 6, 7))
     check_readers(path, verdict, code, label)
     monkeypatch.setattr("os.nice", int)
     monkeypatch.setattr("signal.signal", lambda *_: None)
