@@ -97,24 +97,24 @@ SCRIPTS = {
     ),
     "a margin between two holds": (
         RAMP,
-        f"{STALLS}, confirm 30, confirm 30 fsync" + ", confirm 30" * 3,
+        f"{STALLS}, confirm 30, confirm 30 fsync, confirm 30, confirm 30",
         "ceiling",
         30,
     ),
     "one fill": (QUARTERS, "confirm 3", "ceiling", 3),
     "fill with a shortage": (QUARTERS, "confirm 3 short", "shortfall", 3),
     "fill that misses": (QUARTERS, "confirm 3 missed, confirm 2 margin, confirm 1, confirm 1", "near_gate", 1),
-    "stalls at a fill's lowest level": (
-        QUARTERS,
-        "confirm 3 margin, confirm 2 margin, confirm 1 margin" + ", confirm 0 stalled" * 2 + ", confirm 0" * 3,
-        "bracketed",
-        0,
-    ),
     "lowest level held before it stalled": (
         QUARTERS,
-        "confirm 3 margin, confirm 2 margin, confirm 1 margin, confirm 0" + ", confirm 0 stalled" * 3,
+        "confirm 3 margin, confirm 2 margin, confirm 1 margin, confirm 0" + ", confirm 0 stalled" * 2,
         "unconfirmed",
         None,
+    ),
+    "a compaction after every second hold": (
+        RAMP,
+        f"{UP_TO_20}, confirm 20 stalled, confirm 20, confirm 20, confirm 20 stalled, confirm 16, confirm 16",
+        "bracketed",
+        16,
     ),
     "large rises": (LARGE, "rise 5 easy, rise 14 easy, rise 23 easy, rise 28 easy, confirm 30", "ceiling", 30),
     "too slow for a large rise": (

@@ -61,7 +61,7 @@ def test_short_search_fires_no_gate_and_answers_on_a_quiet_cluster(model, cores)
 def test_answer_is_near_the_true_capacity_and_no_gate_fires(model, resource):
     outcome = simulate_search(model, resource, seed=1)
     if (model, resource) == ("stall every five minutes", "memory"):
-        # Four stalls meet this seed's seven holds, as they do in about one such search in five. That is no failure.
+        # Stalls meet this seed's holds at its lowest level, as in about a third of such searches. That is no failure.
         assert outcome.end == "exit 6, unconfirmed"
         outcome = simulate_search(model, resource, seed=2)
     assert (outcome.has_answer, outcome.has_gate_fired) == (True, False)

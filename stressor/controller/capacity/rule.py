@@ -31,6 +31,8 @@ FILL_RETREAT_SHARE = 0.75
 """Of the memory or the pods that a fill had reached when it missed."""
 MAX_EXTRA_HOLDS = 2
 """A search in which several trials missed, or too many requests in all, holds its level up to this many more times."""
+MAX_HOLDS_IN_A_ROW = 2
+"""Kubernetes compacts etcd every five minutes, which stalls a slow disk. Three holds never fit between two of those."""
 LARGE_RISE_HEADROOM = 10
 """A large rise follows only a rise whose p99 met the objective this many times over."""
 _DESCENT_RISES = 3
@@ -223,11 +225,7 @@ class _Search:
     def _confirm_at_or_below(self, level: int) -> _Trials[None]:
         failure = yield from self._confirm(level)
         for share in RETREAT_SHARES:
-            if failure is None:
-                return
-            # A fill has few levels. Its lowest gets the remaining tries, or rare stalls would often leave no answer.
-            has_stalled = failure.outcome is TrialOutcome.MISSED and failure.is_transient
-            if not has_stalled and not self._can_lower_level_help(failure):
+            if failure is None or not self._can_lower_level_help(failure):
                 return
             failure = yield from self._confirm(self._choose_lower_level(failure, share))
 
@@ -260,15 +258,17 @@ class _Search:
             if not self._has_passed(trial):
                 return trial
             good_trials = list_good_trials_since_miss(self.trials, level)
-            holds = sum(other.purpose is TrialPurpose.CONFIRM for other in good_trials)
-            extra_holds = holds - 1
-            if extra_holds < self._count_extra_holds():
+            in_a_row = sum(other.purpose is TrialPurpose.CONFIRM for other in good_trials)
+            # A lower level follows only a failure, so every earlier hold had at least this load.
+            in_all = sum(other.purpose is TrialPurpose.CONFIRM and self._has_passed(other) for other in self.trials)
+            needed = 1 + self._count_extra_holds()
+            if in_all < needed or in_a_row < min(needed, MAX_HOLDS_IN_A_ROW):
                 continue
             excess = self._describe_excess_misses(level)
             if not excess:
                 self.confirmed = level
                 return None
-            if extra_holds >= MAX_EXTRA_HOLDS:
+            if in_a_row > MAX_EXTRA_HOLDS:
                 raise _SearchEndError(RampStopReason.UNCONFIRMED, excess)
 
     def _record_limit(self, confirmation: SearchTrial) -> None:
