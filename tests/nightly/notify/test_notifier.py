@@ -100,7 +100,9 @@ def test_annotations_reuse_the_evaluated_run(folder: Path) -> None:
     nightly = NightlyResult(0, 60.0, HEADER.run, load_run_from_journal(get_journal_path(folder, HEADER.run)))
     with serve_recorder() as box:
         assert count_calls(evaluate_phases, partial(build_notifier(folder, box.url).send, nightly, ())) == 0
-    assert box.requests[-1].json["text"] == f"phase disk of run {HEADER.run}: pass"
+    # The webhook is sent at the same time, so it may arrive last.
+    annotations = [item.json["text"] for item in box.requests if item.path == "/api/annotations"]
+    assert annotations[-1] == f"phase disk of run {HEADER.run}: pass"
 
 
 @pytest.mark.slow
