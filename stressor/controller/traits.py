@@ -30,6 +30,8 @@ class KindTraits:
     origin: LoadOrigin
     repeats_only_after_stall: bool = False
     """Whether a spare step runs only in place of one in which the API stalled, and only once in a phase."""
+    is_client_server: bool = False
+    """Whether a server starts first, waits for its client and ends with it."""
     is_soak: bool = False
     """Whether the load is held for hours. Such a step stops if the latency probe is lost."""
     schedule_pods: Callable[[Step], PodSchedule] | None = None

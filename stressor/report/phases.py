@@ -181,7 +181,7 @@ class _EvidenceBuilder:
             from_s = record.t + warm_up_s
             held = TimeWindow(from_s, from_s)
             workload = WORKLOADS_BY_KIND.get(kind)
-            if workload and workload.is_client_server:
+            if workload and workload.traits.is_client_server:
                 # The server starts first, waits for its client and ends with it.
                 self.until_s[self.current_step] = from_s + hold_s
         self.steps[self.current_step] = replace(step, seen=seen, held=held)

@@ -97,7 +97,9 @@ def _begin_hold(state: RunState, at_s: float) -> SearchState:
     # Paced pods reach their nodes in turn, and that is already their full load.
     if search.first_seen_s is None or (state.stage is not Stage.LOADING and not state.is_paced):
         return search
-    return replace(search, hold=Hold(at_s + step.warm_up_s, search.first_seen_s + step.warm_up_s + step.hold_s))
+    # A server's load ends with its client's, which starts last.
+    began_s = at_s if state.traits[step.kind].is_client_server else search.first_seen_s
+    return replace(search, hold=Hold(at_s + step.warm_up_s, began_s + step.warm_up_s + step.hold_s))
 
 
 def is_probe_data_due(state: RunState, at_s: float) -> bool:

@@ -74,8 +74,6 @@ class Workload:
     """Whether it may use up a node's memory, so that preflight's summary includes the kubelet's settings."""
     measures_etcd_fsyncs: bool = False
     """Whether its result comes from etcd's metrics, so that in workers-only mode it needs a bystander's etcd."""
-    is_client_server: bool = False
-    """Whether a server starts first, waits for its client and ends with it."""
     startup_allowance_s: float = 0.0
     """The extra deadline, beyond warm-up and hold, if pods start one by one."""
     divide_load: Callable[[Params, int], Params] | None = None

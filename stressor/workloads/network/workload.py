@@ -16,12 +16,12 @@ WORKLOAD = Workload(
     traits=KindTraits(
         origin=LoadOrigin.PODS,
         repeats_only_after_stall=True,
+        is_client_server=True,
         is_missing_reference=host_port.is_missing_reference,
     ),
     touches_storage=False,
     writes_to_etcd=False,
     judges_written_objective=lambda params: True,
-    is_client_server=True,
     find_evidence_gaps=planning.find_evidence_gaps,
     has_bottleneck_only_on_failure=True,
     evaluate=capacity.evaluate_phase,
