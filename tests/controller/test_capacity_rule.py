@@ -174,12 +174,12 @@ def test_search_gives_up_at_a_quarter_of_its_highest_good_level():
     assert (stop.reason, stop.confirmed_level) == (RampStopReason.UNCONFIRMED, None)
 
 
-def test_confirmation_rests_on_the_mean_of_both_saturated_tries():
+@pytest.mark.parametrize(("tries", "mean"), [((288, 212), 250), ((190, 166), 178)])
+def test_confirmation_rests_on_the_mean_of_both_saturated_tries(tries, mean):
+    """The good rise before them served 244."""
     trials, choice = follow_script("rise 15, rise 20", RATE)
-    trials += [
-        make_trial(RATE, choice, "saturated", 2 + number, achieved=served) for number, served in enumerate((288, 212))
-    ]
-    assert LEVELS[choose_next_trial(RATE, HOLD_S, trials).level].value == pytest.approx(0.9 * 250, rel=0.02)
+    trials += [make_trial(RATE, choice, "saturated", 2 + number, achieved=rate) for number, rate in enumerate(tries)]
+    assert LEVELS[choose_next_trial(RATE, HOLD_S, trials).level].value == pytest.approx(0.9 * mean, rel=0.03)
 
 
 def test_confirmation_that_fell_far_behind_is_followed_by_one_below_its_throughput():

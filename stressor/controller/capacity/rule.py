@@ -24,7 +24,7 @@ from stressor.controller.quorum import LEADER_CHANGES_SIGNAL
 from stressor.model import DEFAULT_OBJECTIVE, GateAction, Objective, Ramp, RampStop, RampStopReason, SearchRules
 
 SERVED_SHARE = 0.9
-"""Of the highest throughput. A queue needs this much spare capacity to stay short."""
+"""Of the measured throughput. A queue needs this much spare capacity to stay short."""
 RETREAT_SHARES = (0.85, 0.85, 0.7, 0.5)
 """Of the level that was not confirmed, for each further try. Together they go down to a quarter of the load."""
 FILL_RETREAT_SHARE = 0.75
@@ -161,7 +161,7 @@ class _Search:
             trial = yield from self._measure(level, TrialPurpose.RISE)
             if trial.is_good and trial.shortfall:
                 self.limit = trial
-                return min(level, _find_level_at_most(self.ramp, SERVED_SHARE * self._estimate_throughput()))
+                return min(level, _find_level_at_most(self.ramp, SERVED_SHARE * self._estimate_throughput(level)))
             if trial.is_good:
                 good = yield from self._rise_fast(trial)
                 level = self._find_usual_rise(good)
@@ -215,12 +215,9 @@ class _Search:
                 return False
         return rise.p99_s * LARGE_RISE_HEADROOM <= self.objective.within_s
 
-    def _estimate_throughput(self) -> float:
-        """Average the tries of each level. The better of two is often more than a whole hold can serve."""
-        served_by_level: dict[int, list[float]] = {}
-        for trial in list_good_rises(self.trials):
-            served_by_level.setdefault(trial.level, []).append(trial.achieved or 0.0)
-        return max(map(mean, served_by_level.values()))
+    def _estimate_throughput(self, level: int) -> float:
+        """Average the tries of the level that fell behind. The best short trial often served more than a hold can."""
+        return mean(trial.achieved or 0.0 for trial in list_good_rises(self.trials) if trial.level == level)
 
     def _confirm_at_or_below(self, level: int) -> _Trials[None]:
         failure = yield from self._confirm(level)
