@@ -6,6 +6,7 @@ import random
 import pytest
 
 from stressor.controller import effects as fx
+from stressor.controller import events as ev
 from stressor.lab.simulation.api_models import ApiModel, Curve
 from stressor.lab.simulation.capacity_cluster import CapacityCluster, Interruption
 from stressor.lab.simulation.capacity_runs import GIB, make_capacity_plan, make_memory_search
@@ -48,6 +49,26 @@ def test_only_one_stall_repeats_a_network_step(monkeypatch, tmp_path, stalls, st
     assert ("network-step-repeated" in [finding.code for finding in phase.findings]) == (steps == 5)
     if verdict is Verdict.PASS:
         assert "of host throughput" in phase.measured
+
+
+def test_stall_in_the_last_seconds_of_a_late_client_repeats_the_step(monkeypatch, tmp_path):
+    class LateClientRun(suite_run.SuiteRun):
+        def _start_load(self, step, now_s):
+            super()._start_load(step, now_s + 4)
+
+        def _execute_one(self, effect, now_s):
+            if isinstance(effect, fx.WatchLoad) and self.load and now_s < self.load.from_s:
+                self.events.put(ev.LoadSeen(now_s, self.load.step.nodes[0], 1, ()))
+            super()._execute_one(effect, now_s)
+
+        def _draw_latency_s(self, verb, slot):
+            is_first = self.load and len(self.list_effects(fx.StartLoad)) == 1
+            is_stalled = is_first and -2 <= self.clock.now_s() - self.load.to_s < 0
+            return 1.5 if is_stalled else super()._draw_latency_s(verb, slot)
+
+    monkeypatch.setattr(suite_run, "SuiteRun", LateClientRun)
+    report = suite_run.simulate_command(LARGE, "stressor run capacity --phases network", tmp_path)
+    assert (len(report.steps), report.verdict) == (5, Verdict.PASS)
 
 
 def search_memory(api, is_stall_due):
