@@ -630,7 +630,7 @@ def _load_saved_plan(
 def _refuse_other_version(path: Path, outline: PlanOutline, inventory: str | None) -> None:
     """Raise Refused unless this version saved the plan. `inventory` is the value of --inventory."""
     saved = outline.inputs
-    # Another version may turn the same steps into other load, which nobody has reviewed.
+    # Another version may turn the same steps into other load, which has not been reviewed.
     if outline.plan_format == SCHEMA and saved.stressor_version == __version__:
         return
     lines = [

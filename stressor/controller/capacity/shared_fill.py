@@ -21,12 +21,14 @@ MIN_PODS = 24
 def find_rate_step(plan: Plan, traits: TraitsByKind, phase: str) -> Step | None:
     """Return the first step of the search for the start rate, if the first fill of `phase` can take its place."""
     held = next(step for step in reversed(plan.steps) if step.phase == phase)
-    if held is plan.steps[-1] or held.kind not in traits:
+    if held is plan.steps[-1]:
         return None
     timed = plan.steps[held.index + 1]
     held_ramp, timed_ramp = find_capacity_ramp(plan, phase), find_capacity_ramp(plan, timed.phase)
+    if held_ramp is None or timed_ramp is None:
+        return None
     schedule_held, schedule_timed = traits[held.kind].schedule_pods, traits[timed.kind].schedule_pods
-    if held_ramp is None or timed_ramp is None or schedule_held is None or schedule_timed is None:
+    if schedule_held is None or schedule_timed is None:
         return None
     slow, fast = schedule_held(held), schedule_timed(timed)
     # A lower ceiling for the rate could not fill the node within the warm-up.

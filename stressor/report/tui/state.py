@@ -32,6 +32,7 @@ from stressor.report.records import (
 from stressor.report.search.progress import SearchTracker
 from stressor.report.stages import StageTracker
 from stressor.report.status import JOURNAL_SILENCE_S
+from stressor.workloads.registry import TRAITS_BY_KIND
 
 _GUARD_PROBLEM_LABELS: dict[str, str] = {
     RecordKind.GUARD_REFUSED: "REFUSED",
@@ -161,7 +162,7 @@ class DashboardState:
     def estimate_remaining(self, now_s: float) -> RemainingTime | None:
         """Return the planned remaining time, plus the average overhead so far for each upcoming step."""
         steps = (*(() if self.step is None else (self.step,)), *self.upcoming)
-        state = RunState(replace(self.plan, steps=steps), self.stage, self.since_s, traits={})
+        state = RunState(replace(self.plan, steps=steps), self.stage, self.since_s, TRAITS_BY_KIND)
         planned = self.searches.estimate_remaining(state, now_s) if steps else None
         if planned is None:
             return None
