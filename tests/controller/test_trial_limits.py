@@ -13,9 +13,9 @@ WRITES_PER_S = 5.5
     ("purpose", "length_s", "misses"),
     [
         (TrialPurpose.IDLE_BEFORE, 60, 3),
-        (TrialPurpose.RISE, 15, 0),
+        (TrialPurpose.RISE, 10, 0),
         (TrialPurpose.CONFIRM, 120, 2),
-        (TrialPurpose.RECHECK, 15, 0),
+        (TrialPurpose.RECHECK, 10, 0),
         (TrialPurpose.IDLE_AFTER, 30, 1),
     ],
 )
@@ -39,6 +39,6 @@ def test_long_confirmation_allows_nearly_the_share_of_the_objective():
     assert 9_000 < count_allowed_misses(TrialPurpose.CONFIRM, 100_000, Objective(1.0, 0.9)) < 10_000
 
 
-@pytest.mark.parametrize(("hold_s", "rise_s"), [(5.0, 5.0), (30.0, 8.0), (100.0, 12.0)])
+@pytest.mark.parametrize(("hold_s", "rise_s"), [(5.0, 5.0), (30.0, 8.0), (160.0, 13.0)])
 def test_i2_short_trial_lasts_whole_seconds_and_never_longer_than_the_hold(hold_s, rise_s):
     assert compute_trial_s(TrialPurpose.RISE, hold_s) == rise_s

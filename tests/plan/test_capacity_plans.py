@@ -49,7 +49,7 @@ def test_expected_time_on_large_nodes_is_at_most_40_minutes(cluster):
     times = re.findall(r"(\d+)m(\d\d)s", "\n".join(render_phase_table(cluster.fit().source.plan)))
     assert len(times) == 6  # The pod starts take no time of their own.
     total_minutes = sum(int(minutes) + int(seconds) / 60 for minutes, seconds in times)
-    assert 30 <= total_minutes <= 40
+    assert 25 <= total_minutes <= 40
 
 
 def test_the_short_plan_has_each_ceiling_and_a_realistic_time(cluster):

@@ -19,12 +19,12 @@ TYPICAL_SEARCH_HOLDS = 6
 confirmations."""
 FALSE_CONFIRMATION_RATE = 0.05
 """At most this share of confirmations pass a level that misses exactly as often as the objective allows."""
-_STEERING_SHARE, _MIN_STEERING_S = 1 / 8, 8.0
+_STEERING_SHARE, _MIN_STEERING_S = 1 / 12, 8.0
 _CHECK_SHARE = 1 / 2
 
 
 def compute_trial_s(purpose: TrialPurpose, hold_s: float) -> float:
-    """Return 15 s to steer, 60 s to check the idle cluster, 30 s to check it again, and 120 s to confirm."""
+    """Return 10 s to steer, 60 s to check the idle cluster, 30 s to check it again, and 120 s to confirm."""
     if purpose in CONFIRMING_PURPOSES:
         return hold_s
     share = _STEERING_SHARE if purpose in STEERING_PURPOSES else _CHECK_SHARE
