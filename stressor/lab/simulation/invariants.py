@@ -31,8 +31,9 @@ class InvariantChecker:
     """Checks one run.
 
     `stop_cause` is why it must stop, if it must. Proofs requested before `last_start_s` do not count. `unseen` is
-    started load that no guard has seen. `waiting` counts the ticks since the stop for which a host had neither a proof
-    nor a kill over a new connection. `survivors` holds the arrival time and uptime of each host's last survivor report.
+    started load that no guard has seen, unless it was ended early. `waiting` counts the ticks since the stop for which
+    a host had neither a proof nor a kill over a new connection. `survivors` holds the arrival time and uptime of each
+    host's last survivor report.
     """
 
     plan: Plan
@@ -95,6 +96,8 @@ class InvariantChecker:
                 self.proven, self.waiting = set(), dict.fromkeys(self.plan.guarded, 0)
                 self.verdict_by_s = max(at_s, self.last_start_s + ARRIVAL_S) + ABORT_S
                 self._require_stop("the stop")
+            case fx.EndStep():
+                self.unseen -= {(effect.step, host) for host in effect.hosts}
             case fx.KillOverSsh():
                 yield from self._check_reconnect_kill(effect.host, at_s)
             case fx.CleanUp(suspend_only=False):
