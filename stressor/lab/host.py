@@ -14,7 +14,7 @@ from stressor.lab.errors import LabError
 from stressor.lab.golang import CONTAINERD_PROGRAMS
 from stressor.lab.launch import launch_recorded
 from stressor.lab.paths import ETCD_DATA, FREEZABLE_DIR, SCRATCH_DIR, LabHost, LabPaths
-from stressor.lab.presets import FlavourLayout
+from stressor.lab.presets import CgroupDriver, FlavourLayout
 from stressor.lab.process import run_checked
 from stressor.lab.state import LabProcess, LabState, read_start_time
 
@@ -184,6 +184,7 @@ def build_nspawn_command(
     artifacts: LabArtifacts,
     is_cgroup_v1: bool,
     layout: FlavourLayout,
+    driver: CgroupDriver,
 ) -> tuple[list[str], dict[str, str]]:
     """Return the command line and extra environment that boot `host`."""
     argv = [
@@ -194,10 +195,14 @@ def build_nspawn_command(
         "--capability=all", f"--system-call-filter={_EXTRA_SYSCALLS}",
         *_build_bind_args(paths, host, artifacts, layout),
     ]  # fmt: skip
+    env = {"SYSTEMD_NSPAWN_API_VFS_WRITABLE": "1"}
     if is_cgroup_v1:
         argv.append("systemd.unified_cgroup_hierarchy=0")
-    unified = "0" if is_cgroup_v1 else "1"
-    return argv, {"SYSTEMD_NSPAWN_API_VFS_WRITABLE": "1", "SYSTEMD_NSPAWN_UNIFIED_HIERARCHY": unified}
+    # Without this variable a host gets the machine's layout, and there is no other way to ask for the hybrid one. The
+    # systemd driver needs it: in a container, systemd learns that a scope is empty only from the v2 hierarchy.
+    if not is_cgroup_v1 or driver is CgroupDriver.CGROUPFS:
+        env["SYSTEMD_NSPAWN_UNIFIED_HIERARCHY"] = "0" if is_cgroup_v1 else "1"
+    return argv, env
 
 
 def boot_host(state: LabState, paths: LabPaths, host: LabHost, artifacts: LabArtifacts, memory_bytes: int) -> None:
@@ -209,7 +214,8 @@ def boot_host(state: LabState, paths: LabPaths, host: LabHost, artifacts: LabArt
     for folder in tree_paths:
         cgroups.create_tree(folder)
     cgroups.limit_memory(tree_paths, memory_bytes)
-    argv, env = build_nspawn_command(paths, host, artifacts, cgroups.is_cgroup_v1(mounted), state.layout)
+    is_cgroup_v1 = cgroups.is_cgroup_v1(mounted)
+    argv, env = build_nspawn_command(paths, host, artifacts, is_cgroup_v1, state.layout, state.profile.cgroup_driver)
     launch_recorded(
         state,
         f"host {host.name}",

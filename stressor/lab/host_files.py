@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from stressor.lab import paths
 from stressor.lab.kubeadm import KUBEADM_MANIFESTS_DIR
 from stressor.lab.network import OVERLAY_MTU
-from stressor.lab.presets import FlavourLayout, LabProfile
+from stressor.lab.presets import CgroupDriver, FlavourLayout, LabProfile
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,22 +29,27 @@ class SshIdentity:
 
 
 # systemd-nspawn mounts the controllers read-only, but the kubelet must create cgroups. A plain remount fails with
-# "busy"; a bind remount works. The v2 hierarchy provides cgroup.kill, cgroup.freeze and pressure files, even without
-# controllers.
+# "busy"; a bind remount works. systemd has started by then, so on cgroup v1 it manages no controller: with either
+# driver, the kubelet and runc write the limits and weights themselves.
 _PREPARE_SCRIPT = """\
 #!/bin/sh
 set -u
 for c in memory cpuacct cpuset cpu blkio pids freezer devices; do
     [ -d /sys/fs/cgroup/$c ] && mount -o remount,bind,rw /sys/fs/cgroup/$c
 done
-if [ -d /sys/fs/cgroup/memory ] && ! mountpoint -q /sys/fs/cgroup/unified; then
-    mount -o remount,rw /sys/fs/cgroup
-    mkdir -p /sys/fs/cgroup/unified && mount -t cgroup2 none /sys/fs/cgroup/unified
-fi
+{mount_unified}
 mount --make-rshared /
 sysctl -q -w net.ipv4.ip_forward=1
 exit 0
 """
+
+# The v2 hierarchy provides cgroup.kill, cgroup.freeze and pressure files, even without controllers. With the systemd
+# driver it must be there at boot or not at all: runc expects systemd to create each container's cgroup in it.
+_MOUNT_UNIFIED = """\
+if [ -d /sys/fs/cgroup/memory ] && ! mountpoint -q /sys/fs/cgroup/unified; then
+    mount -o remount,rw /sys/fs/cgroup
+    mkdir -p /sys/fs/cgroup/unified && mount -t cgroup2 none /sys/fs/cgroup/unified
+fi"""
 
 _PREPARE_UNIT = """\
 [Unit]
@@ -85,6 +90,10 @@ state = "{{state}}"
   [plugins."io.containerd.grpc.v1.cri".cni]
     bin_dir = "/usr/lib/cni"
     conf_dir = "/etc/cni/net.d"
+  [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
+    runtime_type = "io.containerd.runc.v2"
+    [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc.options]
+      SystemdCgroup = {{systemd_cgroup}}
 """
 
 _KUBELET_COMMAND = """\
@@ -261,7 +270,10 @@ def render_etc_hosts(hosts: tuple[paths.LabHost, ...]) -> str:
     return "\n".join(lines) + "\n"
 
 
-def _list_common_files(host: paths.LabHost, hosts: tuple[paths.LabHost, ...], identity: SshIdentity) -> list[HostFile]:
+def _list_common_files(
+    host: paths.LabHost, hosts: tuple[paths.LabHost, ...], identity: SshIdentity, profile: LabProfile
+) -> list[HostFile]:
+    mount_unified = _MOUNT_UNIFIED if profile.cgroup_driver is CgroupDriver.CGROUPFS else ""
     return [
         HostFile("etc/hostname", f"{host.name}\n"),
         HostFile("etc/hosts", render_etc_hosts(hosts)),
@@ -273,7 +285,7 @@ def _list_common_files(host: paths.LabHost, hosts: tuple[paths.LabHost, ...], id
         HostFile(f"etc/ssh/authorized_keys/{paths.OPERATOR_USER}", identity.authorized_key + "\n"),
         HostFile(f"etc/sudoers.d/{paths.OPERATOR_USER}", _SUDOERS, 0o440),
         HostFile("etc/systemd/journald.conf.d/stressor.conf", _JOURNALD),
-        HostFile("usr/local/lib/stressor-lab/prepare", _PREPARE_SCRIPT, 0o755),
+        HostFile("usr/local/lib/stressor-lab/prepare", _PREPARE_SCRIPT.format(mount_unified=mount_unified), 0o755),
         HostFile("etc/systemd/system/stressor-prepare.service", _PREPARE_UNIT),
     ]
 
@@ -290,7 +302,12 @@ def _list_node_files(
     host: paths.LabHost, hosts: tuple[paths.LabHost, ...], layout: FlavourLayout, profile: LabProfile
 ) -> list[HostFile]:
     state_dir = layout.runtime_socket.rpartition("/")[0]
-    containerd = _CONTAINERD_CONFIG.format(root=layout.runtime_root, state=state_dir, socket=layout.runtime_socket)
+    containerd = _CONTAINERD_CONFIG.format(
+        root=layout.runtime_root,
+        state=state_dir,
+        socket=layout.runtime_socket,
+        systemd_cgroup="true" if profile.cgroup_driver is CgroupDriver.SYSTEMD else "false",
+    )
     files = [
         HostFile("etc/containerd/config.toml", containerd),
         HostFile("etc/cni/net.d/10-stressor.conflist", render_cni_config(host, profile)),
@@ -326,7 +343,7 @@ def list_host_files(
     layout: FlavourLayout,
     profile: LabProfile,
 ) -> tuple[HostFile, ...]:
-    files = _list_common_files(host, hosts, identity)
+    files = _list_common_files(host, hosts, identity, profile)
     if host.is_node:
         files += _list_node_files(host, hosts, layout, profile)
     else:

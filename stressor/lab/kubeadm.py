@@ -63,7 +63,7 @@ def build_kubelet_config(
     config: dict[str, Any] = {
         "apiVersion": "kubelet.config.k8s.io/v1beta1",
         "kind": "KubeletConfiguration",
-        "cgroupDriver": "cgroupfs",
+        "cgroupDriver": profile.cgroup_driver.value,
         "failSwapOn": False,
         # cgroup v1 refuses a pod's CPU limit above its node's quota, and the pod would not start.
         "cpuCFSQuota": False,

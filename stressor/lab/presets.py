@@ -121,6 +121,13 @@ _EVICTION = MappingProxyType({"memory.available": "100Mi", "nodefs.available": "
 """The upstream memory threshold. Disk thresholds are minimal, because the disk is the machine's."""
 
 
+class CgroupDriver(StrEnum):
+    """The values of the kubelet's `cgroupDriver`."""
+
+    CGROUPFS = "cgroupfs"
+    SYSTEMD = "systemd"
+
+
 @dataclass(frozen=True, slots=True)
 class LabProfile:
     """The hosts of a lab and their intentional slowness.
@@ -134,6 +141,7 @@ class LabProfile:
 
     description: tuple[str, ...]
     flavour: Flavour = Flavour.KUBEADM
+    cgroup_driver: CgroupDriver = CgroupDriver.CGROUPFS
     flush_ms: float = DEFAULT_DELAY_MS
     eviction_hard: Mapping[str, str] = field(default_factory=lambda: _EVICTION)
     pods_cpu_m: int | None = None
@@ -159,7 +167,9 @@ _STOCK = LabProfile(
         "a cluster as kubeadm installs it by default:",
         "control-plane nodes cp-a, cp-b and cp-c with the NoSchedule taint",
         "workers worker-a and worker-b, and no bystander",
+        "the systemd cgroup driver",
     ),
+    cgroup_driver=CgroupDriver.SYSTEMD,
     list_hosts=paths.list_stock_hosts,
     taint_control_plane=True,
 )

@@ -1,7 +1,6 @@
 """A soak's churn on the stock lab: a healthy hour, planted leftovers, and an abort without the API."""
 
 import json
-import os
 import subprocess
 import time
 from contextlib import contextmanager
@@ -11,6 +10,7 @@ import pytest
 
 from scripts.pages.services import evaluate_churn_hour, evaluate_leftovers
 from stressor.lab.host import build_enter_prefix, run_in_host
+from stressor.workloads.soak.leftovers import MIN_HOLD_S
 from stressor.workloads.soak.trends import NODE_PROGRAMS, RESIDENT_BYTES_TOPIC
 from tests.e2e.access import WORKERS, start_profile, start_stock_lab
 from tests.e2e.health_service import Service, watch_service
@@ -36,6 +36,39 @@ while time.monotonic() < end_s and not os.path.exists(sys.argv[1]):
     time.sleep(1)
 """
 """An imitation of a runtime that leaks: a process named as a shim stays for each pod that has gone."""
+LEAVE_SLICES = """\
+import glob, os, sys, time
+end_s, planted = time.monotonic() + 500, set()
+parent = "/sys/fs/cgroup/unified/kubepods.slice/kubepods-besteffort.slice"
+while time.monotonic() < end_s and not os.path.exists(sys.argv[1]):
+    for pod in glob.glob("/var/log/pods/stressor-*"):
+        uid = pod.rpartition("_")[2].replace("-", "_")
+        planted.add(f"{parent}/kubepods-besteffort-pod{uid}.slice")
+    for path in planted:
+        os.makedirs(path, exist_ok=True)
+    time.sleep(1)
+for path in planted:
+    os.rmdir(path)
+"""
+"""Each pod gets a second slice, which outlives it. The kubelet removes a pod's own slice, and every orphan in a v1
+hierarchy. So this one is in the v2 hierarchy, under another QoS class than that of the churn's pods."""
+LEAVE_NAMESPACES = """\
+import glob, os, subprocess, sys, time
+end_s, seen, planted = time.monotonic() + 500, set(), []
+while time.monotonic() < end_s and not os.path.exists(sys.argv[1]):
+    pods = set(glob.glob("/sys/fs/cgroup/memory/kubepods.slice/*/*-pod*.slice"))
+    for _ in seen - pods:
+        path = "/run/netns/cni-" + open("/proc/sys/kernel/random/uuid").read().strip()
+        open(path, "w").close()
+        subprocess.run(("unshare", f"--net={path}", "true"), check=True)
+        planted.append(path)
+    seen = pods
+    time.sleep(1)
+for path in planted:
+    subprocess.run(("umount", path), check=True)
+    os.remove(path)
+"""
+"""A network namespace, named and mounted as containerd does it, stays for each pod that has gone."""
 
 
 @pytest.fixture(scope="module")
@@ -73,20 +106,47 @@ def test_i3_abort_during_churn_is_verified_and_no_pod_starts_load_later(stock, t
 
 
 @contextmanager
-def leave_shims(name):
-    lab, stop_file = start_profile("stock"), f"/run/stop-shims-{os.getpid()}"
+def plant_leftovers(name, script):
+    lab, stop_file = start_profile("stock"), f"/run/stop-planting-{time.time_ns()}"
     host = lab.get_host(name)
-    with subprocess.Popen((*build_enter_prefix(lab.state, host), "python3", "-c", LEAVE_SHIMS, stop_file)):
+    with subprocess.Popen((*build_enter_prefix(lab.state, host), "python3", "-c", script, stop_file)) as planter:
         try:
             yield
         finally:
             run_in_host(lab.state, host, ("touch", stop_file))
+    assert planter.returncode == 0
+
+
+def run_shortest_churn(lab, folder):
+    """Return the exit code and the phase of the shortest soak that is checked for leftovers."""
+    with run_soak(lab, folder, int(MIN_HOLD_S), "--churn", "0.4") as run:
+        return run.wait_for_exit(300.0), read_phase(lab, run)
+
+
+def test_planted_pod_slices_and_network_namespaces_each_fail_a_short_soak(stock, tmp_path):
+    """Each worker has one kind of leftover, and is the control for the other kind."""
+    with plant_leftovers("worker-a", LEAVE_SLICES), plant_leftovers("worker-b", LEAVE_NAMESPACES):
+        exit_code, phase = run_shortest_churn(stock, tmp_path)
+    failures = [finding for finding in phase["findings"] if finding["severity"] != "pass"]
+    assert exit_code == 7
+    assert [(finding["code"], finding["severity"]) for finding in failures] == [("pod-leftovers-growing", "fail")] * 2
+    texts = list_texts(phase, "pod-leftovers-growing")
+    assert any("on worker-a" in text and "besteffort-pod" in text for text in texts), texts
+    assert any("on worker-b" in text and "/netns/cni-" in text for text in texts), texts
+
+
+@pytest.mark.parametrize("attempt", [1, 2])
+def test_short_soak_with_churn_passes_without_planted_leftovers(stock, tmp_path, attempt):
+    exit_code, phase = run_shortest_churn(stock, tmp_path)
+    assert exit_code == 0
+    # A soak that was too short to look passes too, but has no counts.
+    assert len(list_texts(phase, "pod-leftovers")) == len(WORKERS)
 
 
 @pytest.mark.evidence
 def test_evidence_churn_leftovers(stock, tmp_path, record):
     """The other worker is the healthy control."""
-    with leave_shims("worker-a"), run_soak(stock, tmp_path, 200, "--churn", "0.4") as run:
+    with plant_leftovers("worker-a", LEAVE_SHIMS), run_soak(stock, tmp_path, 200, "--churn", "0.4") as run:
         exit_code, phase = run.wait_for_exit(300.0), read_phase(stock, run)
     failures = [finding["text"] for finding in phase["findings"] if finding["severity"] != "pass"]
     result = {"exit_code": exit_code, "failures": failures, "notes": list_texts(phase, "soak-churn", "pod-leftovers")}

@@ -101,6 +101,15 @@ def test_the_tests_here_cover_every_workload_kind():
 
 
 @pytest.mark.ci
+def test_a_container_is_in_a_systemd_scope_in_every_cgroup_hierarchy(user):
+    (pid,) = user.lab.ssh("cp-a", "pgrep", "-x", "etcd").split()
+    lines = user.lab.ssh("cp-a", "cat", f"/proc/{pid}/cgroup").splitlines()
+    (path,) = {line.split(":", 2)[2] for line in lines}
+    assert path.startswith("/kubepods.slice/"), "this lab has the cgroupfs driver: run `stressor lab down`"
+    assert user.lab.ssh("cp-a", "systemctl", "is-active", path.rpartition("/")[2]).strip() == "active"
+
+
+@pytest.mark.ci
 def test_smoke_passes_by_name_and_loads_the_tainted_control_plane(user):
     taints = user.lab.kubectl("get", "nodes", "-o", "jsonpath={.items[*].spec.taints[*].key}")
     assert taints.split() == ["node-role.kubernetes.io/control-plane"] * 3

@@ -1,17 +1,23 @@
 """The files and choices that make the `stock` lab, checked without starting it."""
 
+import tomllib
+from collections import defaultdict
+from pathlib import Path
+
 import pytest
 import yaml
 
-from stressor.lab import cgroups, faults, inventory, kubeadm
+from stressor.lab import cgroups, faults, host_files, inventory, kubeadm
 from stressor.lab import host as lab_host
 from stressor.lab import paths as lab_paths
+from stressor.lab.build import LabArtifacts
 from stressor.lab.down import take_down
 from stressor.lab.errors import LabRefused
 from stressor.lab.fault_names import LabFault
 from stressor.lab.faults import RunningLab
 from stressor.lab.presets import Flavour, get_layout, get_profile
 from stressor.lab.state import LabRecord, LabState
+from stressor.lab.versions import DEFAULT_RELEASES
 from stressor.model import Role
 from tests.support.inventories import load_inventory
 
@@ -38,6 +44,40 @@ def test_a_joining_worker_gets_the_ca_where_its_kubelet_reads_it(flavour):
     documents = {document["kind"]: document for document in yaml.safe_load_all(init)}
     join = yaml.safe_load(kubeadm.render_join_config(hosts[-1], layout, profile))
     assert join["caCertPath"] == documents["ClusterConfiguration"]["certificatesDir"] + "/ca.crt"
+
+
+def render_worker_files(profile):
+    identity = host_files.SshIdentity("private", "public")
+    files = host_files.list_host_files(RECORD.hosts[-1], RECORD.hosts, identity, get_layout("kubeadm"), profile)
+    return {file.path: file.text for file in files}
+
+
+@pytest.mark.parametrize(("name", "driver"), [("stock", "systemd"), ("bastion", "systemd"), ("plain", "cgroupfs")])
+def test_kubelet_and_containerd_use_the_same_cgroup_driver(name, driver):
+    hosts, profile = RECORD.hosts, get_profile(name)
+    capacity = kubeadm.MachineCapacity(8 << 30, 2)
+    *_, kubelet = yaml.safe_load_all(
+        kubeadm.render_init_config(hosts[0], hosts, capacity, get_layout("kubeadm"), profile)
+    )
+    assert kubelet["cgroupDriver"] == driver
+    containerd = tomllib.loads(render_worker_files(profile)["etc/containerd/config.toml"])
+    runc = containerd["plugins"]["io.containerd.grpc.v1.cri"]["containerd"]["runtimes"]["runc"]
+    assert runc == {"runtime_type": "io.containerd.runc.v2", "options": {"SystemdCgroup": driver == "systemd"}}
+
+
+@pytest.mark.parametrize(
+    ("name", "is_cgroup_v1", "unified"),
+    [("stock", True, None), ("stock", False, "1"), ("plain", True, "0"), ("plain", False, "1")],
+)
+def test_with_the_systemd_driver_the_v2_hierarchy_is_mounted_only_at_boot(paths, name, is_cgroup_v1, unified):
+    profile = get_profile(name)
+    artifacts = LabArtifacts(DEFAULT_RELEASES, defaultdict(Path), Path(), Path(), (), "")
+    _, env = lab_host.build_nspawn_command(
+        paths, RECORD.hosts[-1], artifacts, is_cgroup_v1, get_layout("kubeadm"), profile.cgroup_driver
+    )
+    assert env.get("SYSTEMD_NSPAWN_UNIFIED_HIERARCHY") == unified
+    prepare = render_worker_files(profile)["usr/local/lib/stressor-lab/prepare"]
+    assert ("mount -t cgroup2" in prepare) == (name == "plain")
 
 
 def test_workers_have_neither_etcd_nor_an_api_server_in_the_inventory(paths):

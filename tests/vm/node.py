@@ -22,17 +22,10 @@ CPUS, MEMORY_MIB, RESERVED_MIB, EVICTION_MIB = 2, 2560, 700, 200
 TRANSLATED_MIB = 2048
 """The kubelet, containerd and runc overflow a small translation cache, and qemu then translates everything again."""
 _KUBELET_PATCH = {
-    "cgroupDriver": "systemd",
     "cpuCFSQuota": True,
     "systemReserved": {"memory": f"{RESERVED_MIB}Mi"},
     "evictionHard": {"memory.available": f"{EVICTION_MIB}Mi"},
 }
-_SYSTEMD_DRIVER = """\
-[plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
-  runtime_type = "io.containerd.runc.v2"
-  [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc.options]
-    SystemdCgroup = true
-"""
 _CONSOLE_UNIT = f"""\
 [Unit]
 Before=kubelet.service ssh.service
@@ -123,7 +116,7 @@ def _list_files(lab):
     for file in host_files.list_host_files(NODE, hosts, identity, state.layout, state.profile):
         text = file.text
         if file.path == "etc/containerd/config.toml":
-            text = text.replace("  restrict_oom_score_adj = true\n", "") + _SYSTEMD_DRIVER
+            text = text.replace("  restrict_oom_score_adj = true\n", "")
         yield vm.CpioEntry(file.path, text.encode(), stat.S_IFREG | file.mode)
     join = yaml.safe_load(kubeadm.render_join_config(NODE, state.layout, state.profile, state.record.releases))
     texts = {
