@@ -358,7 +358,9 @@ def _build_shared_fill_evidence(builder: _EvidenceBuilder, held: PhaseEvidence) 
             # The idle checks around that step count for both answers.
             around = [trial for trial in held.trials if trial.step in (None, step.index)]
             shared = tuple(trials[0] if trial.step == step.index else trial for trial in around)
-            evidence = replace(held, phase=name, kind=builder.kinds[name], steps=(filled,), before=None, after=None)
+            # What missed after the fill belongs to the hold, or to a later phase.
+            after = TimeWindow(trials[0].to_s, trials[0].to_s)
+            evidence = replace(held, phase=name, kind=builder.kinds[name], steps=(filled,), before=None, after=after)
             return [
                 replace(evidence, ramp=builder.ramps.get(name), ramp_stop=builder.ramp_stops.get(name), trials=shared)
             ]
