@@ -117,7 +117,7 @@ def _decide_repeat_after_stall(state: RunState) -> tuple[RunState, fx.RecordDeci
     has_margin = bool(search.near_gate) and not search.is_near_gate_transient
     is_harmful = has_margin or search.has_leader_changed or bool(search.outages.outage)
     may_repeat = bool(spare) and search.stalled_phase != step.phase and state.verdicts[-1] is not Verdict.FAIL
-    if requests.has_only_one_stall and may_repeat and not is_harmful:
+    if requests.has_only_one_burst and may_repeat and not is_harmful:
         state = replace(_accept_load_verdict(state), search=replace(search, stalled_phase=step.phase))
         return state, fx.RecordDecision(step.phase, "the API stalled once; repeating the step")
     text = f"{requests.total_misses} {requests.judged} missed the objective during the step"

@@ -73,6 +73,12 @@ SCRIPTS = {
     "slow generator": (RATE, "rise 15, rise 20 short, rise 20 short, confirm 15, recheck 20", "shortfall", 15),
     "missed confirmation": (RAMP, f"{UP_TO_20}, confirm 20 missed" + ", confirm 16" * 3, "bracketed", 16),
     "one stall": (RAMP, f"{UP_TO_20}, confirm 20 stalled" + ", confirm 20" * 3, "bracketed", 20),
+    "three stalled holds": (
+        RAMP,
+        f"{UP_TO_20}, confirm 20 stalled, confirm 20 stalled, confirm 16 stalled" + ", confirm 12" * 4,
+        "bracketed",
+        12,
+    ),
     "one slow fsync": (RAMP, "rise 15, rise 20 fsync, rise 20, rise 25, confirm 30", "ceiling", 30),
     "second slow fsync": (RAMP, "rise 15 fsync, rise 15, rise 20 fsync, confirm 15, confirm 15", "near_gate", 15),
     "slow fsync after a miss": (

@@ -149,6 +149,16 @@ def test_i4_run_with_load_that_no_guard_saw_does_not_pass():
     assert scenario.exit_code == ExitCode.INCONCLUSIVE
 
 
+def test_margin_before_the_load_appears_does_not_cost_the_answer():
+    scenario = start_scenario().run_until(Stage.STARTING).report_created()
+    scenario.run_seconds(4, unanswered={READY_SIGNAL}).tick()
+    while scenario.state.arrivals_until_s is not None:
+        scenario.run_seconds(1)
+    scenario.prove_early_end().start_load().finish_load().finish_run()
+    assert scenario.list_trials()[1].outcome is TrialOutcome.MARGIN
+    assert scenario.exit_code == ExitCode.PASS
+
+
 @pytest.mark.parametrize(
     ("metrics", "outcome"),
     [({"p99_s": 0.005}, TrialOutcome.GOOD), ({"p99_s": 0.02}, TrialOutcome.MISSED), ({}, TrialOutcome.INVALID)],

@@ -18,7 +18,7 @@ from tests.support.seeded_clusters import to_journal
 from tests.support.suite_clusters import LARGE
 
 
-def run_network_phase(monkeypatch, folder, stalls):
+def run_stalling(monkeypatch, folder, stalls, phases="network"):
     """`stalls` has, by the number of the load, the seconds of its hold in which every request times out."""
 
     class StallingRun(suite_run.SuiteRun):
@@ -28,7 +28,7 @@ def run_network_phase(monkeypatch, folder, stalls):
             return 1.5 if is_stalled else super()._draw_latency_s(verb, slot)
 
     monkeypatch.setattr(suite_run, "SuiteRun", StallingRun)
-    return suite_run.simulate_command(LARGE, "stressor run capacity --phases network", folder)
+    return suite_run.simulate_command(LARGE, f"stressor run capacity --phases {phases}", folder)
 
 
 @pytest.mark.parametrize(
@@ -43,12 +43,31 @@ def run_network_phase(monkeypatch, folder, stalls):
     ],
 )
 def test_only_one_stall_repeats_a_network_step(monkeypatch, tmp_path, stalls, steps, verdict):
-    report = run_network_phase(monkeypatch, tmp_path, stalls)
+    report = run_stalling(monkeypatch, tmp_path, stalls)
     (phase,) = report.phases
     assert (len(report.steps), phase.verdict, report.verdict) == (steps, verdict, verdict)
     assert ("network-step-repeated" in [finding.code for finding in phase.findings]) == (steps == 5)
     if verdict is Verdict.PASS:
         assert "of host throughput" in phase.measured
+
+
+def test_stall_that_begins_with_slow_requests_repeats_a_network_step(monkeypatch, tmp_path):
+    """That is how etcd's compaction looks on a slow disk."""
+
+    class SlowDiskRun(suite_run.SuiteRun):
+        def _draw_latency_s(self, verb, slot):
+            starts = self.list_effects(fx.StartLoad)
+            second = math.floor(self.clock.now_s() - starts[0][0]) if starts else None
+            return {6: 0.7, 7: 1.5, 8: 1.5}.get(second) or super()._draw_latency_s(verb, slot)
+
+    monkeypatch.setattr(suite_run, "SuiteRun", SlowDiskRun)
+    report = suite_run.simulate_command(LARGE, "stressor run capacity --phases network", tmp_path)
+    assert (len(report.steps), report.verdict) == (5, Verdict.PASS)
+
+
+def test_later_stall_is_not_charged_to_the_shared_fill(monkeypatch, tmp_path):
+    report = run_stalling(monkeypatch, tmp_path, {2: (6, 7)}, "pods-held,pod-starts,network")
+    assert [bool(phase.requests.periods) for phase in report.phases] == [False, False, True]
 
 
 def test_stall_in_the_last_seconds_of_a_late_client_repeats_the_step(monkeypatch, tmp_path):

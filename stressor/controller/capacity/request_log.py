@@ -61,9 +61,10 @@ class RequestLog:
         return bool(self._find_burst()) and not self.has_queue
 
     @property
-    def has_only_one_stall(self) -> bool:
+    def has_only_one_burst(self) -> bool:
+        """Whether all misses came together. On a slow disk, a stall can look like a queue."""
         times_s = [at_s for log in self.servers.values() for at_s in log.miss_times_s]
-        return self.has_stall and max(times_s) - min(times_s) <= LONGEST_STALL_S
+        return bool(self._find_burst()) and max(times_s) - min(times_s) <= LONGEST_STALL_S
 
     @property
     def has_queue(self) -> bool:
