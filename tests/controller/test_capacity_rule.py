@@ -29,6 +29,7 @@ RESULTS = {
     "saturated": {"outcome": TrialOutcome.GOOD, "shortfall": "the API fell behind", "is_saturated": True},
     "missed": {"outcome": TrialOutcome.MISSED, "missed": 1},
     "stalled": {"outcome": TrialOutcome.MISSED, "missed": 9, "sent": 12, "has_stall": True, "is_transient": True},
+    "paused": {"outcome": TrialOutcome.GOOD, "has_stall": True},
     "margin": {"outcome": TrialOutcome.MARGIN},
     "fsync": {"outcome": TrialOutcome.MARGIN, "margin_signal": "etcd_wal_fsync_p99_s", "is_transient": True},
     "election": {"outcome": TrialOutcome.MARGIN, "margin_signal": LEADER_CHANGES_SIGNAL},
@@ -73,12 +74,7 @@ SCRIPTS = {
     "slow generator": (RATE, "rise 15, rise 20 short, rise 20 short, confirm 15, recheck 20", "shortfall", 15),
     "missed confirmation": (RAMP, f"{UP_TO_20}, confirm 20 missed" + ", confirm 16" * 3, "bracketed", 16),
     "one stall": (RAMP, f"{UP_TO_20}, confirm 20 stalled" + ", confirm 20" * 3, "bracketed", 20),
-    "three stalled holds": (
-        RAMP,
-        f"{UP_TO_20}, confirm 20 stalled, confirm 20 stalled, confirm 16 stalled" + ", confirm 12" * 4,
-        "bracketed",
-        12,
-    ),
+    "tolerated stall in every hold": (RAMP, UP_TO_20 + ", confirm 20 paused" * 3, "bracketed", 20),
     "one slow fsync": (RAMP, "rise 15, rise 20 fsync, rise 20, rise 25, confirm 30", "ceiling", 30),
     "second slow fsync": (RAMP, "rise 15 fsync, rise 15, rise 20 fsync, confirm 15, confirm 15", "near_gate", 15),
     "slow fsync after a miss": (
@@ -95,9 +91,9 @@ SCRIPTS = {
     "lowest level is bad": (RAMP, "rise 15 margin, rise 0 missed, rise 0 missed", "bracketed", None),
     "nothing is measured": (RAMP, "rise 15 invalid, " * 2 + "rise 0 invalid, " * 2, "invalid_step", None),
     "two stalls need another hold": (RAMP, f"{STALLS}, confirm 30, confirm 30", "ceiling", 30),
-    "many stalls need three holds": (
+    "four stalls need four holds": (
         RAMP,
-        f"{STALLS}, confirm 30 stalled, confirm 30 stalled" + ", confirm 26" * 3,
+        f"{STALLS}, confirm 30 stalled, confirm 30 stalled" + ", confirm 26" * 4,
         "bracketed",
         26,
     ),
@@ -239,7 +235,7 @@ def search_randomly(seed):
     ramp = rng.choice((make_cpu_search(rng.choice((2, 128))).ramp, make_api_search().ramp, QUARTERS))
     budget = rng.choice((None, None, 900 * ramp.levels[-1].value))
     ramp = replace(ramp, rules=replace(ramp.rules, load_budget=budget))
-    weights = (rng.choice((5, 20, 60)), rng.choice((0, 30)), 1, 0.3, 0.3, 4, 1, 1, 1, 0.3, 1)
+    weights = (rng.choice((5, 20, 60)), rng.choice((0, 30)), 1, 0.3, 0.3, 4, 1, 0.3, 1, 1, 0.3, 1)
     trials = []
     while isinstance(choice := choose_next_trial(ramp, HOLD_S, trials), NextTrial):
         (result,) = rng.choices(tuple(RESULTS), weights)

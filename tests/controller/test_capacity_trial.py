@@ -153,7 +153,7 @@ def test_margin_before_the_load_appears_does_not_cost_the_answer():
     scenario = start_scenario().run_until(Stage.STARTING).report_created()
     scenario.run_seconds(4, unanswered={READY_SIGNAL}).tick()
     while scenario.state.arrivals_until_s is not None:
-        scenario.run_seconds(1)
+        scenario.report_proofs(NODE).run_seconds(1)
     scenario.prove_early_end().start_load().finish_load().finish_run()
     assert scenario.list_trials()[1].outcome is TrialOutcome.MARGIN
     assert scenario.exit_code == ExitCode.PASS

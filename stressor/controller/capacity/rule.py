@@ -278,12 +278,10 @@ class _Search:
         """One miss decides nothing. But with several tries, a confirmation can fall between the stalls of a cluster
         that has no capacity at all, so each further miss or margin needs one more good hold. A stall is not always
         recognised as one, so all count. Those that the load caused must not cost many holds, so the count has a limit.
-        Holds with a stall have no limit: the good holds must outnumber them."""
+        Trials that a stall ended have no limit."""
         misses = sum(_has_miss_or_margin(trial) for trial in self.trials)
-        if misses <= 1:
-            return 0
-        stalled_holds = sum(trial.purpose is TrialPurpose.CONFIRM and trial.has_stall for trial in self.trials)
-        return max(min(misses - 1, MAX_EXTRA_HOLDS), stalled_holds)
+        stalls = sum(trial.has_stall and not trial.is_good for trial in self.trials)
+        return max(0, min(misses - 1, MAX_EXTRA_HOLDS), stalls - 1)
 
     def _describe_excess_misses(self, level: int) -> str:
         """Describe how the trials up to `level` together miss the objective between stalls, or return "".

@@ -80,7 +80,7 @@ def decide_next_step(state: RunState, ramp: Ramp, at_s: float) -> Decision:
     search = replace(state.search, is_pending=False, hold=Hold())
     # A level that is not good is a result. Load that no guard saw still cannot pass (I4), unless a margin ended it
     # before it could appear. No answer rests on such a trial.
-    is_accounted_for = state.seen >= set(state.step.nodes) or capacity.early_end_s is not None
+    is_accounted_for = state.seen >= set(state.step.nodes) or trial.outcome is TrialOutcome.MARGIN
     verdicts = (*state.verdicts[:-1], Verdict.PASS if is_accounted_for else Verdict.UNKNOWN)
     state = replace(state, search=search, verdicts=verdicts, capacity=replace(capacity, trials=trials))
     if isinstance(choice, RampStop):
