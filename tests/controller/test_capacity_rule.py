@@ -176,9 +176,9 @@ def test_search_gives_up_at_a_quarter_of_its_highest_good_level():
     assert (stop.reason, stop.confirmed_level) == (RampStopReason.UNCONFIRMED, None)
 
 
-@pytest.mark.parametrize(("tries", "mean"), [((288, 212), 250), ((190, 166), 178)])
+@pytest.mark.parametrize(("tries", "mean"), [((288, 212), 250), ((220, 200), 210), ((110, 90), 0.8 * 244)])
 def test_confirmation_rests_on_the_mean_of_both_saturated_tries(tries, mean):
-    """The good rise before them served 244."""
+    """The good rise before them served 244, which limits how far a collapse under overload lowers the answer."""
     trials, choice = follow_script("rise 15, rise 20", RATE)
     trials += [make_trial(RATE, choice, "saturated", 2 + number, achieved=rate) for number, rate in enumerate(tries)]
     assert LEVELS[choose_next_trial(RATE, HOLD_S, trials).level].value == pytest.approx(0.9 * mean, rel=0.03)

@@ -217,7 +217,10 @@ class _Search:
 
     def _estimate_throughput(self, level: int) -> float:
         """Average the tries of the level that fell behind. The best short trial often served more than a hold can."""
-        return mean(trial.achieved or 0.0 for trial in list_good_rises(self.trials) if trial.level == level)
+        rises = list_good_rises(self.trials)
+        served = mean(trial.achieved or 0.0 for trial in rises if trial.level == level)
+        # An overload can lower the throughput. That must cost the answer no more than one rise.
+        return max(served, max(trial.achieved or 0.0 for trial in rises) / (1 + self.rules.growth))
 
     def _confirm_at_or_below(self, level: int) -> _Trials[None]:
         failure = yield from self._confirm(level)
