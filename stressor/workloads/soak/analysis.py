@@ -18,7 +18,6 @@ from stressor.workloads.base.analysis import (
     READYZ_LATENCY_SIGNAL,
     PhaseEvidence,
     StepEvidence,
-    TimeWindow,
     describe_leader_change,
     find_highest_median,
     find_invalid_reasons,
@@ -37,13 +36,14 @@ from stressor.workloads.base.requests import add_requests, summarize_requests
 from stressor.workloads.memory import analysis as memory_analysis
 from stressor.workloads.soak import part_results, probe_drift, trends
 from stressor.workloads.soak.churn import evaluate_churn
-from stressor.workloads.soak.events import SoakEvents, evaluate_events, has_polls, is_unloaded_worker
+from stressor.workloads.soak.events import SoakEvents, evaluate_events, has_polls
 from stressor.workloads.soak.events_model import EVENT_TTL_S
 from stressor.workloads.soak.events_signals import describe_election_times
 from stressor.workloads.soak.gaps import drop_unanswered_in_gaps, report_gaps
 from stressor.workloads.soak.health_checks import report_failing_services
 from stressor.workloads.soak.light_load import evaluate_load_size
 from stressor.workloads.soak.objective import evaluate_objective
+from stressor.workloads.soak.resource_trends import evaluate_resource_trends, report_bystander
 from stressor.workloads.soak.trends import LatencyDrift, get_outer_thirds, measure_drift
 
 DRIFT_SIGNALS: Mapping[str, str] = {
@@ -52,7 +52,6 @@ DRIFT_SIGNALS: Mapping[str, str] = {
 }
 """The latencies whose drift is measured, with the source of their measurements."""
 SOAK_LIMIT_TEXT = "no flap, no restart, one leader"
-LONG_SOAK_LIMIT_TEXT = f"{SOAK_LIMIT_TEXT}, no leak, no rising pressure"
 WORKERS_ONLY_LIMIT_TEXT = "no flap"
 """The provider's etcd leader, restarts and memory cannot be seen, so the verdict does not cover them."""
 STABILITY_BY_VERDICT = {Verdict.PASS: "stable", Verdict.FAIL: "not stable", Verdict.UNKNOWN: "inconclusive"}
@@ -74,16 +73,6 @@ class _SignalDrift:
         return trends.describe_drift(self.subject, self.drift)
 
 
-@dataclass(frozen=True, slots=True)
-class _ResourceTrends:
-    """Memory and pressure trends of one step. `is_conclusive`: it was long enough and all data was read."""
-
-    is_conclusive: bool
-    bottlenecks: tuple[str, ...]
-    measurements: tuple[Measurement, ...]
-    findings: tuple[Finding, ...]
-
-
 def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
     """PASS if everything is known and stable. FAIL on a missed objective, an outage, drift, a leak, a flap, a restart,
     a leader change or memory exhaustion, even in a stopped step. Otherwise UNKNOWN.
@@ -101,8 +90,7 @@ def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
     curve, curve_gaps = probe_drift.build_drift_curve(probed, phase.objective)
     ready = evaluate_readiness(phase)
     recoveries = api_latency.evaluate_recoveries(phase)
-    usage = [_evaluate_resource_trends(phase, step, step.held) for step in phase.steps if step.held is not None]
-    trend_findings = dict.fromkeys(finding for entry in usage for finding in entry.findings)
+    usage = evaluate_resource_trends(phase)
     requests = summarize_requests(phase, is_soak=True)
     objective = evaluate_objective(phase, requests)
     events, load_note, churn = evaluate_events(phase), evaluate_load_size(phase), evaluate_churn(phase)
@@ -122,7 +110,7 @@ def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
         *dict.fromkeys(finding for step in phase.steps for finding in part_results.report_parts(step)),
         *ready.findings,
         *_collect_notes(phase, all_drifts),
-        *trend_findings,
+        *usage.findings,
         *doubt_notes,
         *probe_drift.report_smallest_visible_drift(probed),
     )
@@ -132,24 +120,24 @@ def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
     )
     reasons = (*_collect_reasons(phase, events), *objective.reasons, *doubt_reasons, *ready.reasons)
     reasons += tuple(finding.text for finding in gap_findings if finding.severity is Verdict.UNKNOWN)
-    reasons += churn.reasons
+    reasons += (*churn.reasons, *usage.reasons)
     has_failure = any(entry.severity is Verdict.FAIL for entry in findings)
     verdict = merge_verdicts(
         (Verdict.FAIL if has_failure else Verdict.PASS, Verdict.UNKNOWN if reasons else Verdict.PASS)
     )
-    limit = _describe_limit(phase, is_long=any(entry.is_conclusive for entry in usage))
+    limit = ", ".join(filter(None, (_describe_limit(phase), usage.limit)))
     result = PhaseResult(
         phase=phase.phase,
         kind=phase.kind,
         verdict=verdict,
         measured="",
         limit=f"{objective.limit}, {limit}" if objective.limit else limit,
-        bottleneck="; ".join((*drifted, *(bottleneck for entry in usage for bottleneck in entry.bottlenecks))),
+        bottleneck="; ".join((*drifted, *usage.bottlenecks)),
         confidence=_format_confidence(drifts, probed),
         measurements=(
             *probe_drift.list_drift_measurements(probed),
             *_collect_measurements(phase, all_drifts, ready),
-            *(measurement for entry in usage for measurement in entry.measurements),
+            *usage.measurements,
             *churn.measurements,
             *api_latency.measure_recovery_time(recoveries),
         ),
@@ -191,11 +179,8 @@ def _report_latency_doubts(
     return notes, reasons
 
 
-def _describe_limit(phase: PhaseEvidence, *, is_long: bool) -> str:
-    if phase.workers_only:
-        others = f"{WORKERS_ONLY_LIMIT_TEXT}, no rising pressure" if is_long else WORKERS_ONLY_LIMIT_TEXT
-    else:
-        others = LONG_SOAK_LIMIT_TEXT if is_long else SOAK_LIMIT_TEXT
+def _describe_limit(phase: PhaseEvidence) -> str:
+    others = WORKERS_ONLY_LIMIT_TEXT if phase.workers_only else SOAK_LIMIT_TEXT
     if not list_probed_servers(phase) and not phase.has_readyz_figures:
         return others if phase.workers_only else f"no large fsync drift, {others}"
     return f"no large latency drift, {others}"
@@ -213,68 +198,6 @@ def _iter_drifts(phase: PhaseEvidence, signals: Sequence[str]) -> Iterator[_Sign
             for series in phase.get_series(signal):
                 drift = measure_drift(series, step.held, missing_value=missing_value)
                 yield _SignalDrift(signal, replace(drift, harmless_s=harmless_s), is_judged)
-
-
-def _evaluate_resource_trends(phase: PhaseEvidence, step: StepEvidence, held: TimeWindow) -> _ResourceTrends:
-    pressure_rises, context_notes = _split_pressure_rises(phase, step, held)
-    all_trends = trends.measure_memory_trends(phase, step, held)
-    measurements = tuple(trends.measure_memory_growth(all_trends))
-    memory_trends = []
-    for trend in all_trends:
-        if trend.host not in phase.context_hosts:
-            memory_trends.append(trend)
-        elif trend.has_grown:
-            context_notes.append(_report_bystander(trends.describe_growth(trend)))
-    # The measured window is a few seconds shorter than `hold`, because it ends with the first node.
-    if held.length_s < 0.95 * trends.MIN_LEAK_HOLD_S:
-        invisible = trends.describe_invisible_leaks(memory_trends, held, is_long=False)
-        text = f"{format_length(held.length_s)} is too short to detect {invisible} or rising pressure"
-        advice = f"soak for at least {trends.MIN_LEAK_HOLD_S / 60:g}m"
-        too_short = Finding(Verdict.PASS, text, advice, code="soak-too-short")
-        leaks = [
-            entry for entry in memory_trends if entry.is_fast_leak and held.length_s >= trends.MIN_FAST_LEAK_HOLD_S
-        ]
-        notes = (*trends.report_pressure_rises(pressure_rises, long_enough=False), *context_notes, too_short)
-        bottlenecks = tuple(f"memory of {entry.subject}" for entry in leaks)
-        return _ResourceTrends(False, bottlenecks, measurements, (*map(trends.report_leak, leaks), *notes))
-    leaking = (f"memory of {entry.subject}" for entry in memory_trends if entry.is_leak)
-    findings: tuple[Finding, ...] = (
-        *trends.report_memory_trends(memory_trends, needs_all_programs=not phase.workers_only),
-        *trends.report_pressure_rises(pressure_rises, long_enough=True),
-        *context_notes,
-        *trends.report_unknown_pressure(phase, step.nodes, held),
-    )
-    is_complete = all(entry.severity is not Verdict.UNKNOWN for entry in findings)
-    if is_complete and phase.probe and not phase.workers_only:
-        text = f"this soak could not have seen {trends.describe_invisible_leaks(memory_trends, held, is_long=True)}"
-        advice = "soak for longer to see slower leaks"
-        findings += (Finding(Verdict.PASS, text, advice, code="soak-leak-resolution"),)
-    return _ResourceTrends(
-        is_complete,
-        (*leaking, *(entry.subject for entry in pressure_rises if entry.is_significant)),
-        measurements,
-        findings,
-    )
-
-
-def _report_bystander(text: str) -> Finding:
-    return Finding(Verdict.PASS, f"{text}; that host is a bystander, so this does not count", code="bystander-context")
-
-
-def _split_pressure_rises(
-    phase: PhaseEvidence, step: StepEvidence, held: TimeWindow
-) -> tuple[list[trends.PressureRise], list[Finding]]:
-    """Return the rises that count, and notes on those of bystanders and of workers that only other steps load."""
-    rises, notes = [], []
-    for rise in trends.find_pressure_rises(phase, held):
-        if rise.host in phase.context_hosts:
-            notes.append(_report_bystander(str(rise)))
-        elif is_unloaded_worker(step, rise.host):
-            text = f"{rise}; that worker was not loaded, so this does not count"
-            notes.append(Finding(Verdict.PASS, text, code="pressure-rise-context"))
-        else:
-            rises.append(rise)
-    return rises, notes
 
 
 def _find_soak_invalid_reasons(phase: PhaseEvidence, step: StepEvidence) -> tuple[str, ...]:
@@ -353,7 +276,7 @@ def _collect_notes(phase: PhaseEvidence, drifts: Sequence[_SignalDrift]) -> Iter
         yield Finding(Verdict.PASS, text, "see the provider's monitoring", code="control-plane-not-watched")
     for entry in drifts:
         if entry.drift.has_increased and entry.drift.source in phase.context_hosts:
-            yield _report_bystander(entry.describe())
+            yield report_bystander(entry.describe())
         elif entry.drift.has_increased and (entry.drift.verdict is Verdict.PASS or not entry.is_judged):
             yield Finding(Verdict.PASS, entry.describe(), trends.LONGER_HOLD_ADVICE, code="latency-drift-minor")
     if any(entry.held and entry.held.length_s > EVENT_TTL_S and not has_polls(entry) for entry in phase.steps):
