@@ -6,11 +6,13 @@ from stressor.common.phase_change import PhaseChange
 from stressor.common.units import format_duration_literal, format_number
 from stressor.model import Inventory, ParamValue, Plan, Role, Step, StepPart
 from stressor.workloads.api import spec as api_spec
+from stressor.workloads.api_distributed import spec as generator_spec
 from stressor.workloads.base.spec import ParamValidator, parse_int_param, require_range
 from stressor.workloads.density import spec as density_spec
 from stressor.workloads.network import spec as network_spec
 from stressor.workloads.pod_rate import spec as pod_rate_spec
 from stressor.workloads.pod_rate.start_rate import LIMIT_PARAM
+from stressor.workloads.pods_held import spec as pods_held_spec
 
 IDLE_PODS, NETWORK_MBPS, REQUESTS_PER_S = "idle_pods", "network_mbps", "requests_per_s"
 MAX_IDLE_PODS, MAX_NETWORK_MBPS, MAX_REQUESTS_PER_S = 100, 10_000, 100
@@ -38,6 +40,8 @@ PART_TITLES: Mapping[str, str] = {
     network_spec.KIND: "network traffic",
     api_spec.KIND: "API load",
     pod_rate_spec.KIND: "churn",
+    pods_held_spec.KIND: "idle pods",
+    generator_spec.KIND: "API load",
 }
 IDLE_POD_LEAD_S = 10.0
 """Idle pods start before the other parts, so they sleep this much longer."""
