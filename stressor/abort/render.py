@@ -25,6 +25,7 @@ from stressor.state.lifeline import Lifeline, RunEntry
 
 _MAX_LISTED = 4
 NEXT = "NEXT     "
+RESUME = "RESUME   "
 INDENT = " " * 20
 
 
@@ -60,7 +61,7 @@ class ProgressPrinter:
                 print_line(f"{timestamp} opening new SSH connections to {event.acknowledged + event.others} hosts")
             case RelayedProof():
                 proof = event.proof
-                text = f"{proof.state:<11} guard: {proof.stopped} killed"
+                text = f"{_format_state(proof, is_final=False):<11} guard: {proof.stopped} killed"
                 self.console.print_wrapped(f"{timestamp} {self._format_host(proof)} ", text)
             case KillAcknowledged():
                 pass
@@ -74,8 +75,8 @@ class ProgressPrinter:
         if self.last_states.get(proof.host) == state and not progress.last:
             return
         self.last_states[proof.host] = state
-        head = f"{progress.at_s:5.1f}s {self._format_host(proof)} {proof.state:<11} "
-        self.console.print_wrapped(head, _describe_proof(proof))
+        head = f"{progress.at_s:5.1f}s {self._format_host(proof)} {_format_state(proof, is_final=progress.last):<11} "
+        self.console.print_wrapped(head, _describe_proof(proof, is_final=progress.last))
         for survivor in proof.survivors[:_MAX_LISTED]:
             self.console.print_line(INDENT + format_survivor(survivor))
         if proof.host in self.other_hosts and is_unreachable(proof):
@@ -117,14 +118,21 @@ def is_unreachable(proof: HostProof) -> bool:
     return proof.state in (HostState.UNREACHABLE, HostState.UNVERIFIED) and is_unanswered(proof)
 
 
-def _describe_proof(proof: HostProof) -> str:
+def _format_state(proof: HostProof, *, is_final: bool) -> str:
+    """Killed processes can take a second to exit, so they are survivors only when no retry follows."""
+    return "STOPPING" if proof.state is HostState.SURVIVORS and not is_final else proof.state
+
+
+def _describe_proof(proof: HostProof, *, is_final: bool) -> str:
     match proof.state:
         case HostState.CLEAN:
             return "no load found"
         case HostState.STOPPED:
             return f"{proof.stopped} processes killed, none left"
-        case HostState.SURVIVORS:
+        case HostState.SURVIVORS if is_final:
             return f"{len(proof.survivors)} survived the kill"
+        case HostState.SURVIVORS:
+            return f"waiting for {len(proof.survivors)} to exit"
         case _:
             return proof.detail
 
@@ -173,6 +181,7 @@ class AbortSummary:
     scope: AbortScope = field(default_factory=AbortScope)
     other_hosts: frozenset[str] = frozenset()
     has_stopped_run: bool = False
+    resume_command: str = ""
 
     @property
     def unproven(self) -> tuple[HostProof, ...]:
@@ -275,6 +284,8 @@ def format_summary(summary: AbortSummary, column: int) -> Iterator[tuple[str, st
     yield from _format_earlier_kills(summary)
     yield from _format_late_killers(summary)
     yield f"NEXT     {summary.cleanup_command}", ""
+    if summary.resume_command:
+        yield RESUME, summary.resume_command
 
 
 def _format_unproven_hosts(summary: AbortSummary, column: int) -> Iterator[tuple[str, str]]:

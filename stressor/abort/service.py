@@ -193,7 +193,7 @@ def _report_and_exit(
     console.print_log_error()
     summary = _build_summary(console, target, race, proofs, blockers)
     for head, text in render.format_summary(summary, console.column):
-        if head == render.NEXT:
+        if head in (render.NEXT, render.RESUME):
             console.print_command(head + text)
         else:
             console.print_wrapped(head, text)
@@ -251,6 +251,7 @@ def _build_summary(
         scope,
         other_hosts,
         has_stopped_run=bool(race.acknowledged),
+        resume_command=_find_resume_command(target, proofs),
     )
 
 
@@ -312,9 +313,24 @@ def _format_retry_command(target: AbortTarget) -> str:
     return "run the same command again" if has_selection else "stressor abort"
 
 
-def _format_cleanup_command(target: AbortTarget) -> str:
+def _choose_cleanup_run(target: AbortTarget) -> str:
     runs = target.lifeline.runs
     run = _get_reported_run(target)
     if run == "all":
         run = runs[-1].run if runs else "RUN"
-    return f"stressor cleanup --run {run}"
+    return run
+
+
+def _format_cleanup_command(target: AbortTarget) -> str:
+    return f"stressor cleanup --run {_choose_cleanup_run(target)}"
+
+
+def _find_resume_command(target: AbortTarget, proofs: dict[str, HostProof]) -> str:
+    """Return the command that resumes the run to clean up, or ""."""
+    runs = target.lifeline.runs
+    # A later run may have resumed it already.
+    if not runs or runs[-1].run != _choose_cleanup_run(target):
+        return ""
+    # A new run would add to load that may be alive (I5).
+    proven_hosts = {name for name, proof in proofs.items() if proof.state in PROVEN}
+    return runs[-1].resume_command if proven_hosts.issuperset(runs[-1].hosts) else ""

@@ -14,13 +14,13 @@ from stressor.report.rerun_command import build_rerun_command, get_run_args, rep
 from stressor.report.resume_command import build_resume_command
 
 
-def add_next_step(report: RunReport, header: JournalHeader | None, *, is_cleaned: bool) -> RunReport:
-    """Set `next_action` and `next_command`. `is_cleaned`: the run's Kubernetes objects are gone."""
-    action = choose_next_action(report, header, is_cleaned=is_cleaned)
+def add_next_step(report: RunReport, header: JournalHeader | None, *, needs_cleanup: bool) -> RunReport:
+    """Set `next_action` and `next_command`. `needs_cleanup`: the run may have left Kubernetes objects."""
+    action = choose_next_action(report, header, needs_cleanup=needs_cleanup)
     return replace(report, next_action=action, next_command=format_next_command(action, report, header))
 
 
-def choose_next_action(report: RunReport, header: JournalHeader | None, *, is_cleaned: bool) -> NextAction:
+def choose_next_action(report: RunReport, header: JournalHeader | None, *, needs_cleanup: bool) -> NextAction:
     if header is not None and header.is_simulated:
         return NextAction.REPORT  # Any other command would act on a real cluster.
     # Load that may be alive comes first: a recovery under load can fail, and a new run would add to it.
@@ -28,10 +28,11 @@ def choose_next_action(report: RunReport, header: JournalHeader | None, *, is_cl
         return NextAction.ABORT
     if report.recovery is not None and report.recovery.next_command:
         return NextAction.RECOVER
-    if any(phase.soak is not None and phase.soak.is_resumable for phase in report.phases):
-        return NextAction.RESUME  # This command cleans up first.
-    if report.has_started_load and not is_cleaned:
+    # Resuming is optional, so the cleanup must not depend on it.
+    if needs_cleanup:
         return NextAction.CLEAN_UP
+    if any(phase.soak is not None and phase.soak.is_resumable for phase in report.phases):
+        return NextAction.RESUME
     has_completed = report.stop is None and report.exit_code is not None and not report.has_unproven_load
     return _choose_after_completion(report, header) if has_completed and header is not None else NextAction.REPORT
 

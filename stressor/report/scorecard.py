@@ -87,20 +87,15 @@ def _describe_overrides(storage_reasons: Iterable[str], accepted_notes: Iterable
 
 
 def get_resume_hint(report: RunReport) -> tuple[tuple[str, ...], str]:
-    """Return the phases that were not run and the command to resume; nothing while running or unproven.
-
-    An interrupted soak is always listed, because its command first checks that the run has ended and its load is dead.
-    """
-    has_ended = report.exit_code is not None and all(proof.proven for proof in report.proofs)
-    remaining = tuple(phase.phase for phase in report.phases if is_phase_pending(phase))
-    soaks = tuple(phase.phase for phase in report.phases if phase.soak is not None and phase.soak.is_resumable)
-    if soaks:
-        return (*soaks, *remaining), build_resume_command(report.run, report.suite, report.argv)
-    return (
-        (remaining, build_resume_command(report.run, report.suite, report.argv))
-        if has_ended and remaining
-        else ((), "")
-    )
+    """Return the interrupted soak and the phases that were not run, and the command that resumes them."""
+    # A new run would add to load that may be alive (I5).
+    if report.exit_code is None or (report.has_unproven_load and report.verified_unix_s is None):
+        return (), ""
+    soaks = [phase.phase for phase in report.phases if phase.soak is not None and phase.soak.is_resumable]
+    pending = [phase.phase for phase in report.phases if is_phase_pending(phase)]
+    if not soaks and not pending:
+        return (), ""
+    return (*soaks, *pending), build_resume_command(report.run, report.suite, report.argv)
 
 
 def _build_invalid_finding(phase: PhaseResult) -> Iterator[Finding]:

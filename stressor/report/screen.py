@@ -366,4 +366,4 @@ def _name_hosts(hosts: Sequence[str], others: Sequence[str]) -> str:
 
 def _render_commands(resume_command: str, next_command: str) -> list[list[str]]:
     resume_row = format_next_step(NextStep(resume_command), "RESUME") if resume_command else []
-    return [resume_row, format_next_step(NextStep(next_command))]
+    return [format_next_step(NextStep(next_command)), resume_row]

@@ -391,7 +391,8 @@ def _finish_report(
         has_finished=builder.finish is not None,
     )
     is_cleaned = builder.cleanup is not None and builder.cleanup.ok and not builder.suspend_only
-    return add_next_step(report, header, is_cleaned=is_cleaned or builder.verified_unix_s is not None)
+    needs_cleanup = report.has_started_load and not is_cleaned and builder.verified_unix_s is None
+    return add_next_step(report, header, needs_cleanup=needs_cleanup)
 
 
 def _evaluate_step(step: StepFact, builder: _ReportBuilder) -> StepFact:

@@ -34,6 +34,7 @@ from stressor.run.pacing.slow_cleanup import has_paced_pods, repeat_cleanup
 from stressor.run.post_run import PostRunRecovery, SpaceReclaimer
 from stressor.run.progress import describe_late_load_killers
 from stressor.run.recorder import RunRecorder
+from stressor.run.soak_resume import build_soak_resume_command
 from stressor.run.step_profiler import StepProfiler
 from stressor.signals.health_reader import THREADS_PER_CHECK
 from stressor.ssh.connect import preload_abort_modules
@@ -155,6 +156,7 @@ def _build_run_entry(request: RunRequest, journal: Path, started_unix_s: float) 
         hosts=tuple(sorted(request.plan.guarded, key=lambda host: host not in loaded)),
         beat_timeout_s=request.plan.beat_timeout_s,
         control_path=str(get_socket_path(journal)),
+        resume_command=build_soak_resume_command(request.plan, sys.argv),
     )
 
 
@@ -201,7 +203,8 @@ def _check_etcd_after_run(
     plan, events, observer = request.plan, request.events, request.observer
     disk_hangs = False
     if finish.exit_code != ExitCode.NOT_PROVEN_DEAD:
-        disk_hangs = mark_runs_ended(get_state_dir(os.environ), plan.cluster, plan.run) is None
+        state, has_completed = get_state_dir(os.environ), finish.exit_code in COMPLETED_CODES
+        disk_hangs = mark_runs_ended(state, plan.cluster, plan.run, has_completed=has_completed) is None
     while not events.empty():
         # Events after the last decision, such as a Ctrl-C.
         observer.record_event(events.get(), ())

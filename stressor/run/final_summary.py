@@ -35,6 +35,7 @@ from stressor.state.lookup import format_run_argument
 STOPPED_LIMIT_S = 10.0
 UNPROVEN_LIMIT_S = 2.9
 """Load may be alive, so the abort command must appear within 3 s. Killing the child takes the rest."""
+_PROVEN_STOP_CODES = (ExitCode.BREACH, ExitCode.INTERRUPTED, ExitCode.TERMINATED)
 _ANSI_COLOURS = {Verdict.PASS: 32, Verdict.FAIL: 31, Verdict.UNKNOWN: 33}
 
 
@@ -104,8 +105,10 @@ def _render_from_memory(run: EndedRun) -> tuple[str, OperatorStop | None]:
     if headline is None:
         # After a stop, `phases` has only those of the run that this one followed.
         headline = replace(build_brief_headline(finish), misses=(*describe_phase_misses(phases), *run.live_misses))
-    report = add_next_step(report, None, is_cleaned=False)
-    text = render_brief_report(report, headline, run.resume_command, format_run_argument(run.journal))
+    is_proven_stop = finish.exit_code in _PROVEN_STOP_CODES
+    report = add_next_step(report, None, needs_cleanup=is_proven_stop)
+    resume_command = run.resume_command if is_proven_stop else ""
+    text = render_brief_report(report, headline, resume_command, format_run_argument(run.journal))
     return text, headline.operator_stop
 
 

@@ -182,7 +182,7 @@ def _print_verdict(outcome: RunOutcome, options: RunOptions, screen: NonBlocking
         RunEvaluation(finish, outcome.phases, outcome.headline),
         outcome.recovery,
         options.notifier.describe_missed_requests(),
-        build_soak_resume_command(plan, finish.exit_code, sys.argv),
+        build_soak_resume_command(plan, sys.argv),
         outcome.is_recorded,
     )
     screen.write(render_final_summary(ended, colour=not options.plain and is_colour_terminal(sys.stderr, os.environ)))

@@ -11,7 +11,7 @@ from stressor.cluster.connect import API_DEADLINE_S, load_inventory_kubeconfig
 from stressor.common.log import Logger
 from stressor.common.process import print_stderr
 from stressor.controller.dependencies import ResumedRun
-from stressor.errors import COMPLETED_CODES, NOT_STARTED_CODES, ConfigError, LockHeld, Refused
+from stressor.errors import COMPLETED_CODES, ConfigError, LockHeld, Refused
 from stressor.journal.reader import JournalHeader, read_journal
 from stressor.kube.model import Kube
 from stressor.model import Inventory, Plan
@@ -107,10 +107,9 @@ def _find_entry(run: SoakRun, report: RunReport, inventory: Inventory) -> RunEnt
     )
 
 
-def build_soak_resume_command(plan: Plan, exit_code: int, argv: Sequence[str]) -> str:
-    """Return the command for the end of a stopped soak, or "". It needs no report, which may take long."""
-    has_soak = plan.soak_for_s is not None and any(step.kind in SOAK_KINDS for step in plan.steps)
-    if not has_soak or exit_code in COMPLETED_CODES or exit_code in NOT_STARTED_CODES:
+def build_soak_resume_command(plan: Plan, argv: Sequence[str]) -> str:
+    """Return the command that resumes the run wherever it stops, or "" if only its journal can tell what remains."""
+    if plan.soak_for_s is None or plan.steps[-1].kind not in SOAK_KINDS:
         return ""
     return build_resume_command(plan.run, plan.suite, argv)
 

@@ -36,7 +36,7 @@ _ROUTE_LIST_KEYS = ("extra_key_paths", "extra_known_hosts_paths", "certificate_p
 _CLUSTER_NAME = re.compile(r"[a-z0-9]([-a-z0-9.]{0,61}[a-z0-9])?")
 
 
-@wire.names()
+@wire.names(optional=["resume_command"])
 @dataclass(frozen=True, slots=True)
 class RunEntry:
     """A run that may have load on the cluster.
@@ -44,6 +44,7 @@ class RunEntry:
     `hosts` have a guard; an abort contacts them in this order, so those with load come first. `deadline_unix_s` is the
     latest end of the load. `closed_unix_s` is None until the load is proven stopped. `kubeconfig_path` is a list in
     KUBECONFIG format. `beat_timeout_s` is the guards' heartbeat timeout. `control_path` is the run's control socket.
+    `resume_command` continues a soak that has not completed. It is stored because an abort reads no journal (I6).
     """
 
     run: str
@@ -57,6 +58,7 @@ class RunEntry:
     context: str | None = None
     beat_timeout_s: float = 5.0
     control_path: str | None = None
+    resume_command: str = ""
 
 
 @wire.names(renamed={"mechanism": "way"})
@@ -242,14 +244,16 @@ def record_run(state: Path, cluster: str, entry: RunEntry) -> Path:
         return write_lifeline(state, replace(stored, runs=(*others, entry)))
 
 
-def close_run(state: Path, cluster: str, run: str, now_unix_s: float) -> Path:
-    """Mark the run as proven stopped. An unknown run is ignored."""
+def close_run(state: Path, cluster: str, run: str, now_unix_s: float, *, has_completed: bool = False) -> Path:
+    """Mark the run as proven stopped. An unknown run is ignored. A run that `has_completed` has nothing to resume."""
     # An abort calls this. It keeps the file's schema, so that the release that wrote it can still abort with it.
     with lock_lifeline(state, cluster) as path:
         document, _ = _read_document(path)
         for entry in document.get("runs", ()):
             if entry["run"] == run:
                 entry["closed_unix_s"] = now_unix_s
+                if has_completed:
+                    entry.pop("resume_command", None)
         _write_document(path, document)
         return path
 
@@ -384,7 +388,7 @@ def _parse_run(data: dict[str, object]) -> RunEntry:
     times = ("started_unix_s", "deadline_unix_s") if data.get("closed_unix_s") is None else ()
     values = _select_known_fields(RunEntry, data, "run", *times)
     # Invalid optional fields must not prevent an abort.
-    for name, kind in (("control_path", str), ("beat_timeout_s", int | float)):
+    for name, kind in (("control_path", str), ("beat_timeout_s", int | float), ("resume_command", str)):
         if not isinstance(values.get(name), kind):
             values.pop(name, None)
     return wire.from_dict(RunEntry, {**values, "hosts": tuple(_require_list(values["hosts"]))})

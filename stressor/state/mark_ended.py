@@ -16,9 +16,10 @@ WAIT_S = 1.0
 """A healthy disk needs about 10 ms. The rest allows for a busy machine."""
 
 
-def mark_runs_ended(state: Path, cluster: str, *runs: str) -> bool | None:
+def mark_runs_ended(state: Path, cluster: str, *runs: str, has_completed: bool = False) -> bool | None:
     """Return whether all `runs` were marked, or None if the child is still running after WAIT_S."""
-    argv = (sys.executable, "-m", "stressor.state.mark_ended", str(state), cluster, *runs)
+    outcome = "completed" if has_completed else "stopped"
+    argv = (sys.executable, "-m", "stressor.state.mark_ended", str(state), cluster, outcome, *runs)
     return run_detached_write(argv, WAIT_S)
 
 
@@ -40,5 +41,5 @@ def run_detached_write(argv: tuple[str, ...], wait_s: float, stdin: bytes = b"")
 
 
 if __name__ == "__main__":
-    for name in sys.argv[3:]:
-        close_run(Path(sys.argv[1]), sys.argv[2], name, time.time())
+    for name in sys.argv[4:]:
+        close_run(Path(sys.argv[1]), sys.argv[2], name, time.time(), has_completed=sys.argv[3] == "completed")

@@ -79,9 +79,27 @@ def test_progress_has_a_line_for_each_change(capfd: pytest.CaptureFixture[str]) 
         "                    retrying until the budget expires",
         "  1.5s mgmt-1       CLEAN       no load found",
         "  1.6s work-1       CLEAN       no load found",
-        "  6.4s work-3       SURVIVORS   1 survived the kill",
+        "  6.4s work-3       STOPPING    waiting for 1 to exit",
         "                    4711 fio state D in blk_mq_get_tag",
         "                    retrying until the budget expires",
+    ]
+
+
+def test_processes_that_exit_late_are_never_called_survivors(capfd: pytest.CaptureFixture[str]) -> None:
+    stopped = HostProof("work-3", HostState.STOPPED, 1, (), 1.0)
+    lines = capture_output(capfd, (0.3, RelayedProof(STUCK)), (1.0, RelayedProof(stopped)), with_summary=False)
+    assert lines == [
+        "  0.3s work-3       STOPPING    guard: 0 killed",
+        "  1.0s work-3       STOPPED     guard: 1 killed",
+    ]
+
+
+def test_process_that_outlives_the_last_attempt_is_a_survivor(capfd: pytest.CaptureFixture[str]) -> None:
+    retries = [(float(n), KillProgress(float(n), STUCK, n, last=n == 3)) for n in (1, 2, 3)]
+    lines = capture_output(capfd, *retries, with_summary=False)
+    assert [line for line in lines if "work-3" in line] == [
+        "  1.0s work-3       STOPPING    waiting for 1 to exit",
+        "  3.0s work-3       SURVIVORS   1 survived the kill",
     ]
 
 

@@ -164,6 +164,37 @@ def test_i12_plain_abort_never_exits_0_while_load_lives(seed, tmp_path, machines
         assert (result.json["verdict"] == "pass") == (result.code == 0)
 
 
+RESUME_COMMAND = "stressor run soak --for 3h --levels-from r0a1b2c --set soak.cool_down=3s --resume r1"
+
+
+@pytest.mark.parametrize("args", [(), ("r1",)])
+@pytest.mark.parametrize("closed_unix_s", [None, 5.0])
+def test_stopped_soak_is_offered_cleanup_and_then_resume(store, abort, args, closed_unix_s):
+    store(replace(make_run("r1", HOSTS), resume_command=RESUME_COMMAND, closed_unix_s=closed_unix_s))
+    result = abort(*args)
+    assert result.text.splitlines()[-3:-1] == ["NEXT     stressor cleanup --run r1", f"RESUME   {RESUME_COMMAND}"]
+    assert result.json["next_command"] == "stressor cleanup --run r1"
+
+
+def test_i5_resume_is_not_offered_without_proof_from_every_host_of_the_run(machines, store, abort):
+    soak = replace(make_run("r1", HOSTS), resume_command=RESUME_COMMAND)
+    store(soak)
+    machines[HOSTS[0]].is_down = True
+    result = abort()
+    assert (result.code, "RESUME" in result.text) == (4, False)
+    # The host that is down has left the cluster, so the abort does not contact it.
+    store(replace(soak, closed_unix_s=5.0), hosts=HOSTS[1:])
+    result = abort()
+    assert (result.code, "RESUME" in result.text) == (0, False)
+
+
+@pytest.mark.parametrize("args", [(), ("r1",), ("r2",)])
+def test_resume_is_not_offered_after_a_later_run(store, abort, args):
+    store(replace(make_run("r1", HOSTS), resume_command=RESUME_COMMAND, closed_unix_s=5.0), make_run("r2", HOSTS))
+    result = abort(*args)
+    assert (result.code, "RESUME" in result.text) == (0, False)
+
+
 def test_open_run_keeps_its_deadline_and_its_place_in_json(machines, store, abort):
     store(make_run("r1", HOSTS[2:]))
     result = abort()

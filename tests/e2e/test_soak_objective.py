@@ -159,8 +159,16 @@ def test_i3_soak_that_lost_its_network_continues_as_a_new_run(stock, tmp_path):
         with cut_off_operator():
             assert first.wait_for_exit(120.0) == 98, first.read_output()
         wait_until_reachable(stock)
-        assert f"--resume {first.name}" in first.read_output()
+        assert "RESUME" not in first.read_output()
         assert [stock.list_marked_processes(host, first.name) for host in WORKERS] == [(), ()]
+        aborted = stock.stressor("abort", "--run", first.name)
+        assert aborted.returncode == 0, aborted.stdout
+        next_line, resume_line = aborted.stdout.splitlines()[-3:-1]
+        assert next_line == f"NEXT     stressor cleanup --run {first.name}"
+        assert resume_line.startswith("RESUME   stressor run "), aborted.stdout
+        assert f"--resume {first.name}" in resume_line
+        cleaned = stock.stressor("cleanup", "--run", first.name)
+        assert cleaned.returncode == 0, cleaned.stdout
         second = stock.start("soak", "--resume", first.name, log=tmp_path / "resumed.log", nodes=WORKERS)
         try:
             parts = read_phase(stock, second, 0)["soak"]["parts"]

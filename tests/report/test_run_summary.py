@@ -260,7 +260,7 @@ def test_journal_that_refused_the_verdict_is_not_read_again():
     ("finish", "verdict", "command"),
     [
         (Finish(6, "all steps completed: pass; not evaluated"), "UNKNOWN", "report"),
-        (Finish(99, "stopped, every host proven clean: x"), "FAIL", "report"),
+        (Finish(99, "stopped, every host proven clean: x"), "FAIL", "cleanup --run"),
         (UNPROVEN, "UNKNOWN", "abort --run"),
     ],
 )
@@ -277,7 +277,7 @@ def test_summary_from_memory_has_the_etcd_recovery():
     finish = Finish(99, "stopped, every host proven clean: x")
     recovered = replace(LOST, verdict="recovered", levels=("R2 n2, n3: done",), next_command="")
     assert flatten(render_without_journal(finish, recovery=recovered)).endswith(
-        "(n2, n3 without a leader); recovered R2 n2, n3: done NEXT stressor report 7f3a"
+        "(n2, n3 without a leader); recovered R2 n2, n3: done NEXT stressor cleanup --run 7f3a"
     )
     diagnosed = replace(LOST, verdict="no quorum")
     assert render_without_journal(finish, recovery=diagnosed).endswith("NEXT      stressor recover --cluster c\n")

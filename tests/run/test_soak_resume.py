@@ -15,16 +15,20 @@ from stressor.controller.state import Stage
 from stressor.errors import ConfigError, LockHeld, Refused
 from stressor.history.ingest import build_stored_run
 from stressor.journal.reader import read_journal
-from stressor.model import ExcludedNode, ExclusionReason, LoadResult, StopReason, Verdict
+from stressor.model import ExcludedNode, ExclusionReason, Host, LoadResult, Route, StopReason, Verdict
 from stressor.plan.resume import resume_run
 from stressor.report.builder import build_report
 from stressor.report.scorecard import get_resume_hint
+from stressor.report.screen import render_screen_report
 from stressor.report.soak.text import describe_soak_parts
 from stressor.run import preparation, soak_resume
+from stressor.run.cleanup import service as cleanup
 from stressor.run.cleanup.service import CleanupResult
 from stressor.run.options import RunOptions
+from stressor.state.lifeline import Lifeline, RunEntry, write_lifeline
 from stressor.state.lookup import find_journal
 from stressor.workloads.registry import TRAITS_BY_KIND
+from tests.support.fake_kube import FakeKube
 from tests.support.journals import BREACH, HEADER, build_event_item
 from tests.support.soak_parts import CUT, KILLED, REFUSED, ImitatedSoak
 from tests.support.summaries import render_without_journal
@@ -100,7 +104,8 @@ def test_resuming_the_first_of_many_parts_keeps_every_later_one(soak):
     assert soak.run("r1", end=REFUSED).phases[0].soak.loaded_s == 24
     for _ in range(9):
         stopped = soak.run("r1", end=OPERATOR, after_s=12)
-    assert stopped.next_command == "stressor run soak --resume r12"
+    assert stopped.next_command == "stressor cleanup --run r12"
+    assert get_resume_hint(stopped) == (("soak",), "stressor run soak --resume r12")
     (phase,) = soak.run("r3").phases
     assert (phase.verdict, phase.soak.loaded_s, len(phase.soak.gaps_s)) == (Verdict.FAIL, 300, 11)
     assert phase.findings[0].text == "run r2: load was stopped: slow fsyncs"
@@ -213,14 +218,49 @@ def test_stop_after_a_suspend_records_the_last_contact(soak):
     assert handle_event(state, ev.StopRequested(101.0, StopReason.OPERATOR, ""))[1][0].silent_hosts == ()
 
 
-def test_report_and_final_output_of_an_unproven_stop_print_abort_and_resume(soak):
-    report = soak.run(soak_for="3m", end=CUT, after_s=20)
-    assert get_resume_hint(report) == (("soak",), "stressor run soak --resume r1")
+NEXT_STEPS = ["NEXT      stressor cleanup --run r1", "RESUME    stressor run soak --resume r1"]
+
+
+@pytest.mark.parametrize("end", [OPERATOR, THRESHOLD])
+def test_stopped_soak_is_offered_cleanup_and_then_resume(soak, end):
+    report = soak.run(soak_for="3m", end=end, after_s=20)
+    assert render_screen_report(report).splitlines()[-2:] == NEXT_STEPS
     plan = replace(soak.plan(soak_for="3m")[0].plan, run="r1")
-    assert soak_resume.build_soak_resume_command(plan, 0, report.argv) == ""
-    command = soak_resume.build_soak_resume_command(plan, 98, report.argv)
-    lines = render_without_journal(fx.Finish(98, "cut"), plan=plan, resume_command=command).splitlines()
-    assert (lines[-2], lines[-1]) == ("RESUME    stressor run soak --resume r1", "NEXT      stressor abort --run r1")
+    command = soak_resume.build_soak_resume_command(plan, report.argv)
+    for exit_code in (99, 130, 143):
+        text = render_without_journal(fx.Finish(exit_code, "stopped"), plan=plan, resume_command=command)
+        assert text.splitlines()[-2:] == NEXT_STEPS
+    for exit_code in (0, 3, 98):
+        assert "RESUME" not in render_without_journal(fx.Finish(exit_code, ""), plan=plan, resume_command=command)
+
+
+def test_soak_without_for_has_no_resume_command(soak):
+    assert soak_resume.build_soak_resume_command(soak.plan()[0].plan, ("stressor", "run", "soak")) == ""
+
+
+@pytest.mark.parametrize("end", [CUT, KILLED])
+def test_i5_resume_is_not_offered_while_load_may_be_alive(soak, end):
+    text = render_screen_report(soak.run(soak_for="3m", end=end, after_s=20))
+    assert text.endswith("NEXT      stressor abort --run r1\n")
+    assert "--resume" not in text
+
+
+@pytest.mark.parametrize("end", [OPERATOR, CUT, KILLED])
+def test_soak_is_resumed_after_its_cleanup(soak, monkeypatch, end):
+    soak.run(soak_for="3m", end=end, after_s=20)
+    inventory, journal = soak.plan()[0].inventory, find_journal("r1")
+    hosts = tuple(Host(name, (Route("127.0.0.1", 1),)) for name in soak.plan()[0].plan.guarded)
+    entry = RunEntry("r1", 1.0, 2.0, str(journal), "stressor-r1", None, tuple(host.name for host in hosts))
+    write_lifeline(soak.folder, Lifeline(inventory.cluster, 1.0, hosts, (entry,)))
+    kube = FakeKube()
+    monkeypatch.setattr(cleanup, "open_run_cluster", lambda _entry: kube)
+    monkeypatch.setattr(cleanup, "_clean_up_host", lambda _killer, host, *_: cleanup._HostResult(host.name, None, None))
+    assert cleanup.clean_up_run(inventory.cluster, entry, 5.0, NullLogger(), keep_lock=False).problems == ()
+    if end != KILLED:
+        assert "stressor run soak --resume r1" in render_screen_report(build_report(read_journal(journal)))
+    soak_resume.clean_up_stopped_runs(soak_resume.find_stopped_soak("r1"), inventory, NullLogger())
+    report = soak.run("r1")
+    assert (report.exit_code, report.phases[0].soak.loaded_s) == (0, 180)
 
 
 def test_run_command_plans_the_remainder_and_cleans_up_before_its_preflight(soak, monkeypatch):

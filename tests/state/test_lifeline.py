@@ -72,6 +72,7 @@ ENTRY = RunEntry(
     "admin",
     beat_timeout_s=7.0,
     control_path="/s/control.sock",
+    resume_command="stressor run soak --resume 7f3a",
 )
 LIVE = replace(ENTRY, run="8000", closed_unix_s=None, kubeconfig_path=None)
 TIMER = VerifiedMechanism("timer", 1e9, lifeline.compute_access_digest(FULL_HOST))

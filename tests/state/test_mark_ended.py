@@ -35,6 +35,14 @@ def test_several_runs_are_marked_ended(tmp_path: Path) -> None:
     assert read_lifeline(path).open_runs == ()
 
 
+@pytest.mark.parametrize(("has_completed", "expected"), [(False, "stressor run soak --resume r1"), (True, "")])
+def test_only_a_stopped_run_keeps_its_resume_command(tmp_path: Path, has_completed: bool, expected: str) -> None:
+    path = write_open_run(tmp_path)
+    record_run(tmp_path, "lab", replace(ENTRY, resume_command="stressor run soak --resume r1"))
+    assert mark_runs_ended(tmp_path, "lab", "r1", has_completed=has_completed) is True
+    assert read_lifeline(path).runs[0].resume_command == expected
+
+
 def test_failed_write_returns_false(tmp_path: Path) -> None:
     assert mark_runs_ended(tmp_path / "absent", "lab", "r1") is False
 
