@@ -7,7 +7,7 @@ from stressor import wire
 from stressor.common.phase_change import PhaseChange
 from stressor.common.request_results import LatencyPoint, RequestSummary, RequestType
 from stressor.common.search_results import SearchSummary
-from stressor.common.soak_results import SoakSummary, TimelineEvent
+from stressor.common.soak_results import SoakStage, SoakSummary, TimelineEvent
 from stressor.model import Verdict
 
 MIN_READINGS_RATIO = 0.5
@@ -172,13 +172,20 @@ class PhaseResult:
     startup_limit_s: float | None = None
     is_objective_judged: bool = False
 
+    @property
+    def stages(self) -> tuple[SoakStage, ...]:
+        """Empty unless the phase is a staged soak."""
+        return self.soak.stages if self.soak else ()
+
 
 @wire.names(optional=["harmless_latencies_s", "lost_boot_ids", "is_doubt_clearable"])
 @dataclass(frozen=True, slots=True)
 class SoakPart:
     """What one run measured of a soak. `result` does not count the interruption, so it is no verdict on the soak.
 
-    The run was to hold the soak's last `planned_steps` steps. `latencies` has medians for the drift check.
+    A staged soak has a part for each stage that a run started. Its `stages` are that stage and the higher ones.
+    From here on, the run was to hold the soak's last `planned_steps` steps.
+    `latencies` has medians for the drift check.
     `lost_boot_ids` has the boot ID of each host that lost contact, until a later run has compared it.
     `is_doubt_clearable`: the part is inconclusive only for its first finding, that one of those hosts may have crashed.
     """

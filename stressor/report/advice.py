@@ -22,6 +22,7 @@ from stressor.workloads.base.spec import Params
 from stressor.workloads.disk.fio import is_out_of_space
 from stressor.workloads.registry import SOAK_KINDS, WORKLOADS, get_workload
 from stressor.workloads.soak.parts import list_node_changes
+from stressor.workloads.soak.trends import MIN_LEAK_HOLD_S
 
 _MEASURE_LONGER = Finding(
     Verdict.UNKNOWN,
@@ -109,6 +110,11 @@ def choose_change(finding: Finding, phase: PhaseResult, steps: Sequence[Step]) -
     """Return the change that a finding advises; None if it advises none, or if the value is at its limit."""
     if not steps:
         return None
+    if phase.stages and finding.code not in _LONGER_HOLD_CODES:
+        return None  # The shares set its levels, so --set cannot change them.
+    if finding.code == "soak-too-short":
+        # Leaks are looked for under one load, so each step needs that time.
+        return PhaseChange(phase.phase, soak_for_s=MIN_LEAK_HOLD_S * len(phase.stages or steps))
     if finding.settings:
         return PhaseChange(phase.phase, finding.settings)
     if finding.code in _LONGER_HOLD_CODES:

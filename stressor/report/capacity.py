@@ -27,9 +27,7 @@ _CLUSTER_NOTES = frozenset(
     }
 )
 """The notes whose advice improves the cluster. The advice of other notes only improves the test."""
-_SOAK_CAVEATS = frozenset(
-    {"control-plane-not-watched", "latency-drift-undecided", "memory-growth-minor", "soak-light-load", "soak-too-short"}
-)
+_SOAK_CAVEATS = frozenset({"control-plane-not-watched", "memory-growth-minor", "soak-light-load", "soak-too-short"})
 _COST_CAVEATS = frozenset({"fill-limited", "functions-not-checked", "process-combined", "process-not-found"})
 """With these notes, a phase measured less than it was asked to (I12)."""
 
@@ -77,6 +75,8 @@ def build_capacity_line(phase: PhaseResult) -> CapacityLine:
     """A phase without a capacity shows what it measured. An inconclusive phase shows no number as its answer."""
     capacity = phase.capacity
     resource = capacity.resource if capacity else phase.phase
+    if phase.stages and phase.verdict is not Verdict.PASS:
+        return CapacityLine(phase.phase, resource, phase.verdict, phase.measured, "")  # The lower stages still hold.
     if phase.verdict is Verdict.UNKNOWN:
         return CapacityLine(phase.phase, resource, phase.verdict, "unknown", next(iter(phase.reasons), phase.measured))
     if capacity is None or describe_capacity(capacity) == "unknown":

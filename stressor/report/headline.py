@@ -35,6 +35,7 @@ from stressor.report.stop_evidence import get_breach
 from stressor.signals.etcd import DB_SIZE_SIGNAL
 from stressor.workloads.base.process_costs import has_unchecked_functions
 from stressor.workloads.registry import SOAK_KINDS
+from stressor.workloads.soak.stage_results import describe_stage_answer
 
 _MAX_DB_GROWTH = 10
 _TITLES = {
@@ -72,6 +73,7 @@ def build_headline(report: RunReport, *, is_provisional: bool = False) -> Headli
         request_limit=describe_request_limits(phases),
         misses=describe_phase_misses(phases),
         soak=describe_soaks(phases),
+        stages=tuple(stage for phase in phases for stage in phase.stages),
         is_soak=_is_soak(phases),
         health=describe_health_checks(report.health_checks),
         etcd_growth=_describe_etcd_growth(report),
@@ -122,11 +124,13 @@ def _build_answers(report: RunReport, phases: Sequence[PhaseResult]) -> Headline
     measured = [phase for phase in phases if _has_result(phase)]
     bottleneck, fixes = _explain_breach(report)
     operator_stop = classify_operator_stop(report)
+    stages = [phase.stages for phase in phases if phase.stages]
+    stage_answers = [f"The cluster {describe_stage_answer(entry, with_cause=False)}." for entry in stages]
     title = _TITLES[outcome] if report.verified_unix_s is None else _VERIFIED_TITLE
     return Headline(
         outcome,
         title if operator_stop is None else _OPERATOR_TITLE,
-        tuple(_describe_end(report, outcome)),
+        (*_describe_end(report, outcome), *stage_answers),
         build_capacity_lines(measured),
         bottleneck or (find_first_bottleneck(measured) if measured else ""),
         select_fixes(measured, fixes),
@@ -179,6 +183,10 @@ def _describe_phases(phases: Sequence[PhaseResult], verdict: Verdict) -> str:
     state = {Verdict.PASS: "passed", Verdict.FAIL: "failed", Verdict.UNKNOWN: "gave no answer"}[verdict]
     if _is_soak(phases):
         load = " under light load" if any(map(has_light_load, phases)) else ""
+        # The run may be inconclusive for another reason than its stages, such as a host without proof.
+        if len(phases) == 1 and phases[0].stages and phases[0].verdict is verdict:
+            answer = f"The cluster {describe_stage_answer(phases[0].stages, with_cause=False)}"
+            return f"{answer}; the load was light" if load else answer
         return f"The soak {'was inconclusive' if verdict is Verdict.UNKNOWN else state}{load}"
     count = sum(phase.verdict is verdict for phase in phases)
     if not count or len(phases) == 1:
@@ -187,7 +195,9 @@ def _describe_phases(phases: Sequence[PhaseResult], verdict: Verdict) -> str:
 
 
 def _has_result(phase: PhaseResult) -> bool:
-    """The phase that was stopped has a result only if it carried a lower level first."""
+    """The phase that was stopped has a result only if it carried a lower level first. A staged soak always has one."""
+    if phase.stages:
+        return True
     if phase.verdict is Verdict.UNKNOWN:
         return False
     return not was_stopped(phase) or (phase.capacity is not None and bool(phase.capacity.carried))

@@ -9,6 +9,7 @@ from stressor.common.soak_results import EventKind, TimelineEvent
 from stressor.common.text import format_name_list
 from stressor.model import Verdict
 from stressor.objective.render import describe_misses, describe_objective, describe_windows, format_time
+from stressor.report.soak.loads import describe_soak_load
 from stressor.report.soak.text import describe_soak_parts
 from stressor.workloads.registry import SOAK_KINDS
 
@@ -99,10 +100,15 @@ def _describe_soak(phase: PhaseResult, with_load: bool) -> list[str]:
         clauses.append("light load")
     sentences = ["; ".join(clauses)] if clauses else []
     if phase.soak is not None:
-        sentences.extend(describe_soak_parts(phase.soak, _MAX_PART_SENTENCES))
+        sentences = [*describe_soak_load(phase.soak), *sentences, *describe_soak_parts(phase.soak, _MAX_PART_SENTENCES)]
     for finding in phase.findings:
         if finding.code in ("soak-gaps", "soak-silence-tolerated", "soak-churn"):
             sentences.append(finding.text)
+    # There is nothing to fix in these, but a pass must say what it could not compare (I12).
+    undecided = [finding.text for finding in phase.findings if finding.code == "latency-drift-undecided"]
+    if undecided and phase.verdict is Verdict.PASS:
+        more = f" (and {len(undecided) - 1} more)" if len(undecided) > 1 else ""
+        sentences.append(f"latency drift not checked: {undecided[0]}{more}")
     if events := [event for event in phase.events if event.kind is not EventKind.SILENCE]:
         sentences.append(_summarize_events(events))
     return sentences

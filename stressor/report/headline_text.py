@@ -2,10 +2,13 @@
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from stressor.common.text import escape_to_ascii, format_command, format_item, format_row, wrap_hanging
+from stressor.common.soak_results import SoakStage
+from stressor.common.table import render_table
+from stressor.common.text import WIDTH, escape_to_ascii, format_command, format_item, format_row, wrap_hanging
 from stressor.model import Verdict
 from stressor.report.model import CapacityLine, Fix, Headline
 from stressor.report.scorecard import MAX_FINDING_LINES, truncate_lines
+from stressor.report.soak.loads import STAGE_TABLE_CAPTION, build_stage_table
 
 _RESOURCE_WIDTH = 11
 
@@ -24,6 +27,7 @@ def render_headline(headline: Headline) -> Iterator[str]:
             yield from render_resource(line)
         else:
             yield from format_row("" if index else "ANSWER", format_capacity(line))
+    yield from render_stages(headline.stages)
     yield from render_limits(headline.limits)
     yield from render_rows("SEARCH", [headline.expected_misses])
     yield from render_rows("HEALTH", [headline.health])
@@ -64,6 +68,13 @@ def render_unmeasured_resource(line: CapacityLine) -> list[str]:
             return lines
         words.pop()
         ending = " ...; see `stressor report -v`"
+
+
+def render_stages(stages: Sequence[SoakStage]) -> list[str]:
+    if not stages:
+        return []
+    head, *rows = build_stage_table(stages)
+    return [*format_row("STAGES", STAGE_TABLE_CAPTION), *(f"  {line}" for line in render_table(head, rows, WIDTH - 2))]
 
 
 def render_limits(texts: Sequence[str]) -> list[str]:

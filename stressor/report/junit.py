@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from xml.etree import ElementTree
 
 from stressor.common.results import PhaseResult
+from stressor.common.soak_results import SoakStage
 from stressor.common.text import escape_to_ascii
 from stressor.common.verdict import format_verdict
 from stressor.common.workers_only import ETCD_NOT_WATCHED
@@ -12,23 +13,28 @@ from stressor.model import Verdict
 from stressor.report.excluded_nodes import describe_exclusions
 from stressor.report.headline_requests import describe_objectives, describe_phase_misses, describe_soaks
 from stressor.report.headline_text import format_capacity
-from stressor.report.model import RunReport, UnmeasuredFact
+from stressor.report.model import RunReport
 from stressor.report.operator_stop import classify_operator_stop
 from stressor.report.scorecard import list_all_phases
 from stressor.report.search.headline import NOT_MEASURED, build_resource_line, describe_limit, list_unmeasured
 from stressor.report.search.text import get_search
+from stressor.report.soak.loads import NOT_STARTED, describe_stage
 
 _JUNIT_ELEMENTS = {Verdict.FAIL: "failure", Verdict.UNKNOWN: "error"}
 _COUNTERS = {"failure": "failures", "error": "errors"}
 
 
 def render_junit_report(report: RunReport) -> str:
-    """Render one test suite, with a case for the run and for each phase."""
-    cases = [_build_run_case(report), *map(_build_phase_case, list_all_phases(report))]
-    skipped = [_build_skipped_case(entry) for entry in list_unmeasured(report)]
-    counts = {"skipped": str(len(skipped))} if skipped else {}
+    """Render one test suite, with a case for the run, for each phase and for each stage of a soak."""
+    cases = [_build_run_case(report)]
+    for phase in list_all_phases(report):
+        cases += [_build_phase_case(phase), *map(_build_stage_case, phase.stages)]
+    for entry in list_unmeasured(report):
+        cases.append(_build_skipped_case(f"phase {entry.name}", f"{NOT_MEASURED}: {entry.reason}", entry.command))
+    skipped = count_cases(cases, "skipped")
+    counts = {} if skipped == "0" else {"skipped": skipped}
     name = f"{report.cluster or '?'}.{report.suite or '?'}"
-    return render_test_suite("stressor run", name, [*cases, *skipped], **counts)
+    return render_test_suite("stressor run", name, cases, **counts)
 
 
 def render_test_suite(title: str, name: str, cases: Sequence[ElementTree.Element], **attributes: str) -> str:
@@ -78,10 +84,16 @@ def _describe_answer(phase: PhaseResult) -> list[str]:
     return list(filter(None, (format_capacity(line), line.evidence, describe_limit(phase))))
 
 
-def _build_skipped_case(entry: UnmeasuredFact) -> ElementTree.Element:
-    case = ElementTree.Element("testcase", name=escape_to_ascii(f"phase {entry.name}"))
-    message = escape_to_ascii(f"{NOT_MEASURED}: {entry.reason}")
-    ElementTree.SubElement(case, "skipped", message=message).text = escape_to_ascii(entry.command)
+def _build_stage_case(stage: SoakStage) -> ElementTree.Element:
+    name = f"phase {stage.phase}, stage {stage.share}"
+    if stage.verdict is None:
+        return _build_skipped_case(name, NOT_STARTED, "")
+    return _build_case(name, stage.verdict, stage.cause, describe_stage(stage))
+
+
+def _build_skipped_case(name: str, message: str, text: str) -> ElementTree.Element:
+    case = ElementTree.Element("testcase", name=escape_to_ascii(name))
+    ElementTree.SubElement(case, "skipped", message=escape_to_ascii(message)).text = escape_to_ascii(text)
     return case
 
 

@@ -19,6 +19,7 @@ from stressor.report.scorecard import (
     list_overrides,
     rank_findings,
 )
+from stressor.report.soak.loads import STAGE_TABLE_CAPTION, build_stage_table
 
 _MARKUP_CHARS = re.compile(r"([\\`*\[\]<>|~&]|(?<!\w)_|_(?!\w))")
 """Characters that Markdown or inline HTML would interpret."""
@@ -82,6 +83,9 @@ def _render_headline(headline: Headline) -> Iterator[str]:
     yield from ("",) if headline.capacities else ()
     for line in headline.capacities:
         yield from _render_resource(line)
+    if headline.stages:
+        head, *stage_rows = build_stage_table(headline.stages)
+        yield from ("", f"**Stages:** {STAGE_TABLE_CAPTION}", "", *render_markdown_table(head, stage_rows))
     yield from _render_list("Limits", headline.limits)
     rows = {"Search": headline.expected_misses, "Health": headline.health, "Idle": headline.idle}
     for label, text in (*rows.items(), ("Safety", headline.safety), ("Note", headline.etcd_growth)):

@@ -10,6 +10,7 @@ from enum import StrEnum
 from stressor import wire
 from stressor.common.phase_change import PhaseChange
 from stressor.common.results import PhaseResult
+from stressor.common.soak_results import SoakStage
 from stressor.controller.dependencies import ResumedRun
 from stressor.errors import ExitCode
 from stressor.model import PROVEN, AcceptedFailure, ExcludedNode, HostState, OperatorStop, Verdict
@@ -474,6 +475,7 @@ class Fix:
         "health",
         "first_limit",
         "etcd_growth",
+        "stages",
     ],
 )
 @dataclass(frozen=True, slots=True)
@@ -482,9 +484,10 @@ class Headline:
 
     `objective` says what the probe's requests were judged by. `request_limit` is only for JSON, and also covers the
     phases in which it merely says which requests are slow. `misses` are a few sentences on the failed and slow
-    requests of all phases. `soak` has each soak's windows, parts and events. `is_soak`: every phase is a soak.
+    requests of all phases. `soak` has each soak's load, windows, parts and events. `is_soak`: all phases are soaks.
     `health` says how the operator's services answered. `first_limit` is `cluster_limit` in words, and precedes the
-    answers. `etcd_growth` says how to get back the space by which etcd's database has grown.
+    answers. `etcd_growth` says how to get back the space by which etcd's database has grown. `stages` are those
+    of the staged soaks.
 
     The other fields are set only in a capacity run. `limits` say what ended each search, and `expected_misses` counts
     the misses that the searches caused on purpose, which `misses` leaves out. Its `bottleneck` is `first_limit`.
@@ -512,6 +515,7 @@ class Headline:
     health: str = ""
     first_limit: str = ""
     etcd_growth: str = ""
+    stages: tuple[SoakStage, ...] = ()
 
     @property
     def heading(self) -> str:

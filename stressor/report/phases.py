@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from stressor.common.results import PhaseResult
 from stressor.common.search_results import SearchTrial
+from stressor.common.soak_results import SoakStage
 from stressor.common.units import format_number, try_parse_size
 from stressor.controller.dependencies import SustainedLoad
 from stressor.controller.parts import is_part_source
@@ -22,7 +23,7 @@ from stressor.report.ramp_records import parse_ramp_stop, parse_ramps, parse_tri
 from stressor.report.search.phases import complete_search_results
 from stressor.report.search.text import get_search
 from stressor.report.soak.end import find_early_end
-from stressor.report.soak.parts import evaluate_started_phases
+from stressor.report.soak.parts import evaluate_in_parts, evaluate_started_phases
 from stressor.report.soak.text import describe_tolerated_silence
 from stressor.workloads.base import analysis
 from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, Silence, StepEvidence, TimeWindow
@@ -32,6 +33,7 @@ from stressor.workloads.memory import spec as memory_spec
 from stressor.workloads.registry import SOAK_KINDS, WORKLOADS_BY_KIND
 from stressor.workloads.soak.inherited_levels import CPU, CPU_SHARE, MEMORY
 from stressor.workloads.soak.levels import derive_capacity_share, derive_search_load
+from stressor.workloads.soak.stage_results import get_share
 
 
 def collect_evidence(journal: Journal) -> tuple[PhaseEvidence, ...]:
@@ -163,6 +165,7 @@ class _EvidenceBuilder:
             idle=baseline,
             parts=parts,
             is_repeat=step.get("spare") is True,
+            before=self.idle_before.get(index),
         )
 
     def on_leader_moved(self, record: JournalRecord) -> None:
@@ -393,6 +396,14 @@ def evaluate_phases(journal: Journal) -> tuple[PhaseResult, ...]:
         return tuple(stored.values())
     results = list_phase_results(journal, evaluate_started_phases(journal, collect_evidence(journal)))
     return tuple(stored.get(result.phase, result) for result in complete_search_results(journal, results))
+
+
+def evaluate_latest_stage(journal: Journal) -> SoakStage:
+    """Evaluate the stage that a run has just held, as its report will. The hosts must be proven clean by now."""
+    phase = collect_evidence(journal)[-1]
+    share = get_share(phase.steps[-1].params)
+    unknown = SoakStage(phase.phase, share, Verdict.UNKNOWN, "the journal's record of an earlier part is damaged")
+    return next((stage for stage in evaluate_in_parts(journal, phase, None).stages if stage.share == share), unknown)
 
 
 # Wall-clock load times of phases, for Prometheus queries.

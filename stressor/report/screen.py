@@ -34,6 +34,7 @@ from stressor.report.headline_text import (
     render_limits,
     render_resource,
     render_rows,
+    render_stages,
     render_unmeasured_resource,
 )
 from stressor.report.model import BreachFact, CapacityLine, Headline, NextAction, Outcome, RunReport
@@ -105,12 +106,15 @@ def _render_summary(report: RunReport, headline: Headline, note: str, commands: 
     overrides = _Section(partial(_render_overrides, override_texts), len(override_texts))
     unproven = _Section(partial(_render_unproven, report), sum(not proof.proven for proof in report.proofs))
     code = "none" if report.exit_code is None else report.exit_code
+    opening: list[_Section | list[str]] = [_render_title(headline), first_limit, answers]
+    if headline.stages and headline.outcome in (Outcome.STOPPED_SAFELY, Outcome.ABORTED):
+        # A stop is how a stage may end, so the answer leads. It never precedes a warning that load may be alive.
+        opening = [answers, _render_title(headline), first_limit]
     layout: list[_Section | list[str]] = [
         format_row("VERDICT", f"{format_verdict(report.verdict, headline.operator_stop)}  exit code {code}"),
         _render_run(report),
-        _render_title(headline),
-        first_limit,
-        answers,
+        *opening,
+        render_stages(headline.stages),
         soak,
         limits,
         misses,
@@ -232,7 +236,8 @@ def _render_answers(headline: Headline, phases: Sequence[PhaseResult], count: in
         texts.append(f"phases not shown: {', '.join(totals)}")
     if not headline.capacities and len(phases) <= _FEW_PHASES:
         texts = [", ".join(f"{phase.phase}: {phase.verdict.upper()}" for phase in phases)]
-    lines = render_rows("ANSWER", texts, max_lines=3)
+    # A soak's limits end with what it did not check (I12).
+    lines = render_rows("ANSWER", texts, max_lines=7 if headline.is_soak else 3)
     if headline.objective in " ".join(map(str.strip, lines)):
         return lines  # A soak that passed lists it among its limits.
     return lines + render_rows("", [objective], max_lines=MAX_LINES)

@@ -39,6 +39,7 @@ from stressor.report.json import render_json_report
 from stressor.report.live import LiveRunStatus
 from stressor.report.model import RunReport
 from stressor.report.search.text import describe_trial
+from stressor.report.soak.loads import STAGE_TABLE_CAPTION, build_stage_table, describe_levels, describe_soak_load
 from stressor.report.soak.text import format_loaded_time
 from stressor.report.status import UNFINISHED_NOTE
 from stressor.report.tui.render import Viewport, render_frame
@@ -128,6 +129,10 @@ def load_environment() -> jinja2.Environment:
         "rank_findings": scorecard.rank_findings,
         "build_phase_charts": figures.build_phase_charts,
         "build_time_axis": plots.build_time_axis,
+        "build_stage_table": build_stage_table,
+        "describe_levels": describe_levels,
+        "describe_soak_load": describe_soak_load,
+        "STAGE_TABLE_CAPTION": STAGE_TABLE_CAPTION,
         "describe_misses": describe_misses,
         "describe_objective": describe_objective,
         "describe_trial": describe_trial,

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from stressor.common.results import Finding, PhaseResult, SoakPart
-from stressor.common.soak_results import SoakSegment, SoakSummary
+from stressor.common.soak_results import SoakSegment, SoakStage, SoakSummary
 from stressor.common.verdict import merge_verdicts
 from stressor.journal.reader import Journal
 from stressor.journal.records import RecordKind
@@ -18,6 +18,7 @@ from stressor.workloads.base.analysis import PhaseEvidence
 from stressor.workloads.registry import SOAK_KINDS, evaluate_phase
 from stressor.workloads.soak.join import join_parts
 from stressor.workloads.soak.joined_drift import map_harmless_latencies_s, sample_latencies
+from stressor.workloads.soak.stage_results import get_share, measure_load, measure_stage, split_into_stages
 
 MIN_MEASURED_S = 10.0
 """An interrupted part that is shorter has too few readings to judge. Its time is repeated, and its failures stay."""
@@ -33,26 +34,55 @@ def evaluate_started_phases(journal: Journal, phases: Sequence[PhaseEvidence]) -
             results.append(evaluate_phase(phase))
             continue
         end = find_early_end(journal) if phase is phases[-1] else None
-        if has_duration:
-            parts = [part for part in earlier_parts if part.result.phase == phase.phase]
-            results.append(join_parts([*parts, _evaluate_part(journal, phase, end)]))
+        if has_duration or get_share(phase.steps[0].params):
+            results.append(evaluate_in_parts(journal, phase, end))
         else:
-            results.append(replace(evaluate_phase(phase), soak=_summarize_holds(journal, phase, end)))
+            summary = SoakSummary(_get_required_s(journal, phase.phase), _list_segments(journal, phase, end))
+            results.append(replace(evaluate_phase(phase), soak=summary))
     if earlier_parts and not phases:
         results.append(join_parts(earlier_parts))
     return results
 
 
+def evaluate_in_parts(journal: Journal, phase: PhaseEvidence, end: EarlyEnd | None) -> PhaseResult:
+    """Evaluate a soak that has stages or was started with --for. Only the latter can be resumed."""
+    result = join_parts(_list_parts(journal, phase, end))
+    if result.soak is not None and _get_duration_s(journal) is None:
+        return replace(result, soak=replace(result.soak, is_resumable=False))
+    return result
+
+
 def list_soak_parts(journal: Journal, phases: Sequence[PhaseEvidence]) -> tuple[SoakPart, ...]:
     """Return the parts of the soak in which the run stopped, for the journal of the run that resumes it."""
-    earlier_parts = _read_earlier_parts(journal)
     if not phases:
-        return earlier_parts
+        return _read_earlier_parts(journal)
     phase, end = phases[-1], find_early_end(journal)
     if phase.kind not in SOAK_KINDS or end is None:
         return ()
-    parts = [part for part in earlier_parts if part.result.phase == phase.phase]
-    return (*parts, _evaluate_part(journal, phase, end))
+    return _list_parts(journal, phase, end)
+
+
+def _list_parts(journal: Journal, phase: PhaseEvidence, end: EarlyEnd | None) -> tuple[SoakPart, ...]:
+    """Return the parts of earlier runs, then this run's: one, or one for each stage that it started."""
+    earlier_parts = [part for part in _read_earlier_parts(journal) if part.result.phase == phase.phase]
+    steps = _list_planned_steps(journal, phase.phase)
+    required_s = _get_required_s(journal, phase.phase)
+    # A resumed run has planned only the steps that remained.
+    step_s = required_s / max(1, earlier_parts[0].planned_steps if earlier_parts else len(steps))
+    # In a soak of under five minutes, a part must not allow more misses than the whole would have.
+    phase = replace(phase, is_resumable=True, full_window_s=min(WINDOW_S, step_s))
+    if not get_share(phase.steps[0].params):
+        if end is None and not earlier_parts:
+            phase = replace(phase, full_window_s=0.0)
+        return (*earlier_parts, _evaluate_part(journal, phase, end, required_s, len(steps)))
+    planned = [SoakStage(phase.phase, get_share(records.get_mapping(step, "params"))) for step in steps]
+    parts = []
+    for index, stage in enumerate(split_into_stages(phase)):
+        is_last = stage.steps[0] is phase.steps[-1]
+        part = _evaluate_part(journal, stage, end if is_last else None, step_s, len(steps) - index)
+        summary = replace(part.summary, stages=(measure_stage(stage), *planned[index + 1 :]))
+        parts.append(replace(part, result=replace(part.result, soak=summary)))
+    return (*earlier_parts, *parts)
 
 
 def _read_earlier_parts(journal: Journal) -> tuple[SoakPart, ...]:
@@ -69,21 +99,24 @@ def _get_duration_s(journal: Journal) -> float | None:
     return records.get_number(_get_note(journal, RecordKind.PLAN), "soak_for_s")
 
 
-def _list_planned_holds_s(journal: Journal, phase: str) -> list[float]:
-    holds_s = []
-    for step in records.get_mappings(_get_note(journal, RecordKind.PLAN), "steps"):
-        if records.get_text(step, "phase") == phase and step.get("spare") is not True:
-            holds_s.append(records.get_number(step, "hold_s") or 0.0)
-    return holds_s
+def _list_planned_steps(journal: Journal, phase: str) -> list[RecordData]:
+    steps = records.get_mappings(_get_note(journal, RecordKind.PLAN), "steps")
+    return [step for step in steps if records.get_text(step, "phase") == phase and step.get("spare") is not True]
 
 
-def _evaluate_part(journal: Journal, phase: PhaseEvidence, end: EarlyEnd | None) -> SoakPart:
+def _get_required_s(journal: Journal, phase: str) -> float:
+    holds_s = [records.get_number(step, "hold_s") or 0.0 for step in _list_planned_steps(journal, phase)]
+    return _get_duration_s(journal) or sum(holds_s)
+
+
+def _evaluate_part(
+    journal: Journal, phase: PhaseEvidence, end: EarlyEnd | None, required_s: float, planned_steps: int
+) -> SoakPart:
     """The part's verdict leaves out the interruption itself, which `join_parts` judges by the loaded time."""
-    full_window_s = _choose_full_window_s(journal, phase, end)
-    result = evaluate_phase(replace(phase, is_resumable=True, full_window_s=full_window_s))
+    result = evaluate_phase(phase)
     if end is not None and result.requests is not None:
         end = add_late_misses(end, result.requests.periods, phase.anchor_unix_s)
-    summary = replace(_summarize_holds(journal, phase, end), is_resumable=end is not None)
+    summary = SoakSummary(required_s, _list_segments(journal, phase, end), is_resumable=end is not None)
     if phase.steps[-1].stopped:
         text = (
             "the load tools report only when they finish, so the level that they reached before the stop is unchecked"
@@ -100,21 +133,10 @@ def _evaluate_part(journal: Journal, phase: PhaseEvidence, end: EarlyEnd | None)
         reasons = (end.finding.text,) if end.finding.severity is Verdict.UNKNOWN else ()
         findings = (end.finding, *result.findings)
         result = replace(result, verdict=verdict, findings=findings, reasons=(*reasons, *result.reasons))
-    planned_steps = len(_list_planned_holds_s(journal, phase.phase))
     latencies = sample_latencies(phase, result.requests, summary.required_s)
     lost_boot_ids = {} if end is None else find_lost_boot_ids(journal, phase.phase, end)
     harmless_s = map_harmless_latencies_s(phase)
     return SoakPart(replace(result, soak=summary), planned_steps, latencies, lost_boot_ids, is_clearable, harmless_s)
-
-
-def _choose_full_window_s(journal: Journal, phase: PhaseEvidence, end: EarlyEnd | None) -> float:
-    earlier_parts = [part for part in _read_earlier_parts(journal) if part.result.phase == phase.phase]
-    if end is None and not earlier_parts:
-        return 0.0
-    steps = earlier_parts[0].planned_steps if earlier_parts else len(_list_planned_holds_s(journal, phase.phase))
-    # In a soak of under five minutes, a part must not allow more misses than the whole would have.
-    hold_s = (_get_duration_s(journal) or 0.0) / max(1, steps)
-    return min(WINDOW_S, hold_s)
 
 
 def _is_doubt_clearable(phase: PhaseEvidence, result: PhaseResult, end: EarlyEnd) -> bool:
@@ -124,7 +146,7 @@ def _is_doubt_clearable(phase: PhaseEvidence, result: PhaseResult, end: EarlyEnd
     return result.requests is not None and not has_unexplained_misses(end, result.requests, phase.anchor_unix_s)
 
 
-def _summarize_holds(journal: Journal, phase: PhaseEvidence, end: EarlyEnd | None) -> SoakSummary:
+def _list_segments(journal: Journal, phase: PhaseEvidence, end: EarlyEnd | None) -> tuple[SoakSegment, ...]:
     run = journal.header.run if journal.header else ""
     segments = []
     for step in phase.steps:
@@ -136,6 +158,5 @@ def _summarize_holds(journal: Journal, phase: PhaseEvidence, end: EarlyEnd | Non
             end_text = "completed"
         else:
             end_text = "the load did not run as planned"
-        segments.append(SoakSegment(run, from_unix_s, to_unix_s, end_text))
-    required_s = _get_duration_s(journal) or sum(_list_planned_holds_s(journal, phase.phase))
-    return SoakSummary(required_s, tuple(segments))
+        segments.append(SoakSegment(run, from_unix_s, to_unix_s, end_text, get_share(step.params), measure_load(step)))
+    return tuple(segments)

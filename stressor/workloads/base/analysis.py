@@ -114,6 +114,8 @@ class StepEvidence:
     """The controller killed the step's load early, and the run went on."""
     is_repeat: bool = False
     """The step was planned as a spare one."""
+    before: TimeWindow | None = None
+    """The idle time since the hosts were last proven clean."""
 
     def get_facts(self, topic: str) -> list[Mapping[str, object]]:
         """Return the data of the facts on a topic, in time order."""
@@ -178,6 +180,8 @@ class PhaseEvidence:
     """What the report says about --tolerate-silence, if the run had it."""
     full_window_s: float = 0.0
     """For a part of an interrupted soak, the length that a window would have had without the interruption."""
+    is_later_stage: bool = False
+    """The evidence is of one stage of a soak, and an earlier stage accounts for the time before its load."""
 
     @property
     def is_capacity_search(self) -> bool:

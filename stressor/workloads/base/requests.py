@@ -131,7 +131,7 @@ def _get_start_s(phase: PhaseEvidence) -> float:
     first = phase.steps[0]
     if first.index == 0:
         return -math.inf
-    return first.ordered_s if phase.before is None else phase.before.from_s
+    return first.ordered_s if phase.before is None or phase.is_later_stage else phase.before.from_s
 
 
 def _get_step_end_s(phase: PhaseEvidence, step: StepEvidence) -> float:

@@ -75,7 +75,7 @@ def report_drift_across_parts(parts: Sequence[SoakPart]) -> Iterator[Finding]:
     loaded = [part for part in parts if part.summary.loaded_s]
     if len(loaded) < 2:
         return
-    if parts[0].planned_steps > 1:
+    if parts[0].planned_steps > 1 and not parts[0].result.stages:
         text = "drift was judged only within each part, because the soak's steps have different loads"
         yield Finding(Verdict.PASS, text, code="latency-drift-undecided")
         return
