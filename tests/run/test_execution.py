@@ -3,6 +3,7 @@
 import io
 import signal
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -17,7 +18,7 @@ from stressor.model import Host, Inventory, Role, Route, Step
 from stressor.report.builder import build_report
 from stressor.run.execution import execute_run
 from stressor.run.factory import ApiConnection, RunRequest
-from stressor.state.lifeline import get_journal_path
+from stressor.state.lifeline import get_journal_path, get_lifeline_path, read_lifeline
 from stressor.workloads.control_plane.etcdctl_driver import Etcdctl
 from tests.contract.kube.test_readyz import GOOD, login
 from tests.support.fake_kube import FakeKube
@@ -80,6 +81,15 @@ def test_run_ends_before_load_if_hosts_cannot_be_armed(
     kinds = {item.kind for item in journal.records}
     assert not kinds & {"effect.StartLoad", "effect.GrantRequests"}
     assert data_by_kind["note.VerdictRules"] == {"version": 4}
+
+
+def test_soak_stores_its_resume_command_for_abort(state, monkeypatch):
+    monkeypatch.setenv("STRESSOR_STATE", str(state))
+    monkeypatch.setattr("sys.argv", ["stressor", "run", "soak", "--for", "3m"])
+    request = build_request(make_step(kind="soak", params={"workers": 1, "load": "10%", "bytes": "128MiB"}))
+    execute_run(replace(request, plan=replace(request.plan, soak_for_s=180.0)))
+    (entry,) = read_lifeline(get_lifeline_path(state, request.plan.cluster)).runs
+    assert entry.resume_command == "stressor run soak --for 3m --resume r1"
 
 
 def test_report_shows_the_exit_code_of_a_run_that_found_the_lock_held(state, monkeypatch):
