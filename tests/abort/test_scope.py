@@ -195,6 +195,11 @@ def test_resume_is_not_offered_after_a_later_run(store, abort, args):
     assert (result.code, "RESUME" in result.text) == (0, False)
 
 
+def test_abort_of_an_earlier_run_does_not_offer_to_resume_the_latest(store, abort):
+    store(make_run("r0", HOSTS), replace(make_run("r1", HOSTS), resume_command=RESUME_COMMAND))
+    assert abort("r0").text.splitlines()[-2] == "NEXT     stressor cleanup --run r0"
+
+
 def test_open_run_keeps_its_deadline_and_its_place_in_json(machines, store, abort):
     store(make_run("r1", HOSTS[2:]))
     result = abort()
