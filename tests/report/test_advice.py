@@ -33,7 +33,7 @@ SETTINGS = {
 @pytest.mark.parametrize(
     ("suite", "code", "expected"),
     [
-        ("soak", "soak-too-short", "--for 1h"),
+        ("soak", "soak-too-short", "--for 30m"),
         ("soak", "soak-light-load", "soak.params.cpu=50%"),
         ("soak", "api-recovery-unconfirmed", "soak.cool_down=1m"),
         ("soak-full", "soak-requests-failed", "soak.params.requests_per_s=3"),
@@ -97,7 +97,7 @@ def test_only_a_completed_run_is_advised_to_run_for_longer(build):
     too_short = Finding(Verdict.PASS, "too short", "soak for longer", code="soak-too-short")
     soak = PhaseResult(journals.STEP.phase, "soak", Verdict.PASS, "stable", findings=(too_short,))
     report = add_advice_commands(replace(build_report(journal), phases=(soak,)), journal)
-    assert ("--for 1h" in render_screen_report(report)) == (build is journals.build_passed_run)
+    assert ("--for 30m" in render_screen_report(report)) == (build is journals.build_passed_run)
 
 
 @pytest.mark.parametrize(("code", "is_advised"), [("latency-not-judged", False), ("other", True)])

@@ -6,6 +6,8 @@ from random import Random
 import pytest
 
 from stressor.model import Objective, ProbeVerb, Verdict
+from stressor.report.capacity import select_fixes
+from stressor.report.headline_requests import describe_soaks
 from stressor.workloads.registry import evaluate_phase
 from tests.support.probe_windows import IDLE_S, draw_windows
 from tests.workloads.soak.test_analysis import END_S, HELD, NODES, build_drift, build_noisy_series, build_soak
@@ -38,6 +40,13 @@ def test_verdict_follows_the_interval_of_the_drift(growth, verdict, code):
     assert (result.verdict, drift_codes) == (verdict, [code] if code else [])
     _, ratio = (entry for entry in result.measurements if entry.name == "probe_write_drift_ratio")
     assert ratio.low < growth ** (2 / 3) < ratio.high
+
+
+@pytest.mark.parametrize(("growth", "is_undecided"), [(1.84, True), (1.0, False)])
+def test_undecided_drift_is_named_but_is_nothing_to_fix(growth, is_undecided):
+    result = evaluate_phase(build_probed_soak(growth))
+    assert any(text.startswith("latency drift not checked: ") for text in describe_soaks([result])) is is_undecided
+    assert not any("may be above the limit" in fix.problem for fix in select_fixes([result]))
 
 
 def test_reads_are_used_where_the_probe_does_not_write():
