@@ -15,6 +15,8 @@ class Program(StrEnum):
     RUNTIME = "runtime"
     API_SERVER = "apiserver"
     ETCD = "etcd"
+    SCHEDULER = "scheduler"
+    CONTROLLER_MANAGER = "controller_manager"
 
 
 _K3S_SERVER = frozenset({Program.KUBELET, Program.API_SERVER, Program.ETCD})
@@ -26,6 +28,8 @@ PROGRAMS_BY_PROCESS: Mapping[str, frozenset[Program]] = {
     "cri-dockerd": frozenset({Program.RUNTIME}),
     "kube-apiserver": frozenset({Program.API_SERVER}),
     "etcd": frozenset({Program.ETCD}),
+    "kube-scheduler": frozenset({Program.SCHEDULER}),
+    "kube-controller": frozenset({Program.CONTROLLER_MANAGER}),
     "k3s": _K3S_SERVER,
     "k3s-server": _K3S_SERVER,
     "k3s-agent": frozenset({Program.KUBELET}),
@@ -34,6 +38,8 @@ PROGRAMS_BY_PROCESS: Mapping[str, frozenset[Program]] = {
 """By the name in /proc/PID/comm. Matching by name is safe, because nothing is killed."""
 COMBINED_PROCESSES = frozenset({"k3s", "k3s-server", "k3s-agent", "kubelite"})
 """Each of these runs several components of Kubernetes. kubelite is MicroK8s."""
+_K3S_CHILD = "exe"
+"""With its option `log`, k3s only copies the log. It starts the real process from /proc/self/exe."""
 _NODE_PROGRAMS = frozenset({Program.KUBELET, Program.RUNTIME})
 _TICKS_PER_S = 100
 """USER_HZ, the unit of the times in /proc/PID/stat."""
@@ -45,6 +51,10 @@ PROCESSES_SCRIPT = """\
 for comm in $(grep -lsxF "$@" /proc/[0-9]*/comm </dev/null); do
     folder=${comm%/comm} memory= depth=1
     read -r stat <"$folder/stat" || continue
+    case $stat in
+    *'(etcd)'*) tr '\\0' '\\n' <"$folder/cmdline" | sed -n 2p | grep -qxE 'grpc-proxy|gateway' && continue ;;
+    *'(kube-controller)'*) grep -q kube-controller-manager "$folder/cmdline" || continue ;;
+    esac
     while read -r key first others; do
         case $key in
         RssAnon:) memory=$first ;;
@@ -54,7 +64,9 @@ for comm in $(grep -lsxF "$@" /proc/[0-9]*/comm </dev/null); do
     echo "process=${memory:--} $depth $stat"
 done 2>/dev/null
 """
-PROCESSES_ARGS = tuple(word for name in PROGRAMS_BY_PROCESS for word in ("-e", name))
+"""OpenShift runs `etcd grpc-proxy` beside each member. The kernel cuts a name to 15 characters, so only the command
+line tells the controller manager from Calico's kube-controllers."""
+PROCESSES_ARGS = tuple(word for name in (*PROGRAMS_BY_PROCESS, _K3S_CHILD) for word in ("-e", name))
 _FIRST_FIELD_AFTER_NAME, _USER_FIELD, _SYSTEM_FIELD, _START_FIELD = 3, 14, 15, 22
 """The numbers of the fields of /proc/PID/stat, in proc(5)."""
 
@@ -101,21 +113,30 @@ def parse_counter_facts(facts: ScriptFacts) -> HostCounters | None:
     try:
         uptime_s = float(facts.get_last("uptime") or "")
         lines = [line.split() for line in facts.get_all("process")]
-        names_by_pid = {words[2]: words[3] for words in lines}
-        processes = [_parse_process(words, names_by_pid) for words in lines]
+        names_by_pid = {words[2]: words[3].strip("()") for words in lines}
+        log_copiers = {words[5] for words in lines if _is_k3s_child(words, names_by_pid)}
+        processes = [_parse_process(words, names_by_pid) for words in lines if words[2] not in log_copiers]
     except (ValueError, IndexError, KeyError):
         return None
     return HostCounters(uptime_s, tuple(process for process in processes if process is not None))
 
 
+def _is_k3s_child(words: Sequence[str], names_by_pid: Mapping[str, str]) -> bool:
+    _, _, pid, _, _, parent, *_ = words
+    return names_by_pid[pid] == _K3S_CHILD and names_by_pid.get(parent, "").startswith("k3s")
+
+
 def _parse_process(words: Sequence[str], names_by_pid: Mapping[str, str]) -> ProcessCounters | None:
     """Return None for a process that is not the host's own. Raises ValueError, IndexError or KeyError."""
-    memory, depth, pid, name, *fields = words
-    state, parent = fields[:2]
+    memory, depth, pid, _, *fields = words
+    name, (state, parent) = names_by_pid[pid], fields[:2]
     # Until a child has started its own program, it has its parent's name, and would look like a restart.
     if names_by_pid.get(parent) == name:
         return None
-    name = name.strip("()")
+    if _is_k3s_child(words, names_by_pid):
+        name = names_by_pid[parent]
+    elif name == _K3S_CHILD:
+        return None
     # A pod may run a runtime or a kubelet of its own, as CI runners do. The node's are in the host's PID namespace.
     is_in_pod = depth != "1" and bool(PROGRAMS_BY_PROCESS[name] & _NODE_PROGRAMS)
     if is_in_pod or state == "Z":

@@ -18,7 +18,7 @@ from stressor.controller import events as ev
 from stressor.controller.silence import list_current_gaps
 from stressor.controller.state import LOAD_STAGES, RunState, Stage
 from stressor.kube.model import Kube, NodeFacts
-from stressor.model import Host, Step, StopReason
+from stressor.model import Host, Role, Step, StopReason
 from stressor.ssh.base import Remote
 from stressor.workloads.base.collector_threads import start_collector
 from stressor.workloads.base.driver import FactRecorder
@@ -141,7 +141,8 @@ class SoakEventCollector:
         hosts_by_label = {label: name for name, label in self.hostnames.items()}
         api = ApiPoller(self.kube, self.clock, at_s, tested, hosts_by_label, record_sizes)
         churn_nodes = {node for part in step.parts if part.kind == pod_rate_spec.KIND for node in part.nodes}
-        nodes = NodeRecorder(frozenset(step.nodes), frozenset(churn_nodes), record, self._ended_uids)
+        control_plane = frozenset(name for name, host in self.hosts.items() if Role.CONTROL_PLANE in host.roles)
+        nodes = NodeRecorder(frozenset(step.nodes), frozenset(churn_nodes), control_plane, record, self._ended_uids)
         polled = [self.hosts[name] for name in guarded if name in tested]
         hosts = HostPoller(polled, self.connect, self.clock, at_s, nodes)
         host_period_s = compute_poll_period_s(step.hold_s, len(polled), has_churn=bool(churn_nodes))

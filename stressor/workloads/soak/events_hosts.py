@@ -49,7 +49,7 @@ class _OomKill:
 class _HostReading:
     """`kill_count` counts from `boot_s`. Each of the `api_servers` is a pid and a start time.
 
-    Only a loaded node has `counters`, and only one with churn has `leftovers`.
+    Only a loaded or control-plane node has `counters`, and only one with churn has `leftovers`.
     """
 
     at_s: float
@@ -91,7 +91,9 @@ class HostPoller:
                 continue
             if problem := self._explain_lost_kills(previous, reading):
                 lost.append(CoverageGap(SUBJECT, name, since_s, reading.at_s, problem))
-            restarts = (*self._find_restart(previous, reading), *self._find_node_restarts(previous, reading))
+            restarts = list(self._find_restart(previous, reading))
+            if name in self.nodes.loaded:
+                restarts += self._find_node_restarts(previous, reading)
             for event_s, cause, text in (*self._find_kills(name, reading), *restarts):
                 events.append(
                     PolledEvent(clamp_time(event_s, since_s, reading.at_s), cause, HostScope.TESTED, name, text)
@@ -125,11 +127,11 @@ class HostPoller:
 
     def _read_host(self, host: Host) -> _HostReading | str:
         """Return the reading, or why there is none."""
-        is_loaded, has_churn = host.name in self.nodes.loaded, host.name in self.nodes.with_churn
+        has_programs, has_churn = bool(self.nodes.list_programs(host.name)), host.name in self.nodes.with_churn
         scripts = {
             _SCRIPT: True,
             API_PROCESS_SCRIPT: host.apiserver_url is not None,
-            PROCESSES_SCRIPT: is_loaded,
+            PROCESSES_SCRIPT: has_programs,
             LEFTOVERS_SCRIPT: has_churn,
         }
         body = "".join(script for script, is_needed in scripts.items() if is_needed)
@@ -144,8 +146,8 @@ class HostPoller:
         kill_count = parse_unsigned_int(facts.get_last("kills") or "")
         if uptime_s is None or kill_count is None:
             return "the kernel reports no uptime or no oom_kill counter"
-        counters = parse_counter_facts(facts) if is_loaded else None
-        if is_loaded and counters is None:
+        counters = parse_counter_facts(facts) if has_programs else None
+        if has_programs and counters is None:
             return "the host's list of processes is malformed"
         now_s, kills = self.clock.now_s(), tuple(_parse_kills(host, facts.get_all(kernel_log.LOG_KEY)))
         api_servers = facts.get_all("apiserver")

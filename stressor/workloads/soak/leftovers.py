@@ -1,4 +1,4 @@
-"""Find what ended pods have left on a node: shims, pod cgroups and mounts. No I/O.
+"""Find what ended pods have left on a node: shims, pod cgroups, and mounts such as network namespaces. No I/O.
 
 A plain count would rise whenever other teams start pods. So each is matched by its ID with the pods that still run.
 """
@@ -28,9 +28,16 @@ grep -sHE -m1 'pod[0-9a-f]{8}|[0-9a-f]{64}' /proc/[0-9]*/cgroup </dev/null | sed
 shims=$(grep -lsx -e containerd-shim -e conmon /proc/[0-9]*/comm </dev/null | sed 's/comm$/cmdline/')
 for shim in $shims; do echo "shim=$shim"; done
 grep -asoHE '[0-9a-f]{64}' $shims </dev/null | sed 's/^/shim_id=/'
-find /sys/fs/cgroup -maxdepth 5 -type d -name '*pod????????*' -prune -print 2>/dev/null | sed 's|.*/|cgroup=|'
-cut -d' ' -f5 /proc/1/mountinfo | grep -E '/pods/|[0-9a-f]{64}' | sed 's/^/mount=/'
+pod='*pod[0-9a-f][0-9a-f][0-9a-f][0-9a-f]????*'
+find /sys/fs/cgroup -maxdepth 5 -type d -name "$pod" -prune -print 2>/dev/null | sed 's|.*/|cgroup=|'
+tables=$(grep -lsx kubelet /proc/[0-9]*/comm </dev/null | sed 's/comm$/mountinfo/')
+mounts=$(cut -d' ' -f4,5 /proc/1/mountinfo $tables 2>/dev/null | sort -u)
+printf '%s\n' "$mounts" | cut -d' ' -f2 | grep -E '/pods/|[0-9a-f]{64}' | sed 's/^/mount=/'
+printf '%s\n' "$mounts" | sed -n 's/^net:/netns=net:/p'
+ls -l /proc/[0-9]*/ns/net 2>/dev/null | sed -n 's/.* net:/used_netns=net:/p' | sort -u
 """
+"""The pattern for a pod needs hex digits, or `find` stops at systemd's `kubepods-burstable.slice`. The kubelet's mounts
+are read too, because OpenShift's `kubens.service` hides them from PID 1."""
 _UID = r"([0-9a-f]{8}(?:[-_]?[0-9a-f]{4}){3}[-_]?[0-9a-f]{12})"
 _POD_CGROUP, _POD_MOUNT = re.compile(f"pod{_UID}"), re.compile(f"/pods/{_UID}/")
 _CONTAINER_ID = re.compile(r"[0-9a-f]{64}")
@@ -61,12 +68,12 @@ class LeftoverCount:
 
 
 def parse_leftovers(facts: ScriptFacts, ended_uids: Set[str]) -> set[Leftover] | None:
-    """Return None if the host shows no process of any pod: every pod would then seem to have ended (I4).
+    """Return None if the host shows no pod's process, or no process's namespace: all would then seem left over (I4).
 
     The pods with `ended_uids` are known to have ended, even if they have left a process that makes them look alive.
     """
     mounts = facts.get_all("mount")
-    if not facts.get_all("member"):
+    if not facts.get_all("member") or (facts.get_all("netns") and not facts.get_all("used_netns")):
         return None
     ended_uids = set(map(_remove_separators, ended_uids))
     live_ids = _find_live_ids(facts, ended_uids)
@@ -82,7 +89,27 @@ def parse_leftovers(facts: ScriptFacts, ended_uids: Set[str]) -> set[Leftover] |
         container = _find_id(_CONTAINER_MOUNT, path)
         if _find_id(_POD_MOUNT, path) in ended_uids or (container and container not in live_ids):
             leftovers.add((LeftoverKind.MOUNTS, path))
+    for path in _find_unused_namespaces(facts, ended_uids):
+        leftovers.add((LeftoverKind.MOUNTS, f"the network namespace {path}"))
     return leftovers
+
+
+def _find_unused_namespaces(facts: ScriptFacts, ended_uids: Set[str]) -> list[str]:
+    """Return the mount points of the network namespaces that have no process.
+
+    CRI-O runs no pause process, so a pod that waits for its image has such a namespace too. Its name does not tell the
+    pod, so one is left out for each other pod that has volumes and no process.
+    """
+    used = set(facts.get_all("used_netns"))
+    paths: dict[str, str] = {}
+    for line in facts.get_all("netns"):
+        namespace, _, path = line.partition(" ")
+        if namespace not in used:
+            paths.setdefault(namespace, path)
+    with_volumes = {_find_id(_POD_MOUNT, path) for path in facts.get_all("mount")}
+    with_processes = {_find_id(_POD_CGROUP, line) for line in facts.get_all("member")}
+    waiting = with_volumes - with_processes - {"", *ended_uids}
+    return list(paths.values())[len(waiting) :]
 
 
 def find_shown_uids(facts: ScriptFacts, uids: Set[str]) -> set[str]:
@@ -99,7 +126,8 @@ def _find_live_ids(facts: ScriptFacts, ended_uids: Set[str]) -> set[str]:
     """
     live_ids: set[str] = set()
     for line in facts.get_all("member"):
-        if _find_id(_POD_CGROUP, line) not in ended_uids:
+        # The cgroup of a conmon is named after its container, and must not show that the container still runs.
+        if "-conmon-" not in line and _find_id(_POD_CGROUP, line) not in ended_uids:
             live_ids.update(_CONTAINER_ID.findall(line))
     return live_ids
 

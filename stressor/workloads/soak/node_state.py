@@ -1,4 +1,4 @@
-"""Record what a soak's polls read on its loaded nodes: the kubelet, the container runtime, and pods' leftovers."""
+"""Record what a soak's polls read on its hosts: the memory of Kubernetes' own processes, and pods' leftovers."""
 
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
@@ -63,10 +63,20 @@ class NodeRecorder:
 
     loaded: frozenset[str] = frozenset()
     with_churn: frozenset[str] = frozenset()
+    control_plane: frozenset[str] = frozenset()
     record: Callable[[str, Mapping[str, object]], None] = lambda topic, data: None
     ended_uids: Mapping[str, set[str]] = field(default_factory=dict)
     _sizes_bytes: dict[tuple[str, str], float] = field(default_factory=dict, init=False)
     _trackers: dict[str, LeftoverTracker] = field(default_factory=dict, init=False)
+
+    def list_programs(self, host: str) -> list[str]:
+        """Return the programs whose memory is read on this host."""
+        programs: list[str] = []
+        if host in self.loaded:
+            programs += trends.NODE_PROGRAMS
+        if host in self.control_plane:
+            programs += trends.CONTROLLER_PROGRAMS
+        return programs
 
     def find_leftovers(self, host: str, facts: ScriptFacts) -> set[Leftover] | None:
         """It forgets the ended pods that have left nothing, so that their number does not grow all night."""
@@ -78,7 +88,7 @@ class NodeRecorder:
     def add_reading(self, host: str, at_s: float, counters: HostCounters | None, found: set[Leftover] | None) -> None:
         if counters is None:
             return
-        for program in trends.NODE_PROGRAMS:
+        for program in self.list_programs(host):
             sizes_bytes = [daemon.memory_bytes or 0 for daemon in _find_daemons(counters, program).values()]
             if sizes_bytes and all(sizes_bytes):
                 self._sizes_bytes[program, host] = sum(sizes_bytes)

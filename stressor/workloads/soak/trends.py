@@ -230,7 +230,12 @@ RESIDENT_BYTES_TOPIC = "resident_bytes"
 ETCD_PROGRAM, APISERVER_PROGRAM = "etcd", "apiserver"
 NODE_PROGRAMS = {Program.KUBELET.value: "the kubelet", Program.RUNTIME.value: "the container runtime"}
 _CONTROL_PLANE_PROGRAMS = {ETCD_PROGRAM: "the etcd", APISERVER_PROGRAM: "the API server"}
-_PROGRAM_TITLES: Mapping[str, str] = {**_CONTROL_PLANE_PROGRAMS, **NODE_PROGRAMS}
+CONTROLLER_PROGRAMS = {
+    Program.SCHEDULER.value: "the scheduler",
+    Program.CONTROLLER_MANAGER.value: "the controller manager",
+}
+"""Read where they are processes of their own. In k3s, they are part of the API server's."""
+_PROGRAM_TITLES: Mapping[str, str] = {**_CONTROL_PLANE_PROGRAMS, **CONTROLLER_PROGRAMS, **NODE_PROGRAMS}
 LEAK_INTERVALS, MAX_LEAK_INTERVALS = 6, 24
 """A long soak has more intervals, because a leak that starts late raises only the last of six floors."""
 MIN_LEAK_INTERVAL_S = 300.0
