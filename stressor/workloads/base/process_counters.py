@@ -122,14 +122,15 @@ def parse_counter_facts(facts: ScriptFacts) -> HostCounters | None:
 
 
 def _is_k3s_child(words: Sequence[str], names_by_pid: Mapping[str, str]) -> bool:
-    _, _, pid, _, _, parent, *_ = words
-    return names_by_pid[pid] == _K3S_CHILD and names_by_pid.get(parent, "").startswith("k3s")
+    _, _, _, name, _, parent, *_ = words
+    return name.strip("()") == _K3S_CHILD and names_by_pid.get(parent, "").startswith("k3s")
 
 
 def _parse_process(words: Sequence[str], names_by_pid: Mapping[str, str]) -> ProcessCounters | None:
     """Return None for a process that is not the host's own. Raises ValueError, IndexError or KeyError."""
-    memory, depth, pid, _, *fields = words
-    name, (state, parent) = names_by_pid[pid], fields[:2]
+    memory, depth, pid, name, *fields = words
+    state, parent = fields[:2]
+    name = name.strip("()")
     # Until a child has started its own program, it has its parent's name, and would look like a restart.
     if names_by_pid.get(parent) == name:
         return None

@@ -1,6 +1,7 @@
 """Judge a soak's memory leaks and rising pressure. Each step is judged by itself, because its load is constant."""
 
-from dataclasses import dataclass
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
 
 from stressor.common.results import Finding, Measurement
 from stressor.model import Verdict
@@ -22,19 +23,24 @@ class ResourceTrends:
 
 
 def evaluate_resource_trends(phase: PhaseEvidence) -> ResourceTrends:
-    steps = [_evaluate_step(phase, step, step.held) for step in phase.steps if step.held is not None]
+    holds = [(step, step.held) for step in phase.steps if step.held is not None]
+    results = [(held.length_s, _evaluate_step(phase, step, held)) for step, held in holds]
+    if not results:
+        return ResourceTrends("", (), (), ())
+    # The phase claims no more than its shortest step could check (I12).
+    _, shortest = min(results, key=lambda result: result[0])
     return ResourceTrends(
-        max((step.limit for step in steps), default=""),
-        tuple(bottleneck for step in steps for bottleneck in step.bottlenecks),
-        tuple(measurement for step in steps for measurement in step.measurements),
-        tuple(dict.fromkeys(finding for step in steps for finding in step.findings)),
+        shortest.limit,
+        tuple(bottleneck for _, result in results for bottleneck in result.bottlenecks),
+        tuple(measurement for _, result in results for measurement in result.measurements),
+        tuple(dict.fromkeys(finding for _, result in results for finding in result.findings)),
+        tuple(reason for _, result in results for reason in result.reasons),
     )
 
 
 def _evaluate_step(phase: PhaseEvidence, step: StepEvidence, held: TimeWindow) -> ResourceTrends:
     pressure_rises, context_notes = _split_pressure_rises(phase, step, held)
     all_trends = trends.measure_memory_trends(phase, step, held)
-    measurements = tuple(trends.measure_memory_growth(all_trends))
     memory_trends = []
     for trend in all_trends:
         if trend.host not in phase.context_hosts:
@@ -43,35 +49,54 @@ def _evaluate_step(phase: PhaseEvidence, step: StepEvidence, held: TimeWindow) -
             context_notes.append(report_bystander(trends.describe_growth(trend)))
     # The measured window is a few seconds shorter than `hold`, because it ends with the first node.
     if held.length_s < 0.95 * trends.MIN_LEAK_HOLD_S:
-        invisible = trends.describe_invisible_leaks(memory_trends, held, is_long=False)
-        text = f"{format_length(held.length_s)} is too short to detect {invisible} or rising pressure"
-        advice = f"soak for at least {trends.MIN_LEAK_HOLD_S / 60:g}m"
-        too_short = Finding(Verdict.PASS, text, advice, code="soak-too-short")
-        leaks = [
-            entry for entry in memory_trends if entry.is_fast_leak and held.length_s >= trends.MIN_FAST_LEAK_HOLD_S
-        ]
-        notes = (*trends.report_pressure_rises(pressure_rises, long_enough=False), *context_notes, too_short)
-        bottlenecks = tuple(f"memory of {entry.subject}" for entry in leaks)
-        return ResourceTrends("", bottlenecks, measurements, (*map(trends.report_leak, leaks), *notes))
-    leaking = (f"memory of {entry.subject}" for entry in memory_trends if entry.is_leak)
-    findings: tuple[Finding, ...] = (
-        *trends.report_memory_trends(memory_trends, needs_all_programs=not phase.workers_only),
-        *trends.report_pressure_rises(pressure_rises, long_enough=True),
-        *context_notes,
-        *trends.report_unknown_pressure(phase, step.nodes, held),
+        result = _evaluate_short_hold(held, memory_trends, pressure_rises)
+    else:
+        result = _evaluate_long_hold(phase, step, held, memory_trends, pressure_rises)
+    measurements = tuple(trends.measure_memory_growth(all_trends))
+    return replace(result, measurements=measurements, findings=(*result.findings, *context_notes))
+
+
+def _evaluate_short_hold(
+    held: TimeWindow, memory_trends: Sequence[trends.MemoryTrend], pressure_rises: Sequence[trends.PressureRise]
+) -> ResourceTrends:
+    """A short hold cannot tell a leak from a warm-up, so only an API server's fast leak fails it."""
+    leaks = [trend for trend in memory_trends if trend.is_fast_leak and held.length_s >= trends.MIN_FAST_LEAK_HOLD_S]
+    needed = f"{trends.MIN_LEAK_HOLD_S / 60:g}m"
+    invisible = trends.describe_invisible_leaks(memory_trends, held, is_long=False)
+    text = f"{format_length(held.length_s)} is too short to detect {invisible} or rising pressure"
+    findings = (
+        *map(trends.report_fast_leak, leaks),
+        *trends.report_pressure_rises(pressure_rises, long_enough=False),
+        Finding(Verdict.PASS, text, f"hold each level for at least {needed}", code="soak-too-short"),
     )
-    is_complete = all(entry.severity is not Verdict.UNKNOWN for entry in findings)
-    if is_complete and phase.probe and not phase.workers_only:
+    limit = (
+        "no fast leak in an API server" if leaks else f"{trends.LEAKS_NOT_CHECKED}: that needs {needed} at one level"
+    )
+    return ResourceTrends(limit, tuple(f"memory of {trend.subject}" for trend in leaks), (), findings)
+
+
+def _evaluate_long_hold(
+    phase: PhaseEvidence,
+    step: StepEvidence,
+    held: TimeWindow,
+    memory_trends: Sequence[trends.MemoryTrend],
+    pressure_rises: Sequence[trends.PressureRise],
+) -> ResourceTrends:
+    growth = list(trends.report_memory_growth(memory_trends))
+    unread_memory = list(trends.report_unread_memory(memory_trends, needs_all_programs=not phase.workers_only))
+    unread_pressure = list(trends.report_unknown_pressure(phase, step.nodes, held))
+    pressure = trends.report_pressure_rises(pressure_rises, long_enough=True)
+    findings = [*growth, *unread_memory, *pressure, *unread_pressure]
+    if not unread_memory and phase.probe and not phase.workers_only:
         text = f"this soak could not have seen {trends.describe_invisible_leaks(memory_trends, held, is_long=True)}"
-        advice = "soak for longer to see slower leaks"
-        findings += (Finding(Verdict.PASS, text, advice, code="soak-leak-resolution"),)
-    limit = "no rising pressure" if phase.workers_only else "no leak, no rising pressure"
-    return ResourceTrends(
-        limit if is_complete else "",
-        (*leaking, *(entry.subject for entry in pressure_rises if entry.is_significant)),
-        measurements,
-        findings,
-    )
+        findings.append(Finding(Verdict.PASS, text, "soak for longer to see slower leaks", code="soak-leak-resolution"))
+    limit = trends.describe_checked_programs(memory_trends)
+    if not unread_pressure:
+        limit += ", no rising pressure"
+    bottlenecks = [f"memory of {trend.subject}" for trend in memory_trends if trend.verdict is Verdict.FAIL]
+    bottlenecks += [rise.subject for rise in pressure_rises if rise.is_failure]
+    reasons = tuple(finding.text for finding in growth if finding.severity is Verdict.UNKNOWN)
+    return ResourceTrends(limit, tuple(bottlenecks), (), tuple(findings), reasons)
 
 
 def report_bystander(text: str) -> Finding:

@@ -8,7 +8,8 @@ import math
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from statistics import median
+from itertools import pairwise
+from statistics import linear_regression, median
 
 from stressor.common.results import Finding, Measurement
 from stressor.common.units import format_duration, format_number
@@ -149,6 +150,9 @@ PRESSURE_RESOURCES: Mapping[str, str] = {
 }
 MIN_PRESSURE_RISE = 0.1
 """Our own choice: half of the memory pressure at which a safety gate warns."""
+_CPU_PRESSURE_SIGNAL = "psi_cpu_some_ratio"
+MIN_JUMP_SHARE = 0.75
+"""Our own choice: a rise is one jump if this share of it came between two adjacent twelfths of the time."""
 _TIE_TOLERANCE = 1e-12
 
 
@@ -161,6 +165,12 @@ class PressureRise:
     first: float
     last: float
     is_significant: bool
+    is_cpu_jump: bool
+    """A pod that is throttled at its CPU limit counts as waiting, even on an idle node. So one new pod can cause it."""
+
+    @property
+    def is_failure(self) -> bool:
+        return self.is_significant and not self.is_cpu_jump
 
     @property
     def subject(self) -> str:
@@ -184,7 +194,11 @@ def find_pressure_rises(phase: PhaseEvidence, held: TimeWindow) -> tuple[Pressur
 def report_pressure_rises(pressure_rises: Sequence[PressureRise], *, long_enough: bool) -> Iterator[Finding]:
     """Other work causes pressure too, so a rise is a failure only in a long soak."""
     for rise in pressure_rises:
-        if long_enough and rise.is_significant:
+        if rise.is_cpu_jump:
+            text = f"{rise}. It rose in one jump, as when a pod starts that is throttled at its CPU limit"
+            advice = "look for a throttled pod on that host, and check its CPU limits"
+            yield Finding(Verdict.PASS, text, advice, code="cpu-pressure-jump")
+        elif long_enough and rise.is_failure:
             advice = "find the growing consumer on that host: `kubectl top pods -A`, `systemd-cgtop`"
             yield Finding(Verdict.FAIL, f"{rise}, under the same load", advice, code="pressure-rising")
         else:
@@ -218,15 +232,22 @@ def _detect_rise(series: SignalSeries, held: TimeWindow) -> PressureRise | None:
     pairs = min(MAX_PAIRS, min(len(early), len(late)) // MIN_GROUP_SIZE)
     groups = zip(split_into_batches(early, pairs), split_into_batches(late, pairs), strict=True)
     differences = [median(after) - median(before) for before, after in groups]
-    return PressureRise(
-        series.signal, series.source, first, last, compute_sign_flip_p_value(differences, _TIE_TOLERANCE) <= ALPHA
-    )
+    is_significant = compute_sign_flip_p_value(differences, _TIE_TOLERANCE) <= ALPHA
+    is_cpu_jump = series.signal == _CPU_PRESSURE_SIGNAL and _is_one_jump(series.get_values(held))
+    return PressureRise(series.signal, series.source, first, last, is_significant, is_cpu_jump)
 
 
-# Leaks in etcd, the API servers, the kubelets and the runtimes. Go's memory use rises and falls with garbage
-# collection, so the floor is evaluated: the minimum in each interval of the time.
+def _is_one_jump(values: Sequence[float]) -> bool:
+    levels = _compute_group_medians(values, min(MAX_PAIRS, len(values)))
+    largest_step = max(after - before for before, after in pairwise(levels))
+    return largest_step >= MIN_JUMP_SHARE * (levels[-1] - levels[0])
+
+
+# Leaks in Kubernetes' own processes. Go's memory use rises and falls with garbage collection, so the floor is
+# evaluated: the minimum in each interval of the time.
 
 RESIDENT_BYTES_TOPIC = "resident_bytes"
+LEAKS_NOT_CHECKED = "leaks not checked"
 ETCD_PROGRAM, APISERVER_PROGRAM = "etcd", "apiserver"
 NODE_PROGRAMS = {Program.KUBELET.value: "the kubelet", Program.RUNTIME.value: "the container runtime"}
 _CONTROL_PLANE_PROGRAMS = {ETCD_PROGRAM: "the etcd", APISERVER_PROGRAM: "the API server"}
@@ -242,13 +263,25 @@ MIN_LEAK_INTERVAL_S = 300.0
 """Memory grows until the API server compacts etcd, every five minutes (--etcd-compaction-interval). Each interval needs
 one compaction."""
 MIN_LEAK_HOLD_S = LEAK_INTERVALS * MIN_LEAK_INTERVAL_S
-MAX_SPAN_SHARE, MIN_RISE_SHARE = 0.2, 0.1
-"""A tenth of the growth in a fifth of the time is half the mean rate. A warming cache ends far below that."""
 MAX_BRIEF_PEAK_SHARE = 1 / 8
 """Our own choice: an hour of a night. A peak that lasts longer may be part of a cycle."""
-MIN_LEAK_BYTES = 128 * 2**20
-"""Our own choice: warming caches take tens of MiB, and less endangers no node."""
-FAST_LEAK_RATIO, FAST_LEAK_BYTES = 2.0, 2 * MIN_LEAK_BYTES
+LEAK_BYTES, LEAK_SHARE = 128 * 2**20, 0.5
+"""Our own choices. Steady growth is a leak if it exceeds either: these bytes, or this share of its start."""
+MIN_LEAK_BYTES = 32 * 2**20
+"""A healthy kubelet with churn still gained 4 MiB an hour after its warm-up. That is this much in a night, and half of
+a small process."""
+WARM_UP_SHARE, SLOWED_RATIO = 1 / 8, 0.75
+"""Growth has slowed if it ends below this ratio of its earlier rate. A fast warm-up must hide no leak, so that rate
+leaves out the first share of the time."""
+MIN_RISE_SHARE = 0.15
+"""Growth is steady if each half of its time has this share of it. A jump is in one half only."""
+SCATTER_FACTOR, SMALL_SHARE_SCATTER_FACTOR = 3, 15
+"""By how much the rise in each half must exceed the floors' scatter. Growth below LEAK_SHARE needs the second factor,
+because a large, healthy process wanders by more than LEAK_BYTES."""
+UNDECIDED_EVIDENCE = 0.85
+"""With this share of the evidence for a leak, the growth is neither a leak nor a pass. Like the ratio and the factors
+above, it was chosen on simulated nights, with other seeds than those of the tests."""
+FAST_LEAK_RATIO, FAST_LEAK_BYTES, MIN_FAST_RISE_SHARE = 2.0, 2 * LEAK_BYTES, 0.1
 """The growth of an API server that is a leak even in a short soak. Go lets the heap reach twice its live size before it
 collects (GOGC=100), so new load explains less. etcd has no such bound: it keeps every write until a compaction."""
 MIN_FAST_LEAK_HOLD_S = LEAK_INTERVALS * 15.0
@@ -285,50 +318,74 @@ class MemoryTrend:
         return self.floors[-1] - min(self.floors)
 
     @property
-    def is_rising(self) -> bool:
-        """Whether it rose in each of the last two spans of some length. A cache levels off, and a jump rises once."""
-        if not self.floors or not self.growth_bytes:
-            return False
-        lasting_floors = self._remove_brief_peaks()
-        for span in range(1, round(MAX_SPAN_SHARE * len(self.floors)) + 1):
-            first, middle, last = self.floors[-1 - 2 * span :: span]
-            # Memory that only returns to an earlier level is in a cycle.
-            earlier_peak = max(lasting_floors[: -2 * span])
-            if min(middle - first, last - middle, last - earlier_peak) >= MIN_RISE_SHARE * self.growth_bytes:
-                return True
-        return False
+    def verdict(self) -> Verdict:
+        """FAIL for a leak: steady growth above a bound, which has not slowed. UNKNOWN if that cannot be decided."""
+        # A leak may start at any time, so every length is tried.
+        spans = range(1, (len(self.floors) + 1) // 2)
+        evidence = max((self._compute_leak_evidence(span) for span in spans), default=0.0)
+        if evidence < UNDECIDED_EVIDENCE:
+            return Verdict.PASS
+        return Verdict.FAIL if evidence >= 1 and not self.was_as_high_before else Verdict.UNKNOWN
 
-    def _remove_brief_peaks(self) -> Sequence[float]:
-        """Flatten the peaks before the final rise, if they were brief. A backup or an earlier run must hide no leak."""
-        halfway = min(self.floors) + self.growth_bytes / 2
-        last_low = max(index for index, floor in enumerate(self.floors) if floor < halfway)
-        earlier = self.floors[:last_low]
-        if sum(floor > halfway for floor in earlier) > MAX_BRIEF_PEAK_SHARE * len(self.floors):
-            return self.floors
-        flattened = [min(floor, halfway) for floor in earlier]
-        return (*flattened, *self.floors[last_low:])
+    def _compute_leak_evidence(self, span: int) -> float:
+        """Return how clearly the last two spans of this many intervals show a leak: 0 is not at all, 1 is enough."""
+        floors = self.floors
+        middle = len(floors) - 1 - span
+        start = middle - span
+        growth_bytes = floors[-1] - floors[start]
+        if growth_bytes < _compute_leak_bytes(floors[start]):
+            return 0.0
+        final_slope = _compute_slope(floors[middle:])
+        warm = min(start, int(WARM_UP_SHARE * len(floors)))
+        if final_slope < SLOWED_RATIO * _compute_slope(floors[warm : middle + 1]):
+            return 0.0
+        rise_bytes = span * min(_compute_slope(floors[start : middle + 1]), final_slope)
+        if rise_bytes < MIN_RISE_SHARE * growth_bytes:
+            return 0.0
+        clarity = rise_bytes / _compute_scatter_bytes(floors)
+        by_share = min(clarity / SCATTER_FACTOR, growth_bytes / floors[start] / LEAK_SHARE)
+        return max(by_share, clarity / SMALL_SHARE_SCATTER_FACTOR)
 
     @property
-    def is_leak(self) -> bool:
-        """Whether it is still rising, and grew by the knee's factor and by MIN_LEAK_BYTES."""
-        return self.is_rising and self.growth_bytes >= _compute_leak_bytes(min(self.floors))
+    def was_as_high_before(self) -> bool:
+        """Whether it only returns to an earlier level, as in a cycle. A brief peak, as of a backup, does not count."""
+        halfway = min(self.floors) + self.growth_bytes / 2
+        last_low = max(index for index, floor in enumerate(self.floors) if floor <= halfway)
+        peaks = [floor for floor in self.floors[:last_low] if floor > halfway]
+        if len(peaks) <= MAX_BRIEF_PEAK_SHARE * len(self.floors):
+            return False
+        return self.floors[-1] - max(peaks) < MIN_RISE_SHARE * self.growth_bytes
 
     @property
     def has_grown(self) -> bool:
-        """Whether the growth is worth a note."""
-        if not self.floors or self.floors[-1] < REPORTED_GROWTH_RATIO * min(self.floors):
+        """Whether the growth is worth a note. A small process grows by less than MIN_LEAK_BYTES while it warms up."""
+        if not self.floors or self.growth_bytes < MIN_LEAK_BYTES:
             return False
-        return self.is_rising or self.growth_bytes >= MIN_LEAK_BYTES
+        return self.floors[-1] >= REPORTED_GROWTH_RATIO * min(self.floors)
 
     @property
     def is_fast_leak(self) -> bool:
-        """Whether an API server is still rising, and grew by more than a short soak can cause."""
-        is_eligible = self.program == APISERVER_PROGRAM and self.is_rising
-        return is_eligible and self.growth_bytes >= _compute_fast_leak_bytes(min(self.floors))
+        """Whether an API server grew by more than a short soak can cause, and rose in the last two intervals."""
+        if self.program != APISERVER_PROGRAM or not self.floors or self.was_as_high_before:
+            return False
+        first, middle, last = self.floors[-3:]
+        is_rising = min(middle - first, last - middle) >= MIN_FAST_RISE_SHARE * self.growth_bytes
+        return is_rising and self.growth_bytes >= _compute_fast_leak_bytes(min(self.floors))
+
+
+def _compute_slope(floors: Sequence[float]) -> float:
+    return linear_regression(range(len(floors)), floors).slope
+
+
+def _compute_scatter_bytes(floors: Sequence[float]) -> float:
+    """Return the median change from one step to the next. A trend, a jump or a brief peak does not raise it."""
+    steps = [after - before for before, after in pairwise(floors)]
+    changes = [abs(after - before) for before, after in pairwise(steps)]
+    return max(1.0, median(changes))
 
 
 def _compute_leak_bytes(first_floor: float) -> float:
-    return max(MIN_LEAK_BYTES, (SLO_RATIO - 1) * first_floor)
+    return max(MIN_LEAK_BYTES, min(LEAK_BYTES, LEAK_SHARE * first_floor))
 
 
 def _compute_fast_leak_bytes(first_floor: float) -> float:
@@ -365,15 +422,22 @@ def measure_memory_trends(phase: PhaseEvidence, step: StepEvidence, held: TimeWi
     return tuple(trends)
 
 
-def report_memory_trends(trends: Sequence[MemoryTrend], *, needs_all_programs: bool = True) -> Iterator[Finding]:
-    """Report leaks in a step that lasted at least MIN_LEAK_HOLD_S, and the programs that could not be checked."""
-    grown = [trend for trend in trends if trend.has_grown]
+def report_memory_growth(trends: Sequence[MemoryTrend]) -> Iterator[Finding]:
+    """Report the leaks and other growth in a step that lasted at least MIN_LEAK_HOLD_S."""
+    checked = [trend for trend in trends if trend.floors]
     # The short report shows only the first of the findings that share their advice.
-    for trend in sorted(grown, key=lambda trend: -trend.growth_bytes):
-        if trend.is_leak:
-            yield report_leak(trend)
-        else:
+    for trend in sorted(checked, key=lambda trend: -trend.growth_bytes):
+        if trend.verdict is Verdict.FAIL:
+            yield report_leak(trend, _compute_leak_bytes(min(trend.floors)))
+        elif trend.verdict is Verdict.UNKNOWN:
+            doubt = "it was as high before" if trend.was_as_high_before else "its readings vary too much"
+            text = f"{describe_growth(trend)} and is still rising; that may be a leak, but {doubt}"
+            yield Finding(Verdict.UNKNOWN, text, LONGER_HOLD_ADVICE, code="memory-growth-undecided")
+        elif trend.has_grown:
             yield Finding(Verdict.PASS, describe_growth(trend), LONGER_HOLD_ADVICE, code="memory-growth-minor")
+
+
+def report_unread_memory(trends: Sequence[MemoryTrend], *, needs_all_programs: bool) -> Iterator[Finding]:
     unknown = [trend.subject for trend in trends if not trend.floors]
     unread = _CONTROL_PLANE_PROGRAMS.keys() - {trend.program for trend in trends}
     if needs_all_programs:
@@ -385,11 +449,26 @@ def report_memory_trends(trends: Sequence[MemoryTrend], *, needs_all_programs: b
         )
 
 
-def report_leak(trend: MemoryTrend) -> Finding:
-    advice = "find what accumulates (objects, watches, etcd's database), or take a heap profile"
-    if trend.program in NODE_PROGRAMS:
-        advice = "take a heap profile, and look for a known leak in its release notes"
-    return Finding(Verdict.FAIL, describe_growth(trend), advice, code="memory-leak")
+def describe_checked_programs(trends: Sequence[MemoryTrend]) -> str:
+    """Name the programs that were read on all of their hosts, and claim nothing about the others (I12)."""
+    checked = {trend.program for trend in trends} - {trend.program for trend in trends if not trend.floors}
+    names = [title.removeprefix("the ") for program, title in _PROGRAM_TITLES.items() if program in checked]
+    if not names:
+        return LEAKS_NOT_CHECKED
+    others = f"{', '.join(names[:-1])} or " if len(names) > 1 else ""
+    return f"no leak in {others}{names[-1]}"
+
+
+def report_leak(trend: MemoryTrend, limit_bytes: float) -> Finding:
+    text = f"{describe_growth(trend, 'grew steadily')} (limit {limit_bytes / 2**20:.0f} MiB more)"
+    advice = "take a heap profile, and look for a known leak in its release notes"
+    if trend.program in _CONTROL_PLANE_PROGRAMS:
+        advice = "find what accumulates (objects, watches, etcd's database), or take a heap profile"
+    return Finding(Verdict.FAIL, text, advice, code="memory-leak")
+
+
+def report_fast_leak(trend: MemoryTrend) -> Finding:
+    return report_leak(trend, _compute_fast_leak_bytes(min(trend.floors)))
 
 
 def describe_invisible_leaks(trends: Sequence[MemoryTrend], held: TimeWindow, *, is_long: bool) -> str:
@@ -399,9 +478,9 @@ def describe_invisible_leaks(trends: Sequence[MemoryTrend], held: TimeWindow, *,
         return "a leak"
     floor = max(trend.floors[0] for trend in eligible)
     growth = _compute_leak_bytes(floor) if is_long else _compute_fast_leak_bytes(floor)
-    # The first and the last floor are one interval less than the hold apart.
+    # The first and the last floor are one interval less than the hold apart. Two equal spans may cover one less again.
     count = min(len(trend.floors) for trend in eligible)
-    minutes = held.length_s / 60 * (count - 1) / count
+    minutes = held.length_s / 60 * (count - (2 if is_long else 1)) / count
     rate = f"less than {format_number(growth / 2**20 / minutes, 3)} MiB a minute"
     return f"a leak of {rate}" if is_long else f"an API server leak of {rate}, any leak in etcd,"
 
@@ -428,7 +507,6 @@ def _compute_floors(records: Sequence[tuple[float, float]], count: int) -> tuple
     return tuple(min(sizes) for sizes in parts) if all(parts) else ()
 
 
-def describe_growth(trend: MemoryTrend) -> str:
+def describe_growth(trend: MemoryTrend, verb: str = "grew") -> str:
     first, last = (f"{size / 2**20:.0f} MiB" for size in (min(trend.floors), trend.floors[-1]))
-    verb = "grew steadily" if trend.is_rising else "grew"
     return f"the memory of {trend.subject} {verb} from {first} to {last} under the same load"

@@ -10,6 +10,7 @@ from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepFa
 from stressor.workloads.registry import evaluate_phase
 from stressor.workloads.soak import trends
 from tests.support.phase_evidence import build_phase, build_series
+from tests.support.soak_nights import RECORDED_MIB, RECORDED_NODE_MIB
 from tests.workloads.soak.test_analysis import NODES, build_soak, list_failure_texts
 
 MIB = 2**20
@@ -40,7 +41,7 @@ def build_long_soak(mib: Curve = lambda _: 500.0, io: Curve = lambda _: 0.0, hol
 def test_long_soak_without_growth_passes_leak_check() -> None:
     result = evaluate_phase(build_long_soak())
     assert (result.verdict, len(result.findings)) == (Verdict.PASS, 0)
-    assert result.limit.endswith("no leak, no rising pressure")
+    assert result.limit.endswith("no leak in etcd or API server, no rising pressure")
     values = {entry.name: [entry.value, entry.n] for entry in result.measurements}
     assert values["etcd_resident_bytes"] == [90 * MIB, 120]
     assert values["apiserver_resident_growth_ratio"] == [1.0, 120]
@@ -57,14 +58,64 @@ def test_rising_memory_floor_is_a_leak() -> None:
     [
         pytest.param(lambda part: 1500 - 1000 * 0.01**part, 1, id="a cache fills up"),
         pytest.param(lambda part: 500 if part < 0.8 else 1500, 1, id="one jump"),
-        pytest.param(lambda part: 500 + 2000 * (part % 0.5), 1, id="released in between"),
-        pytest.param(lambda part: 1000 + 400 * part, 1, id="a small share"),
-        pytest.param(lambda part: 30 + 60 * part, 1, id="few bytes"),
+        pytest.param(lambda part: 500 + 120 * part, 1, id="below both bounds"),
+        pytest.param(lambda part: 10 + 20 * part, 0, id="few bytes"),
     ],
 )
 def test_other_growth_is_no_leak(mib: Curve, notes: int) -> None:
     result = evaluate_phase(build_long_soak(mib))
     assert (result.verdict, len(result.findings)) == (Verdict.PASS, notes)
+
+
+@pytest.mark.parametrize(
+    "mib",
+    [
+        pytest.param(lambda part: 4096 + 160 * part, id="only the bytes"),
+        pytest.param(lambda part: 80 + 55 * part, id="only the share"),
+        pytest.param(lambda part: 1000 - 800 * 1e-30**part + 200 * part, id="after a larger warm-up"),
+    ],
+)
+def test_steady_growth_above_either_bound_is_a_leak(mib: Curve) -> None:
+    result = evaluate_phase(build_long_soak(mib, hold_s=7200))
+    assert (result.verdict, result.bottleneck) == (Verdict.FAIL, "memory of the API server on n2")
+
+
+def test_steady_growth_that_varies_too_much_is_unknown() -> None:
+    result = evaluate_phase(build_long_soak(lambda part: 4000 + 1200 * part + 20 * (int(part * 24) % 2), hold_s=7200))
+    assert (result.verdict, result.bottleneck) == (Verdict.UNKNOWN, "")
+    assert "that may be a leak, but its readings vary too much" in result.reasons[0]
+
+
+@pytest.mark.parametrize("minutes", [15, 30, 60])
+def test_recorded_warm_up_of_a_healthy_process_passes_without_a_note(minutes: int) -> None:
+    curves = [*RECORDED_MIB["etcd"], *RECORDED_MIB["apiserver"]]
+    for by_host in RECORDED_NODE_MIB.values():
+        curves += by_host.values()
+    for curve in curves:
+        result = evaluate_phase(build_long_soak(lambda part, mib=curve: mib[int(part * minutes)], hold_s=60 * minutes))
+        assert result.verdict is Verdict.PASS
+        assert {finding.code for finding in result.findings} <= {"soak-too-short"}
+
+
+@pytest.mark.parametrize(
+    ("pressure", "code", "verdict"),
+    [
+        pytest.param(lambda part: 0.58 if part > 0.55 else 0.01, "cpu-pressure-jump", Verdict.PASS, id="one jump"),
+        pytest.param(lambda part: 0.58 * part, "pressure-rising", Verdict.FAIL, id="steady"),
+        pytest.param(lambda part: 0.2 * int(part * 3), "pressure-rising", Verdict.FAIL, id="two jumps"),
+    ],
+)
+def test_one_jump_in_cpu_pressure_is_a_note_on_cpu_limits(pressure: Curve, code: str, verdict: Verdict) -> None:
+    evidence = build_long_soak(io=pressure)
+    cpu = replace(evidence.series["psi_io_some_ratio", "n2"], signal="psi_cpu_some_ratio")
+    evidence = build_long_soak()
+    result = evaluate_phase(replace(evidence, series={**evidence.series, (cpu.signal, "n2"): cpu}))
+    (finding,) = result.findings
+    assert (result.verdict, finding.code, "CPU limits" in finding.advice) == (verdict, code, verdict is Verdict.PASS)
+
+
+def test_one_jump_in_io_pressure_fails() -> None:
+    assert evaluate_phase(build_long_soak(io=lambda part: 0.58 * (part > 0.55))).verdict is Verdict.FAIL
 
 
 def test_pressure_that_rises_from_none_is_not_stable() -> None:
@@ -88,7 +139,8 @@ def test_other_pressure_passes(io: Curve) -> None:
 
 def test_short_soak_skips_leak_check_with_finding() -> None:
     result = evaluate_phase(build_long_soak(lambda part: 500 + 500 * part, lambda part: part, hold_s=300))
-    assert (result.verdict, result.bottleneck, "leak" in result.limit) == (Verdict.PASS, "", False)
+    assert (result.verdict, result.bottleneck) == (Verdict.PASS, "")
+    assert result.limit.endswith("leaks not checked: that needs 30m at one level")
     risen, short = result.findings
     assert risen.text.startswith("tasks on n2 waited for I/O")
     assert short.code == "soak-too-short"
@@ -116,5 +168,5 @@ def test_i4_missing_memory_and_pressure_data_are_reported() -> None:
         (Verdict.UNKNOWN, "memory-trend-unknown", True),
         (Verdict.UNKNOWN, "pressure-trend-unknown", True),
     ]
-    assert "leak" not in result.limit
+    assert result.limit.endswith("one leader, no leak in etcd")
     assert "the API server on any host" in evaluate_phase(build_long_soak(lambda _: None)).findings[0].text

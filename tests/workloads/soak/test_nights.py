@@ -18,6 +18,7 @@ from tests.workloads.soak.test_probe_drift import build_probed_soak
 
 SEEDS = range(10_000, 10_100)
 """Tune the rules on other seeds."""
+STAGES = ("25%", "50%", "75%")
 CONTEXT = frozenset({BYSTANDER})
 
 
@@ -32,8 +33,9 @@ def collect_codes(result, severity):
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-def test_99_of_100_healthy_nights_pass(plan):
-    passed = 0
+@pytest.mark.parametrize("shares", [(), STAGES], ids=["one level", "stages"])
+def test_99_of_100_healthy_nights_pass(tmp_path, shares):
+    plan, passed = plan_night(tmp_path, shares), 0
     for seed in SEEDS:
         result = evaluate_night(plan, seed)
         passed += result.verdict is Verdict.PASS and "no leak" in result.limit
@@ -54,10 +56,18 @@ def test_95_of_100_leaks_fail(plan):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS[:10])
-def test_kubelet_that_grows_from_100_to_300_mib_fails(plan, seed):
-    findings = evaluate_night(plan, seed, has_kubelet_leak=True).findings
+@pytest.mark.parametrize("leak", [("kubelet", 55, 175), ("scheduler", 40, 340)], ids=["kubelet", "scheduler"])
+def test_steady_leak_of_a_small_process_fails(plan, leak, seed):
+    findings = evaluate_night(plan, seed, steady_leak=leak).findings
     (failure,) = [finding for finding in findings if finding.severity is Verdict.FAIL]
-    assert (failure.code, "the kubelet on n1" in failure.text) == ("memory-leak", True)
+    assert (failure.code, f"the {leak[0]} on" in failure.text) == ("memory-leak", True)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", SEEDS[:3])
+def test_leak_fails_a_night_in_stages(tmp_path, seed):
+    result = evaluate_night(plan_night(tmp_path, STAGES), seed, steady_leak=("scheduler", 40, 340))
+    assert collect_codes(result, Verdict.FAIL) == {"memory-leak"}
 
 
 @pytest.mark.slow
@@ -91,10 +101,10 @@ def test_election_and_outage_count_only_in_the_tested_cluster(host, counts):
         pytest.param(lambda part: 4000 + 2200 * part, Verdict.FAIL, id="large from the start"),
         pytest.param(lambda part: 4000 if part < 0.1 else max(1000, 3000 * part), Verdict.FAIL, id="starts high"),
         pytest.param(lambda part: 4000 if 0.1 < part < 0.22 else max(1000, 3000 * part), Verdict.FAIL, id="a backup"),
-        pytest.param(lambda part: 1000 + 4000 * abs(part - 0.5), Verdict.PASS, id="busy evening and morning"),
+        pytest.param(lambda part: 1000 + 4000 * abs(part - 0.5), Verdict.UNKNOWN, id="busy evening and morning"),
         pytest.param(lambda part: 1000 + 4000 * min(part, 0.6), Verdict.PASS, id="a cache fills"),
         pytest.param(lambda part: 1000 if part < 0.9 else 3000, Verdict.PASS, id="one jump"),
-        pytest.param(lambda part: 1000 + 4000 * (part % 0.5), Verdict.PASS, id="a cycle"),
+        pytest.param(lambda part: 1000 + 4000 * (part % 0.5), Verdict.UNKNOWN, id="a cycle"),
     ],
 )
 def test_growth_is_in_the_short_report_and_fails_a_new_run_if_it_continues(mib, verdict):
