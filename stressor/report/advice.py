@@ -38,6 +38,7 @@ _LONGER_HOLD_CODES = frozenset(
         "latency-drift-minor",
         "latency-drift-undecided",
         "memory-growth-minor",
+        "memory-growth-undecided",
         "pressure-rise-unconfirmed",
         "ramp-level-undecided",
         "soak-drift-resolution",

@@ -27,7 +27,9 @@ _CLUSTER_NOTES = frozenset(
     }
 )
 """The notes whose advice improves the cluster. The advice of other notes only improves the test."""
-_SOAK_CAVEATS = frozenset({"control-plane-not-watched", "memory-growth-minor", "soak-light-load", "soak-too-short"})
+_SOAK_CAVEATS = frozenset(
+    {"control-plane-not-watched", "cpu-pressure-jump", "memory-growth-minor", "soak-light-load", "soak-too-short"}
+)
 _COST_CAVEATS = frozenset({"fill-limited", "functions-not-checked", "process-combined", "process-not-found"})
 """With these notes, a phase measured less than it was asked to (I12)."""
 

@@ -8,6 +8,7 @@ import pytest
 
 from stressor.workloads.base.process_counters import Program, build_counters_command, parse_counters
 from tests.support.crowded_host import SHELLS
+from tests.support.host_tree import HostTree
 
 BURN = """
 import ctypes, sys, time
@@ -53,6 +54,28 @@ def test_a_runtime_in_a_pod_and_a_zombie_are_left_out_but_a_static_pod_counts():
 def test_a_child_that_still_has_its_parent_s_name_is_left_out():
     child = build_line("containerd").replace(" 42 (containerd) S 1 ", " 43 (containerd) R 42 ")
     assert [process.pid for process in parse_counters(build_output(build_line("containerd"), child)).processes] == [42]
+
+
+def list_pids(host, program):
+    return [process.pid for process in parse_counters(host.run(build_counters_command())).list_processes(program)]
+
+
+@pytest.mark.parametrize("shell", SHELLS)
+def test_etcd_proxy_is_not_measured_as_etcd(tmp_path, shell):
+    host = HostTree(tmp_path, shell)
+    host.add_process(10, ["etcd", "--name", "gateway"])
+    host.add_process(11, ["etcd", "grpc-proxy", "start"])
+    assert list_pids(host, Program.ETCD) == [10]
+
+
+@pytest.mark.parametrize("shell", SHELLS)
+def test_k3s_is_measured_and_not_its_log_copier(tmp_path, shell):
+    host = HostTree(tmp_path, shell)
+    host.add_process(10, ["/usr/local/bin/k3s", "agent"], name="k3s-agent")
+    host.add_process(11, ["/proc/self/exe", "init"])
+    assert list_pids(host, Program.KUBELET) == [10]
+    host.add_process(12, ["k3s", "agent"], name="exe", parent=10)
+    assert list_pids(host, Program.KUBELET) == [12]
 
 
 def test_i4_missing_memory_is_unknown():

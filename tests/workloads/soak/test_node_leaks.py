@@ -6,25 +6,25 @@ from types import SimpleNamespace
 
 import pytest
 
-from stressor.common.framing import parse_facts
 from stressor.model import HEALTH_SIGNAL, StepPart, Verdict
 from stressor.workloads.base.analysis import Silence, TimeWindow
 from stressor.workloads.registry import evaluate_phase
 from stressor.workloads.soak.health_checks import report_failing_services
-from stressor.workloads.soak.leftovers import LeftoverCount, LeftoverKind, parse_leftovers, report_leftovers
+from stressor.workloads.soak.leftovers import LeftoverCount, LeftoverKind, report_leftovers
 from tests.support.phase_evidence import build_series
 from tests.workloads.soak.test_analysis import build_soak
 from tests.workloads.soak.test_events import START_S, UPTIME_S, soak
+from tests.workloads.soak.test_leftovers_script import get_uid
 
 __all__ = ["soak"]
 CHURN = (StepPart("pod_rate", ("n1",), {"starts_per_s": 0.2}, 570.0),)
 HOLD_END_S = 630
 
 
-def describe_pod(number, *, runs=("pause", "load"), keeps=tuple(LeftoverKind), is_systemd=False):
+def describe_pod(number, *, runs=("pause", "load"), keeps=tuple(LeftoverKind)):
     """Return the host's lines for a pod that has the processes `runs`."""
     uid, sandbox = get_uid(number), f"{number:064x}"
-    cgroup = f"kubepods-burstable-pod{uid.replace('-', '_')}.slice" if is_systemd else f"pod{uid}"
+    cgroup = f"pod{uid}"
     lines = []
     if "pause" in runs:
         lines.append(f"member=/proc/{number}1/cgroup:0::/kubepods/{cgroup}/{sandbox}")
@@ -39,34 +39,6 @@ def describe_pod(number, *, runs=("pause", "load"), keeps=tuple(LeftoverKind), i
     return lines + [line for kind in keeps for line in by_kind[kind]]
 
 
-def get_uid(number):
-    return str(uuid.UUID(int=number + 2**127))
-
-
-def find_kinds(lines, ended=()):
-    found = parse_leftovers(
-        parse_facts("x", "\n".join(("stressor-facts x", *lines, "end x\n"))), set(map(get_uid, ended))
-    )
-    return None if found is None else sorted(kind for kind, _ in found)
-
-
-@pytest.mark.parametrize("is_systemd", [False, True])
-@pytest.mark.parametrize(("runs", "is_left"), [(("pause", "load"), False), (("pause",), True), ((), True)])
-def test_only_what_belongs_to_no_running_pod_is_left_over(runs, is_left, is_systemd):
-    lines = [*describe_pod(1, is_systemd=is_systemd), *describe_pod(2, runs=runs, is_systemd=is_systemd)]
-    assert find_kinds(lines, ended=[2] * is_left) == (sorted(LeftoverKind) if is_left else [])
-
-
-def test_another_teams_pod_that_cannot_start_is_no_leftover():
-    waiting = [f"cgroup=pod{get_uid(2)}", f"mount=/var/lib/kubelet/pods/{get_uid(2)}/volumes/token"]
-    assert find_kinds([*describe_pod(1), *waiting]) == []
-    assert find_kinds([*describe_pod(1), *waiting], ended=[2]) == [LeftoverKind.MOUNTS, LeftoverKind.CGROUPS]
-
-
-def test_another_teams_pod_that_waits_for_its_image_without_volumes_is_no_leftover():
-    assert find_kinds([*describe_pod(1), *describe_pod(2, runs=("pause",))]) == []
-
-
 def test_short_soak_with_too_few_readings_is_not_inconclusive():
     step = SimpleNamespace(held=TimeWindow(0.0, 60.0), stopped=False, decode_facts=lambda *_: [])
     assert [(item.severity, item.code) for item in report_leftovers(step, "n1")] == [(Verdict.PASS, "soak-too-short")]
@@ -76,10 +48,6 @@ def test_i12_growth_that_a_short_soak_saw_fails_it():
     counts = [LeftoverCount("n1", kind, count, "x") for kind in LeftoverKind for count in range(0, 30, 3)]
     step = SimpleNamespace(held=TimeWindow(0.0, 150.0), stopped=False, decode_facts=lambda *_: counts)
     assert [item.severity for item in report_leftovers(step, "n1")] == [Verdict.FAIL] * 3 + [Verdict.PASS]
-
-
-def test_i4_host_that_shows_no_pod_has_no_count():
-    assert find_kinds(describe_pod(1, runs=())) is None
 
 
 def run_churn(soak, list_lines):
@@ -153,6 +121,14 @@ def test_restart_of_a_kubelet_or_runtime_fails(soak, later, expected):
     result = evaluate_phase(soak.finish())
     assert [event.text for event in result.events] == expected
     assert result.verdict is (Verdict.FAIL if expected else Verdict.PASS)
+
+
+def test_control_plane_host_has_its_scheduler_read_and_its_kubelet_ignored(soak):
+    soak.logs["cp"] = [describe_process("kubelet", 7, -500), describe_process("kube-scheduler", 8, -500)]
+    soak.run_until(100)
+    soak.logs["cp"][0] = describe_process("kubelet", 70, 90)
+    assert evaluate_phase(soak.finish()).verdict is Verdict.PASS
+    assert {"scheduler": {"cp": 100 * 2**20}} in [fact.data for fact in soak.facts]
 
 
 @pytest.mark.parametrize(
