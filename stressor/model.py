@@ -764,21 +764,28 @@ class Suite:
     tolerate_silence_s: float | None = None
 
 
-@wire.names(optional=["omission_reason"])
+@wire.names(optional=["omission_reason", "fill_s", "drain_s", "usual_fill_s"])
 @dataclass(frozen=True, slots=True)
 class StepPart:
-    """Load of another kind that runs during a step. Without `nodes` it cannot run, and `omission_reason` says why."""
+    """Load of another kind that runs during a step. Without `nodes` it cannot run, and `omission_reason` says why.
+
+    A part with `fill_s` fills the nodes with pods before the step's other load starts, and drains them after its end.
+    `fill_s` and `drain_s` are the limits for that, and each takes about `usual_fill_s`.
+    """
 
     kind: str
     nodes: tuple[str, ...]
     params: Mapping[str, ParamValue]
     duration_s: float
     omission_reason: str = ""
+    fill_s: float = 0.0
+    drain_s: float = 0.0
+    usual_fill_s: float = 0.0
 
 
 @wire.names(
     renamed={"is_spare": "spare"},
-    optional=["tolerations", "control_plane_nodes", "parts", "part", "is_spare", "max_extension_s"],
+    optional=["tolerations", "control_plane_nodes", "parts", "part", "is_spare", "max_extension_s", "verdict_limit_s"],
 )
 @dataclass(frozen=True, slots=True)
 class Step:
@@ -788,6 +795,7 @@ class Step:
     was made etcd leader first. `parts` run at the same time as the step's own load. `part` is set only in the steps
     that `controller.parts` derives from them. A spare step runs only if a search or a stall needs it.
     `max_extension_s` is the most that idle checks and waits for the probe can add to the step's duration.
+    With `verdict_limit_s`, the rest of the phase runs only if this step is judged to have passed, within that time.
     """
 
     index: int
@@ -807,6 +815,16 @@ class Step:
     part: str = ""
     is_spare: bool = False
     max_extension_s: float = 0.0
+    verdict_limit_s: float = 0.0
+
+    @property
+    def has_fill(self) -> bool:
+        return any(part.fill_s for part in self.parts)
+
+    @property
+    def load_deadline_s(self) -> float:
+        """The deadline of the load that follows a fill, from its own start. Without a fill, it is `deadline_s`."""
+        return self.deadline_s - sum(part.fill_s + part.drain_s for part in self.parts)
 
 
 @wire.names()

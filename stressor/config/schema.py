@@ -271,6 +271,8 @@ class PhaseEntry(StrictModel):
     cool_down: Duration = 0.0
     params: Params = Field(default_factory=dict)
     steps: list[Params] = Field(default=[{}], min_length=1)
+    stages: Any = None
+    """Validated in `plan.stages`, like --stages."""
     ramp: Annotated[RampEntry | None, BeforeValidator(_parse_ramp_switch)] = None
     objective: Annotated[ObjectiveEntry | None, BeforeValidator(_require_objective_mapping)] = None
     gates: list[GateEntry] = Field(default_factory=list)

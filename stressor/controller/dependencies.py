@@ -16,14 +16,15 @@ from stressor.model import DeferredPhase, ExcludedNode, Phase, Plan, UnmeasuredP
 _VERDICT_TEXT = {Verdict.UNKNOWN: "was not valid", Verdict.FAIL: "failed"}
 
 
-@wire.names(renamed={"reason": "why"}, optional=["fraction"])
+@wire.names(renamed={"reason": "why"}, optional=["fraction", "measured", "writes"])
 @dataclass(frozen=True, slots=True)
 class SustainedLoad:
     """The load per node that a phase of `run` allows a soak: busy cores for CPU, bytes for MEMORY, and otherwise the
     unit of the soak's parameter.
 
     `amount` is None if the phase gives no level. `reason` explains the amount or its absence. `fraction` is the amount
-    as a share of what the phase's nodes had, if known.
+    as a share of what the phase's nodes had, if known. `measured` is the whole answer of a capacity search, of which
+    the stages of a soak are shares. `writes` is the share of an API generator's requests that wrote.
     """
 
     run: str
@@ -33,6 +34,8 @@ class SustainedLoad:
     amount: float | None
     reason: str
     fraction: float | None = None
+    measured: float | None = None
+    writes: str = ""
 
 
 @wire.names(renamed={"sustained": "borne"}, optional=["soak_parts", "unmeasured", "excluded_nodes"])

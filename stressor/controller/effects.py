@@ -38,13 +38,31 @@ class StartLoad:
     issued_at_s: float
 
 
+@wire.names(tag="AddLoad")
+@dataclass(frozen=True, slots=True)
+class AddLoad:
+    """Like StartLoad, for the rest of a step whose StartLoad began only its fill. `step` lacks that part."""
+
+    step: Step
+    issued_at_s: float
+
+
+@wire.names(tag="JudgeStage")
+@dataclass(frozen=True, slots=True)
+class JudgeStage:
+    """Evaluate the stage of a soak that step `step` has run, and answer with StageJudged within `limit_s`."""
+
+    step: int
+    limit_s: float
+
+
 @wire.names(tag="GrantRequests", optional=["is_churn"])
 @dataclass(frozen=True, slots=True)
 class GrantRequests:
     """Allow up to `count` requests to each API server that step `step` loads, or that many of its paced Jobs.
 
     Requests not started by `until_s` are dropped, so a hung controller stops the load. `last` marks the final grant.
-    A `count` of 0 withdraws all earlier grants. `is_churn`: it is for the step's paced part, and for no other load.
+    A `count` of 0 withdraws all earlier grants. `is_churn`: it is for the step's churn, and for no other load.
     """
 
     step: int
@@ -76,7 +94,7 @@ class StopProbe:
 @wire.names(tag="SkipPhase", renamed={"reason": "why"}, optional=["has_failed"])
 @dataclass(frozen=True, slots=True)
 class SkipPhase:
-    """Record that the rest of a phase is skipped: a dependency did not pass, or a leader transfer failed.
+    """Record that the rest of a phase is skipped: a dependency or a soak's stage did not pass.
 
     `has_failed`: the phase is skipped because the idle cluster missed its objective.
     """
@@ -219,6 +237,8 @@ Effect = (
     | SendHeartbeat
     | WatchLoad
     | StartLoad
+    | AddLoad
+    | JudgeStage
     | GrantRequests
     | GrantProbe
     | StopProbe

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from stressor import wire
-from stressor.model import HostProof, LoadResult, PendingPod, ProbeWindow, Sample, StopReason
+from stressor.model import HostProof, LoadResult, PendingPod, ProbeWindow, Sample, StopReason, Verdict
 
 
 @wire.names(tag="Tick")
@@ -219,6 +219,17 @@ class LoadMissed:
     is_margin: bool = False
 
 
+@wire.names(tag="StageJudged")
+@dataclass(frozen=True, slots=True)
+class StageJudged:
+    """The verdict on the stage of a soak that step `step` has run. `cause` says why it did not pass."""
+
+    at_s: float
+    step: int
+    verdict: Verdict
+    cause: str
+
+
 @wire.names(tag="HostProven", renamed={"over_new_connection": "cold"})
 @dataclass(frozen=True, slots=True)
 class HostProven:
@@ -269,6 +280,7 @@ Event = (
     | LoadFinished
     | MemoryChecked
     | LoadMissed
+    | StageJudged
     | HostProven
     | StopRequested
     | CleanupDone

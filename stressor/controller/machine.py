@@ -1,8 +1,9 @@
 """The controller: the pure state machine `handle_event(state, event) -> (state, effects)` (I9).
 
 A run passes through arming → baseline → (for each step) starting → appearing → loading → proving → cooling, then
-cleaning → ended. The ending stage precedes proving if a step is cut short. Any failure leads to `controller.stop`,
-from which no transition restarts load (I3). Times are seconds on the run's clock and arrive with the events.
+cleaning → ended. The ending stage precedes proving if a step is cut short. A step with a fill first passes through
+starting → filling. Any failure leads to `controller.stop`, from which no transition restarts load (I3). Times are
+seconds on the run's clock and arrive with the events.
 """
 
 import math
@@ -22,6 +23,7 @@ from stressor.controller import (
     proving,
     rate_limit,
     silence,
+    soak_stages,
     step_end,
     stop,
 )
@@ -74,7 +76,8 @@ def handle_event(state: RunState, event: ev.Event) -> Decision:
     """Return the next state and the effects to run. No event raises."""
     if state.stage is Stage.ENDED:
         return state, ()
-    state = pod_coverage.record_evidence(state, event)
+    event = soak_stages.count_filled_nodes(state, event)
+    state = soak_stages.record_lost_pods(pod_coverage.record_evidence(state, event), event)
     if state.stage in STOPPED_STAGES:
         return stop.handle_event_after_stop(state, event)
     state, effects = add_probe_effects(event, _dispatch_event(state, event))
@@ -101,6 +104,8 @@ def _dispatch_event(state: RunState, event: ev.Event) -> Decision:
             return step_end.handle_kill_result(state, event.proof, event.at_s)
         case ev.HostProven():
             return proving.handle_proof(state, event.proof, event.at_s)
+        case ev.StageJudged():
+            return soak_stages.handle_verdict(state, event)
         case ev.StopRequested():
             return stop_run(state, event.at_s, event.reason, event.detail, is_automatic=event.is_automatic)
         case ev.CleanupDone() | ev.ProbeMeasured() | ev.MemoryChecked() | ev.LoadMissed():
@@ -206,8 +211,10 @@ def _advance_stage(state: RunState, at_s: float) -> Decision:
             return stop_run(state, at_s, StopReason.GUARD_LOST, detail)
         case Stage.BASELINE | Stage.COOLING:
             return _advance_idle_stage(state, at_s)
-        case Stage.APPEARING | Stage.LOADING if reason := _find_early_end_reason(state):
+        case Stage.FILLING | Stage.APPEARING | Stage.LOADING if reason := _find_early_end_reason(state):
             return _end_step_early(state, at_s, reason)
+        case Stage.FILLING:
+            return _supervise_fill(state, at_s)
         case Stage.STARTING | Stage.APPEARING | Stage.LOADING:
             return _supervise_load(state, at_s)
         case Stage.ENDING:
@@ -220,7 +227,7 @@ def _advance_stage(state: RunState, at_s: float) -> Decision:
 
 def _find_early_end_reason(state: RunState) -> str:
     faults = state.search.memory.faults
-    reason = faults[0] if faults else capacity_trial.find_early_end_reason(state)
+    reason = faults[0] if faults else state.fill_problem or capacity_trial.find_early_end_reason(state)
     # Paced pods that cannot start on one node must not go on piling up, so their miss does not wait for LOADING.
     return reason or (state.capacity.load_miss if state.is_paced else "")
 
@@ -235,6 +242,9 @@ def _advance_idle_stage(state: RunState, at_s: float) -> Decision:
     state, decisions, may_end = next_step.advance_idle_period(state, at_s)
     if not may_end or is_waiting_for_probe(state, at_s) or not _has_all_gate_samples(state, at_s):
         return state, decisions
+    if soak_stages.is_verdict_awaited(state):
+        state, effects = soak_stages.await_verdict(state, at_s)
+        return state, (*decisions, *effects)
     state, effects = (_begin_step if state.stage is Stage.BASELINE else _advance_to_next_step)(state, at_s)
     return state, (*decisions, *effects)
 
@@ -265,10 +275,11 @@ def _start_load(state: RunState, at_s: float) -> Decision:
     state = replace(pod_coverage.expect_pods(state), pending_pods=(), blocked_since_s={})
     # This process sends API load itself, so none can start late on a host.
     # Paced pods get their start deadline with each grant.
-    is_granted = rate_limit.is_request_load(state.step, state.traits) or state.is_paced
+    is_granted = rate_limit.is_request_load(state.step, state.traits) or state.is_paced or state.step.has_fill
     until_s = None if is_granted else at_s + stop.START_BY_S
     state = replace(state, pods=1, granted=0, paced_since_s=None, arrivals_until_s=until_s)
     state = replace(state, filled_s=None, is_draining=False, churn_due=0, is_churn_over=False)
+    state = replace(state, is_load_added=False, fill_problem="", judging_since_s=None, has_stage_passed=False)
     return next_step.watch_load(state.monitor_gates(state.step.gates, at_s)), (fx.StartLoad(state.step, at_s),)
 
 
@@ -283,6 +294,23 @@ def _handle_pods(state: RunState, event: ev.PodsPending | ev.PodsChecked | ev.Po
         detail = pod_coverage.describe_unseen_load(loads)
         return stop_run(state, event.at_s, StopReason.START_FAILED, detail)
     return state, ()
+
+
+def _supervise_fill(state: RunState, at_s: float) -> Decision:
+    """A fill that loses its pods drains them by itself, so the limit covers both."""
+    limit_s = state.step.deadline_s - state.step.load_deadline_s
+    if at_s - state.stage_since_s > limit_s:
+        detail = f"the idle pods of phase {state.step.phase} were neither ready nor gone within {limit_s:g} s"
+        return stop_run(state, at_s, StopReason.DEADLINE, detail)
+    # The wait also lets the last scan's answers arrive, which must not be taken for the load that follows.
+    is_scan_due = state.last_scan_s is None or at_s - state.last_scan_s >= proving.SCAN_PERIOD_S
+    if state.filled_s is not None:
+        may_start = is_scan_due and _has_all_gate_samples(state, at_s)
+        return soak_stages.add_load(state, at_s) if may_start else (state, ())
+    state, grants = pod_grants.grant_fill_jobs(state, at_s)
+    if not state.unseen or not is_scan_due:
+        return state, grants
+    return replace(state, last_scan_s=at_s), (*grants, fx.WatchLoad(state.step.nodes))
 
 
 def _supervise_load(state: RunState, at_s: float) -> Decision:
@@ -306,6 +334,9 @@ def _supervise_load(state: RunState, at_s: float) -> Decision:
     state, grants = grant_load(state, at_s)
     state, churn_grants = pod_grants.grant_churn_jobs(state, at_s)
     grants += churn_grants
+    if soak_stages.is_drain_due(state):
+        state, withdrawals = pod_grants.end_fill(state, at_s)
+        grants += withdrawals
     period_s = LOADING_SCAN_PERIOD_S if state.stage is Stage.LOADING else proving.SCAN_PERIOD_S
     if state.last_scan_s is not None and at_s - state.last_scan_s < period_s:
         return state, grants
@@ -329,6 +360,8 @@ def _handle_load_event(
             # API load starts no process on a host, so there is nothing to wait for.
             state = replace(state, seen=frozenset(state.step.nodes))
             return proving.begin_proving(state.enter_stage(Stage.LOADING, event.at_s), event.at_s)
+        case ev.LoadCreated() if state.stage is Stage.STARTING and is_current and state.is_fill_pending:
+            return state.enter_stage(Stage.FILLING, event.at_s), ()
         case ev.LoadCreated() if state.stage is Stage.STARTING and is_current:
             state = replace(state.enter_stage(Stage.APPEARING, event.at_s), pods=event.pods)
             return proving.begin_proving(state, event.at_s)

@@ -14,14 +14,14 @@ _SEPARATOR = "/"
 
 
 def list_part_steps(step: Step) -> tuple[Step, ...]:
-    """Return a step for each part that runs. A part has no warm-up of its own."""
+    """Return a step for each part that runs. Only a fill has a warm-up of its own."""
     return tuple(
         replace(
             step,
             kind=part.kind,
             nodes=part.nodes,
             params=part.params,
-            warm_up_s=0.0,
+            warm_up_s=part.fill_s,
             hold_s=part.duration_s,
             control_plane_nodes=tuple(node for node in step.control_plane_nodes if node in part.nodes),
             parts=(),
@@ -34,7 +34,17 @@ def list_part_steps(step: Step) -> tuple[Step, ...]:
 
 def find_paced_part(step: Step, traits: TraitsByKind) -> Step | None:
     """Return the part whose pods are created one after another: the churn of a soak."""
-    return next((part for part in list_part_steps(step) if traits[part.kind].schedule_pods is not None), None)
+    parts = list_part_steps(remove_fill_part(step))
+    return next((part for part in parts if traits[part.kind].schedule_pods is not None), None)
+
+
+def find_fill_part(step: Step) -> Step | None:
+    """Return the part that fills the nodes before the other load starts: the idle pods of a soak's stage."""
+    return next((part for part in list_part_steps(step) if part.warm_up_s), None)
+
+
+def remove_fill_part(step: Step) -> Step:
+    return replace(step, parts=tuple(part for part in step.parts if not part.fill_s))
 
 
 def expand_parts(steps: Iterable[Step]) -> tuple[Step, ...]:

@@ -8,10 +8,12 @@ import math
 from dataclasses import replace
 
 from stressor.controller.effects import GrantRequests
-from stressor.controller.parts import find_paced_part
+from stressor.controller.parts import find_fill_part, find_paced_part
+from stressor.controller.pod_schedule import PodSchedule
 from stressor.controller.rate_limit import GRANT_LIFETIME_S
 from stressor.controller.silence import list_current_gaps
 from stressor.controller.state import RunState, Stage
+from stressor.model import Step
 
 CLOCK_MARGIN_S = 3.0
 """A node's clock may be 2 s behind (`preflight.checks.clock_skew`), and the entry point compares whole seconds."""
@@ -45,23 +47,50 @@ def grant_churn_jobs(state: RunState, at_s: float) -> tuple[RunState, tuple[Gran
     part = None if state.is_churn_over else find_paced_part(state.step, state.traits)
     if part is None or state.stage is not Stage.LOADING:
         return state, ()
-    schedule_pods = state.traits[part.kind].schedule_pods
-    assert schedule_pods is not None
-    schedule, elapsed_s = schedule_pods(part), at_s - state.stage_since_s
+    schedule, elapsed_s = _schedule_part(state, part), at_s - state.stage_since_s
     if state.churn_due >= schedule.grants and elapsed_s >= part.hold_s + GRANT_LIFETIME_S:
         return end_churn(state, at_s)
     due = schedule.count_due_jobs(elapsed_s)
+    state, grants = _grant_part_jobs(state, at_s, schedule, due - state.churn_due, is_churn=True)
+    return replace(state, churn_due=due), grants
+
+
+def grant_fill_jobs(state: RunState, at_s: float) -> tuple[RunState, tuple[GrantRequests, ...]]:
+    """Grant the Jobs of a stage's idle pods, until the fill is done."""
+    part = find_fill_part(state.step)
+    assert part is not None
+    schedule = _schedule_part(state, part)
+    due = schedule.count_due_jobs(at_s - state.stage_since_s)
+    state, grants = _grant_part_jobs(state, at_s, schedule, due - state.granted, is_churn=False)
+    return replace(state, granted=due), grants
+
+
+def _schedule_part(state: RunState, part: Step) -> PodSchedule:
+    schedule_pods = state.traits[part.kind].schedule_pods
+    assert schedule_pods is not None
+    return schedule_pods(part)
+
+
+def _grant_part_jobs(
+    state: RunState, at_s: float, schedule: PodSchedule, due: int, *, is_churn: bool
+) -> tuple[RunState, tuple[GrantRequests, ...]]:
     # What fell due during a tolerated stall is dropped. A burst would be more load than was planned.
-    count = min(due - state.churn_due, math.ceil(schedule.jobs_per_s * GRANT_LIFETIME_S))
+    count = min(due, math.ceil(schedule.jobs_per_s * GRANT_LIFETIME_S))
     if count <= 0:
         return state, ()
-    state = replace(state, churn_due=due)
     # No new load may start while a guard or a gate is out of contact (I1).
     if state.plan.tolerate_silence_s is not None and list_current_gaps(state, at_s):
         return state, ()
-    grant = GrantRequests(state.step.index, count, at_s + GRANT_LIFETIME_S, is_churn=True)
+    grant = GrantRequests(state.step.index, count, at_s + GRANT_LIFETIME_S, is_churn=is_churn)
     start_by_s = grant.until_s + schedule.start_within_s + CLOCK_MARGIN_S
     return replace(state, arrivals_until_s=max(start_by_s, state.arrivals_until_s or 0.0)), (grant,)
+
+
+def end_fill(state: RunState, at_s: float) -> tuple[RunState, tuple[GrantRequests, ...]]:
+    """Withdraw the grants of a stage's idle pods, if it has any. They are then deleted in turn."""
+    if state.is_draining or not state.step.has_fill:
+        return state, ()
+    return replace(state, is_draining=True), (GrantRequests(state.step.index, 0, at_s, last=True),)
 
 
 def end_churn(state: RunState, at_s: float) -> tuple[RunState, tuple[GrantRequests, ...]]:

@@ -57,11 +57,13 @@ def is_waiting_for_probe(state: RunState, at_s: float) -> bool:
     """Return whether the last cool-down must go on, because the probe has not yet reported the end of the load.
 
     Timeouts are reported last, so stopping the probe now would lose exactly the misses. A stop never waits for this.
-    A soak's baseline also goes on until the probe's first result.
+    A soak's baseline also goes on until the probe's first result, and a stage is not judged before that report.
     """
     if state.stage is Stage.BASELINE:
         return _is_probe_required(state) and state.probe_until_s is None
-    if state.stage is not Stage.COOLING or state.probe_until_s is None or state.upcoming_steps:
+    if state.stage is not Stage.COOLING or state.probe_until_s is None:
+        return False
+    if state.upcoming_steps and not state.step.verdict_limit_s:
         return False
     is_reported = state.probe_until_s >= state.stage_since_s
     return not is_reported and at_s - state.stage_since_s < compute_probe_wait_s(state.plan)

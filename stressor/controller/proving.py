@@ -36,9 +36,7 @@ def begin_proving(state: RunState, at_s: float) -> Decision:
     counted = Verdict.PASS if verdict is Verdict.UNKNOWN and _is_missing_reference(state) else verdict
     state = replace(state, verdicts=(*state.verdicts, counted), last_scan_s=at_s)
     # A guard saw each node's first pod. A PASS means that the other pods produced output, so they ran too.
-    # A step with paced pods can pass although some of them are still queued.
-    may_have_queued_pods = state.is_paced or state.churn_due > 0
-    if state.arrivals_until_s is None or (verdict is Verdict.PASS and not may_have_queued_pods):
+    if state.arrivals_until_s is None or (verdict is Verdict.PASS and not state.has_paced_pods):
         return request_proofs(state, at_s)
     return replace(state.enter_stage(Stage.PROVING, at_s), proofs_since_s=at_s), ()
 

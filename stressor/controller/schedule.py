@@ -210,7 +210,7 @@ def compute_step_deadlines_s(baseline_s: float, steps: Sequence[Step], ramps: Ma
             latest_spare_start_s = at_s + before_s + _get_time_budget_s(ramps.get(step.phase)) + step.cool_down_s
         at_s += before_s + step.deadline_s
         ends_s.append(at_s)
-        at_s += step.cool_down_s
+        at_s += step.cool_down_s + step.verdict_limit_s
     return tuple(ends_s)
 
 

@@ -25,6 +25,7 @@ class Stage(StrEnum):
     ARMING = "arming"
     BASELINE = "baseline"
     STARTING = "starting"
+    FILLING = "filling"
     APPEARING = "appearing"
     LOADING = "loading"
     ENDING = "ending"
@@ -38,7 +39,7 @@ class Stage(StrEnum):
 PROOF_ROUNDING_S = 0.01
 """Rounding of `took_s` in reports. Far less than the interval between two requests to one host."""
 
-LOAD_STAGES = frozenset({Stage.STARTING, Stage.APPEARING, Stage.LOADING})
+LOAD_STAGES = frozenset({Stage.STARTING, Stage.FILLING, Stage.APPEARING, Stage.LOADING})
 STOPPED_STAGES = frozenset({Stage.ABORTING, Stage.CLEANING, Stage.ENDED})
 
 
@@ -77,7 +78,9 @@ class RunState:
     `pods`: pods per node in this step. `granted`: requests granted per server so far, or paced Jobs.
     `paced_since_s`: when this step's first paced Job was granted.
     `churn_due`: the Jobs of the step's churn that were granted or passed over. `is_churn_over`: no more follow.
-    `filled_s`: when its fill was done. `is_draining`: the fill missed, and its pods are being deleted in turn.
+    `filled_s`: when its fill was done. `is_draining`: the fill missed or its stage is over, and its pods are
+    being deleted in turn. `is_load_added`: the load that follows a stage's fill was requested. `fill_problem`: why
+    that stage ends early. `judging_since_s`: when its verdict was requested. `has_stage_passed`: the next may start.
     `has_unfinished_pods`: the last PodsListed. It only delays a trial, and is no evidence of load (I5).
     `pending_pods`: the API's last report on pods that have not started.
     `blocked_since_s`: when each node's pod was first reported as blocked.
@@ -123,6 +126,10 @@ class RunState:
     is_churn_over: bool = False
     filled_s: float | None = None
     is_draining: bool = False
+    is_load_added: bool = False
+    fill_problem: str = ""
+    judging_since_s: float | None = None
+    has_stage_passed: bool = False
     has_unfinished_pods: bool = False
     kill_acked: frozenset[str] = frozenset()
     ssh_kill_sent_s: Mapping[str, float] = field(default_factory=dict)
@@ -164,7 +171,17 @@ class RunState:
     @property
     def has_several_pods(self) -> bool:
         """Whether a pod may start on a node after its guard has seen another."""
-        return self.pods > 1 or self.is_paced or self.churn_due > 0
+        return self.pods > 1 or self.has_paced_pods
+
+    @property
+    def has_paced_pods(self) -> bool:
+        """Whether pods of the step or of a part are granted, so that some may be queued after a PASS."""
+        return self.is_paced or self.churn_due > 0 or self.step.has_fill
+
+    @property
+    def is_fill_pending(self) -> bool:
+        """Whether the step's own load still waits for a fill."""
+        return self.step.has_fill and not self.is_load_added
 
     @property
     def next_step_index(self) -> int:
@@ -254,10 +271,13 @@ def estimate_remaining_time(state: RunState, at_s: float) -> RemainingTime | Non
 def _estimate_step_remaining_s(state: RunState, at_s: float) -> float:
     """Include the rest of the baseline if the step has not started."""
     step, elapsed_s = state.step, at_s - state.stage_since_s
-    load_s = step.warm_up_s + step.hold_s
+    fill_s = _get_usual_fill_s(step)
+    load_s = step.warm_up_s + step.hold_s + fill_s
     match state.stage:
         case Stage.BASELINE:
             return max(0.0, state.plan.baseline_s - elapsed_s) + sum_planned_s((step,))
+        case Stage.STARTING | Stage.FILLING if state.is_fill_pending:
+            return max(0.0, fill_s - elapsed_s) + load_s + step.cool_down_s
         case Stage.LOADING if state.filled_s is not None:
             return max(0.0, state.filled_s + step.hold_s - at_s) + step.cool_down_s
         case Stage.LOADING:
@@ -272,4 +292,8 @@ def _estimate_step_remaining_s(state: RunState, at_s: float) -> float:
 
 def sum_planned_s(steps: Iterable[Step]) -> float:
     """Return the planned duration of `steps`, without the time to start and to verify their load."""
-    return sum(step.warm_up_s + step.hold_s + step.cool_down_s for step in steps)
+    return sum(step.warm_up_s + step.hold_s + step.cool_down_s + 2 * _get_usual_fill_s(step) for step in steps)
+
+
+def _get_usual_fill_s(step: Step) -> float:
+    return sum(part.usual_fill_s for part in step.parts)

@@ -14,7 +14,7 @@ from stressor.model import HostProof, StopReason, Verdict
 
 
 def end_step(state: RunState, at_s: float, reason: str) -> Decision:
-    """Kill the step's pods and withdraw its grants. Its launch must be over, so it must be APPEARING or LOADING."""
+    """Kill the step's pods and withdraw its grants. Its launch must be over, so it must be past STARTING."""
     # The load was cut short, so nothing that it reports can pass (I4).
     state = replace(state, verdicts=(*state.verdicts, Verdict.UNKNOWN))
     if not state.is_draining:
@@ -22,7 +22,8 @@ def end_step(state: RunState, at_s: float, reason: str) -> Decision:
     state, kills = _kill_on_all_nodes(state, at_s, reason)
     if not rate_limit.is_request_load(state.step, state.traits) and not state.is_paced:
         state, withdrawals = pod_grants.end_churn(state, at_s)
-        return state, (*withdrawals, *kills)
+        state, fill_withdrawals = pod_grants.end_fill(state, at_s)
+        return state, (*withdrawals, *fill_withdrawals, *kills)
     return state, (fx.GrantRequests(state.step.index, 0, at_s, last=True), *kills)
 
 

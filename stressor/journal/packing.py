@@ -149,7 +149,7 @@ class PackingJournal:
             self._add_plain(kind, t, data)
 
     def _add_plain(self, kind: str, t: float, data: Any) -> None:
-        if kind == RecordKind.START_LOAD:
+        if kind in (RecordKind.START_LOAD, RecordKind.ADD_LOAD):
             self._steady_from_s = t + STEADY_AFTER_S
             self._subjects.clear()
             self._summary = None

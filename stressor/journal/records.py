@@ -28,11 +28,13 @@ class RecordKind(StrEnum):
     PODS_PENDING = "event.PodsPending"
     PROBE_MEASURED = "event.ProbeMeasured"
     SAMPLE_TAKEN = "event.SampleTaken"
+    STAGE_JUDGED = "event.StageJudged"
     START_DROPPED = "event.StartDropped"
     STOP_REQUESTED = "event.StopRequested"
     TICK = "event.Tick"
 
     # The controller's effects, named likewise.
+    ADD_LOAD = "effect.AddLoad"
     ARM_GUARDS = "effect.ArmGuards"
     CLEAN_UP = "effect.CleanUp"
     DISARM = "effect.Disarm"
@@ -41,6 +43,7 @@ class RecordKind(StrEnum):
     FINISH = "effect.Finish"
     GRANT_PROBE = "effect.GrantProbe"
     GRANT_REQUESTS = "effect.GrantRequests"
+    JUDGE_STAGE = "effect.JudgeStage"
     KILL_OVER_SSH = "effect.ColdKill"
     MOVE_LEADER = "effect.MoveLeader"
     PROVE_CLEAN = "effect.ProveClean"

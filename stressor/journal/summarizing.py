@@ -143,8 +143,8 @@ class SoakHold:
     _unseen: set[str] = field(default_factory=set)
 
     def apply_record(self, kind: str, t: float, data: Any) -> None:
-        if kind == RecordKind.START_LOAD:
-            self.step = data.step if data.step.kind in self.soak_kinds else None
+        if kind in (RecordKind.START_LOAD, RecordKind.ADD_LOAD):
+            self.step = data.step if data.step.kind in self.soak_kinds and not data.step.has_fill else None
             self._from_s, self._until_s, self._unseen = math.inf, t + data.step.hold_s, set(data.step.nodes)
         elif self.step is None:
             return

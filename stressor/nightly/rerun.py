@@ -26,10 +26,10 @@ from stressor.history.service import load_run_from_journal
 from stressor.history.store import HistoryStore, open_store
 from stressor.nightly.options import DEFAULT_SUITE, RERUN_OPTION
 from stressor.nightly.result import NightlyResult, RerunCheck, RerunOutcome
-from stressor.plan.churn import list_churn_settings
 from stressor.plan.includes import expand_includes
 from stressor.plan.overrides import NO_OVERRIDES, SuiteOverrides, apply_overrides, parse_overrides
 from stressor.plan.plan_file import is_plan_file
+from stressor.plan.soak_options import list_soak_settings
 from stressor.plan.suites import format_phase_file_argument
 from stressor.regression.compare import compare_runs
 from stressor.regression.judge import Judgement, Outcome
@@ -72,9 +72,9 @@ def build_rerun_phase_file(path: Path, phase_names: Collection[str], overrides: 
 
 
 _NOT_INHERITED = frozenset(
-    {"phasefile", "phases", "max_duration", "resume", "reason", "output", "soak_for", "churn", "overrides"}
+    {"phasefile", "phases", "max_duration", "resume", "reason", "output", "soak_for", "stages", "churn", "overrides"}
 )
-"""Parameters of `run` that the rerun does not inherit. The values of --for, --churn and --set are in its phase file."""
+"""Parameters of `run` that the rerun does not inherit. Its phase file has --for, --stages, --churn and --set."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,7 +102,8 @@ def parse_rerun_options(run_args: Sequence[str], within: str) -> RerunOptions | 
         return None
     if is_plan_file(path):
         raise ConfigError((f"{path}: {RERUN_OPTION} needs a phase file: a plan is run as a whole",))
-    settings = (*(context.params.get("overrides") or ()), *list_churn_settings(context.params.get("churn"), path))
+    soak_settings = list_soak_settings(context.params.get("churn"), context.params.get("stages"), path)
+    settings = (*(context.params.get("overrides") or ()), *soak_settings)
     overrides = parse_overrides(context.params.get("soak_for"), settings)
     return RerunOptions(path, tuple(_list_inherited_args(context)), within, overrides)
 
@@ -129,7 +130,7 @@ def list_plan_args(run_args: Sequence[str]) -> tuple[str, ...]:
     """Return the arguments with which `plan` and `preflight` see the same phases and cluster as the run."""
     params = parse_run_args(run_args).params
     path = params.get("phasefile")
-    options = [(f"--{name}", params[name]) for name in ("inventory", "image", "phases") if params.get(name)]
+    options = [(f"--{name}", params[name]) for name in ("inventory", "image", "phases", "stages") if params.get(name)]
     if params.get("soak_for"):
         options.append(("--for", params["soak_for"]))
     if params.get("churn") is not None:
@@ -137,6 +138,7 @@ def list_plan_args(run_args: Sequence[str]) -> tuple[str, ...]:
     if params.get("tolerate_silence"):
         options.append(("--tolerate-silence", params["tolerate_silence"]))
     options += [("--set", text) for text in params.get("overrides") or ()]
+    options += [("--levels-from", run) for run in params.get("levels_from") or ()]
     options += [("--exclude-node", name) for name in params.get("exclude_nodes") or ()]
     return (*([format_phase_file_argument(path)] if isinstance(path, Path) else ()), *chain.from_iterable(options))
 

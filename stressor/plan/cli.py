@@ -13,6 +13,7 @@ from stressor.common.options import (
     output_option,
     overrides_option,
     soak_for_option,
+    stages_option,
     tolerate_silence_option,
 )
 from stressor.common.parameters import Duration
@@ -33,6 +34,7 @@ from stressor.plan.suites import PHASE_FILE
     help=f"etcd election timeout, in seconds or like 500ms. Default: {ELECTION_TIMEOUT_S:g}s.",
 )
 @soak_for_option
+@stages_option
 @churn_option
 @tolerate_silence_option
 @overrides_option
@@ -51,6 +53,7 @@ def plan(
     image: str | None,
     election_timeout: float | None,
     soak_for: str | None,
+    stages: str | None,
     churn: float | None,
     tolerate_silence: str | None,
     overrides: tuple[str, ...],
@@ -82,7 +85,9 @@ def plan(
     options = PlanOptions(
         inventory, image, election_timeout, phases, max_duration, levels_from, soak_for=soak_for, overrides=overrides
     )
-    options = replace(options, exclude_nodes=exclude_nodes, tolerate_silence=tolerate_silence, churn=churn)
+    options = replace(
+        options, exclude_nodes=exclude_nodes, tolerate_silence=tolerate_silence, churn=churn, stages=stages
+    )
     source = load_plan_source(phasefile, options, os.environ)
     if dry_run is None:
         preview = preview_plan(source, options, fit_to_cluster=None, out=out, force=force)

@@ -1,20 +1,43 @@
-"""Fit the writes of a capacity search or a fill into the space that etcd has left."""
+"""Fit the writes of a capacity search, a fill or a soak into the space that etcd has left."""
 
 from collections.abc import Mapping
 from dataclasses import replace
 
+from stressor.controller.parts import expand_parts
 from stressor.etcd.model import DbUsage, format_db_usage
-from stressor.model import Inventory, Phase
+from stressor.model import Inventory, Phase, Plan
 from stressor.plan.obstacles import FitOptions, Obstacle
 from stressor.plan.search_ranges import is_capacity_search
 from stressor.plan.workers_only import UNWATCHED_ETCD_CHECK
 from stressor.probe.planning import ETCD_SPACE, ETCD_SPACE_CHECK, find_read_only_reason
 from stressor.workloads.base.etcd_space import MIN_POD_START_SPACE_BYTES, compute_usable_bytes
 from stressor.workloads.registry import get_workload
+from stressor.workloads.soak.stage_parts import fit_api_load, leave_out_api_load
 
 
 def needs_etcd_budget(phase: Phase) -> bool:
     return is_capacity_search(phase) and get_workload(phase.kind).fit_to_etcd_space is not None
+
+
+def has_api_stages(plan: Plan, phase: Phase) -> bool:
+    """Return whether the phase is a soak whose stages are planned with API load."""
+    loads = expand_parts(step for step in plan.steps if step.phase == phase.name)
+    return any(load.part and get_workload(load.kind).has_generator_pods for load in loads)
+
+
+def budget_api_stages(phase: Phase, usage_by_host: Mapping[str, DbUsage], options: FitOptions) -> Phase:
+    """Return the soak with a gate on etcd's size, or without its API load if that may not fit (I11)."""
+    if obstacle := find_lack_of_space(options, usage_by_host):
+        return leave_out_api_load(phase, obstacle.reason)
+    if not usage_by_host:
+        return leave_out_api_load(phase, _report_unknown_space("no etcd member is watched", options).reason)
+    size_bytes = max(usage.size or 0 for usage in usage_by_host.values())
+    quota_bytes = min(usage.quota or 0 for usage in usage_by_host.values())
+    reason = (
+        f"its writes need more than half of etcd's free quota ({(quota_bytes - size_bytes) / 2**20:,.0f} MiB):"
+        " lower --stages, or compact and defragment etcd"
+    )
+    return fit_api_load(phase, size_bytes, quota_bytes) or leave_out_api_load(phase, reason)
 
 
 def has_unbudgeted_writes(phase: Phase) -> bool:

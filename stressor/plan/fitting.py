@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, replace
 from stressor.common.checks import Check, CheckFinding
 from stressor.kube.scheduling import SCHEDULING_CHECK
 from stressor.model import Inventory, Phase, Plan, Role, UnmeasuredPhase
-from stressor.plan.etcd_budget import find_write_ban, has_unbudgeted_writes
+from stressor.plan.etcd_budget import find_write_ban, has_api_stages, has_unbudgeted_writes
 from stressor.plan.node_choice import add_standby_hosts, describe_open_choices, list_standby_hosts
 from stressor.plan.obstacles import (
     FitOptions,
@@ -57,7 +57,7 @@ class FittedSuite:
 
 def needs_fitting(source: PlanSource) -> bool:
     """Return whether more than the size of its load depends on the cluster."""
-    if source.suite.unmeasured:
+    if source.suite.unmeasured or any(has_api_stages(source.plan, phase) for phase in source.planned_phases):
         return True
     return any(
         phase.is_optional or phase.node_choice or is_capacity_search(phase) or has_unbudgeted_writes(phase)

@@ -18,6 +18,7 @@ from stressor.config.yaml_loader import (
     raise_if_errors,
     read_yaml,
 )
+from stressor.plan.stages import STAGES_KEY, drop_stage_levels
 from stressor.plan.suites import resolve_phase_file
 from stressor.workloads.registry import WORKLOADS_BY_KIND
 
@@ -67,6 +68,10 @@ def _drop_superseded_keys(phase: Mapping[str, object], overrides: Mapping[str, o
     dropped = {"ramp"} if has_own_levels(str(phase.get("kind")), overrides) else set()
     if overrides.get("ramp", False) not in (False, "off"):
         dropped.add("steps")
+    if STAGES_KEY in overrides:
+        dropped.add("deadline")
+        if isinstance(params := phase.get("params"), dict):
+            phase = {**phase, "params": drop_stage_levels(params)}
     return {key: value for key, value in phase.items() if key not in dropped}
 
 

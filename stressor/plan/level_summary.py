@@ -17,6 +17,7 @@ from stressor.plan.search_ranges import is_capacity_search
 from stressor.workloads.base.paced_pods import TOTAL_PARAM, limit_total_pods
 from stressor.workloads.base.scaling import LoadScale
 from stressor.workloads.registry import get_workload
+from stressor.workloads.soak.stages import has_stages
 
 _RESOURCE_NAMES = {
     "cpu": "usable CPU",
@@ -37,8 +38,8 @@ def render_level_rows(phases: Sequence[Phase], usable: UsableByHost, *, verbose:
         sizes = [_describe_size(phase, scale, usable) for scale in list_sized_scales(phase)]
         if None in sizes:
             unresolved.append(phase.name)
-        # A search's own row already has its levels as amounts.
-        elif sizes and (verbose or not is_capacity_search(phase)):
+        # A search's own row already has its levels as amounts, and so have the rows of measured stages.
+        elif sizes and (verbose or not (is_capacity_search(phase) or (phase.levels and has_stages(phase)))):
             if TOTAL_PARAM in phase.params:
                 pods = get_workload(phase.kind).get_requirements(planned.steps[-1]).pods * len(phase.nodes)
                 sizes.append(f"it holds {limit_total_pods(phase.params, pods)} pods in total")

@@ -20,10 +20,13 @@ from stressor.plan.search_ranges import (
     list_search_amounts,
 )
 from stressor.plan.turns import build_turns
+from stressor.workloads.base.paced_pods import IDLE_POD
 from stressor.workloads.base.scaling import LoadScale, UsableResources, is_relative
 from stressor.workloads.base.spec import ParamError, Params, parse_int_param, parse_ratio_param
 from stressor.workloads.cpu import spec as cpu_spec
+from stressor.workloads.memory import spec as memory_spec
 from stressor.workloads.registry import WORKLOADS, get_workload
+from stressor.workloads.soak.stages import HELD_PODS, has_stages, scale_stage
 
 UsableByHost = Mapping[str, UsableResources]
 NO_NODES: UsableByHost = MappingProxyType({})
@@ -32,7 +35,7 @@ PERCENT_UNIT = "%"
 _ALL_SCALES = [scale for workload in WORKLOADS for scale in (workload.scale, workload.fill_scale)]
 _SCALES = tuple(scale for scale in _ALL_SCALES if scale and scale.get_usable)
 """A parameter means the same in every kind that accepts it, such as a soak."""
-_CPU = cpu_spec.SCALE
+_CPU, _MEMORY = cpu_spec.SCALE, memory_spec.SCALE
 _TOLERANCE = 1e-9
 
 
@@ -87,6 +90,8 @@ def resolve_levels(phase: Phase, usable: UsableByHost) -> Phase:
     """Return the phase with absolute parameters and its ramp's levels, as far as `usable` allows."""
     if phase.ramp_range is not None:
         return _resolve_search(phase, phase.ramp_range, usable)
+    if has_stages(phase):
+        return _resolve_stages(phase, usable)
     if not has_planned_levels(phase):
         return _ensure_paced_warm_up(phase)
     steps = tuple(_resolve_params(phase, params, usable) for params in _list_step_params(phase))
@@ -102,7 +107,22 @@ def resolve_levels(phase: Phase, usable: UsableByHost) -> Phase:
 
 
 def _list_step_params(phase: Phase) -> Iterator[Params]:
-    return ({**phase.params, **step} for step in phase.steps)
+    return (scale_stage({**phase.params, **step}) for step in phase.steps)
+
+
+def _resolve_stages(phase: Phase, usable: UsableByHost) -> Phase:
+    """The time for a stage's pods is added to its step, because it depends on the share."""
+    steps = []
+    for params in _list_step_params(phase):
+        resolved = _resolve_params(phase, params, usable)
+        if is_relative(params.get("bytes")) and not has_relative_level(resolved):
+            # The idle pods need memory too, so the share is of what they leave.
+            pods_bytes = int(resolved.get(HELD_PODS, 0)) * IDLE_POD.memory_request_bytes
+            size_bytes = _MEMORY.measure_params(resolved) - parse_ratio_param(params["bytes"]) * pods_bytes
+            resolved = {**resolved, **_MEMORY.build_params(size_bytes)}
+        steps.append(resolved)
+    phase = _allow_time_for(phase, _MEMORY, _MEMORY.measure_params(steps[-1]))
+    return replace(phase, params={}, steps=tuple(steps))
 
 
 def _has_amount(params: Params, scale: LoadScale) -> bool:

@@ -13,10 +13,8 @@ from stressor.config.schema import DEADLINE_LIMIT_S
 from stressor.config.yaml_loader import YamlDocument, YamlPath, did_you_mean, find_option, parse_yaml
 from stressor.errors import ConfigError
 from stressor.plan.includes import has_own_levels
+from stressor.plan.stages import DEADLINE_MARGIN_S, STAGES_KEY, add_default_deadline, drop_stage_levels
 from stressor.workloads.registry import SOAK_KINDS
-
-_AMPLE_MARGIN_S = 120.0
-"""Enough time to start and end the load of any kind. A larger margin may shrink to this at the 24h limit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,10 +95,9 @@ def _make_error(option: str, message: str) -> ConfigError:
 def apply_overrides(document: YamlDocument, overrides: SuiteOverrides) -> YamlDocument:
     """Return the document, whose includes are expanded, with the options' values. The last value for a key wins.
 
-    Raises ConfigError for an option that cannot be applied. The caller validates the values.
+    A phase with stages also gets its default deadline. Raises ConfigError for an option that cannot be applied. The
+    caller validates the values.
     """
-    if overrides == NO_OVERRIDES:
-        return document
     data = document.data
     if not isinstance(data, dict) or not isinstance(data.get("phases"), list):
         return document  # Reported by the schema.
@@ -109,6 +106,7 @@ def apply_overrides(document: YamlDocument, overrides: SuiteOverrides) -> YamlDo
     editors: dict[str, _PhaseEditor] = {}
     for index, phase in enumerate(phases):
         if isinstance(phase, dict):
+            add_default_deadline(phase)
             editors[str(phase.get("name"))] = _PhaseEditor(index, phase, _compute_margin_s(phase))
 
     for override in overrides.values:
@@ -188,7 +186,7 @@ class _PhaseEditor:
         """Divide the loaded time equally among the soak's steps."""
         if hold_option := self._find_option("hold"):
             raise _make_error(option, f"{hold_option} also sets the length of the soak: use only one of them")
-        placement, steps = self.phase.get("placement"), self.phase.get("steps")
+        placement, steps = self.phase.get("placement"), self.phase.get(STAGES_KEY, self.phase.get("steps"))
         if isinstance(placement, dict) and placement.get("turns") is not None:
             name = self.phase.get("name")
             raise _make_error(option, f"phase {name} has `turns`: set each turn with --set {name}.hold=DURATION")
@@ -216,6 +214,12 @@ class _PhaseEditor:
             for name in ("workers", "load"):
                 if not self._find_option("params", name):
                     params.pop(name, None)
+        if STAGES_KEY in self.phase and self._find_option(STAGES_KEY):
+            # The written margin is that of a soak without the parts of a stage.
+            self.margin_s = max(self.margin_s or 0.0, DEADLINE_MARGIN_S)
+            if isinstance(params, dict):
+                given = {name: value for name, value in params.items() if self._find_option("params", name)}
+                self.phase["params"] = {**drop_stage_levels(params), **given}
         is_ramp_changed = any(location[0] == "ramp" for location in self.options)
         if not is_ramp_changed and has_own_levels(str(self.phase.get("kind")), self._select_changed_keys()):
             self.phase.pop("ramp", None)
@@ -231,11 +235,11 @@ class _PhaseEditor:
         return changed
 
     def move_deadline(self) -> None:
-        """Move the deadline with a changed `hold` or `warm_up`, unless an option sets it.
+        """Move the deadline with a changed `hold`, `warm_up` or `stages`, unless an option sets it.
 
         The margin never grows, so load that fails to end is killed as promptly as the phase file intends (I2).
         """
-        option = self._find_option("hold") or self._find_option("warm_up")
+        option = self._find_option("hold") or self._find_option("warm_up") or self._find_option(STAGES_KEY)
         if option is None or self._find_option("deadline") or self.margin_s is None:
             return
         try:
@@ -243,7 +247,7 @@ class _PhaseEditor:
             hold_s = parse_duration(self.phase.get("hold"))
         except ValueError:
             return  # Reported by the schema.
-        longest_hold_s = math.floor(DEADLINE_LIMIT_S - warm_up_s - min(self.margin_s, _AMPLE_MARGIN_S))
+        longest_hold_s = math.floor(DEADLINE_LIMIT_S - warm_up_s - min(self.margin_s, DEADLINE_MARGIN_S))
         if hold_s > longest_hold_s:
             problem = f"with the time to start and end its load, phase {self.phase.get('name')} exceeds the 24h limit"
             remedy = "shorten `warm_up`"

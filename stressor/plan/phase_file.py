@@ -71,6 +71,7 @@ from stressor.plan.placement import (
     validate_toleration,
 )
 from stressor.plan.search_ranges import is_capacity_search, validate_search_range
+from stressor.plan.stages import STAGES_KEY, add_stages, validate_stages
 from stressor.plan.turns import build_turns, validate_turn_limits
 from stressor.plan.workers_only import NO_CONTROL_PLANE, NO_RECOVERY, describe_unsupported_phase
 from stressor.signals.registry import SIGNALS
@@ -165,7 +166,7 @@ def _build_phase(entry: PhaseEntry, inventory: Inventory | None) -> Phase:
         objective = Objective(entry.objective.within, entry.objective.share)
     # Its steps are so short that one stall would miss the objective. Each gets a spare step.
     repeats_after_stall = workload is not None and workload.traits.repeats_only_after_stall and objective is not None
-    return Phase(
+    phase = Phase(
         name=entry.name,
         kind=entry.kind,
         nodes=nodes,
@@ -187,6 +188,7 @@ def _build_phase(entry: PhaseEntry, inventory: Inventory | None) -> Phase:
         is_optional=entry.optional,
         node_choice=build_node_choice(selection, inventory, tolerations, is_fill=is_fill),
     )
+    return add_stages(phase, entry.stages) if entry.stages else phase
 
 
 def _build_ramp_range(entry: RampEntry) -> RampRange:
@@ -248,6 +250,8 @@ class _SuiteValidator:
             yield from self._validate_name(location, phase, seen)
             yield from self._validate_kind(location, phase)
             yield from self._validate_optional(location, phase)
+            for path, message in validate_stages(phase) if STAGES_KEY in phase else ():
+                yield self._make_error((*location, *path), message)
             needs_hosts = _is_selected(phase.get("name"), self.selected) and not self._is_left_out(phase)
             host_validator = self if needs_hosts else replace(self, inventory=None)
             if errors := tuple(host_validator._validate_workers_only(location, phase)):

@@ -238,8 +238,8 @@ def _validate_workload(phase: Phase) -> Iterator[str]:
         yield f"unknown kind `{phase.kind}`"
         return
     for step in phase.steps:
-        written = {name: value for name, value in phase.params.items() if name not in kind.planned_params}
-        errors = kind.validate_params({**written, **step})
+        merged = {**phase.params, **step}
+        errors = kind.validate_params({name: merged[name] for name in merged if name not in kind.planned_params})
         if not phase.levels:
             errors += validate_level_params(phase.params, step)
         yield from (error.message for error in errors)

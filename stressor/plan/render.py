@@ -70,7 +70,7 @@ def describe_deferred_phases(plan: Plan, *, has_follow_up: bool = False) -> Iter
         yield f"not in this run: {names}; {action} once {prerequisites} can be evaluated"
 
 
-_RUN_ONLY = ("--max-duration", "--levels-from")
+_RUN_ONLY = ("--max-duration",)
 """Plan options that `preflight` does not accept."""
 _STORAGE_NOTE = "the run first checks whether the load shares storage with etcd"
 _STALLS = MappingProxyType({"cpu": "CPU", "io": "I/O", "memory": "memory"})

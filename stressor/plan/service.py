@@ -29,7 +29,6 @@ from stressor.kube.model import Kube, NodeFacts
 from stressor.kube.nodes import match_nodes
 from stressor.model import ExcludedNode, ExclusionReason, HealthCheck, Host, Inventory, Phase, Plan, Route, Step, Suite
 from stressor.plan.advised_options import FixableRefusal, PlacementError, add_settings
-from stressor.plan.churn import list_churn_settings
 from stressor.plan.drift import (
     PlanDifference,
     PlanInputs,
@@ -55,6 +54,8 @@ from stressor.plan.phase_file import load_suite
 from stressor.plan.placement import LOAD_ROLES
 from stressor.plan.plan_file import SCHEMA, PlanFile, is_plan_file, read_outline, read_plan
 from stressor.plan.silence import format_tolerated_silence, parse_tolerated_silence, refuse_unsafe_silence
+from stressor.plan.soak_options import list_soak_settings
+from stressor.plan.stages import allow_stage_time, leave_out_unwatched_writes
 from stressor.plan.suites import format_phase_file_argument, format_saved_phase_file
 from stressor.probe.planning import add_probe, share_probe_budget
 from stressor.report.builder import build_report
@@ -94,7 +95,8 @@ def make_plan(
     exactly two nodes, and Refused if the load does not allow --tolerate-silence.
     """
     immediate, deferred = split_deferred_phases(suite.phases, SOAK_KINDS)
-    resolved = replace(suite, phases=tuple(resolve_levels(phase, usable) for phase in immediate))
+    allowed = (leave_out_unwatched_writes(phase, suite) for phase in immediate)
+    resolved = replace(suite, phases=tuple(resolve_levels(phase, usable) for phase in allowed))
     plan = schedule.build_plan(
         allow_idle_time(resolved),
         inventory,
@@ -106,7 +108,8 @@ def make_plan(
         storage_notes=tuple(storage_notes),
         slow_fsync_s=compute_slow_fsync_s(election_timeout_s),
     )
-    plan = replace(plan, steps=tuple(_complete_step(step, inventory) for step in plan.steps))
+    steps = allow_stage_time(tuple(_complete_step(step, inventory) for step in plan.steps))
+    plan = replace(plan, steps=steps, deadline_s=schedule.compute_run_deadline_s(plan.baseline_s, steps, plan.ramps))
     refuse_unsafe_silence(suite, plan)
     if errors := dict(_validate_node_pairs(plan)):
         raise PlacementError(tuple(f"{suite.source_path}: {text}" for text in errors), tuple(errors.values()))
@@ -329,10 +332,11 @@ class PlanOptions:
     unavailable_nodes: tuple[ExcludedNode, ...] = ()
     tolerate_silence: str | None = None
     churn: float | None = None
+    stages: str | None = None
 
     @property
     def has_overrides(self) -> bool:
-        soak_options = (self.soak_for, self.tolerate_silence, self.churn)
+        soak_options = (self.soak_for, self.tolerate_silence, self.churn, self.stages)
         return any(option is not None for option in soak_options) or bool(self.overrides)
 
     def to_args(self) -> tuple[str, ...]:
@@ -343,6 +347,7 @@ class PlanOptions:
             "--phases": self.phases,
             "--max-duration": self.max_duration,
             "--for": self.soak_for,
+            "--stages": self.stages,
             "--churn": self.churn,
             "--tolerate-silence": self.tolerate_silence,
         }
@@ -455,8 +460,8 @@ def _build_too_few_nodes_refusal(
 
 def _load_phase_file(path: Path, options: PlanOptions, config: Settings, inventory: Inventory) -> PlanSource:
     phase_names = parse_phase_names(options.phases)
-    churn_settings = list_churn_settings(options.churn, path)
-    settings = (*(text for text in options.overrides if text not in churn_settings), *churn_settings)
+    soak_settings = list_soak_settings(options.churn, options.stages, path)
+    settings = (*(text for text in options.overrides if text not in soak_settings), *soak_settings)
     overrides = parse_overrides(options.soak_for, settings)
     suite = select_phases(load_suite(path, inventory=inventory, selected=phase_names, overrides=overrides), phase_names)
     suite = replace(suite, tolerate_silence_s=parse_tolerated_silence(options.tolerate_silence))
@@ -676,6 +681,7 @@ def _reject_fixed_options(path: Path, options: PlanOptions) -> None:
         "--phases": options.phases,
         "--levels-from": options.levels_from or None,
         "--for": options.soak_for,
+        "--stages": options.stages,
         "--churn": options.churn,
         "--tolerate-silence": options.tolerate_silence,
         "--set": options.overrides or None,

@@ -14,6 +14,7 @@ from stressor.plan.drift import detect_suite_drift
 from stressor.plan.service import PlanSource, restrict_to_phases
 from stressor.plan.soak_runs import SoakInputs
 from stressor.report.soak.text import format_loaded_time
+from stressor.workloads.soak.stages import has_stages
 
 MIN_HOLD_S = 60.0
 """A shorter part would have too few requests to judge."""
@@ -56,8 +57,10 @@ def _shorten_phase(phase: Phase, parts: Sequence[SoakPart]) -> Phase:
         first_step = len(phase.steps) - part.planned_steps
         for index, segment in zip(range(first_step, len(held_s)), part.summary.segments, strict=False):
             held_s[index] += segment.length_s
+    # Only the start of a higher stage shows that one was judged to have passed. Loaded time does not (I11).
+    unjudged = len(phase.steps) - parts[-1].planned_steps if has_stages(phase) else None
     for index, step_held_s in enumerate(held_s[:-1]):
-        if not is_hold_complete(step_held_s, phase.hold_s):
+        if index == unjudged or not is_hold_complete(step_held_s, phase.hold_s):
             return replace(phase, steps=phase.steps[index:])
     remaining_s = float(math.ceil(phase.hold_s - held_s[-1]))
     hold_s = min(phase.hold_s, max(MIN_HOLD_S, remaining_s))

@@ -122,10 +122,10 @@ def inherit_options(options: PlanOptions, inputs: SoakInputs) -> PlanOptions:
 def collect_soak_inputs(source: PlanSource, run: str, cluster_uid: str, selected: str | None) -> SoakInputs:
     """Return the inputs of a soak that begins with `run`."""
     assert source.soak_for_s is not None
-    phases = {}
+    phases, written = {}, {phase.name: phase for phase in (source.written_suite or source.suite).phases}
     for phase in source.planned_phases:
         if phase.kind in SOAK_KINDS:
-            phases[phase.name] = SoakPhase(phase, resolve_levels(phase, source.inputs.usable))
+            phases[phase.name] = SoakPhase(written[phase.name], resolve_levels(phase, source.inputs.usable))
     inputs = SoakInputs(run, 1, cluster_uid, source.soak_for_s, source.overrides, source.levels_from, selected, phases)
     return replace(
         inputs, excluded_nodes=source.inventory.excluded_nodes, tolerate_silence_s=source.suite.tolerate_silence_s

@@ -21,6 +21,7 @@ from stressor.common.options import (
     overrides_option,
     pull_secret_option,
     soak_for_option,
+    stages_option,
     tolerate_silence_option,
 )
 from stressor.common.parameters import Duration
@@ -63,11 +64,13 @@ _print_note = partial(click.echo, err=True)
 @image_file_option
 @pull_secret_option
 @soak_for_option
+@stages_option
 @churn_option
 @tolerate_silence_option
 @overrides_option
 @exclude_node_option
 @click.option("--phases", metavar="NAME,NAME", help="Check only these phases of PHASEFILE.")
+@click.option("--levels-from", multiple=True, metavar="RUN", help="Set the soak load from the results of RUN.")
 @click.option("--only", multiple=True, metavar="NAME", help="Run only this check. Can be repeated.")
 @click.option(
     "--election-timeout",
@@ -88,11 +91,13 @@ def preflight(
     image_file: str | None,
     pull_secret: str | None,
     soak_for: str | None,
+    stages: str | None,
     churn: float | None,
     tolerate_silence: str | None,
     overrides: tuple[str, ...],
     exclude_nodes: tuple[str, ...],
     phases: str | None,
+    levels_from: tuple[str, ...],
     only: tuple[str, ...],
     election_timeout: float | None,
     script: bool,
@@ -137,9 +142,11 @@ def preflight(
         sys.exit(int(audited.exit_code))
     resolve = ResolveOptions(ssh_config, probes_logins=True)
     options = PlanOptions(
-        inventory, image, election_timeout, phases, resolve=resolve, soak_for=soak_for, overrides=overrides
+        inventory, image, election_timeout, phases, None, levels_from, resolve, soak_for=soak_for, overrides=overrides
     )
-    options = replace(options, exclude_nodes=exclude_nodes, tolerate_silence=tolerate_silence, churn=churn)
+    options = replace(
+        options, exclude_nodes=exclude_nodes, tolerate_silence=tolerate_silence, churn=churn, stages=stages
+    )
     argument = None if phasefile is None else format_phase_file_argument(phasefile)
     invocation = Invocation(
         argument,

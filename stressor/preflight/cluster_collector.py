@@ -176,7 +176,7 @@ class ClusterChecker:
         plan, groups = self.plan, kube.list_api_groups(deadline_s=API_DEADLINE_S)
         kinds = () if plan is None else [step.kind for step in plan.steps]
         loads = () if plan is None else expand_parts(plan.steps)
-        needs = tuple(map(capacity.get_step_requirements, () if plan is None else plan.steps))
+        needs = tuple(map(capacity.get_step_requirements, loads))
         costs = filter(None, map(plan_step_costs, loads))
         sccs = openshift.list_extra_sccs(needs)
         permissions = rbac.list_run_permissions(

@@ -21,8 +21,10 @@ from stressor.kube.nodes import match_nodes
 from stressor.model import ExcludedNode, Host, Inventory, Phase
 from stressor.plan.etcd_budget import (
     apply_etcd_budget,
+    budget_api_stages,
     find_lack_of_space,
     find_write_ban,
+    has_api_stages,
     has_unbudgeted_writes,
     needs_etcd_budget,
 )
@@ -123,9 +125,8 @@ def _fit_with_api(
 def _read_etcd_members(source: PlanSource, connect: Connect) -> CountersByHost:
     """Read every member's metrics once, if a phase depends on them. None: it could not be read."""
     phases = source.planned_phases
-    if not any(
-        list_standby_hosts(phase) or needs_etcd_budget(phase) or has_unbudgeted_writes(phase) for phase in phases
-    ):
+    writes = (needs_etcd_budget(p) or has_unbudgeted_writes(p) or has_api_stages(source.plan, p) for p in phases)
+    if not any(writes) and not any(map(list_standby_hosts, phases)):
         return {}
     members = list_etcd_hosts(source.inventory.hosts)
     with ThreadPoolExecutor(MAX_CONCURRENT_LOGINS, thread_name_prefix="fit") as pool:
@@ -192,6 +193,9 @@ def _budget_writes(
     phases, obstacles = [], {}
     if obstacle := find_lack_of_space(options, usage_by_host):
         obstacles = {phase.name: (obstacle,) for phase in source.planned_phases if has_unbudgeted_writes(phase)}
+    for phase in source.planned_phases:
+        if has_api_stages(source.plan, phase):
+            phases.append(budget_api_stages(phase, usage_by_host, options))
     for phase in filter(needs_etcd_budget, source.planned_phases):
         result = apply_etcd_budget(phase, usage_by_host, options)
         if isinstance(result, Obstacle):

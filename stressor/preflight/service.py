@@ -225,7 +225,7 @@ def load_request(
         raise ConfigError(("--phases needs a phase file: add PHASEFILE to the command",))
     elif options.has_overrides:
         raise ConfigError(
-            ("--for, --churn, --set and --tolerate-silence need a phase file: add PHASEFILE, such as soak",)
+            ("--for, --stages, --churn, --set and --tolerate-silence need a phase file: add PHASEFILE, such as soak",)
         )
     else:
         flags = {"election_timeout": options.election_timeout_s, "image": options.image}
@@ -372,7 +372,7 @@ def _run_checks(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckFin
     with ThreadPoolExecutor(max_workers=MAX_CONCURRENT_CHECKS, thread_name_prefix="cluster") as pool:
         is_enabled = request.is_selected(audit.NODE_CONFIG_CHECK)
         kubelets = pool.submit(_read_live_kubelets, request.inventory, request.record_settings, is_enabled=is_enabled)
-        memory_check = capacity.MemoryCheck(capacity.get_peak_memory_by_host(request.plan))
+        memory_check = capacity.build_memory_check(request.plan)
         inspector = HostInspector(
             request.discovery.connect,
             _select_host_checks(request),

@@ -81,6 +81,8 @@ class _EvidenceBuilder:
     until_s: dict[int, float] = field(default_factory=dict)
     idle_before: dict[int, TimeWindow] = field(default_factory=dict)
     current_step: int | None = None
+    is_filling: bool = False
+    """The current step has only the idle pods of a stage so far, so its hold has not begun."""
     clean_s: float | None = None
     stopped_s: float | None = None
     leader_moved_s: float | None = None
@@ -154,6 +156,7 @@ class _EvidenceBuilder:
         nodes, params = records.get_texts(step, "nodes"), records.get_mapping(step, "params")
         leader = records.get_text(step, "leader")
         parts = tuple(map(records.parse_step_part, records.get_mappings(step, "parts")))
+        self.is_filling = any(part.fill_s for part in parts)
         baseline = TimeWindow(self.leader_moved_s, record.t) if leader and self.leader_moved_s is not None else None
         self.steps[index] = StepEvidence(
             index,
@@ -168,13 +171,16 @@ class _EvidenceBuilder:
             before=self.idle_before.get(index),
         )
 
+    def on_load_added(self, _: JournalRecord) -> None:
+        self.is_filling = False
+
     def on_leader_moved(self, record: JournalRecord) -> None:
         self.leader_moved_s = None if records.get_text(record.data, "problem") else record.t
 
     def on_seen(self, record: JournalRecord) -> None:
         """The measured window starts when the last node shows its load."""
         count = records.get_int(record.data, "processes")
-        if self.current_step is None or not count:
+        if self.current_step is None or not count or self.is_filling:
             return
         step, host = self.steps[self.current_step], records.get_text(record.data, "host")
         seen = {**step.seen, host: max(count, step.seen.get(host, 0))}
@@ -195,6 +201,8 @@ class _EvidenceBuilder:
         step = None if index is None else self.steps.get(index)
         if index is None or step is None or step.held is not None or record.data.get("is_churn") is True:
             return
+        if any(part.fill_s for part in step.parts):
+            return  # The grant is for a stage's idle pods.
         info = self.step_info[index]
         workload = WORKLOADS_BY_KIND.get(info.kind)
         # Paced pods are granted too, from the start of their warm-up.
@@ -206,6 +214,8 @@ class _EvidenceBuilder:
         """The hold of a fill begins when its pods are Ready. The warm-up is only the limit for that."""
         index = records.get_int(record.data, "step")
         if index is None or index not in self.steps or self.steps[index].stopped or self.steps[index].is_cut_short:
+            return
+        if self.is_filling:
             return
         workload = WORKLOADS_BY_KIND.get(self.step_info[index].kind)
         if is_self_paced(self.steps[index].params) and workload and workload.search and workload.search.is_self_paced:
@@ -303,6 +313,7 @@ _EVIDENCE_HANDLERS: Mapping[str, Callable[[_EvidenceBuilder, JournalRecord], Non
     RecordKind.LOAD_FINISHED: _EvidenceBuilder.on_finished,
     RecordKind.HOST_PROVEN: _EvidenceBuilder.on_proven,
     RecordKind.START_LOAD: _EvidenceBuilder.on_start,
+    RecordKind.ADD_LOAD: _EvidenceBuilder.on_load_added,
     RecordKind.RECORD_DECISION: _EvidenceBuilder.on_decision,
     RecordKind.RECORD_SILENCE: _EvidenceBuilder.on_silence,
     RecordKind.SET_BASELINE: _EvidenceBuilder.on_baseline,
@@ -452,7 +463,8 @@ def _iter_sustained_loads(report: RunReport) -> Iterator[SustainedLoad]:
     for phase in report.phases:
         steps = [step for step in report.steps if step.phase == phase.phase]
         if get_search(phase) is not None:
-            if load := derive_search_load(report.run, phase, steps[0].nodes if steps else ()):
+            nodes, params = (steps[0].nodes, steps[0].params) if steps else ((), {})
+            if load := derive_search_load(report.run, phase, nodes, params):
                 yield load
             continue
         if not steps or (phase.kind == CPU and not phase.is_cpu_ramp):

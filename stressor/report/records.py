@@ -314,7 +314,8 @@ def parse_soak_parts(data: RecordData) -> tuple[SoakPart, ...]:
 def parse_step_part(data: RecordData) -> StepPart:
     params = {k: v for k, v in get_mapping(data, "params").items() if isinstance(v, str | int | float)}
     duration_s, reason = get_number(data, "duration_s") or 0.0, get_text(data, "omission_reason")
-    return StepPart(get_text(data, "kind"), get_texts(data, "nodes"), params, duration_s, reason)
+    fill_s = get_number(data, "fill_s") or 0.0
+    return StepPart(get_text(data, "kind"), get_texts(data, "nodes"), params, duration_s, reason, fill_s)
 
 
 def _describe_survivor(data: Mapping[str, object]) -> str:

@@ -31,6 +31,7 @@ class StageTracker:
     _guarded: frozenset[str] = frozenset()
     _armed: set[str] = field(default_factory=set)
     _step: Step | None = None
+    _is_fill_pending: bool = False
     _nodes_with_load: set[str] = field(default_factory=set)
     _finished_sources: set[str] = field(default_factory=set)
     _proofs_requested_s: float | None = None
@@ -73,11 +74,19 @@ class StageTracker:
         self._step = replace(records.parse_step(data), parts=parts)
         self._nodes_with_load, self._finished_sources, self._proven = set(), set(), set()
         self.proofs, self._proofs_requested_s = ProofTracker(), None
+        self._is_fill_pending = self._step.has_fill
+        self._enter(Stage.STARTING, record)
+
+    def on_load_added(self, record: JournalRecord) -> None:
+        self._is_fill_pending = False
         self._enter(Stage.STARTING, record)
 
     def on_created(self, record: JournalRecord) -> None:
         step = self._find_current_step(record)
         if step is None or self.stage is not Stage.STARTING:
+            return
+        if self._is_fill_pending:
+            self._enter(Stage.FILLING, record)
             return
         # Requests start no process on a host, so there is no load to wait for.
         sends_requests = step.kind == _API_KIND or is_gateway_client(step.params)
@@ -158,6 +167,7 @@ _HANDLERS: Mapping[str, Callable[[StageTracker, JournalRecord], None]] = {
     RecordKind.GUARD_ARMED: StageTracker.on_armed,
     RecordKind.SKIP_PHASE: StageTracker.on_skip,
     RecordKind.START_LOAD: StageTracker.on_start,
+    RecordKind.ADD_LOAD: StageTracker.on_load_added,
     RecordKind.LOAD_CREATED: StageTracker.on_created,
     RecordKind.LOAD_SEEN: StageTracker.on_seen,
     RecordKind.LOAD_FINISHED: StageTracker.on_finished,

@@ -12,6 +12,7 @@ from stressor.common.options import (
     overrides_option,
     pull_secret_option,
     soak_for_option,
+    stages_option,
     tolerate_silence_option,
 )
 from stressor.common.parameters import Duration
@@ -59,6 +60,7 @@ To stop the load, press Ctrl-C, or run `stressor abort` in any terminal.
     help=f"etcd election timeout, in seconds or like 500ms. Default: {ELECTION_TIMEOUT_S:g}s.",
 )
 @soak_for_option
+@stages_option
 @churn_option
 @tolerate_silence_option
 @overrides_option

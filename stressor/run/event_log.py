@@ -50,6 +50,8 @@ def _log_event(log: Logger, event: ev.Event) -> None:
         case ev.CleanupDone():
             write = log.info if event.ok else log.warning
             write("api cleaned" if event.ok else "api not cleaned", detail=event.detail)
+        case ev.StageJudged():
+            log.info("stage judged", step=event.step, verdict=event.verdict, cause=event.cause)
         case ev.Tick() | ev.GuardAcknowledged() | ev.PodsChecked() | ev.ProbeMeasured() | ev.MemoryChecked():
             pass
         case ev.LoadMissed() | ev.PodsListed() | ev.PodsFilled():
@@ -103,7 +105,7 @@ def _log_proof(log: Logger, event: ev.HostProven) -> None:
 def _log_effect(log: Logger, effect: fx.Effect) -> None:
     """Log the effects that change what is running. Heartbeats and scans are omitted."""
     match effect:
-        case fx.StartLoad():
+        case fx.StartLoad() | fx.AddLoad():
             step = effect.step
             log.info("load requested", step=step.index, kind=step.kind, nodes=step.nodes)
         case fx.SkipPhase():

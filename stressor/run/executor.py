@@ -19,6 +19,7 @@ from stressor.model import Breach, Host, HostProof, HostState, Plan
 from stressor.run.cleanup_process import run_cleanup_process
 from stressor.run.latency_probe import LatencyProbe
 from stressor.run.launcher import LoadLauncher
+from stressor.run.stage_judge import StageJudge
 from stressor.ssh.dialer import NO_THREAD, try_start_thread
 
 DISARM_DEADLINE_S = 3.0
@@ -42,6 +43,7 @@ class EffectExecutor:
     build_cleanup_command: Callable[[bool], tuple[str, ...]]
     warn: Callable[[Breach], None]
     probe: LatencyProbe | None = None
+    judge: StageJudge | None = None
 
     def execute_effect(self, effect: fx.Effect) -> None:
         """Start one effect without waiting for its outcome."""
@@ -50,6 +52,12 @@ class EffectExecutor:
                 self._command_guards(effect)
             case fx.StartLoad() | fx.GrantRequests() | fx.GrantProbe() | fx.StopProbe():
                 self._dispatch_load(effect)
+            case fx.AddLoad():
+                self.launcher.start(fx.StartLoad(effect.step, effect.issued_at_s))
+            case fx.JudgeStage():
+                # Without a judge, the controller's time limit ends the phase.
+                if self.judge is not None:
+                    self.judge.start(effect)
             case fx.WarnOperator():
                 self.warn(effect.breach)
             case fx.StopLoad():

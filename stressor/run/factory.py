@@ -48,6 +48,7 @@ from stressor.run.pacing.slow_cleanup import CleanupObserver
 from stressor.run.post_run import EtcdHealthObserver
 from stressor.run.progress import ProgressPrinter
 from stressor.run.recorder import PrintingRecorder, RunRecorder
+from stressor.run.stage_judge import StageJudge
 from stressor.run.step_profiler import StepProfiler
 from stressor.run.subcommand import SubcommandResult, run_subcommand
 from stressor.run.work_reader import build_work_reader
@@ -55,6 +56,7 @@ from stressor.signals.health_reader import HealthReader
 from stressor.signals.sampler import Sampler
 from stressor.ssh.connect import connect, connect_with_fallback
 from stressor.ssh.dialer import try_start_thread
+from stressor.state.lifeline import get_journal_path, get_state_dir
 from stressor.workloads.api.driver import ApiLoadDriver, build_api_driver
 from stressor.workloads.base.driver import FactRecorder, RunObserver
 from stressor.workloads.control_plane.etcdctl_driver import Etcdctl, EtcdctlLoadDriver
@@ -265,6 +267,7 @@ def _build_executor(
     probe: LatencyProbe,
 ) -> EffectExecutor:
     plan, clock, events = launcher.plan, launcher.clock, launcher.events
+    journal = get_journal_path(get_state_dir(os.environ), plan.run)
     return EffectExecutor(
         plan,
         {host.name: host for host in request.inventory.hosts},
@@ -276,6 +279,7 @@ def _build_executor(
         partial(build_cleanup_command, plan.run),
         output.printer.print_warning,
         probe,
+        StageJudge(journal, launcher.journal.sync, clock, events, launcher.halted),
     )
 
 

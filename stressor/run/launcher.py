@@ -4,6 +4,7 @@ Each start runs in a thread and produces one event: LoadCreated, or StartDropped
 A stop takes effect before the next batch; Jobs already in flight are handled by late-load killing and cleanup. If the
 load has a server, its Job starts first and the clients wait for its address. A step's parts start before its
 own load. A step with paced pods is only prepared here; `run.pacing.pod_pacer` creates its Jobs as they are granted.
+Of a step with a fill, only that is prepared. The controller starts the rest when the fill is done.
 """
 
 import threading
@@ -19,7 +20,7 @@ from stressor.common.clock import Clock
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.events import EventQueue
-from stressor.controller.parts import expand_parts, find_paced_part, list_part_steps
+from stressor.controller.parts import expand_parts, find_fill_part, find_paced_part, list_part_steps
 from stressor.controller.rate_limit import is_gateway_client
 from stressor.controller.schedule import START_MARGIN_S, compute_load_bounds_unix_s
 from stressor.errors import KubeError
@@ -155,13 +156,15 @@ class LoadLauncher:
         try:
             self._check_preconditions(effect)
             self._repeat_while_throttled(effect, self.ensure_namespace)
-            loads = [replace(effect, step=load) for load in (*_order_parts(effect.step), effect.step)]
+            fill = find_fill_part(effect.step)
+            steps = (fill,) if fill else (*_order_parts(effect.step), effect.step)
+            loads = [replace(effect, step=step) for step in steps]
             for load in loads:
                 self._repeat_while_throttled(effect, partial(self._dry_run_job, load))
             self.open_watch(effect.step, self.halted)
             for load in loads:
                 self._start_load(load, attempts)
-            pods = self._count_pods_per_node(effect)
+            pods = 1 if fill else self._count_pods_per_node(effect)
             return ev.LoadCreated(self.clock.now_s(), effect.step.index, pods)
         except (StartAbandonedError, KubeError, RuntimeError) as error:
             # RuntimeError: no thread could be started for a request.
@@ -200,7 +203,9 @@ class LoadLauncher:
         """
         churn = find_paced_part(effect.step, TRAITS_BY_KIND)
         loads = [load for load in expand_parts((effect.step,)) if not is_podless_step(load) and load != churn]
-        if len(loads) <= 1:
+        # After a fill, the guards see load at once, whether or not this step's own pods have started.
+        follows_fill = any(step.index == effect.step.index and step.has_fill for step in self.plan.steps)
+        if len(loads) <= 1 and not follows_fill:
             return _count_pods(effect.step)
         if self._wait_for_pods(loads, effect.issued_at_s + PARTS_LIMIT_S):
             return 1

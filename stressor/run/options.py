@@ -35,6 +35,7 @@ class RunOptions:
     debug_hang_after: float | None
     pull_secret: str | None = None
     soak_for: str | None = None
+    stages: str | None = None
     churn: float | None = None
     tolerate_silence: str | None = None
     overrides: tuple[str, ...] = ()
@@ -61,6 +62,7 @@ def build_plan_options(options: RunOptions, soak: StoppedSoak | None) -> PlanOpt
         exclude_nodes=options.exclude_nodes,
         tolerate_silence=options.tolerate_silence,
         churn=options.churn,
+        stages=options.stages,
     )
     if soak is not None and not is_plan_file(options.phasefile):
         plan_options = inherit_options(plan_options, soak.latest.inputs)
@@ -73,11 +75,13 @@ def build_invocation(options: RunOptions) -> Invocation:
         image=options.image,
         election_timeout_s=options.election_timeout,
         phases=options.phases,
+        levels_from=options.levels_from,
         soak_for=options.soak_for,
         overrides=options.overrides,
         exclude_nodes=options.exclude_nodes,
         tolerate_silence=options.tolerate_silence,
         churn=options.churn,
+        stages=options.stages,
     )
     given = {
         "--reason": options.reason,
@@ -87,7 +91,7 @@ def build_invocation(options: RunOptions) -> Invocation:
     }
     pairs = (*given.items(), *(("--accept", text) for text in options.accept))
     run_options = (
-        *PlanOptions(max_duration=options.max_duration, levels_from=options.levels_from).to_args(),
+        *PlanOptions(max_duration=options.max_duration).to_args(),
         *(arg for name, value in pairs if value for arg in (name, value)),
     )
     argument = format_phase_file_argument(options.phasefile)

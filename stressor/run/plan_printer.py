@@ -8,6 +8,7 @@ from stressor.model import Plan
 from stressor.plan.advised_options import render_advised_command
 from stressor.plan.level_summary import render_level_rows
 from stressor.plan.overview import describe_total, render_phase_table, render_risks, render_unmeasured
+from stressor.plan.part_rows import render_stages
 from stressor.plan.render import describe_deferred_phases, describe_soak_levels
 from stressor.plan.service import (
     PlanSource,
@@ -23,7 +24,7 @@ def print_plan(plan: Plan, source: PlanSource, resumed_from: ResumedRun | None, 
         print_stderr(f"  continues run {resumed_from.run}")
         for skip in resumed_from.skipped:
             print_stderr(f"  skipped: phase {skip.phase}: {skip.reason}")
-    level_rows = render_level_rows(source.planned_phases, source.inputs.usable)
+    level_rows = (*render_stages(plan), *render_level_rows(source.planned_phases, source.inputs.usable))
     print_stderr("\n".join((*render_phase_table(plan), *level_rows, *render_risks(plan, source.inventory))))
     for line in render_unmeasured(plan.unmeasured):
         print_stderr(line)

@@ -135,7 +135,7 @@ class PodChecker:
         from the list is not among them: it may have lost its label."""
         requested_s = state.load_since_s or 0.0
         is_too_late = self.clock.now_s() >= requested_s + START_BY_S
-        if state.is_paced:
+        if state.is_paced or state.step.has_fill:
             is_too_late = state.arrivals_until_s is None
         is_due = state.stage is Stage.ABORTING and is_too_late
         candidates = {job for job, node in nodes.items() if node in state.unseen}
@@ -146,9 +146,13 @@ class PodChecker:
             jobs = self.kube.list_jobs(state.plan.run, state.plan.namespace, deadline_s=JOB_LIST_DEADLINE_S)
         except KubeError:
             return []
-        self.jobs_with_pods.update(_get_checked_name(state, job.name) for job in jobs if job.has_pods)
-        candidates -= {main for part, main in self._map_part_jobs(state).items() if part in self.jobs_with_pods}
-        listed = {_get_checked_name(state, job.name) for job in jobs}
+        main_jobs = self._map_part_jobs(state)
+        self.jobs_with_pods.update(_get_checked_name(state, job.name, main_jobs) for job in jobs if job.has_pods)
+        candidates -= {main for part, main in main_jobs.items() if part in self.jobs_with_pods}
+        listed = {_get_checked_name(state, job.name, main_jobs) for job in jobs}
+        if state.is_fill_pending:
+            # The step's own Jobs were never requested.
+            listed = {main_jobs.get(name, name) for name in listed}
         return sorted((candidates & listed) - self.jobs_with_pods)
 
     def _send_if_changed(self, job: str, check: ev.PodsChecked) -> None:

@@ -29,6 +29,7 @@ from stressor.report.search.progress import SearchTracker
 from stressor.report.signal_text import describe_breach, get_signal_title
 from stressor.run.pacing.slow_cleanup import has_paced_pods
 from stressor.workloads.registry import count_step_jobs
+from stressor.workloads.soak.stages import STAGE
 
 VERBOSE_STATUS_INTERVAL_S = 5.0
 LOG_STATUS_INTERVAL_S = 60.0
@@ -238,7 +239,7 @@ class ProgressPrinter:
                 self.print_line(at_s, f"abort  Jobs may still start: final check in {wait_s:.0f} s")
             if state.stage in (Stage.ENDING, Stage.PROVING) and state.arrivals_until_s is not None:
                 wait_s = max(0.0, state.arrivals_until_s - at_s)
-                load = "the last pods" if state.is_paced or state.churn_due else "not all load was seen; it"
+                load = "the last pods" if state.has_paced_pods else "not all load was seen; it"
                 self.print_line(at_s, f"wait   {load} may still start within {wait_s:.0f} s")
             if state.stage is Stage.BASELINE:
                 self.print_line(at_s, f"ARMED  all guards; baseline {format_number(state.plan.baseline_s)} s")
@@ -326,6 +327,8 @@ def _format_event(event: ev.Event, *, verbose: bool) -> str | None:
             return _format_proof(event, verbose=verbose)
         case ev.StartDropped():
             return f"start  dropped: {event.reason}"
+        case ev.StageJudged() if event.verdict is Verdict.PASS:
+            return "STAGE  passed; the next one follows"
         case ev.CleanupDone():
             return f"api    {'cleaned' if event.ok else 'NOT cleaned'}: {event.detail}"
         case _:
@@ -359,7 +362,10 @@ def _format_effect(effect: fx.Effect) -> str | None:
             step = effect.step
             jobs = count_step_jobs(expand_parts((step,)))
             size = f"{jobs} Job{'' if jobs == 1 else 's'}" if jobs else "without pods"
-            return f"START  phase {step.phase} ({step.kind}), {size}"
+            stage = f" at {step.params[STAGE]}" if STAGE in step.params else ""
+            return f"START  phase {step.phase} ({step.kind}){stage}, {size}"
+        case fx.AddLoad():
+            return "START  the idle pods are ready; adding the other load"
         case fx.EndStep() if effect.reason:
             action = "killing" if effect.hosts else "draining"
             return f"END    {action} this step's load: {effect.reason}"

@@ -19,6 +19,7 @@ from stressor.lab.simulation.scenarios import HOSTS, NODES, make_plan, make_step
 from stressor.model import PROVEN, HostProof, HostState, LoadResult, Plan, Sample, StopReason, Verdict
 from tests.controller.test_step_end import end_loaded_step
 from tests.support.controller_scenario import WARN_GATE, ControllerScenario
+from tests.support.simulated_stages import add_stages
 
 PLAN = make_plan(make_step(deadline_s=20.0), make_step(1, deadline_s=20.0))
 hosts = st.sampled_from((*HOSTS, "stranger"))
@@ -238,6 +239,7 @@ def test_complaint_25_ctrl_c_ends_every_wait_at_once() -> None:
         ControllerScenario(),
         ControllerScenario().arm_guards(),
         end_loaded_step(),
+        ControllerScenario(add_stages(make_plan(make_step(kind="soak")))).advance_to_starting().report_created(),
     ]
     waiting += [build_story(stages, []) for stages in range(1, STAGE_COUNT)]
     assert {scenario.stage for scenario in waiting} == set(Stage) - STOPPED_STAGES

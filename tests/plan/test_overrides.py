@@ -24,7 +24,7 @@ from stressor.run.detach import rebuild_arguments
 from stressor.run.follow_up import list_follow_up_plans
 from stressor.workloads.registry import list_unmet_requirements
 from stressor.workloads.soak.inherited_levels import apply_sustained_levels
-from stressor.workloads.soak.parts import plan_parts, validate_part_deadlines
+from stressor.workloads.soak.parts import plan_parts, validate_parts
 
 OPTIONS = PlanOptions("inventories/example.yaml", "load:1")
 LOAD = "soak.params.load=50%"
@@ -82,7 +82,7 @@ def test_warm_up_that_takes_traffic_past_a_day_is_refused():
     source = load("soak-full", soak_for="23h58m")
     step = replace(source.plan.steps[0], warm_up_s=600, deadline_s=87000)
     plan = replace(source.plan, steps=(replace(step, parts=plan_parts(step, source.inventory)),))
-    (error,) = validate_part_deadlines(plan, source.inventory)
+    (error,) = validate_parts(plan, source.inventory)
     assert error.endswith("use --for 23h50m or less")
 
 

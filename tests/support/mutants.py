@@ -21,7 +21,7 @@ MUTANTS: Mapping[str, tuple[str, str, str]] = {
     "a step has no deadline": ("machine", "> state.step.deadline_s", "> 1e9"),
     "unseen load passes": ("proving", "if node in state.seen or", "if True or"),
     "one proof is enough between steps": ("proving", "if state.list_unproven(state.plan.guarded):", "if 0:"),
-    "the API's report counts as proof": ("proving", "(verdict is Verdict.PASS and not may_have_queued_pods)", "True"),
+    "the API's report counts as proof": ("proving", "(verdict is Verdict.PASS and not state.has_paced_pods)", "True"),
     "nothing becomes stale": ("thresholds", "STALE_PERIODS = 3.0", "STALE_PERIODS = 300.0"),
     "a missing value counts as zero": (
         "thresholds",

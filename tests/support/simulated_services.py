@@ -105,7 +105,7 @@ class ChurningSoak(SilentSoak):
 
     def _apply_other_effect(self, effect: fx.Effect) -> None:
         if isinstance(effect, fx.GrantRequests) and effect.is_churn:
-            (part,) = self.plan.steps[effect.step].parts
+            part = self.plan.steps[effect.step].parts[-1]
             start_by_s = effect.until_s + START_WITHIN_S
             for _ in range(effect.count):
                 after_s = self.rng.choice((1.0, self.rng.uniform(1.0, START_WITHIN_S + 6.0)))

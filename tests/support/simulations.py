@@ -23,11 +23,13 @@ from tests.support.seeded_clusters import (
 )
 from tests.support.simulated_abort import simulate_abort
 from tests.support.simulated_services import create_churning_soak, create_service_search
+from tests.support.simulated_stages import create_staged_soak
 
 MEMORY_SEARCH_EVERY = 16
 """One seed in so many runs a search, which takes more simulated time."""
 CAPACITY_EVERY = 16
 HEALTH_CHECK_EVERY = 16
+STAGES_EVERY = 16
 
 
 def run_seed(seed: int, sim: SimCluster | None = None) -> SimCluster:
@@ -51,6 +53,8 @@ def run_seed(seed: int, sim: SimCluster | None = None) -> SimCluster:
 def _create_simulation(seed: int) -> SimCluster:
     if seed % HEALTH_CHECK_EVERY == 2:
         return create_churning_soak(seed)
+    if seed % STAGES_EVERY == 12:
+        return create_staged_soak(seed)
     if seed % HEALTH_CHECK_EVERY == 10:
         return create_service_search(seed)
     if seed % CAPACITY_EVERY in (7, 14):

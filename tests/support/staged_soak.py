@@ -31,6 +31,7 @@ def _plan_stage(step, index, share, has_api):
 def _finish_stage(step, share, at_s, cpu_ratio):
     own = {"cpu_time_s": cpu_ratio * HOLD_S * share / 100, "wall_s": HOLD_S, "written_bytes": 2.0**40}
     api = {"requests_made_count": 8.0 * share * HOLD_S, "requests_asked_count": 8.0 * share * HOLD_S}
+    api["requests_offered_per_s"] = 8.0 * share
     results = {"n1": own, "n1/density": {"pods_passed_count": share}}
     if step.parts[1].nodes:
         results["n1/api_distributed"] = api

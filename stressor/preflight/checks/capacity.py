@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from stressor.common.checks import Check, CheckFinding, CheckLevel, HostReading, build_script_argv
 from stressor.common.framing import parse_unsigned_int
 from stressor.common.units import format_number
-from stressor.controller.parts import expand_parts
+from stressor.controller.parts import expand_parts, list_part_steps
 from stressor.journal.records import STEADY_AFTER_S
 from stressor.kube.capacity import FreeResources, compute_pod_capacity
 from stressor.kube.job import LoadRequirements, build_job_manifest, build_namespace_manifests, get_ephemeral_limit_bytes
@@ -28,6 +28,8 @@ QUOTA_CHECK = "quotas"
 _QUOTA = Check(QUOTA_CHECK)
 _SOAK_LOAD_PODS = 2
 """A soak's own pod and its network pod run next to its idle pods."""
+_STAGE_LOAD_PODS = _SOAK_LOAD_PODS + 2
+"""A stage also has the API generator, and a pod of its churn."""
 DEFAULT_QUOTA_MIN_COPIES = 3
 """An identical quota in this many namespaces suggests automation. Two copies may be manual."""
 _SCOPE_COUNTS_LOAD: Mapping[str, bool] = {
@@ -341,6 +343,8 @@ def _check_node(steps: Sequence[StepDemand], capacity: NodeCapacity) -> Iterator
 
 def _report_too_many_pods(step: StepDemand, host: str, text: str, max_pods: int) -> CheckFinding:
     """Advise the key that this phase accepts: a ramp and a soak both refuse `params.pods`."""
+    if step.paced_param and step.is_soak_part:
+        return _QUOTA.fail(text, "lower the highest of --stages, or free pod slots", host, code="pods-do-not-fit")
     if step.paced_param:
         key = f"{step.phase}.ramp.to" if step.is_ramp else f"{step.phase}.params.{step.paced_param}"
         return replace(
@@ -371,8 +375,10 @@ def _check_pod_count(capacity: NodeCapacity, step: StepDemand) -> Iterator[Check
     if step.pods == 1 or capacity.free is None:
         return
     pod_capacity = compute_pod_capacity(capacity.free, step.pod.cpu_request_cores, step.pod.memory_request_bytes)
-    if pod_capacity is not None and pod_capacity.pods < step.pods:
-        text = f"node {capacity.node} fits {pod_capacity.pods} of the {step.pods} pods of step {step.index}"
+    # A stage's other pods start after its idle ones, and must still find a slot.
+    pods = step.pods + (_STAGE_LOAD_PODS if step.paced_param and step.is_soak_part else 0)
+    if pod_capacity is not None and pod_capacity.pods < pods:
+        text = f"node {capacity.node} fits {pod_capacity.pods} of the {pods} pods of step {step.index}"
         text += f"; bottleneck: {pod_capacity.bottleneck}"
         yield _report_too_many_pods(step, capacity.host, text, pod_capacity.pods)
     elif pod_capacity is None or pod_capacity.unknown:
@@ -411,6 +417,7 @@ class MemoryCheck:
     """Host check for available memory. `held_bytes` is the load's peak memory by host."""
 
     held_bytes: Mapping[str, int]
+    has_parts: bool = False
     NAME = MEMORY_CHECK
 
     def build_command(self, host: Host) -> tuple[str, ...]:
@@ -433,6 +440,9 @@ class MemoryCheck:
             return (_MEMORY.ok(text, reading.host),)
         max_mib = max(0, free - reserve) // _MIB
         remedy = f"set bytes: {max_mib}MiB or less, so that {reserve // _MIB} MiB stay free"
+        if self.has_parts:
+            excess_mib = needed // _MIB - max_mib
+            remedy = f"that includes the soak's pods: lower --stages, `bytes` or `idle_pods` by {excess_mib} MiB in all"
         return (_MEMORY.fail(text, remedy, reading.host, code="memory-insufficient"),)
 
 
@@ -523,13 +533,19 @@ def list_required_storage_classes(plan: Plan) -> tuple[str, ...]:
     return tuple(dict.fromkeys(name for name in named if name is not None))
 
 
-def get_peak_memory_by_host(plan: Plan | None) -> Mapping[str, int]:
-    """Return the peak memory that the load deliberately fills on each host."""
+def build_memory_check(plan: Plan | None) -> MemoryCheck:
+    """Check the peak memory that the load deliberately fills on each host, with the requests of a step's parts."""
     peaks: dict[str, int] = {}
-    for step in () if plan is None else plan.steps:
-        for node in step.nodes:
-            peaks[node] = max(peaks.get(node, 0), get_step_requirements(step).held_bytes)
-    return peaks
+    steps = () if plan is None else plan.steps
+    for step in steps:
+        together = dict.fromkeys(step.nodes, get_step_requirements(step).held_bytes)
+        for part in list_part_steps(step):
+            needs = get_step_requirements(part)
+            for node in () if needs.on_host else part.nodes:
+                together[node] += needs.pods * needs.memory_request_bytes
+        for node, size_bytes in together.items():
+            peaks[node] = max(peaks.get(node, 0), size_bytes)
+    return MemoryCheck(peaks, has_parts=any(step.parts for step in steps))
 
 
 def get_probe_rates_per_s(plan: Plan | None) -> Mapping[str, int]:

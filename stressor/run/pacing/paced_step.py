@@ -9,7 +9,7 @@ import queue
 import threading
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 
 from stressor import wire
@@ -17,6 +17,7 @@ from stressor.common.clock import Clock
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.events import EventQueue
+from stressor.controller.parts import format_result_source
 from stressor.controller.rate_limit import GRANT_LIFETIME_S
 from stressor.errors import KubeError
 from stressor.guard.script import is_pod_uid
@@ -294,13 +295,16 @@ class PacedStep:
             self._close(fault)
         elif ledger.schedule.is_fill and ledger.filled_s is None and pod_fill.is_fill_done(ledger, at_s):
             pod_fill.end_fill(ledger, at_s)
-            self._next_node_check_s = min(self._next_node_check_s, ledger.hold_end_s)
-            self.context.events.put(ev.PodsFilled(at_s, ledger.step.index))
+            self._begin_hold(at_s)
         elif self.pacing.is_complete(ledger, at_s):
             self._close(None)
         elif self.pacing.needs_node_checks:
             # One check falls on the end of the hold, and is repeated every second if it fails.
             self._check_nodes(at_s, next_by_s=ledger.hold_end_s if at_s < ledger.hold_end_s else at_s + 1.0)
+
+    def _begin_hold(self, at_s: float) -> None:
+        self._next_node_check_s = min(self._next_node_check_s, self.ledger.hold_end_s)
+        self.context.events.put(ev.PodsFilled(at_s, self.ledger.step.index))
 
     def _check_nodes(self, at_s: float, next_by_s: float = math.inf) -> None:
         if at_s >= self._next_node_check_s and not self._requests["nodes"]:
@@ -409,7 +413,8 @@ class PacedStep:
         index = self.ledger.step.index
         for node in self.ledger.step.nodes:
             self.context.record_fact(index, PACED_TOPIC, wire.to_dict(self._build_outcome(node)))
-            self.context.events.put(ev.LoadFinished(self.context.clock.now_s(), index, self._build_result(node)))
+            result = replace(self._build_result(node), node=format_result_source(node, self.ledger.step.part))
+            self.context.events.put(ev.LoadFinished(self.context.clock.now_s(), index, result))
 
     def _list_sandbox_errors(self) -> None:
         """Runs in a request's thread. The permission is optional: without events, a limit merely has no reason."""

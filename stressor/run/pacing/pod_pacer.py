@@ -16,6 +16,7 @@ from stressor.kube.watch import PodEventDecoder
 from stressor.model import Step
 from stressor.run.load_creation import PacedOrder
 from stressor.run.pacing.churn_step import ChurnStep
+from stressor.run.pacing.held_step import HeldStep
 from stressor.run.pacing.paced_step import API_DEADLINE_S, PacedStep, PacerContext
 from stressor.run.pod_list_trigger import REOPEN_PAUSE_S
 from stressor.ssh.dialer import NO_THREAD
@@ -25,6 +26,8 @@ from stressor.workloads.pod_startup import compute_free_capacity
 from stressor.workloads.registry import get_workload, schedule_paced_pods
 
 ADVANCE_PERIOD_S = 0.05
+HOLD_PERIOD_S = 0.5
+"""Each advance looks at every pod, and a stage holds hundreds for hours."""
 DRAIN_PERIOD_S = 1.0
 WATCH_OPEN_S = 3.0
 CHURN_WATCH_S, WATCH_REOPEN_S = 300.0, 1.0
@@ -53,19 +56,21 @@ class PodPacer:
         try:
             paced = self.prepare_step(step, build_manifest)
         except (UnmeasurableStepError, KubeError) as error:
-            return f"the churn cannot start: {error}"
+            return f"the {'idle pods' if step.warm_up_s else 'churn'} cannot start: {error}"
         return None if self.context.start_thread(partial(self._advance_until_done, paced), "pods") else NO_THREAD
 
     def prepare_step(self, step: Step, build_manifest: Callable[[PacedOrder], Manifest]) -> PacedStep:
         """Return the step without a thread to advance it. If it cannot be measured, that becomes its result.
 
-        A soak must not go on for hours without its churn, so that raises UnmeasurableStepError or KubeError instead.
+        A soak must not go on for hours without a part, so that raises UnmeasurableStepError or KubeError instead.
         """
         schedule, workload = schedule_paced_pods(step), get_workload(step.kind)
         assert schedule is not None
         pacing = workload.choose_fill_pacing(step.params) or workload.pacing
         assert pacing is not None
-        step_class = ChurnStep if step.part else PacedStep
+        step_class = PacedStep
+        if step.part:
+            step_class = HeldStep if schedule.is_fill else ChurnStep
         paced = step_class(self.context, PodLedger(step, schedule), pacing, build_manifest)
         try:
             if not step.part:
@@ -87,7 +92,7 @@ class PodPacer:
         for paced in self._steps:
             step = paced.ledger.step
             # A soak's API load has grants with the same step.
-            if step.index == effect.step and bool(step.part) == effect.is_churn and not paced.is_done:
+            if step.index == effect.step and isinstance(paced, ChurnStep) == effect.is_churn and not paced.is_done:
                 paced.add_grant(effect)
 
     def add_list(self, at_s: float, pods: Sequence[PodFacts]) -> None:
@@ -105,7 +110,7 @@ class PodPacer:
     def _advance_until_done(self, paced: PacedStep) -> None:
         while not paced.is_done:
             paced.advance()
-            time.sleep(ADVANCE_PERIOD_S)
+            time.sleep(HOLD_PERIOD_S if isinstance(paced, HeldStep) and paced.is_holding else ADVANCE_PERIOD_S)
 
     def _wait_for_earlier_pods(self) -> None:
         """Their slots, addresses and place in a queue would be blamed on this step's level."""

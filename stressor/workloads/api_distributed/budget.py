@@ -1,7 +1,7 @@
 """Keep the writes of API load within etcd's quota.
 
 etcd stores every version of an object until it is compacted, and rejects all writes once its database reaches the
-quota. No budget here counts on a compaction.
+quota. Only the budget of a soak counts on a compaction.
 """
 
 import math
@@ -16,6 +16,7 @@ from stressor.workloads.base.api_rate import START_PER_S
 from stressor.workloads.base.etcd_space import (
     FREE_QUOTA_SHARE,
     add_size_margin,
+    build_size_gate,
     compute_usable_bytes,
     remove_size_margin,
 )
@@ -26,6 +27,22 @@ BYTES_PER_WRITE = 2048
 DEFAULT_MAX_WRITES = 25_000
 """The limit while etcd's size is unknown. Preflight requires 5% of the quota to be free, and these writes take half of
 that with the default quota of 2 GiB."""
+UNCOMPACTED_S = 900.0
+"""An API server compacts etcd every five minutes by default, so it keeps up to ten minutes of versions. This allows
+for one compaction that fails."""
+
+
+def fit_steady_writes(phase: Phase, writes_per_s: float, size_bytes: int, quota_bytes: int) -> Phase | None:
+    """Return a soak with a gate on the database's size, or None if its writes between two compactions do not fit."""
+    writing_s = min(UNCOMPACTED_S, len(phase.steps) * (phase.warm_up_s + phase.hold_s))
+    if writes_per_s * writing_s * BYTES_PER_WRITE > compute_usable_bytes(size_bytes, quota_bytes):
+        return None
+    # A cluster may never compact, so the gate stops the run while half of the free quota is left. One that was
+    # written, saved or stored for a resume is never raised.
+    gate = build_size_gate(size_bytes, quota_bytes)
+    same = [other for other in phase.gates if replace(other, limit=gate.limit) == gate]
+    others = [other for other in phase.gates if other not in same]
+    return replace(phase, gates=(*others, min((gate, *same), key=lambda candidate: candidate.limit)))
 
 
 def fit_to_etcd_space(phase: Phase, size_bytes: int, quota_bytes: int) -> Phase | None:

@@ -4,6 +4,7 @@ import math
 from collections.abc import Iterator
 from dataclasses import replace
 
+from stressor.controller.parts import expand_parts
 from stressor.model import Inventory, Phase, Plan, Role, Step
 from stressor.storage.isolation import check_bystanders_declared
 from stressor.workloads.api_distributed import budget, spec
@@ -64,7 +65,7 @@ def _add_pod_servers(params: Params, inventory: Inventory) -> Params:
 
 def validate_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
     # A spare step repeats its phase's first step, with the same problems.
-    steps = [step for step in plan.steps if step.kind == spec.KIND and not step.is_spare]
+    steps = [step for step in expand_parts(plan.steps) if step.kind == spec.KIND and not step.is_spare]
     if any(spec.get_write_percent(step.params) for step in steps):
         # Every write is synced to a disk that another cluster's etcd may share.
         yield from check_bystanders_declared(inventory)
@@ -97,7 +98,7 @@ def _find_problems(step: Step, plan: Plan, inventory: Inventory) -> Iterator[str
         )
     if step.warm_up_s:
         yield "API load does not support `warm_up`: remove it"
-    if step.hold_s > spec.MAX_HOLD_S:
+    if step.hold_s > spec.MAX_HOLD_S and not step.params.get(spec.RENEWS_TOKEN):
         yield f"`hold` is {step.hold_s:g} s, but a pod's token allows {spec.MAX_HOLD_S:g} s: use several steps"
 
 

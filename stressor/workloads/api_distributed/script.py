@@ -10,6 +10,9 @@ of an Indexed Job has its own, because concurrent writes to one object conflict.
 vegeta reads a request's body from a file. The files are in memory, because the pod's volume may share a disk with etcd.
 A file is reused after 900 writes: more than the pipe to vegeta holds, and few enough for /dev/shm with 64 KiB pages.
 
+With -lazy, vegeta takes its reads from an endless stream too. The token is then read again for every round, because
+the kubelet replaces it before it expires.
+
 A step that writes lists the namespace's one ResourceQuota. A list of its ConfigMaps would grow with the rate.
 """
 
@@ -35,6 +38,14 @@ print_reads() {
     done
 }
 
+stream_reads() {
+    case $read_options in -lazy*) ;; *) print_reads "$1"; return ;; esac
+    while true; do
+        print_reads "$1"
+        token=$(cat $account/token)
+    done
+}
+
 print_config_map() {
     printf '{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"%s",' "$1"
     printf '"labels":{"stressor.dev/probe-extra":"true"}},"data":{"value":"%s"}}' "$2"
@@ -49,6 +60,7 @@ print_writes() {
             print_request PATCH "$server$path/configmaps/$name?fieldManager=stressor&force=true"
             printf 'Content-Type: application/apply-patch+yaml\n@%s\n\n' "$body"
             count=$((count + 1))
+            [ $((count % 100)) -ne 0 ] || token=$(cat $account/token)
         done
     done
 }
@@ -58,12 +70,12 @@ send_requests() {
 }
 
 if [ "$objects" -eq 0 ]; then
-    print_reads 'configmaps?limit=500&labelSelector=%21stressor.dev%2Fprobe-extra' | send_requests $read_options "$@"
+    stream_reads 'configmaps?limit=500&labelSelector=%21stressor.dev%2Fprobe-extra' | send_requests $read_options "$@"
     exit
 fi
 folder=$(mktemp -d /dev/shm/stressor.XXXXXX)
 print_writes | send_requests -lazy $write_options "$@" >"$folder/report" &
-print_reads resourcequotas | send_requests $read_options "$@"
+stream_reads resourcequotas | send_requests $read_options "$@"
 wait $!
 printf '{"percent":%s,"writes":%s}\n' "$write_percent" "$(cat "$folder/report")"
 """

@@ -37,6 +37,8 @@ MIN_WRITE_PERCENT, MAX_WRITE_PERCENT = 10, 90
 """At the lowest rate, reads and writes then each have one request a second."""
 OPEN_LOOP, SERVER_NAMES = "open_loop", "server_names"
 """Parameters that planning adds to the steps of a search. A phase file cannot set them."""
+RENEWS_TOKEN = "renews_token"
+"""Set for the part of a soak, which may outlast MAX_HOLD_S. Its reads then cost the pod a little more CPU."""
 POD_SERVERS = "pod_servers"
 """The URLs at which pods reach `servers`, if those differ. Only planning sets it: no gate would cover another URL."""
 HTTP2_STREAMS = 100
@@ -144,12 +146,13 @@ def build_command(params: Params, hold_s: float) -> tuple[str, ...]:
     """A search uses HTTP/2, as Kubernetes' clients do. With HTTP/1.1, each request in flight needs its own connection,
     so a short stall would cause thousands of TLS handshakes."""
     write_percent = get_write_percent(params)
+    read_options = _format_rate_options(params, 100 - write_percent)
     script_arguments = (
         " ".join(list_pod_servers(params)),
         str(get_list_percent(params)),
         format_bucket_bounds(),
         str(GENERATOR_CORES),
-        _format_rate_options(params, 100 - write_percent),
+        f"-lazy {read_options}" if params.get(RENEWS_TOKEN) else read_options,
         _format_rate_options(params, write_percent) if write_percent else "",
         str(count_objects(params)),
         str(write_percent),

@@ -15,9 +15,12 @@ def compute_usable_bytes(size_bytes: int, quota_bytes: int) -> float:
     return FREE_QUOTA_SHARE * (quota_bytes - size_bytes)
 
 
+def build_size_gate(size_bytes: int, quota_bytes: int) -> Gate:
+    return Gate(DB_SIZE_SIGNAL, Comparison.ABOVE, size_bytes + compute_usable_bytes(size_bytes, quota_bytes))
+
+
 def add_size_margin(ramp: RampRange, size_bytes: int, quota_bytes: int) -> RampRange:
-    margin = Gate(DB_SIZE_SIGNAL, Comparison.ABOVE, size_bytes + compute_usable_bytes(size_bytes, quota_bytes))
-    return replace(ramp, margins=(*remove_size_margin(ramp).margins, margin))
+    return replace(ramp, margins=(*remove_size_margin(ramp).margins, build_size_gate(size_bytes, quota_bytes)))
 
 
 def remove_size_margin(ramp: RampRange) -> RampRange:

@@ -8,7 +8,14 @@ from collections.abc import Mapping
 
 from stressor.model import Verdict
 from stressor.workloads.base.paced_pods import PodPacing, StepFault, find_image_fault
-from stressor.workloads.base.pod_fill import STUCK_AFTER_S, estimate_wind_down_s, find_node_margin, is_node_stuck
+from stressor.workloads.base.pod_fill import (
+    EXPIRY_RATE_PER_S,
+    MAX_JOBS_PER_S,
+    STUCK_AFTER_S,
+    estimate_wind_down_s,
+    find_node_margin,
+    is_node_stuck,
+)
 from stressor.workloads.base.pod_ledger import PacedJob, PacedPod, PodLedger
 
 READY_METRIC = "pods_ready_count"
@@ -33,7 +40,12 @@ def compute_expiry_s(ledger: PodLedger, node: str) -> float:
     than the level, and that can make a node unready.
     """
     earlier_pods = len(list(ledger.iter_node_jobs(node)))
-    return ledger.hold_end_s + estimate_wind_down_s(earlier_pods)
+    return ledger.hold_end_s + estimate_wind_down_s(count_paced_pods(earlier_pods, len(ledger.step.nodes)))
+
+
+def count_paced_pods(pods: int, nodes: int) -> float:
+    """Return how many pods a lone node takes as long for. Many nodes share the Job controller's rate."""
+    return pods * max(1.0, nodes * EXPIRY_RATE_PER_S / MAX_JOBS_PER_S)
 
 
 def list_stuck_jobs(ledger: PodLedger, at_s: float) -> list[PacedJob]:

@@ -69,12 +69,16 @@ def name_limiting_resource(params: Params, nodes: Sequence[UsableResources]) -> 
     return {LIMIT_PARAM: min(capacities)[1]} if capacities else {}
 
 
+def compute_fill_rate(nodes: int) -> float:
+    return min(NODE_RATE_PER_S * nodes, MAX_JOBS_PER_S)
+
+
 def build_schedule(step: Step) -> PodSchedule:
     is_timed = is_self_paced(step.params)
     return PodSchedule(
         nodes=step.nodes,
         jobs=limit_total_pods(step.params, count_held_pods(step.params) * len(step.nodes)),
-        jobs_per_s=get_rate_limit(step.params) if is_timed else min(NODE_RATE_PER_S * len(step.nodes), MAX_JOBS_PER_S),
+        jobs_per_s=get_rate_limit(step.params) if is_timed else compute_fill_rate(len(step.nodes)),
         start_within_s=STUCK_AFTER_S,
         fill_s=step.warm_up_s - STUCK_AFTER_S,
         is_timed=is_timed,

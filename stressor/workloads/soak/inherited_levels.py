@@ -7,6 +7,7 @@ from dataclasses import replace
 from stressor.common.units import try_parse_percent
 from stressor.controller.dependencies import SustainedLoad
 from stressor.model import ParamValue, Phase, SoakLevel
+from stressor.workloads.soak import stages
 
 CPU, MEMORY, API, DENSITY, NETWORK, DISK = "cpu", "memory", "api", "density", "network", "disk"
 """The phase kinds that provide a level."""
@@ -15,6 +16,12 @@ CPU_SHARE = 0.7
 soak lasts hours, and its memory workers use CPU too."""
 _PARAMS = {CPU: ("workers", "load", "cpu"), MEMORY: ("bytes",)}
 _PART_PARAMS = {DENSITY: "idle_pods", NETWORK: "network_mbps", API: "requests_per_s", DISK: "rate_iops"}
+_STAGE_PARAMS = {
+    CPU: ("CPU", stages.FULL_CPU, stages.NO_CPU),
+    MEMORY: ("memory", stages.FULL_BYTES, stages.NO_MEMORY),
+    DENSITY: ("pods", stages.FULL_PODS, stages.NO_PODS),
+    API: ("API rate", stages.FULL_API, stages.NO_API),
+}
 
 
 def apply_sustained_levels(phase: Phase, loads: Iterable[SustainedLoad]) -> Phase:
@@ -23,7 +30,13 @@ def apply_sustained_levels(phase: Phase, loads: Iterable[SustainedLoad]) -> Phas
     kinds = _list_level_kinds(phase)
     levels = [_derive_level(phase, kind, [source for source in relevant if source.kind == kind]) for kind in kinds]
     pairs = zip(levels, phase.levels or levels, strict=True)
-    return override_levels(phase, tuple(old if old.params and not new.params else new for new, old in pairs))
+    return override_levels(
+        phase, tuple(old if _has_amount(old) and not _has_amount(new) else new for new, old in pairs)
+    )
+
+
+def _has_amount(level: SoakLevel) -> bool:
+    return bool(level.params.keys() - {omission for _, _, omission in _STAGE_PARAMS.values()})
 
 
 def select_level_sources(phase: Phase, loads: Iterable[SustainedLoad]) -> tuple[SustainedLoad, ...]:
@@ -35,6 +48,8 @@ def select_level_sources(phase: Phase, loads: Iterable[SustainedLoad]) -> tuple[
 def _list_level_kinds(phase: Phase) -> tuple[str, ...]:
     """A level never adds a part. A soak of only CPU, memory and disk keeps its written disk rate."""
     parts = tuple(kind for kind, name in _PART_PARAMS.items() if name in phase.params)
+    if stages.has_stages(phase):
+        return (*_STAGE_PARAMS, *parts)
     return (*_PARAMS, *(() if parts == (DISK,) else parts))
 
 
@@ -43,13 +58,17 @@ def override_levels(phase: Phase, levels: tuple[SoakLevel, ...]) -> Phase:
     overrides = {name: value for level in levels for name, value in level.params.items()}
     # `cpu` and `workers` are two ways to set one amount.
     replaced = _PARAMS[CPU] if overrides.keys() & _PARAMS[CPU] else ()
+    replaced += tuple(name for level in phase.levels for name in level.params)
     kept = {name: value for name, value in phase.params.items() if name not in replaced}
-    return replace(phase, params={**kept, **overrides}, levels=levels)
+    defaults = stages.FREE_RESOURCES if stages.has_stages(phase) else {}
+    return replace(phase, params={**defaults, **kept, **overrides}, levels=levels)
 
 
 def _derive_level(phase: Phase, kind: str, loads: Sequence[SustainedLoad]) -> SoakLevel:
     """Use the lowest sustained load. If any source gives no level, keep the configured one, unless it is a CPU load
     above what another source sustained. A level that was given with --set always stays."""
+    if stages.has_stages(phase) and kind in _STAGE_PARAMS:
+        return _derive_full_level(phase, kind, loads)
     if any(name in phase.pinned_params for name in _list_level_params(kind)):
         return SoakLevel({}, f"{kind} level from --set, not from earlier results")
     problems = "; ".join(_list_level_problems(phase, kind, loads))
@@ -59,6 +78,23 @@ def _derive_level(phase: Phase, kind: str, loads: Sequence[SustainedLoad]) -> So
     params, caveat = _build_level_params(phase, lowest)
     summary = ", ".join(f"{name} {value}" for name, value in params.items())
     return SoakLevel(params, f"{kind} level ({summary}) from {_describe_source(lowest)}{caveat}: {lowest.reason}")
+
+
+def _derive_full_level(phase: Phase, kind: str, loads: Sequence[SustainedLoad]) -> SoakLevel:
+    """The lowest answer stands for 100%. Without one, the load is left out: any amount would be a guess."""
+    title, full_name, omission = _STAGE_PARAMS[kind]
+    answered = [source for source in loads if source.measured]
+    if not answered:
+        reason = "no earlier capacity search measured it"
+        if loads and loads[-1].amount is None:
+            reason = f"{_describe_source(loads[-1])} has no answer: {loads[-1].reason}"
+        return SoakLevel({omission: reason}, f"{title} is left out, because {reason}")
+    lowest = min(answered, key=lambda source: source.measured or 0.0)
+    params = stages.build_full_params(full_name, lowest, phase.nodes)
+    unit = {CPU: " cores", DENSITY: " pods", API: " requests/s"}.get(kind, "")
+    if try_parse_percent(params[full_name]) is not None:
+        unit = " of a node's cores"
+    return SoakLevel(params, f"{title}: a stage of 100% is {params[full_name]}{unit}, from {_describe_source(lowest)}")
 
 
 def _build_level_params(phase: Phase, source: SustainedLoad) -> tuple[Mapping[str, ParamValue], str]:

@@ -8,6 +8,7 @@ from stressor.common.results import Capacity, PhaseResult
 from stressor.common.units import format_number
 from stressor.controller.dependencies import SustainedLoad
 from stressor.model import Verdict
+from stressor.workloads.api_distributed import spec as generator_spec
 from stressor.workloads.base.probe_latency import PROBE_SOURCE
 from stressor.workloads.soak.inherited_levels import API, CPU, DENSITY, DISK, MEMORY, NETWORK
 from stressor.workloads.soak.parts import MAX_IDLE_PODS, MAX_REQUESTS_PER_S
@@ -70,7 +71,9 @@ def derive_capacity_share(result: PhaseResult) -> CapacityShare | None:
     return CapacityShare(amount * rule.unit_size if result.kind == MEMORY else amount, fraction, reason)
 
 
-def derive_search_load(run: str, result: PhaseResult, nodes: tuple[str, ...]) -> SustainedLoad | None:
+def derive_search_load(
+    run: str, result: PhaseResult, nodes: tuple[str, ...], params: Mapping[str, object]
+) -> SustainedLoad | None:
     """Return the level that a capacity search allows, or why it gives none. None if a soak has no such load."""
     kind, capacity = _LEVEL_KINDS.get(result.kind, result.kind), result.capacity
     if capacity is None or capacity.search is None or (kind, capacity.unit) not in _RULES:
@@ -87,7 +90,8 @@ def derive_search_load(run: str, result: PhaseResult, nodes: tuple[str, ...]) ->
         reason += f"; that share is divided among {server_count} API servers"
     if capacity.search.judged is RequestType.READS:
         reason += "; judged on reads"
-    return SustainedLoad(run, result.phase, kind, nodes, amount, reason, share.fraction)
+    writes = str({**generator_spec.DEFAULTS, **params}["writes"]) if result.kind == generator_spec.KIND else ""
+    return SustainedLoad(run, result.phase, kind, nodes, amount, reason, share.fraction, capacity.carried, writes)
 
 
 def _supersedes_steps(result: PhaseResult, capacity: Capacity) -> bool:

@@ -4,10 +4,14 @@ from collections.abc import Iterator
 
 from stressor.common.results import Finding
 from stressor.common.units import format_number
+from stressor.controller.capacity.backlog import MAX_IN_FLIGHT, is_backlog_full
 from stressor.controller.parts import format_result_source
 from stressor.model import LoadResult, StepPart, Verdict
+from stressor.workloads.api_distributed import spec as generator_spec
+from stressor.workloads.api_distributed.parse import MEAN_LATENCY, OFFERED
 from stressor.workloads.base.analysis import StepEvidence, get_number
-from stressor.workloads.soak.parts import PART_TITLES, describe_part
+from stressor.workloads.pods_held import spec as pods_held_spec
+from stressor.workloads.soak.parts import PART_TITLES, REQUESTS_PER_S, describe_part
 
 MAX_FAILED_REQUEST_RATIO = 0.01
 """Our own choice: hours of requests may meet a dropped connection."""
@@ -23,6 +27,8 @@ def find_part_problems(step: StepEvidence) -> Iterator[str]:
             yield f"{subject}: no result"
         elif result.verdict is not Verdict.PASS or _has_unsent_requests(result):
             yield f"{subject}: {'; '.join(result.problems) or result.verdict}"
+        elif shortfall := _describe_shortfall(part, result):
+            yield f"{subject}: {shortfall}"
 
 
 def find_problems_before_stop(step: StepEvidence) -> Iterator[str]:
@@ -39,8 +45,12 @@ def report_parts(step: StepEvidence) -> Iterator[Finding]:
             yield Finding(Verdict.PASS, describe_part(part), code="soak-part-left-out")
     for part, node, result in _iter_results(step):
         if result is not None and result.verdict is Verdict.PASS:
-            yield from _report_failed_requests(node, result)
+            yield from _report_failed_requests("the API" if part.kind == generator_spec.KIND else node, result)
             yield from _report_low_throughput(part, result)
+            yield from _report_saturated_api(part, result)
+        elif result is not None and result.verdict is Verdict.FAIL and part.kind == pods_held_spec.KIND:
+            advice = "check that node's kubelet, runtime and memory, or lower the stages"
+            yield Finding(Verdict.FAIL, "; ".join(result.problems), advice, code="soak-pods-lost")
 
 
 def list_completed_parts(step: StepEvidence) -> tuple[str, ...]:
@@ -63,6 +73,27 @@ def _iter_results(step: StepEvidence) -> Iterator[tuple[StepPart, str, LoadResul
 def _has_unsent_requests(result: LoadResult) -> bool:
     metrics = result.metrics
     return metrics.get("requests_made_count", 0.0) < MIN_DELIVERED_RATIO * metrics.get("requests_asked_count", 0.0)
+
+
+def _describe_shortfall(part: StepPart, result: LoadResult) -> str:
+    """A stage that stayed below its level shows nothing about that level (I12)."""
+    planned, reached = get_number(part.params, REQUESTS_PER_S) or 0.0, result.metrics.get(OFFERED, 0.0)
+    if part.kind != generator_spec.KIND or reached >= MIN_DELIVERED_RATIO * planned:
+        return ""
+    return f"only {reached:.0f} of {planned:g} requests/s"
+
+
+def _report_saturated_api(part: StepPart, result: LoadResult) -> Iterator[Finding]:
+    """With a bounded backlog, an API at its limit serves less, and need not miss the objective."""
+    bound, metrics = get_number(part.params, MAX_IN_FLIGHT), result.metrics
+    shortfall = _describe_shortfall(part, result)
+    if bound and shortfall and is_backlog_full(metrics.get(OFFERED, 0.0), metrics.get(MEAN_LATENCY, 0.0), bound):
+        text = (
+            f"the API served {shortfall} with {part.params.get('writes')} writes "
+            f"(limit {MIN_DELIVERED_RATIO:.0%}), and the others had to wait"
+        )
+        advice = "check etcd's disk, the admission webhooks and the API servers' CPU, or lower the stages"
+        yield Finding(Verdict.FAIL, text, advice, code="soak-api-saturated")
 
 
 def _report_failed_requests(server: str, result: LoadResult) -> Iterator[Finding]:

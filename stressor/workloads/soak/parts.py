@@ -13,6 +13,8 @@ from stressor.workloads.network import spec as network_spec
 from stressor.workloads.pod_rate import spec as pod_rate_spec
 from stressor.workloads.pod_rate.start_rate import LIMIT_PARAM
 from stressor.workloads.pods_held import spec as pods_held_spec
+from stressor.workloads.soak import stage_parts
+from stressor.workloads.soak.stages import STAGE
 
 IDLE_PODS, NETWORK_MBPS, REQUESTS_PER_S = "idle_pods", "network_mbps", "requests_per_s"
 MAX_IDLE_PODS, MAX_NETWORK_MBPS, MAX_REQUESTS_PER_S = 100, 10_000, 100
@@ -60,6 +62,9 @@ def plan_parts(step: Step, inventory: Inventory) -> tuple[StepPart, ...]:
 
 def _iter_parts(step: Step, inventory: Inventory) -> Iterator[StepPart]:
     duration_s = step.warm_up_s + step.hold_s
+    if STAGE in step.params:
+        yield stage_parts.plan_held_pods(step)
+        yield stage_parts.plan_generator(step, inventory, _select_workers(step, inventory))
     if IDLE_PODS in step.params:
         params = {"pods": step.params[IDLE_PODS], "cpu_request": _IDLE_POD_CPU_REQUEST}
         yield StepPart(density_spec.KIND, step.nodes, params, duration_s + IDLE_POD_LEAD_S)
@@ -75,15 +80,19 @@ def _iter_parts(step: Step, inventory: Inventory) -> Iterator[StepPart]:
         yield _plan_churn(step, inventory, max(CHURN_LEAD_S, duration_s - CHURN_LEAD_S))
 
 
-def _plan_churn(step: Step, inventory: Inventory, duration_s: float) -> StepPart:
-    """Pod starts are synced to the node's disk, so an etcd host gets them only if no other worker is loaded."""
-    rate_per_s = pod_rate_spec.parse_rate(step.params[CHURN_PER_S])
+def _select_workers(step: Step, inventory: Inventory) -> tuple[str, ...]:
+    """Pod starts and the API generator would slow an etcd, so its host gets them only if no other worker is loaded."""
     workers = [name for name in step.nodes if Role.WORKER in inventory.get_host(name).roles]
     plain_workers = [name for name in workers if inventory.get_host(name).roles == {Role.WORKER}]
+    return tuple(plain_workers or workers)
+
+
+def _plan_churn(step: Step, inventory: Inventory, duration_s: float) -> StepPart:
+    rate_per_s, workers = pod_rate_spec.parse_rate(step.params[CHURN_PER_S]), _select_workers(step, inventory)
     node_count = min(MAX_CHURN_NODES, max(1, int(rate_per_s * duration_s)))
     params = {pod_rate_spec.PARAM: rate_per_s, LIMIT_PARAM: pod_rate_spec.MAX_START_LIMIT_S}
     reason = "" if workers else "it needs a worker, and the phase loads none: place it on a worker"
-    return StepPart(pod_rate_spec.KIND, tuple((plain_workers or workers)[:node_count]), params, duration_s, reason)
+    return StepPart(pod_rate_spec.KIND, workers[:node_count], params, duration_s, reason)
 
 
 def _select_api_nodes(step: Step, inventory: Inventory) -> tuple[str, ...]:
@@ -100,13 +109,14 @@ def list_node_changes(steps: Iterable[Step]) -> Iterator[PhaseChange]:
             yield PhaseChange(step.phase, (f"placement={{nodes: [{step.nodes[0]}, NAME]}}",))
 
 
-def validate_part_deadlines(plan: Plan, inventory: Inventory) -> Iterator[str]:
-    """Yield an error for each step whose deadline leaves too little time to start its parts, or is too long for one."""
-    return (error for error, _ in _find_timing_errors(plan))
+def validate_parts(plan: Plan, inventory: Inventory) -> Iterator[str]:
+    """Yield an error for each step with too many pods, too little time to start its parts, or too much for one."""
+    yield from stage_parts.validate_held_pods(plan)
+    yield from (error for error, _ in _find_timing_errors(plan))
 
 
 def list_timing_changes(plan: Plan) -> tuple[PhaseChange, ...]:
-    """Return the changes that fix the errors of `validate_part_deadlines`."""
+    """Return the changes that fix the timing errors of `validate_parts`."""
     return tuple(change for _, change in _find_timing_errors(plan))
 
 
@@ -114,19 +124,20 @@ def _find_timing_errors(plan: Plan) -> Iterator[tuple[str, PhaseChange]]:
     for step in plan.steps:
         label = f"step {step.index} ({step.phase})"
         needed_s = step.warm_up_s + step.hold_s + STARTUP_ALLOWANCE_S
+        step_count = sum(other.phase == step.phase for other in plan.steps)
         running_kinds = {part.kind for part in step.parts if part.nodes}
         if pod_rate_spec.KIND in running_kinds and step.hold_s < MIN_CHURN_HOLD_S:
             error = f"{label}: the hold is {format_number(step.hold_s)} s, but churn needs {MIN_CHURN_HOLD_S:g} s"
-            yield error, PhaseChange(step.phase, soak_for_s=MIN_CHURN_HOLD_S)
-        if running_kinds - {pod_rate_spec.KIND} and step.deadline_s < needed_s:
+            yield error, PhaseChange(step.phase, soak_for_s=MIN_CHURN_HOLD_S * step_count)
+        if running_kinds - {pod_rate_spec.KIND} and step.load_deadline_s < needed_s:
             error = (
-                f"{label}: `deadline` is {format_number(step.deadline_s)} s, but its parts "
+                f"{label}: `deadline` is {format_number(step.load_deadline_s)} s, but its parts "
                 f"start one after another: set it to {format_number(needed_s)} s or more"
             )
             yield error, PhaseChange(step.phase, (f"deadline={format_duration_literal(needed_s)}",))
         for part in step.parts:
             if part.kind == network_spec.KIND and part.nodes and part.duration_s > MAX_TRAFFIC_S:
-                longest_s = int(MAX_TRAFFIC_S - step.warm_up_s)
+                longest_s = int(MAX_TRAFFIC_S - step.warm_up_s) * step_count
                 error = (
                     f"{label}: with its warm-up of {format_number(step.warm_up_s)} s, the network traffic exceeds "
                     f"iperf3's limit of 24h: use --for {format_duration_literal(longest_s)} or less"
@@ -141,6 +152,10 @@ def describe_part(part: StepPart) -> str:
         return f"{title}: left out, because {part.omission_reason}"
     if part.kind == density_spec.KIND:
         return f"{title}: {part.params['pods']} on each node"
+    if part.kind == pods_held_spec.KIND:
+        return f"{title}: {part.params[pods_held_spec.PARAM]} on each node"
+    if part.kind == generator_spec.KIND:
+        return f"{title}: {part.params[REQUESTS_PER_S]} requests/s in all, from {part.nodes[0]}"
     if part.kind == pod_rate_spec.KIND:
         return f"{title}: {part.params[pod_rate_spec.PARAM]:g} new pods a second in all, on {', '.join(part.nodes)}"
     if part.kind == network_spec.KIND:

@@ -3,7 +3,7 @@
 from stressor.controller.traits import KindTraits, LoadOrigin
 from stressor.stats.changepoint import WorseDirection
 from stressor.workloads.base.workload import Workload
-from stressor.workloads.soak import analysis, parts, planning, spec
+from stressor.workloads.soak import analysis, parts, planning, spec, stage_parts, stages
 
 WORKLOAD = Workload(
     kind=spec.KIND,
@@ -17,8 +17,11 @@ WORKLOAD = Workload(
     touches_storage=False,
     writes_to_etcd=False,
     needs_node_memory=True,
+    planned_params=stages.PLANNED_PARAMS,
+    needs_addresses=lambda phase: stages.get_highest_api_rate(phase) > 0,
+    choose_addresses=stage_parts.choose_api_addresses,
     plan_parts=parts.plan_parts,
-    validate_plan=parts.validate_part_deadlines,
+    validate_plan=parts.validate_parts,
     find_evidence_gaps=planning.find_evidence_gaps,
     evaluate=analysis.evaluate_soak_phase,
     gains_from_time=True,

@@ -1,5 +1,7 @@
 """The generator's script, with dash and the lab's vegeta."""
 
+import threading
+
 import pytest
 
 from stressor.model import Verdict
@@ -22,6 +24,19 @@ def test_every_write_changes_one_of_a_bounded_number_of_objects(tmp_path):
     assert all(f"/configmaps/{body['metadata']['name']}?" in path for path, body in server.writes)
     assert {path.rpartition("/")[2] for path in server.reads} == {"kube-root-ca.crt", "resourcequotas"}
     assert totals["writes_p99_s"] < 1.0
+
+
+@pytest.mark.parametrize("writes", ["0%", "30%"])
+def test_the_generator_of_a_soak_reads_its_token_again(tmp_path, writes):
+    """The server accepts only the first token, so each refusal shows a request with the second."""
+    params = {**spec.SCALE.build_params(200), "writes": writes, "pods": 1, spec.RENEWS_TOKEN: True}
+    params[spec.LOAD_BALANCER_REASON] = "the imitated server speaks only HTTP/1.1"
+    (tmp_path / "next").write_text("u" * 1000)
+    with serve_requests(tmp_path) as server:
+        threading.Timer(2.0, (tmp_path / "next").replace, (tmp_path / "token",)).start()
+        result, totals = run_generator(find_vegeta(), tmp_path, server.server_port, params, 8.0)
+    assert totals["requests_offered_per_s"] == pytest.approx(200, rel=0.05)
+    assert sum("got status 401" in problem for problem in result.problems) == (1 if writes == "0%" else 2)
 
 
 def test_third_of_four_pods_sends_a_quarter_and_writes_its_own_objects(tmp_path):

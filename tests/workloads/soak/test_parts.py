@@ -70,7 +70,7 @@ def test_plan_warns_of_parts_that_cannot_run():
 
 
 def test_deadline_must_leave_time_to_start_the_parts():
-    (error,) = parts.validate_part_deadlines(make_plan(plan_step(deadline_s=60.0)), INVENTORY)
+    (error,) = parts.validate_parts(make_plan(plan_step(deadline_s=60.0)), INVENTORY)
     assert "set it to 90 s or more" in error
 
 
