@@ -6,6 +6,7 @@ from xml.etree import ElementTree
 
 import pytest
 
+from stressor.common.results import Finding
 from stressor.common.soak_results import LoadAmounts
 from stressor.controller import effects as fx
 from stressor.model import HEALTH_GATE, Breach, LoadResult, StepPart, StopReason, Verdict
@@ -65,7 +66,7 @@ def test_slow_writes_fail_only_their_stage_in_every_format(tmp_path):
         for expected in (answer, "not started", "at 25%, held together on 1 node: 0.25 cores, 400 MiB, 25 pods"):
             assert expected in text
     assert markdown.startswith(f"# The cluster {answer}\n")
-    assert ">50%: 0.5 cores, 800 MiB, 50 pods per node, 400 requests/s</text>" in page
+    assert '>50%, 400 requests/s</text><text x="4" y="28">0.5 cores, 800 MiB, 50 pods per node<' in page
     cases = ElementTree.fromstring(render_junit_report(report)).findall(".//testcase")
     assert answer in cases[1][0].get("message")
     assert [case[0].tag for case in cases[2:]] == ["system-out", "failure", "skipped"]
@@ -131,6 +132,16 @@ def test_damaged_part_leaves_no_stage_holding(tmp_path):
     damaged = replace(first.result, verdict=UNKNOWN, soak=replace(first.summary, stages=()))
     result = join_parts([replace(first, result=damaged), second])
     assert (result.verdict, result.stages) == (UNKNOWN, ())
+
+
+def test_answer_claims_only_the_checks_that_every_stage_made(tmp_path):
+    journal = write_staged_soak(tmp_path, stop=ABORT, stop_s=100)
+    unread = Finding(UNKNOWN, "no memory readings")
+    checks = (("no leak", ()), ("leaks not checked", (unread,)), ("no leak", ()))
+    parts = []
+    for part, (limit, findings) in zip(list_soak_parts(journal, collect_evidence(journal)), checks, strict=True):
+        parts.append(replace(part, result=replace(part.result, limit=limit, findings=findings)))
+    assert join_parts(parts).limit == "leaks not checked"
 
 
 def test_totals_name_a_shortfall_and_what_was_left_out(tmp_path):

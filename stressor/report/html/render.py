@@ -39,7 +39,13 @@ from stressor.report.json import render_json_report
 from stressor.report.live import LiveRunStatus
 from stressor.report.model import RunReport
 from stressor.report.search.text import describe_trial
-from stressor.report.soak.loads import STAGE_TABLE_CAPTION, build_stage_table, describe_levels, describe_soak_load
+from stressor.report.soak.loads import (
+    STAGE_TABLE_CAPTION,
+    build_stage_table,
+    describe_levels,
+    describe_soak_load,
+    list_levels,
+)
 from stressor.report.soak.text import format_loaded_time
 from stressor.report.status import UNFINISHED_NOTE
 from stressor.report.tui.render import Viewport, render_frame
@@ -132,6 +138,7 @@ def load_environment() -> jinja2.Environment:
         "build_stage_table": build_stage_table,
         "describe_levels": describe_levels,
         "describe_soak_load": describe_soak_load,
+        "list_levels": list_levels,
         "STAGE_TABLE_CAPTION": STAGE_TABLE_CAPTION,
         "describe_misses": describe_misses,
         "describe_objective": describe_objective,

@@ -19,12 +19,17 @@ _TITLES = ("CPU", "memory", "pods", "requests")
 
 def describe_levels(load: SoakLoad) -> str:
     """Return, for example, "0.5 cores, 1 GiB per node, 200 requests/s"."""
+    return ", ".join(list_levels(load))
+
+
+def list_levels(load: SoakLoad) -> list[str]:
+    """Describe the load of each node, then that of the API."""
     *on_node, requests_per_s = astuple(load.planned)
     amounts = [format_amount(amount, unit) for amount, unit in zip(on_node, _UNITS, strict=False) if amount]
     texts = [f"{', '.join(amounts)} per node"] if amounts else []
     if requests_per_s:
         texts.append(format_amount(requests_per_s, "requests/s"))
-    return ", ".join(texts)
+    return texts
 
 
 def describe_soak_load(summary: SoakSummary) -> list[str]:

@@ -70,16 +70,13 @@ def _join_stages(parts: Sequence[SoakPart]) -> PhaseResult:
         results.append(result)
     labels = [f"stage {stage.share}" for stage in stages if stage.verdict is not None]
     result = _merge_results(_drop_lower_load_notes(results), labels)
-    loaded = [entry for entry in results if entry.soak and entry.soak.loaded_s]
-    # Leaks need a long hold, so the shortest stage says what all of them checked (I12).
-    shortest = min(loaded, key=_get_longest_s, default=result)
     segments = tuple(segment for part in parts for segment in part.summary.segments)
     required_s = parts[0].summary.required_s * len(stages)
     return replace(
         result,
         verdict=merge_verdicts(stage.verdict or Verdict.UNKNOWN for stage in stages),
         measured=_join_distinct((describe_stage_answer(stages), *_list_scopes(result, parts)), "; "),
-        limit=shortest.limit,
+        limit=max(results, key=_rank_missing_checks).limit,
         soak=SoakSummary(required_s, segments, parts[-1].summary.is_resumable, tuple(stages)),
     )
 
@@ -96,8 +93,10 @@ def _drop_lower_load_notes(results: Sequence[PhaseResult]) -> list[PhaseResult]:
     return remaining
 
 
-def _get_longest_s(result: PhaseResult) -> float:
-    return result.soak.longest_s if result.soak else 0.0
+def _rank_missing_checks(result: PhaseResult) -> tuple[bool, int]:
+    """The stage that checked the least says what the soak may claim to have checked (I12)."""
+    is_too_short = any(finding.code == "soak-too-short" for finding in result.findings)
+    return is_too_short, sum(finding.severity is Verdict.UNKNOWN for finding in result.findings)
 
 
 def _merge_results(
@@ -137,7 +136,7 @@ def _label_finding(finding: Finding, label: str, results: Sequence[PhaseResult],
     """Name the finding's run or stage, unless every one has it."""
     if all(finding in other.findings for other in results):
         return finding
-    has_long_part = any(_get_longest_s(other) >= MIN_LEAK_HOLD_S for other in results)
+    has_long_part = any(other.soak and other.soak.longest_s >= MIN_LEAK_HOLD_S for other in results)
     if finding.code == "soak-too-short" and has_long_part:
         # Without the advice to soak for longer.
         return Finding(finding.severity, f"{label}: {finding.text}", code="soak-part-too-short")
