@@ -63,9 +63,9 @@ def plan_night(folder, shares=()):
     sources["etcd_db_size_bytes"] = MEMBERS
     periods_s = dict.fromkeys(plan.periods_s, PERIOD_S)
     if shares:
-        step = replace(plan.steps[0], hold_s=NIGHT_S / len(shares))
+        step = replace(plan.steps[0], hold_s=NIGHT_S / len(shares) - PERIOD_S)
         steps = [replace(step, index=at, params={**step.params, "stage": share}) for at, share in enumerate(shares)]
-        plan = replace(plan, steps=tuple(steps))
+        plan = replace(plan, steps=tuple(steps), soak_for_s=step.hold_s * len(steps))
     return replace(plan, sources=sources, periods_s=periods_s, guarded=(*MEMBERS, WORKER, BYSTANDER))
 
 
