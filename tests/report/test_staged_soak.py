@@ -126,6 +126,11 @@ def test_resumed_stage_is_one_row_and_keeps_its_failure(tmp_path, stop, verdict)
     assert (phase.stages[1].health_checks, phase.soak.required_s, phase.soak.is_resumable) == (402, 900, False)
 
 
+def test_load_that_one_run_of_a_stage_lacked_is_named_in_the_answer(tmp_path):
+    first = write_staged_soak(tmp_path, stop=ABORT, stop_s=100, has_api=False)
+    assert "holds at 75% without API load" in read_summary(write_staged_soak(tmp_path, started=1, earlier=first))
+
+
 def test_damaged_part_leaves_no_stage_holding(tmp_path):
     journal = write_staged_soak(tmp_path, started=2, stop=ABORT, stop_s=100)
     first, second = list_soak_parts(journal, collect_evidence(journal))

@@ -65,8 +65,11 @@ def conclude_stage(result: PhaseResult, runs: Sequence[SoakStage]) -> SoakStage:
     """Combine a stage's result with what each of its runs measured. The worst latency counts."""
     causes = [finding.text for finding in result.findings if finding.severity is Verdict.FAIL] + list(result.reasons)
     servers = [server for server in result.requests.servers if server.sent] if result.requests else []
+    # A load that any run lacked was not held for the whole stage (I12).
+    left_out = {title: reason for run in runs if run.load for title, reason in run.load.left_out.items()}
     return replace(
         runs[-1],
+        load=runs[-1].load and replace(runs[-1].load, left_out=left_out),
         verdict=result.verdict,
         cause=causes[0] if causes and result.verdict is not Verdict.PASS else "",
         judged=result.requests.judged if result.requests else None,
