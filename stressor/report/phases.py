@@ -10,7 +10,7 @@ from stressor.common.search_results import SearchTrial
 from stressor.common.soak_results import SoakStage
 from stressor.common.units import format_number, try_parse_size
 from stressor.controller.dependencies import SustainedLoad
-from stressor.controller.parts import is_part_source
+from stressor.controller.parts import format_result_source, is_part_source
 from stressor.journal.reader import Journal
 from stressor.journal.records import JournalRecord, RecordKind
 from stressor.model import DEFAULT_OBJECTIVE, LoadResult, Objective, Ramp, RampStop, Verdict
@@ -236,6 +236,18 @@ class _EvidenceBuilder:
         step = self.steps[index]
         self.steps[index] = replace(step, results=(*step.results, result))
 
+    def on_missed(self, record: JournalRecord) -> None:
+        """A stage fails as soon as its idle pods do. Their own results follow the drain, which a stop can cut short."""
+        index = records.get_int(record.data, "step")
+        if index is None or index not in self.steps or self.steps[index].stopped or self.steps[index].is_cut_short:
+            return
+        step, problems = self.steps[index], (records.get_text(record.data, "detail"),)
+        sources = [format_result_source(node, part.kind) for part in step.parts if part.fill_s for node in part.nodes]
+        if sources:
+            failures = (LoadResult(source, Verdict.FAIL, {}, problems) for source in sources)
+            self.steps[index] = replace(step, results=(*step.results, *failures))
+            self.until_s[index] = min(record.t, self.until_s.get(index, math.inf))
+
     def _end_step(self, index: int, at_s: float) -> None:
         """Close the step's window at its first end. Load that ends in its warm-up has no window.
 
@@ -311,6 +323,7 @@ _EVIDENCE_HANDLERS: Mapping[str, Callable[[_EvidenceBuilder, JournalRecord], Non
     RecordKind.PODS_FILLED: _EvidenceBuilder.on_filled,
     RecordKind.GRANT_REQUESTS: _EvidenceBuilder.on_granted,
     RecordKind.LOAD_FINISHED: _EvidenceBuilder.on_finished,
+    RecordKind.LOAD_MISSED: _EvidenceBuilder.on_missed,
     RecordKind.HOST_PROVEN: _EvidenceBuilder.on_proven,
     RecordKind.START_LOAD: _EvidenceBuilder.on_start,
     RecordKind.ADD_LOAD: _EvidenceBuilder.on_load_added,

@@ -108,6 +108,21 @@ def test_an_evicted_idle_pod_ends_the_stage_and_fails_it():
     assert "soak-pods-lost" in [finding.code for finding in result.findings]
 
 
+def test_a_stop_in_the_drain_keeps_the_failure_of_an_idle_pod():
+    run = StagedRun().run_to_stage(0, Stage.LOADING).run_for(20.0)
+    run.events.put(ev.LoadMissed(run.clock.now_s(), 0, "a pod on n1 did not stay ready"))
+    run.run_for(15.0)
+    run.events.put(ev.StopRequested(run.clock.now_s(), StopReason.OPERATOR, "^C"))
+    assert run.run_to_end().evaluate().measured.startswith("does not hold at 25%: a pod on n1 did not stay ready")
+    assert collect_evidence(build_journal(run.items))[0].steps[0].held.length_s < 22
+
+
+def test_the_churn_has_only_the_slots_that_its_stage_leaves():
+    run = StagedRun().run_to_stage(1, Stage.LOADING)
+    first, second = (paced.ledger.free_slots["n1"] for paced in run.steps if paced.ledger.free_slots)
+    assert first - second == 5
+
+
 @pytest.mark.parametrize(
     ("model", "answer"),
     [

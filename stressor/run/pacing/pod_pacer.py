@@ -130,8 +130,8 @@ class PodPacer:
                 )
 
     def _read_free_slots(self, step: Step) -> Mapping[str, int]:
-        """Read them once for each phase, because that lists every pod of the cluster."""
-        if step.phase in self._free_slots:
+        """This lists every pod of the cluster, so a search reads them once. Each stage of a soak leaves fewer."""
+        if step.phase in self._free_slots and not step.part:
             return self._free_slots[step.phase]
         kube = self.context.kube
         requests = {node.node: node for node in kube.list_node_requests(deadline_s=API_DEADLINE_S)}
