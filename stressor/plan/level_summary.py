@@ -38,8 +38,8 @@ def render_level_rows(phases: Sequence[Phase], usable: UsableByHost, *, verbose:
         sizes = [_describe_size(phase, scale, usable) for scale in list_sized_scales(phase)]
         if None in sizes:
             unresolved.append(phase.name)
-        # A search's own row already has its levels as amounts, and so have the rows of measured stages.
-        elif sizes and (verbose or not (is_capacity_search(phase) or (phase.levels and has_stages(phase)))):
+        # A search's own row already has its levels as amounts, and so have the rows of stages.
+        elif sizes and not has_stages(phase) and (verbose or not is_capacity_search(phase)):
             if TOTAL_PARAM in phase.params:
                 pods = get_workload(phase.kind).get_requirements(planned.steps[-1]).pods * len(phase.nodes)
                 sizes.append(f"it holds {limit_total_pods(phase.params, pods)} pods in total")

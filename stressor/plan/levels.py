@@ -25,8 +25,9 @@ from stressor.workloads.base.scaling import LoadScale, UsableResources, is_relat
 from stressor.workloads.base.spec import ParamError, Params, parse_int_param, parse_ratio_param
 from stressor.workloads.cpu import spec as cpu_spec
 from stressor.workloads.memory import spec as memory_spec
+from stressor.workloads.pods_held import spec as pods_held_spec
 from stressor.workloads.registry import WORKLOADS, get_workload
-from stressor.workloads.soak.stages import HELD_PODS, has_stages, scale_stage
+from stressor.workloads.soak.stages import HELD_PODS, has_stages, has_unscaled_pods, limit_full_pods, scale_stage
 
 UsableByHost = Mapping[str, UsableResources]
 NO_NODES: UsableByHost = MappingProxyType({})
@@ -63,11 +64,13 @@ def has_relative_level(params: Params) -> bool:
 
 def list_sized_scales(phase: Phase) -> tuple[LoadScale, ...]:
     """Return the scales for which the phase needs the size of its nodes."""
-    ramped = get_workload(phase.kind).scale if phase.ramp_range else None
+    limited = get_workload(phase.kind).scale if phase.ramp_range else None
+    if has_unscaled_pods(phase):
+        limited = pods_held_spec.SCALE
     return tuple(
         scale
         for scale in _SCALES
-        if scale is ramped or any(is_relative(params.get(scale.param)) for params in _list_step_params(phase))
+        if scale is limited or any(is_relative(params.get(scale.param)) for params in _list_step_params(phase))
     )
 
 
@@ -112,6 +115,9 @@ def _list_step_params(phase: Phase) -> Iterator[Params]:
 
 def _resolve_stages(phase: Phase, usable: UsableByHost) -> Phase:
     """The time for a stage's pods is added to its step, because it depends on the share."""
+    if has_unscaled_pods(phase):
+        free_slots = find_smallest_amount(map_usable_amounts(phase, pods_held_spec.SCALE, usable))
+        phase = replace(phase, params={**phase.params, **limit_full_pods(phase, free_slots)})
     steps = []
     for params in _list_step_params(phase):
         resolved = _resolve_params(phase, params, usable)

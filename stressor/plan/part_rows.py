@@ -11,8 +11,8 @@ from stressor.workloads.soak.stages import HELD_PODS, NO_CPU, NO_MEMORY, STAGE
 from stressor.workloads.soak.step_levels import read_step_levels
 
 _FREE_RESOURCES = (
-    "without --levels-from, shares are of the nodes' free resources: cores, pod slots, and the memory that the pods"
-    " leave"
+    "without --levels-from, shares are of the nodes' free resources: cores, 80% of the pod slots, and the memory"
+    " that the pods leave"
 )
 
 

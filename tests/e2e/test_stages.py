@@ -105,7 +105,7 @@ def test_a_limit_of_writes_between_two_stages_is_named(stock, capacity_run, tmp_
         assert run.wait_for_exit(800.0) == 7
         phase = read_soak(stock, run)
     assert list_verdicts(phase) == [Verdict.PASS, Verdict.FAIL, None]
-    assert re.match("holds at 10%, not at 30%: .*writes", phase.measured), phase.measured
+    assert re.match("holds at 10%.*, not at 30%: .*writes", phase.measured), phase.measured
 
 
 def test_i3_abort_in_the_second_stage_is_verified_and_no_third_starts(stock, capacity_run, tmp_path):

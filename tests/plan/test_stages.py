@@ -93,7 +93,7 @@ def test_each_stage_has_its_share_of_what_was_measured(cluster):
 def test_without_levels_the_shares_are_of_the_free_resources(cluster):
     plan = fit_soak(cluster, load_soak(None)).plan
     _, cores, size_mib, pods, rate = list_levels(plan)[-1]
-    assert (cores, pods, rate) == (pytest.approx(0.75 * 1.9, abs=0.02), 82, None)
+    assert (cores, pods, rate) == (pytest.approx(0.75 * 1.9, abs=0.02), 66, None)
     assert size_mib + 16 * pods < cluster.available_mib
     assert "without --levels-from, shares are of the nodes' free resources" in render_rows(plan)
     assert "API load: left out, because no rate was measured" in render_rows(plan)
@@ -150,10 +150,42 @@ def test_preflight_adds_up_the_memory_of_the_parts(cluster):
     assert held_bytes["w2"] == (1800 + 66 * 16) * MIB < held_bytes["w1"]
 
 
-def test_too_many_pods_are_refused(cluster):
-    source = load_soak((replace(CAPACITY[3], measured=2400.0),))
+def test_a_resume_keeps_its_api_load_although_its_own_writes_grew_the_database(cluster):
+    loads = (replace(CAPACITY[2], measured=2000.0, writes="30%"),)
+    fitted = fit_soak(cluster, load_soak(loads, soak_for="3h"))
+    stored = collect_soak_inputs(fitted, "r1", "uid", None).phases["soak"].resolved
+    cluster.db_mib["cp2"] = 547
+    resumed = fit_soak(cluster, replace_suite(fitted, replace(fitted.suite, phases=(stored,))))
+    assert (list_levels(resumed.plan)[-1][-1], list_size_limits_mib(resumed)) == (1500, [("stop", 1034)])
+    assert "API load" in get_left_out(fit_soak(cluster, load_soak(loads, soak_for="3h")).plan)
+
+
+@pytest.mark.parametrize(
+    ("measured", "slots", "pods", "reason"),
+    [
+        (88, 50, [10, 20, 30], "only 40 of 88 pods on each node (limit 80% of the 50 free pod slots of the smallest"),
+        (400, 500, [62, 125, 187], "only 250 of 400 pods on each node (limit 500 pods on all nodes together)"),
+    ],
+)
+def test_pods_are_limited_by_the_smallest_node_and_in_total(cluster, measured, slots, pods, reason):
+    cluster.get_node("w1")["status"]["allocatable"].update(pods="500", cpu="64", memory="64Gi")
+    cluster.get_node("w2")["status"]["allocatable"].update(pods=str(slots), cpu="64", memory="64Gi")
+    source = fit_soak(cluster, load_soak((replace(CAPACITY[3], measured=measured),)))
+    assert [levels[3] for levels in list_levels(source.plan)] == pods
+    assert reason in get_left_out(source.plan)["part of the idle pods"]
+    assert reason in render_rows(source.plan)
+    assert list_unmet_requirements(source.plan, source.inventory) == ()
+
+
+def test_all_of_the_free_resources_leave_slots_for_the_other_pods(cluster):
+    plan = fit_soak(cluster, load_soak(None, stages="50%,100%")).plan
+    assert ([levels[3] for levels in list_levels(plan)], list(get_left_out(plan))) == ([44, 88], ["API load"])
+
+
+def test_stages_without_any_load_are_refused(cluster):
+    source = load_soak((replace(CAPACITY[0], measured=None),))
     (error,) = list_unmet_requirements(source.plan, source.inventory)
-    assert "3,600 pods (limit 3,000): lower --stages, or use --set soak.placement.max_count=1" in error
+    assert "its stages would have no CPU, memory, pods or API load" in error
 
 
 @pytest.mark.parametrize(

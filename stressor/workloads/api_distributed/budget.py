@@ -34,15 +34,19 @@ for one compaction that fails."""
 
 def fit_steady_writes(phase: Phase, writes_per_s: float, size_bytes: int, quota_bytes: int) -> Phase | None:
     """Return a soak with a gate on the database's size, or None if its writes between two compactions do not fit."""
-    writing_s = min(UNCOMPACTED_S, len(phase.steps) * (phase.warm_up_s + phase.hold_s))
-    if writes_per_s * writing_s * BYTES_PER_WRITE > compute_usable_bytes(size_bytes, quota_bytes):
-        return None
     # A cluster may never compact, so the gate stops the run while half of the free quota is left. One that was
     # written, saved or stored for a resume is never raised.
     gate = build_size_gate(size_bytes, quota_bytes)
     same = [other for other in phase.gates if replace(other, limit=gate.limit) == gate]
     others = [other for other in phase.gates if other not in same]
-    return replace(phase, gates=(*others, min((gate, *same), key=lambda candidate: candidate.limit)))
+    lowest = min((gate, *same), key=lambda candidate: candidate.limit)
+    # The gate has as much above it as the database could grow when it was set. A resume keeps that budget, because
+    # etcd reuses the pages that the earlier run added.
+    budget_bytes = quota_bytes - lowest.limit
+    writing_s = min(UNCOMPACTED_S, len(phase.steps) * (phase.warm_up_s + phase.hold_s))
+    if writes_per_s * writing_s * BYTES_PER_WRITE > budget_bytes:
+        return None
+    return replace(phase, gates=(*others, lowest))
 
 
 def fit_to_etcd_space(phase: Phase, size_bytes: int, quota_bytes: int) -> Phase | None:

@@ -110,8 +110,8 @@ def list_node_changes(steps: Iterable[Step]) -> Iterator[PhaseChange]:
 
 
 def validate_parts(plan: Plan, inventory: Inventory) -> Iterator[str]:
-    """Yield an error for each step with too many pods, too little time to start its parts, or too much for one."""
-    yield from stage_parts.validate_held_pods(plan)
+    """Yield an error for each step with no load, too little time to start its parts, or too much for one."""
+    yield from stage_parts.validate_stage_loads(plan)
     yield from (error for error, _ in _find_timing_errors(plan))
 
 

@@ -14,10 +14,16 @@ from stressor.workloads.base import pod_fill
 from stressor.workloads.base.fill_rules import END_BY_S, count_paced_pods
 from stressor.workloads.base.workload import HasCertificate
 from stressor.workloads.pods_held import spec as pods_held_spec
-from stressor.workloads.soak.stages import API_PER_S, API_WRITES, NO_API, NO_PODS, get_highest_api_rate
+from stressor.workloads.soak.stages import (
+    API_PER_S,
+    API_WRITES,
+    NO_API,
+    NO_CPU,
+    NO_MEMORY,
+    NO_PODS,
+    get_highest_api_rate,
+)
 
-MAX_TOTAL_PODS = pods_held_spec.MAX_NODES * pods_held_spec.MAX_PODS
-"""As for a phase of kind `pods_held`. The run lists them all every five seconds."""
 USUAL_FILL_OVERHEAD_S = 10.0
 """What a fill or a drain takes beyond its pace: its last pods, and then the start of the load or the verdict."""
 
@@ -94,15 +100,14 @@ def fit_api_load(phase: Phase, size_bytes: int, quota_bytes: int) -> Phase | Non
     return budget.fit_steady_writes(phase, writes_per_s, size_bytes, quota_bytes)
 
 
-def validate_held_pods(plan: Plan) -> Iterator[str]:
+def validate_stage_loads(plan: Plan) -> Iterator[str]:
+    """Stages without any of their four loads would pass, and show nothing (I12)."""
+    errors = {}
     for step in plan.steps:
-        for part in step.parts:
-            if part.kind != pods_held_spec.KIND or not part.nodes:
-                continue
-            pods = pods_held_spec.count_held_pods(part.params)
-            if pods * len(part.nodes) > MAX_TOTAL_PODS:
-                yield (
-                    f"step {step.index} ({step.phase}) would hold {pods * len(part.nodes):,} pods (limit "
-                    f"{MAX_TOTAL_PODS:,}): lower --stages, or use "
-                    f"--set {step.phase}.placement.max_count={MAX_TOTAL_PODS // pods}"
-                )
+        has_api_load = any(part.kind == generator_spec.KIND and part.nodes for part in step.parts)
+        if step.params.keys() >= {NO_CPU, NO_MEMORY, NO_PODS} and not has_api_load:
+            errors[step.phase] = (
+                f"phase {step.phase}: its stages would have no CPU, memory, pods or API load (CPU: "
+                f"{step.params[NO_CPU]}): run `stressor run capacity`, and pass that run with --levels-from"
+            )
+    yield from errors.values()

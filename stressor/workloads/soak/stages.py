@@ -7,6 +7,7 @@ from stressor.controller.dependencies import SustainedLoad
 from stressor.kube.job import MIB
 from stressor.model import ParamValue, Phase
 from stressor.workloads.api_distributed.spec import POD_SERVERS
+from stressor.workloads.base.scaling import is_relative
 from stressor.workloads.base.spec import Params, parse_size_param
 from stressor.workloads.pods_held import spec as pods_held_spec
 
@@ -16,15 +17,22 @@ FULL_CPU, FULL_BYTES, FULL_PODS, FULL_API = "full_cpu", "full_bytes", "full_pods
 """What a stage of 100% would have: an amount, or a percentage of the node."""
 NO_CPU, NO_MEMORY, NO_PODS, NO_API = "no_cpu", "no_memory", "no_pods", "no_api"
 """Planning sets these to the reason why that load is left out."""
+FEWER_PODS = "fewer_pods"
+"""Planning sets this to the reason why 100% has fewer pods than were measured, or than would fit."""
+MAX_TOTAL_PODS = 500
+"""As in the suite psi-containers. The run lists all of its pods again and again, and each list may take 2 s."""
+FULL_SLOT_SHARE = 0.8
+"""Of the free pod slots, as in a capacity search. The stage's other pods and the cluster's own need the rest."""
 HELD_PODS = pods_held_spec.PARAM
 API_PER_S, API_WRITES = "api_per_s", "api_writes"
 """A stage's requests to all API servers together, and the share of them that write."""
 DEFAULT_API_WRITES = "30%"
 """As in the suite capacity."""
-FREE_RESOURCES: Params = {FULL_CPU: "100%", FULL_BYTES: "100%", FULL_PODS: "100%"}
+FREE_RESOURCES: Params = {FULL_CPU: "100%", FULL_BYTES: "100%", FULL_PODS: f"{FULL_SLOT_SHARE:.0%}"}
 LEVEL_PARAMS = ("cpu", "workers", "load", "smooth", "bytes", "idle_pods", "requests_per_s")
 """The parameters of a soak that its stages replace."""
-PLANNED_PARAMS = (STAGE, *FREE_RESOURCES, FULL_API, NO_CPU, NO_MEMORY, NO_PODS, NO_API, API_WRITES, POD_SERVERS)
+_REASON_PARAMS = (NO_CPU, NO_MEMORY, NO_PODS, NO_API, FEWER_PODS)
+PLANNED_PARAMS = (STAGE, *FREE_RESOURCES, FULL_API, *_REASON_PARAMS, API_WRITES, POD_SERVERS)
 _AMOUNTS = {
     FULL_CPU: ("cpu", NO_CPU),
     FULL_BYTES: ("bytes", NO_MEMORY),
@@ -37,6 +45,27 @@ _LEAST: Params = {"cpu": 0.01, "bytes": "1MiB"}
 
 def has_stages(phase: Phase) -> bool:
     return STAGE in phase.steps[0]
+
+
+def has_unscaled_pods(phase: Phase) -> bool:
+    return FULL_PODS in phase.params and NO_PODS not in phase.params
+
+
+def limit_full_pods(phase: Phase, free_slots: float | None) -> Params:
+    """Return the parameters that fit 100% of the pods to the total, and to the `free_slots` of the smallest node."""
+    full = phase.params[FULL_PODS]
+    limits = {f"{MAX_TOTAL_PODS} pods on all nodes together": MAX_TOTAL_PODS // max(1, len(phase.nodes))}
+    if free_slots is not None:
+        fitting = int(FULL_SLOT_SHARE * free_slots)
+        limits[f"{FULL_SLOT_SHARE:.0%} of the {free_slots:g} free pod slots of the smallest node"] = fitting
+        full = fitting if is_relative(full) else full
+    if is_relative(full):
+        return {}  # No run starts with an unresolved percentage.
+    name, pods = min(limits.items(), key=lambda limit: limit[1])
+    if 0 < int(full) <= pods:
+        return {FULL_PODS: full}
+    reason = f"a stage of 100% has only {pods} of {full} pods on each node (limit {name})"
+    return {FULL_PODS: pods, FEWER_PODS: reason} if pods else {NO_PODS: reason}
 
 
 def scale_stage(params: Params) -> Params:

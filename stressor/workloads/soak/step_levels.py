@@ -12,7 +12,9 @@ from stressor.workloads.density import spec as density_spec
 from stressor.workloads.pods_held import spec as pods_held_spec
 from stressor.workloads.soak import spec
 from stressor.workloads.soak.parts import PART_TITLES, REQUESTS_PER_S
-from stressor.workloads.soak.stages import NO_CPU, NO_MEMORY, STAGE
+from stressor.workloads.soak.stages import FEWER_PODS, NO_CPU, NO_MEMORY, STAGE
+
+_LEFT_OUT_TITLES = {NO_CPU: "CPU", NO_MEMORY: "memory", FEWER_PODS: "part of the idle pods"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,7 +36,7 @@ class StepLevels:
 def read_step_levels(params: Mapping[str, object], parts: Iterable[StepPart]) -> StepLevels:
     """Return the levels of a step, which may come from a journal."""
     merged = {**spec.DEFAULTS, **params}
-    left_out = {title: str(params[name]) for name, title in ((NO_CPU, "CPU"), (NO_MEMORY, "memory")) if name in params}
+    left_out = {title: str(params[name]) for name, title in _LEFT_OUT_TITLES.items() if name in params}
     pods = requests_per_s = None
     for part in parts:
         if not part.nodes:
