@@ -68,7 +68,8 @@ def test_three_stages_of_the_measured_capacity_hold(stock, capacity_run, tmp_pat
         took_s = next(record["t"] for record in run.read_records() if record["kind"] == "effect.CleanUp")
     assert re.findall(r"^  (\d+%) ", output, re.MULTILINE) == ["25%", "50%", "75%"]
     first = phase.soak.stages[0]
-    assert (first.verdict, first.load.left_out, first.health_checks > 250) == (Verdict.PASS, {}, True)
+    assert (first.verdict, first.health_checks > 250) == (Verdict.PASS, True)
+    assert first.load.left_out.keys() <= {"part of the idle pods"}  # One worker may have fewer free slots.
     assert first.load.held.pods == len(WORKERS) * first.load.planned.pods
     assert first.load.held.requests_per_s == pytest.approx(first.load.planned.requests_per_s, rel=0.1)
     assert (exit_code, list_verdicts(phase)) == (0, [Verdict.PASS] * 3), phase.measured
