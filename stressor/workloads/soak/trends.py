@@ -151,8 +151,6 @@ PRESSURE_RESOURCES: Mapping[str, str] = {
 MIN_PRESSURE_RISE = 0.1
 """Our own choice: half of the memory pressure at which a safety gate warns."""
 _CPU_PRESSURE_SIGNAL = "psi_cpu_some_ratio"
-MIN_JUMP_SHARE = 0.75
-"""Our own choice: a rise is one jump if this share of it came between two adjacent twelfths of the time."""
 _TIE_TOLERANCE = 1e-12
 
 
@@ -238,9 +236,11 @@ def _detect_rise(series: SignalSeries, held: TimeWindow) -> PressureRise | None:
 
 
 def _is_one_jump(values: Sequence[float]) -> bool:
+    """Return whether one step explains the rise. It must last to the end, or a burst would excuse a steady rise."""
     levels = _compute_group_medians(values, min(MAX_PAIRS, len(values)))
-    largest_step = max(after - before for before, after in pairwise(levels))
-    return largest_step >= MIN_JUMP_SHARE * (levels[-1] - levels[0])
+    jump = max(min(levels[index + 1 :]) - level for index, level in enumerate(levels[:-1]))
+    other_rise = levels[-1] - levels[0] - jump
+    return other_rise < MIN_PRESSURE_RISE <= jump
 
 
 # Leaks in Kubernetes' own processes. Go's memory use rises and falls with garbage collection, so the floor is
@@ -275,12 +275,10 @@ WARM_UP_SHARE, SLOWED_RATIO = 1 / 8, 0.75
 leaves out the first share of the time."""
 MIN_RISE_SHARE = 0.15
 """Growth is steady if each half of its time has this share of it. A jump is in one half only."""
-SCATTER_FACTOR, SMALL_SHARE_SCATTER_FACTOR = 3, 15
-"""By how much the rise in each half must exceed the floors' scatter. Growth below LEAK_SHARE needs the second factor,
-because a large, healthy process wanders by more than LEAK_BYTES."""
-UNDECIDED_EVIDENCE = 0.85
-"""With this share of the evidence for a leak, the growth is neither a leak nor a pass. Like the ratio and the factors
-above, it was chosen on simulated nights, with other seeds than those of the tests."""
+SCATTER_FACTORS, SMALL_SHARE_SCATTER_FACTORS = (2, 3), (5, 15)
+"""By how much the rise in each half must exceed the scatter to be undecided, and to be a leak. Growth below LEAK_SHARE
+needs the second pair, because a large, healthy process wanders by more than LEAK_BYTES. Like the ratio above, they were
+chosen on simulated nights, with other seeds than those of the tests."""
 FAST_LEAK_RATIO, FAST_LEAK_BYTES, MIN_FAST_RISE_SHARE = 2.0, 2 * LEAK_BYTES, 0.1
 """The growth of an API server that is a leak even in a short soak. Go lets the heap reach twice its live size before it
 collects (GOGC=100), so new load explains less. etcd has no such bound: it keeps every write until a compaction."""
@@ -321,30 +319,30 @@ class MemoryTrend:
     def verdict(self) -> Verdict:
         """FAIL for a leak: steady growth above a bound, which has not slowed. UNKNOWN if that cannot be decided."""
         # A leak may start at any time, so every length is tried.
-        spans = range(1, (len(self.floors) + 1) // 2)
-        evidence = max((self._compute_leak_evidence(span) for span in spans), default=0.0)
-        if evidence < UNDECIDED_EVIDENCE:
+        verdicts = {self._judge_spans(span) for span in range(1, (len(self.floors) + 1) // 2)}
+        if verdicts <= {Verdict.PASS}:
             return Verdict.PASS
-        return Verdict.FAIL if evidence >= 1 and not self.was_as_high_before else Verdict.UNKNOWN
+        return Verdict.FAIL if Verdict.FAIL in verdicts and not self.was_as_high_before else Verdict.UNKNOWN
 
-    def _compute_leak_evidence(self, span: int) -> float:
-        """Return how clearly the last two spans of this many intervals show a leak: 0 is not at all, 1 is enough."""
-        floors = self.floors
-        middle = len(floors) - 1 - span
+    def _judge_spans(self, span: int) -> Verdict:
+        """Judge the last two spans of this many intervals."""
+        middle = len(self.floors) - 1 - span
         start = middle - span
-        growth_bytes = floors[-1] - floors[start]
-        if growth_bytes < _compute_leak_bytes(floors[start]):
-            return 0.0
-        final_slope = _compute_slope(floors[middle:])
+        floors = _remove_jump(_remove_jump(self.floors, start, middle), middle, middle + span)
+        slopes = _compute_slope(floors[start : middle + 1]), _compute_slope(floors[middle:])
+        growth_bytes, rise_bytes = span * sum(slopes), span * min(slopes)
+        if growth_bytes < _compute_leak_bytes(floors[start]) or rise_bytes < MIN_RISE_SHARE * growth_bytes:
+            return Verdict.PASS
         warm = min(start, int(WARM_UP_SHARE * len(floors)))
-        if final_slope < SLOWED_RATIO * _compute_slope(floors[warm : middle + 1]):
-            return 0.0
-        rise_bytes = span * min(_compute_slope(floors[start : middle + 1]), final_slope)
-        if rise_bytes < MIN_RISE_SHARE * growth_bytes:
-            return 0.0
-        clarity = rise_bytes / _compute_scatter_bytes(floors)
-        by_share = min(clarity / SCATTER_FACTOR, growth_bytes / floors[start] / LEAK_SHARE)
-        return max(by_share, clarity / SMALL_SHARE_SCATTER_FACTOR)
+        earlier_slope = _compute_slope(_remove_jump(self.floors, warm, middle)[warm : middle + 1])
+        if slopes[-1] < SLOWED_RATIO * earlier_slope:
+            return Verdict.PASS
+        is_small_share = growth_bytes < LEAK_SHARE * floors[start]
+        undecided_factor, leak_factor = SMALL_SHARE_SCATTER_FACTORS if is_small_share else SCATTER_FACTORS
+        factor = rise_bytes / _compute_scatter_bytes(floors, start)
+        if factor < undecided_factor:
+            return Verdict.PASS
+        return Verdict.UNKNOWN if factor < leak_factor else Verdict.FAIL
 
     @property
     def was_as_high_before(self) -> bool:
@@ -377,11 +375,30 @@ def _compute_slope(floors: Sequence[float]) -> float:
     return linear_regression(range(len(floors)), floors).slope
 
 
-def _compute_scatter_bytes(floors: Sequence[float]) -> float:
-    """Return the median change from one step to the next. A trend, a jump or a brief peak does not raise it."""
+def _remove_jump(floors: Sequence[float], first: int, last: int) -> Sequence[float]:
+    """Cut the largest lasting step between two floors to the second largest. One jump must neither look like a leak,
+    nor make the growth after it look slow."""
+    steps = []
+    for index in range(first + 1, last + 1):
+        lasting_bytes = min(floors[index : last + 1]) - max(floors[first:index])
+        steps.append((max(0.0, lasting_bytes), index))
+    if len(steps) == 1:
+        return floors
+    (second_bytes, _), (largest_bytes, index) = sorted(steps)[-2:]
+    return [*floors[:index], *(floor - largest_bytes + second_bytes for floor in floors[index:])]
+
+
+def _compute_scatter_bytes(floors: Sequence[float], start: int) -> float:
+    """Return the larger of two medians, which a brief peak does not raise: the change from one step to the next, and
+    the distance from a straight line after `start`. Only the latter shows a process that wanders slowly."""
     steps = [after - before for before, after in pairwise(floors)]
     changes = [abs(after - before) for before, after in pairwise(steps)]
-    return max(1.0, median(changes))
+    slope = _compute_slope(floors[start:])
+    offsets = [floor - slope * index for index, floor in enumerate(floors[start:])]
+    center = median(offsets)
+    distances = [abs(offset - center) for offset in offsets]
+    # With random noise, the first median is nearly three times the second.
+    return max(1.0, median(changes), 3 * median(distances))
 
 
 def _compute_leak_bytes(first_floor: float) -> float:

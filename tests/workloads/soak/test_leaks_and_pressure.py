@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from dataclasses import replace
+from random import Random
 
 import pytest
 
@@ -86,6 +87,37 @@ def test_steady_growth_that_varies_too_much_is_unknown() -> None:
     assert "that may be a leak, but its readings vary too much" in result.reasons[0]
 
 
+def judge_floors(floors_mib: list[float]) -> Verdict:
+    floors = tuple(mib * MIB for mib in floors_mib)
+    return trends.MemoryTrend(trends.APISERVER_PROGRAM, "n2", floors, floors[:6], len(floors)).verdict
+
+
+@pytest.mark.parametrize("count", [6, 24])
+def test_one_jump_at_any_time_hides_no_leak(count: int) -> None:
+    for jump in range(1, count):
+        assert judge_floors([500 + 300 * at / count + 150 * (at >= jump) for at in range(count)]) is Verdict.FAIL
+
+
+def test_growth_in_many_small_jumps_is_a_leak() -> None:
+    assert judge_floors([500 + 40 * (at // 3) for at in range(24)]) is Verdict.FAIL
+
+
+def test_two_jumps_are_no_leak() -> None:
+    assert judge_floors([55 + 20 * (at >= 11) + 20 * (at >= 20) for at in range(24)]) is Verdict.PASS
+
+
+def test_steady_growth_of_a_large_noisy_process_does_not_pass() -> None:
+    passed = 0
+    for rng in map(Random, range(500, 600)):
+        passed += judge_floors([1024 + 400 * at / 24 + rng.gauss(0, 10) for at in range(24)]) is Verdict.PASS
+    assert passed <= 1
+
+
+def test_end_of_a_warm_up_and_a_high_last_floor_are_no_leak() -> None:
+    floors = [37, 80, 91, 94, 91, 93, 93, 97, 96, 97, 102, 99, 100, 101, 111, 107, 109, 113, 110, 108, 112, 112, 112]
+    assert judge_floors([*floors, 121]) is Verdict.PASS
+
+
 @pytest.mark.parametrize("minutes", [15, 30, 60])
 def test_recorded_warm_up_of_a_healthy_process_passes_without_a_note(minutes: int) -> None:
     curves = [*RECORDED_MIB["etcd"], *RECORDED_MIB["apiserver"]]
@@ -103,6 +135,8 @@ def test_recorded_warm_up_of_a_healthy_process_passes_without_a_note(minutes: in
         pytest.param(lambda part: 0.58 if part > 0.55 else 0.01, "cpu-pressure-jump", Verdict.PASS, id="one jump"),
         pytest.param(lambda part: 0.58 * part, "pressure-rising", Verdict.FAIL, id="steady"),
         pytest.param(lambda part: 0.2 * int(part * 3), "pressure-rising", Verdict.FAIL, id="two jumps"),
+        pytest.param(lambda part: 0.4 * part + 0.3 * (0.42 < part < 0.48), "pressure-rising", Verdict.FAIL, id="burst"),
+        pytest.param(lambda part: 0.2 * part + 0.7 * (part > 0.55), "pressure-rising", Verdict.FAIL, id="both"),
     ],
 )
 def test_one_jump_in_cpu_pressure_is_a_note_on_cpu_limits(pressure: Curve, code: str, verdict: Verdict) -> None:
