@@ -7,7 +7,7 @@ from xml.etree import ElementTree
 import pytest
 
 from stressor.common.results import Finding
-from stressor.common.soak_results import LoadAmounts
+from stressor.common.soak_results import LoadAmounts, SoakLoad, SoakSegment, SoakSummary
 from stressor.controller import effects as fx
 from stressor.model import HEALTH_GATE, Breach, LoadResult, StepPart, StopReason, Verdict
 from stressor.report.builder import build_report
@@ -19,6 +19,7 @@ from stressor.report.markdown import render_markdown_report
 from stressor.report.phases import collect_evidence, evaluate_latest_stage
 from stressor.report.records import parse_headline, parse_stored_results
 from stressor.report.screen import render_screen_report
+from stressor.report.soak.loads import describe_soak_load
 from stressor.report.soak.parts import list_soak_parts
 from stressor.workloads.base.analysis import StepEvidence
 from stressor.workloads.soak.join import join_parts
@@ -149,10 +150,22 @@ def test_answer_claims_only_the_checks_that_every_stage_made(tmp_path):
     assert join_parts(parts).limit == "leaks not checked"
 
 
-def test_totals_name_a_shortfall_and_what_was_left_out(tmp_path):
-    summary = read_summary(write_staged_soak(tmp_path, cpu_ratio=0.5, has_api=False))
+def test_i12_stage_that_got_half_of_its_cpu_gives_no_answer(tmp_path):
+    journal = write_staged_soak(tmp_path, cpu_ratio=0.5)
+    assert (build_report(journal).exit_code, list_verdicts(journal)) == (6, [UNKNOWN] * 3)
+    assert "CPU load on n1: only 0.125 of 0.25 cores (limit 90%)" in read_summary(journal)
+
+
+def test_totals_name_a_shortfall():
+    load = SoakLoad(1, LoadAmounts(0.75, None, None, None), LoadAmounts(0.375, None, None, None), {})
+    (sentence,) = describe_soak_load(SoakSummary(60, (SoakSegment("r1", 0, 60, "", load=load),)))
+    assert sentence.endswith("only 0.375 cores of 0.75 cores")
+
+
+def test_totals_name_what_was_left_out(tmp_path):
+    summary = read_summary(write_staged_soak(tmp_path, cpu_ratio=0.92, has_api=False))
     assert "holds at 75% without API load" in summary
-    assert "only 0.375 cores of 0.75 cores, 1.17 GiB, 75 pods API load: left out, because no bystanders" in summary
+    assert "0.69 cores, 1.17 GiB, 75 pods API load: left out, because no bystanders" in summary
 
 
 def test_totals_are_the_sum_of_the_results_and_unknown_if_one_is_missing():

@@ -206,7 +206,7 @@ def _find_soak_invalid_reasons(phase: PhaseEvidence, step: StepEvidence) -> tupl
         return tuple(part_results.find_problems_before_stop(step))
     leader_change = "" if step.held is None else describe_leader_change(phase, step.held)
     reasons = (reason for reason in find_invalid_reasons(phase, step) if reason != leader_change)
-    return (*reasons, *part_results.find_part_problems(step))
+    return (*reasons, *part_results.find_part_problems(step), *part_results.find_cpu_shortfalls(step))
 
 
 def _collect_reasons(phase: PhaseEvidence, events: SoakEvents) -> Iterator[str]:

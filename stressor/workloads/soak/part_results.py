@@ -12,11 +12,12 @@ from stressor.workloads.api_distributed.parse import MEAN_LATENCY, OFFERED
 from stressor.workloads.base.analysis import StepEvidence, get_number
 from stressor.workloads.pods_held import spec as pods_held_spec
 from stressor.workloads.soak.parts import PART_TITLES, REQUESTS_PER_S, describe_part
+from stressor.workloads.soak.step_levels import read_step_levels
 
 MAX_FAILED_REQUEST_RATIO = 0.01
 """Our own choice: hours of requests may meet a dropped connection."""
 MIN_DELIVERED_RATIO = 0.9
-"""The share of the planned requests or traffic below which a part did not run at its level."""
+"""The share of the planned requests, traffic or CPU below which a load did not run at its level."""
 
 
 def find_part_problems(step: StepEvidence) -> Iterator[str]:
@@ -29,6 +30,23 @@ def find_part_problems(step: StepEvidence) -> Iterator[str]:
             yield f"{subject}: {'; '.join(result.problems) or result.verdict}"
         elif shortfall := _describe_shortfall(part, result):
             yield f"{subject}: {shortfall}"
+
+
+def find_cpu_shortfalls(step: StepEvidence) -> Iterator[str]:
+    """Yield the nodes on which a stage stayed below its CPU level. It then shows nothing about that level (I12)."""
+    levels = read_step_levels(step.params, step.parts)
+    if step.stopped or not levels.stage or not levels.cores:
+        return
+    for result in step.results:
+        cpu_time_s, wall_s = result.metrics.get("cpu_time_s"), result.metrics.get("wall_s")
+        if result.node not in step.nodes or cpu_time_s is None or not wall_s:
+            continue
+        cores = cpu_time_s / wall_s
+        if cores < MIN_DELIVERED_RATIO * levels.cores:
+            yield (
+                f"CPU load on {result.node}: only {format_number(cores, 3)} of {levels.cores:g} cores "
+                f"(limit {MIN_DELIVERED_RATIO:.0%}); look for other work on that node, or lower the stages"
+            )
 
 
 def find_problems_before_stop(step: StepEvidence) -> Iterator[str]:
