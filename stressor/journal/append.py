@@ -46,7 +46,7 @@ def is_closed(journal: Journal) -> bool:
 
 
 def append_late_note(path: Path, journal: Journal, kind: str, data: object) -> None:
-    """Append to a journal that `is_closed`. The note takes the time of the last record, so the run keeps its length.
+    """Append to a journal without a writer. The note takes the time of the last record, so the run keeps its length.
 
     Keep the modification time: it tells which run is the latest, and whether a run's pod can still start.
     """

@@ -89,7 +89,7 @@ def _describe_overrides(storage_reasons: Iterable[str], accepted_notes: Iterable
 def get_resume_hint(report: RunReport) -> tuple[tuple[str, ...], str]:
     """Return the interrupted soak and the phases that were not run, and the command that resumes them."""
     # A new run would add to load that may be alive (I5).
-    if report.exit_code is None or (report.has_unproven_load and report.verified_unix_s is None):
+    if report.verified_unix_s is None and (report.exit_code is None or report.has_unproven_load):
         return (), ""
     soaks = [phase.phase for phase in report.phases if phase.soak is not None and phase.soak.is_resumable]
     pending = [phase.phase for phase in report.phases if is_phase_pending(phase)]

@@ -1,5 +1,6 @@
 """A stopped soak keeps its measured time, and `--resume` runs the rest. The runs are imitated."""
 
+import os
 import shutil
 import socket
 import subprocess
@@ -23,6 +24,7 @@ from stressor.report.screen import render_screen_report
 from stressor.report.soak.text import describe_soak_parts
 from stressor.run import preparation, soak_resume
 from stressor.run.cleanup import service as cleanup
+from stressor.run.cleanup.reboots import record_verified_hosts
 from stressor.run.cleanup.service import CleanupResult
 from stressor.run.options import RunOptions
 from stressor.state.lifeline import Lifeline, RunEntry, write_lifeline
@@ -164,6 +166,22 @@ def test_soak_with_a_run_in_progress_is_refused(soak):
     find_journal("r2").touch()
     with pytest.raises(LockHeld, match="run r2 of this soak is still in progress"):
         soak.plan("r1")
+
+
+@pytest.mark.parametrize("state", ["killed", "alive", "writing", "on another machine"])
+def test_i5_report_of_a_killed_soak_offers_to_resume_once_a_cleanup_has_proof(soak, monkeypatch, state):
+    pid = os.getpid() if state == "alive" else 2**22 + 1  # Above the highest PID of Linux.
+    host = "elsewhere" if state == "on another machine" else socket.gethostname()
+    monkeypatch.setattr("tests.support.soak_parts.HEADER", replace(HEADER, host=host, pid=pid))
+    before = soak.run(soak_for="3m", end=KILLED, after_s=20)
+    assert get_resume_hint(before) == ((), "")
+    if state == "writing":
+        find_journal("r1").touch()
+    record_verified_hosts(find_journal("r1"), [guard.host for guard in before.guards])
+    after, command = build_report(read_journal(find_journal("r1"))), "stressor run soak --resume r1"
+    assert (after.exit_code, after.phases) == (before.exit_code, before.phases)
+    assert get_resume_hint(after)[1] == (command if state == "killed" else "")
+    assert (command in render_screen_report(after)) is (state == "killed")
 
 
 def test_process_is_alive_only_with_the_runs_arguments():

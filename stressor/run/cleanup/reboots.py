@@ -3,13 +3,16 @@
 A server takes longer to reboot than a run waits for it.
 """
 
+import os
+import socket
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from stressor.journal.append import append_late_note, is_closed
-from stressor.journal.reader import read_journal
+from stressor.journal.reader import Journal, read_journal
 from stressor.journal.records import RecordKind
+from stressor.report.status import JOURNAL_SILENCE_S
 from stressor.report.summary import summarize_run
 
 
@@ -31,9 +34,17 @@ def record_uptimes(journal_path: Path, boots_unix_s: Mapping[str, float]) -> Non
 def record_verified_hosts(journal_path: Path, hosts: Sequence[str]) -> None:
     """Record that `hosts` had no load after the run's objects were gone. Raises JournalError and OSError."""
     journal = read_journal(journal_path)
-    if not is_closed(journal):
+    if not is_closed(journal) and not _was_killed(journal, journal_path):
         return
     report = summarize_run(journal, (), is_analysed=False)
     if report.has_unproven_load and report.verified_unix_s is None:
         data = {"hosts": list(hosts), "at_unix_s": time.time()}
         append_late_note(journal_path, journal, RecordKind.HOSTS_VERIFIED, data)
+
+
+def _was_killed(journal: Journal, path: Path) -> bool:
+    """Only the run's own machine can tell. A run in another PID namespace is invisible there, but keeps writing."""
+    header = journal.header
+    if header is None or journal.is_truncated or header.host != socket.gethostname():
+        return False
+    return not os.path.exists(f"/proc/{header.pid}") and time.time() - path.stat().st_mtime > JOURNAL_SILENCE_S
