@@ -43,6 +43,9 @@ def add_inherited_options(run_args: Sequence[str], soak: RecordData) -> tuple[st
         "--set": records.get_texts(soak, "overrides"),
         "--exclude-node": tuple(excluded),
     }
+    if inherited["--set"]:
+        # The record has these two as settings.
+        args = _drop_option(_drop_option(args, "--churn"), "--stages")
     for option, values in inherited.items():
         if values:
             args = _drop_option(args, option)

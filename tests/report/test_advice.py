@@ -127,3 +127,9 @@ def test_full_storage_is_advised_a_smaller_file(suite, name, kind, monkeypatch):
     command = command.replace(setting, f"{name}.params.size=4MiB")
     result = CliRunner().invoke(stressor, ["plan", *shlex.split(command)[2:]])
     assert result.exit_code == 0, result.exception
+
+
+def test_repeated_soak_has_its_churn_and_stages_once():
+    settings = ["soak.params.churn_per_s=0.2", "soak.stages=[25%,50%]"]
+    args = add_inherited_options(("run", "soak", "--stages", "25%,50%", "--churn=0.2"), {"overrides": settings})
+    assert args == ("run", "soak", "--set", settings[0], "--set", settings[1])
