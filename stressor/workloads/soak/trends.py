@@ -270,14 +270,14 @@ LEAK_BYTES, LEAK_SHARE = 128 * 2**20, 0.5
 MIN_LEAK_BYTES = 32 * 2**20
 """A healthy kubelet with churn still gained 4 MiB an hour after its warm-up. That is this much in a night, and half of
 a small process."""
-WARM_UP_SHARE, SLOWED_RATIO = 1 / 8, 0.75
+WARM_UP_SHARE, SLOWED_RATIO = 1 / 8, 0.5
 """Growth has slowed if it ends below this ratio of its earlier rate. A fast warm-up must hide no leak, so that rate
 leaves out the first share of the time."""
 MIN_RISE_SHARE = 0.15
 """Growth is steady if each half of its time has this share of it. A jump is in one half only."""
 SCATTER_FACTORS, SMALL_SHARE_SCATTER_FACTORS = (2, 3), (5, 15)
 """By how much the rise in each half must exceed the scatter to be undecided, and to be a leak. Growth below LEAK_SHARE
-needs the second pair, because a large, healthy process wanders by more than LEAK_BYTES. Like the ratio above, they were
+needs the second pair, because a large, healthy process wanders by more than LEAK_BYTES. They were
 chosen on simulated nights, with other seeds than those of the tests."""
 FAST_LEAK_RATIO, FAST_LEAK_BYTES, MIN_FAST_RISE_SHARE = 2.0, 2 * LEAK_BYTES, 0.1
 """The growth of an API server that is a leak even in a short soak. Go lets the heap reach twice its live size before it
