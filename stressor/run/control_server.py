@@ -41,6 +41,7 @@ class AbortClient:
     """A connected `stressor abort`. Events from before `requested_s` answer an earlier request."""
 
     requested_s: float
+    thread: threading.Thread = field(default_factory=threading.current_thread)
     events: "queue.SimpleQueue[ev.Event | None]" = field(default_factory=queue.SimpleQueue)
 
 
@@ -55,7 +56,6 @@ class ControlServer:
     _lock: threading.Lock = field(default_factory=threading.Lock, init=False)
     _server: socket.socket | None = field(default=None, init=False)
     _path: Path | None = field(default=None, init=False)
-    _threads: list[threading.Thread] = field(default_factory=list, init=False)
 
     def listen(self, path: Path) -> str | None:
         """Start listening. Return the error, if any; abort then falls back to new SSH connections."""
@@ -80,11 +80,13 @@ class ControlServer:
             return
         with contextlib.suppress(OSError):
             server.shutdown(socket.SHUT_RDWR)
-        for client in self._clients:
+        # A client is listed before its request reaches the run, so even a run that ends at once sends its replies.
+        clients = self._clients
+        for client in clients:
             client.events.put(None)
         end_s = self.clock.now_s() + deadline_s
-        for thread in self._threads:
-            thread.join(max(0.0, end_s - self.clock.now_s()))
+        for client in clients:
+            client.thread.join(max(0.0, end_s - self.clock.now_s()))
         server.close()
         assert self._path is not None
         remove = ("rm", "-f", "--", str(self._path))
@@ -94,6 +96,7 @@ class ControlServer:
             removal.wait(Deadline.after(deadline_s))
 
     def _accept_clients(self, server: socket.socket) -> None:
+        threads: list[threading.Thread] = []
         while self._server is not None:
             try:
                 connection, _ = server.accept()
@@ -101,8 +104,8 @@ class ControlServer:
                 # Out of descriptors, or the client disconnected. The next accept may succeed.
                 time.sleep(0.05)
                 continue
-            self._threads = [thread for thread in self._threads if thread.is_alive()]
-            if len(self._threads) >= MAX_CLIENTS:
+            threads = [thread for thread in threads if thread.is_alive()]
+            if len(threads) >= MAX_CLIENTS:
                 connection.close()
                 continue
             thread = threading.Thread(target=self._handle_client, args=(connection,), daemon=True)
@@ -112,8 +115,7 @@ class ControlServer:
                 # Out of threads. The client falls back to SSH.
                 connection.close()
                 continue
-            # Append only after the start: `close` cannot join an unstarted thread.
-            self._threads.append(thread)
+            threads.append(thread)
 
     def _handle_client(self, connection: socket.socket) -> None:
         with connection, contextlib.suppress(OSError):

@@ -120,6 +120,31 @@ def test_i11_survivors_of_an_earlier_order_reach_the_abort_with_their_uptime(run
     assert client.next_message() == RelayedProof(survivors)
 
 
+def test_run_that_ends_at_once_waits_for_its_replies(run: ControlServer, tmp_path: Path, monkeypatch) -> None:
+    """On a busy machine, the thread that accepts clients may not run again before the run ends."""
+    start, has_ended, sent = threading.Thread.start, threading.Event(), []
+
+    def start_and_stall(thread):
+        start(thread)
+        if threading.current_thread().name == "control":
+            has_ended.wait(WAIT_S)
+
+    def encode_slowly(data):
+        has_ended.wait(0.1)
+        sent.extend(data)
+        return control_client.encode_message(data)
+
+    monkeypatch.setattr(threading.Thread, "start", start_and_stall)
+    monkeypatch.setattr("stressor.run.control_server.encode_message", encode_slowly)
+    BackgroundClient(tmp_path / "control.sock")
+    run.events.get(timeout=WAIT_S)
+    emit_events(run, ev.HostProven(1.0, DEAD))
+    run.close(WAIT_S)
+    sent_before_exit = list(sent)
+    has_ended.set()
+    assert sent_before_exit == ["run", "proof"]
+
+
 def test_end_of_run_is_reported(run: ControlServer, tmp_path: Path) -> None:
     client = BackgroundClient(tmp_path / "control.sock")
     assert client.next_message() == RequestAccepted()
