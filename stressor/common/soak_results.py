@@ -11,6 +11,8 @@ from stressor.model import Verdict
 
 MAX_START_SPREAD_S = 45.0
 """The controller waits this long for the load to appear on every node."""
+MIN_DELIVERED_RATIO = 0.9
+"""Our own choice: the share of the planned requests, traffic, pods or CPU below which a load missed its level."""
 
 
 class EventKind(StrEnum):

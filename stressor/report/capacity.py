@@ -23,6 +23,7 @@ _CLUSTER_NOTES = frozenset(
         "cpu-limit-found",
         "disk-iops-below-target",
         "node-eviction-config",
+        "soak-cpu-low",
         "streams-do-not-scale",
     }
 )

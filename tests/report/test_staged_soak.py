@@ -150,10 +150,12 @@ def test_answer_claims_only_the_checks_that_every_stage_made(tmp_path):
     assert join_parts(parts).limit == "leaks not checked"
 
 
-def test_i12_stage_that_got_half_of_its_cpu_gives_no_answer(tmp_path):
+def test_i12_answer_names_the_cores_of_a_stage_that_got_half_of_them(tmp_path):
     journal = write_staged_soak(tmp_path, cpu_ratio=0.5)
-    assert (build_report(journal).exit_code, list_verdicts(journal)) == (6, [UNKNOWN] * 3)
-    assert "CPU load on n1: only 0.125 of 0.25 cores (limit 90%)" in read_summary(journal)
+    assert list_verdicts(journal) == [PASS] * 3
+    summary = read_summary(journal)
+    assert "holds at 75% with only 0.38 of its 0.75 cores, the highest stage" in summary
+    assert "stage 25%: pods on n1 got as little as 0.12 of 0.25 cores (limit 90%)" in summary
 
 
 def test_totals_name_a_shortfall():

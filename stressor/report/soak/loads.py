@@ -4,10 +4,9 @@ from collections.abc import Sequence
 from dataclasses import astuple
 
 from stressor.common.request_results import RequestType
-from stressor.common.soak_results import SoakLoad, SoakStage, SoakSummary
+from stressor.common.soak_results import MIN_DELIVERED_RATIO, SoakLoad, SoakStage, SoakSummary
 from stressor.common.units import format_duration
 from stressor.report.capacity import format_amount
-from stressor.workloads.soak.part_results import MIN_DELIVERED_RATIO
 from stressor.workloads.soak.stage_results import list_good_stages
 
 STAGE_TABLE_CAPTION = "planned cores, memory and pods on each node, and requests in all"

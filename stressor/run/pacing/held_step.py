@@ -2,13 +2,11 @@
 
 from dataclasses import dataclass
 
+from stressor.common.soak_results import MIN_DELIVERED_RATIO
 from stressor.model import Verdict
 from stressor.run.pacing.paced_step import PacedStep
 from stressor.workloads.base import pod_fill
 from stressor.workloads.base.paced_pods import StepFault
-
-MIN_READY_RATIO = 0.9
-"""Of a node's planned pods, as for every other part of a soak."""
 
 
 @dataclass
@@ -24,8 +22,8 @@ class HeldStep(PacedStep):
         ledger = self.ledger
         for node in ledger.step.nodes:
             ready, planned = self.pacing.count_pods(ledger, node), pod_fill.count_wanted_pods(ledger, node)
-            if ready < MIN_READY_RATIO * planned:
-                detail = f"{node} started only {ready} of {planned} pods (limit {MIN_READY_RATIO:.0%})"
+            if ready < MIN_DELIVERED_RATIO * planned:
+                detail = f"{node} started only {ready} of {planned} pods (limit {MIN_DELIVERED_RATIO:.0%})"
                 # Without a stuck pod, the node may only be slow, or stressor may have been.
                 verdict = Verdict.FAIL if pod_fill.is_node_stuck(ledger, node) else Verdict.UNKNOWN
                 self._close(

@@ -5,6 +5,7 @@ wall time must also match the request, and work must have been done.
 """
 
 import re
+from collections.abc import Mapping
 
 from stressor.model import LoadResult, Verdict
 from stressor.workloads.base.tool_output import describe_early_end, describe_exit_code, describe_overrun
@@ -52,6 +53,12 @@ def parse_result(stressor: str, stdout: str, exit_code: int | None, requested_s:
             problems += ("no work was done (possibly OOM-killed)",)
     verdict = Verdict.FAIL if exit_code == 2 else Verdict.UNKNOWN if problems else Verdict.PASS
     return LoadResult(node, verdict, metrics, problems + describe_overrun(metrics.get("wall_s"), requested_s))
+
+
+def compute_busy_cores(metrics: Mapping[str, float]) -> float | None:
+    """Return the cores that the workers really got; None if the result does not say."""
+    cpu_time_s, wall_s = metrics.get("cpu_time_s"), metrics.get("wall_s")
+    return cpu_time_s / wall_s if cpu_time_s is not None and wall_s else None
 
 
 def _parse_metrics(text: str, stressor: str) -> dict[str, float]:

@@ -5,6 +5,7 @@ from statistics import fmean
 
 from stressor.common.units import format_number, try_parse_percent
 from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence, find_etcd_leaders, find_invalid_reasons
+from stressor.workloads.base.stress_ng import compute_busy_cores
 from stressor.workloads.cpu import spec
 
 MIN_CPU_RATIO = 0.7
@@ -34,8 +35,7 @@ def measure_busy_cores(step: StepEvidence) -> BusyCores:
     params = {**spec.DEFAULTS, **step.params}
     workers, load = params["workers"], try_parse_percent(params["load"])
     requested = workers * load if isinstance(workers, int) and load else 0.0
-    times = [(result.metrics.get("cpu_time_s"), result.metrics.get("wall_s")) for result in step.results]
-    achieved = [cpu_s / wall_s for cpu_s, wall_s in times if cpu_s is not None and wall_s]
+    achieved = [cores for result in step.results if (cores := compute_busy_cores(result.metrics)) is not None]
     return BusyCores(requested, fmean(achieved) if achieved and len(achieved) == len(step.nodes) else None)
 
 

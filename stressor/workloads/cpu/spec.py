@@ -138,7 +138,7 @@ parse_result = partial(stress_ng.parse_result, "cpu")
 def parse_busy_cores(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
     """Parse stress-ng's output, and add the cores that its workers really got."""
     result = parse_result(stdout, exit_code, requested_s, node)
-    if not result.metrics.get("wall_s"):
+    busy_cores = stress_ng.compute_busy_cores(result.metrics)
+    if busy_cores is None:
         return result
-    busy_cores = result.metrics["cpu_time_s"] / result.metrics["wall_s"]
     return replace(result, metrics={**result.metrics, BUSY_CORES_METRIC: busy_cores})

@@ -7,6 +7,7 @@ invalidate the step.
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import chain
 
 from stressor.common.results import Finding, Measurement, PhaseResult
 from stressor.common.verdict import merge_verdicts
@@ -44,6 +45,7 @@ from stressor.workloads.soak.health_checks import report_failing_services
 from stressor.workloads.soak.light_load import evaluate_load_size
 from stressor.workloads.soak.objective import evaluate_objective
 from stressor.workloads.soak.resource_trends import evaluate_resource_trends, report_bystander
+from stressor.workloads.soak.stages import STAGE
 from stressor.workloads.soak.trends import LatencyDrift, get_outer_thirds, measure_drift
 
 DRIFT_SIGNALS: Mapping[str, str] = {
@@ -206,7 +208,7 @@ def _find_soak_invalid_reasons(phase: PhaseEvidence, step: StepEvidence) -> tupl
         return tuple(part_results.find_problems_before_stop(step))
     leader_change = "" if step.held is None else describe_leader_change(phase, step.held)
     reasons = (reason for reason in find_invalid_reasons(phase, step) if reason != leader_change)
-    return (*reasons, *part_results.find_part_problems(step), *part_results.find_cpu_shortfalls(step))
+    return (*reasons, *part_results.find_part_problems(step))
 
 
 def _collect_reasons(phase: PhaseEvidence, events: SoakEvents) -> Iterator[str]:
@@ -216,7 +218,9 @@ def _collect_reasons(phase: PhaseEvidence, events: SoakEvents) -> Iterator[str]:
         # A run without polls collected no memory facts for a stopped step.
         if not invalid[step.index] and not has_polls(step):
             invalid[step.index] = tuple(memory_analysis.find_oom_uncertainties(step))
-    yield from format_step_reasons(invalid)
+    is_stage = any(STAGE in step.params for step in phase.steps)
+    # A stage is judged alone, and its share names it.
+    yield from chain.from_iterable(invalid.values()) if is_stage else format_step_reasons(invalid)
     yield from events.reasons
     if not phase.workers_only and not phase.get_tested_series(FSYNC_MEAN_SIGNAL):
         yield "no readings for fsyncs of the etcd"

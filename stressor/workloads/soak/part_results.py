@@ -3,6 +3,8 @@
 from collections.abc import Iterator
 
 from stressor.common.results import Finding
+from stressor.common.soak_results import MIN_DELIVERED_RATIO
+from stressor.common.text import format_name_list
 from stressor.common.units import format_number
 from stressor.controller.capacity.backlog import MAX_IN_FLIGHT, is_backlog_full
 from stressor.controller.parts import format_result_source
@@ -10,14 +12,13 @@ from stressor.model import LoadResult, StepPart, Verdict
 from stressor.workloads.api_distributed import spec as generator_spec
 from stressor.workloads.api_distributed.parse import MEAN_LATENCY, OFFERED
 from stressor.workloads.base.analysis import StepEvidence, get_number
+from stressor.workloads.base.stress_ng import compute_busy_cores
 from stressor.workloads.pods_held import spec as pods_held_spec
 from stressor.workloads.soak.parts import PART_TITLES, REQUESTS_PER_S, describe_part
 from stressor.workloads.soak.step_levels import read_step_levels
 
 MAX_FAILED_REQUEST_RATIO = 0.01
 """Our own choice: hours of requests may meet a dropped connection."""
-MIN_DELIVERED_RATIO = 0.9
-"""The share of the planned requests, traffic or CPU below which a load did not run at its level."""
 
 
 def find_part_problems(step: StepEvidence) -> Iterator[str]:
@@ -32,23 +33,6 @@ def find_part_problems(step: StepEvidence) -> Iterator[str]:
             yield f"{subject}: {shortfall}"
 
 
-def find_cpu_shortfalls(step: StepEvidence) -> Iterator[str]:
-    """Yield the nodes on which a stage stayed below its CPU level. It then shows nothing about that level (I12)."""
-    levels = read_step_levels(step.params, step.parts)
-    if step.stopped or not levels.stage or not levels.cores:
-        return
-    for result in step.results:
-        cpu_time_s, wall_s = result.metrics.get("cpu_time_s"), result.metrics.get("wall_s")
-        if result.node not in step.nodes or cpu_time_s is None or not wall_s:
-            continue
-        cores = cpu_time_s / wall_s
-        if cores < MIN_DELIVERED_RATIO * levels.cores:
-            yield (
-                f"CPU load on {result.node}: only {format_number(cores, 3)} of {levels.cores:g} cores "
-                f"(limit {MIN_DELIVERED_RATIO:.0%}); look for other work on that node, or lower the stages"
-            )
-
-
 def find_problems_before_stop(step: StepEvidence) -> Iterator[str]:
     """Yield the loads that had already failed. A short or missing result is expected only after the stop."""
     for result in step.results_before_stop:
@@ -58,6 +42,7 @@ def find_problems_before_stop(step: StepEvidence) -> Iterator[str]:
 
 def report_parts(step: StepEvidence) -> Iterator[Finding]:
     """Report the parts that were left out, and load that the cluster did not carry."""
+    yield from _report_low_cpu(step)
     for part in step.parts:
         if not part.nodes:
             yield Finding(Verdict.PASS, describe_part(part), code="soak-part-left-out")
@@ -99,6 +84,25 @@ def _describe_shortfall(part: StepPart, result: LoadResult) -> str:
     if part.kind != generator_spec.KIND or reached >= MIN_DELIVERED_RATIO * planned:
         return ""
     return f"only {reached:.0f} of {planned:g} requests/s"
+
+
+def _report_low_cpu(step: StepEvidence) -> Iterator[Finding]:
+    """As in a CPU search, the objective decides, and the answer has only the cores that the pods got (I12)."""
+    levels = read_step_levels(step.params, step.parts)
+    if step.stopped or not levels.stage or not levels.cores:
+        return
+    low_cores = {}
+    for result in step.results:
+        cores = compute_busy_cores(result.metrics)
+        if result.node in step.nodes and cores is not None and cores < MIN_DELIVERED_RATIO * levels.cores:
+            low_cores[result.node] = cores
+    if low_cores:
+        text = (
+            f"pods on {format_name_list(sorted(low_cores))} got as little as "
+            f"{format_number(min(low_cores.values()), 2)} of {levels.cores:g} cores (limit {MIN_DELIVERED_RATIO:.0%})"
+        )
+        advice = "check for other work on those nodes or on their hypervisor, or plan for the cores that they got"
+        yield Finding(Verdict.PASS, text, advice, code="soak-cpu-low")
 
 
 def _report_saturated_api(part: StepPart, result: LoadResult) -> Iterator[Finding]:

@@ -6,7 +6,8 @@ from dataclasses import replace
 
 from stressor.common.request_results import ServerRequests
 from stressor.common.results import PhaseResult
-from stressor.common.soak_results import LoadAmounts, SoakLoad, SoakStage
+from stressor.common.soak_results import MIN_DELIVERED_RATIO, LoadAmounts, SoakLoad, SoakStage
+from stressor.common.units import format_number
 from stressor.controller.parts import format_result_source
 from stressor.model import HEALTH_SIGNAL, Verdict
 from stressor.workloads.api import spec as api_spec
@@ -19,6 +20,7 @@ from stressor.workloads.base.analysis import (
     find_highest_median,
 )
 from stressor.workloads.base.fill_rules import READY_METRIC
+from stressor.workloads.base.stress_ng import compute_busy_cores
 from stressor.workloads.density import spec as density_spec
 from stressor.workloads.pods_held import spec as pods_held_spec
 from stressor.workloads.soak.stages import STAGE
@@ -98,8 +100,8 @@ def describe_stage_answer(stages: Sequence[SoakStage], *, with_cause: bool = Tru
     """Return, for example, "holds at 50%, not at 75%", and what failed there."""
     good = list_good_stages(stages)
     holds = f"holds at {good[-1].share}" if good else ""
-    if good and good[-1].load and good[-1].load.left_out:
-        holds += f" without {' and '.join(good[-1].load.left_out)}"
+    if good and good[-1].load:
+        holds += _describe_missing_load(good[-1].load)
     if len(good) == len(stages):
         return f"{holds}, the highest stage"
     # An inconclusive stage must not hide a failure above it (I12).
@@ -109,6 +111,16 @@ def describe_stage_answer(stages: Sequence[SoakStage], *, with_cause: bool = Tru
     else:
         answer = f"{holds}, and gave no answer at {stage.share}" if good else f"gave no answer at {stage.share}"
     return f"{answer}: {stage.cause or 'that stage was not started'}" if with_cause else answer
+
+
+def _describe_missing_load(load: SoakLoad) -> str:
+    """A share is claimed only with what it lacked (I12). No other load passes below its level."""
+    clauses = [f" without {' and '.join(load.left_out)}"] if load.left_out else []
+    planned_cores = (load.planned.cpu_cores or 0.0) * load.node_count
+    held_cores = load.held.cpu_cores if load.held else None
+    if held_cores is not None and held_cores < MIN_DELIVERED_RATIO * planned_cores:
+        clauses.append(f" with only {format_number(held_cores, 2)} of its {format_number(planned_cores, 2)} cores")
+    return " and".join(clauses)
 
 
 def measure_load(step: StepEvidence) -> SoakLoad:
@@ -127,8 +139,8 @@ def _sum_held_load(step: StepEvidence, planned: LoadAmounts) -> LoadAmounts:
     rates_per_s: list[float | None] = []
     for node in step.nodes:
         metrics = metrics_by_source.get(node, {})
-        cpu_time_s, wall_s, written_bytes = map(metrics.get, ("cpu_time_s", "wall_s", "written_bytes"))
-        cores.append(cpu_time_s / wall_s if cpu_time_s is not None and wall_s else None)
+        cores.append(compute_busy_cores(metrics))
+        written_bytes = metrics.get("written_bytes")
         # stress-ng counts a page again each time that it writes it.
         sizes_bytes.append(written_bytes and min(written_bytes, planned.memory_bytes or 0.0))
     for part in step.parts:
