@@ -270,11 +270,13 @@ LEAK_BYTES, LEAK_SHARE = 128 * 2**20, 0.5
 MIN_LEAK_BYTES = 32 * 2**20
 """A healthy kubelet with churn still gained 4 MiB an hour after its warm-up. That is this much in a night, and half of
 a small process."""
-WARM_UP_SHARE, SLOWED_RATIO = 1 / 8, 0.5
-"""Growth has slowed if it ends below this ratio of its earlier rate. A fast warm-up must hide no leak, so that rate
-leaves out the first share of the time."""
+WARM_UP_SHARE = 1 / 8
+"""A fast warm-up must hide no leak, so the earlier rate of growth leaves out this first share of the time."""
+FORECAST_S, MAX_FORECAST_SHARE = 3600.0, 3 / 8
+"""Growth that is slowing counts at the rate that it would have this much later, or this share of a short hold later.
+A cache takes hours to fill, however long the hold is. Chosen on simulated nights, with other seeds than the tests'."""
 MIN_RISE_SHARE = 0.15
-"""Growth is steady if each half of its time has this share of it. A jump is in one half only."""
+"""Growth is steady if each half of its time has this share of it. A jump or a warm-up is mostly in one half."""
 SCATTER_FACTORS, SMALL_SHARE_SCATTER_FACTORS = (2, 3), (5, 15)
 """By how much the rise in each half must exceed the scatter to be undecided, and to be a leak. Growth below LEAK_SHARE
 needs the second pair, because a large, healthy process wanders by more than LEAK_BYTES. They were
@@ -300,6 +302,7 @@ class MemoryTrend:
     floors: tuple[float, ...]
     sixths: tuple[float, ...]
     n: int
+    hold_s: float
 
     @property
     def subject(self) -> str:
@@ -329,15 +332,17 @@ class MemoryTrend:
         middle = len(self.floors) - 1 - span
         start = middle - span
         floors = _remove_jump(_remove_jump(self.floors, start, middle), middle, middle + span)
-        slopes = _compute_slope(floors[start : middle + 1]), _compute_slope(floors[middle:])
-        growth_bytes, rise_bytes = span * sum(slopes), span * min(slopes)
-        if growth_bytes < _compute_leak_bytes(floors[start]) or rise_bytes < MIN_RISE_SHARE * growth_bytes:
-            return Verdict.PASS
+        first_slope, last_slope = _compute_slope(floors[start : middle + 1]), _compute_slope(floors[middle:])
         warm = min(start, int(WARM_UP_SHARE * len(floors)))
         earlier_slope = _compute_slope(_remove_jump(self.floors, warm, middle)[warm : middle + 1])
-        if slopes[-1] < SLOWED_RATIO * earlier_slope:
+        # A cache that is filling keeps slowing, and a leak does not. So only the rate that lasts is evidence of a leak.
+        # The middles of the earlier time and of the last span are about half of the hold apart.
+        slowing_per_s = max(0.0, earlier_slope - last_slope) / (self.hold_s / 2)
+        lasting_slope = last_slope - slowing_per_s * min(FORECAST_S, MAX_FORECAST_SHARE * self.hold_s)
+        growth_bytes, rise_bytes = span * (first_slope + last_slope), span * min(first_slope, lasting_slope)
+        if growth_bytes < _compute_leak_bytes(floors[start]) or rise_bytes < MIN_RISE_SHARE * growth_bytes:
             return Verdict.PASS
-        is_small_share = growth_bytes < LEAK_SHARE * floors[start]
+        is_small_share = span * (first_slope + lasting_slope) < LEAK_SHARE * floors[start]
         undecided_factor, leak_factor = SMALL_SHARE_SCATTER_FACTORS if is_small_share else SCATTER_FACTORS
         factor = rise_bytes / _compute_scatter_bytes(floors, start)
         if factor < undecided_factor:
@@ -435,7 +440,7 @@ def measure_memory_trends(phase: PhaseEvidence, step: StepEvidence, held: TimeWi
     for key, records in sorted(by_process.items()):
         sixths = _compute_floors(records, LEAK_INTERVALS)
         floors = _compute_floors(records, count) or sixths
-        trends.append(MemoryTrend(*key, floors, sixths, len(records)))
+        trends.append(MemoryTrend(*key, floors, sixths, len(records), held.length_s))
     return tuple(trends)
 
 

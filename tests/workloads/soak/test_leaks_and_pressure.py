@@ -1,5 +1,6 @@
 """Leaks and rising pressure in a soak, from evidence with a known answer."""
 
+import math
 from collections.abc import Callable
 from dataclasses import replace
 from random import Random
@@ -11,7 +12,7 @@ from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepFa
 from stressor.workloads.registry import evaluate_phase
 from stressor.workloads.soak import trends
 from tests.support.phase_evidence import build_phase, build_series
-from tests.support.soak_nights import RECORDED_MIB, RECORDED_NODE_MIB
+from tests.support.soak_nights import NIGHT_S, RECORDED_MIB, RECORDED_NODE_MIB
 from tests.workloads.soak.test_analysis import NODES, build_soak, list_failure_texts
 
 MIB = 2**20
@@ -87,15 +88,30 @@ def test_steady_growth_that_varies_too_much_is_unknown() -> None:
     assert "that may be a leak, but its readings vary too much" in result.reasons[0]
 
 
-def judge_floors(floors_mib: list[float]) -> Verdict:
+def judge_floors(floors_mib: list[float], hold_s: float = NIGHT_S) -> Verdict:
     floors = tuple(mib * MIB for mib in floors_mib)
-    return trends.MemoryTrend(trends.APISERVER_PROGRAM, "n2", floors, floors[:6], len(floors)).verdict
+    return trends.MemoryTrend(trends.APISERVER_PROGRAM, "n2", floors, floors[:6], len(floors), hold_s).verdict
 
 
 @pytest.mark.parametrize("count", [6, 24])
 def test_one_jump_at_any_time_hides_no_leak(count: int) -> None:
     for jump in range(1, count):
         assert judge_floors([500 + 300 * at / count + 150 * (at >= jump) for at in range(count)]) is Verdict.FAIL
+
+
+def test_cache_that_is_still_filling_at_the_end_of_a_stage_is_no_leak() -> None:
+    floors = [2000 - 1000 * math.exp(-at / 17) + 12 * (at % 2) for at in range(24)]
+    assert judge_floors(floors, NIGHT_S / 3) is Verdict.PASS
+
+
+def test_cache_that_fills_for_half_of_a_night_hides_no_leak() -> None:
+    first_half = [305, 437, 515, 544, 652, 711, 756, 801, 817, 900, 929, 957]
+    second_half = [991, 992, 1084, 1116, 1147, 1171, 1178, 1240, 1274, 1296, 1325, 1345]
+    assert judge_floors([*first_half, *second_half]) is Verdict.FAIL
+
+
+def test_kubelet_that_triples_in_a_night_fails_the_first_of_three_stages() -> None:
+    assert judge_floors([55 + 40 * at / 24 for at in range(24)], NIGHT_S / 3) is Verdict.FAIL
 
 
 def test_growth_in_many_small_jumps_is_a_leak() -> None:
