@@ -1,0 +1,1 @@
+"""Whether a cluster is ready, judged from the reports of its runs."""
