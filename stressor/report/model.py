@@ -14,6 +14,7 @@ from stressor.common.soak_results import SoakStage
 from stressor.controller.dependencies import ResumedRun
 from stressor.errors import ExitCode
 from stressor.model import PROVEN, AcceptedFailure, ExcludedNode, HostState, OperatorStop, Verdict
+from stressor.report.cluster_facts import ClusterFacts
 
 RecordData = Mapping[str, object]
 
@@ -330,6 +331,7 @@ class NextAction(StrEnum):
         "verified_unix_s",
         "has_finished",
         "health_checks",
+        "cluster_facts",
     ],
 )
 @dataclass(frozen=True, slots=True)
@@ -343,6 +345,7 @@ class RunReport:
     `leader_note` says who leads etcd, if the run moved the leader and not back.
     `verified_unix_s` is when `stressor cleanup` proved every host free of load, after a run that could not.
     `has_finished`: the controller ended the run. A run that crashed has an exit code, but has not finished.
+    `cluster_facts` is None if the run did not record them.
     """
 
     run: str
@@ -381,6 +384,7 @@ class RunReport:
     verified_unix_s: float | None = None
     has_finished: bool = False
     health_checks: tuple[HealthFact, ...] = ()
+    cluster_facts: ClusterFacts | None = None
 
     @property
     def has_started_load(self) -> bool:
