@@ -40,6 +40,12 @@ soak_for_option = click.option(
 churn_option = click.option(
     "--churn", type=float, metavar="RATE", help="Replace this many pods a second in each soak, up to 2, like 0.2."
 )
+requirements_option = click.option(
+    "--requirements",
+    "requirements_file",
+    metavar="FILE",
+    help="Assess the cluster against these requirements, in YAML (`stressor docs assessment`).",
+)
 stages_option = click.option(
     "--stages", metavar="SHARE,SHARE", help="Soak in up to 10 stages, like 25%,50%,75% of --levels-from."
 )

@@ -65,6 +65,7 @@ class RecordKind(StrEnum):
     VERSIONS = "note.Versions"
     CONFIG_SNAPSHOT = "note.Setup"
     CONTINUED = "note.Continued"
+    REQUIREMENTS = "note.Requirements"
     MANUAL_ABORT = "note.ByHand"
     TEXT = "note.Text"
     FACT = "note.Fact"

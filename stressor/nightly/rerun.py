@@ -72,7 +72,8 @@ def build_rerun_phase_file(path: Path, phase_names: Collection[str], overrides: 
 
 
 _NOT_INHERITED = frozenset(
-    {"phasefile", "phases", "max_duration", "resume", "reason", "output", "soak_for", "stages", "churn", "overrides"}
+    {"phasefile", "phases", "max_duration", "resume", "reason", "output", "requirements_file"}
+    | {"soak_for", "stages", "churn", "overrides"}
 )
 """Parameters of `run` that the rerun does not inherit. Its phase file has --for, --stages, --churn and --set."""
 

@@ -1,61 +1,56 @@
 """`stressor report` and `stressor status`. Both read only the journal, so they work with the API down and after the run
 was killed. `status` reads no config file, because it is used in emergencies."""
 
+import shlex
 import time
+from pathlib import Path
 
 import click
 
-from stressor.common.options import output_option, output_option_with
+from stressor.common.options import output_option, output_option_with, requirements_option
 
 
 @click.command("report")
-@click.argument("run", required=False, help="Run ID or path of a journal. Default: the latest run.")
+@click.argument(
+    "runs", nargs=-1, metavar="[RUN]...", help="Run IDs, or paths of journals, of one cluster. Default: the latest run."
+)
+@requirements_option
 @output_option_with(
     "wide",
     "markdown",
     "html",
     "junit",
     help_text="Output format. wide: like --verbose, with each table row on one line. markdown: the scorecard. "
-    "html: one file with charts. junit: a test case per phase.",
+    "html: one file with charts. junit: a test case per phase, or per requirement.",
 )
 @click.option("-v", "--verbose", is_flag=True, help="Show every step, measurement, missed request, event and host.")
 @click.pass_context
-def report_command(ctx: click.Context, run: str | None, output: str, verbose: bool) -> None:
+def report_command(
+    ctx: click.Context, runs: tuple[str, ...], requirements_file: str | None, output: str, verbose: bool
+) -> None:
     """Show the results of a run and what to do next.
+
+    A report of staging-full, of several runs or with requirements says whether the cluster is ready.
 
     \b
     Example:
       stressor report -o html > report.html
     """
-    from stressor.common.table import get_table_width
-    from stressor.journal.reader import read_journal
-    from stressor.report.builder import build_report
-    from stressor.report.json import render_json_report
-    from stressor.report.junit import render_junit_report
-    from stressor.report.markdown import render_markdown_report
-    from stressor.report.screen import render_screen_report
-    from stressor.report.text import render_text_report
+    from stressor.report.assessment.requirements_file import load_requirements
+    from stressor.report.formats import render_runs
+    from stressor.report.runs import load_reported_runs
     from stressor.state.lookup import find_journal, format_run_argument
 
-    path = find_journal(run)
-    journal = read_journal(path)
-    if output == "html":
-        # Imported lazily, so that the JSON report at the end of a run starts quickly.
-        from stressor.report.html.render import render_html_report
-
-        click.echo(render_html_report(journal).encode(), nl=False)
-        return
-    renderers = {"json": render_json_report, "markdown": render_markdown_report, "junit": render_junit_report}
-    report = build_report(journal)
+    paths = [find_journal(run) for run in runs or (None,)]
+    arguments, requirements = [format_run_argument(path) for path in paths], None
+    if requirements_file is not None:
+        requirements = load_requirements(Path(requirements_file))
+        arguments += ["--requirements", shlex.quote(requirements_file)]
     # This command logs nothing, so `stressor -v report` can only be a request for the details.
-    has_details = verbose or output == "wide" or ctx.find_root().params.get("verbose")
-    if output in renderers:
-        text = renderers[output](report)
-    elif has_details:
-        text = render_text_report(report, get_table_width(output), format_run_argument(path))
-    else:
-        text = render_screen_report(report, format_run_argument(path))
-    click.echo(text, nl=False)
+    has_details = verbose or output == "wide" or bool(ctx.find_root().params.get("verbose"))
+    text = render_runs(load_reported_runs(paths, requirements), output, " ".join(arguments), verbose=has_details)
+    # The page declares UTF-8, whatever the terminal's encoding.
+    click.echo(text.encode() if output == "html" else text, nl=False)
 
 
 @click.command("status")

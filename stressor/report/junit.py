@@ -6,21 +6,25 @@ from xml.etree import ElementTree
 from stressor.common.results import PhaseResult
 from stressor.common.soak_results import SoakStage
 from stressor.common.text import escape_to_ascii
-from stressor.common.verdict import format_verdict
+from stressor.common.verdict import exit_code_to_verdict, format_verdict
 from stressor.common.workers_only import ETCD_NOT_WATCHED
 from stressor.errors import ExitCode
 from stressor.model import Verdict
+from stressor.report.assessment.model import Assessment, Status
 from stressor.report.excluded_nodes import describe_exclusions
 from stressor.report.headline_requests import describe_objectives, describe_phase_misses, describe_soaks
 from stressor.report.headline_text import format_capacity
 from stressor.report.model import RunReport
+from stressor.report.next_step import find_most_urgent_run
 from stressor.report.operator_stop import classify_operator_stop
+from stressor.report.run_notes import list_run_notes
 from stressor.report.scorecard import list_all_phases
 from stressor.report.search.headline import NOT_MEASURED, build_resource_line, describe_limit, list_unmeasured
 from stressor.report.search.text import get_search
 from stressor.report.soak.loads import NOT_STARTED, describe_stage
 
 _JUNIT_ELEMENTS = {Verdict.FAIL: "failure", Verdict.UNKNOWN: "error"}
+_STATUS_VERDICTS = {Status.MET: Verdict.PASS, Status.NOT_MET: Verdict.FAIL, Status.NOT_MEASURED: Verdict.UNKNOWN}
 _COUNTERS = {"failure": "failures", "error": "errors"}
 
 
@@ -35,6 +39,21 @@ def render_junit_report(report: RunReport) -> str:
     counts = {} if skipped == "0" else {"skipped": skipped}
     name = f"{report.cluster or '?'}.{report.suite or '?'}"
     return render_test_suite("stressor run", name, cases, **counts)
+
+
+def render_junit_assessment(assessment: Assessment, reports: Sequence[RunReport]) -> str:
+    """Render a case for the verdict and one for each requirement. A fix that is no requirement fails no case."""
+    message = f"{assessment.verdict}: {assessment.sentence}"
+    details = [message, assessment.scope, *assessment.changes]
+    for number, fix in enumerate(assessment.fixes, 1):
+        details += [f"fix {number}: {fix.problem}", fix.evidence, fix.remedy]
+    details += [*list_run_notes(reports), f"next: {find_most_urgent_run(reports).next_command}"]
+    cases = [_build_case("run", exit_code_to_verdict(assessment.exit_code), message, "; ".join(filter(None, details)))]
+    for row in assessment.requirements:
+        message = f"{row.status}: needed {row.needed}; found {row.found}"
+        text = "; ".join(filter(None, (message, f"source: {row.source}", row.command)))
+        cases.append(_build_case(f"requirement {row.title}", _STATUS_VERDICTS[row.status], message, text))
+    return render_test_suite("stressor run", f"{assessment.cluster or '?'}.assessment", cases)
 
 
 def render_test_suite(title: str, name: str, cases: Sequence[ElementTree.Element], **attributes: str) -> str:

@@ -7,10 +7,13 @@ from stressor.common.results import Measurement, PhaseResult
 from stressor.common.text import escape_to_ascii, format_compact, format_sample_count, format_timestamp
 from stressor.common.workers_only import describe_unwatched_etcd
 from stressor.model import Verdict
+from stressor.report.assessment.model import Assessment
 from stressor.report.excluded_nodes import describe_exclusions
 from stressor.report.headline import build_headline
 from stressor.report.model import CapacityLine, Headline, RunReport
+from stressor.report.next_step import find_most_urgent_run
 from stressor.report.operator_stop import format_run_verdict
+from stressor.report.run_notes import list_run_notes
 from stressor.report.scorecard import (
     SCORECARD_COLUMNS,
     SEVERITY_LABELS,
@@ -34,6 +37,27 @@ _BLOCK_MARKER = re.compile(r"^( *(?:\d+(?=[.)](?: |$))|(?=(?:#+|\+|-+)(?: |$))))
 
 def render_markdown_report(report: RunReport) -> str:
     return "\n".join(_render_markdown_lines(report)) + "\n"
+
+
+def render_markdown_assessment(assessment: Assessment, reports: Sequence[RunReport], *, verbose: bool) -> str:
+    lines = [f"# {assessment.verdict}: {escape_markdown(assessment.cluster or '?')}"]
+    for text in filter(None, (assessment.sentence, assessment.scope, *assessment.changes)):
+        lines += ["", escape_markdown(text)]
+    rows = [(row.title, row.needed, row.found, row.status, row.source) for row in assessment.requirements]
+    lines += ["", "## Requirements", ""]
+    lines += render_markdown_table(("Requirement", "Needed", "Found", "State", "Source"), rows)
+    for row in assessment.requirements:
+        if row.command:
+            lines += ["", f"{escape_markdown(row.title)}: measure it with {_format_command(row.command)}"]
+    lines += ["", "## What to fix", ""] if assessment.fixes else []
+    for number, fix in enumerate(assessment.fixes, 1):
+        lines.append(f"{number}. {escape_markdown(fix.problem)}")
+        lines += [f"    - {escape_markdown(text)}" for text in (fix.evidence, fix.remedy) if text]
+    lines += _render_list("Remarks on the measurement", assessment.remarks if verbose else ())
+    lines += _render_list("Runs", list_run_notes(reports))
+    next_command = _format_command(find_most_urgent_run(reports).next_command)
+    lines += ["", f"Exit code {assessment.exit_code}. Next: {next_command}"]
+    return "\n".join(lines) + "\n"
 
 
 def escape_markdown(text: str) -> str:

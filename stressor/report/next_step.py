@@ -1,6 +1,7 @@
 """Choose the one thing to do after a run, and format its command."""
 
 import shlex
+from collections.abc import Sequence
 from dataclasses import replace
 
 from stressor.common.phase_change import PhaseChange
@@ -48,6 +49,14 @@ def _choose_after_completion(report: RunReport, header: JournalHeader) -> NextAc
     if list_searches(report, Verdict.UNKNOWN) and get_run_args(header):
         return NextAction.REPEAT_SEARCH
     return NextAction.REPORT
+
+
+def find_most_urgent_run(reports: Sequence[RunReport]) -> RunReport:
+    """Return the run whose next step counts: the last, unless the load of an earlier one may be alive (I5)."""
+    for report in reversed(reports):
+        if report.next_action is NextAction.ABORT:
+            return report
+    return reports[-1]
 
 
 def format_next_command(action: NextAction, report: RunReport, header: JournalHeader | None) -> str:

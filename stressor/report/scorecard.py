@@ -10,6 +10,7 @@ from stressor.model import Verdict
 from stressor.report.model import RunReport
 from stressor.report.phase_progress import is_phase_pending, list_inherited_phases
 from stressor.report.resume_command import build_resume_command
+from stressor.report.search.text import format_answer
 
 SCORECARD_COLUMNS = ("phase", "measured", "limit", "verdict", "bottleneck", "confidence")
 SEVERITY_LABELS = {Verdict.FAIL: "FAIL", Verdict.UNKNOWN: "UNKNOWN", Verdict.PASS: "note"}
@@ -44,7 +45,14 @@ def list_all_phases(report: RunReport) -> tuple[PhaseResult, ...]:
 
 def build_scorecard_row(phase: PhaseResult) -> tuple[str, ...]:
     verdict = phase.verdict.upper()
-    return (phase.phase, phase.measured, phase.limit, verdict, phase.bottleneck, phase.confidence)
+    return (phase.phase, describe_measured(phase), phase.limit, verdict, phase.bottleneck, phase.confidence)
+
+
+def describe_measured(phase: PhaseResult) -> str:
+    """A search's `measured` names the level that it asked for. Its answer, what the load got, can be lower."""
+    if phase.verdict is Verdict.PASS and phase.capacity is not None and phase.capacity.search is not None:
+        return f"confirmed {format_answer(phase.capacity)}"
+    return phase.measured
 
 
 def rank_findings(phases: Iterable[PhaseResult]) -> list[tuple[str, Finding]]:

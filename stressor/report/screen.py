@@ -14,6 +14,8 @@ from functools import partial
 from stressor.common.results import PhaseResult
 from stressor.common.text import (
     NextStep,
+    format_command,
+    format_item,
     format_name_list,
     format_next_step,
     format_row,
@@ -25,6 +27,7 @@ from stressor.common.workers_only import describe_unwatched_etcd
 from stressor.errors import COMPLETED_CODES, ExitCode
 from stressor.model import Verdict
 from stressor.objective.render import format_time
+from stressor.report.assessment.model import Assessment
 from stressor.report.capacity import rank_fixes
 from stressor.report.excluded_nodes import describe_exclusions
 from stressor.report.headline_requests import MAX_MISS_SENTENCES, describe_phase_misses, has_light_load
@@ -38,6 +41,7 @@ from stressor.report.headline_text import (
     render_unmeasured_resource,
 )
 from stressor.report.model import BreachFact, CapacityLine, Headline, NextAction, Outcome, RunReport
+from stressor.report.next_step import find_most_urgent_run
 from stressor.report.recovery import render_recovery_outcome
 from stressor.report.safety import describe_safety
 from stressor.report.scorecard import (
@@ -60,6 +64,7 @@ _STOP_CODES = (ExitCode.BREACH, ExitCode.NOT_PROVEN_DEAD, ExitCode.INTERRUPTED, 
 _SEE_DETAILS = "see `stressor report -v`"
 _FEW_HOSTS = 10
 _FEW_PHASES = 4
+_STATUS_INDENT = len("NOT MEASURED  ")
 
 
 @dataclass(slots=True)
@@ -72,15 +77,73 @@ class _Section:
 
 def render_screen_report(report: RunReport, run_argument: str = "") -> str:
     """Render the summary of a journal. `run_argument` selects that journal in a command; by default, the run's ID."""
+    headline = replace(build_screen_headline(report), safety=describe_safety(report))
+    commands = _render_next_steps(report, report.next_action, run_argument)
+    return _render_summary(report, headline, _choose_note(report), commands)
+
+
+def render_screen_assessment(
+    assessment: Assessment, reports: Sequence[RunReport], arguments: str = "", *, verbose: bool = False
+) -> str:
+    """Render an assessment. It is the answer to a long test, so no requirement or fix is left out to fit a screen."""
+    urgent = find_most_urgent_run(reports)
+    lines = format_row("VERDICT", f"{assessment.verdict}  exit code {assessment.exit_code}")
+    # A warning that load may be alive precedes the answer.
+    lines += _render_title(build_screen_headline(urgent))
+    lines += wrap_hanging(assessment.sentence, 0)
+    lines += render_rows("SCOPE", [assessment.scope], MAX_LINES)
+    lines += render_rows("CHANGED", assessment.changes, MAX_LINES)
+    lines += ["", *_render_requirements(assessment), ""]
+    for number, fix in enumerate(assessment.fixes, 1):
+        lines += format_row(f"FIX {number}", fix.problem)
+        lines += render_rows("", [fix.evidence], MAX_LINES)
+        lines += format_item(f"-> {fix.remedy}", 10) if fix.remedy else []
+    lines += render_rows("REMARK", assessment.remarks if verbose else (), MAX_LINES)
+    lines += [""] if assessment.fixes else []
+    for report in reports:
+        lines += _render_assessed_run(report, with_title=report is not urgent)
+    # The rows and fixes have the advice on a search without an answer.
+    is_search_advice = urgent.next_action in (NextAction.DIAGNOSE, NextAction.REPEAT_SEARCH)
+    action = NextAction.REPORT if is_search_advice else urgent.next_action
+    lines += _render_layout(_render_next_steps(urgent, action, arguments))
+    return "\n".join(lines) + "\n"
+
+
+def _render_requirements(assessment: Assessment) -> Iterator[str]:
+    for row in assessment.requirements:
+        yield from wrap_hanging(f"{row.status.upper():<{_STATUS_INDENT}}{row.title}", _STATUS_INDENT)
+        text = f"needed {row.needed}; found {row.found}; source: {row.source}"
+        yield from wrap_hanging(" " * _STATUS_INDENT + text, _STATUS_INDENT)
+        if row.command:
+            yield format_command(row.command, _STATUS_INDENT)
+
+
+def _render_assessed_run(report: RunReport, *, with_title: bool) -> Iterator[str]:
+    headline, overrides = build_screen_headline(report), summarize_overrides(report)
+    yield from _render_run(report)
+    yield from _render_title(headline) if with_title else ()
+    yield from _render_first("WARNING", _describe_warnings(report), 3)
+    yield from _render_reboots(report)
+    # The assessment explains the exit code of a completed run.
+    note = report.leader_note if report.exit_code in COMPLETED_CODES else _choose_note(report)
+    yield from render_rows("NOTE", [note, headline.etcd_growth])
+    yield from _render_journal_notes(report)
+    yield from _render_layout(list(_list_scope_rows(report, ())))
+    yield from _render_overrides(overrides, len(overrides))
+    yield from render_rows("SAFETY", [describe_safety(report)])
+    yield from _render_unproven(report, len(report.proofs))
+    yield from _render_recovery(report)
+
+
+def _render_next_steps(report: RunReport, action: NextAction, run_argument: str) -> list[list[str]]:
     resume_command, next_command = get_resume_hint(report)[1], report.next_command
-    if report.next_action in (NextAction.RESUME, NextAction.PLAN_DEFERRED):
+    if action in (NextAction.RESUME, NextAction.PLAN_DEFERRED):
         resume_command = ""
-    elif report.next_action is NextAction.REPORT:
+    elif action is NextAction.REPORT:
         # The operator has just read the text, so the next step is the report with charts.
         page = shlex.quote(f"stressor-{report.run}.html")
         next_command = f"stressor report {run_argument or report.run} -o html > {page}"
-    headline = replace(build_screen_headline(report), safety=describe_safety(report))
-    return _render_summary(report, headline, _choose_note(report), _render_commands(resume_command, next_command))
+    return _render_commands(resume_command, next_command)
 
 
 def render_brief_report(report: RunReport, headline: Headline, resume_command: str, run_argument: str) -> str:

@@ -9,7 +9,7 @@ from stressor.common.verdict import merge_verdicts
 from stressor.controller.dependencies import ResumedRun
 from stressor.controller.parts import is_part_source
 from stressor.controller.state import Stage
-from stressor.errors import ExitCode
+from stressor.errors import COMPLETED_CODES, ExitCode
 from stressor.journal.digest import SignalTotals
 from stressor.journal.reader import Journal
 from stressor.journal.records import JournalRecord, RecordKind, is_note
@@ -351,7 +351,11 @@ def _finish_report(
             analysed_phases.add(phase.phase)
     evidence = _list_evidence(tuple(step for step in steps if step.phase not in analysed_phases), proofs)
     computed = builder.finish
-    if computed is not None and is_analysed:
+    is_assessed = any(journal.filter_records((RecordKind.REQUIREMENTS,)))
+    if computed is not None and is_assessed and computed.exit_code in COMPLETED_CODES:
+        # The requirements decide, not the phases: a run whose phases all pass can be NOT READY.
+        computed = builder.recorded or RunVerdict(ExitCode.INCONCLUSIVE, "the assessment has not been recorded")
+    elif computed is not None and is_analysed:
         computed = evaluate_run(computed, phases, builder.continued, evidence)
     elif computed is not None and computed.exit_code != ExitCode.NOT_PROVEN_DEAD:
         computed = None

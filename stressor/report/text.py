@@ -31,13 +31,17 @@ from stressor.report.model import (
 )
 from stressor.report.recovery import render_recovery_details
 from stressor.report.request_details import render_request_details, render_trials
-from stressor.report.scorecard import list_all_phases, render_scorecard
+from stressor.report.scorecard import describe_measured, list_all_phases, render_scorecard
 from stressor.report.screen import render_screen_report
 
 
 def render_text_report(report: RunReport, width: float = WIDTH, run_argument: str = "") -> str:
     """Render the full report. `width` applies to its table."""
-    return "\n".join(_render_report_lines(report, width)) + "\n" + render_screen_report(report, run_argument)
+    return render_run_details(report, width) + render_screen_report(report, run_argument)
+
+
+def render_run_details(report: RunReport, width: float) -> str:
+    return "\n".join(_render_report_lines(report, width)) + "\n"
 
 
 def _render_report_lines(report: RunReport, width: float) -> Iterator[str]:
@@ -114,7 +118,7 @@ def _render_phase_details(report: RunReport) -> Iterator[str]:
         if not (phase.measurements or phase.reasons or phase.findings):
             continue
         yield ""
-        yield from format_row("PHASE", f"{phase.phase}: {phase.verdict.upper()}  {phase.measured}")
+        yield from format_row("PHASE", f"{phase.phase}: {phase.verdict.upper()}  {describe_measured(phase)}")
         for measurement in phase.measurements:
             yield from format_item(_format_measurement(measurement))
         for reason in phase.reasons:

@@ -11,6 +11,7 @@ from stressor.common.options import (
     output_option,
     overrides_option,
     pull_secret_option,
+    requirements_option,
     soak_for_option,
     stages_option,
     tolerate_silence_option,
@@ -77,6 +78,7 @@ To stop the load, press Ctrl-C, or run `stressor abort` in any terminal.
     metavar="RUN",
     help="Continue after the last phase that RUN started, or finish its stopped soak if it had --for.",
 )
+@requirements_option
 @notify_option
 @click.option("-d", "--detach", is_flag=True, help="Run in the background; return once the guards are armed.")
 @click.option("--plain", is_flag=True, help="Print progress lines instead of the live screen.")

@@ -59,7 +59,7 @@ class EarlyVerdict:
         # `close` ends a child that hangs.
         with contextlib.suppress(OSError, ValueError):
             output, _ = self.child.communicate(json.dumps({"exit_code": code, "summary": summary}).encode())
-            if self.child.returncode == 0 and not self._has_run_ended:
+            if self.child.returncode == 0 and output and not self._has_run_ended:
                 self.print_line(output.decode())
 
 
@@ -90,8 +90,10 @@ def format_result_line(code: int, text: str, operator_stop: OperatorStop | None 
 
 
 def evaluate_unfinished(journal: Journal, finish: dict[str, object]) -> str:
-    """Return the result line of a run that will end with `finish`."""
+    """Return the result line of a run that will end with `finish`; "" if its requirements decide, not its phases."""
     assert journal.header is not None
+    if any(journal.filter_records((RecordKind.REQUIREMENTS,))):
+        return ""
     last = JournalRecord(journal.digest.end_s, RecordKind.FINISH, finish)
     report = build_report(journal.with_record(last))
     assert report.exit_code is not None

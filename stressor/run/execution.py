@@ -129,6 +129,8 @@ def _record_inputs(request: RunRequest, clock: BootClock, journal: JournalWriter
     journal.append(RecordKind.CONFIG_SNAPSHOT, clock.now_s(), serialize_snapshot(request.config_snapshot))
     if request.resumed_from is not None:
         journal.append(RecordKind.CONTINUED, clock.now_s(), request.resumed_from)
+    if request.requirements is not None:
+        journal.append(RecordKind.REQUIREMENTS, clock.now_s(), request.requirements)
     commands = [line for host in request.inventory.hosts for line in list_manual_abort_commands(host)]
     journal.append(RecordKind.MANUAL_ABORT, clock.now_s(), {"commands": commands})
 

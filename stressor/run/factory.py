@@ -27,6 +27,7 @@ from stressor.kube.pull_secret import PullSecret
 from stressor.model import Inventory, Plan, StopReason, Taint
 from stressor.plan.silence import compute_keepalive_count
 from stressor.plan.soak_runs import SoakInputs
+from stressor.report.assessment.model import Requirements
 from stressor.report.request_lines import MISSES_TOPIC
 from stressor.run.cleanup_process import build_cleanup_command
 from stressor.run.control_server import ControlServer
@@ -100,6 +101,7 @@ class RunRequest:
     gateways: Mapping[str, EtcdGateway] = field(default_factory=dict)
     resumed_from: ResumedRun | None = None
     soak_inputs: SoakInputs | None = None
+    requirements: Requirements | None = None
     hypervisors: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     versions: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     config_snapshot: ConfigSnapshot = ()

@@ -16,17 +16,18 @@ from stressor.common.text import RULE
 from stressor.common.verdict import exit_code_to_verdict, get_verdict_tone
 from stressor.controller.effects import Finish
 from stressor.errors import COMPLETED_CODES, ExitCode
-from stressor.journal.reader import Journal, read_journal
+from stressor.journal.reader import Journal
 from stressor.journal.writer import encode_value
 from stressor.model import OperatorStop, Plan, Verdict
 from stressor.report import records
-from stressor.report.builder import build_report
+from stressor.report.formats import render_runs
 from stressor.report.headline import build_brief_headline
 from stressor.report.headline_requests import describe_phase_misses
-from stressor.report.model import RecoveryFact, RunReport
+from stressor.report.model import RecoveryFact
 from stressor.report.next_step import add_next_step
 from stressor.report.operator_stop import classify_operator_stop
-from stressor.report.screen import render_brief_report, render_screen_report
+from stressor.report.runs import ReportedRuns, load_reported_runs
+from stressor.report.screen import render_brief_report
 from stressor.report.summary import summarize_run
 from stressor.run.evaluation import REPORT_ERRORS, RunEvaluation, compute_report_limit_s
 from stressor.run.subcommand import SubcommandRunner, run_subcommand
@@ -120,17 +121,18 @@ def _paint_verdict(text: str, exit_code: int, operator_stop: OperatorStop | None
     return f"\x1b[1;{_ANSI_COLOURS[tone]}m{verdict_line}\x1b[0m\n{rest}"
 
 
-def encode_summary(report: RunReport, run_argument: str) -> str:
+def encode_summary(runs: ReportedRuns, run_argument: str) -> str:
     """Return the output of the child process."""
+    report = runs.named.report
     document = {
-        "exit_code": report.exit_code,
+        "exit_code": runs.exit_code,
         "operator_stop": classify_operator_stop(report),
         "recovery_verdict": None if report.recovery is None else report.recovery.verdict,
-        "text": render_screen_report(report, run_argument),
+        "text": render_runs(runs, "text", run_argument),
     }
     return json.dumps(document)
 
 
 if __name__ == "__main__":
     path = Path(sys.argv[1])
-    sys.stdout.write(encode_summary(build_report(read_journal(path)), format_run_argument(path)))
+    sys.stdout.write(encode_summary(load_reported_runs([path]), format_run_argument(path)))

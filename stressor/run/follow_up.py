@@ -8,18 +8,17 @@ import os
 import signal
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
+from pathlib import Path
 
-from stressor.cluster.reservation import Reservation, derive_follow_up_name
+from stressor.cluster.reservation import Reservation
 from stressor.common.results import PhaseResult
 from stressor.controller.schedule import validate_plan_duration
-from stressor.errors import COMPLETED_CODES, NOT_STARTED_CODES, ExitCode, Refused
-from stressor.journal.reader import read_journal
+from stressor.errors import COMPLETED_CODES, ExitCode, Refused
 from stressor.model import Plan
 from stressor.plan.service import PlanSource, restrict_to_phases
-from stressor.report.builder import build_report
-from stressor.report.model import RunReport
 from stressor.report.phase_progress import is_phase_pending
-from stressor.state.lifeline import get_journal_path, get_lifeline_path, get_state_dir, read_lifeline
+from stressor.report.runs import list_follow_ups, load_run
+from stressor.state.lifeline import get_lifeline_path, get_state_dir, read_lifeline
 from stressor.state.lookup import find_journal, find_run_entry
 
 RESERVE_VARIABLE = "_STRESSOR_RESERVE_FOLLOW_UP"
@@ -29,11 +28,11 @@ FOLLOWS_VARIABLE = "_STRESSOR_FOLLOWS"
 
 
 class ChainComplete(Exception):
-    """--resume names a run whose suite has already run to its end. `report` is that of the last run."""
+    """--resume names a run whose suite has already run to its end. `journal` is that of the last run."""
 
-    def __init__(self, report: RunReport) -> None:
-        super().__init__(report.run)
-        self.report = report
+    def __init__(self, journal: Path) -> None:
+        super().__init__(journal)
+        self.journal = journal
 
 
 def list_follow_up_plans(source: PlanSource) -> Iterator[Plan]:
@@ -89,28 +88,19 @@ def is_follow_up_due(plan: Plan, source: PlanSource, exit_code: int, phases: Seq
     )
 
 
-def _load_last_report(report: RunReport) -> RunReport:
-    """Return the report of the last follow-up that was not refused, or else `report`."""
-    while (path := get_journal_path(get_state_dir(os.environ), derive_follow_up_name(report.run))).exists():
-        later = build_report(read_journal(path))
-        if later.continued is None or later.continued.run != report.run or later.exit_code in NOT_STARTED_CODES:
-            break
-        report = later
-    return report
-
-
 def select_run_to_resume(run: str, source: PlanSource) -> str:
     """Return the last run of the chain that `run` is in. Raises ChainComplete if it left no phase to run."""
-    given = build_report(read_journal(find_journal(run)))
-    report = _load_last_report(given)
+    given = load_run(find_journal(run))
+    last = [given, *list_follow_ups(given)][-1]
+    report = last.report
     is_same_suite = (report.cluster, report.suite) == (source.inventory.cluster, source.suite.name)
     if (
         is_same_suite
         and report.exit_code in COMPLETED_CODES
         and all(not is_phase_pending(phase) for phase in report.phases)
     ):
-        raise ChainComplete(report)
-    return run if report.run == given.run else report.run
+        raise ChainComplete(last.path)
+    return run if last is given else report.run
 
 
 def merge_phase_results(earlier: Sequence[PhaseResult], later: Sequence[PhaseResult]) -> tuple[PhaseResult, ...]:

@@ -11,6 +11,7 @@ from stressor.plan.service import (
 from stressor.plan.soak_runs import inherit_options
 from stressor.plan.suites import format_phase_file_argument, list_builtin_suites
 from stressor.preflight.next_step import Invocation
+from stressor.report.assessment.model import Requirements
 from stressor.run.notifier import RunNotifier
 from stressor.run.soak_resume import (
     StoppedSoak,
@@ -42,6 +43,9 @@ class RunOptions:
     exclude_nodes: tuple[str, ...] = ()
     notify: str | None = None
     verbose: bool = False
+    requirements_file: str | None = None
+    requirements: Requirements | None = None
+    """Loaded from `requirements_file` once, so that an edit during the run does not reach its follow-up."""
     notifier: RunNotifier = field(default_factory=RunNotifier)
     """Loaded from `notify`, and shared with the follow-up runs."""
     follows: str | None = None
@@ -88,6 +92,7 @@ def build_invocation(options: RunOptions) -> Invocation:
         "--accept-unknown-storage": options.accept_unknown_storage,
         "--resume": options.resume,
         "--notify": options.notify,
+        "--requirements": options.requirements_file,
     }
     pairs = (*given.items(), *(("--accept", text) for text in options.accept))
     run_options = (

@@ -19,6 +19,7 @@ from stressor.common.process import print_stderr
 from stressor.controller.dependencies import ResumedRun
 from stressor.controller.election_timeout import compute_slow_fsync_s
 from stressor.errors import ConfigError, Refused
+from stressor.journal.reader import read_journal
 from stressor.kube.client import connect_cluster as connect_kube
 from stressor.kube.kubeconfig import build_login
 from stressor.kube.model import Kube, NodeFacts
@@ -48,6 +49,8 @@ from stressor.preflight.service import (
     PreflightRequest,
     parse_accept_options,
 )
+from stressor.report.assessment.model import Requirements
+from stressor.report.runs import read_requirements
 from stressor.run import follow_up
 from stressor.run.factory import ApiConnection, RunRequest
 from stressor.run.fitted_suite import fit_suite, require_runnable_plan
@@ -65,11 +68,13 @@ from stressor.run.soak_resume import (
 from stressor.run.storage_check import check_storage_isolation
 from stressor.signals.health_reader import HealthReader, build_health_reader
 from stressor.state.lifeline import Lifeline, check_file_permissions, get_lifeline_path, get_state_dir
+from stressor.state.lookup import find_journal
 from stressor.state.protection import refuse_protected
 from stressor.storage import isolation as storage_isolation
 from stressor.workloads.network import collector as network_collector
 
 API_DEADLINE_S = 10.0
+ASSESSED_SUITE = "staging-full"
 _PREFLIGHT_CHECKS = frozenset(ALL_CHECK_NAMES) - CHECKED_BY_RUN
 
 
@@ -110,6 +115,7 @@ def prepare_request(options: RunOptions, screen: NonBlockingStream, log: Logger)
     """Load, check and plan, without starting anything. Raises ConfigError, Refused or LockHeld."""
     reasons = parse_accept_options(options.accept)
     loaded = _load_suite(options, log)
+    requirements = _choose_requirements(options, loaded)
     lifeline = _prepare_cluster(loaded.inventory, loaded.soak, log)
     discovery = DiscoverySession()
     loaded = _reload_if_hosts_changed(options, loaded, discovery)
@@ -123,7 +129,7 @@ def prepare_request(options: RunOptions, screen: NonBlockingStream, log: Logger)
     print_plan(plan, loaded.source, loaded.resumed_from, preflight.request.invocation)
     request = _add_cluster_facts(request, cluster, preflight.config_collector)
     request = _add_continuation(request, loaded.source)
-    return request, loaded.source
+    return replace(request, requirements=requirements), loaded.source
 
 
 def _load_suite(options: RunOptions, log: Logger) -> _LoadedSuite:
@@ -160,6 +166,22 @@ def _select_remaining_phases(
     enforce_max_duration(source)
     follow_up.enforce_chain_duration(source)
     return source, resumed_from
+
+
+def _choose_requirements(options: RunOptions, loaded: _LoadedSuite) -> Requirements | None:
+    """Return those of the option, else those of the resumed run, else the suite's. None: the run is not assessed."""
+    requirements = options.requirements
+    if requirements is None and options.resume is not None:
+        path = find_journal(options.resume) if loaded.soak is None else loaded.soak.latest.path
+        requirements = read_requirements(read_journal(path))
+    if requirements is None:
+        # The rerun of `stressor nightly` repeats a few phases, which cannot say whether the cluster is ready.
+        return Requirements() if loaded.source.suite.name == ASSESSED_SUITE and not options.follows else None
+    declared = [check.name for check in loaded.inventory.health_checks]
+    if missing := [name for name in requirements.health_checks if name not in declared]:
+        problem = f"the requirements name health checks that the inventory lacks: {', '.join(missing)}"
+        raise ConfigError((f"{problem}. Add them to stressor_health_checks, or remove the requirement.",))
+    return requirements
 
 
 def _prepare_cluster(inventory: Inventory, soak: StoppedSoak | None, log: Logger) -> Lifeline:

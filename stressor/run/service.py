@@ -4,6 +4,7 @@ import contextlib
 import os
 import sys
 from dataclasses import dataclass, replace
+from pathlib import Path
 
 import click
 
@@ -20,9 +21,10 @@ from stressor.plan.service import (
     PlanSource,
 )
 from stressor.plan.silence import compute_keepalive_count
-from stressor.report.json import render_json_report
-from stressor.report.model import Headline, RecoveryFact, RunReport
-from stressor.report.screen import render_screen_report
+from stressor.report.assessment.requirements_file import load_requirements
+from stressor.report.formats import render_runs
+from stressor.report.model import Headline, RecoveryFact
+from stressor.report.runs import load_reported_runs
 from stressor.run import follow_up
 from stressor.run.evaluation import RunEvaluation, evaluate_run, fetch_json_report, record_results, record_verdict
 from stressor.run.execution import execute_run
@@ -64,6 +66,8 @@ def run_suite(options: RunOptions) -> int:
     screen = NonBlockingStream(sys.stderr)
     with open_notifier(options.notify, screen) as notifier:
         notifier.read_subject(options.phasefile, options.inventory)
+        if options.requirements_file is not None:
+            options = replace(options, requirements=load_requirements(Path(options.requirements_file)))
         return _run_and_print_verdict(replace(options, notifier=notifier), screen)
 
 
@@ -71,7 +75,7 @@ def _run_and_print_verdict(options: RunOptions, screen: NonBlockingStream) -> in
     try:
         outcome = _run_once(replace(options, follows=os.environ.get(follow_up.FOLLOWS_VARIABLE)), screen)
     except follow_up.ChainComplete as complete:
-        return _print_completed_chain(complete.report, options)
+        return _print_completed_chain(complete.journal, options)
     except NothingToMeasure as nothing:
         return print_nothing_to_measure(nothing, as_json=options.output == "json")
     except FixableRefusal as refusal:
@@ -189,11 +193,12 @@ def _print_verdict(outcome: RunOutcome, options: RunOptions, screen: NonBlocking
     screen.drain()
 
 
-def _print_completed_chain(report: RunReport, options: RunOptions) -> int:
+def _print_completed_chain(journal: Path, options: RunOptions) -> int:
     """Print the result again, for a script that resumes a suite whose follow-up has already run."""
-    assert report.exit_code is not None
-    print_stderr(f"NOTE  nothing to resume: run {report.run} completed the suite. Nothing was started.")
+    runs = load_reported_runs([journal], options.requirements)
+    assert runs.exit_code is not None
+    print_stderr(f"NOTE  nothing to resume: run {runs.named.report.run} completed the suite. Nothing was started.")
     if options.output == "json":
-        click.echo(render_json_report(report), nl=False)
-    print_stderr(render_screen_report(report).rstrip())
-    return report.exit_code
+        click.echo(render_runs(runs, "json"), nl=False)
+    print_stderr(render_runs(runs, "text").rstrip())
+    return runs.exit_code

@@ -26,11 +26,11 @@ from stressor.report.model import RecoveryFact, UnmeasuredFact
 from stressor.report.screen import render_screen_report
 from stressor.run import service
 from stressor.run.factory import RunRequest
-from stressor.run.final_summary import encode_summary, render_final_summary
+from stressor.run.final_summary import render_final_summary
 from stressor.run.subcommand import SubcommandResult, run_subcommand
 from tests.support import journals
 from tests.support.paths import ROOT
-from tests.support.summaries import build_ended_run, render_without_journal
+from tests.support.summaries import build_ended_run, encode_report, render_without_journal
 
 QUICK_START = Path(__file__).parents[1] / "fixtures" / "cli" / "quick-start.jsonl.xz"
 """The journal of `stressor run capacity` on the stock lab."""
@@ -235,7 +235,7 @@ def test_sigterm_reads_no_journal():
 
 
 def test_i5_journal_with_another_exit_code_is_not_shown():
-    passed = SubcommandResult(0, encode_summary(build_passed_report(), "7f3a").encode())
+    passed = SubcommandResult(0, encode_report(build_passed_report(), "7f3a"))
     assert "VERDICT   UNKNOWN  exit code 98" in render_final_summary(build_ended_run(UNPROVEN), lambda *_: passed)
 
 
@@ -244,7 +244,7 @@ def test_i5_journal_with_another_exit_code_is_not_shown():
 )
 def test_i12_journal_without_the_end_of_the_recovery_is_not_shown(build_items):
     report = build_report(journals.build_journal(build_items()))
-    child = SubcommandResult(0, encode_summary(report, "7f3a").encode())
+    child = SubcommandResult(0, encode_report(report, "7f3a"))
     ended = build_ended_run(Finish(99, report.summary), recovery=replace(LOST, verdict="not recovered"))
     text = flatten(render_final_summary(ended, lambda *_: child))
     assert "no quorum at the end of the run (n2, n3 without a leader); not recovered" in text

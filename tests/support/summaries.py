@@ -4,6 +4,7 @@ import os
 
 from stressor.controller.effects import Finish
 from stressor.report.headline import build_headline
+from stressor.report.runs import LoadedRun, ReportedRuns
 from stressor.run.evaluation import RunEvaluation
 from stressor.run.final_summary import EndedRun, encode_summary, render_final_summary
 from stressor.run.subcommand import SubcommandResult
@@ -16,9 +17,15 @@ def build_ended_run(finish, plan=PLAN, phases=(), headline=None, **fields):
     return EndedRun(journal, plan, RunEvaluation(finish, phases, headline), **fields)
 
 
+def encode_report(report, run_argument):
+    """The output of the summary's child process for an ordinary run."""
+    run = LoadedRun(None, None, report)
+    return encode_summary(ReportedRuns(run, (run,), None), run_argument).encode()
+
+
 def render_run_end(report):
     ended = build_ended_run(Finish(report.exit_code, report.summary), headline=build_headline(report))
-    return render_final_summary(ended, lambda *_: SubcommandResult(0, encode_summary(report, report.run).encode()))
+    return render_final_summary(ended, lambda *_: SubcommandResult(0, encode_report(report, report.run)))
 
 
 def render_without_journal(finish, *, colour=False, **fields):

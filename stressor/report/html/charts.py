@@ -5,7 +5,7 @@ keeps its size on any screen.
 """
 
 import math
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from itertools import groupby
@@ -17,6 +17,7 @@ from stressor.journal.digest import JournalDigest
 from stressor.journal.records import JournalRecord, RecordKind, is_note
 from stressor.journal.unpacking import SampleGroup
 from stressor.model import Comparison, Gate, Plan
+from stressor.report.html.plots import QUIET_SHARE
 from stressor.report.model import BreachFact, StopFact
 from stressor.report.record_text import describe_record
 from stressor.report.records import (
@@ -240,6 +241,7 @@ class SignalChart:
     marks: tuple[TimelineMark, ...]
     rank: int
     slow_limit_s: float | None = None
+    is_far_from_limits: bool = False
 
     @property
     def title(self) -> str:
@@ -300,7 +302,17 @@ def _build_chart(timeline: Timeline, signal: str, fired: bool, min_top: float = 
         gates=gates,
         marks=tuple(mark for mark in timeline.marks if mark.signal in ("", signal)),
         rank=0 if fired else 1 if gates else 2,
+        is_far_from_limits=not fired and _is_far_from_limits(highest, sources.values(), gates),
     )
+
+
+def _is_far_from_limits(highest: float, series: Iterable[Mapping[int, Bucket]], gates: Collection[Gate]) -> bool:
+    """A gap in the readings is never hidden (I4). Neither is a sum, whose single readings are all small."""
+    for buckets in series:
+        if not buckets or any(buckets[index].after_gap for index in sorted(buckets)[1:]):
+            return False
+    has_only_ceilings = bool(gates) and all(gate.comparison is Comparison.ABOVE and not gate.window_s for gate in gates)
+    return has_only_ceilings and all(highest < QUIET_SHARE * gate.limit for gate in gates)
 
 
 def _find_gate_phases(plan: Plan, signal: str) -> dict[Gate, tuple[str, ...]]:

@@ -1,4 +1,5 @@
 // Hover, zoom and live refresh. The page is complete without this script.
+// An assessment has several runs, so no one time axis (data-end), and its charts have no hover or zoom.
 "use strict";
 const POLL_INTERVAL_MS = 2000;
 const FETCH_TIMEOUT_MS = 10000;
@@ -35,7 +36,7 @@ function zoom(middle, length) {
 
 function draw() {
   const [from, to] = getVisibleRange();
-  for (const chart of selectAll(".timeline")) {
+  for (const chart of selectAll("[data-end] .timeline")) {
     select(".zoomed", chart).setAttribute("x", `${(-100 * from) / (to - from)}%`);
     select(".zoomed", chart).setAttribute("width", `${(100 * getSetting("end")) / (to - from)}%`);
     selectAll(".time", chart).forEach((label) => (label.textContent = formatClock(from + (parseFloat(label.getAttribute("x")) / 100) * (to - from))));
@@ -67,7 +68,7 @@ function getPointerRatio(plot, event) {
   return Math.max(0, Math.min(1, (event.clientX - box.left) / box.width));
 }
 const toSeconds = (part) => getVisibleRange()[0] + part * (getVisibleRange()[1] - getVisibleRange()[0]);
-const findPlot = (event) => event.target.closest?.(".timeline .plot");
+const findPlot = (event) => event.target.closest?.("[data-end] .timeline .plot");
 
 function showSelection(plot, a, b) {
   select(".chosen", plot).setAttribute("x", `${100 * Math.min(a, b)}%`);

@@ -11,6 +11,8 @@ from stressor.common.text import format_elapsed
 from stressor.report.html.misses import MissMarks
 
 Formatter = Callable[[float], str]
+QUIET_SHARE = 0.5
+"""A chart whose values all stay below this share of their limit is collapsed. This decides no verdict."""
 _CLOCK_STEPS_S = (1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10800, 21600, 43200)
 _MAX_INTERVALS = 5
 """More labels would overlap on a phone."""
@@ -55,6 +57,7 @@ class LineChart:
     """Named lines. `limit` is on the y axis and `band` and `mark` on the x axis.
 
     Failed and slow requests are `misses` on an axis of time, and `crosses` on an axis of load.
+    A chart in which nothing happened is collapsed, and its `quiet_note` says so.
     """
 
     title: str
@@ -68,6 +71,7 @@ class LineChart:
     misses: tuple[MissMarks, ...] = ()
     crosses: tuple[Marker, ...] = ()
     mark: Marker | None = None
+    quiet_note: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,6 +9,7 @@ style, by hash.
 import base64
 import hashlib
 import json
+from dataclasses import replace
 from functools import cache
 from importlib.resources import files
 
@@ -35,9 +36,12 @@ from stressor.report.excluded_nodes import describe_exclusions
 from stressor.report.headline import build_headline, get_headline_tone
 from stressor.report.html import charts, figures, misses, plots, soak
 from stressor.report.html.charts import Timeline
-from stressor.report.json import render_json_report
+from stressor.report.json import render_json_assessment, render_json_report
 from stressor.report.live import LiveRunStatus
 from stressor.report.model import RunReport
+from stressor.report.next_step import find_most_urgent_run
+from stressor.report.phase_progress import is_phase_pending
+from stressor.report.runs import ReportedRuns
 from stressor.report.search.text import describe_trial
 from stressor.report.soak.loads import (
     STAGE_TABLE_CAPTION,
@@ -52,14 +56,38 @@ from stressor.report.tui.render import Viewport, render_frame
 from stressor.report.tui.state import DashboardState
 
 
-def render_html_report(journal: Journal) -> str:
-    """Render the report of a run, as far as its journal goes."""
-    report, timeline = build_report(journal), Timeline()
-    timeline.apply_digest(journal.digest)
+def render_html_report(journal: Journal, report: RunReport | None = None) -> str:
+    """Render the report of a run, as far as its journal goes. The journal is evaluated unless its `report` is given."""
+    report = report or build_report(journal)
     data = json.loads(render_json_report(report))
-    headline = build_headline(report)
-    context = {"headline": headline, "tone": get_headline_tone(headline, report.exit_code), "data": data}
-    phases = scorecard.list_all_phases(report)
+    return _render_page("page.html.j2", live="", data=data, **_build_run_context(journal, report))
+
+
+def render_html_assessment(runs: ReportedRuns, *, verbose: bool) -> str:
+    """Render an assessment, and below it what each of its runs measured."""
+    assert runs.assessment is not None
+    run_ids = {report.run for report in runs.reports}
+    contexts = []
+    for run in runs.runs:
+        # A phase is shown once, under the run that measured it.
+        report = replace(run.report, phases=tuple(phase for phase in run.report.phases if not is_phase_pending(phase)))
+        if report.continued is not None and report.continued.run in run_ids:
+            report = replace(report, continued=replace(report.continued, phases=(), unmeasured=()))
+        contexts.append(_build_run_context(run.journal, report))
+    return _render_page(
+        "assessment.html.j2",
+        assessment=runs.assessment,
+        runs=contexts,
+        urgent=find_most_urgent_run(runs.reports),
+        verbose=verbose,
+        data=json.loads(render_json_assessment(runs.assessment, runs.reports, runs.named.report)),
+    )
+
+
+def _build_run_context(journal: Journal, report: RunReport) -> dict[str, object]:
+    timeline = Timeline()
+    timeline.apply_digest(journal.digest)
+    headline, phases = build_headline(report), scorecard.list_all_phases(report)
     periods: list[MissPeriod] = []
     soak_timelines = {}
     for phase in phases:
@@ -67,10 +95,13 @@ def render_html_report(journal: Journal) -> str:
             periods += (*phase.requests.periods, *phase.requests.expected_periods)
         if (soak_timeline := soak.build_soak_timeline(phase)) is not None:
             soak_timelines[phase.phase] = soak_timeline
-    marks = misses.build_miss_marks(periods, report.started_unix_s or 0.0, timeline.end_s)
-    return _render_page(
-        report, timeline, live="", phases=phases, misses=marks, soak_timelines=soak_timelines, **context
-    )
+    return _build_signal_context(report, timeline) | {
+        "headline": headline,
+        "tone": get_headline_tone(headline, report.exit_code),
+        "phases": phases,
+        "misses": misses.build_miss_marks(periods, report.started_unix_s or 0.0, timeline.end_s),
+        "soak_timelines": soak_timelines,
+    }
 
 
 def render_live_page(status: LiveRunStatus, timeline: Timeline, dashboard: DashboardState, now_s: float) -> str:
@@ -79,29 +110,24 @@ def render_live_page(status: LiveRunStatus, timeline: Timeline, dashboard: Dashb
     live = "silent" if dashboard.is_silent(now_s) else "aborting" if status.report.stop else "running"
     # Live periods are timed from the run's anchor.
     marks = misses.build_miss_marks(dashboard.requests.periods, 0.0, timeline.end_s)
-    return _render_page(status.report, timeline, live=live, misses=marks, phases=(), screen=screen)
+    context = _build_signal_context(status.report, timeline)
+    return _render_page("page.html.j2", live=live, misses=marks, phases=(), soak_timelines={}, screen=screen, **context)
 
 
-def _render_page(report: RunReport, timeline: Timeline, **context: object) -> str:
+def _build_signal_context(report: RunReport, timeline: Timeline) -> dict[str, object]:
     breaches = (*report.warnings, report.stop.breach if report.stop else None)
     fired = frozenset(breach.signal for breach in breaches if breach is not None)
-    style, script = read_asset("page.css"), read_asset("page.js")
     breach_chart = charts.build_breach_chart(timeline, report.stop)
     shown = breach_chart.signal if breach_chart else None
-    return (
-        load_environment()
-        .get_template("page.html.j2")
-        .render(
-            report=report,
-            timeline=timeline,
-            breach_chart=breach_chart,
-            charts=[chart for chart in charts.build_signal_charts(timeline, fired) if chart.signal != shown],
-            style=style,
-            script=script,
-            policy=f"style-src '{hash_for_csp(style)}'; script-src '{hash_for_csp(script)}'",
-            **context,
-        )
-    )
+    others = [chart for chart in charts.build_signal_charts(timeline, fired) if chart.signal != shown]
+    return {"report": report, "timeline": timeline, "breach_chart": breach_chart, "charts": others}
+
+
+def _render_page(template: str, **context: object) -> str:
+    style, script = read_asset("page.css"), read_asset("page.js")
+    policy = f"style-src '{hash_for_csp(style)}'; script-src '{hash_for_csp(script)}'"
+    assets = {"style": style, "script": script, "policy": policy}
+    return load_environment().get_template(template).render(assets=assets, **context)
 
 
 @cache
@@ -131,6 +157,7 @@ def load_environment() -> jinja2.Environment:
         "list_overrides": scorecard.list_overrides,
         "describe_unwatched_etcd": describe_unwatched_etcd,
         "describe_exclusions": describe_exclusions,
+        "describe_measured": scorecard.describe_measured,
         "get_resume_hint": scorecard.get_resume_hint,
         "rank_findings": scorecard.rank_findings,
         "build_phase_charts": figures.build_phase_charts,

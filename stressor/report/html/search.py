@@ -7,7 +7,7 @@ from stressor.common.search_results import SearchSummary, SearchTrial, TrialOutc
 from stressor.common.text import format_compact
 from stressor.common.units import format_duration, format_number
 from stressor.report.capacity import format_amount
-from stressor.report.html.plots import LineChart, Marker, Point, build_axis
+from stressor.report.html.plots import QUIET_SHARE, LineChart, Marker, Point, build_axis
 from stressor.report.search.text import describe_trial, format_answer, get_miss_counts
 
 _HEADROOM = 1.05
@@ -32,6 +32,9 @@ def build_search_charts(capacity: Capacity, search: SearchSummary, *, has_passed
     misses = _list_points(trials, unit, _get_missed_percent)
     allowed_percent = 100 * (1 - objective.share)
     crosses = [Marker(trial.value, describe_trial(trial, unit)) for trial in trials if _get_p99_s(trial) is None]
+    # A level without a value is never hidden (I4).
+    is_fast = not crosses and all(point.y < QUIET_SHARE * objective.within_s for point in latencies)
+    has_no_miss = len(misses) == len(trials) and not any(get_miss_counts(trial)[0] for trial in search.trials)
     latency_chart = LineChart(
         title="p99 latency against load",
         caption=f"Of the probe's {search.judged} to the worst API server, in the last trial at each level.",
@@ -42,6 +45,7 @@ def build_search_charts(capacity: Capacity, search: SearchSummary, *, has_passed
         limit=Marker(objective.within_s, f"objective: within {format_duration(objective.within_s)}"),
         crosses=tuple(crosses),
         mark=answer,
+        quiet_note="far below the objective at every level" if is_fast else "",
     )
     miss_chart = LineChart(
         title="Misses against load",
@@ -52,6 +56,7 @@ def build_search_charts(capacity: Capacity, search: SearchSummary, *, has_passed
         lines=(("missed", misses),),
         limit=Marker(allowed_percent, f"objective: at most {_format_percent(allowed_percent)}"),
         mark=answer,
+        quiet_note="none" if has_no_miss else "",
     )
     return [latency_chart, miss_chart]
 

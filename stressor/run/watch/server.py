@@ -13,12 +13,13 @@ from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 
 from stressor.errors import ConfigError, JournalError
-from stressor.journal.reader import read_journal
 from stressor.journal.records import JournalRecord
 from stressor.net.server import CLIENT_TIMEOUT_S, BoundedServer
+from stressor.report.formats import render_runs
 from stressor.report.html.charts import Timeline
-from stressor.report.html.render import render_html_report, render_live_page
+from stressor.report.html.render import render_live_page
 from stressor.report.live import CompactedJournal
+from stressor.report.runs import load_reported_runs
 from stressor.report.tail import JournalTail
 from stressor.report.tui.state import DashboardState
 
@@ -36,7 +37,7 @@ class LivePage:
         with self._lock:
             self._tail.poll_records(self._apply_records)
             if self._board.finish is not None:
-                self._final = self._final or render_html_report(read_journal(self._tail.path))
+                self._final = self._final or render_runs(load_reported_runs([self._tail.path]), "html")
                 return self._final
             if (header := self._tail.header) is None:
                 raise JournalError("the run has not started its journal")

@@ -1,0 +1,23 @@
+"""How the runs of an assessment ended, and what they did not watch, for the formats that have no rows for that."""
+
+from collections.abc import Sequence
+
+from stressor.common.workers_only import describe_unwatched_etcd
+from stressor.report.excluded_nodes import describe_exclusions
+from stressor.report.headline import build_headline
+from stressor.report.model import Outcome, RunReport
+from stressor.report.safety import describe_safety
+from stressor.report.scorecard import summarize_overrides
+
+
+def list_run_notes(reports: Sequence[RunReport]) -> list[str]:
+    """Return a sentence or a few for each run. A stop, an exclusion and an override are never left out (I12)."""
+    notes = []
+    for report in reports:
+        headline = build_headline(report)
+        clauses = [describe_safety(report), describe_exclusions(report), *summarize_overrides(report)]
+        if report.plan is not None and report.plan.workers_only:
+            clauses.append(describe_unwatched_etcd(report.plan.omitted_gates))
+        ending = [] if headline.outcome is Outcome.COMPLETED else [f"{headline.title}.", *headline.sentences]
+        notes.append(" ".join((f"Run {report.run} ({report.suite}):", *ending, "; ".join(filter(None, clauses)))))
+    return notes
