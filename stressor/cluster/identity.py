@@ -76,11 +76,11 @@ def fetch_reported_cluster(inventory: Inventory) -> ReportedCluster | None:
     return ReportedCluster(uid, frozenset(addresses))
 
 
-def verify_cluster_identity(state_dir: Path, inventory: Inventory, kube: Kube) -> None:
-    """Raise Refused unless `kube` is the inventory's cluster and the one stored under its name, then store its UID.
+def verify_cluster_identity(state_dir: Path, inventory: Inventory, kube: Kube) -> str:
+    """Raise Refused unless `kube` is the inventory's cluster and the one stored under its name. Return its UID.
 
-    On first contact without a pin, the cluster must contain an inventory node, so that a wrong context is never
-    remembered. Also raises KubeError and ConfigError.
+    The UID is stored. On first contact without a pin, the cluster must contain an inventory node, so that a wrong
+    context is never remembered. Also raises KubeError and ConfigError.
     """
     uid = kube.get_cluster_uid(deadline_s=API_DEADLINE_S)
     remembered = read_stored_uid(state_dir, inventory)
@@ -95,6 +95,7 @@ def verify_cluster_identity(state_dir: Path, inventory: Inventory, kube: Kube) -
             code="cluster-not-recognized",
         )
     store_cluster_uid(state_dir, inventory, uid)
+    return uid
 
 
 def store_cluster_uid(state_dir: Path, inventory: Inventory, uid: str) -> None:

@@ -19,6 +19,7 @@ WIDTH = 80
 RULE = "-" * 62
 _SI_PREFIXES, _SI_PREFIX_THRESHOLD = "kMGT", 99999.5
 _BACKQUOTED = re.compile(r"`[^`]+`")
+_URL_CREDENTIALS = re.compile(r"(?<=://)[^\s/]+@")
 _UNBREAKABLE_SPACE = "\0"
 """Stands for a space while text is wrapped. Printable text cannot contain it."""
 
@@ -28,6 +29,11 @@ def escape_to_ascii(text: str) -> str:
     flat = " ".join(text.splitlines())
     escaped = flat.encode("ascii", "backslashreplace").decode("ascii")
     return "".join(c if c.isprintable() else f"\\x{ord(c):02x}" for c in escaped)
+
+
+def mask_url_credentials(lines: Iterable[str]) -> tuple[str, ...]:
+    """Arguments, errors and mount sources may have a URL with a password. Chats and reports have more readers."""
+    return tuple(_URL_CREDENTIALS.sub("***@", line) for line in lines)
 
 
 def format_row(label: str, text: str) -> list[str]:

@@ -9,8 +9,9 @@ from collections.abc import Sequence
 from stressor.common.text import format_name_list
 from stressor.errors import ConfigError
 from stressor.init.distros import detect_unsupported_distro
-from stressor.init.providers import COMMANDS_WITHOUT_LOAD, detect_provider
+from stressor.init.providers import COMMANDS_WITHOUT_LOAD
 from stressor.kube.model import NodeFacts
+from stressor.kube.nodes import detect_provider
 
 _NAME_THE_HOSTS = (
     "list all hosts with --hosts FILE and give those of the control plane group=control_plane, "

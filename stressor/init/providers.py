@@ -1,24 +1,11 @@
-"""Recognise managed Kubernetes services, and nodes that cannot run a guard, from what the API says of them. No I/O."""
+"""Recognise nodes that cannot run a guard, from what the API says of them. No I/O."""
 
 import re
-from collections.abc import Iterable
 from dataclasses import dataclass
 
 from stressor.kube.model import NodeFacts
-from stressor.kube.nodes import is_windows_node
+from stressor.kube.nodes import detect_provider, is_windows_node
 
-_PROVIDER_BY_MARKER = {
-    "eks.amazonaws.com/": "EKS",
-    "-eks-": "EKS",
-    "cloud.google.com/gke-": "GKE",
-    "-gke.": "GKE",
-    # Other labels with this prefix are also set on self-managed clusters in Azure.
-    "kubernetes.azure.com/cluster": "AKS",
-    "doks.digitalocean.com/": "DigitalOcean Kubernetes",
-    "lke.linode.com/": "LKE",
-    "hypershift.openshift.io/": "OpenShift with a hosted control plane",
-}
-"""Parts of a node's label names or of its kubelet version."""
 _EKS_COMPUTE_TYPES = {"fargate": "EKS Fargate", "auto": "EKS Auto Mode"}
 _AUTOPILOT_NODE_PREFIX = "gk3-"
 _EC2_PROVIDER_ID = re.compile(r"aws://.*/(i-[0-9a-f]+)")
@@ -45,12 +32,6 @@ class UnsupportedPlatform:
 
 
 WINDOWS = UnsupportedPlatform("Windows", "can run neither a guard nor the Linux load image")
-
-
-def detect_provider(nodes: Iterable[NodeFacts]) -> str | None:
-    """Return the name of the managed service that the nodes seem to belong to."""
-    texts = {text for node in nodes for text in (node.kubelet_version, *node.labels)}
-    return next((name for marker, name in _PROVIDER_BY_MARKER.items() if any(marker in text for text in texts)), None)
 
 
 def detect_unsupported_platform(node: NodeFacts) -> UnsupportedPlatform | None:

@@ -8,11 +8,12 @@ from stressor.discovery.model import EtcdStatus
 from stressor.init.discovery import ApiDiscovery
 from stressor.init.distros import ETCD_DEFAULTS, detect_unsupported_distro
 from stressor.init.matching import DraftHost, is_trusted
-from stressor.init.providers import COMMANDS_WITHOUT_LOAD, detect_provider
+from stressor.init.providers import COMMANDS_WITHOUT_LOAD
 from stressor.init.render import InventoryDraft
 from stressor.init.survey import SurveyedHost
 from stressor.inventory.route_settings import DEFAULT_SSH_CONFIG, NO_SSH_CONFIG
 from stressor.kube.model import NodeFacts
+from stressor.kube.nodes import detect_provider
 from stressor.model import Role
 from stressor.ssh.base import list_hops
 

@@ -64,6 +64,7 @@ class RecordKind(StrEnum):
     SOAK = "note.Soak"
     VERSIONS = "note.Versions"
     CONFIG_SNAPSHOT = "note.Setup"
+    CLUSTER = "note.Cluster"
     CONTINUED = "note.Continued"
     REQUIREMENTS = "note.Requirements"
     MANUAL_ABORT = "note.ByHand"

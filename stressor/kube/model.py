@@ -125,7 +125,7 @@ class NodeRequests:
     """Total requests of a node's unfinished pods, as the scheduler counts them; None if unparsable.
 
     `addresses` counts pods without hostNetwork. `containers` includes sidecars. `images` has (namespace/container,
-    image) for system pods.
+    image) for system pods. `without_load` has the totals of the other pods, if some are stressor's.
     """
 
     node: str
@@ -135,6 +135,7 @@ class NodeRequests:
     addresses: int = 0
     containers: int = 0
     images: tuple[tuple[str, str], ...] = ()
+    without_load: "NodeRequests | None" = None
 
 
 @dataclass(frozen=True, slots=True)

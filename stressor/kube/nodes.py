@@ -1,10 +1,23 @@
-"""Match inventory hosts to Kubernetes nodes."""
+"""Match inventory hosts to Kubernetes nodes, and recognise Windows nodes and managed services."""
 
 from collections.abc import Iterable
 from typing import Protocol, TypeVar
 
 from stressor.kube.model import NodeFacts
 from stressor.model import Host, Role
+
+_PROVIDER_BY_MARKER = {
+    "eks.amazonaws.com/": "EKS",
+    "-eks-": "EKS",
+    "cloud.google.com/gke-": "GKE",
+    "-gke.": "GKE",
+    # Other labels with this prefix are also set on self-managed clusters in Azure.
+    "kubernetes.azure.com/cluster": "AKS",
+    "doks.digitalocean.com/": "DigitalOcean Kubernetes",
+    "lke.linode.com/": "LKE",
+    "hypershift.openshift.io/": "OpenShift with a hosted control plane",
+}
+"""Parts of a node's label names or of its kubelet version."""
 
 
 class NodeIdentity(Protocol):
@@ -48,6 +61,12 @@ def has_node_role(host: Host) -> bool:
 
 def is_windows_node(node: NodeFacts) -> bool:
     return node.labels.get("kubernetes.io/os") == "windows" or node.os_image.startswith("Windows")
+
+
+def detect_provider(nodes: Iterable[NodeFacts]) -> str | None:
+    """Return the name of the managed service that the nodes seem to belong to."""
+    texts = {text for node in nodes for text in (node.kubelet_version, *node.labels)}
+    return next((name for marker, name in _PROVIDER_BY_MARKER.items() if any(marker in text for text in texts)), None)
 
 
 def map_node_boot_ids(hosts: Iterable[Host], nodes: Iterable[NodeFacts]) -> dict[str, str]:

@@ -435,6 +435,7 @@ def _is_job_live(job: ApiObject) -> bool:
 
 def sum_node_requests(node: str, pods: Sequence[ApiObject]) -> NodeRequests:
     """Sum the requests of one node's pods."""
+    others = [pod for pod in pods if RUN_LABEL not in get_labels(pod)]
     return NodeRequests(
         node=node,
         cpu_cores=sum_pod_requests(pods, "cpu"),
@@ -443,6 +444,7 @@ def sum_node_requests(node: str, pods: Sequence[ApiObject]) -> NodeRequests:
         addresses=sum(not (pod.get("spec") or {}).get("hostNetwork") for pod in pods),
         containers=sum(_count_long_running(pod.get("spec") or {}) for pod in pods),
         images=tuple(sorted({pair for pod in pods if _is_system_pod(pod) for pair in _list_images(pod)})),
+        without_load=sum_node_requests(node, others) if len(others) < len(pods) else None,
     )
 
 

@@ -6,7 +6,7 @@ docs/running.md lists the serious findings.
 """
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from enum import StrEnum
 from fnmatch import fnmatchcase
 from types import MappingProxyType
@@ -29,11 +29,15 @@ _DROP_IN_BY_SETTING = {"evictionHard": "50-eviction.conf", "systemReserved": "50
 
 @dataclass(frozen=True, slots=True)
 class KubeletConfigSource:
-    """Where a kubelet reads its settings: its drop-in directory, if any, and its flags without dashes."""
+    """Where a kubelet reads its settings: its drop-in directory, if any, and its flags without dashes.
+
+    `is_managed`: a provider runs the control plane.
+    """
 
     distro: Distro | None = None
     drop_in_dir: str = ""
     flags: frozenset[str] = frozenset()
+    is_managed: bool = False
 
 
 def format_kubelet_fix(
@@ -53,13 +57,17 @@ def format_kubelet_fix(
                 return f"{file}: {{{_KUBELET_CONFIG_HEADER}, {merged}}}; {unit}"
             return f'/etc/rancher/{origin.distro}/config.yaml, to kubelet-arg: "{flag}"; {unit}'
         case Distro.OPENSHIFT:
-            return f"a KubeletConfig with spec: {{kubeletConfig: {{{replaced}}}}}"
+            selector = "the machineConfigPoolSelector of the node's pool"
+            return f"a KubeletConfig with spec: {{kubeletConfig: {{{replaced}}}}} and {selector}"
         case Distro.TALOS:
             return f"machine config: {{machine: {{kubelet: {{extraConfig: {{{replaced}}}}}}}}}"
         case Distro.KUBEADM if name not in origin.flags:
             edit = "run `kubectl edit -n kube-system configmap kubelet-config`"
             update = "on each node, run `kubeadm upgrade node phase kubelet-config`"
-            return f"{edit} and set {replaced}; {update} and restart kubelet"
+            return f"{edit} and set {replaced} in data.kubelet; {update} and `systemctl restart kubelet`"
+        case None if origin.is_managed:
+            # A change on the node itself is lost when the provider replaces it.
+            return f"in the node pool's kubelet configuration or launch template: {replaced}; replace its nodes"
         case _ if name in origin.flags:
             return f'add to the kubelet command line: "--{flag}"; restart kubelet'
         case _:
@@ -121,6 +129,17 @@ class SettingFinding:
     fix: str = ""
     is_memory_threshold: bool = False
 
+    @property
+    def is_fine(self) -> bool:
+        return self.severity in (SettingSeverity.GOOD, SettingSeverity.NOTE)
+
+    @property
+    def code(self) -> str:
+        """The stable name of the problem, such as eviction-hard-unsafe. Empty if there is none."""
+        slug = "".join(f"-{char.lower()}" if char.isupper() else char for char in self.setting)
+        slug = slug.replace(".", "-").replace("_", "-")
+        return "" if self.is_fine else f"{slug}-{'unknown' if self.severity is SettingSeverity.UNKNOWN else 'unsafe'}"
+
 
 @dataclass(frozen=True, slots=True)
 class KubeletConfig:
@@ -168,30 +187,31 @@ def _audit_kubelet(config: NodeConfig) -> Iterator[SettingFinding]:
     hard = {
         signal: threshold for signal, threshold in kubelet.eviction_hard.items() if threshold not in DISABLED_THRESHOLDS
     }
-    yield _audit_eviction(config, kubelet, hard)
-    yield from _audit_disk_thresholds(hard)
+    wanted = {signal: threshold for signal, threshold in UPSTREAM_EVICTION_HARD.items() if signal not in hard}
+    if MEMORY_SIGNAL in hard and _is_threshold_low(hard[MEMORY_SIGNAL]):
+        wanted[MEMORY_SIGNAL] = UPSTREAM_EVICTION_HARD[MEMORY_SIGNAL]
+    # Memory and disk get the same fix, so that following one does not undo the other.
+    fix = format_kubelet_fix(config.origin, "evictionHard", wanted, {**hard, **wanted})
+    yield _audit_memory_threshold(config, kubelet, hard, fix)
+    yield _audit_disk_thresholds(hard, fix)
     if MEMORY_SIGNAL not in kubelet.eviction_soft:
         reason = "no soft threshold for memory: pods are evicted without a grace period"
         yield SettingFinding(SettingSeverity.NOTE, "evictionSoft", reason)
     yield _audit_reservations(config, kubelet)
 
 
-def _audit_eviction(config: NodeConfig, kubelet: KubeletConfig, hard: Mapping[str, str]) -> SettingFinding:
+def _audit_memory_threshold(
+    config: NodeConfig, kubelet: KubeletConfig, hard: Mapping[str, str], fix: str
+) -> SettingFinding:
     """Check that the kubelet evicts pods before the OOM killer runs."""
-    missing = {signal: threshold for signal, threshold in UPSTREAM_EVICTION_HARD.items() if signal not in hard}
-    is_too_low = MEMORY_SIGNAL in hard and _is_threshold_low(hard[MEMORY_SIGNAL])
-    wanted = missing | ({MEMORY_SIGNAL: UPSTREAM_EVICTION_HARD[MEMORY_SIGNAL]} if is_too_low else {})
-    if not wanted:
-        reason = f"evicts below {MEMORY_SIGNAL} {hard[MEMORY_SIGNAL]}"
-        return SettingFinding(SettingSeverity.GOOD, "evictionHard", reason, is_memory_threshold=True)
-    fix = format_kubelet_fix(config.origin, "evictionHard", wanted, {**hard, **wanted})
-    if MEMORY_SIGNAL in missing:
+    if MEMORY_SIGNAL not in hard:
         reason = _explain_missing_threshold(config, kubelet, hard)
         return SettingFinding(SettingSeverity.SERIOUS, "evictionHard", reason, fix, is_memory_threshold=True)
-    reason = f"no {', '.join(missing)}: no pods are evicted when a disk fills up"
-    if is_too_low:
-        reason = f"{MEMORY_SIGNAL} {hard[MEMORY_SIGNAL]} is below the upstream default of {wanted[MEMORY_SIGNAL]}"
-    return SettingFinding(SettingSeverity.MINOR, "evictionHard", reason, fix, is_memory_threshold=is_too_low)
+    threshold = f"{MEMORY_SIGNAL} {hard[MEMORY_SIGNAL]}"
+    if _is_threshold_low(hard[MEMORY_SIGNAL]):
+        reason = f"{threshold} is below the upstream default of {UPSTREAM_EVICTION_HARD[MEMORY_SIGNAL]}"
+        return SettingFinding(SettingSeverity.MINOR, "evictionHard", reason, fix, is_memory_threshold=True)
+    return SettingFinding(SettingSeverity.GOOD, "evictionHard", f"evicts below {threshold}", is_memory_threshold=True)
 
 
 def _explain_missing_threshold(config: NodeConfig, kubelet: KubeletConfig, hard: Mapping[str, str]) -> str:
@@ -209,14 +229,26 @@ def _is_threshold_low(threshold: str) -> bool:
     return size is not None and minimum is not None and size < minimum
 
 
-def _audit_disk_thresholds(hard: Mapping[str, str]) -> Iterator[SettingFinding]:
-    changed = [
-        f"{signal} {hard[signal]} (upstream {threshold})"
-        for signal, threshold in UPSTREAM_EVICTION_HARD.items()
-        if signal != MEMORY_SIGNAL and hard.get(signal, threshold) != threshold
-    ]
-    if changed:
-        yield SettingFinding(SettingSeverity.NOTE, "evictionHard", ", ".join(changed))
+def _audit_disk_thresholds(hard: Mapping[str, str], fix: str) -> SettingFinding:
+    """Check that the kubelet evicts pods before its file system is full. That also holds the images by default."""
+    upstream = {signal: threshold for signal, threshold in UPSTREAM_EVICTION_HARD.items() if signal != MEMORY_SIGNAL}
+    missing = [signal for signal in upstream if signal not in hard]
+    if "nodefs.available" in missing or "nodefs.inodesFree" in missing:
+        event = "fills up" if "nodefs.available" in missing else "runs out of inodes"
+        reason = f"no {', '.join(missing)}: no pods are evicted when a disk {event}"
+        return SettingFinding(SettingSeverity.MINOR, "evictionHard", reason, fix)
+    thresholds, severity = [], SettingSeverity.GOOD
+    for signal, default in upstream.items():
+        if hard.get(signal) == default:
+            thresholds.append(f"{signal} {default}")
+        elif signal in hard:
+            thresholds.append(f"{signal} {hard[signal]} (upstream {default})")
+            severity = SettingSeverity.NOTE
+    reason = f"evicts below {', '.join(thresholds)}"
+    if missing:
+        reason += f"; no {', '.join(missing)}, which only a separate file system for images needs"
+        severity = SettingSeverity.NOTE
+    return SettingFinding(severity, "evictionHard", reason)
 
 
 def _audit_reservations(config: NodeConfig, kubelet: KubeletConfig) -> SettingFinding:
@@ -303,12 +335,11 @@ def _audit_sysctls(config: NodeConfig) -> Iterator[SettingFinding]:
 NODE_CONFIG_CHECK = "node-config"
 
 
-def check_node_config(host: str, config: NodeConfig, live: KubeletConfig | None = None) -> tuple[CheckFinding, ...]:
-    """Return one finding per setting. `live`, the running kubelet's configuration, takes precedence over its files."""
-    if config.kubelet_count == 0 and live is None:
+def check_node_config(host: str, config: NodeConfig) -> tuple[CheckFinding, ...]:
+    """Return one finding per setting."""
+    if config.kubelet_count == 0 and config.kubelet is None:
         return (CheckFinding(NODE_CONFIG_CHECK, host, CheckLevel.SKIP, "no kubelet runs here"),)
-    effective = config if live is None else replace(config, kubelet=live)
-    return tuple(_to_check_finding(host, finding) for finding in audit_node_config(effective))
+    return tuple(_to_check_finding(host, finding) for finding in audit_node_config(config))
 
 
 def check_imported_image(host: str, kubelet: KubeletConfig, image: str) -> tuple[CheckFinding, ...]:
@@ -328,12 +359,7 @@ def check_imported_image(host: str, kubelet: KubeletConfig, image: str) -> tuple
 
 
 def _to_check_finding(host: str, finding: SettingFinding) -> CheckFinding:
-    slug = "".join(f"-{char.lower()}" if char.isupper() else char for char in finding.setting)
-    slug = slug.replace(".", "-").replace("_", "-")
     if finding.severity is SettingSeverity.UNKNOWN:
-        return make_unknown_finding(
-            NODE_CONFIG_CHECK, host, CheckLevel.WARN, finding.reason, finding.fix, code=f"{slug}-unknown"
-        )
-    level = CheckLevel.PASS if finding.severity in (SettingSeverity.GOOD, SettingSeverity.NOTE) else CheckLevel.WARN
-    code = f"{slug}-unsafe" if level is CheckLevel.WARN else ""
+        return make_unknown_finding(NODE_CONFIG_CHECK, host, CheckLevel.WARN, finding.reason, finding.fix, finding.code)
+    level, code = CheckLevel.PASS if finding.is_fine else CheckLevel.WARN, finding.code
     return CheckFinding(NODE_CONFIG_CHECK, host, level, f"{finding.setting}: {finding.reason}", finding.fix, code=code)

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 
 from stressor.cluster import config_snapshot
 from stressor.cluster.config_snapshot import ConfigTopic
@@ -14,7 +14,7 @@ from stressor.kube.images import is_local_image
 from stressor.kube.model import AccessQuery, Kube
 from stressor.kube.nodes import match_nodes
 from stressor.kubelet import audit, parse
-from stressor.kubelet.audit import KubeletConfig
+from stressor.kubelet.audit import KubeletConfig, NodeConfig
 from stressor.model import Host, Inventory
 
 MAX_CONCURRENT_QUERIES = 8
@@ -29,11 +29,14 @@ class NodeConfigCheck:
     """The node-config host check. If `get_live_config` returns None for a host, its files are used.
 
     With `record`, the host is also queried for the settings that a run records. `image` is the load image.
+    `configs` receives each host's effective settings.
     """
 
     get_live_config: Callable[[str], KubeletConfig | None] = lambda _: None
     record: SettingsRecorder | None = None
     image: str = ""
+    is_managed: bool = False
+    configs: dict[str, NodeConfig] = field(default_factory=dict)
     NAME = audit.NODE_CONFIG_CHECK
 
     def build_command(self, host: Host) -> tuple[str, ...]:
@@ -51,9 +54,12 @@ class NodeConfigCheck:
             with suppress(ValueError):
                 flags = config_snapshot.select_kubelet_flags(parse.parse_kubelet_flags(reading.facts))
                 self.record(ConfigTopic.KUBELET_FLAGS, reading.host, flags)
-        config, live = parse.parse_node_config(reading.facts), self.get_live_config(reading.host)
-        findings = audit.check_node_config(reading.host, config, live)
-        kubelet = live or config.kubelet
+        config = parse.parse_node_config(reading.facts)
+        # The running kubelet's configuration takes precedence over its files.
+        kubelet = self.get_live_config(reading.host) or config.kubelet
+        config = replace(config, kubelet=kubelet, origin=replace(config.origin, is_managed=self.is_managed))
+        self.configs[reading.host] = config
+        findings = audit.check_node_config(reading.host, config)
         if kubelet is not None and is_local_image(self.image):
             findings += audit.check_imported_image(reading.host, kubelet, self.image)
         return findings

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from dataclasses import replace
 
+from stressor.common.text import mask_url_credentials
 from stressor.controller.effects import Finish
 from stressor.errors import COMPLETED_CODES, ExitCode
 from stressor.nightly.regression_messages import build_regression_notifications
@@ -20,7 +21,7 @@ from stressor.nightly.run_details import get_operator_stop, parse_phases
 from stressor.notify.messages import Notification, NotificationEvent
 from stressor.regression.verdict_render import describe_gaps
 from stressor.report.request_lines import has_failed_with_misses
-from stressor.run.notifications import build_end_notification, describe_phase_causes, mask_url_credentials
+from stressor.run.notifications import build_end_notification, describe_phase_causes
 from stressor.stats.changepoint import ChangeStatus
 
 

@@ -7,7 +7,7 @@ cause gives one finding.
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from stressor.cluster import api_checks
 from stressor.cluster import checks as cluster_checks
@@ -17,7 +17,6 @@ from stressor.common.checks import Check, CheckFinding, CheckLevel
 from stressor.common.workers_only import ETCD_NOT_WATCHED
 from stressor.config.load_image import select_load_image
 from stressor.controller.parts import expand_parts
-from stressor.controller.quorum import list_etcd_hosts
 from stressor.controller.rate_limit import is_apiserver_load
 from stressor.errors import ConfigError, KubeError
 from stressor.kube import openshift, scheduling
@@ -41,6 +40,7 @@ from stressor.preflight.admission_collector import check_plan_admission
 from stressor.preflight.checks import admission, capacity, images, rbac, routes, storage
 from stressor.preflight.checks.storage import NO_PROVISIONER
 from stressor.preflight.image_collector import RuntimeInspector, check_load_image
+from stressor.preflight.readings import ClusterReadings
 from stressor.probe.planning import list_needed_permissions
 from stressor.ssh.base import Remote
 from stressor.ssh.connect import connect_with_fallback
@@ -93,6 +93,7 @@ class ClusterChecker:
     runtimes: RuntimeInspector | None = None
     standby_hosts: tuple[str, ...] = ()
     unused_workers: frozenset[str] = frozenset()
+    readings: ClusterReadings = field(default_factory=ClusterReadings)
 
     def run(self) -> tuple[CheckFinding, ...]:
         """Connect and run the selected checks. API errors become findings."""
@@ -212,10 +213,7 @@ class ClusterChecker:
             for node in all_nodes
             if node.control_plane
         )
-        is_external = bool(self.inventory.list_hosts_with_role(Role.ETCD))
-        control_plane = self.inventory.list_hosts_with_role(Role.CONTROL_PLANE)
-        voters = list_etcd_hosts(self.inventory.hosts) if is_external else control_plane
-        return storage.check_failure_domains(voters, nodes)
+        return storage.check_control_plane_taints(nodes)
 
     def _check_images(self, kube: Kube) -> tuple[CheckFinding, ...]:
         image = select_load_image(None, self.inventory) if self.plan is None else self.plan.image
@@ -249,6 +247,7 @@ class ClusterChecker:
             if requested:
                 raise
             return storage.check_storage_classes((), None)
+        self.readings.storage_classes = listed
         findings = storage.check_storage_classes(requested, listed)
         if self.plan is None:
             return findings
@@ -279,6 +278,7 @@ class ClusterChecker:
 
     def _read_node_capacities(self, kube: Kube) -> tuple[capacity.NodeCapacity, ...]:
         requests = {entry.node: entry for entry in kube.list_node_requests(deadline_s=API_DEADLINE_S)}
+        self.readings.node_requests = requests
         if self.config_collector is not None:
             self.config_collector.record_images(requests.values())
         return tuple(
@@ -339,6 +339,7 @@ def _get_manifest_labels(manifest: Mapping[str, object]) -> Mapping[str, str]:
 # `run` and `preflight` share the storage isolation query, so they cannot disagree.
 
 KUBELET_DIR = "/var/lib/kubelet"
+_MAX_COMPARED_WORKERS = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -385,6 +386,23 @@ def query_storage_isolation(
         )
     decision = isolation.decide_storage_load(pairs, inventory, unknown_reason=unknown_reason)
     return IsolationResult(pairs, decision)
+
+
+def compare_worker_mounts(
+    inventory: Inventory, unused_workers: frozenset[str], connect: Callable[[Host], Remote]
+) -> tuple[isolation.IsolationFinding, ...]:
+    """Compare where pods write with each etcd, for a few workers. No storage system is asked, because that is slow."""
+    etcd_locations = isolation.list_etcd_locations(inventory)
+    etcd_hosts = {location.host for location in etcd_locations}
+    # An unused worker may be down, and would delay the run. One that runs etcd is the most likely to share its disk.
+    workers = [host for host in inventory.list_hosts_with_role(Role.WORKER) if host.name not in unused_workers]
+    if not workers or not etcd_locations:
+        return ()
+    workers.sort(key=lambda host: host.name not in etcd_hosts)
+    load = [isolation.StorageLocation(h.name, h.scratch_dir or KUBELET_DIR) for h in workers[:_MAX_COMPARED_WORKERS]]
+    return isolation.compare_mounts(
+        read_load_mounts(load, inventory.hosts, connect), read_etcd_mounts(etcd_locations, inventory.hosts, connect)
+    )
 
 
 def locate_class_volumes(names: Iterable[str], kube: Kube) -> storage_collector.VolumesByClass:

@@ -51,6 +51,7 @@ from stressor.plan.node_choice import choose_node, list_standby_hosts
 from stressor.plan.obstacles import FitOptions, Obstacle
 from stressor.plan.service import API_DEADLINE_S, PlanSource
 from stressor.preflight.phase_obstacles import ObstacleFinder
+from stressor.preflight.readings import ClusterReadings
 from stressor.signals.sampler import build_etcd_scraper
 from stressor.state.known_clusters import read_stored_uid
 from stressor.state.lifeline import get_state_dir
@@ -75,7 +76,12 @@ def fetch_unavailable_workers(inventory: Inventory) -> tuple[ExcludedNode, ...]:
         return ()
 
 
-def fit_to_cluster(source: PlanSource, options: FitOptions, connect: Connect = connect_by_route) -> FittedSuite:
+def fit_to_cluster(
+    source: PlanSource,
+    options: FitOptions,
+    connect: Connect = connect_by_route,
+    readings: ClusterReadings | None = None,
+) -> FittedSuite:
     """Return the suite as it can run now. Raises Refused if the nodes of a saved plan have changed their size."""
     if not needs_fitting(source) and not _list_phases_needing_addresses(source):
         resolved, problems = resolve_on_cluster(source, connect)
@@ -86,11 +92,16 @@ def fit_to_cluster(source: PlanSource, options: FitOptions, connect: Connect = c
     except (ConfigError, KubeError) as error:
         # This concerns every phase. The problem refuses the run even if the API answers preflight (I11).
         return replace(fit_offline(source, options), notes=(), problems=(f"the nodes cannot be listed: {error}",))
-    return _fit_with_api(source, options, kube, nodes, connect)
+    return _fit_with_api(source, options, kube, nodes, connect, readings or ClusterReadings())
 
 
 def _fit_with_api(
-    unfitted: PlanSource, options: FitOptions, kube: Kube, nodes: Mapping[str, NodeFacts], connect: Connect
+    unfitted: PlanSource,
+    options: FitOptions,
+    kube: Kube,
+    nodes: Mapping[str, NodeFacts],
+    connect: Connect,
+    readings: ClusterReadings,
 ) -> FittedSuite:
     counters = _read_etcd_members(unfitted, connect)
     source, notes = _choose_nodes(unfitted, counters, nodes, read_node_requests(unfitted.planned_phases, kube))
@@ -99,7 +110,7 @@ def _fit_with_api(
     source, pace_notes = reduce_forbidden_writes(source, find_write_ban(source.inventory, options, usage_by_host))
     source, budget_obstacles = _budget_writes(source, usage_by_host, options)
     source, level_problems = resolve_phase_levels(source, connect)
-    finder = ObstacleFinder(source, options, kube, connect)
+    finder = ObstacleFinder(source, options, kube, connect, readings)
 
     def find_obstacles(phases: Sequence[Phase]) -> ObstaclesByPhase:
         obstacles = dict(finder.find_obstacles(phases))

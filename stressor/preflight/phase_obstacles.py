@@ -5,7 +5,7 @@ import time
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from stressor.common.checks import CheckFinding, CheckLevel, HostCheck, ScriptOutput, evaluate_check
 from stressor.controller.quorum import list_etcd_hosts
@@ -22,6 +22,7 @@ from stressor.plan.service import API_DEADLINE_S, PlanSource
 from stressor.preflight.checks import admission, capacity, etcd_snapshot, images, rbac, scratch, selinux, storage
 from stressor.preflight.cluster_collector import ClusterChecker, list_load_locations, query_storage_isolation
 from stressor.preflight.image_collector import RuntimeInspector
+from stressor.preflight.readings import ClusterReadings
 from stressor.ssh.base import Completed
 from stressor.state.lifeline import get_state_dir
 from stressor.workloads.registry import get_workload
@@ -69,6 +70,7 @@ class ObstacleFinder:
     options: FitOptions
     kube: Kube
     connect: Connect
+    readings: ClusterReadings = field(default_factory=ClusterReadings)
 
     def find_obstacles(self, phases: Sequence[Phase]) -> ObstaclesByPhase:
         optional = [phase for phase in phases if phase.is_optional]
@@ -139,6 +141,7 @@ class ObstacleFinder:
         inventory, reason = self.source.inventory, self.options.unknown_storage_reason
         locations = list_load_locations(replace(self.source.suite, phases=(phase,)))
         result = query_storage_isolation(locations, inventory, reason, lambda host: self.connect(host, 0))
+        self.readings.storage_pairs += result.pairs
         yield from list_storage_obstacles(phase, result.pairs, inventory, reason)
 
     def _build_obstacles(self, phase: Phase, findings: Sequence[CheckFinding]) -> Iterator[Obstacle]:

@@ -32,6 +32,7 @@ from stressor.journal.writer import encode_value
 from stressor.model import UnmeasuredPhase
 from stressor.plan.advised_options import render_advised_command
 from stressor.plan.overview import render_unmeasured
+from stressor.preflight.checks.storage import QUORUM_LOSS_CODES
 from stressor.preflight.next_step import Invocation, suggest_next_step, suggest_problem_command
 from stressor.preflight.summary import (
     REJECTION_CODES,
@@ -204,7 +205,7 @@ def _render_verdict(result: PreflightResult, shown: Sequence[Problem]) -> Iterat
     elif result.invocation.only:
         label, state = "PASS", f"passed the selected checks only ({', '.join(result.invocation.only)})"
     else:
-        label, state = "PASS", "is protected" if result.is_protected else "is ready"
+        label, state = "PASS", "is protected" if result.is_protected else "is ready to be tested"
     yield from format_row(label, f"cluster {result.cluster} {state}{': ' if details else ''}{details}")
 
 
@@ -216,10 +217,14 @@ def _count_problems(problems: Iterable[Problem]) -> str:
 
 
 def render_run_notice(result: PreflightResult) -> str:
-    """Render what `stressor run` prints about its preflight: the counts, and what an abort depends on."""
+    """Render what `stressor run` prints about its preflight: the counts, a way to lose quorum, and what abort needs."""
     counts = _count_problems(p for p in result.list_problems() if not is_advice(p.first, result.topics))
     text = f"{counts}; details: `{result.invocation.format_preflight()}`" if counts else "passed"
-    return "\n".join((*format_row("preflight", text), *_render_abort_dependencies(result)))
+    lines = format_row("preflight", text)
+    for finding in result.findings:
+        if finding.code in QUORUM_LOSS_CODES:
+            lines += render_finding(finding)
+    return "\n".join((*lines, *_render_abort_dependencies(result)))
 
 
 def _render_abort_dependencies(result: PreflightResult) -> Iterator[str]:

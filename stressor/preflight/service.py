@@ -30,10 +30,11 @@ from stressor.config.settings import ELECTION_TIMEOUT_S, load_settings
 from stressor.controller.election_timeout import compute_slow_fsync_s, resolve_slow_fsync_s
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.controller.schedule import resolve_trip_limits
+from stressor.discovery.model import EtcdStatus
 from stressor.drill.records import list_expected_backstops
 from stressor.errors import ConfigError, KubeError, RemoteError
 from stressor.etcd.maintenance.snapshot import find_latest_snapshot_time, get_snapshot_dir
-from stressor.etcd.model import DbUsage, get_db_usage
+from stressor.etcd.model import MemberCounters, get_db_usage
 from stressor.etcd.probes import api as probes_api
 from stressor.inventory.loader import open_inventory
 from stressor.kube.model import THROTTLED_REMEDY, KubeThrottled
@@ -77,6 +78,7 @@ from stressor.preflight.checks import (
 from stressor.preflight.checks.registry import HOST_CHECKS
 from stressor.preflight.cluster_collector import (
     ClusterChecker,
+    compare_worker_mounts,
     list_load_locations,
     list_possible_load_locations,
     query_storage_isolation,
@@ -94,6 +96,7 @@ from stressor.preflight.host_discovery import DiscoverySession
 from stressor.preflight.image_collector import RuntimeInspector
 from stressor.preflight.login_collector import LoginCollector
 from stressor.preflight.next_step import Invocation
+from stressor.preflight.readings import ClusterReadings
 from stressor.preflight.refused_phases import list_refused_phases
 from stressor.preflight.render import PreflightResult, format_host_line, render_refusal, render_run_notice
 from stressor.preflight.summary import Topic
@@ -148,6 +151,7 @@ NEEDS_DISCOVERY = frozenset(
     {
         *(etcd_metrics.NAME, etcd.BASELINE_CHECK, etcd.PROBE_RATE_CHECK, etcd.DB_SIZE_CHECK, etcd_snapshot.NAME),
         *(guard.GUARD_CHECK, checks.BYSTANDERS_CHECK, storage.ISOLATION_CHECK, free_disk.NAME),
+        storage.FAILURE_DOMAIN_CHECK,
     }
 )
 """Checks that use the hosts' etcd settings."""
@@ -155,6 +159,8 @@ NEEDS_LEVELS = frozenset({capacity.MEMORY_CHECK, capacity.QUOTA_CHECK})
 """Checks that compare the size of the load with the nodes."""
 
 ClusterCheck = Callable[[], tuple[CheckFinding, ...]]
+EtcdMembers = Mapping[str, MemberCounters | None]
+"""The metrics of each member with a metrics URL. None: they could not be read."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -184,6 +190,7 @@ class PreflightRequest:
     """How `suite` was fitted to the cluster, for `stressor preflight`."""
     fit_failures: tuple[CheckFinding, ...] = ()
     """Found while the suite was fitted, and reported with the cluster's findings."""
+    readings: ClusterReadings = field(default_factory=ClusterReadings)
 
     @property
     def record_settings(self) -> SettingsRecorder | None:
@@ -372,6 +379,13 @@ def _run_checks(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckFin
     with ThreadPoolExecutor(max_workers=MAX_CONCURRENT_CHECKS, thread_name_prefix="cluster") as pool:
         is_enabled = request.is_selected(audit.NODE_CONFIG_CHECK)
         kubelets = pool.submit(_read_live_kubelets, request.inventory, request.record_settings, is_enabled=is_enabled)
+        node_config_check = NodeConfigCheck(
+            partial(_get_live_kubelet, kubelets),
+            request.record_settings,
+            _get_image(request),
+            request.inventory.workers_only,
+            request.readings.node_configs,
+        )
         memory_check = capacity.build_memory_check(request.plan)
         inspector = HostInspector(
             request.discovery.connect,
@@ -380,7 +394,7 @@ def _run_checks(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckFin
             request.inventory.disposable,
             request.get_guard_limits(),
             (
-                NodeConfigCheck(partial(_get_live_kubelet, kubelets), request.record_settings, _get_image(request)),
+                node_config_check,
                 memory_check,
                 *selinux.build_checks(request.plan),
                 EtcdMetricsCheck(request.inventory, request.discovery.hosts, 2 * request.slow_fsync_s),
@@ -390,19 +404,12 @@ def _run_checks(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckFin
             probe=request.discovery.probes.probe,
             reads_route_boot_ids=compares_boot_ids,
         )
-        futures = [
-            pool.submit(check) for name, check in _build_cluster_checks(request).items() if request.is_selected(name)
-        ]
+        cluster_checks = _build_cluster_checks(request, pool.submit(_read_etcd_members, request))
+        futures = [pool.submit(check) for name, check in cluster_checks.items() if request.is_selected(name)]
+        if request.config_collector is not None:
+            futures.append(pool.submit(_record_worker_mounts, request))
         if compares_boot_ids or any(map(request.is_selected, cluster_collector.API_CHECK_NAMES)):
-            inventory = request.inventory
-            known_uid = read_stored_uid(get_state_dir(os.environ), inventory)
-            collector = request.config_collector
-            runtimes = RuntimeInspector(inventory, get_state_dir(os.environ), collector)
-            standby = () if request.fitted is None else request.fitted.standby_hosts
-            checker = ClusterChecker(
-                inventory, request.plan, request.is_selected, collector, known_uid, runtimes, standby
-            )
-            futures.append(pool.submit(replace(checker, unused_workers=request.unused_workers).run))
+            futures.append(pool.submit(_build_cluster_checker(request).run))
         host_findings = list[CheckFinding]()
         for host, findings in inspector.inspect_hosts(request.inventory.hosts):
             host_findings += findings
@@ -427,6 +434,21 @@ def _run_checks(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckFin
             passed = (stored_routes.LIFELINE_UP_TO_DATE,) if request.is_selected(stored_routes.LIFELINE_CHECK) else ()
             cluster_findings = (*cluster_findings, *(list_findings(update) or passed))
         yield "", cluster_findings
+
+
+def _build_cluster_checker(request: PreflightRequest) -> ClusterChecker:
+    inventory, state_dir = request.inventory, get_state_dir(os.environ)
+    return ClusterChecker(
+        inventory,
+        request.plan,
+        request.is_selected,
+        request.config_collector,
+        read_stored_uid(state_dir, inventory),
+        RuntimeInspector(inventory, state_dir, request.config_collector),
+        () if request.fitted is None else request.fitted.standby_hosts,
+        request.unused_workers,
+        request.readings,
+    )
 
 
 def _get_image(request: PreflightRequest) -> str:
@@ -552,7 +574,7 @@ def require_preflight(
     return tuple(accepted)
 
 
-def _build_cluster_checks(request: PreflightRequest) -> Mapping[str, ClusterCheck]:
+def _build_cluster_checks(request: PreflightRequest, members: Future[EtcdMembers]) -> Mapping[str, ClusterCheck]:
     inventory, state = request.inventory, get_state_dir(os.environ)
     remote = [host for host in inventory.hosts if host.transport is not Transport.LOCAL]
     unused_workers = request.unused_workers
@@ -572,7 +594,8 @@ def _build_cluster_checks(request: PreflightRequest) -> Mapping[str, ClusterChec
         storage.ISOLATION_CHECK: lambda: _check_storage(request),
         etcd.BASELINE_CHECK: lambda: _check_baseline(request),
         etcd.PROBE_RATE_CHECK: lambda: _check_probe_rate(request),
-        etcd.DB_SIZE_CHECK: lambda: _check_db_sizes(request),
+        etcd.DB_SIZE_CHECK: lambda: _check_db_sizes(request, members.result()),
+        storage.FAILURE_DOMAIN_CHECK: lambda: _check_quorum(request, members.result()),
         etcd_access.ETCDCTL_CHECK: lambda: etcd_access.check_etcd_access(request.plan, inventory),
         api_checks.API_CHECK: lambda: _check_api_servers(request),
         credentials.NAME: lambda: _check_api_credentials(request),
@@ -642,6 +665,13 @@ def _check_storage(request: PreflightRequest) -> tuple[CheckFinding, ...]:
     return storage.check_storage_isolation(result.pairs, inventory, needed=needed, unknown_reason=None)
 
 
+def _record_worker_mounts(request: PreflightRequest) -> tuple[CheckFinding, ...]:
+    """This is only for the run's record. Storage load has its own check, which may refuse it."""
+    connect = request.discovery.connect
+    request.readings.mount_pairs = compare_worker_mounts(request.inventory, request.unused_workers, connect)
+    return ()
+
+
 def _sample_idle_etcd(request: PreflightRequest) -> Mapping[str, etcd.SampleWindows]:
     """Sample every etcd with a metrics URL, including bystanders."""
     members = [host for host in request.inventory.hosts if host.etcd_metrics_url]
@@ -669,28 +699,49 @@ def _check_baseline(request: PreflightRequest) -> tuple[CheckFinding, ...]:
     )
 
 
-def _check_db_sizes(request: PreflightRequest) -> tuple[CheckFinding, ...]:
-    """Check the database size of all members that have a metrics URL, concurrently."""
-    inventory = request.inventory
-    members = [host for host in list_etcd_hosts(inventory.hosts) if host.etcd_metrics_url]
-    if not members:
-        return (
-            Check(etcd.DB_SIZE_CHECK).skip(
-                ETCD_NOT_WATCHED if inventory.workers_only else "no host has an etcd_metrics_url"
-            ),
-        )
+def _read_etcd_members(request: PreflightRequest) -> EtcdMembers:
+    """Scrape all members once, concurrently, for the two checks that need it."""
+    if not request.is_selected(etcd.DB_SIZE_CHECK) and not request.is_selected(storage.FAILURE_DOMAIN_CHECK):
+        return {}
+    members = [host for host in list_etcd_hosts(request.inventory.hosts) if host.etcd_metrics_url]
     with ThreadPoolExecutor(max_workers=MAX_CONCURRENT_CHECKS) as pool:
-        return tuple(pool.map(lambda host: etcd.check_etcd_db_size(host.name, _read_db_usage(host, request)), members))
+        return dict(pool.map(lambda host: (host.name, _read_etcd_member(host, request)), members))
 
 
-def _read_db_usage(host: Host, request: PreflightRequest) -> DbUsage | None:
+def _read_etcd_member(host: Host, request: PreflightRequest) -> MemberCounters | None:
     try:
         metrics = build_etcd_scraper(host, request.discovery.connect)(API_DEADLINE_S)
     except RemoteError:
         return None
     if request.record_settings is not None:
         request.record_settings(ConfigTopic.ETCD, host.name, config_snapshot.parse_etcd_settings(metrics))
-    return get_db_usage(probes_api.parse_counters(metrics, at_s=0.0))
+    return probes_api.parse_counters(metrics, at_s=0.0)
+
+
+def _check_db_sizes(request: PreflightRequest, members: EtcdMembers) -> tuple[CheckFinding, ...]:
+    if not members:
+        reason = ETCD_NOT_WATCHED if request.inventory.workers_only else "no host has an etcd_metrics_url"
+        return (Check(etcd.DB_SIZE_CHECK).skip(reason),)
+    return tuple(etcd.check_etcd_db_size(name, get_db_usage(counters)) for name, counters in members.items())
+
+
+def _check_quorum(request: PreflightRequest, members: EtcdMembers) -> tuple[CheckFinding, ...]:
+    """A host counts as a voter unless it is known to run a learner, or no etcd at all (I11)."""
+    if request.inventory.workers_only:
+        return ()
+    voters, unread = [], []
+    for host in list_etcd_hosts(request.inventory.hosts):
+        counters, discovered = members.get(host.name), request.discovery.hosts.get(host.name)
+        is_learner = None if counters is None else counters.is_learner
+        is_absent = host.no_etcd_reason or (discovered is not None and discovered.etcd is EtcdStatus.ABSENT)
+        if is_learner or (is_absent and not host.etcd_metrics_url):
+            continue
+        voters.append(host)
+        if is_learner is None:
+            unread.append(host.name)
+    finding = storage.check_hypervisors(voters, unread)
+    request.readings.etcd_voters, request.readings.quorum = tuple(host.name for host in voters), finding
+    return (finding,)
 
 
 def _check_snapshot(request: PreflightRequest, host_findings: Iterable[CheckFinding]) -> tuple[CheckFinding, ...]:

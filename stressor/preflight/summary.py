@@ -81,7 +81,6 @@ _GENERAL_ADVICE_CODES = frozenset(
         "image-not-imported",
         "jump-host-config-unknown",
         "optional-tool-missing",
-        "quorum-on-one-hypervisor",
         "shared-route-dependency",
         "sshd-gssapi",
         "sshd-per-source-penalties",

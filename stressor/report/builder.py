@@ -14,6 +14,7 @@ from stressor.report.model import (
     RunReport,
 )
 from stressor.report.phases import evaluate_phases
+from stressor.report.records import parse_cluster_facts
 from stressor.report.search.advice import add_search_advice
 from stressor.report.search.bottleneck import measure_idle_fsyncs
 from stressor.report.stop_evidence import add_stop_evidence
@@ -24,6 +25,8 @@ def build_report(journal: Journal) -> RunReport:
     """Build the report. Records of unknown kinds are listed and otherwise ignored."""
     report = summarize_run(journal, evaluate_phases(journal))
     report = replace(report, health_checks=tuple(summarize_health_checks(journal)))
+    for record in journal.filter_records((RecordKind.CLUSTER,)):
+        report = replace(report, cluster_facts=parse_cluster_facts(record.data))
     # Stored results are those of a report, and have their advice already.
     if not any(journal.filter_records((RecordKind.RESULTS,))):
         report = add_search_advice(add_advice_commands(report, journal), journal)

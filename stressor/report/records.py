@@ -34,6 +34,7 @@ from stressor.model import (
     UnmeasuredPhase,
     Verdict,
 )
+from stressor.report.cluster_facts import ClusterFacts
 from stressor.report.model import (
     BreachFact,
     CapacityLine,
@@ -265,6 +266,11 @@ def parse_stored_results(data: RecordData) -> tuple[dict[str, PhaseResult], bool
         if result is not None and wire.to_shallow_dict(result).keys() <= entry.keys():
             results[result.phase] = result
     return results, bool(results) and len(results) == get_int(data, "count")
+
+
+def parse_cluster_facts(data: RecordData) -> ClusterFacts | None:
+    """Return None for a damaged record, because a lost finding could leave its topic looking fine (I11)."""
+    return _try_decode(ClusterFacts, data)
 
 
 def _try_decode(cls: type[T], data: RecordData) -> T | None:

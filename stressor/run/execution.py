@@ -127,6 +127,8 @@ def _record_inputs(request: RunRequest, clock: BootClock, journal: JournalWriter
         journal.append(RecordKind.SOAK, clock.now_s(), request.soak_inputs)
     journal.append(RecordKind.VERSIONS, clock.now_s(), {"nodes": request.versions})
     journal.append(RecordKind.CONFIG_SNAPSHOT, clock.now_s(), serialize_snapshot(request.config_snapshot))
+    if request.cluster_facts is not None:
+        journal.append(RecordKind.CLUSTER, clock.now_s(), request.cluster_facts)
     if request.resumed_from is not None:
         journal.append(RecordKind.CONTINUED, clock.now_s(), request.resumed_from)
     if request.requirements is not None:

@@ -28,6 +28,7 @@ from stressor.model import Inventory, Plan, StopReason, Taint
 from stressor.plan.silence import compute_keepalive_count
 from stressor.plan.soak_runs import SoakInputs
 from stressor.report.assessment.model import Requirements
+from stressor.report.cluster_facts import ClusterFacts
 from stressor.report.request_lines import MISSES_TOPIC
 from stressor.run.cleanup_process import build_cleanup_command
 from stressor.run.control_server import ControlServer
@@ -105,6 +106,7 @@ class RunRequest:
     hypervisors: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     versions: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     config_snapshot: ConfigSnapshot = ()
+    cluster_facts: ClusterFacts | None = None
     taints: Mapping[str, tuple[Taint, ...]] = field(default_factory=dict)
     """By hostname label."""
     boot_ids: Mapping[str, str] = field(default_factory=dict)

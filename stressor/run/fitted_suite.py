@@ -18,6 +18,7 @@ from stressor.plan.service import PlanSource, enforce_max_duration
 from stressor.preflight.checks.images import IMAGES_CHECK
 from stressor.preflight.fit_service import fit_to_cluster
 from stressor.preflight.host_discovery import DiscoverySession
+from stressor.preflight.readings import ClusterReadings
 from stressor.preflight.service import PreflightRequest, require_preflight
 from stressor.run.follow_up import enforce_chain_duration
 
@@ -32,9 +33,11 @@ class NothingToMeasure(StressorError):
         self.unmeasured = unmeasured
 
 
-def fit_suite(source: PlanSource, options: FitOptions, discovery: DiscoverySession) -> FittedSuite:
+def fit_suite(
+    source: PlanSource, options: FitOptions, discovery: DiscoverySession, readings: ClusterReadings
+) -> FittedSuite:
     """Fit the suite and print the plan's notes. Raises Refused if the plan can now exceed --max-duration."""
-    fitted = fit_to_cluster(source, options, discovery.connect)
+    fitted = fit_to_cluster(source, options, discovery.connect, readings)
     enforce_max_duration(fitted.source)
     enforce_chain_duration(fitted.source)
     for text in (*source.notes, *fitted.notes):

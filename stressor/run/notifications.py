@@ -1,9 +1,9 @@
 """Choose and word the notifications of `stressor run`."""
 
-import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 
 from stressor.common.results import PhaseResult
+from stressor.common.text import mask_url_credentials
 from stressor.controller.effects import Finish
 from stressor.errors import NOT_STARTED_CODES, ExitCode
 from stressor.model import Verdict
@@ -13,7 +13,6 @@ from stressor.report.request_lines import describe_phase_misses, has_failed_with
 from stressor.report.search.headline import find_first_cause
 
 MAX_SUMMARY_LINES = 8
-_URL_CREDENTIALS = re.compile(r"(?<=://)[^\s/]+@")
 
 
 def build_end_notification(
@@ -31,11 +30,6 @@ def build_end_notification(
     causes = describe_phase_causes(phases)
     lines += [*causes[:1], *describe_phase_misses(phases), *causes[1:]]
     return Notification(event, mask_url_credentials((*lines, *details)), custom_title=title)
-
-
-def mask_url_credentials(lines: Iterable[str]) -> tuple[str, ...]:
-    """The run's arguments, and an error that quotes one, may have a URL with a password. A chat has more readers."""
-    return tuple(_URL_CREDENTIALS.sub("***@", line) for line in lines)
 
 
 def describe_phase_causes(phases: Sequence[PhaseResult]) -> list[str]:

@@ -40,9 +40,11 @@ from stressor.plan.service import (
 )
 from stressor.preflight import health_checks
 from stressor.preflight.cluster_collector import IsolationResult
+from stressor.preflight.cluster_facts import build_cluster_facts
 from stressor.preflight.etcd_access import require_etcdctls, require_gateways
 from stressor.preflight.fit_service import fetch_unavailable_workers
 from stressor.preflight.host_discovery import DiscoverySession
+from stressor.preflight.readings import ClusterReadings
 from stressor.preflight.service import (
     ALL_CHECK_NAMES,
     CHECKED_BY_RUN,
@@ -109,6 +111,7 @@ class _VerifiedCluster:
     kube: Kube
     hostnames: Mapping[str, str]
     nodes: tuple[NodeFacts, ...]
+    uid: str
 
 
 def prepare_request(options: RunOptions, screen: NonBlockingStream, log: Logger) -> tuple[RunRequest, PlanSource]:
@@ -127,7 +130,7 @@ def prepare_request(options: RunOptions, screen: NonBlockingStream, log: Logger)
     request = _build_request(options, loaded, preflight, cluster, plan, screen)
     log.info("plan built", run=plan.run, steps=len(plan.steps), image=plan.image, deadline_s=plan.deadline_s)
     print_plan(plan, loaded.source, loaded.resumed_from, preflight.request.invocation)
-    request = _add_cluster_facts(request, cluster, preflight.config_collector)
+    request = _add_cluster_facts(request, cluster, preflight)
     request = _add_continuation(request, loaded.source)
     return replace(request, requirements=requirements), loaded.source
 
@@ -236,7 +239,8 @@ def _run_preflight(
 ) -> _PassedPreflight:
     """Fit the suite to the cluster, then check the hosts' locks, the hosts, the cluster and the storage."""
     fit_options = FitOptions(options.inventory, options.accept_unknown_storage, reasons, options.pull_secret)
-    fitted = fit_suite(loaded.source, fit_options, discovery)
+    readings = ClusterReadings()
+    fitted = fit_suite(loaded.source, fit_options, discovery, readings)
     source, inventory = fitted.source, loaded.inventory
     verify_hosts_unlocked(inventory.hosts, discovery.connect)
     config_collector, api_servers = ConfigCollector(), ApiServers(inventory)
@@ -253,11 +257,13 @@ def _run_preflight(
         api_servers=api_servers,
         discovery=discovery,
         fit_failures=fitted.failures,
+        readings=readings,
     )
     with record_other_phases(source):
         accepted_failures = require_runnable_plan(request, reasons, log)
         refuse_unresolved_levels(source, fitted.problems)
         storage = check_storage_isolation(source.suite, inventory, options.accept_unknown_storage)
+    readings.storage_pairs += storage.pairs
     return _PassedPreflight(source, request, config_collector, api_servers, accepted_failures, storage)
 
 
@@ -270,10 +276,10 @@ def _verify_cluster(loaded: _LoadedSuite, api_servers: ApiServers, log: Logger) 
     kube = run_kube.copy_with_throttling_allowance()
     refuse_cluster_drift(loaded.source, kube, API_DEADLINE_S)
     hostnames, nodes = _check_load_nodes(loaded.source.suite, inventory, kube)
-    verify_cluster_identity(get_state_dir(os.environ), inventory, kube)
+    uid = verify_cluster_identity(get_state_dir(os.environ), inventory, kube)
     log.info("cluster verified", context=kubeconfig.context.name, nodes=len(nodes))
     api = ApiConnection(run_kube, api_servers, os.pathsep.join(kubeconfig.paths), kubeconfig.context.name)
-    return _VerifiedCluster(api, kube, hostnames, nodes)
+    return _VerifiedCluster(api, kube, hostnames, nodes, uid)
 
 
 def _check_load_nodes(suite: Suite, inventory: Inventory, kube: Kube) -> tuple[dict[str, str], tuple[NodeFacts, ...]]:
@@ -365,14 +371,16 @@ def _build_health_readers(inventory: Inventory) -> tuple[HealthReader, ...]:
     return tuple(readers)
 
 
-def _add_cluster_facts(request: RunRequest, cluster: _VerifiedCluster, config_collector: ConfigCollector) -> RunRequest:
+def _add_cluster_facts(request: RunRequest, cluster: _VerifiedCluster, preflight: _PassedPreflight) -> RunRequest:
     """Add what the journal, the guards and the Jobs need from the cluster."""
     plan, inventory, nodes = request.plan, request.inventory, cluster.nodes
+    snapshot = preflight.config_collector.close(inventory, nodes)
     return replace(
         request,
         hypervisors=network_collector.query_hypervisors(plan, inventory.hosts, print_stderr),
         versions={node.name: node.versions for node in nodes},
-        config_snapshot=config_collector.close(inventory, nodes),
+        config_snapshot=snapshot,
+        cluster_facts=build_cluster_facts(preflight.request.readings, inventory, cluster.uid, nodes, snapshot),
         taints={node.hostname: node.taints for node in nodes},
         boot_ids=map_node_boot_ids(inventory.hosts, nodes),
         pull_secret=load_pull_secret(inventory, plan.image, cluster.kube),

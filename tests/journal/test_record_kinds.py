@@ -21,6 +21,7 @@ UNTAGGED_KINDS = """
     note.Plan note.VerdictRules note.Soak note.Versions note.Setup note.Continued note.ByHand note.Text note.Fact
     note.Verdict note.RecoveryBegun note.RecoveryTold note.RecoveryEnded packed.Rows packed.Checkpoint
     effect.PlanBegun effect.StageBegun event.StepEnded event.PlanEnded note.Interrupted event.Watched
+    note.Cluster
     event.RecoveryEnded note.Maintenance note.CleanupRepeated note.HostUptime note.HostsVerified note.Results
     effect.ExtendIdle effect.SetBaseline effect.MoveLeader event.LeaderMoved
 """.split()

@@ -74,8 +74,9 @@ def test_fix_covers_low_and_missing_thresholds() -> None:
 
 def test_missing_inode_threshold_is_minor() -> None:
     hard = {name: at for name, at in UPSTREAM_EVICTION_HARD.items() if name != "nodefs.inodesFree"}
-    result = audit_eviction(hard)
-    assert (result.severity, "nodefs.inodesFree" in result.reason) == (MINOR, True)
+    disk, memory = audit_setting("evictionHard", replace(NODE, kubelet=replace(GOOD_KUBELET, eviction_hard=hard)))
+    assert (memory.severity, disk.severity) == (GOOD, MINOR)
+    assert disk.reason == "no nodefs.inodesFree: no pods are evicted when a disk runs out of inodes"
 
 
 def test_ineffective_merge_setting_is_mentioned() -> None:
@@ -104,6 +105,7 @@ FLAGGED = frozenset({"eviction-hard"})
         (KubeletConfigSource(Distro.K3S, "/d/"), "/d/50-eviction.conf: {apiVersion"),
         (KubeletConfigSource(Distro.OPENSHIFT), "a KubeletConfig with spec: {kubeletConfig: {evictionHard"),
         (KubeletConfigSource(Distro.TALOS), "machine config: {machine: {kubelet: {extraConfig: {evictionHard"),
+        (KubeletConfigSource(is_managed=True), "in the node pool's kubelet configuration or launch template: evic"),
         (KubeletConfigSource(), "in the kubelet's --config file: evictionHard"),
     ],
 )

@@ -2,7 +2,7 @@
 
 import pytest
 
-from stressor.common.checks import CheckLevel
+from stressor.common.checks import CheckLevel, HostReading
 from stressor.etcd.model import Distro
 from stressor.kubelet.audit import (
     UPSTREAM_EVICTION_HARD,
@@ -12,6 +12,7 @@ from stressor.kubelet.audit import (
     check_imported_image,
     check_node_config,
 )
+from stressor.kubelet.collector import NodeConfigCheck
 from stressor.kubelet.parse import parse_configz
 
 SYSCTLS = {"vm.overcommit_memory": 2, "vm.panic_on_oom": 0, "kernel.panic": 10}
@@ -31,10 +32,13 @@ def test_i4_unreadable_setting_is_reported_as_unknown() -> None:
     assert (unknown_finding.level, unknown_finding.code) == (CheckLevel.WARN, "kernel-panic-on-oops-unknown")
 
 
-def test_live_config_overrides_files() -> None:
-    live = KubeletConfig(UPSTREAM_EVICTION_HARD)
-    assert not any("memory.available: " in finding.text for finding in check_node_config("n1", BAD, live))
-    assert any("evicts below memory.available" in finding.text for finding in check_node_config("n1", BAD, live))
+def test_live_config_overrides_files(monkeypatch) -> None:
+    monkeypatch.setattr("stressor.kubelet.parse.parse_node_config", lambda _facts: BAD)
+    check = NodeConfigCheck(lambda _host: KubeletConfig(UPSTREAM_EVICTION_HARD))
+    findings = check.evaluate_reading(HostReading("n1", None, 0.0, 0.0))
+    assert not any("no memory.available" in finding.text for finding in findings)
+    assert any("evicts below memory.available" in finding.text for finding in findings)
+    assert check.configs["n1"].kubelet.eviction_hard == UPSTREAM_EVICTION_HARD
 
 
 def test_host_without_kubelet_is_skipped() -> None:

@@ -194,7 +194,7 @@ def reject_objects(kinds, security_level="restricted"):
     ("kinds", "verdict"),
     [
         (("Namespace", "Job", "Pod"), "is not ready: 1 failure\n"),
-        (("Job", "Pod", "ConfigMap"), "is ready: 1 warning\n"),
+        (("Job", "Pod", "ConfigMap"), "is ready to be tested: 1 warning\n"),
     ],
 )
 def test_one_missing_label_is_one_problem_with_one_remedy(kinds, verdict):

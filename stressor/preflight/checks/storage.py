@@ -59,7 +59,10 @@ def _report_unused_classes(classes: Sequence[StorageClassFacts] | None) -> Check
         return _STORAGE_CLASS.skip("no phase uses a StorageClass")
     if not classes:
         text = "no StorageClass exists: a PersistentVolumeClaim would stay Pending"
-        remedy = "install a CSI driver and its StorageClass, if workloads need persistent storage"
+        remedy = (
+            "if workloads need persistent storage, install a CSI driver and its StorageClass; for local disks, create"
+            f" a StorageClass with provisioner: {NO_PROVISIONER} and a PersistentVolume for each disk"
+        )
         return _STORAGE_CLASS.warn(text, remedy, code="no-storage-classes")
     names = ", ".join(storage_class.name for storage_class in classes)
     return _STORAGE_CLASS.skip(f"no phase uses a StorageClass; available: {names}")
@@ -170,10 +173,13 @@ def _format_hosts(hosts: Iterator[str]) -> str:
 
 
 # Kubernetes cannot see hypervisors, so failure domains come from the inventory. Losing a machine that hosts most of
-# the control plane loses etcd's quorum.
+# etcd's voting members loses quorum.
 
 FAILURE_DOMAIN_CHECK = "failure-domain"
 _FAILURE_DOMAIN = Check(FAILURE_DOMAIN_CHECK)
+QUORUM_LOSS_CODES = ("too-few-etcd-voters", "quorum-on-one-hypervisor")
+_MIN_VOTERS = 3
+"""The smallest etcd cluster that tolerates the loss of a member."""
 _CONTROL_PLANE_TAINT = "node-role.kubernetes.io/control-plane:NoSchedule"
 _SET_HYPERVISOR_REMEDY = "set stressor_hypervisor for each in the inventory (on bare metal, to the host's name)"
 
@@ -188,39 +194,32 @@ class ControlPlaneNode:
     worker: str = ""
 
 
-def check_failure_domains(hosts: Sequence[Host], nodes: Sequence[ControlPlaneNode]) -> tuple[CheckFinding, ...]:
-    """Check the control plane's inventory `hosts` and its `nodes` from the API."""
-    return (*check_hypervisors(hosts), *check_control_plane_taints(nodes))
+def check_hypervisors(voters: Sequence[Host], unread: Sequence[str] = ()) -> CheckFinding:
+    """WARN if the loss of one hypervisor would leave etcd's `voters` without a majority.
 
-
-def check_hypervisors(hosts: Sequence[Host]) -> tuple[CheckFinding, ...]:
-    """WARN for each hypervisor whose loss would leave no control-plane majority.
-
-    If missing hypervisor names could change the result, WARN as unknown.
+    WARN as unknown if missing hypervisor names could change that, or if one of the `unread` voters may be a learner.
     """
-    if len(hosts) < 2:
-        text = "one control-plane node, one failure domain: nothing to compare"
-        return (_FAILURE_DOMAIN.skip(text),)
-    counts = Counter(host.hypervisor for host in hosts if host.hypervisor)
-    unassigned = tuple(host.name for host in hosts if not host.hypervisor)
-    findings = tuple(_find_critical_hypervisors(counts, len(hosts)))
-    if findings:
-        return findings
-    if unassigned and _is_quorum_lost(max(counts.values(), default=0) + len(unassigned), len(hosts)):
-        reason = f"the hypervisor of {', '.join(unassigned)}"
-        return (_FAILURE_DOMAIN.warn_unknown(reason, _SET_HYPERVISOR_REMEDY, code="hypervisor-unknown"),)
-    text = f"no hypervisor hosts a majority of {len(hosts)} control-plane nodes"
-    return (_FAILURE_DOMAIN.ok(text),)
-
-
-def _find_critical_hypervisors(counts: Counter[str], total: int) -> Iterator[CheckFinding]:
-    for hypervisor, count in counts.items():
-        if not _is_quorum_lost(count, total):
-            continue
+    total = len(voters)
+    if 0 < total < _MIN_VOTERS:
+        text = f"etcd runs only on {' and '.join(host.name for host in voters)}: losing one host loses quorum"
+        remedy = f"run {_MIN_VOTERS} voting members, each on its own hypervisor, and list them in the inventory"
+        return _FAILURE_DOMAIN.warn(text, remedy, code="too-few-etcd-voters")
+    counts = Counter(host.hypervisor for host in voters if host.hypervisor)
+    hypervisor, count = counts.most_common(1)[0] if counts else ("", 0)
+    if count and _is_quorum_lost(count, total):
         part = f"all {total}" if count == total else f"{count} of {total}"
-        text = f"{part} control-plane nodes are on {hypervisor}: losing it loses quorum"
-        remedy = f"move nodes off {hypervisor}, then update stressor_hypervisor"
-        yield _FAILURE_DOMAIN.warn(text, remedy, code="quorum-on-one-hypervisor")
+        text = f"{part} voting members of etcd are on {hypervisor}: losing it loses quorum"
+        remedy = f"move members until no hypervisor has more than {(total - 1) // 2}, then update stressor_hypervisor"
+        return _FAILURE_DOMAIN.warn(text, remedy, code="quorum-on-one-hypervisor")
+    unassigned = [host.name for host in voters if not host.hypervisor]
+    if unassigned and _is_quorum_lost(count + len(unassigned), total):
+        reason = f"the hypervisor of {', '.join(unassigned)} is not declared"
+        return _FAILURE_DOMAIN.warn_unknown(reason, _SET_HYPERVISOR_REMEDY, code="hypervisor-unknown")
+    if unread or not voters:
+        reason = f"whether etcd on {', '.join(unread)} has a vote" if unread else "no host runs a voting member of etcd"
+        remedy = "fix what `stressor preflight --only etcd-metrics` reports"
+        return _FAILURE_DOMAIN.warn_unknown(reason, remedy, code="etcd-voters-unknown")
+    return _FAILURE_DOMAIN.ok(f"etcd's {total} voting members keep quorum if any one hypervisor is lost")
 
 
 def _is_quorum_lost(lost: int, total: int) -> bool:

@@ -92,31 +92,32 @@ def make_hosts(*hypervisors: str | None) -> list[Host]:
 @pytest.mark.parametrize(
     ("hypervisors", "level", "unknown", "text"),
     [
-        (("a", "a", "a"), CheckLevel.WARN, False, "all 3 control-plane nodes are on a"),
-        (("a", "a", "b"), CheckLevel.WARN, False, "2 of 3 control-plane nodes are on a"),
-        (("a", "b", "c"), CheckLevel.PASS, False, "no hypervisor hosts a majority"),
-        (("a", "b", "c", "d", "a"), CheckLevel.PASS, False, "no hypervisor hosts a majority"),
-        (("a", "b"), CheckLevel.WARN, False, "1 of 2 control-plane nodes are on a"),
+        (("a", "a", "a"), CheckLevel.WARN, False, "all 3 voting members of etcd are on a"),
+        (("a", "a", "b"), CheckLevel.WARN, False, "2 of 3 voting members of etcd are on a"),
+        (("a", "b", "c"), CheckLevel.PASS, False, "keep quorum"),
+        (("a", "b", "c", "d", "a"), CheckLevel.PASS, False, "keep quorum"),
+        (("a", "b"), CheckLevel.WARN, False, "etcd runs only on cp-1 and cp-2"),
         ((None, None, None), CheckLevel.WARN, True, "the hypervisor of cp-1, cp-2, cp-3"),
         (("a", "b", None), CheckLevel.WARN, True, "the hypervisor of cp-3"),
-        (("a", "b", "c", "d", None), CheckLevel.PASS, False, "no hypervisor hosts a majority"),
-        (("a", "a", None), CheckLevel.WARN, False, "2 of 3 control-plane nodes are on a"),
-        (("a",), CheckLevel.SKIP, False, "nothing to compare"),
-        ((None,), CheckLevel.SKIP, False, "nothing to compare"),
+        (("a", "b", "c", "d", None), CheckLevel.PASS, False, "keep quorum"),
+        (("a", "a", None), CheckLevel.WARN, False, "2 of 3 voting members of etcd are on a"),
+        ((), CheckLevel.WARN, True, "no host runs a voting member"),
+        (("a",), CheckLevel.WARN, False, "etcd runs only on cp-1: losing"),
+        ((None,), CheckLevel.WARN, False, "etcd runs only on cp-1: losing"),
     ],
 )
 def test_hypervisor_hosting_a_quorum_warns(
     hypervisors: tuple[str | None, ...], level: CheckLevel, unknown: bool, text: str
 ) -> None:
-    finding = storage.check_hypervisors(make_hosts(*hypervisors))[0]
+    finding = storage.check_hypervisors(make_hosts(*hypervisors))
     assert (finding.level, finding.unknown) == (level, unknown)
     assert text in finding.text
 
 
 def test_unknown_hypervisor_remedy_names_the_variable() -> None:
-    (finding,) = storage.check_hypervisors(make_hosts(None, "b", "b"))
+    finding = storage.check_hypervisors(make_hosts(None, "b", "b"))
     assert "b" in finding.text
-    (finding,) = storage.check_hypervisors(make_hosts("a", "b", None))
+    finding = storage.check_hypervisors(make_hosts("a", "b", None))
     assert finding.remedy.startswith("set stressor_hypervisor")
 
 
@@ -146,9 +147,8 @@ def test_untainted_node_is_named_with_the_taint_command() -> None:
 
 
 def test_i4_no_control_plane_nodes_is_unknown() -> None:
-    findings = storage.check_failure_domains(make_hosts("a", "b", "c"), [])
-    assert [finding.level for finding in findings] == [CheckLevel.PASS, CheckLevel.WARN]
-    assert findings[1].unknown
+    (finding,) = storage.check_control_plane_taints([])
+    assert (finding.level, finding.unknown) == (CheckLevel.WARN, True)
 
 
 def test_no_leftover_namespaces_passes() -> None:
