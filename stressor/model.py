@@ -587,7 +587,7 @@ class SoakLevel:
     explanation: str
 
 
-@wire.names(renamed={"depends_on": "stands_on"})
+@wire.names(renamed={"depends_on": "stands_on"}, optional=["optional_sources"])
 @dataclass(frozen=True, slots=True)
 class DeferredPhase:
     """A phase that is deferred to a follow-up run."""
@@ -596,6 +596,7 @@ class DeferredPhase:
     kind: str
     needs: tuple[str, ...] = ()
     depends_on: tuple[str, ...] = ()
+    optional_sources: tuple[str, ...] = ()
 
 
 @wire.names()
@@ -638,6 +639,7 @@ class NodeChoice:
         "pinned_params",
         "is_optional",
         "node_choice",
+        "optional_sources",
     ],
 )
 @dataclass(frozen=True, slots=True)
@@ -645,7 +647,8 @@ class Phase:
     """A validated phase of a phase file.
 
     The phase is skipped if one of the earlier phases in `needs` has no good result. The phases in `depends_on` are
-    evaluated before it starts and must not have failed. `levels` are already merged into `params`.
+    evaluated before it starts and must not have failed, except for `optional_sources`: a soak in stages leaves out
+    their load instead. `levels` are already merged into `params`.
 
     `nodes` are inventory names chosen during planning. Each of `steps` overrides `params` and is held for `hold_s`. A
     phase without steps has one empty step, and with `turns` it gets one step per round. `deadline_s` bounds each step's
@@ -681,6 +684,7 @@ class Phase:
     pinned_params: tuple[str, ...] = ()
     is_optional: bool = False
     node_choice: NodeChoice | None = None
+    optional_sources: tuple[str, ...] = ()
 
 
 class ApiVerb(StrEnum):
@@ -859,6 +863,7 @@ class AcceptedFailure:
         "search_probe_rate_per_s",
         "shared_probe_phases",
         "tolerate_silence_s",
+        "ends_after_outage",
     ],
 )
 @dataclass(frozen=True, slots=True)
@@ -892,6 +897,7 @@ class Plan:
     `unmeasured`: the optional phases that were left out.
     `excluded_nodes`: the nodes that placement by role passed over.
     `tolerate_silence_s`: how long after a guard's last answer a soak continues. None: the default limits apply.
+    `ends_after_outage`: after an outage or a failed idle check, all remaining steps and deferred phases are skipped.
     """
 
     run: str
@@ -933,6 +939,7 @@ class Plan:
     search_probe_rate_per_s: float = 0.0
     shared_probe_phases: tuple[str, ...] = ()
     tolerate_silence_s: float | None = None
+    ends_after_outage: bool = False
 
     def add_accepted_failures(self, failures: tuple[AcceptedFailure, ...]) -> "Plan":
         """Return the plan with these failures in both fields that record them."""

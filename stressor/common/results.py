@@ -123,6 +123,28 @@ class CurveGap:
     missed: int = 0
 
 
+@wire.names()
+@dataclass(frozen=True, slots=True)
+class BurstStage:
+    """The median pod's time in one stage of its startup; None if it has no single value. FAIL also covers pods that
+    never left the stage."""
+
+    verdict: Verdict
+    p50_s: float | None
+
+
+@wire.names()
+@dataclass(frozen=True, slots=True)
+class BurstStartup:
+    """How a burst of pods started. `limit_s` applies to each stage. `kubelet` includes the runtime and the network."""
+
+    pods_per_node: int
+    node_count: int
+    limit_s: float
+    scheduler: BurstStage
+    kubelet: BurstStage
+
+
 @wire.names(
     renamed={"bottleneck": "binds", "measurements": "figures"},
     optional=[
@@ -136,6 +158,7 @@ class CurveGap:
         "no_knee_up_to_cores",
         "startup_limit_s",
         "is_objective_judged",
+        "burst",
     ],
 )
 @dataclass(frozen=True, slots=True)
@@ -149,6 +172,7 @@ class PhaseResult:
     `is_cpu_ramp`: a CPU phase was evaluated as a ramp, whatever the outcome. `no_knee_up_to_cores`: the highest load of
     such a ramp, if it had no knee. `startup_limit_s`: a density ramp's limit for the p99 of pod startup.
     `is_objective_judged`: the phase had to meet its objective, although it is neither a soak nor a capacity search.
+    `burst`: the largest burst of a density phase with written steps, if it was valid.
     """
 
     phase: str
@@ -171,6 +195,7 @@ class PhaseResult:
     no_knee_up_to_cores: float | None = None
     startup_limit_s: float | None = None
     is_objective_judged: bool = False
+    burst: BurstStartup | None = None
 
     @property
     def stages(self) -> tuple[SoakStage, ...]:

@@ -11,7 +11,7 @@ from stressor import wire
 from stressor.common.results import PhaseResult, SoakPart
 from stressor.common.verdict import merge_verdicts
 from stressor.controller.effects import SkipPhase
-from stressor.model import DeferredPhase, ExcludedNode, Phase, Plan, UnmeasuredPhase, Verdict
+from stressor.model import DeferredPhase, ExcludedNode, Phase, Plan, Suite, UnmeasuredPhase, Verdict
 
 _VERDICT_TEXT = {Verdict.UNKNOWN: "was not valid", Verdict.FAIL: "failed"}
 
@@ -61,24 +61,30 @@ def describe_unmet_needs(needs: Iterable[str], verdicts_by_phase: Mapping[str, V
 
 
 def find_skip_reason(phase: Phase | DeferredPhase, verdicts_by_phase: Mapping[str, Verdict]) -> str:
-    """Like `describe_unmet_needs`, but also skip a phase if the source of its load level failed."""
-    failed = (name for name in phase.depends_on if verdicts_by_phase.get(name) is Verdict.FAIL)
+    """Like `describe_unmet_needs`, but also skip a phase if a required source of its load level failed."""
+    required = (name for name in phase.depends_on if name not in phase.optional_sources)
+    failed = (name for name in required if verdicts_by_phase.get(name) is Verdict.FAIL)
     return describe_unmet_needs((*phase.needs, *failed), verdicts_by_phase)
 
 
 def split_deferred_phases(
-    phases: Sequence[Phase], soak_kinds: Collection[str]
+    suite: Suite, soak_kinds: Collection[str]
 ) -> tuple[tuple[Phase, ...], tuple[DeferredPhase, ...]]:
-    """Split `phases` into this run's and the deferred ones.
+    """Split the suite's phases into this run's and the deferred ones.
 
     Deferral starts at the first phase that takes its level from a phase of this run, or is a soak that needs one.
     """
-    for index, phase in enumerate(phases):
-        dependencies = (*phase.depends_on, *(phase.needs if phase.kind in soak_kinds else ()))
-        if any(other.name in dependencies for other in phases[:index]):
-            later = (DeferredPhase(other.name, other.kind, other.needs, other.depends_on) for other in phases[index:])
-            return tuple(phases[:index]), tuple(later)
-    return tuple(phases), ()
+    # A source that was left out counts too. Otherwise its soak would start at once, at shares of the whole node.
+    earlier = {phase.name for phase in suite.unmeasured}
+    for index, phase in enumerate(suite.phases):
+        if earlier.intersection((*phase.depends_on, *(phase.needs if phase.kind in soak_kinds else ()))):
+            return suite.phases[:index], tuple(map(_defer_phase, suite.phases[index:]))
+        earlier.add(phase.name)
+    return suite.phases, ()
+
+
+def _defer_phase(phase: Phase) -> DeferredPhase:
+    return DeferredPhase(phase.name, phase.kind, phase.needs, phase.depends_on, phase.optional_sources)
 
 
 def skip_blocked_phases(plan: Plan, verdicts: tuple[Verdict, ...]) -> tuple[tuple[Verdict, ...], tuple[SkipPhase, ...]]:

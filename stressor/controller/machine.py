@@ -81,7 +81,7 @@ def handle_event(state: RunState, event: ev.Event) -> Decision:
     if state.stage in STOPPED_STAGES:
         return stop.handle_event_after_stop(state, event)
     state, effects = add_probe_effects(event, _dispatch_event(state, event))
-    if state.plan.is_adaptive or isinstance(event, ev.MemoryChecked):
+    if state.plan.is_adaptive or state.plan.ends_after_outage or isinstance(event, ev.MemoryChecked):
         state = capacity_trial.record_event(search_evidence.record_event(state, event), event)
     return state, effects
 

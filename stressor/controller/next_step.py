@@ -38,7 +38,7 @@ def begin_step(state: RunState) -> Decision:
 
 def watch_load(state: RunState) -> RunState:
     """Start collecting the evidence of the current step, if a decision depends on it."""
-    if not state.plan.is_adaptive:
+    if not state.plan.is_adaptive and not state.plan.ends_after_outage:
         return replace(state, search=SearchState())
     step, old = state.step, state.search
     is_pending = step.phase in state.plan.ramps or step.phase in state.plan.stall_repeat_phases

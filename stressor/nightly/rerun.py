@@ -55,15 +55,18 @@ class _NoAliasDumper(yaml.SafeDumper):
 def build_rerun_phase_file(path: Path, phase_names: Collection[str], overrides: SuiteOverrides = NO_OVERRIDES) -> str:
     """Return the phase file with only `phase_names`, under the rerun suite's name.
 
-    Dependencies are dropped: the first run met them. Raises ConfigError if none of the phases exists.
+    Dependencies are dropped: the first run met them. Raises ConfigError if no phase exists, or one cannot run alone.
     """
     data = apply_overrides(expand_includes(read_yaml(path)), overrides).data
     items = data.get("phases") if isinstance(data, dict) else None
-    phases = [
-        {key: value for key, value in item.items() if key not in ("needs", "stands_on")}
-        for item in (items if isinstance(items, list) else ())
-        if isinstance(item, dict) and item.get("name") in phase_names
-    ]
+    phases = []
+    for item in items if isinstance(items, list) else ():
+        if not isinstance(item, dict) or item.get("name") not in phase_names:
+            continue
+        # Without its sources, a stage would be a share of the whole node, and more load than in the first run.
+        if item.get("stages") and item.get("stands_on"):
+            raise ConfigError((f"{path}: the stages of {item['name']} cannot run without its `stands_on` phases",))
+        phases.append({key: value for key, value in item.items() if key not in ("needs", "stands_on")})
     if not isinstance(data, dict) or not phases:
         raise ConfigError((f"{path}: no longer has the phase {' or '.join(phase_names)}",))
     suite = str(data.get("suite"))[: _MAX_SUITE_NAME_CHARS - len(RERUN_SUITE_SUFFIX)] + RERUN_SUITE_SUFFIX

@@ -16,7 +16,8 @@ def describe_missing_hosts(kind: str, placement: PlacementEntry, inventory: Inve
     if selection.role is None or selection.role not in PLACEMENT_ROLES:
         return ""
     available = len(list_available_hosts(selection.role, inventory, avoid_etcd=selection.avoid_etcd))
-    listed, needed = len(list_hosts(selection.role, inventory)), selection.count or 1
+    listed = len(list_hosts(selection.role, inventory))
+    needed = selection.count or (1 if placement.turns is None else 2)
     if available >= needed:
         return ""
     group = "control_plane" if selection.role == Role.CONTROL_PLANE else "workers"

@@ -140,6 +140,9 @@ def _build_suite(entry: SuiteEntry, inventory: Inventory | None, selected: Colle
             unmeasured.append(UnmeasuredPhase(phase.name, phase.kind, reason, command=""))
         else:
             phases.append(_complete_search(_build_phase(phase, inventory), inventory))
+    optional = {phase.name for phase in entry.phases if phase.optional}
+    for index, built in enumerate(phases):
+        phases[index] = replace(built, optional_sources=tuple(name for name in built.depends_on if name in optional))
     guard = GuardRules(entry.guard.beat, entry.guard.limits)
     suite = Suite(entry.suite, entry.baseline, tuple(phases), path, guard, entry.recover, entry.probe, entry.follow_up)
     # The probe's own requests would be a large part of the cost that a phase measures.
@@ -293,11 +296,14 @@ class _SuiteValidator:
                 yield self._make_error((*location, index), f"no earlier phase is named `{name}`{hint}")
 
     def _validate_optional(self, location: YamlPath, phase: dict[str, object]) -> Iterator[FileError]:
-        """A phase that is left out is no longer a dependency, so a phase that depends on it would run unchecked."""
+        """A phase that is left out is no longer a dependency, so a phase that depends on it would run unchecked.
+
+        Only a soak in stages leaves out the load for which it has no answer.
+        """
         if phase.get("optional") is not True:
             return
         for _, other in self._iter_items(self.document.data, ("phases",)):
-            for key in ("needs", "stands_on"):
+            for key in ("needs",) if other.get(STAGES_KEY) else ("needs", "stands_on"):
                 names = other.get(key)
                 if isinstance(names, list) and phase.get("name") in names:
                     text = f"phase {other.get('name')} lists this optional phase under `{key}`: set `optional: false`"

@@ -94,7 +94,7 @@ def make_plan(
     Relative levels stay unresolved on nodes that `usable` lacks. Raises ConfigError if client-server load does not have
     exactly two nodes, and Refused if the load does not allow --tolerate-silence.
     """
-    immediate, deferred = split_deferred_phases(suite.phases, SOAK_KINDS)
+    immediate, deferred = split_deferred_phases(suite, SOAK_KINDS)
     allowed = (leave_out_unwatched_writes(phase, suite) for phase in immediate)
     resolved = replace(suite, phases=tuple(resolve_levels(phase, usable) for phase in allowed))
     plan = schedule.build_plan(
@@ -126,6 +126,8 @@ def make_plan(
         election_timeout_s=election_timeout_s,
         member_timeouts_s=timeouts_s,
         unmeasured=suite.unmeasured,
+        # A failed search does not hold back such a soak, so a cluster that is unwell must.
+        ends_after_outage=len(suite.phases) > 1 and any(phase.optional_sources for phase in suite.phases),
         excluded_nodes=list_passed_over_nodes(inventory, {node for phase in suite.phases for node in phase.nodes}),
     )
 

@@ -31,7 +31,7 @@ SUITE_GROUPS = {
         ("isolation", 5, "Does disk load on a worker slow any etcd?"),
         ("network", 4, "Is the pod network slower than the node network?"),
         ("soak-full", 7, "Does a soak pass with all kinds of load at once?"),
-        ("staging-full", 50, "Does each resource pass its test, then a soak?"),
+        ("staging-full", 50, "Is the cluster ready, and what must be fixed?"),
     ),
 }
 """The name, usual minutes and question of each suite. Those for demos and experiments are left out, but still run."""

@@ -111,6 +111,7 @@ class _PlanProgress:
     def on_skip(self, data: RecordData) -> None:
         skip = records.decode_fields(SkipPhase, data)
         self.skipped[skip.phase], self.kinds[skip.phase] = skip.reason, skip.kind
+        self.deferred = tuple(phase for phase in self.deferred if phase.name != skip.phase)
         if skip.has_failed:
             self.failed_at_idle.add(skip.phase)
 

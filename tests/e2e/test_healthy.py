@@ -26,7 +26,7 @@ RUNS_BY_SUITE = {
     "soak": 1,
     "soak-full": 1,
 }
-"""Every phase of staging-full but `isolation`, which the lab cannot decide: it has no storage system."""
+"""`isolation` is left out, because the lab cannot decide it: it has no storage system."""
 
 
 def select_suites():

@@ -1,4 +1,4 @@
-"""The suite staging-full runs from its first phase to its soak in one command, on the stock lab."""
+"""The suite staging-full runs from its first phase to its burst in one command, on the stock lab."""
 
 import pytest
 
@@ -12,7 +12,7 @@ from tests.e2e.capacity import WORKER_QUOTA_CORES, WORKERS, limit_cpu, list_phas
 pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.evidence]
 
 SUITE = "staging-full"
-LIMIT_S = 4500.0
+LIMIT_S, TARGET_S = 4500.0, 50 * 60
 
 
 @pytest.mark.timeout(LIMIT_S + 300)
@@ -28,8 +28,11 @@ def test_evidence_suite(record):
         phases.append({**result, "causes": list_phase_causes(phase)})
     data = {"exit_code": run.exit_code, "took_s": run.took_s, "steal_ratio": run.steal_ratio, "phases": phases}
     record(data)
-    assert list(by_name) == [phase.name for phase in load_suite(resolve_phase_file(SUITE), inventory=None).phases]
+    written = [phase.name for phase in load_suite(resolve_phase_file(SUITE), inventory=None).phases]
+    assert list(by_name) == [name for name in written if name != "disk"]  # The lab cannot prove its disks separate.
+    assert run.took_s <= TARGET_S
     text, is_met = evaluate_suite(data)
     assert is_met is not False, text
-    assert run.exit_code == ExitCode.FAILED
+    assert run.exit_code == ExitCode.FAILED  # NOT READY, until the lab's eviction thresholds are set.
+    assert [stage["verdict"] for stage in by_name["soak"]["soak"]["stages"]] == ["pass"] * 3
     assert {cause["code"] for cause in list_phase_causes(by_name["density"])} == {SLOW_BURST_CODE}

@@ -18,13 +18,18 @@ def test_each_shipped_phase_can_be_extracted_unchanged(tmp_path: Path, name: str
     """Includes phases that the suite imports from another file."""
     path = PHASES / f"{name}.yaml"
     suite = load_suite(path, inventory=None)
-    for phase in suite.phases:
+    for phase in (phase for phase in suite.phases if not phase.optional_sources):
         rerun_path = tmp_path / f"{phase.name}.yaml"
         rerun_path.write_text(build_rerun_phase_file(path, (phase.name,)))
         extracted = load_suite(rerun_path, inventory=None)
         assert extracted.phases == (replace(phase, needs=(), depends_on=()),)
         assert extracted.name == f"{name}-again"
         assert (extracted.baseline_s, extracted.guard) == (suite.baseline_s, suite.guard)
+
+
+def test_stages_are_not_rerun_without_the_searches_that_size_them() -> None:
+    with pytest.raises(ConfigError, match="the stages of soak cannot run without"):
+        build_rerun_phase_file(PHASES / "staging-full.yaml", ("soak",))
 
 
 def test_ambiguous_yaml_scalars_survive_extraction(tmp_path: Path) -> None:

@@ -27,7 +27,7 @@ from stressor.workloads.soak.inherited_levels import apply_sustained_levels
 from stressor.workloads.soak.parts import plan_parts, validate_parts
 
 OPTIONS = PlanOptions("inventories/example.yaml", "load:1")
-LOAD = "soak.params.load=50%"
+LOAD, CHURN = "soak.params.load=50%", "soak.params.churn_per_s=0.2"
 ARGS = ("--for", "8h", "--set", LOAD)
 
 
@@ -165,8 +165,8 @@ def test_option_that_does_not_fit_the_suite_is_an_error(suite, overrides, soak_f
 
 
 def test_options_for_phases_that_are_left_out_give_notes():
-    notes = load("staging-full", LOAD, soak_for="8h", phases="memory").notes
-    assert [note.partition(" has no effect")[0] for note in notes] == ["--for", f"--set {LOAD}"]
+    notes = load("staging-full", CHURN, soak_for="8h", phases="memory").notes
+    assert [note.partition(" has no effect")[0] for note in notes] == ["--for", f"--set {CHURN}"]
 
 
 def test_level_from_set_outranks_an_earlier_run():
@@ -203,9 +203,10 @@ def test_plan_shows_the_objective_and_the_cost_of_long_writing(render, suite, re
 
 
 def test_follow_up_and_resume_command_carry_both_options():
-    source = load("staging-full", LOAD, soak_for="8h")
+    source = load("staging-full", CHURN, soak_for="9h")
     (plan,) = list_follow_up_plans(source)
-    assert (plan.soak_for_s, plan.steps[0].hold_s, plan.steps[0].params["load"]) == (28800, 28800, "50%")
+    assert (plan.soak_for_s, plan.steps[0].params["churn_per_s"]) == (32400, 0.2)
+    assert [(step.phase, step.hold_s) for step in plan.steps] == [*[("soak", 10800)] * 3, ("density", 20)]
 
 
 def test_detached_run_and_its_resume_command_carry_both_options():
@@ -222,9 +223,9 @@ def test_preflight_without_a_phase_file_rejects_the_options(flags):
 
 
 def test_nightly_keeps_its_own_set_and_reruns_with_the_same_values():
-    args = ["staging-full", "--set", "job=etcd", "--for", "8h", "--", "--set", LOAD]
+    args = ["soak", "--set", "job=etcd", "--for", "8h", "--", "--set", LOAD]
     run_args = nightly_command.make_context("nightly", args).params["run_args"]
-    assert run_args == rerun.list_plan_args(run_args) == ("staging-full", *ARGS)
+    assert run_args == rerun.list_plan_args(run_args) == ("soak", *ARGS)
     options = rerun.parse_rerun_options(run_args, "9h")
     (phase,) = yaml.safe_load(rerun.build_rerun_phase_file(options.phasefile, {"soak"}, options.overrides))["phases"]
     assert (options.run_args, phase["hold"], phase["params"]["load"]) == ((), "8h", "50%")

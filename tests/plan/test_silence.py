@@ -59,7 +59,7 @@ def test_text_that_is_no_duration_is_an_error(text):
         ("soak", ("soak.params.requests_per_s=5",), "soak writes to etcd"),
         ("soak", ("soak.steps=[{load: 10%}, {requests_per_s: 5}]",), "soak writes to etcd"),
         ("capacity", (), "cpu is not a soak"),
-        ("staging-full", (), "soak has disk load"),
+        ("staging-full", (), "density is not a soak"),
     ],
 )
 def test_other_load_is_refused_only_with_the_option(suite, overrides, reason):

@@ -8,6 +8,7 @@ import yaml
 
 from stressor.cluster.config_snapshot import ConfigTopic, SettingsGroup, format_gib, serialize_snapshot
 from stressor.plan.obstacles import FitOptions
+from stressor.plan.resume import resume_from_report
 from stressor.plan.service import PlanOptions, load_plan_source
 from stressor.plan.suites import resolve_phase_file
 from stressor.preflight.fit_service import fit_to_cluster
@@ -141,7 +142,14 @@ def install_cluster(cluster, folder, monkeypatch):
 
 
 def plan_command(cluster, command, folder):
-    """Parse `command` with the options of `stressor run`, and fit its suite to the cluster."""
+    return fit_command(cluster, command, folder)[0].plan
+
+
+def fit_command(cluster, command, folder, earlier=None):
+    """Parse `command` with the options of `stressor run`, and fit its suite to the cluster.
+
+    With the report of an `earlier` run, plan its follow-up. Return the source, and what it inherits from that run.
+    """
     program, subcommand, *args = shlex.split(command)
     assert (program, subcommand) == ("stressor", "run")
     with pytest.MonkeyPatch.context() as monkeypatch:
@@ -149,6 +157,7 @@ def plan_command(cluster, command, folder):
         params = run.make_context("run", args).params
         options = PlanOptions("inventory.yaml", phases=params["phases"], overrides=params["overrides"])
         source = load_plan_source(resolve_phase_file(str(params["phasefile"])), options, {})
+        source, resumed = (source, None) if earlier is None else resume_from_report(earlier, source)
         fitted = fit_to_cluster(source, FitOptions(), fitting.connect)
     assert not fitted.problems
-    return fitted.source.plan
+    return fitted.source, resumed

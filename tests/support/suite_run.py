@@ -195,7 +195,8 @@ class SuiteRun(PacedRun):
             iops = min(load.level, 1 / cluster.fsync_mean_s)
             p99_s = self._compute_fsync_s(P99_DEVIATIONS)
             return {"write_iops": iops, "fdatasync_mean_s": cluster.fsync_mean_s, SYNC_TAIL_METRIC: p99_s}
-        metric = self.plan.ramps[step.phase].rules.achieved_metric
+        ramp = self.plan.ramps.get(step.phase)
+        metric = ramp.rules.achieved_metric if ramp else ""
         return {metric: load.level} if metric else {}
 
     def _compute_cpu_contention(self, at_s):

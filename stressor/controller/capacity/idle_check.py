@@ -54,6 +54,9 @@ def advance_idle_check(state: RunState, at_s: float) -> tuple[RunState, tuple[fx
         return *_advance_trial(state, capacity.running, at_s), False
     if capacity.needs_idle_after:
         return *_begin_check(state, state.step.phase, TrialPurpose.IDLE_AFTER, capacity.hold_s, at_s), False
+    has_more_load = len(state.verdicts) < len(state.plan.steps) or bool(state.plan.deferred)
+    if state.plan.ends_after_outage and has_more_load and (capacity.idle_problem or state.search.outages.outage):
+        return *_skip_remaining_load(state, at_s), False
     first = _find_next_search_step(state)
     if first is None and capacity.idle_problem and state.upcoming_steps:
         return *_skip_unchecked_phase(state, at_s), False
@@ -171,6 +174,21 @@ def _skip_unchecked_phase(state: RunState, at_s: float) -> Decision:
     verdicts, skip = skip_current_phase(state.plan, state.verdicts, reason)
     state, skipped = proving.prepare_next_step(replace(state, verdicts=verdicts), at_s)
     return state, (skip, *skipped)
+
+
+def _skip_remaining_load(state: RunState, at_s: float) -> Decision:
+    """The deferred phases are skipped too, so that no follow-up run starts them."""
+    reason = f"no load starts after a failed idle check: {state.capacity.idle_problem}"
+    if outage := state.search.outages.outage:
+        reason = f"no load starts after an outage: {outage}"
+    verdicts, skipped = state.verdicts, []
+    while len(verdicts) < len(state.plan.steps):
+        verdicts, skip = skip_current_phase(state.plan, verdicts, reason)
+        skipped.append(skip)
+    skipped += [fx.SkipPhase(phase.name, phase.kind, reason) for phase in state.plan.deferred]
+    state = replace(state, verdicts=verdicts, plan=replace(state.plan, deferred=()))
+    # The end of the baseline would start the first step.
+    return state.enter_stage(Stage.COOLING, at_s), tuple(skipped)
 
 
 def _describe_trial(trial: SearchTrial) -> str:

@@ -62,6 +62,7 @@ def evaluate_density_phase(phase: PhaseEvidence) -> PhaseResult:
         verdict=Verdict.FAIL if ready.verdict is Verdict.FAIL else result.verdict,
         measurements=(*result.measurements, *evaluate_readiness(replace(phase, steps=tracked_steps)).measurements),
         findings=sort_findings((*result.findings, *notes)),
+        burst=result.burst if reference.is_valid and not phase.ramp else None,
         capacity=capacity,
         curve=tuple(build_curve(levels)),
         curve_gaps=tuple(find_curve_gaps(levels)),
@@ -77,6 +78,7 @@ def _evaluate_without_watch(phase: PhaseEvidence, burst: Burst, invalid: Sequenc
         measurements=(*result.measurements, *ready.measurements),
         reasons=(*invalid, *result.reasons, *ready.reasons),
         findings=(*result.findings, *ready.findings, *report_nodes(burst)),
+        burst=None if burst.invalid_reasons else result.burst,
     )
 
 

@@ -6,7 +6,7 @@ Each stage has a separate verdict, so a slow kubelet or network is never blamed 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from stressor.common.results import Finding, Measurement, PhaseResult
+from stressor.common.results import BurstStage, BurstStartup, Finding, Measurement, PhaseResult
 from stressor.common.units import format_number
 from stressor.common.verdict import merge_verdicts
 from stressor.model import Verdict
@@ -78,6 +78,8 @@ def evaluate_timestamps(phase: PhaseEvidence, burst: Burst) -> PhaseResult:
     limit_s = burst.limit_s
     stages = tuple(_evaluate_stage(burst, stage, limit_s) for stage in _measure_stages(burst))
     rates = compute_start_rates(_select_pods_without_pull(burst))
+    scheduler, kubelet = (BurstStage(entry.verdict, entry.stage.get_quantile(0.5)) for entry in stages)
+    node_count = len(burst.step.nodes)
     return PhaseResult(
         phase=phase.phase,
         kind=phase.kind,
@@ -89,6 +91,7 @@ def evaluate_timestamps(phase: PhaseEvidence, burst: Burst) -> PhaseResult:
         measurements=(*_measure_quantiles(burst), _measure_start_rate(burst, rates)),
         reasons=tuple(entry.reason for entry in stages if entry.reason),
         findings=tuple(_report_slow_stages(stages, limit_s)),
+        burst=BurstStartup(burst.expected // max(1, node_count), node_count, limit_s, scheduler, kubelet),
     )
 
 

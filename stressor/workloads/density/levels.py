@@ -5,7 +5,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from stressor.common.results import Capacity, CurveGap, CurvePoint, Finding, LatencyChange, PhaseResult
+from stressor.common.results import BurstStage, Capacity, CurveGap, CurvePoint, Finding, LatencyChange, PhaseResult
 from stressor.common.units import format_duration
 from stressor.common.verdict import merge_verdicts
 from stressor.model import Verdict
@@ -117,11 +117,14 @@ def _evaluate_startup(phase: PhaseEvidence, burst: Burst, watched: WatchedPods, 
     if watched.unknown and verdict is Verdict.UNKNOWN:
         return stamped
     started = sum(pod.running_s is not None for pod in watched.timings)
+    scheduler, kubelet = (BurstStage(verdicts[stage.name], stage.get_quantile(0.5)) for stage in stages)
+    assert stamped.burst is not None
     return replace(
         stamped,
         verdict=verdict,
         measured=", ".join(f"{stage.name} p50 {_format_median(stage)}" for stage in stages),
         bottleneck=name_slow_stages(verdicts),
+        burst=replace(stamped.burst, scheduler=scheduler, kubelet=replace(kubelet, p50_s=None) if pull else kubelet),
         confidence=f"{started} of {watched.expected} pods, to {WATCH_ERROR_S:g} s",
         reasons=tuple(text for verdict, text in outcomes.values() if verdict is Verdict.UNKNOWN),
         findings=tuple(
@@ -172,11 +175,17 @@ def _report_waiting_pods(startup: PhaseResult, bursts: Sequence[Burst], missing:
     """A good median must not hide pods that never started (I12). Name the stage in which they waited."""
     pods = [pod for burst in bursts for pod in burst.pods]
     has_waited_for_kubelet = any(pod.scheduled_s is not None and pod.started_s is None for pod in pods)
-    if has_waited_for_kubelet and pull:
-        return replace(startup, verdict=Verdict.UNKNOWN, reasons=(pull,))
-    stage = "kubelet" if has_waited_for_kubelet else "scheduler"
+    verdict = Verdict.UNKNOWN if has_waited_for_kubelet and pull else Verdict.FAIL
+    assert startup.burst is not None
+    if has_waited_for_kubelet:
+        stage, timed = "kubelet", replace(startup.burst, kubelet=replace(startup.burst.kubelet, verdict=verdict))
+    else:
+        stage, timed = "scheduler", replace(startup.burst, scheduler=replace(startup.burst.scheduler, verdict=verdict))
+    startup = replace(startup, verdict=verdict, burst=timed)
+    if verdict is Verdict.UNKNOWN:
+        return replace(startup, reasons=(pull,))
     finding = Finding(Verdict.FAIL, f"{COMPONENTS[stage]}: {missing}", ADVICE[stage], code=f"{stage}-startup-slow")
-    return replace(startup, verdict=Verdict.FAIL, bottleneck=COMPONENTS[stage], reasons=(), findings=(finding,))
+    return replace(startup, bottleneck=COMPONENTS[stage], reasons=(), findings=(finding,))
 
 
 def _apply_ramp_limits(

@@ -4,10 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.controller.dependencies import find_skip_reason
+from stressor.common.results import BurstStage, BurstStartup
 from stressor.model import Ramp, Verdict
-from stressor.plan.phase_file import load_suite
-from stressor.plan.suites import resolve_phase_file
 from stressor.report.capacity import build_capacity_line, find_first_bottleneck
 from stressor.workloads.base.analysis import StepFact
 from stressor.workloads.density.timeline import PodTiming
@@ -86,6 +84,7 @@ def test_i12_pods_that_never_start_fail_a_burst_with_a_good_median(late, stage, 
     (finding,) = (item for item in result.findings if item.severity is Verdict.FAIL)
     assert (result.verdict, finding.code) == (Verdict.FAIL, f"{stage}-startup-slow")
     assert finding.text.startswith(f"{result.bottleneck}: 18 of 40 pods")
+    assert getattr(result.burst, stage).verdict is Verdict.FAIL
     assert result.measured.startswith("scheduler p50")
     assert "kubelet p50" in result.measured
 
@@ -96,10 +95,21 @@ def test_one_burst_says_how_many_pods_on_which_nodes(total_s):
     assert build_capacity_line(result).detail == "a burst of 20 pods per node, on n1, n2"
 
 
-def test_failed_burst_does_not_skip_the_soak_of_staging_full():
-    soak = load_suite(resolve_phase_file("staging-full"), inventory=None).phases[-1]
-    assert not find_skip_reason(soak, {"density": Verdict.FAIL})
-    assert find_skip_reason(soak, {"memory": Verdict.FAIL})
+@pytest.mark.parametrize(
+    ("total_s", "problem", "scheduler_s", "kubelet"),
+    [
+        (2.05, "", 0.05, BurstStage(Verdict.PASS, 2.0)),
+        (9.05, "", 0.05, BurstStage(Verdict.FAIL, 9.0)),
+        (9.05, "this login may not watch pods", 0.0, BurstStage(Verdict.FAIL, 9.0)),
+    ],
+)
+def test_burst_has_the_time_and_verdict_of_each_stage(total_s, problem, scheduler_s, kubelet):
+    result = evaluate(build_level(0, 20, total_s, problem=problem))
+    assert result.burst == BurstStartup(20, 2, 5.0, BurstStage(Verdict.PASS, scheduler_s), kubelet)
+
+
+def test_stopped_burst_has_no_times():
+    assert evaluate(replace(build_level(0, 20, 2.0), stopped=True)).burst is None
 
 
 def test_kubelet_is_not_blamed_for_pods_that_were_never_scheduled():
