@@ -95,7 +95,7 @@ def exit_codes(output: str) -> None:
 def examples(folder: Path) -> None:
     """Copy the shipped examples into FOLDER.
 
-    These are phase files, an inventory, playbooks and image build files. Nothing is overwritten.
+    These are phase files, requirements, an inventory, playbooks and image build files. Nothing is overwritten.
     """
     if existing := [name for name in shipped.DATA_DIRS if (folder / name).exists()]:
         raise ConfigError((f"{folder} already contains {', '.join(existing)}: choose another directory",))

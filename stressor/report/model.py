@@ -269,13 +269,14 @@ class RecoveryFact:
     exit_code: int | None = None
 
 
-@wire.names(optional=["median_s"])
+@wire.names(optional=["median_s", "p99_s"])
 @dataclass(frozen=True, slots=True)
 class IdleFsyncFact:
     """The mean of an etcd member's `count` WAL fsyncs before the run's first load.
 
     At least `slow_count` of them took longer than the default gate allows for the p99.
     `median_s` is the median of the scrapes' means, which one slow fsync does not move.
+    `p99_s` lies in the histogram bucket that their p99 is known to reach.
     """
 
     member: str
@@ -283,6 +284,7 @@ class IdleFsyncFact:
     count: int
     slow_count: int = 0
     median_s: float | None = None
+    p99_s: float | None = None
 
 
 @wire.names()

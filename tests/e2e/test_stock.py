@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 
 from stressor.history.service import load_run_from_journal
-from stressor.lab.paths import SCRATCH_DIR, resolve_lab_paths
+from stressor.lab.paths import IMAGE_REPOSITORY, PAUSE_TAG, SCRATCH_DIR, resolve_lab_paths
 from stressor.regression.metrics import RATIO_NUMERATORS
 from stressor.regression.series import list_phase_runs
 from stressor.workloads.registry import WORKLOADS
-from tests.e2e.harness import LabHarness
+from tests.e2e.harness import LabHarness, wait_for
 
 pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.timeout(800, func_only=True)]
 
@@ -197,3 +197,37 @@ def test_every_other_workload_kind_runs_to_its_end(user):
     # One round of isolation cannot reach a verdict.
     expected = (7, 7, "fail") if failed else (6, 6, "unknown")
     assert (result.returncode, report["exit_code"], report["verdict"]) == expected, result.stdout
+
+
+def test_the_scheduler_places_exactly_the_pods_that_were_computed_to_fit(user):
+    pods = [{"count": count, "cpu": "250m"} for count in (6, 60)]
+    (user.home / "needs.yaml").write_text(json.dumps({"pods": pods}))
+    suite = user.write_suite("brief", [{"name": "cpu", "kind": "cpu", **ON_WORKER, "params": {"cpu": "10%"}}])
+    result = user.run("run", suite, "--requirements", "needs.yaml")
+    assert result.returncode == 7, result.stdout
+    rows = [row for row in user.read_report()["assessment"]["requirements"] if row["code"] == "pods"]
+    assert {row["needed"]: row["status"] for row in rows} == {"6 pods": "met", "60 pods": "not met"}
+    computed = int(rows[0]["found"].removesuffix(" pods (computed)"))
+    assert count_placed_pods(user.lab, computed + 2) == computed
+
+
+def count_placed_pods(lab, count):
+    """Create ordinary pods of 250m, and count those that the scheduler gives a node."""
+    container = {"name": "pause", "image": f"{IMAGE_REPOSITORY}/pause:{PAUSE_TAG}"}
+    spec = {"containers": [{**container, "resources": {"requests": {"cpu": "250m"}}}]}
+    metadata = [{"name": f"fit-{number}", "labels": {"test": "fit"}} for number in range(count)]
+    items = [{"apiVersion": "v1", "kind": "Pod", "metadata": entry, "spec": spec} for entry in metadata]
+    selection = ("pods", "-n", "default", "-l", "test=fit")
+    query = ("get", *selection, "-o", 'jsonpath={.items[*].status.conditions[?(@.type=="PodScheduled")].status}')
+
+    def list_decisions():
+        decisions = lab.kubectl(*query).split()
+        return decisions if len(decisions) == count else None
+
+    try:
+        document = json.dumps({"apiVersion": "v1", "kind": "List", "items": items})
+        lab.kubectl("create", "-n", "default", "-f", "-", stdin=document)
+        return wait_for(list_decisions, 60.0, lambda: lab.kubectl("get", *selection)).count("True")
+    finally:
+        lab.kubectl("delete", *selection, "--grace-period=1", "--wait=false")
+        wait_for(lambda: not lab.kubectl("get", *selection, "-o", "name") or None, 120.0, lambda: "pods remain")

@@ -6,9 +6,10 @@ from enum import StrEnum
 from stressor import wire
 
 
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class PodRequirement:
-    """`count` pods with these requests must fit."""
+    """`count` pods with these requests must fit. `memory_bytes` is 0 if they request no memory."""
 
     count: int
     cpu_millicores: int
@@ -16,6 +17,7 @@ class PodRequirement:
     with_one_worker_lost: bool = False
 
 
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class Requirements:
     """The user's requirements. The published ones always apply, so `Requirements()` is the default."""
@@ -78,8 +80,8 @@ class ClusterFix:
 class Assessment:
     """Whether a cluster is ready. `sentence` says what limits it, and `scope` what the verdict leaves out (I12).
 
-    `requirements` and `fixes` are sorted worst first, and `runs` oldest first. `changes` name the versions and sizes
-    that differ between the runs. `remarks` concern the measurement, not the cluster.
+    `requirements` and `fixes` are sorted worst first, and `runs` oldest first. `changes` name the versions, sizes and
+    results that differ between the runs. `remarks` concern the measurement, not the cluster.
     """
 
     verdict: Readiness

@@ -50,6 +50,7 @@ def measure_idle_fsyncs(journal: Journal) -> tuple[IdleFsyncFact, ...]:
     slow_counts: Counter[str] = Counter()
     totals_s: defaultdict[str, float] = defaultdict(float)
     scrapes_s: defaultdict[str, list[float]] = defaultdict(list)
+    p99s: defaultdict[str, list[tuple[float, int]]] = defaultdict(list)
     for record in journal.filter_records((RecordKind.PLAN, RecordKind.START_LOAD, RecordKind.SAMPLE_TAKEN)):
         if record.kind == RecordKind.START_LOAD:
             break
@@ -64,14 +65,26 @@ def measure_idle_fsyncs(journal: Journal) -> tuple[IdleFsyncFact, ...]:
             counts[source] += count
             totals_s[source] += value_s * count
             scrapes_s[source].append(value_s)
-        elif signal == FSYNC_P99_SIGNAL and value_s > FSYNC_P99_LIMIT_S:
-            slow_counts[source] += 1
+        elif signal == FSYNC_P99_SIGNAL:
+            slow_counts[source] += value_s > FSYNC_P99_LIMIT_S
+            p99s[source].append((value_s, count))
     facts = []
     for member in members:
         mean_s = totals_s[member] / counts[member] if counts[member] else None
         median_s = median_low(scrapes_s[member]) if counts[member] else None
-        facts.append(IdleFsyncFact(member, mean_s, counts[member], slow_counts[member], median_s))
+        p99_s = _find_p99_s(p99s[member], counts[member])
+        facts.append(IdleFsyncFact(member, mean_s, counts[member], slow_counts[member], median_s, p99_s))
     return tuple(facts)
+
+
+def _find_p99_s(scrapes: Sequence[tuple[float, int]], total: int) -> float | None:
+    """Return the highest p99 of a scrape that over 1% of all fsyncs are known to reach. Each scrape has its count."""
+    reaching = 0
+    for index, (p99_s, count) in enumerate(sorted(scrapes, reverse=True)):
+        reaching += count // 100 + 1
+        if reaching > 0.01 * total and index + 1 >= MIN_SLOW_SCRAPES:
+            return p99_s
+    return None
 
 
 def describe_idle_fsyncs(fsyncs: Sequence[IdleFsyncFact]) -> str:

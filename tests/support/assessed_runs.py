@@ -1,0 +1,108 @@
+"""The two reports of `staging-full` on a healthy cluster, and functions that plant a fault in them."""
+
+from dataclasses import MISSING, fields, replace
+
+from stressor.common.request_results import RequestSummary, RequestType
+from stressor.common.results import BurstStage, BurstStartup, Capacity, Finding, PhaseResult
+from stressor.common.search_results import SearchLimit, SearchSummary, StartTimes
+from stressor.common.soak_results import SoakStage, SoakSummary
+from stressor.controller.dependencies import ResumedRun
+from stressor.kube.capacity import FreeResources
+from stressor.model import DEFAULT_OBJECTIVE, Verdict
+from stressor.report.cluster_facts import ClusterFacts, ClusterFinding, ClusterNodeFacts, ClusterTopic, FindingState
+from stressor.report.model import HealthFact, IdleFsyncFact, RunReport
+
+GIB = 2**30
+PASS, FAIL, UNKNOWN = Verdict.PASS, Verdict.FAIL, Verdict.UNKNOWN
+
+
+def build_node(name, free_cores=2.0, *, free_bytes=4 * GIB, free_pods=100, is_schedulable=True):
+    free = FreeResources(free_cores, free_bytes, free_pods)
+    return ClusterNodeFacts(name, not is_schedulable, is_schedulable, 4.0, 8 * GIB, 110, free, {"kubelet": "v1.31.1"})
+
+
+def build_facts(*findings, **changes):
+    """Every topic without one of `findings` is fine."""
+    topics = {finding.topic for finding in findings}
+    fine = [ClusterFinding(topic, FindingState.FINE, "checked") for topic in ClusterTopic if topic not in topics]
+    nodes = (build_node("cp", is_schedulable=False), build_node("w1"), build_node("w2", 3.0))
+    return replace(ClusterFacts("uid-1", "k3s", ("v1.31.1",), ("3.5.16",), nodes, (*findings, *fine)), **changes)
+
+
+def build_fault(topic):
+    return ClusterFinding(topic, FindingState.FAULTY, f"planted {topic}", f"repair {topic}", "planted")
+
+
+UNDECLARED = ClusterFinding(ClusterTopic.QUORUM, FindingState.UNKNOWN, "not declared", "declare", "hypervisor-unknown")
+
+
+def build_fsyncs(p99_s=0.016, median_s=0.003, count=500):
+    return tuple(IdleFsyncFact(member, median_s, count, 0, median_s, p99_s) for member in ("cp-a", "cp-b", "cp-c"))
+
+
+def build_search(name, kind, resource, unit, carried, exceeded=None, **changes):
+    ended_by = SearchLimit.CEILING if exceeded is None else SearchLimit.SATURATED
+    search = replace(SearchSummary(ended_by, RequestType.WRITES, ()), **changes)
+    capacity = Capacity(resource, unit, "on w1", carried, exceeded, search=search)
+    return PhaseResult(name, kind, PASS, "confirmed", capacity=capacity)
+
+
+def build_api(carried=300.0, exceeded=500.0, **changes):
+    return build_search("api", "api_distributed", "API rate", "requests/s", carried, exceeded, **changes)
+
+
+def build_pod_starts(timely_pods=87, rate=1.5):
+    times = StartTimes(88, timely_pods, 5.0, 3.0, 5.1)
+    return build_search("pod-starts", "pod_rate", "Pod starts", "pods/s", rate, rate, start_times=times)
+
+
+def build_network(gbit=10.0, *findings):
+    capacity = Capacity("Network", "Gbit/s", "between pods", gbit, None)
+    verdict = FAIL if findings else PASS
+    return PhaseResult(
+        "network", "network", verdict, "measured", findings=findings, capacity=capacity, is_objective_judged=True
+    )
+
+
+def build_soak(*verdicts, code=""):
+    """Stages after `verdicts` never started. One that fails has a finding with `code`."""
+    stages = tuple(
+        SoakStage("soak", share, verdict)
+        for share, verdict in zip(("25%", "50%", "75%"), (*verdicts, None, None), strict=False)
+    )
+    findings = [Finding(PASS, "levels from the searches", code="soak-level-derived")]
+    if code:
+        findings.insert(0, Finding(FAIL, f"planted {code}", "repair it", code))
+    verdict = next((verdict for verdict in verdicts if verdict is not PASS), PASS)
+    requests = RequestSummary(DEFAULT_OBJECTIVE, RequestType.WRITES, (), (), ())
+    soak = SoakSummary(900.0, (), stages=stages)
+    return PhaseResult("soak", "soak", verdict, "", findings=tuple(findings), requests=requests, soak=soak)
+
+
+def build_burst(verdict=PASS, pods_per_node=20, limit_s=5.0):
+    burst = BurstStartup(pods_per_node, 2, limit_s, BurstStage(PASS, 0.1), BurstStage(verdict, 4.0))
+    slow = Finding(FAIL, "kubelet: p50 18 s (limit 5 s)", "check the kubelet", "kubelet-startup-slow")
+    findings = (slow,) if verdict is FAIL else ()
+    return PhaseResult("density", "density", verdict, "scheduler p50 100 ms", findings=findings, burst=burst)
+
+
+def build_run(number, *phases, **changes):
+    """A completed run that started `number` hours after the first."""
+    required = [field for field in fields(RunReport) if field.default is MISSING]
+    values = {field.name: {str: "", bool: False}.get(field.type, ()) for field in required}
+    values |= dict.fromkeys(("last_s", "plan", "stop", "cleanup", "recovery", "continued"))
+    values |= {"run": f"r00000{number}", "cluster": "staging", "started_unix_s": 1e9 + 3600 * number}
+    values |= {"verdict": PASS, "exit_code": 0, "phases": phases, "cluster_facts": build_facts()}
+    values |= {"idle_fsyncs": build_fsyncs(), "health_checks": (HealthFact("shop", 1000, 0, None),)}
+    return RunReport(**(values | changes))
+
+
+def build_staging_runs(*planted, **changes):
+    """`planted` replace the phases with their names, or are added. `changes` apply to the follow-up run."""
+    phases = (build_search("cpu", "cpu", "CPU", "cores", 1.0), build_api(), build_pod_starts(), build_network())
+    later = {phase.phase: phase for phase in (build_soak(PASS, PASS, PASS), build_burst())}
+    earlier = {phase.phase: phase for phase in phases}
+    for phase in planted:
+        (later if phase.phase in later else earlier)[phase.phase] = phase
+    first = build_run(1, *earlier.values())
+    return [first, build_run(2, *later.values(), continued=ResumedRun(first.run, first.phases), **changes)]
