@@ -18,6 +18,7 @@ nav:
       - security.md
       - benchmarks.md
   - Test:
+      - assessment.md
       - capacity.md
       - capacity-method.md
       - soak.md

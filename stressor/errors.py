@@ -29,14 +29,14 @@ class ExitCode(IntEnum):
 
 EXIT_CODE_DESCRIPTIONS: Mapping[ExitCode, str] = MappingProxyType(
     {
-        ExitCode.PASS: "passed, or every host is proven clean",
+        ExitCode.PASS: "passed, READY, or every host is proven clean",
         ExitCode.INTERNAL: "unexpected error, or a bug",
         ExitCode.USAGE: "invalid options or files; nothing was changed",
         ExitCode.REFUSED: "a precondition is not met; nothing was started",
         ExitCode.UNVERIFIED_HOSTS: "a host is unreachable, unverified or unhealthy",
         ExitCode.LOCK_HELD: "another run holds the cluster or a host",
-        ExitCode.INCONCLUSIVE: "nothing failed, but a result is unknown",
-        ExitCode.FAILED: "a check failed without a breach, or etcd is unhealthy",
+        ExitCode.INCONCLUSIVE: "nothing failed, but a result is unknown, or CANNOT TELL",
+        ExitCode.FAILED: "a check failed, NOT READY, or etcd is unhealthy",
         ExitCode.REGRESSION: "a regression was found",
         ExitCode.NOT_PROVEN_DEAD: "load may still be running: page on-call, run `stressor abort`",
         ExitCode.BREACH: "load was stopped, and every host is proven clean",

@@ -11,13 +11,13 @@ from stressor.common.workers_only import ETCD_NOT_WATCHED
 from stressor.errors import ExitCode
 from stressor.model import Verdict
 from stressor.report.assessment.model import Assessment, Status
+from stressor.report.assessment_text import describe_requirement, list_run_notes
 from stressor.report.excluded_nodes import describe_exclusions
 from stressor.report.headline_requests import describe_objectives, describe_phase_misses, describe_soaks
 from stressor.report.headline_text import format_capacity
 from stressor.report.model import RunReport
 from stressor.report.next_step import find_most_urgent_run
 from stressor.report.operator_stop import classify_operator_stop
-from stressor.report.run_notes import list_run_notes
 from stressor.report.scorecard import list_all_phases
 from stressor.report.search.headline import NOT_MEASURED, build_resource_line, describe_limit, list_unmeasured
 from stressor.report.search.text import get_search
@@ -50,8 +50,8 @@ def render_junit_assessment(assessment: Assessment, reports: Sequence[RunReport]
     details += [*list_run_notes(reports), f"next: {find_most_urgent_run(reports).next_command}"]
     cases = [_build_case("run", exit_code_to_verdict(assessment.exit_code), message, "; ".join(filter(None, details)))]
     for row in assessment.requirements:
-        message = f"{row.status}: needed {row.needed}; found {row.found}"
-        text = "; ".join(filter(None, (message, f"source: {row.source}", row.command)))
+        message = f"{row.status}; {describe_requirement(row)}"
+        text = "; ".join(filter(None, (message, row.command)))
         cases.append(_build_case(f"requirement {row.title}", _STATUS_VERDICTS[row.status], message, text))
     return render_test_suite("stressor run", f"{assessment.cluster or '?'}.assessment", cases)
 

@@ -8,12 +8,12 @@ from stressor.common.text import escape_to_ascii, format_compact, format_sample_
 from stressor.common.workers_only import describe_unwatched_etcd
 from stressor.model import Verdict
 from stressor.report.assessment.model import Assessment
+from stressor.report.assessment_text import list_run_notes
 from stressor.report.excluded_nodes import describe_exclusions
 from stressor.report.headline import build_headline
 from stressor.report.model import CapacityLine, Headline, RunReport
 from stressor.report.next_step import find_most_urgent_run
 from stressor.report.operator_stop import format_run_verdict
-from stressor.report.run_notes import list_run_notes
 from stressor.report.scorecard import (
     SCORECARD_COLUMNS,
     SEVERITY_LABELS,

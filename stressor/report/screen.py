@@ -28,6 +28,7 @@ from stressor.errors import COMPLETED_CODES, ExitCode
 from stressor.model import Verdict
 from stressor.objective.render import format_time
 from stressor.report.assessment.model import Assessment
+from stressor.report.assessment_text import describe_requirement
 from stressor.report.capacity import rank_fixes
 from stressor.report.excluded_nodes import describe_exclusions
 from stressor.report.headline_requests import MAX_MISS_SENTENCES, describe_phase_misses, has_light_load
@@ -112,8 +113,7 @@ def render_screen_assessment(
 def _render_requirements(assessment: Assessment) -> Iterator[str]:
     for row in assessment.requirements:
         yield from wrap_hanging(f"{row.status.upper():<{_STATUS_INDENT}}{row.title}", _STATUS_INDENT)
-        text = f"needed {row.needed}; found {row.found}; source: {row.source}"
-        yield from wrap_hanging(" " * _STATUS_INDENT + text, _STATUS_INDENT)
+        yield from wrap_hanging(" " * _STATUS_INDENT + describe_requirement(row), _STATUS_INDENT)
         if row.command:
             yield format_command(row.command, _STATUS_INDENT)
 

@@ -1,13 +1,19 @@
-"""How the runs of an assessment ended, and what they did not watch, for the formats that have no rows for that."""
+"""The wording that several formats of an assessment share. The texts are not escaped."""
 
 from collections.abc import Sequence
 
 from stressor.common.workers_only import describe_unwatched_etcd
+from stressor.report.assessment.model import RequirementRow
 from stressor.report.excluded_nodes import describe_exclusions
 from stressor.report.headline import build_headline
 from stressor.report.model import Outcome, RunReport
 from stressor.report.safety import describe_safety
 from stressor.report.scorecard import summarize_overrides
+
+
+def describe_requirement(row: RequirementRow) -> str:
+    source = f"; source: {row.source}" if row.source else ""
+    return f"needed: {row.needed}; found: {row.found}{source}"
 
 
 def list_run_notes(reports: Sequence[RunReport]) -> list[str]:
