@@ -35,7 +35,7 @@ EXIT_CODE_DESCRIPTIONS: Mapping[ExitCode, str] = MappingProxyType(
         ExitCode.REFUSED: "a precondition is not met; nothing was started",
         ExitCode.UNVERIFIED_HOSTS: "a host is unreachable, unverified or unhealthy",
         ExitCode.LOCK_HELD: "another run holds the cluster or a host",
-        ExitCode.INCONCLUSIVE: "nothing failed, but a result is unknown, or CANNOT TELL",
+        ExitCode.INCONCLUSIVE: "nothing failed, but a result is unknown; CANNOT TELL",
         ExitCode.FAILED: "a check failed, NOT READY, or etcd is unhealthy",
         ExitCode.REGRESSION: "a regression was found",
         ExitCode.NOT_PROVEN_DEAD: "load may still be running: page on-call, run `stressor abort`",

@@ -4,11 +4,16 @@ from collections.abc import Sequence
 
 from stressor.common.workers_only import describe_unwatched_etcd
 from stressor.report.assessment.model import RequirementRow
+from stressor.report.cluster_facts import ClusterFacts
 from stressor.report.excluded_nodes import describe_exclusions
 from stressor.report.headline import build_headline
 from stressor.report.model import Outcome, RunReport
 from stressor.report.safety import describe_safety
 from stressor.report.scorecard import summarize_overrides
+
+
+def find_newest_facts(reports: Sequence[RunReport]) -> ClusterFacts | None:
+    return next((report.cluster_facts for report in reversed(reports) if report.cluster_facts is not None), None)
 
 
 def describe_requirement(row: RequirementRow) -> str:

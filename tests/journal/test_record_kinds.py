@@ -23,7 +23,7 @@ UNTAGGED_KINDS = """
     effect.PlanBegun effect.StageBegun event.StepEnded event.PlanEnded note.Interrupted event.Watched
     note.Cluster
     event.RecoveryEnded note.Maintenance note.CleanupRepeated note.HostUptime note.HostsVerified note.Results
-    effect.ExtendIdle effect.SetBaseline effect.MoveLeader event.LeaderMoved
+    effect.ExtendIdle effect.SetBaseline effect.MoveLeader event.LeaderMoved note.Requirements
 """.split()
 
 

@@ -15,7 +15,7 @@ from stressor.journal.records import RecordKind
 from stressor.main import stressor
 from stressor.report.assessment.model import Requirements
 from stressor.report.runs import read_requirements
-from stressor.run import early_verdict, execution, preparation, service
+from stressor.run import cli, early_verdict, execution, preparation, service
 from stressor.run.detach import rebuild_arguments
 from stressor.run.factory import RunRequest
 from stressor.run.notifier import RunNotifier
@@ -80,12 +80,12 @@ def test_bad_file_is_refused_before_the_run_is_prepared(tmp_path, monkeypatch, t
     if text is not None:
         (tmp_path / "needs.yaml").write_text(text)
     result = CliRunner().invoke(stressor, ["run", "smoke", "--requirements", str(tmp_path / "needs.yaml")])
-    assert result.exit_code == 2
-    assert "needs.yaml" in result.output
+    assert isinstance(result.exception, ConfigError)
+    assert "needs.yaml" in str(result.exception)
 
 
 def test_detached_run_gets_the_file():
-    context = stressor.get_command(None, "run").make_context("run", ["smoke", "-d", "--requirements", "a b.yaml"])
+    context = cli.run.make_context("run", ["smoke", "-d", "--requirements", "a b.yaml"])
     assert "--requirements=a b.yaml" in rebuild_arguments(context, without=("detach",))
 
 

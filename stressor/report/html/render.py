@@ -30,8 +30,10 @@ from stressor.common.workers_only import describe_unwatched_etcd
 from stressor.journal.reader import Journal
 from stressor.objective.render import describe_misses, describe_objective, describe_windows
 from stressor.report import scorecard
+from stressor.report.assessment_text import find_newest_facts
 from stressor.report.builder import build_report
 from stressor.report.capacity import STOP_FINDING
+from stressor.report.cluster_text import list_cluster_lines
 from stressor.report.excluded_nodes import describe_exclusions
 from stressor.report.headline import build_headline, get_headline_tone
 from stressor.report.html import charts, figures, misses, plots, soak
@@ -79,6 +81,7 @@ def render_html_assessment(runs: ReportedRuns, *, verbose: bool) -> str:
         assessment=runs.assessment,
         runs=contexts,
         urgent=find_most_urgent_run(runs.reports),
+        cluster_facts=find_newest_facts(runs.reports),
         verbose=verbose,
         data=json.loads(render_json_assessment(runs.assessment, runs.reports, runs.named.report)),
     )
@@ -165,6 +168,7 @@ def load_environment() -> jinja2.Environment:
         "build_stage_table": build_stage_table,
         "describe_levels": describe_levels,
         "describe_soak_load": describe_soak_load,
+        "list_cluster_lines": list_cluster_lines,
         "list_levels": list_levels,
         "STAGE_TABLE_CAPTION": STAGE_TABLE_CAPTION,
         "describe_misses": describe_misses,
