@@ -7,7 +7,7 @@ from stressor.cluster.config_snapshot import format_gib
 from stressor.common.text import format_name_list
 from stressor.report.cluster_facts import ClusterFacts, ClusterFinding, ClusterNodeFacts, ClusterTopic, FindingState
 
-NOT_RECORDED = "distribution, versions, nodes and findings were not recorded"
+NOT_RECORDED = "its description and preflight's findings were not recorded"
 TOPIC_NAMES = {
     ClusterTopic.QUORUM: "failure domains",
     ClusterTopic.MEMORY_EVICTION: "memory eviction",

@@ -7,6 +7,7 @@ from stressor.common.verdict import exit_code_to_verdict
 from stressor.errors import COMPLETED_CODES
 from stressor.journal.writer import encode_value
 from stressor.report.assessment.model import Assessment
+from stressor.report.cluster_text import list_cluster_lines
 from stressor.report.headline import build_headline
 from stressor.report.model import RunReport
 from stressor.report.next_step import find_most_urgent_run
@@ -41,6 +42,7 @@ def _build_document(report: RunReport) -> dict[str, object]:
     # These only choose the words of `next_command`, `summary` and the headline.
     for name in ("next_action", "leader_note", "has_finished"):
         fields.pop(name, None)
+    fields["cluster_summary"] = list_cluster_lines(report.cluster_facts)
     first = ("verdict", "exit_code", "next_command")
     head = {"schema_version": SCHEMA_VERSION, **{name: fields.pop(name) for name in first}}
     return {**head, "headline": encode_value(build_headline(report)), **fields}

@@ -9,6 +9,7 @@ from stressor.common.workers_only import describe_unwatched_etcd
 from stressor.model import Verdict
 from stressor.report.assessment.model import Assessment
 from stressor.report.assessment_text import list_run_notes
+from stressor.report.cluster_text import list_cluster_lines
 from stressor.report.excluded_nodes import describe_exclusions
 from stressor.report.headline import build_headline
 from stressor.report.model import CapacityLine, Headline, RunReport
@@ -90,6 +91,7 @@ def _render_markdown_lines(report: RunReport) -> Iterator[str]:
     yield from render_markdown_table(
         [name.capitalize() for name in SCORECARD_COLUMNS], [build_scorecard_row(phase) for phase in phases]
     )
+    yield from _render_list("Cluster", list_cluster_lines(report.cluster_facts))
     yield from _render_findings(phases)
     yield from _render_overrides(report)
     yield from _render_measurements(phases)

@@ -18,6 +18,7 @@ from stressor.common.text import (
 )
 from stressor.common.workers_only import describe_unwatched_etcd
 from stressor.model import Verdict
+from stressor.report.cluster_text import list_cluster_lines
 from stressor.report.excluded_nodes import describe_exclusions
 from stressor.report.headline import build_headline
 from stressor.report.headline_text import render_headline
@@ -48,6 +49,8 @@ def _render_report_lines(report: RunReport, width: float) -> Iterator[str]:
     yield from render_headline(build_headline(report))
     yield RULE
     yield from _render_header(report)
+    for index, line in enumerate(list_cluster_lines(report.cluster_facts)):
+        yield from format_row("" if index else "CLUSTER", line)
     yield from _render_steps(report)
     yield from _render_phase_details(report)
     for phase in list_all_phases(report):

@@ -10,6 +10,7 @@ from stressor.cluster.config_collector import ConfigCollector
 from stressor.cluster.config_snapshot import ConfigTopic, SettingsGroup
 from stressor.discovery.model import EtcdStatus, HostDiscovery
 from stressor.etcd.model import Distro
+from stressor.journal.reader import parse_journal
 from stressor.journal.writer import encode_value
 from stressor.kube.model import NodeFacts, StorageClassFacts
 from stressor.kube.parse import sum_node_requests
@@ -21,12 +22,17 @@ from stressor.preflight.cluster_facts import build_cluster_facts
 from stressor.preflight.host_discovery import DiscoverySession
 from stressor.preflight.readings import ClusterReadings
 from stressor.preflight.render import PreflightResult, render_preflight_text, render_run_notice
+from stressor.report.builder import build_report
 from stressor.report.cluster_facts import ClusterTopic, FindingState
 from stressor.report.cluster_text import describe_cluster, list_cluster_lines
+from stressor.report.json import render_json_report
+from stressor.report.markdown import render_markdown_report
 from stressor.report.records import parse_cluster_facts
+from stressor.report.text import render_text_report
 from stressor.state.lifeline import Lifeline
 from stressor.storage.isolation import Isolation, IsolationFinding, Mount
 from tests.support.fake_kube import FakeKube
+from tests.support.journals import build_passed_run, encode_journal
 from tests.support.paths import FIXTURE_DIR
 
 FAULTY, UNKNOWN, FINE = FindingState
@@ -183,6 +189,20 @@ def test_the_record_is_read_back_whole_or_not_at_all():
     assert parse_cluster_facts(data) == facts
     data["findings"][-1]["state"] = 7
     assert parse_cluster_facts(data) is None
+
+
+@pytest.mark.parametrize("render", [render_text_report, render_markdown_report, render_json_report])
+def test_reports_show_the_cluster_or_say_that_it_was_not_recorded(render):
+    assert "were not recorded" in render(build_run_report())
+    text = " ".join(render(build_run_report(build_facts(storage_classes=()))).split())
+    for expected in ("kubeadm, Kubernetes v1.34.1", "1 worker with 2 CPU", "no StorageClass exists", "CSI driver"):
+        assert expected in text
+    assert "not recorded" not in text
+
+
+def build_run_report(*facts):
+    notes = [(0.0, "note.Cluster", encode_value(item)) for item in facts]
+    return build_report(parse_journal(encode_journal([*notes, *build_passed_run()]), "run"))
 
 
 def test_500_nodes_take_a_few_lines():

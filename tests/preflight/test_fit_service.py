@@ -13,6 +13,7 @@ from stressor.main import stressor
 from stressor.preflight import service as preflight_service
 from stressor.preflight.admission_collector import check_plan_admission
 from stressor.preflight.checks.capacity import build_dry_run_manifests
+from stressor.report.cluster_facts import ClusterTopic
 from stressor.run import preparation
 from stressor.run import service as run_service
 from stressor.run.storage_check import check_storage_isolation
@@ -277,6 +278,8 @@ def test_a_run_plans_and_prints_the_fitted_suite(cluster, findings, monkeypatch)
     assert ([phase.name for phase in plan.unmeasured], plan.steps[0].nodes) == (["disk"], ("cp2",))
     assert plan.ramps["api"].rules.load_budget > 0
     assert "SKIP      disk is not measured" in result.stderr
+    (storage,) = requests[0].cluster_facts.list_findings(ClusterTopic.SHARED_STORAGE)
+    assert "may share storage" in storage.text, "the comparison that left the phase out is recorded"
 
 
 @pytest.mark.parametrize(("args", "exit_code"), [((), 0), (("--phases", "disk"), 3)])

@@ -16,6 +16,7 @@ from stressor.journal.reader import read_journal
 from stressor.lab.simulation.scenarios import HOSTS, make_plan, make_step
 from stressor.model import Host, Inventory, Role, Route, Step
 from stressor.report.builder import build_report
+from stressor.report.cluster_facts import ClusterFacts
 from stressor.run.execution import execute_run
 from stressor.run.factory import ApiConnection, RunRequest
 from stressor.state.lifeline import get_journal_path, get_lifeline_path, read_lifeline
@@ -26,6 +27,8 @@ from tests.support.fake_kube import FakeKube
 pytestmark = pytest.mark.slow
 SETUP = (SettingsGroup(ConfigTopic.ETCD, ("cp",), (("version", "3.6.5"),)),)
 NOWHERE = "https://127.0.0.1:1"
+
+CLUSTER_FACTS = ClusterFacts("uid", "k3s", ("v1.34.2",), (), (), ())
 
 
 @pytest.fixture(autouse=True)
@@ -51,6 +54,7 @@ def build_request(step: Step) -> RunRequest:
         reason="",
         screen=io.StringIO(),
         config_snapshot=SETUP,
+        cluster_facts=CLUSTER_FACTS,
         versions={"n1": {"kubelet": "v1.34.2"}},
         etcdctls={host.name: Etcdctl(host, ("etcdctl",)) for host in hosts if host.name in members},
     )
@@ -78,6 +82,8 @@ def test_run_ends_before_load_if_hosts_cannot_be_armed(
     data_by_kind = {item.kind: item.data for item in journal.records}
     assert data_by_kind["note.Versions"] == {"nodes": {"n1": {"kubelet": "v1.34.2"}}}
     assert deserialize_snapshot(data_by_kind["note.Setup"]) == SETUP
+    report = build_report(journal)
+    assert (report.cluster_facts, report.unknown_kinds) == (CLUSTER_FACTS, ())
     kinds = {item.kind for item in journal.records}
     assert not kinds & {"effect.StartLoad", "effect.GrantRequests"}
     assert data_by_kind["note.VerdictRules"] == {"version": 4}
