@@ -177,7 +177,7 @@ def has_undeclared_hypervisors(evidence: Evidence) -> bool:
 
 SETTING_PROBLEMS = {
     ClusterTopic.QUORUM: "The loss of a single host would stop the whole cluster",
-    ClusterTopic.MEMORY_EVICTION: "No eviction threshold for memory: a full node kills programs without warning",
+    ClusterTopic.MEMORY_EVICTION: "No safe eviction threshold for memory: a full node kills programs without warning",
     ClusterTopic.DISK_EVICTION: "No eviction threshold for disks: a node whose disk fills up stops working",
     ClusterTopic.SHARED_STORAGE: "etcd shares its storage, so other programs' disk load can stop the cluster",
     ClusterTopic.OVERCOMMIT: "Nodes promise programs more memory than they have",
@@ -250,9 +250,11 @@ def _evaluate_pod_startup(evidence: Evidence) -> Answer:
     times = search.start_times
     if phase.verdict is not Verdict.PASS or times is None or times.limit_s != START_LIMIT_S:
         return Answer(Status.NOT_MEASURED, _NO_ANSWER, run, command)
-    # A fill has about a hundred pods, of which one late pod does not refute 99%.
-    is_met = times.slowest_s is not None and times.pods - times.timely_pods <= math.ceil(times.pods / 100)
+    is_met = times.slowest_s is not None and 100 * times.timely_pods >= 99 * times.pods
     found = f"{times.timely_pods} of {times.pods} within 5 s, typically {format_duration(times.median_s)}"
+    # Among fewer than a hundred pods, one late pod neither shows 99% nor refutes it.
+    if not is_met and times.slowest_s is not None and times.pods - times.timely_pods == 1:
+        return Answer(Status.NOT_MEASURED, f"{found}, which is too close to the limit", run, command)
     text = "; ".join(filter(None, (describe_start_times(search), describe_limit(phase))))
     return Answer(_decide(is_met), found, run, evidence=text, remedy=_NODE_ADVICE)
 

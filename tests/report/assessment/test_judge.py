@@ -153,6 +153,7 @@ GAPS = {
     "looser objective": (build_staging_runs(build_api(objective=Objective(2.0))), DEFAULTS, "writes"),
     "etcd not watched": ([replace(run, idle_fsyncs=()) for run in HEALTHY], DEFAULTS, "etcd-disk"),
     "usual fsync of 12 ms": (build_staging_runs(idle_fsyncs=build_fsyncs(0.016, 0.012)), DEFAULTS, "etcd-disk"),
+    "one late pod of 88": (build_staging_runs(build_pod_starts(87)), DEFAULTS, "pod-startup"),
     "unread kubelet": (build_staging_runs(cluster_facts=build_facts(UNREAD)), DEFAULTS, "memory_eviction"),
     "older runs": ([replace(run, cluster_facts=None) for run in HEALTHY], DEFAULTS, "quorum"),
     "undeclared hypervisors": (build_staging_runs(cluster_facts=build_facts(UNDECLARED)), EVERYTHING, "quorum"),
