@@ -11,9 +11,9 @@ from stressor.errors import ExitCode
 
 PROBE_TOLERANCE, PROBE_TOLERANCE_MS = 0.15, 1
 MIN_RATE_SHARE = 0.9
-UNDECIDABLE_PHASES = ("cpu-ramp", "pulses")
-"""On shared cores, latency may rise too gradually for a knee. Only a storage system such as Ceph can prove that disks
-are separate, and the lab has none."""
+SUITE_LIMIT_MINUTES = 50
+STOCK_LAB_GAPS = ["disk_eviction"]
+"""The kubelets of the `stock` lab have no eviction threshold for inodes."""
 SLOW_LAB_CODES = {"fsync-rate-below-minimum", "fsync-p99-above-limit"}
 """The lab may really be too slow for etcd's limits. No other tool checks that, so these failures decide nothing."""
 SLOW_BURST_CODE = "kubelet-startup-slow"
@@ -89,22 +89,11 @@ def evaluate_healthy(data: Data) -> Evaluation:
 
 
 def evaluate_suite(data: Data) -> Evaluation:
-    verdicts = Counter(phase["verdict"] for phase in data["phases"])
-    text = f"{verdicts['pass']} of {verdicts.total()} phases pass"
-    expected_codes = (ExitCode.FAILED,) if verdicts["fail"] else (ExitCode.PASS, ExitCode.INCONCLUSIVE)
-    is_missed = data["exit_code"] not in expected_codes
-    if is_missed:
-        text += f"; exit {data['exit_code']}"
-    for phase in data["phases"]:
-        causes = phase.get("causes", ())
-        if phase["verdict"] == "unknown":
-            is_missed |= phase["phase"] not in UNDECIDABLE_PHASES
-        elif phase["verdict"] == "fail":
-            text += f"; {phase['phase']} fails ({_describe_causes(causes)})"
-            is_missed |= not _has_only_slow_lab_failures(causes)
-    if is_missed:
-        return text, False
-    return text, None if verdicts["fail"] else True
+    first, repaired = data["first"], data["repaired"]
+    gaps = ", ".join(f"`{code}`" for code in first["gaps"]) or "no gap"
+    text = f"{data['took_s'] / 60:.1f} minutes; {first['verdict']} ({gaps}); {repaired['verdict']} after the remedy"
+    has_true_gaps = (data["exit_code"], first["gaps"]) == (ExitCode.FAILED, STOCK_LAB_GAPS)
+    return text, has_true_gaps and repaired["verdict"] == "READY" and data["took_s"] <= 60 * SUITE_LIMIT_MINUTES
 
 
 def _evaluate_soak_faults(data: Data) -> Evaluation:
@@ -162,7 +151,11 @@ CASES = (
         evaluate_healthy,
     ),
     Case(
-        "suite", "staging-full", "whole-runs", f"no FAIL; only {', '.join(UNDECIDABLE_PHASES)} UNKNOWN", evaluate_suite
+        "suite",
+        "staging-full",
+        "whole-runs",
+        f"{SUITE_LIMIT_MINUTES} minutes; only the lab's own fault, then READY",
+        evaluate_suite,
     ),
     Case("long-soak", "A soak of two hours", "whole-runs", "PASS, memory +10%, descriptors +0", evaluate_long_soak),
     Case("soak-faults", "Faults during a soak", "whole-runs", "all, and none in a control", _evaluate_soak_faults),

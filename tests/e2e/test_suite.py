@@ -1,38 +1,62 @@
-"""The suite staging-full runs from its first phase to its burst in one command, on the stock lab."""
+"""On the stock lab, staging-full names the lab's own fault, and its printed remedy makes the cluster READY."""
+
+import json
+import re
+from contextlib import contextmanager
 
 import pytest
+import yaml
 
-from scripts.pages.capacity import SLOW_BURST_CODE, evaluate_suite
-from stressor.errors import ExitCode
-from stressor.plan.phase_file import load_suite
-from stressor.plan.suites import resolve_phase_file
+from scripts.pages.capacity import evaluate_suite
 from tests.e2e.access import start_stock_lab
-from tests.e2e.capacity import WORKER_QUOTA_CORES, WORKERS, limit_cpu, list_phase_causes, run_suite
+from tests.e2e.capacity import run_suite
 
 pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.evidence]
 
-SUITE = "staging-full"
-LIMIT_S, TARGET_S = 4500.0, 50 * 60
+LIMIT_S = 4500.0
+CONFIG_MAP = ("-n", "kube-system", "configmap", "kubelet-config")
 
 
-@pytest.mark.timeout(LIMIT_S + 300)
+def set_kubelet_config(lab, text):
+    lab.kubectl("patch", *CONFIG_MAP, "-p", json.dumps({"data": {"kubelet": text}}))
+    for host in lab.inventory.hosts:
+        lab.ssh(host.name, "kubeadm", "upgrade", "node", "phase", "kubelet-config", deadline_s=60.0)
+        lab.ssh(host.name, "systemctl", "restart", "kubelet")
+    lab.kubectl("wait", "--for=condition=Ready", "nodes", "--all", "--timeout=25s")
+
+
+@contextmanager
+def follow_remedy(lab, remedy):
+    setting = re.search(r"and set (.*) in data.kubelet; .*`kubeadm upgrade node phase kubelet-config`", remedy)[1]
+    original = lab.kubectl("get", *CONFIG_MAP, "-o", "jsonpath={.data.kubelet}")
+    try:
+        set_kubelet_config(lab, yaml.safe_dump(yaml.safe_load(original) | yaml.safe_load(setting)))
+        yield
+    finally:
+        set_kubelet_config(lab, original)
+
+
+def assess(lab, *runs):
+    print(lab.stressor("report", *runs).stdout)
+    return json.loads(lab.stressor("report", *runs, "-o", "json").stdout)["assessment"]
+
+
+def summarize(assessment):
+    gaps = [row["code"] for row in assessment["requirements"] if row["status"] != "met"]
+    return {"verdict": assessment["verdict"], "gaps": gaps, "fixes": [fix["code"] for fix in assessment["fixes"]]}
+
+
+@pytest.mark.timeout(LIMIT_S + 600)
 def test_evidence_suite(record):
     lab = start_stock_lab()
-    with limit_cpu(lab, WORKERS, WORKER_QUOTA_CORES):
-        run = run_suite(lab, SUITE, timeout_s=LIMIT_S)
-    earlier = (run.report["continued"] or {"phases": []})["phases"]
-    by_name = {phase["phase"]: phase for phase in (*earlier, *run.report["phases"])}
-    phases = []
-    for phase in by_name.values():
-        result = {key: phase[key] for key in ("phase", "verdict", "measured", "reasons")}
-        phases.append({**result, "causes": list_phase_causes(phase)})
-    data = {"exit_code": run.exit_code, "took_s": run.took_s, "steal_ratio": run.steal_ratio, "phases": phases}
+    run = run_suite(lab, "staging-full", timeout_s=LIMIT_S)
+    first = assess(lab, run.report["run"])
+    (remedy,) = (fix["remedy"] for fix in first["fixes"] if fix["code"] == "disk_eviction")
+    with follow_remedy(lab, remedy):
+        check = run_suite(lab, "smoke")
+    repaired = assess(lab, run.report["run"], check.report["run"])
+    data = {"exit_code": run.exit_code, "took_s": run.took_s, "steal_ratio": run.steal_ratio}
+    data |= {"first": summarize(first), "repaired": summarize(repaired)}
     record(data)
-    written = [phase.name for phase in load_suite(resolve_phase_file(SUITE), inventory=None).phases]
-    assert list(by_name) == [name for name in written if name != "disk"]  # The lab cannot prove its disks separate.
-    assert run.took_s <= TARGET_S
     text, is_met = evaluate_suite(data)
-    assert is_met is not False, text
-    assert run.exit_code == ExitCode.FAILED  # NOT READY, until the lab's eviction thresholds are set.
-    assert [stage["verdict"] for stage in by_name["soak"]["soak"]["stages"]] == ["pass"] * 3
-    assert {cause["code"] for cause in list_phase_causes(by_name["density"])} == {SLOW_BURST_CODE}
+    assert is_met, text

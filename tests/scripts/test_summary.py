@@ -93,8 +93,9 @@ def make_second_attempt(**changes):
     return make_attempts(PASSED, PASSED | changes)
 
 
-def make_suite(exit_code, phase, verdict, *causes):
-    return [{"exit_code": exit_code, "took_s": 60, "phases": [{"phase": phase, "verdict": verdict, "causes": causes}]}]
+def make_suite(*gaps, repaired="READY", took_s=3000):
+    first = {"verdict": "NOT READY", "gaps": list(gaps)}
+    return [{"exit_code": 7, "took_s": took_s, "first": first, "repaired": {"verdict": repaired}}]
 
 
 def make_transcript(*last_exit_codes):
@@ -122,12 +123,10 @@ def make_transcript(*last_exit_codes):
         ("Healthy runs", [{"disk": {"exit_codes": [7]}}], Status.MISSED),
         ("Healthy runs", [{"disk": {"exit_codes": [7], "causes": [SLOW_FSYNC]}}], Status.UNDECIDED),
         ("Healthy runs", [{"disk": {"exit_codes": [7], "causes": [SLOW_FSYNC, RESTART]}}], Status.MISSED),
-        ("staging-full", make_suite(6, "pulses", "unknown"), Status.MET),
-        ("staging-full", make_suite(7, "pulses", "unknown"), Status.MISSED),
-        ("staging-full", make_suite(6, "soak", "unknown"), Status.MISSED),
-        ("staging-full", make_suite(7, "soak", "fail", RESTART), Status.MISSED),
-        ("staging-full", make_suite(7, "fsync", "fail"), Status.MISSED),
-        ("staging-full", make_suite(7, "fsync", "fail", SLOW_FSYNC), Status.UNDECIDED),
+        ("staging-full", make_suite("disk_eviction"), Status.MET),
+        ("staging-full", make_suite("disk_eviction", took_s=3001), Status.MISSED),
+        ("staging-full", make_suite("disk_eviction", "half-load"), Status.MISSED),
+        ("staging-full", make_suite("disk_eviction", repaired="CANNOT TELL"), Status.MISSED),
         ("Fault simulation", [{"seeds": 1000, "mutants": {"a": "seed 0"}}], Status.UNDECIDED),
         ("Quick start", make_attempts(UNFINISHED, PASSED, STOLEN, STOLEN, PASSED), Status.MET),
         ("Quick start", make_attempts(PASSED, STOLEN, STOLEN, STOLEN, PASSED), Status.MISSED),

@@ -49,15 +49,17 @@ def select_evidence(reports: Sequence[RunReport]) -> Evidence:
     seen: set[object] = set()
     answers: dict[object, RunPhase] = {}
     for phase in reversed(_list_phases(oldest_first)):
-        subject, has_failed = _get_subject(phase.result), phase.result.verdict is Verdict.FAIL
+        subjects = _list_subjects(phase.result, runs.get(phase.run))
+        # A phase ends with the step that failed.
+        subject, has_failed = subjects[-1], phase.result.verdict is Verdict.FAIL
         # Only a newer answer replaces a failure (I11).
         if subject not in seen or (has_failed and subject not in answers):
             phases.append(phase)
         elif has_failed and answers[subject].result.verdict is Verdict.PASS:
             changes.append(f"{phase.result.phase} failed in run {phase.run}, and passed in run {answers[subject].run}.")
-        seen.add(subject)
+        seen.update(subjects)
         if phase.result.verdict is not Verdict.UNKNOWN:
-            answers.setdefault(subject, phase)
+            answers = dict.fromkeys(subjects, phase) | answers
     newest_first = tuple(reversed(oldest_first))
     resumed = {report.continued.run for report in reports if report.continued}
     stopped = tuple(report for report in newest_first if report.run not in resumed and not _has_completed(report))
@@ -109,11 +111,19 @@ def _has_run(phase: PhaseResult) -> bool:
     return phase.verdict is not Verdict.UNKNOWN or bool(phase.reasons or phase.findings)
 
 
-def _get_subject(phase: PhaseResult) -> object:
-    """A phase replaces only one that asked the same question: a smoke test says nothing about a search."""
+def _list_subjects(phase: PhaseResult, report: RunReport | None) -> list[object]:
+    """Return the questions that a phase asked, in order. It replaces only a phase that asked the same.
+
+    Written steps ask about their own load: a smoke test's few pods say nothing about a burst that failed (I12).
+    """
     if get_search(phase):
-        return get_resource_name(phase.kind)
-    return phase.kind, phase.phase, bool(phase.stages), phase.is_objective_judged
+        return [get_resource_name(phase.kind)]
+    question = phase.kind, phase.phase, bool(phase.stages), phase.is_objective_judged
+    steps = [step for step in report.steps if step.phase == phase.phase] if report else []
+    # The levels of stages follow the capacities, so they differ in every run.
+    if phase.stages or not steps:
+        return [question]
+    return [(*question, repr(sorted(step.params.items()))) for step in steps]
 
 
 def _describe_changes(reports: Sequence[RunReport]) -> Iterator[str]:

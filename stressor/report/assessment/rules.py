@@ -335,7 +335,10 @@ def _evaluate_rate(name: str, resource: str, need: float, evidence: Evidence) ->
 
 def _evaluate_burst(count: int, evidence: Evidence) -> Answer:
     kinds = [kind for kind, workload in WORKLOADS_BY_KIND.items() if workload.measures_pod_startup]
-    run, phase = next((phase for phase in evidence.phases if phase.result.kind in kinds), ("", None))
+    bursts = [phase for phase in evidence.phases if phase.result.kind in kinds]
+    # A smoke test has a looser limit, and must not hide an earlier answer.
+    comparable = [phase for phase in bursts if not phase.result.burst or phase.result.burst.limit_s == START_LIMIT_S]
+    run, phase = next(iter(comparable or bursts), ("", None))
     burst = phase and phase.burst
     workers = sum(node.is_schedulable for node in evidence.facts.nodes) if evidence.facts else 0
     # The suite `density` uses up to three workers.

@@ -243,6 +243,26 @@ def test_stopped_run_is_never_ready_and_keeps_its_exit_code(stop, run_code, verd
         assert ("may still be running" in assessment.sentence) == (run_code == 98)
 
 
+def list_burst_steps(*counts):
+    return tuple(StepFact(at, "density", "density", ("w1",), {"pods": pods}, PASS) for at, pods in enumerate(counts))
+
+
+def test_i12_smoke_test_does_not_replace_a_burst_that_failed():
+    runs = build_staging_runs(build_burst(FAIL), steps=list_burst_steps(20))
+    smoke = build_run(3, build_burst(PASS, 6, 30.0), steps=list_burst_steps(6))
+    assessment = assess_runs([*runs, smoke], Requirements(burst_pods=40))
+    assert (assessment.verdict, assessment.changes) == (NOT_READY, ())
+    assert [fix.code for fix in assessment.fixes] == ["burst", "kubelet-startup-slow"]
+
+
+def test_run_that_passes_the_failed_step_replaces_it():
+    runs = build_staging_runs(build_burst(FAIL), steps=list_burst_steps(10, 20))
+    repeated = build_run(3, build_burst(PASS, 30), steps=list_burst_steps(10, 20, 30))
+    assessment = assess_runs([*runs, repeated], Requirements(burst_pods=40))
+    assert (assessment.verdict, assessment.fixes) == (READY, ())
+    assert assessment.changes == ("density failed in run r000002, and passed in run r000003.",)
+
+
 def test_resumed_run_is_judged_by_its_successor():
     first, second = HEALTHY
     assert assess_runs([replace(first, stop=OPERATOR_STOP, exit_code=130), second], DEFAULTS).exit_code == 0
