@@ -1,13 +1,17 @@
 """Compute how many more pods fit on a node, and which resource runs out first."""
 
+import ipaddress
 import math
 from collections.abc import Iterator
 from dataclasses import dataclass
 
 from stressor import wire
+from stressor.kube.model import NodeFacts, NodeRequests
 
 _ROUNDING = 1e-6
 """Tolerance for float sums. Kubernetes counts in millicores and bytes."""
+_RESERVED_ADDRESSES = 3
+"""The network, gateway and broadcast addresses."""
 
 
 @wire.names()
@@ -52,3 +56,26 @@ def _count_pods_by_resource(
 
 def _count_fitting(available: float | None, per_pod: float) -> int | None:
     return None if available is None else max(0, math.floor(available / per_pod + _ROUNDING))
+
+
+def compute_free_capacity(node: NodeFacts, requests: NodeRequests | None) -> FreeResources:
+    """Return a node's unrequested capacity. `requests` is None if it has no unfinished pods."""
+    requests = requests or NodeRequests(node.name, 0.0, 0.0, 0)
+    addresses = _count_pod_addresses(node.pod_cidr)
+    return FreeResources(
+        cpu_cores=_subtract_known(node.cpu_cores, requests.cpu_cores),
+        memory_bytes=_subtract_known(node.memory_bytes, requests.memory_bytes),
+        pods=None if node.pod_limit is None else node.pod_limit - requests.pods,
+        addresses=None if addresses is None else addresses - requests.addresses,
+    )
+
+
+def _subtract_known(total: float | None, requested: float | None) -> float | None:
+    return None if total is None or requested is None else total - requested
+
+
+def _count_pod_addresses(cidr: str) -> int | None:
+    try:
+        return ipaddress.ip_network(cidr, strict=False).num_addresses - _RESERVED_ADDRESSES
+    except ValueError:
+        return None

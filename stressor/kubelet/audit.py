@@ -138,7 +138,8 @@ class SettingFinding:
         """The stable name of the problem, such as eviction-hard-unsafe. Empty if there is none."""
         slug = "".join(f"-{char.lower()}" if char.isupper() else char for char in self.setting)
         slug = slug.replace(".", "-").replace("_", "-")
-        return "" if self.is_fine else f"{slug}-{'unknown' if self.severity is SettingSeverity.UNKNOWN else 'unsafe'}"
+        code = f"{slug}-unknown" if self.severity is SettingSeverity.UNKNOWN else f"{slug}-unsafe"
+        return "" if self.is_fine else code
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,6 +11,7 @@ from itertools import chain
 
 from stressor.common.framing import join_scripts, parse_facts
 from stressor.errors import ConfigError, KubeError
+from stressor.kube.capacity import compute_free_capacity
 from stressor.kube.model import Kube, NodeFacts, NodeRequests
 from stressor.kube.nodes import match_nodes
 from stressor.kubelet import limits, parse
@@ -23,7 +24,6 @@ from stressor.plan.service import API_DEADLINE_S, PlanSource, apply_usable_resou
 from stressor.ssh.base import Completed, Remote
 from stressor.ssh.connect import connect_with_fallback
 from stressor.workloads.base.scaling import UsableResources
-from stressor.workloads.pod_startup import compute_free_capacity
 
 HOST_DEADLINE_S = 20.0
 """For one host, including the login."""

@@ -3,11 +3,11 @@
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 
+from stressor.kube.capacity import compute_free_capacity
 from stressor.kube.model import NodeFacts, NodeRequests
 from stressor.kube.taints import find_blocking_taints
 from stressor.model import Inventory, NodeRule, Phase, Plan, Role
 from stressor.workloads.base.scaling import UsableResources
-from stressor.workloads.pod_startup import compute_free_capacity
 from stressor.workloads.registry import get_workload
 
 _TARGETS = {

@@ -21,6 +21,7 @@ from stressor.controller.rate_limit import is_apiserver_load
 from stressor.errors import ConfigError, KubeError
 from stressor.kube import openshift, scheduling
 from stressor.kube.api_reader_role import needs_reader_role, needs_writer_role
+from stressor.kube.capacity import compute_free_capacity
 from stressor.kube.client import connect_cluster
 from stressor.kube.model import (
     CALICO_GROUP,
@@ -49,7 +50,6 @@ from stressor.storage import isolation
 from stressor.storage.mount_collector import read_etcd_mounts, read_load_mounts
 from stressor.storage.parse import CsiVolume, parse_persistent_volume, parse_storage_class
 from stressor.workloads.network import spec as network_spec
-from stressor.workloads.pod_startup import compute_free_capacity
 from stressor.workloads.registry import (
     POD_STARTUP_KINDS,
     POD_WATCH_KINDS,

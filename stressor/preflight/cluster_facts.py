@@ -12,7 +12,7 @@ from stressor.common.checks import CheckLevel
 from stressor.common.text import format_name_list, mask_url_credentials
 from stressor.common.workers_only import ETCD_NOT_WATCHED
 from stressor.etcd.model import Distro
-from stressor.kube.capacity import FreeResources
+from stressor.kube.capacity import FreeResources, compute_free_capacity
 from stressor.kube.model import NodeFacts, StorageClassFacts
 from stressor.kube.nodes import detect_provider, is_windows_node, match_nodes
 from stressor.kube.taints import find_blocking_taints
@@ -23,7 +23,6 @@ from stressor.preflight.checks import storage
 from stressor.preflight.readings import ClusterReadings
 from stressor.report.cluster_facts import ClusterFacts, ClusterFinding, ClusterNodeFacts, ClusterTopic, FindingState
 from stressor.storage.isolation import Isolation
-from stressor.workloads.pod_startup import compute_free_capacity
 
 _DISTRIBUTION_NAMES = {Distro.RKE2: "RKE2", Distro.OPENSHIFT: "OpenShift"}
 _NODE_TOPICS = (ClusterTopic.MEMORY_EVICTION, ClusterTopic.DISK_EVICTION, ClusterTopic.OVERCOMMIT)
@@ -80,7 +79,7 @@ def _describe_node(node: NodeFacts, host: Host | None, readings: ClusterReadings
 
 
 def _report_unwatched_etcd(topic: ClusterTopic) -> ClusterFinding:
-    return ClusterFinding(topic, FindingState.UNKNOWN, ETCD_NOT_WATCHED, "ask the provider", "etcd-not-watched")
+    return ClusterFinding(topic, FindingState.UNKNOWN, ETCD_NOT_WATCHED, "ask the provider", code="etcd-not-watched")
 
 
 def _report_quorum(readings: ClusterReadings, inventory: Inventory) -> ClusterFinding:

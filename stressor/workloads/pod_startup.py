@@ -3,14 +3,13 @@
 New information is written at once, so an interrupted run keeps it.
 """
 
-import ipaddress
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
 from stressor import wire
-from stressor.kube.capacity import FreeResources, compute_pod_capacity
+from stressor.kube.capacity import FreeResources, compute_free_capacity, compute_pod_capacity
 from stressor.kube.job import LoadRequirements
-from stressor.kube.model import Kube, NodeFacts, NodeRequests, PodFacts
+from stressor.kube.model import Kube, PodFacts
 from stressor.model import Plan, Step
 from stressor.workloads.base.driver import FactRecorder
 from stressor.workloads.registry import get_workload
@@ -19,8 +18,6 @@ DEADLINE_S = 5.0
 PODS_TOPIC, CAPACITY_TOPIC = "pods", "ceiling"
 MAX_POLL_GAP_S = 2.5
 """The longest gap between two pod polls for which the time of first sight is still meaningful."""
-_RESERVED_ADDRESSES = 3
-"""The network, gateway and broadcast addresses."""
 
 
 @dataclass(slots=True)
@@ -84,28 +81,5 @@ class PodStartupRecorder:
             self.record_fact(step.index, CAPACITY_TOPIC, data)
 
 
-def compute_free_capacity(node: NodeFacts, requests: NodeRequests | None) -> FreeResources:
-    """Return a node's unrequested capacity. `requests` is None if it has no unfinished pods."""
-    requests = requests or NodeRequests(node.name, 0.0, 0.0, 0)
-    addresses = _count_pod_addresses(node.pod_cidr)
-    return FreeResources(
-        cpu_cores=_subtract_known(node.cpu_cores, requests.cpu_cores),
-        memory_bytes=_subtract_known(node.memory_bytes, requests.memory_bytes),
-        pods=None if node.pod_limit is None else node.pod_limit - requests.pods,
-        addresses=None if addresses is None else addresses - requests.addresses,
-    )
-
-
 def _get_step_requirements(step: Step) -> LoadRequirements:
     return get_workload(step.kind).get_requirements(step.params)
-
-
-def _subtract_known(total: float | None, requested: float | None) -> float | None:
-    return None if total is None or requested is None else total - requested
-
-
-def _count_pod_addresses(cidr: str) -> int | None:
-    try:
-        return ipaddress.ip_network(cidr, strict=False).num_addresses - _RESERVED_ADDRESSES
-    except ValueError:
-        return None

@@ -12,14 +12,14 @@ from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.state import RunState, Stage
 from stressor.errors import KubeError
-from stressor.kube.capacity import FreeResources
+from stressor.kube.capacity import FreeResources, compute_free_capacity
 from stressor.kube.job import build_job_manifest, build_job_name, build_namespace_manifests
 from stressor.kube.model import NodeFacts, NodeRequests
 from stressor.lab.simulation.scenarios import NODES, make_plan, make_step
 from stressor.model import LoadResult, Plan, Ramp, RampLevel, Verdict
 from stressor.report.phases import collect_evidence
 from stressor.run.job_watcher import JobProgress, JobWatcher, merge_pod_results
-from stressor.workloads.pod_startup import PodStartupRecorder, compute_free_capacity
+from stressor.workloads.pod_startup import PodStartupRecorder
 from stressor.workloads.registry import TRAITS_BY_KIND, evaluate_phase, get_workload
 from tests.support import journals
 from tests.support.fake_clock import ManualClock

@@ -8,9 +8,9 @@ from stressor.common.search_results import SearchLimit, SearchSummary, StartTime
 from stressor.common.soak_results import SoakStage, SoakSummary
 from stressor.controller.dependencies import ResumedRun
 from stressor.kube.capacity import FreeResources
-from stressor.model import DEFAULT_OBJECTIVE, Verdict
+from stressor.model import DEFAULT_OBJECTIVE, HostState, Verdict
 from stressor.report.cluster_facts import ClusterFacts, ClusterFinding, ClusterNodeFacts, ClusterTopic, FindingState
-from stressor.report.model import HealthFact, IdleFsyncFact, RunReport
+from stressor.report.model import HealthFact, IdleFsyncFact, ProofFact, RunReport
 
 GIB = 2**30
 PASS, FAIL, UNKNOWN = Verdict.PASS, Verdict.FAIL, Verdict.UNKNOWN
@@ -94,6 +94,7 @@ def build_run(number, *phases, **changes):
     values |= {"run": f"r00000{number}", "cluster": "staging", "started_unix_s": 1e9 + 3600 * number}
     values |= {"verdict": PASS, "exit_code": 0, "phases": phases, "cluster_facts": build_facts()}
     values |= {"idle_fsyncs": build_fsyncs(), "health_checks": (HealthFact("shop", 1000, 0, None),)}
+    values["proofs"] = (ProofFact("w1", HostState.CLEAN, 1.0, 0, (), "", False),)
     return RunReport(**(values | changes))
 
 

@@ -108,8 +108,8 @@ def _describe_verdict(evidence: Evidence, rows: Sequence[RequirementRow], fixes:
     if worst.status is Status.NOT_MET:
         return fixes[0].problem if fixes and fixes[0].is_blocking else f"Not met: {worst.title} ({worst.found})."
     if worst.status is Status.NOT_MEASURED:
-        count = sum(row.status is Status.NOT_MEASURED for row in rows)
-        return f"'{worst.title}' was not measured ({worst.found}); {len(rows) - count} of {len(rows)} requirements are met."
+        met = sum(row.status is Status.MET for row in rows)
+        return f"'{worst.title}' was not measured ({worst.found}); {met} of {len(rows)} requirements are met."
     limit = find_cluster_limit([phase.result for phase in evidence.phases], ())
     if limit is None:
         return f"All {len(rows)} requirements are met; the tests did not show one part that limits the cluster."

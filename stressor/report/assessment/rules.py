@@ -244,7 +244,7 @@ def _evaluate_half_load(evidence: Evidence) -> Answer:
 def _evaluate_pod_startup(evidence: Evidence) -> Answer:
     command = f"{_CAPACITY_RUN} --phases pod-starts"
     run, phase = _find_capacity_phase(evidence, "Pod starts") or ("", None)
-    search = phase and get_search(phase)
+    search = get_search(phase) if phase else None
     if phase is None or search is None:
         return Answer(Status.NOT_MEASURED, _NOT_TESTED, command=command)
     times = search.start_times
@@ -339,7 +339,7 @@ def _evaluate_burst(count: int, evidence: Evidence) -> Answer:
     # A smoke test has a looser limit, and must not hide an earlier answer.
     comparable = [phase for phase in bursts if not phase.result.burst or phase.result.burst.limit_s == START_LIMIT_S]
     run, phase = next(iter(comparable or bursts), ("", None))
-    burst = phase and phase.burst
+    burst = phase.burst if phase else None
     workers = sum(node.is_schedulable for node in evidence.facts.nodes) if evidence.facts else 0
     # The suite `density` uses up to three workers.
     pods_per_node = math.ceil(count / (burst.node_count if burst else min(3, workers or 1)))

@@ -9,6 +9,7 @@ from functools import partial
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.errors import KubeError
+from stressor.kube.capacity import compute_free_capacity
 from stressor.kube.job import Manifest
 from stressor.kube.model import PodFacts
 from stressor.kube.throttling import get_poll_delay_s
@@ -22,7 +23,6 @@ from stressor.run.pod_list_trigger import REOPEN_PAUSE_S
 from stressor.ssh.dialer import NO_THREAD
 from stressor.workloads.base.paced_pods import EARLIER_PODS_LIMIT_S, count_free_slots
 from stressor.workloads.base.pod_ledger import PodLedger
-from stressor.workloads.pod_startup import compute_free_capacity
 from stressor.workloads.registry import get_workload, schedule_paced_pods
 
 ADVANCE_PERIOD_S = 0.05

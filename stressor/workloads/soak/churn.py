@@ -5,6 +5,7 @@ from dataclasses import dataclass, replace
 from statistics import median
 
 from stressor.common.results import Finding, Measurement
+from stressor.common.soak_results import MIN_DELIVERED_RATIO
 from stressor.common.units import format_duration
 from stressor.model import StepPart, Verdict
 from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence, TimeWindow, get_number
@@ -12,7 +13,7 @@ from stressor.workloads.base.paced_pods import CHURN_TOPIC, ChurnRecord
 from stressor.workloads.pod_rate import spec as pod_rate_spec
 from stressor.workloads.pod_rate.start_rate import START_LIMIT_S
 from stressor.workloads.soak import leftovers, trends
-from stressor.workloads.soak.part_results import MAX_FAILED_REQUEST_RATIO, MIN_DELIVERED_RATIO
+from stressor.workloads.soak.part_results import MAX_FAILED_REQUEST_RATIO
 
 START_SIGNAL = "pod_start_s"
 TOLERATED_FAILURES = 2
