@@ -1,4 +1,4 @@
-"""On the stock lab, staging-full names the lab's own fault, and its printed remedy makes the cluster READY."""
+"""staging-full names the faults of two labs, and its printed remedy makes the stock lab READY."""
 
 import json
 import re
@@ -8,12 +8,24 @@ import pytest
 import yaml
 
 from scripts.pages.capacity import evaluate_suite
-from tests.e2e.access import start_stock_lab
+from tests.e2e.access import start_profile, start_stock_lab
 from tests.e2e.capacity import run_suite
+from tests.e2e.harness import LabHarness
 
-pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.evidence]
+LIMIT_S = 6000.0
+pytestmark = [pytest.mark.evidence, pytest.mark.timeout(LIMIT_S + 600)]
 
-LIMIT_S = 4500.0
+FIELD_REPORT_FIXES = {
+    "etcd-disk",
+    "shared_storage",
+    "kubelet-startup-slow",
+    "overlay-cost",
+    "memory_eviction",
+    "storage_class",
+    "quorum",
+}
+"""The findings of field report 003 that the `storage-bound` lab imitates."""
+
 CONFIG_MAP = ("-n", "kube-system", "configmap", "kubelet-config")
 
 
@@ -46,7 +58,7 @@ def summarize(assessment):
     return {"verdict": assessment["verdict"], "gaps": gaps, "fixes": [fix["code"] for fix in assessment["fixes"]]}
 
 
-@pytest.mark.timeout(LIMIT_S + 600)
+@pytest.mark.lab(profile="stock")
 def test_evidence_suite(record):
     lab = start_stock_lab()
     run = run_suite(lab, "staging-full", timeout_s=LIMIT_S)
@@ -60,3 +72,16 @@ def test_evidence_suite(record):
     record(data)
     text, is_met = evaluate_suite(data)
     assert is_met, text
+
+
+@pytest.mark.lab(profile="storage-bound")
+def test_the_storage_bound_lab_is_not_ready_for_the_reasons_of_the_field_report():
+    start_profile("storage-bound", "rke2")
+    lab = LabHarness.from_lab()
+    assert lab.stressor("drill").returncode == 0
+    run = run_suite(lab, "staging-full", timeout_s=LIMIT_S)
+    assessment = assess(lab, run.report["run"])
+    assert (run.exit_code, assessment["verdict"]) == (7, "NOT READY")
+    assert assessment["sentence"].startswith("etcd's disk limits this cluster")
+    codes = {fix["code"] for fix in assessment["fixes"]}
+    assert (FIELD_REPORT_FIXES - codes, "scheduler-startup-slow" in codes) == (set(), False)

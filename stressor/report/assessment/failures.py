@@ -42,6 +42,7 @@ _PROBLEMS = {
     SLOW_WRITES: "Changes to the cluster fail or take too long",
     _EVICTION: "Nodes are not set up to survive a lack of memory",
     "soak-cpu-low": "Under a combined load, pods get less CPU than they ask for",
+    "soak-api-saturated": "Under a combined load, the API cannot keep up with its requests",
     "memory-leak": "A program's memory keeps growing under a steady load",
     "pod-leftovers-growing": "Ended pods leave more and more behind on their nodes",
     "latency-drift": "The cluster gets slower and slower under a steady load",
