@@ -888,7 +888,7 @@ class Plan:
     `member_timeouts_s`: the etcd members for which another election timeout is used.
     `probe_rate_per_s`: the latency probe's requests per API server (0: no probe).
     `search_probe_rate_per_s`: in capacity searches, each server's share of SEARCH_PROBE_PER_S, or 0 for no change.
-    `shared_probe_phases`: they are no search, but give a capacity answer too, and have the same rate.
+    `shared_probe_phases`: they are no search, but give a capacity answer or stand on one, and have the same rate.
     `probe_write_phases`: in all other phases it only reads. `probe_note`: why it is off or limited.
     `ramps`: by phase. Such a phase's `steps` are the most that it may run, each at its highest load.
     `stall_repeat_phases`: each of their steps has a spare one, which runs in its place if the API stalled.

@@ -49,7 +49,7 @@ def _describe_objective(plan: Plan, phase: str) -> str:
     if not (workload.is_soak or workload.judges_written_objective(first.params) or phase in plan.ramps):
         return f"{requests} count as slow after {within}; only a soak is judged by their share"
     servers = "the API endpoint" if plan.workers_only else "each API server"
-    if plan.has_probe_budget(phase) and not plan.workers_only:
+    if plan.has_probe_budget(phase) and not plan.workers_only and not workload.is_soak:
         servers = "all API servers together"
     return f"{objective.share * 100:g}% of {requests} succeed within {within}, on {servers}"
 

@@ -77,6 +77,7 @@ from stressor.workloads.registry import (
 )
 from stressor.workloads.soak.inherited_levels import apply_sustained_levels, override_levels, select_level_sources
 from stressor.workloads.soak.parts import list_timing_changes
+from stressor.workloads.soak.stages import has_stages
 
 
 def make_plan(
@@ -115,8 +116,9 @@ def make_plan(
         raise PlacementError(tuple(f"{suite.source_path}: {text}" for text in errors), tuple(errors.values()))
     plan = add_probe(plan, suite.probe_rate_per_s, inventory, list_storage_kinds())
     if suite.has_probe_budget:
-        judged = tuple(phase.name for phase in immediate if has_judged_objective(phase))
-        plan = share_probe_budget(plan, inventory, judged)
+        # A stage is a share of the searches' answers. With a faster probe than theirs, it could exceed them.
+        shared = tuple(phase.name for phase in immediate if has_judged_objective(phase) or has_stages(phase))
+        plan = share_probe_budget(plan, inventory, shared)
     timeouts_s = map_member_timeouts_s(inventory.hosts, election_timeout_s)
     levels = {phase.name: tuple(level.explanation for level in phase.levels) for phase in immediate if phase.levels}
     return replace(

@@ -10,7 +10,7 @@ from stressor.report.phase_progress import is_phase_pending
 from stressor.report.scorecard import list_all_phases
 from stressor.report.search.headline import list_unmeasured
 from tests.support.staging_run import NO_FAULTS, Faults, simulate_suite
-from tests.support.suite_clusters import LARGE
+from tests.support.suite_clusters import LARGE, fit_command
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
@@ -52,6 +52,14 @@ def test_healthy_cluster_gets_every_safe_answer_within_50_minutes(tmp_path):
     assert half["held_pods"] == results["pods-held"].capacity.carried // 2
     assert half["api_per_s"] == results["api"].capacity.carried // 2
     assert half["bytes"] == f"{int(results['memory'].capacity.carried) // 2**21}MiB"
+
+
+def test_stages_have_the_probe_rate_of_the_searches_that_they_stand_on(tmp_path):
+    """At its full rate, the probe alone took the storage-bound lab's reads from 30 ms to 500 ms."""
+    command = "stressor run staging-full --phases cpu,memory,soak"
+    first, _ = simulate_suite(SMALL, command, tmp_path)
+    searches, stages = (fit_command(SMALL, command, tmp_path, earlier)[0].plan for earlier in (None, first))
+    assert stages.get_probe_rate_per_s("soak") == searches.get_probe_rate_per_s("cpu") < stages.probe_rate_per_s
 
 
 def test_failed_search_is_left_out_of_the_soak_and_costs_no_other_answer(tmp_path):

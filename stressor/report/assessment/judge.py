@@ -44,6 +44,8 @@ def assess_runs(reports: Sequence[RunReport], requirements: Requirements) -> Ass
         found = " ".join(failure.problem for failure in blocking)
         rows.append(RequirementRow("failures", "Nothing fails under load", "no failure", found, Status.NOT_MET))
     fixes += _list_other_fixes(evidence, requirements, failures)
+    # A disk that is too slow at rest also explains a stop, so it comes before that.
+    fixes.sort(key=lambda fix: fix.code != "etcd-disk")
     rows.sort(key=lambda row: list(Status).index(row.status))
     verdict, exit_code = _VERDICTS[rows[0].status]
     return Assessment(

@@ -243,6 +243,13 @@ def test_stopped_run_is_never_ready_and_keeps_its_exit_code(stop, run_code, verd
         assert ("may still be running" in assessment.sentence) == (run_code == 98)
 
 
+def test_slow_etcd_disk_is_named_before_the_stop_that_it_explains():
+    runs = build_staging_runs(stop=GATE_STOP, exit_code=99, idle_fsyncs=build_fsyncs(0.064))
+    assessment = assess_runs(runs, DEFAULTS)
+    assert (assessment.exit_code, [fix.code for fix in assessment.fixes]) == (99, ["etcd-disk", "completed"])
+    assert assessment.sentence.startswith("etcd's disk limits this cluster")
+
+
 def list_burst_steps(*counts):
     return tuple(StepFact(at, "density", "density", ("w1",), {"pods": pods}, PASS) for at, pods in enumerate(counts))
 
