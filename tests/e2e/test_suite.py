@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.evidence, pytest.mark.timeout(LIMIT_S + 600)]
 FIELD_REPORT_FIXES = {
     "etcd-disk",
     "shared_storage",
-    "kubelet-startup-slow",
+    "pod-startup",
     "overlay-cost",
     "memory_eviction",
     "storage_class",
@@ -83,5 +83,6 @@ def test_the_storage_bound_lab_is_not_ready_for_the_reasons_of_the_field_report(
     assessment = assess(lab, run.report["run"])
     assert (run.exit_code, assessment["verdict"]) == (7, "NOT READY")
     assert assessment["sentence"].startswith("etcd's disk limits this cluster")
-    codes = {fix["code"] for fix in assessment["fixes"]}
-    assert (FIELD_REPORT_FIXES - codes, "scheduler-startup-slow" in codes) == (set(), False)
+    evidence = {fix["code"]: fix["evidence"] for fix in assessment["fixes"]}
+    assert evidence.keys() >= FIELD_REPORT_FIXES
+    assert re.search(r"limited by kubelet.*\(scheduler: ", evidence["pod-startup"])

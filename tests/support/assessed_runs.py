@@ -51,9 +51,9 @@ def build_api(carried=300.0, exceeded=500.0, **changes):
     return build_search("api", "api_distributed", "API rate", "requests/s", carried, exceeded, **changes)
 
 
-def build_pod_starts(timely_pods=88, rate=1.5):
+def build_pod_starts(timely_pods=88, rate=1.5, **changes):
     times = StartTimes(88, timely_pods, 5.0, 3.0, 4.8 if timely_pods == 88 else 5.1)
-    return build_search("pod-starts", "pod_rate", "Pod starts", "pods/s", rate, rate, start_times=times)
+    return build_search("pod-starts", "pod_rate", "Pod starts", "pods/s", rate, rate, start_times=times, **changes)
 
 
 def build_network(gbit=10.0, *findings):

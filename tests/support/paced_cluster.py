@@ -53,6 +53,7 @@ NO_ADDRESS_EVENT = "Failed to create pod sandbox: rpc error: code = Unknown desc
 class ClusterModel:
     """`setups_per_s` and `addresses` are the network plug-in's, per node. `creations_per_s` is the Job controller's.
 
+    `bindings_per_s` is the scheduler's.
     Without `has_guard_view`, no scan finds a pod. Admission removes the marks of pods after the first `marked_pods`.
     For `teardown_s` after a pod's process has ended, the API shows it as running, even if its Job is deleted.
     """
@@ -60,6 +61,7 @@ class ClusterModel:
     setups_per_s: float = math.inf
     addresses: float = math.inf
     creations_per_s: float = math.inf
+    bindings_per_s: float = math.inf
     start_s: float = 1.0
     slots: int = 110
     has_guard_view: bool = True
@@ -74,6 +76,7 @@ class SimPod:
     node: str
     create_s: float
     api_object: dict | None = None
+    bind_s: float = 0.0
     start_s: float | None = None
     end_s: float = math.inf
     is_running: bool = False
@@ -89,6 +92,7 @@ class KubeletApi(MemoryApi):
         self.pods, self.changed, self.starts_s, self.created_jobs = [], [], [], []
         self._terminating, self.ends_s = [], []
         self.created_pods = self.most_on_a_node = 0
+        self._scheduler_free_s = 0.0
         self._creator_free_s, self._plugin_free_s = 0.0, dict.fromkeys(nodes, 0.0)
         for node in self.nodes:
             self.add_node(node)
@@ -117,7 +121,7 @@ class KubeletApi(MemoryApi):
         for pod in list(self.pods):
             if pod.api_object is None and now_s >= pod.create_s:
                 self._create(pod)
-            if pod.api_object is not None and pod.start_s is None:
+            if pod.api_object is not None and pod.start_s is None and now_s >= pod.bind_s:
                 self._set_up(pod)
             if pod.start_s is not None and not pod.is_running and now_s >= pod.start_s:
                 self._run_entry_point(pod)
@@ -137,9 +141,15 @@ class KubeletApi(MemoryApi):
         pod.job["status"] = {"active": 1}
         if self.created_pods > self.model.marked_pods:
             pod.api_object["spec"]["containers"] = [{"name": "load"}]
+        pod.bind_s = self._scheduler_free_s = max(self._scheduler_free_s, pod.create_s) + 1 / self.model.bindings_per_s
+        if pod.bind_s > self.clock.now_s():
+            del pod.api_object["spec"]["nodeName"]
         self._set_status(pod, "Pending", {"waiting": {"reason": "ContainerCreating"}})
 
     def _set_up(self, pod):
+        if "nodeName" not in pod.api_object["spec"]:
+            pod.api_object["spec"]["nodeName"] = pod.node
+            self.changed.append(pod.api_object)
         meta = pod.api_object["metadata"]
         if sum(other.has_address and other.node == pod.node for other in self.pods) >= self.model.addresses:
             involved = {"kind": "Pod", "name": meta["name"]}
@@ -147,7 +157,7 @@ class KubeletApi(MemoryApi):
             path = f"/api/v1/namespaces/{meta['namespace']}/events"
             self.add_object(path, {"kind": "Event", "metadata": {"name": meta["name"]}, **event})
             return
-        begin_s = max(self._plugin_free_s[pod.node], pod.create_s)
+        begin_s = max(self._plugin_free_s[pod.node], pod.bind_s)
         self._plugin_free_s[pod.node] = begin_s + 1 / self.model.setups_per_s
         pod.has_address, pod.start_s = True, self._plugin_free_s[pod.node] + self.model.start_s
 

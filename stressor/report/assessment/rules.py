@@ -28,6 +28,7 @@ from stressor.report.search.phases import get_resource_name
 from stressor.report.search.text import describe_start_times, format_answer, get_search
 from stressor.report.soak.loads import describe_soak_load
 from stressor.signals.etcd import QUANTILE_MIN_COUNT
+from stressor.workloads.base.paced_pods import SCHEDULER
 from stressor.workloads.registry import WORKLOADS_BY_KIND
 
 START_LIMIT_S = 5.0
@@ -145,6 +146,12 @@ def _find_advice(phase: PhaseResult, default: str) -> str:
     return next((finding.advice for finding in phase.findings if finding.severity is Verdict.FAIL), "") or default
 
 
+def _choose_advice(name: str, search: SearchSummary | None) -> str:
+    if search is not None and search.component == SCHEDULER:
+        return "check the scheduler's log and CPU"
+    return _RATE_ADVICE[name]
+
+
 # The published requirements.
 
 
@@ -256,7 +263,7 @@ def _evaluate_pod_startup(evidence: Evidence) -> Answer:
     if not is_met and times.slowest_s is not None and times.pods - times.timely_pods == 1:
         return Answer(Status.NOT_MEASURED, f"{found}, which is too close to the limit", run, command)
     text = "; ".join(filter(None, (describe_start_times(search), describe_limit(phase))))
-    return Answer(_decide(is_met), found, run, evidence=text, remedy=_NODE_ADVICE)
+    return Answer(_decide(is_met), found, run, evidence=text, remedy=_choose_advice("pod-starts", search))
 
 
 # The user's requirements.
@@ -312,7 +319,7 @@ def _evaluate_rate(name: str, resource: str, need: float, evidence: Evidence) ->
         return Answer(Status.NOT_MEASURED, _NOT_TESTED, command=command)
     capacity, search = phase.capacity, get_search(phase)
     is_disk_limited = search is not None and search.etcd_fsync_s is not None
-    remedy = FASTER_DISK_ADVICE if is_disk_limited else _find_advice(phase, _RATE_ADVICE[name])
+    remedy = FASTER_DISK_ADVICE if is_disk_limited else _find_advice(phase, _choose_advice(name, search))
     if phase.verdict is Verdict.FAIL and (search or capacity is None or capacity.carried is None):
         return Answer(Status.NOT_MET, "the test failed", run, evidence=find_first_cause(phase), remedy=remedy)
     if phase.verdict is Verdict.UNKNOWN or capacity is None or capacity.carried is None:

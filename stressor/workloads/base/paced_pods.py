@@ -34,7 +34,7 @@ SANDBOX_FAILURE = "FailedCreatePodSandBox"
 """The reason of the kubelet's event when the network plug-in or the runtime cannot set a pod up."""
 SANDBOX_COMPONENT = "network plug-in or container runtime"
 NODE_COMPONENT = f"kubelet, {SANDBOX_COMPONENT}"
-JOB_CONTROLLER = "Job controller"
+JOB_CONTROLLER, SCHEDULER = "Job controller", "scheduler"
 SLOT_SHARE = 0.8
 """Of a node's free slots. The rest stays free for the cluster's own pods."""
 EARLIER_PODS_LIMIT_S = 25.0
@@ -207,7 +207,7 @@ def find_obstacle(ledger: PodLedger, job: PacedJob) -> PodObstacle:
         if cause is not None and cause.is_node_full:
             return PodObstacle("node's allocatable resources", reason, is_node_full=True)
         if not pod.node:
-            return PodObstacle("scheduler", reason)
+            return PodObstacle(SCHEDULER, reason)
         if message := ledger.sandbox_errors.get(pod.name):
             return PodObstacle(
                 SANDBOX_COMPONENT, f"{SANDBOX_FAILURE}: {message}", pod_causes.is_address_shortage(message)

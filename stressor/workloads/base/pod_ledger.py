@@ -14,13 +14,14 @@ _MAX_LAG_S = 5.0
 
 @dataclass(slots=True)
 class PacedPod:
-    """`created_s` and `started_s` are when the watch or a list first showed that stage. `facts` are the latest.
+    """`created_s`, `scheduled_s` and `started_s` are when the watch or a list first showed that stage.
 
-    `is_gone`: one list had the pod, and a later one did not.
+    `facts` are the latest. `is_gone`: one list had the pod, and a later one did not.
     """
 
     facts: PodFacts
     created_s: float
+    scheduled_s: float | None = None
     started_s: float | None = None
     has_ended: bool = False
     is_listed: bool = False
@@ -140,6 +141,8 @@ class PodLedger:
         pod = job.pods.setdefault(facts.uid, PacedPod(facts, at_s))
         if not pod.has_ended and not pod.is_outdated(facts, at_s):
             pod.facts = facts
+        if pod.scheduled_s is None and facts.node:
+            pod.scheduled_s = at_s
         has_run = facts.container_state == "running" or facts.times.started_unix_s is not None
         # A pod is ready when it runs, because it has no probe. One that has already ended is no longer ready.
         if pod.started_s is None and has_run and (facts.is_ready is not False or facts.exit_code == 0):

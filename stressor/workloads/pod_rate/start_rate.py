@@ -19,6 +19,7 @@ LIMIT_PARAM, START_LIMIT_S = "ready_within_s", 5.0
 """The upstream SLO for pod startup."""
 STARTED_METRIC, TIMELY_METRIC, STUCK_METRIC = "pods_started_count", "pods_timely_count", "pods_stuck_count"
 LONE_METRIC, CREATION_METRIC = "startup_alone_p50_s", "creation_p50_s"
+SCHEDULING_METRIC = "scheduling_p50_s"
 MIN_STARTS = 3
 _RESERVED_S = EARLIER_PODS_LIMIT_S + pod_fill.STUCK_AFTER_S + fill_rules.END_BY_S
 """Of a step's deadline: to wait for earlier pods, for the last start, and for the last pod's end."""
@@ -96,6 +97,11 @@ def build_metrics(ledger: PodLedger, node: str) -> Mapping[str, float]:
         LONE_METRIC: median(lone_durations_s),
         CREATION_METRIC: median(pod.created_s - job.requested_s for job in jobs for pod in job.pods.values()),
     }
+    scheduling_s = []
+    for job in jobs:
+        scheduling_s += [pod.scheduled_s - pod.created_s for pod in job.pods.values() if pod.scheduled_s is not None]
+    if scheduling_s:
+        metrics[SCHEDULING_METRIC] = median(scheduling_s)
     return {name: round(float(value), 4) for name, value in metrics.items()}
 
 

@@ -10,7 +10,7 @@ from stressor.model import Verdict
 from stressor.workloads.base import pod_fill
 from stressor.workloads.base.analysis import PhaseEvidence
 from stressor.workloads.base.limiting_component import LimitingComponent
-from stressor.workloads.base.paced_pods import NODE_COMPONENT, is_self_paced, list_step_outcomes
+from stressor.workloads.base.paced_pods import NODE_COMPONENT, SCHEDULER, is_self_paced, list_step_outcomes
 from stressor.workloads.base.search_result import find_limit_trial, list_confirmations, withdraw_answer
 from stressor.workloads.pod_rate import start_rate
 from stressor.workloads.pod_rate.fill_timings import MEDIAN_METRIC, NEAR_RATE_LIMIT, SLOWEST_METRIC
@@ -95,11 +95,18 @@ def _add_limit_of_fill(capacity: Capacity, trial: SearchTrial, metrics: Mapping[
     creation_s = metrics[start_rate.CREATION_METRIC]
     if capacity.carried >= NEAR_RATE_LIMIT * trial.value:
         return capacity  # The search's own ceiling set the pace.
-    if together_s >= QUEUED_RATIO * alone_s:
-        cause = f"a start took {format_duration(together_s)} among others, and {format_duration(alone_s)} alone"
+    took = format_duration(together_s)
+    scheduling_s = metrics.get(start_rate.SCHEDULING_METRIC)
+    if scheduling_s is not None:
+        took += f" (scheduler: {format_duration(scheduling_s)})"
+    waits_for_scheduler = scheduling_s is not None and scheduling_s > together_s / 2
+    if together_s >= QUEUED_RATIO * alone_s and not waits_for_scheduler:
+        cause = f"a start took {took} among others, and {format_duration(alone_s)} alone"
         summary = replace(capacity.search, ended_by=SearchLimit.SATURATED, component=NODE_COMPONENT)
         return replace(capacity, exceeded=capacity.carried, limited_by=cause, search=summary)
-    if creation_s > MAX_CREATION_S:
+    if waits_for_scheduler:
+        cause, component = f"a start took {took}", SCHEDULER
+    elif creation_s > MAX_CREATION_S:
         cause = f"it took {format_duration(creation_s)} to create a pod; see kube-controller-manager's --kube-api-qps"
         component = "the Job controller"
     elif metrics[start_rate.STUCK_METRIC] > 1:

@@ -250,6 +250,13 @@ def test_slow_etcd_disk_is_named_before_the_stop_that_it_explains():
     assert assessment.sentence.startswith("etcd's disk limits this cluster")
 
 
+@pytest.mark.parametrize("component", ["scheduler", "kubelet"])
+def test_remedy_for_slow_starts_names_the_part_that_was_slow(component):
+    runs = build_staging_runs(build_pod_starts(5, component=component))
+    fixes = assess_runs(runs, Requirements(pod_starts_per_s=2)).fixes
+    assert [component in fix.remedy for fix in fixes] == [True, True]
+
+
 def list_burst_steps(*counts):
     return tuple(StepFact(at, "density", "density", ("w1",), {"pods": pods}, PASS) for at, pods in enumerate(counts))
 

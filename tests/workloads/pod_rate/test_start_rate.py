@@ -87,6 +87,7 @@ def test_node_with_a_queue_is_the_limit_and_its_start_times_are_given():
     # The four lone pods, and the first that has no queue before it.
     assert (times.timely_pods, times.limit_s) == (5, 4.0)
     assert "network plug-in" in describe_limit(result)
+    assert "(scheduler: 0 " in describe_limit(result)
 
 
 @pytest.mark.parametrize(
@@ -95,6 +96,7 @@ def test_node_with_a_queue_is_the_limit_and_its_start_times_are_given():
         (ClusterModel(setups_per_s=10.0, start_s=0.5), None, 2.7, 3.0, "stressor's ceiling ended the search"),
         (ClusterModel(setups_per_s=10.0, start_s=2.0), None, 1.4, 2.0, "limited by the pods in flight"),
         (ClusterModel(creations_per_s=1.0, start_s=0.5), None, 0.9, 1.0, "limited by the Job controller"),
+        (ClusterModel(bindings_per_s=0.5, start_s=0.5), None, 0.45, 0.55, "limited by scheduler"),
         (ClusterModel(), 0.5, 0.45, 0.5, "stressor's ceiling ended the search"),
     ],
 )
