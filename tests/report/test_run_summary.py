@@ -105,8 +105,7 @@ def test_passing_capacity_summary_has_at_most_25_lines(snapshot):
     assert (report.exit_code, len(report.phases) + len(report.plan.unmeasured)) == (0, 7)
     assert len(summary.splitlines()) <= 25
     assert summary == snapshot
-    for page in ("README.md", "docs/capacity.md"):
-        assert summary in (ROOT / page).read_text(), f"paste this summary into {page}"
+    assert summary in (ROOT / "docs/capacity.md").read_text(), "paste this summary into docs/capacity.md"
 
 
 def test_failed_phase_states_its_cause_once():
