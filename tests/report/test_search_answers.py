@@ -144,3 +144,13 @@ def test_answer_at_a_ceiling_prints_the_command_and_nothing_to_fix(cluster, rend
     text = render(build_report_at_ceilings(cluster.fit().source.plan))
     assert "stressor run capacity -i lab.yaml --phases memory --set memory.ramp.to=90%" in text
     assert "fix" not in text.lower()
+
+
+@pytest.mark.parametrize("has_measured", [False, True])
+def test_search_without_an_answer_names_the_problem_of_a_probe_that_never_measured(has_measured):
+    note = JournalRecord(17.0, RecordKind.TEXT, {"topic": "probe", "text": "cannot create its ConfigMaps"})
+    records = [*(build_search_journal("reads").records if has_measured else ()), note]
+    unanswered = replace(build_answer("cores", None, None, None), verdict=Verdict.UNKNOWN)
+    report = replace(build_search_report("reads"), phases=(unanswered,))
+    (phase,) = add_search_advice(report, build_search_journal("reads", records=records)).phases
+    assert ("cannot create its ConfigMaps" in phase.findings[-1].advice) != has_measured

@@ -15,6 +15,7 @@ from stressor.report import records
 from stressor.report.capacity import format_amount, was_stopped
 from stressor.report.model import RecordData, RunReport
 from stressor.report.next_step import build_repeat_command, is_refused_before_trials, list_searches
+from stressor.report.probe_windows import read_probe_windows
 from stressor.report.ramp_records import parse_ramps
 from stressor.report.rerun_command import build_rerun_command, get_run_args, select_phases
 from stressor.report.search.api_advice import (
@@ -59,7 +60,7 @@ def add_search_advice(report: RunReport, journal: Journal) -> RunReport:
         plan = record.data
     ramps = parse_ramps(plan)
     if report.stop is None:
-        return _advise_after_completion(_advise_higher_ceilings(report, journal, plan, run_args), run_args)
+        return _advise_after_completion(_advise_higher_ceilings(report, journal, plan, run_args), journal, run_args)
     breach = get_breach(report.stop)
     if breach is None or breach.stale or not report.steps:
         return report  # The load is not known to have caused this stop.
@@ -70,12 +71,23 @@ def add_search_advice(report: RunReport, journal: Journal) -> RunReport:
     return replace(report, phases=tuple(phases))
 
 
-def _advise_after_completion(report: RunReport, run_args: tuple[str, ...]) -> RunReport:
+def _advise_after_completion(report: RunReport, journal: Journal, run_args: tuple[str, ...]) -> RunReport:
     if is_refused_before_trials(report):
         return report
     unanswered, command = list_searches(report, Verdict.UNKNOWN), build_repeat_command(report, run_args)
-    phases = tuple(_advise_retry(phase, command) if phase in unanswered else phase for phase in report.phases)
+    other = _advise_on_failed_probe(journal) or _OTHER_ADVICE
+    phases = tuple(_advise_retry(phase, other, command) if phase in unanswered else phase for phase in report.phases)
     return replace(report, phases=phases)
+
+
+def _advise_on_failed_probe(journal: Journal) -> str:
+    """Return the problem of a latency probe that never measured, which no trial shows. Otherwise it is empty."""
+    if read_probe_windows(journal):
+        return ""
+    for note in reversed(list(journal.filter_records((RecordKind.TEXT,)))):
+        if records.get_text(note.data, "topic") == "probe":
+            return f"first solve the latency probe's problem: {records.get_text(note.data, 'text')}"
+    return ""
 
 
 def _advise_higher_ceilings(
@@ -161,16 +173,16 @@ def _choose_higher_ceiling(ramp: Ramp, scale: LoadScale) -> str:
     return _format_setting(higher, ramp.unit) if higher >= MIN_GAIN_FACTOR * current else ""
 
 
-def _advise_retry(phase: PhaseResult, command: str) -> PhaseResult:
+def _advise_retry(phase: PhaseResult, other_advice: str, command: str) -> PhaseResult:
     search = get_search(phase)
     assert search is not None
     if any(finding.settings or finding.code == NO_ANSWER_CODE for finding in phase.findings):
         return phase  # The same search would end in the same way.
-    advice = _OTHER_ADVICE
+    advice = other_advice
     if _has_bad_idle_check_after(search):
         advice = _ADVICE_BY_STOP_REASON[RampStopReason.NOT_RECOVERED]
     elif search.stop_reason is not None:
-        advice = _ADVICE_BY_STOP_REASON.get(search.stop_reason, _OTHER_ADVICE)
+        advice = _ADVICE_BY_STOP_REASON.get(search.stop_reason, other_advice)
     finding = Finding(Verdict.UNKNOWN, "the search gave no answer", advice, NO_ANSWER_CODE, command=command)
     return replace(phase, findings=(*phase.findings, finding))
 
