@@ -20,7 +20,7 @@ from stressor.lab.state import LabState, write_atomic
 _KUBEADM_CONFIG = "etc/kubernetes/stressor-kubeadm.yaml"
 _INIT_LIMIT_S = 240.0
 """`kubeadm init` takes 7-9 s on an idle machine, a join 9-30 s."""
-_READY_LIMIT_S = 90.0
+_READY_LIMIT_S = 150.0
 _SHARED_PKI = ("ca.crt ca.key sa.key sa.pub front-proxy-ca.crt front-proxy-ca.key etcd/ca.crt etcd/ca.key").split()
 """Files that all control-plane nodes of a stacked cluster must share."""
 _FIRST_NODE_PODS = ("kube-controller-manager", "kube-scheduler")
@@ -201,8 +201,13 @@ def wait_for_extra_controllers(state: LabState, paths: LabPaths, joined: tuple[L
 
 
 def wait_for_controller_manager(paths: LabPaths, kubectl_path: Path) -> None:
-    """Wait until it replaces a service account. After a restart, it comes back well after the API. Raises LabError."""
-    account = ("serviceaccount", "default", "--namespace", "kube-public", "--ignore-not-found")
-    run_kubectl(paths, kubectl_path, "delete", *account, "--wait=false")
+    """Wait until it gives a new namespace its service account, as every run needs. Raises LabError.
+
+    After an API outage, each of its watches comes back by itself, up to two minutes later.
+    """
+    namespace = "lab-start"
+    account = ("serviceaccount", "default", "--namespace", namespace, "--ignore-not-found")
+    run_kubectl(paths, kubectl_path, "create", "namespace", namespace)
     if poll_while(lambda: not run_kubectl(paths, kubectl_path, "get", *account).strip(), _READY_LIMIT_S, 0.5):
         raise LabUnhealthy(f"the lab's controller manager did not start within {_READY_LIMIT_S:g} s")
+    run_kubectl(paths, kubectl_path, "delete", "namespace", namespace, timeout_s=_READY_LIMIT_S)
