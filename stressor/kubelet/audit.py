@@ -360,7 +360,8 @@ def check_imported_image(host: str, kubelet: KubeletConfig, image: str) -> tuple
 
 
 def _to_check_finding(host: str, finding: SettingFinding) -> CheckFinding:
+    code = finding.code
     if finding.severity is SettingSeverity.UNKNOWN:
-        return make_unknown_finding(NODE_CONFIG_CHECK, host, CheckLevel.WARN, finding.reason, finding.fix, finding.code)
-    level, code = CheckLevel.PASS if finding.is_fine else CheckLevel.WARN, finding.code
+        return make_unknown_finding(NODE_CONFIG_CHECK, host, CheckLevel.WARN, finding.reason, finding.fix, code=code)
+    level = CheckLevel.PASS if finding.is_fine else CheckLevel.WARN
     return CheckFinding(NODE_CONFIG_CHECK, host, level, f"{finding.setting}: {finding.reason}", finding.fix, code=code)
