@@ -28,7 +28,7 @@ from stressor.kube.dialers import (
 )
 from stressor.kube.kubeconfig import read_pem
 from stressor.kube.model import Credential, KubeLogin, UntrustedServerError
-from stressor.net.http import TlsError, TlsStream
+from stressor.net.http import FinalResponse, TlsError, TlsStream
 from stressor.net.tls import create_verifying_context
 from stressor.ssh.base import Stream
 
@@ -164,6 +164,7 @@ class HttpsConnection:
         stream.settimeout(require_time_left(deadline))
         connection = http.client.HTTPConnection(url.hostname or "", url.port or 443)
         connection.default_port = 443
+        connection.response_class = FinalResponse
         connection.sock = _StreamSocket(stream)
         connection.putrequest(method, url.path.rstrip("/") + path)
         # A header may repeat, as Impersonate-Group does.

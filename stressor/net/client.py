@@ -19,6 +19,7 @@ from stressor.common.concurrency import Deadline, DeadlineExceeded, TimedCall
 from stressor.common.units import format_number
 from stressor.errors import RemoteError
 from stressor.net.http import (
+    BodyTimeoutError,
     Headers,
     HttpError,
     HttpResponse,
@@ -28,6 +29,7 @@ from stressor.net.http import (
     request_status,
 )
 from stressor.net.proxy import Proxy, ProxyError, get_proxy_url, parse_proxy_url
+from stressor.net.tcp import connect_to_any_address
 from stressor.net.tls import create_verifying_context
 from stressor.ssh.base import SocketStream
 
@@ -164,6 +166,9 @@ class WebClient:
     def _translate_errors(self, deadline_s: float) -> Iterator[None]:
         try:
             yield
+        except BodyTimeoutError as error:
+            problem = f"{self.name} returned HTTP {error.status}{self.describe_route()}, but its body did not end"
+            raise NoResponseError(f"{problem} within {format_number(deadline_s, 3)} s") from error
         except (DeadlineExceeded, TimeoutError) as error:
             problem = f"{self.name} did not respond within {format_number(deadline_s, 3)} s"
             raise NoResponseError(problem + self.connection_advice) from error
@@ -200,13 +205,14 @@ class WebClient:
     def _open_socket(self, deadline: Deadline) -> socket.socket:
         address = (self.address.host, self.address.port)
         if self.proxy is None:
-            raw = socket.create_connection(address, timeout=_get_socket_timeout_s(deadline))
+            raw = connect_to_any_address(*address, deadline)
         else:
             raw = self.proxy.connect(deadline) if self.tls is None else self.proxy.open_tunnel(*address, deadline)
         if self.tls is None:
             return raw
         try:
-            raw.settimeout(_get_socket_timeout_s(deadline))
+            # A timeout of 0 would make the socket non-blocking.
+            raw.settimeout(max(0.001, deadline.remaining_s()))
             return self.tls.wrap_socket(raw, server_hostname=self.address.host)
         except BaseException:
             raw.close()
@@ -219,11 +225,6 @@ def is_loopback(host: str) -> bool:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:
         return host == "localhost"
-
-
-def _get_socket_timeout_s(deadline: Deadline) -> float:
-    """Never return 0, which would make the socket non-blocking."""
-    return max(0.001, deadline.remaining_s())
 
 
 def parse_server_url(url: str, credentials_hint: str) -> ServerUrl:

@@ -5,8 +5,10 @@ import io
 import math
 import re
 import ssl
+import sys
 import zlib
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from datetime import UTC
 from email.utils import parsedate_to_datetime
@@ -53,6 +55,34 @@ class HttpError(RemoteError):
     """The response is not HTTP, is truncated, or exceeds the size limit."""
 
 
+class ResponseTooLongError(HttpError):
+    """The server sent more than the limit, counting headers and chunk sizes."""
+
+
+class BodyTimeoutError(TimeoutError):
+    """The status and the headers arrived in time, but the body did not."""
+
+    def __init__(self, status: int) -> None:
+        super().__init__("the response did not complete before the deadline")
+        self.status = status
+
+
+class FinalResponse(http.client.HTTPResponse):
+    """Corrects two private methods of the standard library's response, which has no public way to do so."""
+
+    def _read_status(self) -> tuple[str, int, str]:
+        version, status, reason = super()._read_status()  # type: ignore[misc]
+        # `begin` reads past only 100, but 102 and 103 are not the answer either (RFC 9110, 15.2).
+        return version, 100 if 102 <= status < 200 else status, reason
+
+    def _read_next_chunk_size(self) -> int:
+        size: int = super()._read_next_chunk_size()  # type: ignore[misc]
+        # With a negative size, `read` would ignore its limit.
+        if size < 0:
+            raise http.client.HTTPException("negative chunk size")
+        return size
+
+
 def http_request(
     stream: Stream,
     method: str,
@@ -68,7 +98,8 @@ def http_request(
 
     Raises TimeoutError after `deadline_s`, HttpError, or RemoteError if the stream breaks.
     """
-    reader = _StreamReader(stream, Deadline.after(deadline_s))
+    # Interim responses, headers and chunk sizes come on top of the body, and must end too.
+    reader = _StreamReader(stream, Deadline.after(deadline_s), limit_bytes=2 * limit_bytes + _CHUNK_BYTES)
     _write_request(stream, method, path, body, host, deadline_s, headers)
     return read_response(io.BufferedReader(reader, _CHUNK_BYTES), limit_bytes=limit_bytes)
 
@@ -76,21 +107,15 @@ def http_request(
 def request_status(
     stream: Stream, path: str, *, host: str, deadline: Deadline, limit_bytes: int, headers: Headers = ()
 ) -> int:
-    """Send a GET and return its status. The body is discarded, and not read beyond `limit_bytes`.
+    """Send a GET and return its status. The body is discarded, and only `limit_bytes` are read in all.
 
     Raises as `http_request` does.
     """
     _write_request(stream, "GET", path, b"", host, max(0.001, deadline.remaining_s()), headers)
-    response = _create_response(io.BufferedReader(_StreamReader(stream, deadline)))
-    try:
-        response.begin()
-        if len(response.read(limit_bytes)) < limit_bytes:
-            _require_complete_body(response)
+    with _open_response(io.BufferedReader(_StreamReader(stream, deadline, limit_bytes=limit_bytes))) as response:
+        with suppress(ResponseTooLongError):
+            _read_body(response, limit_bytes)
         return response.status
-    except (http.client.HTTPException, ValueError) as error:
-        raise HttpError(f"incomplete HTTP response: {error!r}") from error
-    finally:
-        response.close()
 
 
 def stream_post_lines(
@@ -104,9 +129,7 @@ def stream_post_lines(
     reader = _StreamReader(stream, Deadline.after(math.inf), silence_s)
     _write_request(stream, "POST", path, body, host, silence_s)
     rest = b""
-    response = _create_response(io.BufferedReader(reader))
-    try:
-        response.begin()
+    with _open_response(io.BufferedReader(reader)) as response:
         if response.status != 200:
             error_body = response.read(_MAX_LINE_BYTES).decode("utf-8", "replace")
             raise HttpError(f"the server returned HTTP {response.status}: {' '.join(error_body.split())[:200]}")
@@ -116,10 +139,6 @@ def stream_post_lines(
             if len(rest) > _MAX_LINE_BYTES:
                 raise HttpError(f"a line is longer than {_MAX_LINE_BYTES} bytes")
         _require_complete_body(response)
-    except (http.client.HTTPException, ValueError) as error:
-        raise HttpError(f"incomplete HTTP response: {error!r}") from error
-    finally:
-        response.close()
     if rest:
         yield rest
 
@@ -154,21 +173,26 @@ def _write_request(
 
 def read_response(file: io.BufferedIOBase, *, limit_bytes: int) -> HttpResponse:
     """Read one response, headers and body. Raises HttpError."""
-    response = _create_response(file)
-    try:
-        response.begin()
-        body = response.read(limit_bytes + 1)
-        if len(body) > limit_bytes:
-            raise HttpError(f"the body is longer than {limit_bytes} bytes")
-        _require_complete_body(response)
+    with _open_response(file) as response:
+        body = _read_body(response, limit_bytes)
         if response.headers.get("Content-Encoding", "").lower() == "gzip":
             body = _decompress_body(body, limit_bytes)
         retry_after = response.headers.get("Retry-After", "")
         return HttpResponse(response.status, body, not response.will_close, retry_after)
-    except (http.client.HTTPException, ValueError) as error:
-        raise HttpError(f"incomplete HTTP response: {error!r}") from error
-    finally:
-        response.close()
+
+
+def _read_body(response: FinalResponse, limit_bytes: int) -> bytes:
+    body = bytearray()
+    try:
+        # One large `read` would keep an object for each chunk, and a chunk may be a single byte.
+        while data := response.read(min(_CHUNK_BYTES, limit_bytes + 1 - len(body))):
+            body += data
+            if len(body) > limit_bytes:
+                raise HttpError(f"the body is longer than {limit_bytes} bytes")
+    except TimeoutError as error:
+        raise BodyTimeoutError(response.status) from error
+    _require_complete_body(response)
+    return bytes(body)
 
 
 def _decompress_body(compressed: bytes, limit_bytes: int) -> bytes:
@@ -185,18 +209,22 @@ def _decompress_body(compressed: bytes, limit_bytes: int) -> bytes:
     return body
 
 
-def _create_response(file: io.BufferedIOBase) -> http.client.HTTPResponse:
-    """The caller must close it: Python 3.13 warns if the garbage collector closes its file first."""
+@contextmanager
+def _open_response(file: io.BufferedIOBase) -> Iterator[FinalResponse]:
+    """Yield the response with its body unread. Raises HttpError, also if the block reads a malformed body."""
     # The stub requires a socket, but only `makefile` is called.
-    return http.client.HTTPResponse(_SocketAdapter(file), method="GET")  # type: ignore[arg-type]
+    with FinalResponse(_SocketAdapter(file), method="GET") as response:  # type: ignore[arg-type]
+        try:
+            response.begin()
+            yield response
+        except (http.client.HTTPException, ValueError) as error:
+            raise HttpError(f"incomplete HTTP response: {error!r}") from error
 
 
 def _require_complete_body(response: http.client.HTTPResponse) -> None:
     # A sized `read` returns partial data if the peer disconnects early, so half a metrics page would look complete.
     if not response.chunked and response.length:
         raise HttpError(f"the response ended {response.length} bytes early")
-    if response.chunked and not response.isclosed() and response.read(1):
-        raise HttpError("the chunked response was not terminated")
 
 
 class _SocketAdapter:
@@ -210,11 +238,14 @@ class _SocketAdapter:
 
 
 class _StreamReader(io.RawIOBase):
-    """A Stream as a readable raw file, with an overall deadline and a timeout for each read."""
+    """A Stream as a readable raw file, with an overall deadline, a timeout for each read and a size limit."""
 
-    def __init__(self, stream: Stream, deadline: Deadline, silence_s: float = math.inf) -> None:
+    def __init__(
+        self, stream: Stream, deadline: Deadline, silence_s: float = math.inf, limit_bytes: int = sys.maxsize
+    ) -> None:
         super().__init__()
         self._stream, self._deadline, self._silence_s = stream, deadline, silence_s
+        self._limit_bytes, self._received_bytes = limit_bytes, 0
 
     def readable(self) -> bool:
         return True
@@ -222,8 +253,11 @@ class _StreamReader(io.RawIOBase):
     def readinto(self, buffer: memoryview) -> int:  # type: ignore[override]
         if self._deadline.is_expired():
             raise TimeoutError("the response did not complete before the deadline")
+        if self._received_bytes >= self._limit_bytes:
+            raise ResponseTooLongError(f"the response is longer than {self._limit_bytes} bytes")
         self._stream.settimeout(min(self._deadline.remaining_s(), self._silence_s))
-        data = self._stream.recv(len(buffer))
+        data = self._stream.recv(min(len(buffer), self._limit_bytes - self._received_bytes))
+        self._received_bytes += len(data)
         buffer[: len(data)] = data
         return len(data)
 

@@ -12,6 +12,7 @@ from urllib.parse import unquote, urlsplit
 
 from stressor.common.concurrency import Deadline
 from stressor.errors import RemoteError
+from stressor.net.tcp import connect_to_any_address
 
 _MAX_REPLY_BYTES = 2**14
 
@@ -36,7 +37,7 @@ class Proxy:
     def connect(self, deadline: Deadline) -> socket.socket:
         """Raises ProxyError."""
         try:
-            return socket.create_connection((self.host, self.port), timeout=max(0.001, deadline.remaining_s()))
+            return connect_to_any_address(self.host, self.port, deadline)
         except OSError as error:
             raise ProxyError(f"{self} cannot be reached: {error.strerror or error}") from error
 
