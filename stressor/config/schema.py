@@ -11,7 +11,7 @@ from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, StringConstr
 from pydantic_core import ErrorDetails
 
 from stressor.common.units import format_duration, parse_duration, parse_percent
-from stressor.config.yaml_loader import YamlPath, did_you_mean
+from stressor.config.yaml_loader import YamlPath, did_you_mean, mask_key
 from stressor.model import (
     DEFAULT_OBJECTIVE,
     TRIP_LIMITS,
@@ -342,7 +342,7 @@ def describe_validation_error(
     `models` maps each location, without list indexes, to its model.
     """
     location = _strip_union_member(error["loc"])
-    key = str(location[-1]) if location else "the file"
+    key = mask_key(str(location[-1])) if location else "the file"
     if error["type"] == "extra_forbidden" and location[-2:] == ("placement", "move_leader"):
         return (
             location,

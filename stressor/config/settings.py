@@ -21,7 +21,7 @@ from stressor.common.fs import path_exists
 from stressor.common.log import LogLevel
 from stressor.common.units import format_number, parse_duration
 from stressor.config.values import parse_text, require_literal
-from stressor.config.yaml_loader import FileError, YamlDocument, did_you_mean, parse_yaml, raise_if_errors
+from stressor.config.yaml_loader import FileError, YamlDocument, did_you_mean, mask_key, parse_yaml, raise_if_errors
 from stressor.errors import ConfigError
 from stressor.state.lifeline import get_state_dir
 
@@ -236,7 +236,7 @@ def _collect_values(
     for name, value in document.data.items():
         line = document.find_line((name,))
         if name not in keys:
-            yield FileError(line, _describe_unknown_key(str(name)))
+            yield FileError(line, _describe_unknown_key(mask_key(str(name))))
             continue
         try:
             parsed = keys[name].parse(value)

@@ -1,6 +1,7 @@
 """The inventory variables that stressor reads, and a parser for each.
 
 Parsers raise ValueError with a remedy. All reject vault values and Jinja templates, which need Ansible.
+The values of URLs and templates are not quoted, because they may hold a password.
 """
 
 import ipaddress
@@ -11,7 +12,7 @@ from urllib.parse import urlsplit
 
 from stressor.common.units import parse_duration
 from stressor.config.object_metadata import LABELS, METADATA_VARIABLES, validate_key, validate_label_value
-from stressor.config.yaml_loader import TaggedValue
+from stressor.config.yaml_loader import TaggedValue, mask_key
 from stressor.model import Transport
 
 ValueParser = Callable[[object], object]
@@ -41,7 +42,7 @@ def require_literal(value: object) -> object:
     if isinstance(value, TaggedValue):
         raise ValueError(f"a value tagged `{value.tag}` is not supported: stressor has no vault key")
     if isinstance(value, str) and ("{{" in value or "{%" in value):
-        raise ValueError(f"`{value}` is a Jinja template, which is not supported: use a literal value")
+        raise ValueError("is a Jinja template, which is not supported: use a literal value")
     if value is None:
         raise ValueError("has no value")
     return value
@@ -51,7 +52,8 @@ def parse_text(value: object) -> str:
     """Parse non-empty text."""
     value = require_literal(value)
     if not isinstance(value, str) or not value.strip():
-        raise ValueError(f"`{value}` must be text (put it in quotes if it is)")
+        shown = "the value" if isinstance(value, list | dict) else f"`{value}`"
+        raise ValueError(f"{shown} must be text (put it in quotes if it is)")
     return value.strip()
 
 
@@ -123,7 +125,7 @@ def parse_url(value: object) -> str:
     value = parse_text(value)
     parts = urlsplit(value)
     if parts.scheme not in ("http", "https") or not parts.hostname:
-        raise ValueError(f"`{value}` must look like http://127.0.0.1:2381/metrics")
+        raise ValueError("must look like http://127.0.0.1:2381/metrics")
     parse_ip_address(parts.hostname)
     if parts.username is not None:
         raise ValueError("credentials in a URL are not supported: remove them")
@@ -205,14 +207,17 @@ def require_health_check_mapping(value: object) -> dict[str, object]:
     """`inventory.health_checks` parses the entries. The error does not quote the value, which may hold a secret."""
     if not isinstance(value, dict):
         raise ValueError("must be a mapping of names to URLs, such as {shop: https://shop.example/healthz}")
-    for entry in value.values():
-        settings = entry.values() if isinstance(entry, dict) else (entry,)
-        if not all(isinstance(setting, str | int | float) for setting in settings):
-            raise ValueError("each entry needs a URL, and its settings must be plain text: no lists or vault values")
+    for name, entry in value.items():
+        settings = entry if isinstance(entry, dict) else {"url": entry}
+        for key, setting in settings.items():
+            if not isinstance(setting, str | int | float):
+                problem = f"`{mask_key(name)}`: `{mask_key(key)}` is empty, or a list, mapping or vault value"
+                raise ValueError(f"{problem}: a check takes only {', '.join(HEALTH_CHECK_KEYS)}, as plain text")
     return value
 
 
 HEALTH_CHECKS_VARIABLE = "stressor_health_checks"
+HEALTH_CHECK_KEYS = ("url", "timeout", "ca_file", "token_file", "token_env", "proxy")
 HOST_VARIABLES: Mapping[str, ValueParser] = {
     "ansible_host": parse_host_address,
     "ansible_port": parse_port,

@@ -4,6 +4,7 @@ Anchors, merge keys and multiple documents are rejected. Tagged values (`!vault`
 """
 
 import difflib
+import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -16,6 +17,9 @@ from stressor.errors import ConfigError
 YamlPath = tuple[str | int, ...]
 _PLAIN_TAGS = frozenset(f"tag:yaml.org,2002:{name}" for name in ("int", "float", "bool", "null"))
 _TEXT_TAGS = frozenset(f"tag:yaml.org,2002:{name}" for name in ("str", "timestamp", "value"))
+_GLUED_VALUE = re.compile(r"(?<=[:=/]).+", re.DOTALL)
+_TOKEN_LIKE = re.compile(r"[A-Za-z0-9]{17}|(\d\D*){4}")
+"""A longer word, or more digits, than a name has."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,6 +110,12 @@ def did_you_mean(word: str, candidates: Iterable[str]) -> str:
     """Return ` (did you mean X?)` for the closest candidate, or an empty string."""
     matches = difflib.get_close_matches(word, sorted(candidates), n=1, cutoff=0.6)
     return f" (did you mean `{matches[0]}`?)" if matches else ""
+
+
+def mask_key(key: str) -> str:
+    """Return a key for a message. It may hold a secret: YAML reads `{url:https://...}` and `{TOKEN}` as one key."""
+    name = _GLUED_VALUE.sub("...", key)
+    return "..." if _TOKEN_LIKE.search(name) else name
 
 
 def read_yaml(path: Path) -> YamlDocument:

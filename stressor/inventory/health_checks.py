@@ -7,17 +7,16 @@ import re
 from collections.abc import Callable, Collection, Mapping
 
 from stressor.common.units import parse_duration
-from stressor.config.values import MultipleValueErrors
-from stressor.config.yaml_loader import did_you_mean
+from stressor.config.values import HEALTH_CHECK_KEYS, MultipleValueErrors
+from stressor.config.yaml_loader import did_you_mean, mask_key
 from stressor.inventory.ansible_features import is_unresolved
 from stressor.model import API_ENDPOINT_SOURCE, HealthCheck
-from stressor.net.client import ServerUrl, parse_server_url
+from stressor.net.client import parse_server_url
 
 MAX_HEALTH_CHECKS = 10
 DEFAULT_TIMEOUT_S, MIN_TIMEOUT_S, MAX_TIMEOUT_S = 2.0, 0.01, 5.0
 """A service that gives no good answer for 5 s stops the run, so a longer limit could not apply."""
 CREDENTIALS_HINT = "give a bearer token with `token_file` or `token_env`"
-_KEYS = ("url", "timeout", "ca_file", "token_file", "token_env", "proxy")
 _NAME = re.compile(r"[A-Za-z0-9][-A-Za-z0-9_.]{0,39}")
 _VARIABLE_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _QUERY = re.compile(r"(https?://[^\s?]*)\?[^\s\"']+")
@@ -58,7 +57,7 @@ def _parse_entry(name: str, entry: object, resolve_path: PathResolver) -> Health
     if not isinstance(values, dict):
         raise ValueError("must be a URL, or a mapping with `url`")
     _validate_keys(values)
-    server = _parse_url(values["url"])
+    server = parse_server_url(values["url"], CREDENTIALS_HINT)
     has_token = "token_file" in values or "token_env" in values
     if has_token and not server.is_private:
         raise ValueError("the token would be sent unencrypted: use https://")
@@ -79,9 +78,9 @@ def _parse_entry(name: str, entry: object, resolve_path: PathResolver) -> Health
 
 def _validate_keys(values: Mapping[str, object]) -> None:
     for key, value in values.items():
-        if key not in _KEYS:
-            hint = did_you_mean(key, _KEYS) or f": use {', '.join(_KEYS)}"
-            raise ValueError(f"unknown key `{key}`{hint}")
+        if key not in HEALTH_CHECK_KEYS:
+            hint = did_you_mean(key, HEALTH_CHECK_KEYS) or f": use {', '.join(HEALTH_CHECK_KEYS)}"
+            raise ValueError(f"unknown key `{mask_key(key)}`{hint}")
         if is_unresolved(value):
             raise ValueError(f"`{key}` is a template or a vault value, which is not supported: use a literal value")
         if key == "proxy" and not isinstance(value, bool):
@@ -94,15 +93,6 @@ def _validate_keys(values: Mapping[str, object]) -> None:
         raise ValueError("has both `token_file` and `token_env`: keep one")
     if "token_env" in values and not _VARIABLE_NAME.fullmatch(str(values["token_env"])):
         raise ValueError("`token_env` must be the name of an environment variable, not the token")
-
-
-def _parse_url(url: str) -> ServerUrl:
-    server = parse_server_url(url, CREDENTIALS_HINT)
-    try:
-        server.host.encode("idna")
-    except UnicodeError:
-        raise ValueError("the URL's host name has an empty or overlong part") from None
-    return server
 
 
 def _parse_timeout(value: object) -> float:

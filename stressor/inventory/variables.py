@@ -5,7 +5,7 @@ from difflib import get_close_matches
 from functools import lru_cache
 
 from stressor.config.values import CLUSTER_VARIABLES, RESTRICTED_VARIABLES, UNSUPPORTED_VARIABLES, parse_bool
-from stressor.config.yaml_loader import did_you_mean
+from stressor.config.yaml_loader import did_you_mean, mask_key
 from stressor.inventory.routes import ALL_HOST_VARIABLES
 
 PROTECTED = "protected"
@@ -24,9 +24,9 @@ def describe_misspelling(name: str, value: object) -> str | None:
         return None
     intended = PROTECTED if means_protection(name, value) else _find_intended(name)
     if intended is not None:
-        return f"unknown variable `{name}` (did you mean `{intended}`?)"
+        return f"unknown variable `{mask_key(name)}` (did you mean `{intended}`?)"
     if _STRESSOR_PREFIX.match(name):
-        return f"unknown variable `{name}`{did_you_mean(name.lower(), KNOWN_VARIABLES)}"
+        return f"unknown variable `{mask_key(name)}`{did_you_mean(name.lower(), KNOWN_VARIABLES)}"
     return None
 
 

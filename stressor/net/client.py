@@ -1,10 +1,11 @@
 """An HTTP client for servers that are reached without SSH, with an optional bearer token.
 
 Redirects are not followed, because credentials would go with them. Errors never contain a token or a path: a webhook
-URL is a secret.
+URL is a secret. Credentials that a server quotes are masked in its response.
 """
 
 import ipaddress
+import re
 import socket
 import ssl
 from collections.abc import Iterator
@@ -39,6 +40,8 @@ PROXY_FAILURES = frozenset({403, 500, 502, 503, 504})
 """What a proxy answers if it forbids the server or cannot reach it."""
 MAX_DISCARDED_BYTES = 2**16
 """Of a response whose status alone matters."""
+MAX_WORD_CHARS = 15
+"""A secret of up to this length may be an ordinary word. Masking it in a good response could change a result."""
 DEFAULT_PORTS = {"http": 80, "https": 443}
 _INVALID_URL = "not a valid URL: write it like https://server.example:9090"
 
@@ -200,6 +203,11 @@ class WebClient:
         finally:
             stream.close()
         self._require_proxy_login(response.status)
+        # Messages quote the server, and some servers quote the request's credentials.
+        for _, authorization in self._build_headers():
+            secret = authorization.partition(" ")[2]
+            if response.status != HTTPStatus.OK or len(secret) > MAX_WORD_CHARS:
+                response = replace(response, body=_mask_secret(response.body, secret))
         return response
 
     def _open_socket(self, deadline: Deadline) -> socket.socket:
@@ -219,6 +227,15 @@ class WebClient:
             raise
 
 
+def _mask_secret(body: bytes, secret: str) -> bytes:
+    """Mask the secret, also where its punctuation is escaped as in JSON or in a URL."""
+    pattern = ""
+    for char in secret:
+        code = f"{ord(char):02x}"
+        pattern += char if char.isalnum() else rf"(?i:\\u00{code}|%{code}|\\?{re.escape(char)})"
+    return re.sub(pattern.encode(), b"***", body)
+
+
 def is_loopback(host: str) -> bool:
     """Return whether `host` is localhost or a loopback address."""
     try:
@@ -234,7 +251,8 @@ def parse_server_url(url: str, credentials_hint: str) -> ServerUrl:
     """
     try:
         parts = urlsplit(url)
-        host, port = parts.hostname, parts.port
+        host, port = parts.hostname or "", parts.port
+        host.encode("idna")
     except ValueError:
         raise ValueError(_INVALID_URL) from None
     if parts.scheme not in DEFAULT_PORTS or not host or not is_visible_ascii(url):

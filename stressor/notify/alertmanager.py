@@ -52,8 +52,7 @@ class AlertmanagerClient:
         comment = f"stressor run {header.run}: suite {header.suite} on {header.cluster}"
         body = silence_rules.build_silence_body(self.matchers, comment, header.anchor_unix_s, run.end_unix_s)
         response = self.web.post("/api/v2/silences", body, REQUEST_TIMEOUT_S)
-        # Some servers echo the request, including the token.
-        return silence_rules.parse_silence_id(response.status, response.body, quote=not self.web.token)
+        return silence_rules.parse_silence_id(response.status, response.body)
 
     def expire_silence(self, silence_id: str) -> None:
         """Raises RemoteError or ValueError."""

@@ -190,6 +190,8 @@ _SECTION_MODELS: Mapping[tuple[str, ...], type[BaseModel]] = {
 
 def load_notify_config(path: Path, env: Mapping[str, str]) -> NotifyConfig:
     """Load the file and its secrets. Raises ConfigError with every error; secrets are never shown."""
+    if path.parts[:1] in (("http:",), ("https:",)):
+        raise ConfigError(("--notify takes a YAML file, not a webhook's URL: see `stressor docs monitoring`",))
     document = read_yaml(path)
     errors = [*document.errors]
     entry = NotifyEntry()

@@ -161,13 +161,13 @@ def describe_status(status: int) -> str:
     return f"HTTP {status}: {hint}"
 
 
-def parse_silence_id(status: int, body: bytes, *, quote: bool) -> str:
-    """Return the new silence's ID, or raise ValueError. With `quote`, the error includes the response."""
+def parse_silence_id(status: int, body: bytes) -> str:
+    """Return the new silence's ID, or raise ValueError, which quotes the response."""
     silence_id = _parse_response(status, body).get("silenceID")
     if isinstance(silence_id, str) and _SILENCE_ID.fullmatch(silence_id):
         return silence_id
     excerpt = " ".join(body.decode("utf-8", "replace").split())[:_MAX_QUOTED_CHARS]
-    raise ValueError(describe_status(status) + (f": {excerpt}" if quote and excerpt else ""))
+    raise ValueError(describe_status(status) + (f": {excerpt}" if excerpt else ""))
 
 
 def _parse_response(status: int, body: bytes) -> Mapping[str, object]:

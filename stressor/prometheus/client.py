@@ -62,7 +62,8 @@ def create_prometheus_client(
             raise ValueError(f"the URL must not contain a query; {_CREDENTIALS_HINT}")
         option = f"--ca-file {ca_file}"
         tls = create_trust_context(ca_file) if server_url.scheme == "https" else None
-        option = f"--token-file {token_file}"
+        # The path is not shown, because the token itself may stand in its place.
+        option = "--token-file"
         token = "" if token_file is None else read_secret(token_file, "token")
         direct = WebClient(server_url.netloc, server_url, tls, token)
         option = "--prometheus-proxy"

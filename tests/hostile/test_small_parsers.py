@@ -126,7 +126,7 @@ def parse_http(output: str) -> None:
 
 
 def parse_alertmanager(output: str) -> object:
-    ignore_value_errors(lambda s: silence_rules.parse_silence_id(200, s.encode(), quote=True))(output)
+    ignore_value_errors(lambda s: silence_rules.parse_silence_id(200, s.encode()))(output)
     return ignore_value_errors(lambda s: silence_rules.require_negative_matchers(200, s.encode()))(output)
 
 

@@ -52,7 +52,7 @@ def test_an_http_error_is_reported_with_its_status_not_as_an_old_version(status,
         require_negative_matchers(status, status_body("0.25.0"))
     assert "version" not in str(raised.value)
     with pytest.raises(ValueError, match=f"HTTP {status}.*{hint}"):
-        parse_silence_id(status, b"", quote=False)
+        parse_silence_id(status, b"")
 
 
 @pytest.mark.parametrize("body", [b"", b"[]", b"{}", b'{"versionInfo": 7}', b"[" * 9999])
@@ -60,12 +60,12 @@ def test_malformed_response_raises_value_error(body: bytes) -> None:
     with pytest.raises(ValueError, match="200 without a version"):
         require_negative_matchers(200, body)
     with pytest.raises(ValueError, match="HTTP 200"):
-        parse_silence_id(200, body, quote=True)
+        parse_silence_id(200, body)
 
 
 def test_silence_id_is_parsed_or_error_is_quoted() -> None:
-    assert parse_silence_id(200, json.dumps({"silenceID": ID}).encode(), quote=False) == ID
+    assert parse_silence_id(200, json.dumps({"silenceID": ID}).encode()) == ID
     with pytest.raises(ValueError, match='400: "end time'):
-        parse_silence_id(400, b'"end time can\'t be\nin the past"', quote=True)
+        parse_silence_id(400, b'"end time can\'t be\nin the past"')
     with pytest.raises(ValueError, match="HTTP 200"):
-        parse_silence_id(200, b'{"silenceID": "../alerts"}', quote=False)
+        parse_silence_id(200, b'{"silenceID": "../alerts"}')
