@@ -10,10 +10,11 @@ from stressor.common.concurrency import Deadline, DeadlineExceeded, TimedCall
 from stressor.common.units import format_duration
 from stressor.model import HealthCheck
 from stressor.signals.health_reader import HealthReader, build_health_reader
+from stressor.signals.sampler import SCRAPE_PERIOD_S
 
 NAME = "health-check"
-ATTEMPTS, RETRY_DELAY_S = 3, 0.5
-"""One failed request stops no run, so it refuses none either."""
+REQUEST_COUNT = 6
+"""At a run's rate, they span the 5 s of failures that stop a run."""
 _CHECK = Check(NAME)
 _OR_ACCEPT = f"or run without health checks: --accept '{NAME}=REASON'"
 
@@ -31,15 +32,20 @@ def _check_service(check: HealthCheck, env: Mapping[str, str]) -> CheckFinding:
     except ValueError as error:
         remedy = f"correct it in `stressor_health_checks`, {_OR_ACCEPT}"
         return _CHECK.fail(f"{check.name}: {error}", remedy, code="health-check-unusable")
-    finding = _send_request(reader)
-    for _ in range(ATTEMPTS - 1):
-        if finding.code:
-            time.sleep(RETRY_DELAY_S)
-            finding = _send_request(reader)
-    return finding
+    with ThreadPoolExecutor(max_workers=REQUEST_COUNT, thread_name_prefix="health") as pool:
+        findings = list(pool.map(partial(_send_request, reader), range(REQUEST_COUNT)))
+    failures = [finding for finding in findings if finding.code]
+    if len(failures) in (0, REQUEST_COUNT):
+        return findings[-1]
+    # Not a refusal: its only way out would be a run without any health check.
+    text = f"{len(failures)} of {REQUEST_COUNT} requests failed at a run's rate of one a second: {failures[-1].text}"
+    remedy = f"check the rate limit and log of {check.url}: such failures fail a soak, and end the trials of a search"
+    return _CHECK.warn(text, remedy, code="health-check-unsteady")
 
 
-def _send_request(reader: HealthReader) -> CheckFinding:
+def _send_request(reader: HealthReader, turn: int) -> CheckFinding:
+    """Send the request in its own second, even if the previous one is still waiting."""
+    time.sleep(turn * SCRAPE_PERIOD_S)
     check = reader.check
     remedy = f"check {check.url}, and its `ca_file`, token and `timeout` in the inventory, {_OR_ACCEPT}"
     try:

@@ -4,6 +4,7 @@ import queue
 import socket
 import ssl
 import threading
+import time
 from dataclasses import replace
 
 import pytest
@@ -21,8 +22,8 @@ ENV = {"TOKEN": SECRET}
 
 
 @pytest.fixture(autouse=True)
-def retry_at_once(monkeypatch):
-    monkeypatch.setattr(preflight, "RETRY_DELAY_S", 0.0)
+def shorten_period(monkeypatch):
+    monkeypatch.setattr(preflight, "SCRAPE_PERIOD_S", 0.005)
 
 
 def make_check(url, timeout_s=5.0, **changes):
@@ -68,9 +69,29 @@ def test_i4_server_that_hangs_gives_no_value_and_a_closed_port_a_failure():
     assert read_check(make_check(server.url)) == (0.0, None, "health-check-failing")
 
 
-def test_one_failed_request_does_not_fail_preflight():
-    with serve_recorder(lambda server, _: build_response(503 if len(server.requests) == 1 else 200)) as server:
-        assert [finding.code for finding in preflight.check_services([make_check(server.url)], ENV)] == [""]
+def test_one_failed_request_is_a_warning():
+    with serve_recorder(lambda server, got: build_response(503 if server.requests[0] is got else 200)) as server:
+        (finding,) = preflight.check_services([make_check(server.url)], ENV)
+    assert (finding.level, finding.code) == ("warn", "health-check-unsteady")
+    assert finding.text == "1 of 6 requests failed at a run's rate of one a second: shop returned HTTP 503"
+
+
+@pytest.mark.slow
+def test_preflight_meets_a_rate_limit_as_a_run_would(monkeypatch):
+    monkeypatch.undo()
+    allowed_s = [0.0]
+
+    def allow_30_a_minute(*_):
+        if time.monotonic() < allowed_s[0]:
+            return build_response(429)
+        allowed_s[0] = time.monotonic() + 2
+        return build_response(200)
+
+    started_s = time.monotonic()
+    with serve_recorder(allow_30_a_minute) as server:
+        (finding,) = preflight.check_services([make_check(server.url)], ENV)
+    assert (finding.code, "HTTP 429" in finding.text) == ("health-check-unsteady", True)
+    assert time.monotonic() - started_s >= 5
 
 
 def test_token_file_may_be_renewed_or_vanish_during_a_run(tmp_path):
@@ -104,7 +125,7 @@ def test_unreadable_token_or_ca_file_fails_preflight(changes):
 
 def test_name_lookup_that_hangs_does_not_hold_up_preflight(monkeypatch):
     released = threading.Event()
-    monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: released.wait(30) and [])
+    monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: released.wait(30) and [(socket.AF_INET, -1, 0, "", ())])
     (finding,) = preflight.check_services([make_check("https://shop.invalid", 0.05)], ENV)
     released.set()
     assert finding.code == "health-check-failing"
