@@ -87,7 +87,7 @@ _NEW_INVENTORY_OPTIONS = (
     "--health-check",
     multiple=True,
     metavar="NAME=URL",
-    help="A service of your own that must keep answering, or the load stops. Repeatable.",
+    help="A service of your own that must keep answering, or the load stops. `rancher` alone adds Rancher. Repeatable.",
 )
 @click.option(
     "--inventory",
@@ -152,8 +152,9 @@ def _create_files(
     ansible = find_ansible(sys.executable, os.environ.get("PATH"))
     run_ansible = None if ansible is None else ansible.run_program
     generated = service.generate_files(options, os.environ, _connect_to_api, run_ansible, connect_with_fallback)
-    text, health_rows = add_health_checks(options.out / INVENTORY_NAME, generated.inventory, health_urls)
-    generated = replace(generated, inventory=text, summary=(*generated.summary, *health_rows))
+    added = add_health_checks(options.out / INVENTORY_NAME, generated.inventory, health_urls, os.environ)
+    summary, notes = (*generated.summary, *added.rows), (*generated.notes, *added.notes)
+    generated = replace(generated, inventory=added.text, summary=summary, notes=notes)
     recorder = service.build_recorder(generated, options, os.environ, connect_with_fallback)
     uses_stderr = options.dry_run or output == "json"
     _print_rows(generated.summary, err=uses_stderr)
@@ -170,7 +171,8 @@ def _create_files(
         click.echo(f"# {INVENTORY_NAME}\n{mask_queries(inventory_text)}\n# {SETTINGS_NAME}\n{generated.settings}")
         click.echo("nothing was written", err=True)
         return
-    written = service.write_new_files(options.out, {INVENTORY_NAME: inventory_text, SETTINGS_NAME: generated.settings})
+    files = {INVENTORY_NAME: inventory_text, SETTINGS_NAME: generated.settings, **added.files}
+    written = service.write_new_files(options.out, files)
     if output != "json":
         _print_paths("WRITTEN", written)
     # The question comes after the files are written, so that Ctrl-C at the prompt loses nothing.
@@ -210,22 +212,24 @@ def _update_inventory(
         remedy = "pass --bystander HOST, --no-bystanders REASON, --health-check NAME=URL or --refresh"
         raise ConfigError((f"--inventory needs the answer to add, or another change: {remedy}",))
     recorder = service.load_recorder(path, options, os.environ, _connect_to_api, connect_with_fallback)
-    text, rows = add_health_checks(path, recorder.text, health_urls)
+    added = add_health_checks(path, recorder.text, health_urls, os.environ)
+    text, rows = added.text, added.rows
     if answer is not None:
         answered = replace(recorder, text=text).add_answer(answer)
-        text, rows = answered.text, [*rows, *answered.summary]
+        text, rows = answered.text, (*rows, *answered.summary)
     _print_rows(rows, err=options.dry_run or output == "json")
+    _print_notes(added.notes)
     if options.dry_run:
         click.echo(mask_queries(text), nl=False)
         click.echo("nothing was written", err=True)
         return
-    written: tuple[Path, ...] = ()
+    written = service.write_new_files(path.parent, added.files)
     if text != recorder.text:
         replace_inventory(path, recorder.text, text)
-        written = (path,)
+        written += (path,)
     if output != "json":
         _print_paths("UPDATED", written)
-    _print_next_step(_build_preflight_command(path), written, (), output)
+    _print_next_step(_build_preflight_command(path), written, added.notes, output)
 
 
 def _refresh_inventory(options: InitOptions, output: str) -> None:

@@ -112,8 +112,8 @@ def generate_files(
     host_notes = list_host_notes(hosts) if draft.has_ssh else ()
     notes = (*source.notes, *notes, *host_notes, *_list_manual_steps(draft, api))
     has_health_checks = bool(options.health_check) or HEALTH_CHECKS_VARIABLE in source.cluster
-    if api.kubeconfig is not None and api.is_rancher_proxy and not has_health_checks:
-        notes += suggest_rancher_check(api.kubeconfig.cluster.server, options.out / INVENTORY_NAME)
+    if api.is_rancher_proxy and not has_health_checks:
+        notes += suggest_rancher_check(options.out / INVENTORY_NAME)
     # Notes contain names from the API or from files, and are printed to a terminal.
     notes = tuple(map(escape_to_ascii, (*notes, *_describe_vars_dirs(options.out))))
     summary = tuple((label, escape_to_ascii(row)) for label, row in summarize_draft(draft, api, hosts))

@@ -19,6 +19,9 @@ RUN_BY = {
     r"stressor profile collect .*--phase ": (
         "profiling/test_collect_cli.py::test_phase_collection_is_stored_only_if_the_load_outlasts_it"
     ),
+    r"stressor init .*--health-check rancher": (
+        "init/test_health_checks.py::test_printed_command_adds_a_check_that_sees_the_etcd_of_rancher"
+    ),
     r"stressor image (build|load)": f"{_IMAGE}::test_a_run_uses_the_image_that_build_and_load_delivered",
     r"stressor image push": f"{_IMAGE}::test_a_run_pulls_from_a_registry_that_requires_a_password",
     r"stressor watch --serve": "docs/test_shells.py::test_the_page_of_a_run_is_served",
