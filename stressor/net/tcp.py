@@ -36,11 +36,11 @@ def connect_to_any_address(host: str, port: int, deadline: Deadline) -> socket.s
                     continue
                 pending.register(attempt, selectors.EVENT_WRITE, attempt)
             for key, _events in pending.select(delay_s if addresses else deadline.remaining_s()):
-                attempt = pending.unregister(key.fileobj).data
-                code = attempt.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+                ready: socket.socket = pending.unregister(key.fileobj).data
+                code = ready.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
                 if code == 0:
                     # The copy outlives the attempts, which are all closed.
-                    attempt.settimeout(max(0.001, deadline.remaining_s()))
-                    return attempt.dup()
+                    ready.settimeout(max(0.001, deadline.remaining_s()))
+                    return ready.dup()
                 failure = OSError(code, os.strerror(code))
     raise failure
