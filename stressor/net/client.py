@@ -1,10 +1,11 @@
 """An HTTP client for servers that are reached without SSH, with an optional bearer token.
 
 Redirects are not followed, because credentials would go with them. Errors never contain a token or a path: a webhook
-URL is a secret.
+URL is a secret. Credentials that a server quotes are masked in its response.
 """
 
 import ipaddress
+import re
 import socket
 import ssl
 from collections.abc import Iterator
@@ -19,6 +20,7 @@ from stressor.common.concurrency import Deadline, DeadlineExceeded, TimedCall
 from stressor.common.units import format_number
 from stressor.errors import RemoteError
 from stressor.net.http import (
+    BodyTimeoutError,
     Headers,
     HttpError,
     HttpResponse,
@@ -28,6 +30,7 @@ from stressor.net.http import (
     request_status,
 )
 from stressor.net.proxy import Proxy, ProxyError, get_proxy_url, parse_proxy_url
+from stressor.net.tcp import connect_to_any_address
 from stressor.net.tls import create_verifying_context
 from stressor.ssh.base import SocketStream
 
@@ -37,6 +40,8 @@ PROXY_FAILURES = frozenset({403, 500, 502, 503, 504})
 """What a proxy answers if it forbids the server or cannot reach it."""
 MAX_DISCARDED_BYTES = 2**16
 """Of a response whose status alone matters."""
+MAX_WORD_CHARS = 15
+"""A secret of up to this length may be an ordinary word. Masking it in a good response could change a result."""
 DEFAULT_PORTS = {"http": 80, "https": 443}
 _INVALID_URL = "not a valid URL: write it like https://server.example:9090"
 
@@ -164,6 +169,9 @@ class WebClient:
     def _translate_errors(self, deadline_s: float) -> Iterator[None]:
         try:
             yield
+        except BodyTimeoutError as error:
+            problem = f"{self.name} returned HTTP {error.status}{self.describe_route()}, but its body did not end"
+            raise NoResponseError(f"{problem} within {format_number(deadline_s, 3)} s") from error
         except (DeadlineExceeded, TimeoutError) as error:
             problem = f"{self.name} did not respond within {format_number(deadline_s, 3)} s"
             raise NoResponseError(problem + self.connection_advice) from error
@@ -195,22 +203,37 @@ class WebClient:
         finally:
             stream.close()
         self._require_proxy_login(response.status)
+        # Messages quote the server, and some servers quote the request's credentials.
+        for _, authorization in self._build_headers():
+            secret = authorization.partition(" ")[2]
+            if response.status != HTTPStatus.OK or len(secret) > MAX_WORD_CHARS:
+                response = replace(response, body=_mask_secret(response.body, secret))
         return response
 
     def _open_socket(self, deadline: Deadline) -> socket.socket:
         address = (self.address.host, self.address.port)
         if self.proxy is None:
-            raw = socket.create_connection(address, timeout=_get_socket_timeout_s(deadline))
+            raw = connect_to_any_address(*address, deadline)
         else:
             raw = self.proxy.connect(deadline) if self.tls is None else self.proxy.open_tunnel(*address, deadline)
         if self.tls is None:
             return raw
         try:
-            raw.settimeout(_get_socket_timeout_s(deadline))
+            # A timeout of 0 would make the socket non-blocking.
+            raw.settimeout(max(0.001, deadline.remaining_s()))
             return self.tls.wrap_socket(raw, server_hostname=self.address.host)
         except BaseException:
             raw.close()
             raise
+
+
+def _mask_secret(body: bytes, secret: str) -> bytes:
+    """Mask the secret, also where its punctuation is escaped as in JSON or in a URL."""
+    pattern = ""
+    for char in secret:
+        code = f"{ord(char):02x}"
+        pattern += char if char.isalnum() else rf"(?i:\\u00{code}|%{code}|\\?{re.escape(char)})"
+    return re.sub(pattern.encode(), b"***", body)
 
 
 def is_loopback(host: str) -> bool:
@@ -221,11 +244,6 @@ def is_loopback(host: str) -> bool:
         return host == "localhost"
 
 
-def _get_socket_timeout_s(deadline: Deadline) -> float:
-    """Never return 0, which would make the socket non-blocking."""
-    return max(0.001, deadline.remaining_s())
-
-
 def parse_server_url(url: str, credentials_hint: str) -> ServerUrl:
     """Parse a server URL. Raises ValueError, without quoting the URL, if it is invalid.
 
@@ -233,7 +251,8 @@ def parse_server_url(url: str, credentials_hint: str) -> ServerUrl:
     """
     try:
         parts = urlsplit(url)
-        host, port = parts.hostname, parts.port
+        host, port = parts.hostname or "", parts.port
+        host.encode("idna")
     except ValueError:
         raise ValueError(_INVALID_URL) from None
     if parts.scheme not in DEFAULT_PORTS or not host or not is_visible_ascii(url):
