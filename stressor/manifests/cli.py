@@ -38,7 +38,8 @@ _RBAC_HEADERS = {
 # Permissions for `stressor run`, including cleanup. Each run creates a new
 # namespace, and RBAC cannot match a name prefix. This service account can
 # therefore create Jobs and pods in every namespace, with any service account
-# there, and delete any namespace. Protect it like an administrator's credentials.
+# there, list and delete every ConfigMap, and delete any namespace. Protect it
+# like an administrator's credentials.
 """,
 }
 _PROFILING_WARNING = """\
@@ -66,7 +67,7 @@ def manifests() -> None:
     show_default=True,
     help="Permission preset. readonly: for preflight. run: for runs. pprof: for `profile collect`.",
 )
-@click.option("--namespace", default="stressor", show_default=True, help="Namespace of the service account.")
+@click.option("--namespace", help="Existing namespace for the service account. By default, `stressor` is created.")
 @click.option(
     "--profiling",
     is_flag=True,
@@ -83,7 +84,7 @@ def manifests() -> None:
 @click.option("--pull-secret", metavar="SOURCE", help="Add permissions for this pull secret: NAMESPACE/NAME or a file.")
 def print_rbac(
     profile: str,
-    namespace: str,
+    namespace: str | None,
     profiling: bool,
     api_distributed: bool,
     ceph: bool,
@@ -99,7 +100,8 @@ def print_rbac(
     Example:
       stressor manifests rbac --profile run --profiling | kubectl apply -f -
     """
-    _validate_namespace(namespace)
+    if namespace is not None:
+        _validate_namespace(namespace)
     extras = ExtraPermissions(
         ceph=ceph,
         openshift=openshift,

@@ -16,6 +16,7 @@ from stressor.preflight.checks.rbac import (
 from stressor.probe.spec import list_extra_object_permissions, list_probe_permissions
 
 Manifest = Mapping[str, object]
+DEFAULT_NAMESPACE = "stressor"
 
 
 class RbacProfile(StrEnum):
@@ -80,14 +81,19 @@ def _list_pull_secret_permissions(source: str | None) -> Iterator[AccessQuery]:
             yield AccessQuery("get", "secrets", namespace=reference[0], name=reference[1])
 
 
-def build_rbac_manifests(profile: RbacProfile, extras: ExtraPermissions, namespace: str) -> tuple[Manifest, ...]:
-    """Build the service account `stressor-PROFILE` with its roles and bindings, in apply order."""
+def build_rbac_manifests(profile: RbacProfile, extras: ExtraPermissions, namespace: str | None) -> tuple[Manifest, ...]:
+    """Build the service account `stressor-PROFILE` with its roles and bindings, in apply order.
+
+    A `namespace` that the operator names is left out, because `kubectl delete -f` would delete it with all its objects.
+    """
+    owned = [] if namespace else [{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": DEFAULT_NAMESPACE}}]
+    namespace = namespace or DEFAULT_NAMESPACE
     name = f"stressor-{profile}"
     permissions = list_permissions(profile, extras)
     account = {"kind": "ServiceAccount", "name": name, "namespace": namespace}
     scopes = dict.fromkeys(permission.namespace for permission in permissions)
     return (
-        {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}},
+        *owned,
         {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": name, "namespace": namespace}},
         *(manifest for scope in sorted(scopes) for manifest in _build_role(name, scope, permissions, account)),
     )

@@ -135,3 +135,19 @@ def test_profiling_without_the_run_profile_is_refused() -> None:
 def test_invalid_namespace_is_refused() -> None:
     result = CliRunner().invoke(manifests, ["rbac", "--namespace", "a: \x1b[2J"])
     assert str(result.exception).startswith(r"--namespace 'a: \x1b[2J'")
+
+
+@pytest.mark.parametrize(
+    ("options", "namespace", "owned"),
+    [
+        ((), "stressor", ["stressor"]),
+        (("--namespace", "monitoring"), "monitoring", []),
+        (("--namespace", "stressor"), "stressor", []),
+    ],
+)
+def test_deleting_the_manifest_keeps_a_namespace_that_the_operator_named(
+    options: tuple[str, ...], namespace: str, owned: list[str]
+) -> None:
+    documents = list(yaml.safe_load_all(print_run_role(*options)))
+    assert [item["metadata"]["name"] for item in documents if item["kind"] == "Namespace"] == owned
+    assert [item["metadata"]["namespace"] for item in documents if item["kind"] == "ServiceAccount"] == [namespace]
