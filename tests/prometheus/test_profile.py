@@ -161,3 +161,9 @@ def test_role_join_works_with_any_node_label() -> None:
     for text in texts:
         assert '"node", "$1", "host_name", "(.+)"' in text
         assert "unless on (node) kube_node_role" in text
+
+
+def test_kubelets_cgroup_can_be_that_of_rke2() -> None:
+    path, cgroup = ROOT / "phases" / "metrics" / "psi-cost.yaml", "/system.slice/rke2-agent.service"
+    queries = load_metrics_profile(path, {"kubelet_cgroup": cgroup}).queries
+    assert [f'id="{cgroup}"' in query.text for query in queries if "slice" in query.name] == [True, True]
