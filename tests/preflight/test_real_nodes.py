@@ -19,6 +19,7 @@ from stressor.preflight import fit_service
 from stressor.workloads.api_distributed import spec
 from tests.contract.kube.test_readyz import make_key_pair, serve_tls
 from tests.plan.test_overview import INVENTORY
+from tests.plan.test_stages import fit_soak, load_soak
 from tests.support.fitting_cluster import FittingCluster
 from tests.support.inventories import load_inventory
 
@@ -84,13 +85,14 @@ def answer_ready(stream):
 
 @pytest.fixture
 def certify(cluster, monkeypatch):
-    """Make cp1's SSH address a floating IP. The function starts its API server on loopback, with these IP SANs."""
+    """Make cp1's SSH address a floating IP. The function starts its API server on loopback, with these SANs."""
     addresses = [{"type": "InternalIP", "address": address} for address in ("10.0.0.1", "fd00::1")]
     cluster.get_node("cp1")["status"]["addresses"] = addresses
     with ExitStack() as stack:
 
-        def start_server(*names):
-            identity = make_key_pair(x509.DNSName("localhost"), *(x509.IPAddress(ip_address(name)) for name in names))
+        def start_server(*addresses, name="localhost"):
+            names = (x509.DNSName("localhost"), x509.DNSName(name))
+            identity = make_key_pair(*names, *(x509.IPAddress(ip_address(address)) for address in addresses))
             url = stack.enter_context(serve_tls(identity, cluster.folder, answer_ready))
             credentials = ApiServerCredentials(StaticSource(Credential()), identity.certificate, "localhost")
             probe = HealthProbe(ApiTarget(url, credentials))
@@ -113,7 +115,47 @@ def test_pods_use_an_address_that_the_certificate_names(cluster, certify, variab
     assert get_target(fitted.unfitted) == ("https://10.0.0.1:6443" if variable else "https://192.0.2.1:6443")
 
 
-def test_certificate_without_any_address_falls_back(cluster, certify):
+def list_connect_options(params):
+    return [word for word in spec.build_command(params, 10.0) if word.startswith("-connect-to=")]
+
+
+def set_internal_ip(cluster, address):
+    cluster.get_node("cp1")["status"]["addresses"] = [{"type": "InternalIP", "address": address}]
+
+
+@pytest.mark.parametrize(
+    ("internal_ip", "settings", "address"),
+    [
+        ("192.0.2.1", (), "192.0.2.1"),
+        ("10.0.0.1", (), "10.0.0.1"),
+        ("fd00::1", (), "192.0.2.1"),
+        ("10.0.0.1", ("api.params.servers=https://192.0.2.1:6443",), "192.0.2.1"),
+    ],
+)
+def test_certificate_like_openshifts_is_verified_by_the_service_name(cluster, certify, internal_ip, settings, address):
+    set_internal_ip(cluster, internal_ip)
+    certify(name=spec.SERVICE_NAME)
+    fitted, path = cluster.fit(*settings, phases="api"), cluster.folder / "plan.json"
+    preview_plan(fitted.source, PlanOptions(), fit_to_cluster=None, out=path, force=False)
+    for source in (fitted.source, load_plan_source(path, PlanOptions(), {})):
+        assert get_target(source) == "https://kubernetes.default.svc:1"
+        options = list_connect_options(source.plan.steps[0].params)
+        assert options == [f"-connect-to=kubernetes.default.svc:1:{address}:6443"]
+
+
+def test_stages_keep_each_server_that_is_verified_by_the_service_name(cluster, certify):
+    certify("192.0.2.2", name=spec.SERVICE_NAME)
+    step = fit_soak(cluster, load_soak()).plan.steps[0]
+    (generator,) = (part for part in step.parts if part.kind == spec.KIND)
+    assert list_connect_options(generator.params) == [
+        "-connect-to=kubernetes.default.svc:1:10.0.0.1:6443",
+        "-connect-to=kubernetes.default.svc:3:192.0.2.3:6443",
+    ]
+
+
+@pytest.mark.parametrize("internal_ip", ["192.0.2.1", "10.0.0.1"])
+def test_certificate_without_any_address_falls_back(cluster, certify, internal_ip):
+    set_internal_ip(cluster, internal_ip)
     certify()
     fitted = cluster.fit(phases="api")
     assert fitted.source.plan.steps[0].kind == "api"
@@ -122,7 +164,7 @@ def test_certificate_without_any_address_falls_back(cluster, certify):
 
 @pytest.mark.slow
 def test_operators_addresses_are_kept(cluster, certify):
-    certify("10.0.0.1")
+    certify("10.0.0.1", "192.0.2.1", "192.0.2.99")
     written = "https://192.0.2.1:6443"
     assert get_target(cluster.fit(f"api.params.servers={written}", phases="api").source) == written
     cluster.write_inventory(INVENTORY.replace(written, "https://192.0.2.99:6443"))

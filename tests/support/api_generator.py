@@ -61,8 +61,8 @@ class RecordingHandler(BaseHTTPRequestHandler):
 
 
 @contextmanager
-def serve_requests(folder, write_s=0.0, server_type=RecordingServer):
-    with server_type(write_certificate(folder / "ca.crt", "CN=api", 600), write_s) as server:
+def serve_requests(folder, write_s=0.0, server_type=RecordingServer, name="127.0.0.1"):
+    with server_type(write_certificate(folder / "ca.crt", "CN=api", 600, name), write_s) as server:
         threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
         try:
             yield server
@@ -77,7 +77,7 @@ def run_generator(vegeta, folder, port, params, hold_s, **variables):
     (folder / "vegeta").symlink_to(vegeta)
     for program in PROGRAMS:
         (folder / program).symlink_to(shutil.which(program))
-    _, option, script, *arguments = spec.build_command({**params, "servers": f"https://127.0.0.1:{port}"}, hold_s)
+    _, option, script, *arguments = spec.build_command({"servers": f"https://127.0.0.1:{port}", **params}, hold_s)
     for path in ("/dev/shm", "/var/run/secrets/kubernetes.io/serviceaccount"):
         script = script.replace(path, str(folder))
     argv = (shutil.which("dash"), option, script, *arguments)

@@ -11,6 +11,8 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives import serialization as pem
 from cryptography.hazmat.primitives.asymmetric import padding, rsa
 
+from stressor.common.addresses import is_ip_address
+
 
 def write_certificate(
     path: Path, subject: str, life_s: float, address: str = "127.0.0.1", pki: Path | None = None
@@ -19,9 +21,10 @@ def write_certificate(
     key, name = rsa.generate_private_key(65537, 2048), x509.Name.from_rfc4514_string(subject)
     issuer = x509.load_pem_x509_certificate((pki / "ca.crt").read_bytes()).subject if pki else name
     life = (datetime.now(UTC) + timedelta(seconds=span_s) for span_s in (-300, life_s))
+    alternative_name = x509.IPAddress(ip_address(address)) if is_ip_address(address) else x509.DNSName(address)
     signed = (
         x509.CertificateBuilder(issuer, name, key.public_key(), 7, next(life), next(life))
-        .add_extension(x509.SubjectAlternativeName([x509.IPAddress(ip_address(address))]), False)
+        .add_extension(x509.SubjectAlternativeName([alternative_name]), False)
         .sign(_load_rsa_key(pki / "ca.key") if pki else key, hashes.SHA256())
     )
     private = key.private_bytes(pem.Encoding.PEM, pem.PrivateFormat.PKCS8, pem.NoEncryption())

@@ -48,6 +48,8 @@ class FittingCluster:
         self.write_inventory(INVENTORY)
         monkeypatch.chdir(self.folder)
         monkeypatch.setenv("STRESSOR_STATE", str(self.folder))
+        # Without credentials, the certificate check connects to no API server.
+        monkeypatch.setenv("KUBECONFIG", str(self.folder / "no-kubeconfig"))
         monkeypatch.setenv("STRESSOR_INVENTORY", "inventory.yaml")
         for name in ("cp1", "cp2", "cp3", "w1", "w2"):
             self.kube.api.add_node(name, control_plane=name.startswith("cp"), images=(("r.test/i:latest",),))

@@ -1,7 +1,7 @@
 """Choose the addresses to which pods send API load.
 
 `init` derives `apiserver_url` from the SSH address, which may be a floating IP. Pods reach a server at its node's
-InternalIP, and accept only a certificate that names the address which they use.
+InternalIP. They verify its certificate for that address or, as on OpenShift, for the name of the API's Service.
 """
 
 from collections.abc import Mapping
@@ -18,28 +18,37 @@ from stressor.workloads.base.workload import HasCertificate
 def choose_pod_addresses(
     phase: Phase, inventory: Inventory, nodes: Mapping[str, NodeFacts], has_certificate: HasCertificate
 ) -> Phase | str:
-    """Return the phase with an address for each server that its certificate names, or why there is none."""
+    """Return the phase with an address at which pods can verify each server, or why there is none."""
     planned = planning.add_servers(phase.params, inventory)
-    chosen = []
+    chosen, by_name = [], []
     for url, planned_url in zip(spec.list_servers(planned), spec.list_pod_servers(planned), strict=True):
         host = targets.find_server_host(url, inventory)
         if host is None or host.name not in nodes:
-            return phase  # Preflight refuses it, and says why.
-        candidates = targets.list_pod_urls(host, url, nodes[host.name].internal_ips)
+            return phase  # It is a load balancer. Otherwise preflight refuses it, and says why.
+        internal_ips = nodes[host.name].internal_ips if planning.has_default_servers(phase) else ()
+        candidates = targets.list_pod_urls(host, url, internal_ips)
         try:
-            pod_url = url if candidates == [url] else _find_certified_url(host.name, candidates, has_certificate)
+            pod_url = _find_certified_url(host.name, candidates, has_certificate)
+            if pod_url is None and has_certificate(host.name, spec.SERVICE_NAME):
+                # vegeta's -connect-to cannot parse an IPv6 address.
+                pod_url = next((candidate for candidate in candidates if "[" not in candidate), None)
+                by_name.append(pod_url or "")
         except (ConfigError, KubeError):
             # No answer says nothing about the certificate (I11). Preflight reports a server that is unreachable.
             pod_url = planned_url
         if pod_url is None:
             return (
-                f"pods cannot verify the API server on {host.name} at {' or '.join(candidates)}:"
-                " add the node's InternalIP to its certificate (tls-san or certSANs)"
+                f"pods cannot verify the API server on {host.name} at {' or '.join(candidates)}: add that address to"
+                " its certificate (tls-san or certSANs), or set `servers` to a load balancer that it names (OpenShift:"
+                f" api-int), with `{spec.LOAD_BALANCER_REASON}`"
             )
         chosen.append(pod_url)
-    if tuple(chosen) == spec.list_pod_servers(planned):
-        return phase
-    return replace(phase, params={**phase.params, spec.POD_SERVERS: ",".join(chosen)})
+    params = dict(phase.params)
+    if tuple(chosen) != spec.list_pod_servers(planned):
+        params[spec.POD_SERVERS] = ",".join(chosen)
+    if by_name:
+        params[spec.SERVICE_NAME_SERVERS] = ",".join(by_name)
+    return replace(phase, params=params)
 
 
 def _find_certified_url(host: str, urls: list[str], has_certificate: HasCertificate) -> str | None:

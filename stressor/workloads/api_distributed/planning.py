@@ -40,10 +40,13 @@ def add_search_server(phase: Phase, inventory: Inventory) -> Phase:
     return replace(phase, params=_add_pod_servers({**phase.params, "servers": server}, inventory))
 
 
+def has_shared_servers(phase: Phase) -> bool:
+    """Return whether all steps use the phase's servers."""
+    return not any("servers" in step for step in phase.steps)
+
+
 def has_default_servers(phase: Phase) -> bool:
     """Return whether planning chooses the phase's servers. A search pins those that the operator wrote."""
-    if phase.kind != spec.KIND or any("servers" in step for step in phase.steps):
-        return False
     if phase.ramp_range is not None:
         return "servers" not in phase.pinned_params
     return not spec.list_servers(phase.params)

@@ -41,6 +41,11 @@ RENEWS_TOKEN = "renews_token"
 """Set for the part of a soak, which may outlast MAX_HOLD_S. Its reads then cost the pod a little more CPU."""
 POD_SERVERS = "pod_servers"
 """The URLs at which pods reach `servers`, if those differ. Only planning sets it: no gate would cover another URL."""
+SERVICE_NAME = "kubernetes.default.svc"
+SERVICE_NAME_SERVERS = "service_name_servers"
+"""Those of the pods' URLs whose certificate lacks the URL's address, but has SERVICE_NAME. Only planning sets it."""
+ADDRESS_PARAMS = (POD_SERVERS, SERVICE_NAME_SERVERS)
+HTTPS_PORT = 443
 HTTP2_STREAMS = 100
 """The requests in flight that an API server allows on one connection by default."""
 
@@ -147,8 +152,9 @@ def build_command(params: Params, hold_s: float) -> tuple[str, ...]:
     so a short stall would cause thousands of TLS handshakes."""
     write_percent = get_write_percent(params)
     read_options = _format_rate_options(params, 100 - write_percent)
+    urls, connect_options = _route_requests(params)
     script_arguments = (
-        " ".join(list_pod_servers(params)),
+        " ".join(urls),
         str(get_list_percent(params)),
         format_bucket_bounds(),
         str(GENERATOR_CORES),
@@ -163,7 +169,23 @@ def build_command(params: Params, hold_s: float) -> tuple[str, ...]:
         "-http2=true" if params.get(OPEN_LOOP) else "-http2=false",
         *("-workers=1", "-max-body=0", "-redirects=0"),
     )
-    return ("sh", "-c", GENERATOR_SCRIPT, KIND, *script_arguments, *shared_options)
+    return ("sh", "-c", GENERATOR_SCRIPT, KIND, *script_arguments, *shared_options, *connect_options)
+
+
+def _route_requests(params: Params) -> tuple[list[str], list[str]]:
+    """Return the URLs of the requests, and vegeta's options that lead those with SERVICE_NAME to their servers."""
+    by_name = list_servers({"servers": params.get(SERVICE_NAME_SERVERS, "")})
+    urls, options = [], []
+    for number, url in enumerate(list_pod_servers(params), 1):
+        if url in by_name:
+            # The port only tells the servers apart. The Service has no such port, so no request can reach an
+            # unwatched server through it.
+            alias, server = f"{SERVICE_NAME}:{number}", urlsplit(url)
+            urls.append(f"https://{alias}")
+            options.append(f"-connect-to={alias}:{server.hostname}:{server.port or HTTPS_PORT}")
+        else:
+            urls.append(url)
+    return urls, options
 
 
 def _format_rate_options(params: Params, percent: int) -> str:

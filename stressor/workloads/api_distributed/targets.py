@@ -10,8 +10,6 @@ from stressor.controller.gate_margin import READY_SIGNAL
 from stressor.model import GateAction, Host, Inventory, Plan, Role, Step
 from stressor.workloads.api_distributed import spec
 
-_HTTPS_PORT = 443
-
 
 def validate_targets(step: Step, plan: Plan, inventory: Inventory) -> Iterator[str]:
     """Yield an error for each URL in `servers` that pods cannot reach or no gate covers. The URLs must be valid."""
@@ -41,7 +39,7 @@ def validate_targets(step: Step, plan: Plan, inventory: Inventory) -> Iterator[s
             # A load balancer may send all of the load to the one server that has no gate.
             yield (
                 f"{url} can reach any API server, but no gate watches {', '.join(unwatched) or 'them'}:"
-                " set `apiserver_url` on every control-plane host"
+                " set `apiserver_url` on every control-plane host, or list the API servers' own URLs in `servers`"
             )
 
 
@@ -126,7 +124,7 @@ def _is_loopback(url: str) -> bool:
 
 def _parse_endpoint(url: str) -> tuple[str, int]:
     parts = urlsplit(url)
-    return _normalize_address(parts.hostname or ""), parts.port or _HTTPS_PORT
+    return _normalize_address(parts.hostname or ""), parts.port or spec.HTTPS_PORT
 
 
 def _normalize_address(address: str) -> str:

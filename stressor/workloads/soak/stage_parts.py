@@ -61,8 +61,7 @@ def plan_generator(step: Step, inventory: Inventory, workers: tuple[str, ...]) -
         # As in a search, an overload lowers the rate, and builds no queue that would fire the readiness gate.
         MAX_IN_FLIGHT: math.ceil(rate_per_s * MAX_OBJECTIVE_SHARE * DEFAULT_OBJECTIVE.within_s),
     }
-    if generator_spec.POD_SERVERS in step.params:
-        params[generator_spec.POD_SERVERS] = step.params[generator_spec.POD_SERVERS]
+    params |= {name: step.params[name] for name in generator_spec.ADDRESS_PARAMS if name in step.params}
     return StepPart(generator_spec.KIND, workers[:1], planning.add_servers(params, inventory), duration_s)
 
 

@@ -6,7 +6,7 @@ from stressor.common.units import parse_quantity, try_parse_percent
 from stressor.controller.dependencies import SustainedLoad
 from stressor.kube.job import MIB
 from stressor.model import ParamValue, Phase
-from stressor.workloads.api_distributed.spec import POD_SERVERS
+from stressor.workloads.api_distributed.spec import ADDRESS_PARAMS
 from stressor.workloads.base.scaling import is_relative
 from stressor.workloads.base.spec import Params, parse_size_param
 from stressor.workloads.pods_held import spec as pods_held_spec
@@ -32,7 +32,7 @@ FREE_RESOURCES: Params = {FULL_CPU: "100%", FULL_BYTES: "100%", FULL_PODS: f"{FU
 LEVEL_PARAMS = ("cpu", "workers", "load", "smooth", "bytes", "idle_pods", "requests_per_s")
 """The parameters of a soak that its stages replace."""
 _REASON_PARAMS = (NO_CPU, NO_MEMORY, NO_PODS, NO_API, FEWER_PODS)
-PLANNED_PARAMS = (STAGE, *FREE_RESOURCES, FULL_API, *_REASON_PARAMS, API_WRITES, POD_SERVERS)
+PLANNED_PARAMS = (STAGE, *FREE_RESOURCES, FULL_API, *_REASON_PARAMS, API_WRITES, *ADDRESS_PARAMS)
 _AMOUNTS = {
     FULL_CPU: ("cpu", NO_CPU),
     FULL_BYTES: ("bytes", NO_MEMORY),

@@ -7,7 +7,7 @@ import pytest
 from stressor.model import Verdict
 from stressor.workloads.api_distributed import spec
 from tests.e2e.harness import find_vegeta
-from tests.support.api_generator import run_generator, serve_requests
+from tests.support.api_generator import RecordingServer, run_generator, serve_requests
 from tests.support.http2_server import Http2Server
 
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster]
@@ -74,3 +74,16 @@ def test_default_load_only_reads(tmp_path):
         result, totals = run_generator(find_vegeta(), tmp_path, server.server_port, {}, 2.0)
     assert (result.verdict, server.writes, "writes_p99_s" in totals) == (Verdict.PASS, [], False)
     assert sum("configmaps?limit=500" in path for path in server.reads) == pytest.approx(100, abs=2)
+
+
+@pytest.mark.parametrize(("name", "requests"), [(spec.SERVICE_NAME, 20), ("other.test", 0)])
+def test_servers_that_are_verified_by_the_service_name_share_the_requests(tmp_path, name, requests):
+    with serve_requests(tmp_path, name=name) as first, RecordingServer(tmp_path / "ca.crt", 0.0) as second:
+        threading.Thread(target=second.serve_forever, args=(0.05,), daemon=True).start()
+        urls = ",".join(f"https://127.0.0.1:{server.server_port}" for server in (first, second))
+        params = {"requests_per_s": 40, "writes": "50%", "servers": urls, spec.SERVICE_NAME_SERVERS: urls}
+        result, _ = run_generator(find_vegeta(), tmp_path, first.server_port, params, 2.0)
+        second.shutdown()
+    assert (result.verdict is Verdict.PASS) == (requests > 0), result.problems
+    for server in (first, second):
+        assert (len(server.reads), len(server.writes)) == pytest.approx((requests, requests), rel=0.1)
