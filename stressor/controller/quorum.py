@@ -39,7 +39,8 @@ def list_etcd_hosts(hosts: Iterable[Host]) -> tuple[Host, ...]:
 
     With external etcd, these are the hosts with the etcd role and the control-plane hosts with a
     metrics URL; a data directory does not count, because kubespray sets it for all hosts. With
-    stacked etcd, they are the control-plane hosts that have either variable, or else all of them.
+    stacked etcd, they are the control-plane hosts that have either variable, or else those without
+    `stressor_etcd_none`, or else all of them.
     Discovered values only add members: a host on which discovery failed must not drop out (I11).
     """
     candidates = [host for host in hosts if host.roles & {Role.CONTROL_PLANE, Role.ETCD}]
@@ -47,7 +48,7 @@ def list_etcd_hosts(hosts: Iterable[Host]) -> tuple[Host, ...]:
         return tuple(host for host in candidates if Role.ETCD in host.roles or host.etcd_metrics_url)
     if any(_has_etcd_settings(strip_discovered(host)) for host in candidates):
         return tuple(filter(_has_etcd_settings, candidates))
-    return tuple(candidates)
+    return tuple(host for host in candidates if not host.no_etcd_reason) or tuple(candidates)
 
 
 def _has_etcd_settings(host: Host) -> bool:

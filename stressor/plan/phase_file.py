@@ -34,6 +34,7 @@ from stressor.config.yaml_loader import (
     read_yaml,
 )
 from stressor.controller.quorum import can_recover_unattended
+from stressor.controller.traits import LoadOrigin
 from stressor.errors import ConfigError
 from stressor.model import (
     DEFAULT_OBJECTIVE,
@@ -156,10 +157,16 @@ def _complete_search(phase: Phase, inventory: Inventory) -> Phase:
     return WORKLOADS_BY_KIND[phase.kind].complete_search(phase, inventory) if is_capacity_search(phase) else phase
 
 
+def _get_load_origin(kind: str) -> LoadOrigin:
+    """Validation reports an unknown kind."""
+    return WORKLOADS_BY_KIND[kind].traits.origin if kind in WORKLOADS_BY_KIND else LoadOrigin.PODS
+
+
 def _build_phase(entry: PhaseEntry, inventory: Inventory | None) -> Phase:
     selection = get_node_selection(entry.placement, inventory)
     tolerations = tuple(map(_build_toleration, entry.tolerations))
-    nodes, ramp = select_nodes(selection, inventory, tolerations), entry.ramp
+    origin = _get_load_origin(entry.kind)
+    nodes, ramp = select_nodes(selection, inventory, tolerations, origin), entry.ramp
     workload = WORKLOADS_BY_KIND.get(entry.kind)
     if ramp is not None and not ramp.all_etcd_hosts and inventory is not None:
         nodes = limit_to_one_etcd_host(nodes, inventory)
@@ -189,7 +196,7 @@ def _build_phase(entry: PhaseEntry, inventory: Inventory | None) -> Phase:
         ramp_range=None if ramp is None else _build_ramp_range(ramp),
         objective=objective,
         is_optional=entry.optional,
-        node_choice=build_node_choice(selection, inventory, tolerations, is_fill=is_fill),
+        node_choice=build_node_choice(selection, inventory, tolerations, origin, is_fill=is_fill),
     )
     return add_stages(phase, entry.stages) if entry.stages else phase
 
@@ -571,7 +578,8 @@ class _SuiteValidator:
         except ValidationError:
             return ()  # Reported when the whole file is validated.
         tolerations = tuple(map(_build_toleration, written))
-        return select_nodes(entry, self.inventory, tolerations) if entry.role in PLACEMENT_ROLES else ()
+        origin = _get_load_origin(str(phase.get("kind")))
+        return select_nodes(entry, self.inventory, tolerations, origin) if entry.role in PLACEMENT_ROLES else ()
 
     def _validate_gate(self, location: YamlPath, gate: dict[str, object]) -> Iterator[FileError]:
         signal = gate.get("signal")

@@ -5,6 +5,8 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from stressor.common.text import format_name_list
 from stressor.config.schema import NodeSelectionEntry, PlacementEntry
+from stressor.controller.quorum import list_etcd_hosts
+from stressor.controller.traits import LoadOrigin
 from stressor.kube.taints import EFFECTS, NODE_CONDITION_PREFIX, find_blocking_taints, is_node_condition
 from stressor.model import Host, Inventory, NodeChoice, NodeRule, RampRange, Role, Toleration
 
@@ -39,7 +41,7 @@ def get_node_selection(placement: PlacementEntry, inventory: Inventory | None) -
 
 
 def select_nodes(
-    placement: NodeSelectionEntry, inventory: Inventory | None, tolerations: Sequence[Toleration]
+    placement: NodeSelectionEntry, inventory: Inventory | None, tolerations: Sequence[Toleration], origin: LoadOrigin
 ) -> tuple[str, ...]:
     """The names of the hosts that carry the load. A role selects none without an inventory."""
     if placement.nodes is not None:
@@ -47,10 +49,24 @@ def select_nodes(
     if inventory is None or placement.role is None:
         return ()
     hosts = list_available_hosts(placement.role, inventory, avoid_etcd=placement.avoid_etcd)
+    servers = _list_serving_hosts(hosts, inventory, origin)
+    # If too few hosts can serve the load, keep the others, so that the plan's validation names what they lack.
+    if len(servers) >= (placement.count or 1):
+        hosts = servers
     if placement.avoid_etcd:
         hosts = _prefer_hosts_without_etcd(hosts, placement.count)
     hosts = _pass_over_tainted_workers(hosts, placement, inventory, tolerations)
     return tuple(host.name for host in hosts[: placement.count or placement.max_count])
+
+
+def _list_serving_hosts(hosts: tuple[Host, ...], inventory: Inventory, origin: LoadOrigin) -> tuple[Host, ...]:
+    """A server of RKE2 or k3s may run only etcd, or everything but etcd."""
+    if origin is LoadOrigin.API_REQUESTS:
+        return tuple(host for host in hosts if host.apiserver_url)
+    if origin is LoadOrigin.ETCD_CLIENT:
+        members = list_etcd_hosts(inventory.hosts)
+        return tuple(host for host in hosts if host in members)
+    return hosts
 
 
 def _pass_over_tainted_workers(
@@ -68,7 +84,12 @@ def _pass_over_tainted_workers(
 
 
 def build_node_choice(
-    placement: NodeSelectionEntry, inventory: Inventory | None, tolerations: Sequence[Toleration], *, is_fill: bool
+    placement: NodeSelectionEntry,
+    inventory: Inventory | None,
+    tolerations: Sequence[Toleration],
+    origin: LoadOrigin,
+    *,
+    is_fill: bool,
 ) -> NodeChoice | None:
     """Return the hosts among which `etcd_leader` or `smallest` chooses, or those that a fill of one node may use."""
     if inventory is None:
@@ -77,8 +98,8 @@ def build_node_choice(
         if not is_fill or placement.role is None or (placement.count or placement.max_count) != 1:
             return None
         unlimited = placement.model_copy(update={"count": None, "max_count": None})
-        return NodeChoice(NodeRule.FIRST_WITH_ROOM, select_nodes(unlimited, inventory, tolerations))
-    candidates = select_nodes(placement.model_copy(update={"count": None}), inventory, tolerations)
+        return NodeChoice(NodeRule.FIRST_WITH_ROOM, select_nodes(unlimited, inventory, tolerations, origin))
+    candidates = select_nodes(placement.model_copy(update={"count": None}), inventory, tolerations, origin)
     return NodeChoice(NodeRule.ETCD_LEADER if placement.etcd_leader else NodeRule.SMALLEST, candidates)
 
 

@@ -123,6 +123,7 @@ def select_targets(
     control_plane = [host for host in hosts if Role.CONTROL_PLANE in host.roles]
     hosts_by_component: Mapping[KubeComponent, Sequence[Host]] = {
         KubeComponent.KUBELET: [host for host in hosts if host.roles & _NODE_ROLES],
+        KubeComponent.API_SERVER: [host for host in control_plane if host.apiserver_url] or control_plane,
         KubeComponent.ETCD: list_etcd_hosts(hosts),
     }
     return tuple(

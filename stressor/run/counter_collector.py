@@ -80,7 +80,7 @@ class CounterCollector:
         hosts = self._list_hosts(step)
         if not plan.is_on_control_plane:
             return [(Program.KUBELET, host.name) for host in hosts]
-        servers = [(Program.API_SERVER, host.name) for host in hosts if Role.CONTROL_PLANE in host.roles]
+        servers = [(Program.API_SERVER, host.name) for host in hosts if host.apiserver_url]
         return [*servers, *((Program.ETCD, host.name) for host in list_etcd_hosts(hosts))]
 
     def _read_idle_kubelets(self, state: RunState, at_s: float) -> None:

@@ -177,7 +177,9 @@ def _compare_mount_pair(
 ) -> IsolationFinding:
     load_host, etcd_host = load_location.host, etcd_location.host
     if load is not None and etcd_location.path is None:
-        reason = f"etcd_data_dir of {etcd_host} is not set, or does not exist there"
+        reason = (
+            f"etcd_data_dir of {etcd_host} is not set, or does not exist there (without etcd, set stressor_etcd_none)"
+        )
         return IsolationFinding(load_host, etcd_host, Isolation.UNKNOWN, reason)
     if load is None or etcd is None:
         reason = f"the mount on {load_host if load is None else etcd_host} could not be read"

@@ -170,7 +170,7 @@ def test_api_load_needs_api_servers_and_configured_bystanders(tmp_path: Path) ->
     code, output = run_plan(tmp_path, text)
     text_line = " ".join(output.split())
     assert code == 3
-    assert "n2 has no API server: place it on `role: control_plane`" in text_line
+    assert "n2 has no `apiserver_url`: set it" in text_line
     assert "API load does not support `warm_up`" in text_line
     assert "`deadline` must be 35 s or more" in text_line
     assert "--no-bystanders REASON" in text_line

@@ -25,7 +25,7 @@ def validate_api_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
             yield f"{label} API load goes to the one API endpoint in workers-only mode: set `count: 1` in the placement"
         for node in () if inventory.workers_only else step.nodes:
             if inventory.get_host(node).apiserver_url is None:
-                yield f"{label} {node} has no API server: place it on `role: control_plane`"
+                yield f"{label} {node} has no `apiserver_url`: set it, or place the load only on API servers"
         # Metrics are read from each server in turn before the load, and the last responses may be late.
         needed_s = step.hold_s + spec.REQUEST_TIMEOUT_S + spec.METRICS_TIMEOUT_S * (len(step.nodes) + 1)
         if step.deadline_s < needed_s:
