@@ -8,7 +8,7 @@ from stressor.common.host_scripts import load_scripts
 from stressor.etcd.probes.api import parse_alarms, parse_status
 from stressor.kube.job import LoadRequirements, build_job_manifest
 from stressor.kube.parse import parse_job, parse_pod
-from stressor.kube.restart_rules import list_unsafe_job_fields, list_unsafe_pod_fields
+from stressor.kube.restart_rules import list_unknown_fields, list_unsafe_job_fields, list_unsafe_pod_fields
 from stressor.kubelet.parse import parse_configz
 from stressor.model import Step
 from stressor.signals.etcd import parse_etcd_metrics
@@ -47,7 +47,10 @@ def test_i3_defaults_of_a_job_and_its_pod_are_no_restart_rules():
         needs=LoadRequirements(),
     )["spec"]
     assert list(list_unsafe_job_fields(submitted, load_json("job.json")["spec"])) == []
-    assert list(list_unsafe_pod_fields(submitted["template"]["spec"], load_json("pod.json")["spec"])) == []
+    assert list_unknown_fields(submitted, load_json("job.json")["spec"]) == []
+    unscheduled = load_json("pod.json")["spec"] | {"nodeName": None}
+    assert list(list_unsafe_pod_fields(submitted["template"]["spec"], unscheduled)) == []
+    assert list_unknown_fields(submitted["template"]["spec"], unscheduled) == []
 
 
 def test_finished_job_and_pod_are_read():

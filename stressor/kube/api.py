@@ -65,6 +65,7 @@ from stressor.kube.parse import (
     get_object_path,
 )
 from stressor.kube.pod_changes import compare_pods
+from stressor.kube.restart_rules import list_unknown_fields
 from stressor.kube.throttling import repeat_while_throttled
 from stressor.kube.transport import (
     CONFLICT,
@@ -246,7 +247,10 @@ class ReadOnlyKube(ApiReader):
             return DryRunResult(kind, namespace, name, False, changes, is_rewritten=True)
         warnings, labels = response.warnings, dict(parse.get_labels(resource))
         pod_changes = compare_pods(manifest, resource) if kind == "Pod" else None
-        return DryRunResult(kind, namespace, name, True, "", warnings, labels, pod_changes=pod_changes)
+        unknown = list_unknown_fields(manifest["spec"], resource["spec"]) if kind in ("Job", "Pod") else ()
+        return DryRunResult(
+            kind, namespace, name, True, "", warnings, labels, pod_changes=pod_changes, unknown_fields=tuple(unknown)
+        )
 
 
 def _build_review_spec(query: AccessQuery) -> dict[str, dict[str, str]]:

@@ -440,7 +440,7 @@ class DryRunResult:
     `accepted` is None if undecided, for example because the namespace does not exist yet. `message` gives the reason
     for that or for a rejection. `labels` are the object's labels after mutating admission. `retry_after_s` is set
     if the request was throttled. `is_rewritten`: it is not accepted because admission changed a safeguard. An accepted
-    pod has `pod_changes`.
+    pod has `pod_changes`. `unknown_fields` were added to an accepted Job or pod, with an effect that is not known.
     """
 
     kind: str
@@ -453,6 +453,7 @@ class DryRunResult:
     retry_after_s: float | None = None
     is_rewritten: bool = False
     pod_changes: PodChanges | None = None
+    unknown_fields: tuple[str, ...] = ()
 
     def raise_if_throttled(self) -> None:
         if self.retry_after_s is not None:

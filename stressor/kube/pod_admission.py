@@ -73,6 +73,7 @@ class PodAdmission:
             return
         result = self._dry_run_when_ready(build_pod_manifest(job))
         result.raise_if_throttled()
+        self.report_unknown_fields(result)
         if result.pod_changes is not None:
             self._check_changes(result.pod_changes, may_wait=may_wait)
         elif result.is_rewritten:
@@ -85,6 +86,11 @@ class PodAdmission:
             self._skip_dry_runs("these credentials may not create pods (`stressor manifests rbac` has the rule)")
         else:
             raise KubeError(f"admission rejects the load pods: {result.message}: {describe_rejection_remedy('Pod')}")
+
+    def report_unknown_fields(self, result: DryRunResult) -> None:
+        if result.unknown_fields:
+            text = pod_changes.describe_unknown_fields(result.unknown_fields)
+            self._notify_once(f"{text}: {pod_changes.UNKNOWN_FIELDS_REMEDY}")
 
     def report_network_policies(self, namespace: str, needs: LoadRequirements) -> None:
         """Name the namespace's NetworkPolicies if the pods connect to each other or to API servers. Never raises.

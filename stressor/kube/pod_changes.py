@@ -3,12 +3,12 @@
 `kube.job.describe_admission_changes` finds those that are not.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from stressor.common.units import parse_quantity
 from stressor.kube.images import is_local_image
-from stressor.kube.job import CONTAINER
+from stressor.kube.job import CONTAINER, RUN_LABEL
 from stressor.kube.model import PodChanges
 
 OPT_OUT_REMEDY = (
@@ -17,6 +17,7 @@ OPT_OUT_REMEDY = (
 )
 WAITING_PODS_REMEDY = f"remove beyond_ceiling and request only the pods that fit; or, {OPT_OUT_REMEDY}"
 REGISTRY_REMEDY = "run `stressor image push REGISTRY/NAME:TAG`, and set stressor_load_image to that name"
+UNKNOWN_FIELDS_REMEDY = f"check what they do, or exempt objects with the label {RUN_LABEL} from that webhook or policy"
 
 _Container = Mapping[str, Any]
 
@@ -64,6 +65,10 @@ def describe_added_containers(changes: PodChanges) -> str:
 
 def describe_resource_changes(changes: PodChanges) -> str:
     return f"admission changes the load container's {', '.join(changes.resources)}; the load may differ from the plan"
+
+
+def describe_unknown_fields(names: Sequence[str]) -> str:
+    return f"admission adds fields whose effect on the load stressor does not know ({', '.join(names)})"
 
 
 def _list_resource_changes(requested: _Container, admitted: _Container) -> tuple[str, ...]:

@@ -1,7 +1,7 @@
-"""Find what admission has added to a Job or pod that could restart or prolong its load (I2, I3).
+"""Find what admission has added to a Job or pod that could restart, prolong or move its load (I2, I3, I5).
 
 Only known values pass. A field whose name suggests restarts or lifetimes, and which is not listed here, is refused, so
-that a later release of Kubernetes fails closed. The known fields are those of Kubernetes 1.37.
+that a later release of Kubernetes fails closed. Any other is only named. The known fields are those of Kubernetes 1.37.
 """
 
 import re
@@ -10,7 +10,23 @@ from typing import Any
 
 ValueCheck = Callable[[Any], bool]
 
-_LIFETIME_NAME = re.compile(r"restart|deadline|backoff|retry|grace|replacement|failure|lifetime", re.IGNORECASE)
+_LIFETIME_NAME = re.compile(
+    r"re(start|run|try|tries|spawn|launch|creat|peat|queue|submit|schedul|sume|placement)"
+    r"|attempt|deadline|backoff|grace|failure|lifetime",
+    re.IGNORECASE,
+)
+_HARMLESS_FIELDS = frozenset(
+    {
+        # The API server's defaults.
+        *("completionMode", "manualSelector", "selector", "dnsPolicy", "schedulerName"),
+        *("terminationMessagePath", "terminationMessagePolicy"),
+        # Its built-in admission plugins, and OpenShift's SCCs.
+        *("serviceAccount", "serviceAccountName", "imagePullSecrets", "tolerations", "hostUsers"),
+        *("priority", "priorityClassName", "preemptionPolicy"),
+        # Common policies. `pod_changes` reports the containers.
+        *("ttlSecondsAfterFinished", "initContainers"),
+    }
+)
 
 
 def _allow(*values: object) -> ValueCheck:
@@ -46,6 +62,13 @@ _JOB_CHECKS: Mapping[str, ValueCheck] = {
     # Another controller need not enforce the deadline, or suspend the Job.
     "managedBy": _allow("kubernetes.io/job-controller"),
 }
+_POD_CHECKS: Mapping[str, ValueCheck] = {
+    "restartPolicy": _allow("Never"),
+    # It bypasses the scheduler, and so the taints of a node in trouble.
+    "nodeName": _allow(""),
+    # In the host's namespaces, processes and shared memory outlive the container, and traffic takes another path.
+    **dict.fromkeys(("hostPID", "hostIPC", "hostNetwork"), _allow(False)),
+}
 _LOAD_CHECKS: Mapping[str, ValueCheck] = {
     "restartPolicy": _allow("Never"),
     "restartPolicyRules": _allow([]),
@@ -68,7 +91,7 @@ def list_unsafe_job_fields(submitted: Mapping[str, Any], stored: Mapping[str, An
 def list_unsafe_pod_fields(submitted: Mapping[str, Any], stored: Mapping[str, Any]) -> Iterator[str]:
     """Yield the names of the fields. Both arguments are a pod's spec."""
     grace_s = submitted["terminationGracePeriodSeconds"]
-    pod_checks = {"terminationGracePeriodSeconds": _allow(*range(grace_s))}
+    pod_checks = {**_POD_CHECKS, "terminationGracePeriodSeconds": _allow(*range(grace_s))}
     yield from _list_unsafe_fields(submitted, stored, pod_checks)
     (load,) = submitted["containers"]
     yield from _list_unsafe_container_fields(load, stored)
@@ -76,9 +99,22 @@ def list_unsafe_pod_fields(submitted: Mapping[str, Any], stored: Mapping[str, An
 
 def list_restart_fields(load_name: str, pod_spec: Mapping[str, Any]) -> Iterator[str]:
     """Yield the unsafe fields of a running pod, which admission may treat differently from the dry run."""
-    if pod_spec.get("restartPolicy", "Never") != "Never":
-        yield "restartPolicy"
+    # The scheduler sets the first, and the others depend on the Job.
+    unchecked = ("nodeName", "hostNetwork", "activeDeadlineSeconds", "terminationGracePeriodSeconds")
+    yield from _list_unsafe_fields({name: pod_spec.get(name) for name in unchecked}, pod_spec, _POD_CHECKS)
     yield from _list_unsafe_container_fields({"name": load_name}, pod_spec)
+
+
+def list_unknown_fields(submitted: Mapping[str, Any], stored: Mapping[str, Any]) -> list[str]:
+    """Return the added fields that no rule covers. Both are the spec of a Job or a pod that was not refused."""
+    added = {name for name in stored.keys() - submitted.keys() if stored[name] is not None}
+    if "template" in submitted:
+        added.update(list_unknown_fields(get_spec(submitted["template"]), get_spec(stored["template"])))
+    for load in submitted.get("containers", ()):
+        for container in _list_containers(stored):
+            if container.get("name") == load["name"]:
+                added.update(list_unknown_fields(load, container))
+    return sorted(added.difference(_HARMLESS_FIELDS, _JOB_CHECKS, _POD_CHECKS, _LOAD_CHECKS))
 
 
 def _list_unsafe_container_fields(load: Mapping[str, Any], pod_spec: Mapping[str, Any]) -> Iterator[str]:

@@ -348,6 +348,7 @@ class LoadLauncher:
             raise StartAbandonedError(f"the dry run of the load's Job was rejected: {dry_run.message}: {remedy}")
         if not dry_run.accepted and NO_DRY_RUN not in dry_run.message:
             raise StartAbandonedError(dry_run.message)
+        self._admission.report_unknown_fields(dry_run)
         needs = get_workload(effect.step.kind).get_requirements(effect.step.params)
         self._admission.dry_run_pod(first, may_wait=needs.may_wait)
         self._admission.report_network_policies(self.plan.namespace, needs)

@@ -54,6 +54,13 @@ def describe(place, name, value):
         ("job", "managedBy", "example.test/other"),
         ("job", "suspend", True),
         ("job", "retryStrategy", "Forever"),
+        ("job", "maxRetries", 3),
+        ("pod", "rerunPolicy", "Always"),
+        ("load", "respawn", True),
+        ("pod", "nodeName", "n1"),
+        ("pod", "hostPID", True),
+        ("pod", "hostIPC", True),
+        ("pod", "hostNetwork", True),
     ],
 )
 def test_i3_admission_cannot_restart_or_prolong_the_load(place, name, value):
@@ -70,6 +77,7 @@ def test_i3_admission_cannot_restart_or_prolong_the_load(place, name, value):
         ("sidecar", "restartPolicyRules", [{"action": "Restart"}]),
         ("pod", "terminationGracePeriodSeconds", 0),
         ("pod", "dnsPolicy", "ClusterFirst"),
+        ("pod", "hostPID", False),
         ("job", "podReplacementPolicy", "TerminatingOrFailed"),
         ("job", "podFailurePolicy", {"rules": [{"action": "FailJob"}]}),
         ("job", "suspend", False),
@@ -80,7 +88,7 @@ def test_defaults_and_harmless_changes_pass(place, name, value):
     assert not any(describe(place, name, value))
 
 
-@pytest.mark.parametrize(("policy", "fields"), [("Never", ()), ("OnFailure", ("restartPolicy",))])
-def test_i3_running_pod_is_checked_too(policy, fields):
-    pod = {"metadata": {"name": "p"}, "spec": {"restartPolicy": policy, "containers": [{"name": "load"}]}}
-    assert parse_pod(pod).restart_fields == fields
+@pytest.mark.parametrize("added", [{}, {"restartPolicy": "OnFailure"}, {"hostPID": True}, {"rerunPolicy": "Always"}])
+def test_i3_running_pod_is_checked_too(added):
+    spec = JOB["spec"]["template"]["spec"] | {"nodeName": "n1", "hostNetwork": True} | added
+    assert parse_pod({"metadata": {"name": "p"}, "spec": spec}).restart_fields == tuple(added)

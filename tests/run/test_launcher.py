@@ -57,6 +57,7 @@ class LauncherHarness:
     halted: threading.Event = field(default_factory=threading.Event)
     host_load: FakeHostLoad = field(default_factory=FakeHostLoad)
     pull_secret: PullSecret | None = None
+    notes: list[str] = field(default_factory=list)
 
     def sync(self, timeout_s: float) -> bool:
         return self.synced
@@ -71,7 +72,9 @@ class LauncherHarness:
             self.kube.api.add_node(node)
         api, owner = self.kube, "ann@desk:7"
         args = (self.plan, self.clock, self.events, self, self, api, str, owner)
-        launcher = LoadLauncher(*args, halted=self.halted, host_load=self.host_load, pull_secret=self.pull_secret)
+        launcher = LoadLauncher(
+            *args, halted=self.halted, host_load=self.host_load, pull_secret=self.pull_secret, notify=self.notes.append
+        )
         if halted:
             self.halted.set()
         launcher.start(fx.StartLoad(self.plan.steps[0], self.clock.now_s()))

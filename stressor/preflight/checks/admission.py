@@ -115,6 +115,9 @@ def _check_accepted(requested: str, dry_run: DryRunResult, subject: str) -> Iter
     findings = (*_check_level_change(requested, dry_run), *_report_warnings(dry_run, subject))
     if dry_run.pod_changes is not None:
         findings += tuple(_check_pod_changes(requested, dry_run.pod_changes))
+    if dry_run.unknown_fields:
+        text = f"in namespace {SUBSTITUTE_NAMESPACE}, {pod_changes.describe_unknown_fields(dry_run.unknown_fields)}"
+        findings += (_ADMISSION.warn(text, pod_changes.UNKNOWN_FIELDS_REMEDY, code="admission-unknown-fields"),)
     yield from findings or (_ADMISSION.ok(f"{subject} is accepted{suffix}"),)
 
 
