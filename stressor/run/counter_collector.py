@@ -80,8 +80,10 @@ class CounterCollector:
         hosts = self._list_hosts(step)
         if not plan.is_on_control_plane:
             return [(Program.KUBELET, host.name) for host in hosts]
-        servers = [(Program.API_SERVER, host.name) for host in hosts if host.apiserver_url]
-        return [*servers, *((Program.ETCD, host.name) for host in list_etcd_hosts(hosts))]
+        members = list_etcd_hosts(hosts)
+        # A member without an `apiserver_url` runs only etcd.
+        servers = [(Program.API_SERVER, host.name) for host in hosts if host.apiserver_url or host not in members]
+        return [*servers, *((Program.ETCD, host.name) for host in members)]
 
     def _read_idle_kubelets(self, state: RunState, at_s: float) -> None:
         for step in self._idle_readings:
