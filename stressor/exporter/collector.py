@@ -11,6 +11,7 @@ from prometheus_client.metrics_core import Metric
 
 from stressor.errors import ConfigError, JournalError
 from stressor.journal.reader import JournalHeader, parse_journal
+from stressor.journal.sections import read_line
 from stressor.report.live import LiveRunStatus, add_live_metrics
 from stressor.report.prometheus import MetricFamilies, is_load_unproven
 from stressor.report.tail import RunStatusTail
@@ -85,4 +86,4 @@ def _find_live_journals() -> Iterator[Path]:
 def read_journal_header(path: Path) -> JournalHeader | None:
     """Read only the first line of a journal. Raises JournalError or OSError."""
     with open(path, "rb") as file:
-        return parse_journal(file.readline(), str(path)).header
+        return parse_journal(read_line(file), str(path)).header

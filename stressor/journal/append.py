@@ -13,6 +13,7 @@ from pathlib import Path
 from stressor.errors import JournalError
 from stressor.journal.reader import Journal, parse_journal
 from stressor.journal.records import RecordKind
+from stressor.journal.sections import read_line
 from stressor.journal.writer import format_record
 
 
@@ -20,7 +21,7 @@ def append_record(path: Path, kind: str, data: object) -> None:
     """Raises OSError, and JournalError if the last line is incomplete: readers drop such a line
     only while it is the last."""
     with open(os.open(path, os.O_RDWR | os.O_APPEND | os.O_NOFOLLOW), "rb") as file:
-        header = parse_journal(file.readline(), str(path)).header
+        header = parse_journal(read_line(file), str(path)).header
         size = os.fstat(file.fileno()).st_size
         if header is None or os.pread(file.fileno(), 1, size - 1) != b"\n":
             raise JournalError(f"{path}: the last line is incomplete")

@@ -8,7 +8,7 @@ from stressor.errors import JournalError
 from stressor.journal.digest import DigestBuilder, SignalTotals
 from stressor.journal.reader import JOURNAL_SCHEMA, Journal, open_journal, parse_journal, parse_line
 from stressor.journal.records import PACKED_KINDS, JournalRecord, RecordKind
-from stressor.journal.sections import CHECKPOINT_MARK, KIND_BYTES, PACKED_MARK
+from stressor.journal.sections import CHECKPOINT_MARK, KIND_BYTES, PACKED_MARK, iterate_lines, read_line
 from stressor.journal.unpacking import DAMAGE_ERRORS
 
 
@@ -21,11 +21,14 @@ class RecentJournal(NamedTuple):
 
 
 def read_since_checkpoint(path: Path) -> RecentJournal | None:
-    """Return None if the journal has no checkpoint, or is damaged: `read_journal` then names the line."""
+    """Return None if the journal has no checkpoint, or a damaged record: `read_journal` then names the line.
+
+    Raises JournalError if it cannot be read.
+    """
     builder, totals, is_truncated = DigestBuilder(), None, False
-    try:
-        with open_journal(path) as file:
-            header = parse_journal(file.readline(), str(path)).header
+    with open_journal(path) as file:
+        try:
+            header = parse_journal(read_line(file), str(path)).header
             if header is None or header.schema == JOURNAL_SCHEMA:
                 return None
             for line in _skip_summarised_lines(file):
@@ -36,9 +39,9 @@ def read_since_checkpoint(path: Path) -> RecentJournal | None:
                     totals = _apply_checkpoint(builder, record)
                 for upgraded in header.upgrade_records((record,)):
                     (builder.add_rows if record.kind in PACKED_KINDS else builder.add_record)(upgraded)
-        digest = builder.finish()
-    except (JournalError, *DAMAGE_ERRORS):
-        return None
+            digest = builder.finish()
+        except (JournalError, *DAMAGE_ERRORS):
+            return None
     return None if totals is None else RecentJournal(Journal.from_digest(header, digest, is_truncated), totals)
 
 
@@ -59,7 +62,7 @@ def _skip_summarised_lines(file: BinaryIO) -> Iterator[bytes]:
     plain: list[bytes] = []
     recent: list[bytes] = []
     has_checkpoint = False
-    for line in file:
+    for line in iterate_lines(file):
         start = line[:KIND_BYTES]
         if CHECKPOINT_MARK in start and line.endswith(b"\n"):
             recent, has_checkpoint = plain.copy(), True

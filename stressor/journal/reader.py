@@ -1,20 +1,33 @@
 """Read a journal, which may be truncated at any byte."""
 
 import contextlib
+import errno
+import gzip
 import json
+import os
 import re
 import sys
+import tempfile
+import zlib
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
-from functools import cached_property
+from functools import cache, cached_property
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import Any, BinaryIO, NoReturn, cast
 
 from stressor import wire
 from stressor.errors import JournalError
 from stressor.journal.digest import DigestBuilder, JournalDigest, digest_records
 from stressor.journal.records import FREQUENT_KINDS, PACKED_KINDS, JournalRecord, RecordKind
-from stressor.journal.sections import KIND_BYTES, Section, find_sections, is_checkpoint, read_lines, trim_summary
+from stressor.journal.sections import (
+    KIND_BYTES,
+    Section,
+    find_sections,
+    is_checkpoint,
+    read_line,
+    read_lines,
+    trim_summary,
+)
 from stressor.journal.unpacking import DAMAGE_ERRORS, RowDecoder, unpack_summary
 from stressor.journal.upgrade import upgrade_record
 
@@ -24,6 +37,10 @@ SIMULATED_ARGV = ("stressor", "demo", "--simulated")
 """Every release records a simulated run with exactly this command line."""
 MAX_IN_MEMORY_BYTES = 2**19
 """Larger journals are read from disk on demand, because unpacked records take a hundred times the file's size."""
+MAX_PIPED_BYTES = 2**30
+"""A pipe is copied to a temporary file, and an endless one must not fill the disk."""
+_GZIP_MAGIC = b"\x1f\x8b"
+_HEADER_START = b'{"kind":'
 _RESULTS_MARK = f',"kind":"{RecordKind.RESULTS}"'.encode()
 
 
@@ -119,7 +136,7 @@ def read_journal(path: Path, max_in_memory_bytes: int = MAX_IN_MEMORY_BYTES, *, 
         if len(raw) <= max_in_memory_bytes:
             return parse_journal(raw, str(path))
         file.seek(0)
-        header = parse_journal(file.readline(), str(path)).header
+        header = parse_journal(read_line(file), str(path)).header
         if header is None:
             return Journal(None, (), is_truncated=True)
         sections, is_truncated = find_sections(file)
@@ -184,17 +201,37 @@ class _StoredRecords(Sequence[JournalRecord]):
 
 @contextlib.contextmanager
 def open_journal(path: Path) -> Iterator[BinaryIO]:
+    """Open a file or a pipe at its start, and decompress it if it is gzipped. Raises JournalError."""
     try:
-        with open(path, "rb") as file:
-            yield file
+        source = _copy_pipe(path, path.stat().st_ino) if path.is_fifo() else path
+        with open(source, "rb") as file:
+            is_gzipped = file.peek().startswith(_GZIP_MAGIC)
+            yield cast(BinaryIO, gzip.GzipFile(fileobj=file)) if is_gzipped else file
+    except (EOFError, zlib.error, gzip.BadGzipFile) as error:
+        raise JournalError(f"{path}: damaged: cannot be decompressed: {error}") from error
     except OSError as error:
         raise JournalError(f"{path}: cannot be read: {error.strerror}") from error
+
+
+@cache
+def _copy_pipe(path: Path, _inode: int) -> str:
+    """Return the path of a copy that lasts until exit: a pipe can be read once, and a journal is read repeatedly."""
+    with open(path, "rb") as pipe, tempfile.TemporaryFile() as copy:
+        while chunk := pipe.read(2**20):
+            copy.write(chunk)
+            if copy.tell() > MAX_PIPED_BYTES:
+                raise OSError(errno.EFBIG, f"a pipe is limited to {MAX_PIPED_BYTES >> 30} GiB: name a file instead")
+        if not copy.tell():
+            raise OSError(errno.ENODATA, "the pipe is empty: check the command that writes to it")
+        return f"/proc/self/fd/{os.dup(copy.fileno())}"
 
 
 def parse_journal(raw: bytes, name: str, decoder: RowDecoder | None = None) -> Journal:
     """Parse a journal from bytes. `name` appears in error messages. `decoder` knows the lines that `raw` leaves out."""
     *lines, rest = raw.split(b"\n")
     if not lines:
+        if not _HEADER_START.startswith(rest[: len(_HEADER_START)]):
+            raise JournalError(f"{name}:1: damaged: the first line is not a journal header")
         return Journal(None, (), is_truncated=True)
     header, decoder = _parse_header(_decode_line(lines[0], name, 1), f"{name}:1"), decoder or RowDecoder()
     records: list[JournalRecord] = []
@@ -218,9 +255,14 @@ def _unpack(
         raise JournalError(f"{name}:{number}: damaged: invalid packed rows") from error
 
 
+def _reject_constant(name: str) -> NoReturn:
+    """No release writes NaN or Infinity, and no analysis expects them."""
+    raise ValueError(name)
+
+
 def _decode_line(line: bytes, name: object, number: int) -> dict[str, object]:
     try:
-        value = json.loads(line)
+        value = json.loads(line, parse_constant=_reject_constant)
     except (ValueError, RecursionError) as error:
         head, mark, _ = line.partition(_RESULTS_MARK)
         if mark and len(head) < KIND_BYTES:

@@ -1,5 +1,6 @@
 """Find the sections of a journal whose packed rows a summary can replace. A section ends with a checkpoint."""
 
+import errno
 import re
 import zlib
 from collections import Counter
@@ -10,6 +11,8 @@ from typing import BinaryIO
 
 from stressor.journal.records import RecordKind
 
+MAX_LINE_BYTES = 256 * 2**20
+"""As for a plan file. On 10,000 hosts, a soak's summary has about 17 MiB, and a plan with 80 steps on all about 40."""
 MIN_SUMMARIES = 12
 """A hold of about an hour or less is read from its rows: summaries are too coarse to show its drift."""
 MAX_PLAIN_LINES = 5000
@@ -33,6 +36,20 @@ class Section:
     unpacked: list[tuple[int, int]] = field(default_factory=list)
     step: int | None = None
     is_summarized: bool = False
+
+
+def read_line(file: BinaryIO) -> bytes:
+    """Return the next line, or nothing at the end of the file. Raises OSError, also for a line above the limit."""
+    line = file.readline(MAX_LINE_BYTES + 1)
+    if len(line) > MAX_LINE_BYTES:
+        problem = f"the line at byte {file.tell() - len(line)} is longer than the limit of {MAX_LINE_BYTES >> 20} MiB"
+        raise OSError(errno.EFBIG, f"{problem}. To read the records before it, cut a copy of the file there")
+    return line
+
+
+def iterate_lines(file: BinaryIO) -> Iterator[bytes]:
+    while line := read_line(file):
+        yield line
 
 
 def add_summary_trailer(checkpoint: bytes, step: int, packed_lines: int) -> bytes:
@@ -62,7 +79,7 @@ def find_sections(file: BinaryIO) -> tuple[list[Section], bool]:
     """Read the lines after the header. Return their sections, and whether an incomplete line follows."""
     section = Section(first_number=2, offset=file.tell())
     sections, is_truncated = [section], False
-    for line in file:
+    for line in iterate_lines(file):
         if not line.endswith(b"\n"):
             is_truncated = True
             break
@@ -107,9 +124,9 @@ def read_lines(file: BinaryIO, sections: Sequence[Section], *, use_summaries: bo
         if use_summaries and section.is_summarized:
             for number, offset in section.unpacked:
                 file.seek(offset)
-                yield number, file.readline()
+                yield number, read_line(file)
             continue
         file.seek(section.offset)
-        for number, line in enumerate(islice(file, section.line_count), section.first_number):
+        for number, line in enumerate(islice(iterate_lines(file), section.line_count), section.first_number):
             if not is_checkpoint(line):
                 yield number, line

@@ -16,6 +16,7 @@ from pathlib import Path
 from stressor import wire
 from stressor.errors import JournalError
 from stressor.journal.reader import JournalHeader
+from stressor.journal.sections import MAX_LINE_BYTES
 
 QUEUE_LIMIT = 20_000
 """Maximum queued lines. A run stops long before, when a write is 2 s late."""
@@ -237,7 +238,12 @@ def _encode_mapping(data: object) -> dict[str, object]:
 
 
 def dump_line(value: Mapping[str, object]) -> bytes:
-    return json.dumps(value, separators=(",", ":"), allow_nan=False).encode("ascii") + b"\n"
+    line = json.dumps(value, separators=(",", ":"), allow_nan=False).encode("ascii") + b"\n"
+    # No reader would open the journal.
+    if len(line) > MAX_LINE_BYTES:
+        limit = f"the limit is {MAX_LINE_BYTES >> 20} MiB"
+        raise JournalError(f"a journal record has {len(line) >> 20} MiB; {limit}: use fewer steps or nodes")
+    return line
 
 
 def _create_file(path: Path, header: bytes) -> int:

@@ -10,6 +10,7 @@ from stressor.common.units import format_duration_literal
 from stressor.errors import ConfigError, JournalError
 from stressor.journal.reader import JournalHeader, open_journal, parse_journal, read_journal
 from stressor.journal.records import RecordKind
+from stressor.journal.sections import iterate_lines
 from stressor.model import ExcludedNode, Phase
 from stressor.plan.excluded_nodes import list_operator_exclusions
 from stressor.plan.levels import resolve_levels
@@ -63,9 +64,7 @@ class SoakRun:
 
 def list_soak_runs(run: str | None) -> tuple[SoakRun, ...]:
     """Return all stored runs of the soak that `run` belongs to, oldest first; nothing for a run without --for."""
-    path = None if run is None else find_journal(run)
-    # A pipe can be read only once.
-    given = _read_soak_run(path) if path is not None and path.is_file() else None
+    given = None if run is None else _read_soak_run(find_journal(run))
     if given is None:
         return ()
     runs = {given.header.run: given}
@@ -85,7 +84,7 @@ def list_soak_runs(run: str | None) -> tuple[SoakRun, ...]:
 
 def _read_soak_run(path: Path) -> SoakRun | None:
     with open_journal(path) as file:
-        opening = parse_journal(b"".join(islice(file, _OPENING_LINES)), str(path))
+        opening = parse_journal(b"".join(islice(iterate_lines(file), _OPENING_LINES)), str(path))
     record = next(opening.filter_records((RecordKind.SOAK,)), None)
     if record is None or opening.header is None:
         return None

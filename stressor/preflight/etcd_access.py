@@ -13,8 +13,9 @@ from stressor.controller.quorum import list_etcd_hosts
 from stressor.controller.rate_limit import is_gateway_client
 from stressor.errors import JournalError
 from stressor.etcd.model import MemberFacts
-from stressor.journal.reader import parse_journal
+from stressor.journal.reader import open_journal, parse_journal
 from stressor.journal.records import RecordKind
+from stressor.journal.sections import iterate_lines, read_line
 from stressor.model import Host, Inventory, Plan
 from stressor.plan.advised_options import FixableRefusal
 from stressor.report.phases import collect_evidence
@@ -137,11 +138,12 @@ def remove_leftover_keys(run: str, journal: Path, hosts: Sequence[Host]) -> tupl
 def _find_nodes_with_keys(journal: Path) -> Mapping[str, bool]:
     """Map nodes whose keys are not confirmed deleted to whether they used the gateway. Empty without a journal."""
     try:
-        # Skip the samples, which make up most of a journal.
-        header, *lines = journal.read_bytes().splitlines(keepends=True)
-        relevant = (line for line in lines if any(kind in line for kind in _RELEVANT_RECORDS))
+        with open_journal(journal) as file:
+            header = read_line(file)
+            # Skip the samples, which make up most of a journal.
+            relevant = [line for line in iterate_lines(file) if any(kind in line for kind in _RELEVANT_RECORDS)]
         phases = collect_evidence(parse_journal(b"".join((header, *relevant)), str(journal)))
-    except (JournalError, OSError, ValueError):
+    except (JournalError, ValueError):
         return {}
     steps = (step for phase in phases if phase.kind == control_plane_spec.KIND for step in phase.steps)
     unclean = (step for step in steps if count_leftover_keys(step) != 0)

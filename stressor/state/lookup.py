@@ -167,7 +167,7 @@ def _resolve_journal_path(given: Path) -> Path:
     path = given.absolute()
     try:
         path = path / "journal.jsonl" if path.is_dir() else path
-        # Allow `<(zcat journal.gz)`. A named pipe could block, and a device might never end.
+        # Allow `<(ssh host cat journal.jsonl)`. A named pipe could block, and a device might never end.
         if path.is_char_device() or (path.is_fifo() and not path.is_symlink()):
             raise ConfigError((f"{path}: is not a regular file: specify a journal or its directory",))
         path.open("rb").close()
