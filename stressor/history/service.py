@@ -23,6 +23,7 @@ from stressor.history.run_profiles import add_run_profiles
 from stressor.history.store import HistoryStore, SavedRun, open_store
 from stressor.journal.reader import read_journal
 from stressor.journal.records import RecordKind
+from stressor.journal.unpacking import DAMAGE_ERRORS
 from stressor.journal.writer import encode_value
 from stressor.report import records
 from stressor.report.model import RecordData
@@ -83,16 +84,13 @@ def open_existing_store(option: str | None) -> Iterator[HistoryStore]:
         yield store
 
 
-def load_run(name: str, option: str | None) -> StoredRun:
-    """Load a run from the database, or from its journal if the stored copy is missing or unfinished.
+def load_run(name: str, store: HistoryStore | None, location: str) -> StoredRun:
+    """Load a run from the database at `location`, or from its journal if the stored copy is missing or unfinished.
 
     Raises ConfigError if neither has it.
     """
-    location, path = resolve_store_location(option), get_journal_path(get_state_dir(os.environ), name)
-    stored = None
-    if store_exists(location):
-        with open_store(location) as store:
-            stored = store.get_run(name)
+    path = get_journal_path(get_state_dir(os.environ), name)
+    stored = None if store is None else store.get_run(name)
     if path.is_file() and (stored is None or stored.exit_code is None):
         return load_run_from_journal(path)
     if stored is None:
@@ -104,7 +102,7 @@ def load_run_from_journal(path: Path, store: HistoryStore | None = None) -> Stor
     """Load a run with its CPU profiles and saved Prometheus results. Raises JournalError with the path.
 
     A follow-up also gets the phases of the run before it, so that a night is one data point. They come from `store`
-    if that run's journal is gone.
+    if that run's journal is gone or damaged.
     """
     journal = read_journal(path)
     try:
@@ -112,13 +110,21 @@ def load_run_from_journal(path: Path, store: HistoryStore | None = None) -> Stor
         run = add_query_results(run, load_query_results(path, run.run))
     except JournalError as error:
         raise JournalError(f"{path}: {error}") from error
+    except DAMAGE_ERRORS as error:
+        # Valid JSON can still hold a value that no run writes, and that must not end the import of other journals.
+        raise JournalError(f"{path}: damaged: its records cannot be evaluated: {error!r}") from error
     for record in journal.filter_records((RecordKind.CONTINUED,)):
         previous = records.get_text(record.data, "run")
         previous_path = _get_neighbour_journal(path, previous)
         if derive_follow_up_name(previous) != run.run:
             continue
-        if os.path.isfile(previous_path):
-            return join_runs(load_run_from_journal(previous_path, store), run)
+        try:
+            if os.path.isfile(previous_path):
+                return join_runs(load_run_from_journal(previous_path, store), run)
+        except JournalError:
+            # That journal's own import reports its damage, which must not cost this run.
+            if store is None:
+                raise
         if store is not None and (stored := store.get_run(previous)):
             return join_runs(stored, run)
     return run
@@ -177,10 +183,14 @@ def find_journals(arguments: Sequence[str], state: Path) -> tuple[Path, ...]:
     """Resolve run IDs, directories and files to unique journal paths. Raises ConfigError if there are none."""
     local_runs = get_runs_dir(state)
     paths = [path for argument in arguments for path in _resolve_journal_argument(argument, state)]
-    paths = paths if arguments else sorted(local_runs.rglob(JOURNAL_FILE_NAME))
+    paths = paths if arguments else _search_journals(local_runs)
     if not paths:
         raise ConfigError((f"no {JOURNAL_FILE_NAME} found in {', '.join(arguments) or local_runs}",))
     return tuple(dict.fromkeys(paths))
+
+
+def _search_journals(directory: Path) -> list[Path]:
+    return sorted((*directory.rglob(JOURNAL_FILE_NAME), *directory.rglob(f"{JOURNAL_FILE_NAME}.gz")))
 
 
 def _resolve_journal_argument(argument: str, state: Path) -> Iterable[Path]:
@@ -188,8 +198,8 @@ def _resolve_journal_argument(argument: str, state: Path) -> Iterable[Path]:
     if "/" not in argument and os.path.isfile(local_journal):
         return (local_journal,)
     if os.path.isdir(argument):
-        return sorted(Path(argument).rglob(JOURNAL_FILE_NAME))
-    if os.path.isfile(argument):
+        return _search_journals(Path(argument))
+    if os.path.exists(argument):
         return (Path(argument),)
     raise ConfigError((f"`{argument}` is neither a run in {get_runs_dir(state)} nor an existing path",))
 

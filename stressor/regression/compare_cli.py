@@ -1,11 +1,13 @@
 """`stressor compare`: say whether one run is worse than another."""
 
 from contextlib import nullcontext
+from dataclasses import replace
 
 import click
 
 from stressor.common.options import table_output_option
 from stressor.common.startup import announce_startup
+from stressor.errors import ConfigError, HistoryError
 from stressor.history.options import store_option
 
 
@@ -35,9 +37,17 @@ def compare_command(
         from stressor.regression.compare import compare_runs
         from stressor.regression.compare_render import render_comparison, render_comparison_json
 
-    before, after, location = load_run(a, store), load_run(b, store), resolve_store_location(store)
-    with open_store(location) if store_exists(location) else nullcontext() as database:
-        comparison = compare_runs(database, before, after)
+    location = resolve_store_location(store)
+    try:
+        with open_store(location) if store_exists(location) else nullcontext() as database:
+            comparison = compare_runs(database, load_run(a, database, location), load_run(b, database, location))
+    except HistoryError as error:
+        try:
+            comparison = compare_runs(None, load_run(a, None, location), load_run(b, None, location))
+        except ConfigError:
+            raise error from None
+        # The earlier runs could have shown that B is worse, so this is never a pass (I11).
+        comparison = replace(comparison, gaps=(*comparison.gaps, f"compared without the history: {error}"))
     code = comparison.get_exit_code(fail_if_worse=fail_if_worse)
     if output == "json":
         click.echo(render_comparison_json(comparison, code), nl=False)

@@ -1,11 +1,13 @@
 """`history import` stores a night and its follow-up as one run."""
 
+import gzip
 from dataclasses import replace
 
 import pytest
 from click.testing import CliRunner
 
 from stressor.cluster.reservation import derive_follow_up_name
+from stressor.history import service
 from stressor.history.cli import history
 from stressor.history.ingest import build_stored_run
 from stressor.history.merging import join_runs
@@ -34,10 +36,10 @@ def write_night(state, follow_up_suffix=""):
         path.write_bytes(text.replace(b"1790000000.0", b"1790000600.0") if notes else text)
 
 
-def import_runs(state, *args):
+def import_runs(state, *args, exit_code=0):
     """Return the phases of each stored run."""
     env = {"STRESSOR_STATE": str(state), "STRESSOR_CONFIG": "/dev/null", "STRESSOR_HISTORY": None}
-    assert CliRunner().invoke(history, ["import", *args], env=env, catch_exceptions=False).exit_code == 0
+    assert CliRunner().invoke(history, ["import", *args], env=env, catch_exceptions=False).exit_code == exit_code
     with open_store(str(state / "history.db")) as store:
         return {run.run: {phase.phase for phase in store.get_run(run.run).phases} for run in store.list_runs()}
 
@@ -84,3 +86,31 @@ def test_night_keeps_the_conditions_of_its_first_run():
     first = replace(CONDITIONS, searches={"api": "search"}, nodes={"api": ("w1",)}, fills={"api": "fill"})
     follow_up = replace(build_run(1), conditions=replace(CONDITIONS, loads={}))
     assert join_runs(replace(build_run(0), conditions=first), follow_up).conditions == first
+
+
+@pytest.mark.parametrize(("damaged", "stored"), [(FIRST, {FOLLOW_UP: {"second"}}), (FOLLOW_UP, {FIRST: {"first"}})])
+def test_damaged_journal_does_not_cost_the_other_run_of_its_night(tmp_path, damaged, stored):
+    write_night(tmp_path)
+    get_journal_path(tmp_path, damaged).write_text("damaged\n")
+    assert import_runs(tmp_path, exit_code=6) == stored
+
+
+def test_journal_that_breaks_an_analysis_does_not_end_the_import(tmp_path, monkeypatch):
+    def overflow_in_first_run(journal):
+        if journal.header.run == FIRST:
+            raise OverflowError
+        return build_stored_run(journal)
+
+    write_night(tmp_path)
+    monkeypatch.setattr(service, "build_stored_run", overflow_in_first_run)
+    assert import_runs(tmp_path, exit_code=6) == {FOLLOW_UP: {"second"}}
+
+
+@pytest.mark.parametrize("names", [(FIRST,), (FOLLOW_UP,), (FIRST, FOLLOW_UP)])
+def test_gzipped_night_is_one_run(tmp_path, names):
+    write_night(tmp_path)
+    for name in names:
+        path = get_journal_path(tmp_path, name)
+        path.with_suffix(".jsonl.gz").write_bytes(gzip.compress(path.read_bytes()))
+        path.unlink()
+    assert import_runs(tmp_path) == ONE_NIGHT

@@ -1,8 +1,10 @@
 """With a full or read-only state directory, errors name the file, old data survives and no partial file is left."""
 
 import errno
+import gzip
 import os
 import subprocess
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -17,6 +19,7 @@ from stressor.journal.reader import read_journal
 from stressor.journal.writer import JournalWriter
 from stressor.model import Host, Route
 from stressor.state.lifeline import get_journal_path
+from tests.support.child_process import run_isolated
 from tests.support.journals import HEADER
 from tests.support.stored_runs import build_run
 
@@ -102,3 +105,20 @@ def test_failed_publish_keeps_lifeline_file_and_script(disk: Path, fault: Callab
     with pytest.raises(ConfigError, match=f"c.json: cannot be written: {reason}"):
         publish_lifeline(disk, "c", HOSTS, 2.0)
     assert {path: path.read_bytes() for path in folder.iterdir()} == before
+
+
+@FAULTS
+def test_compare_uses_the_journals_and_never_passes_without_the_history(
+    disk: Path, fault: Callable[[Path], int]
+) -> None:
+    recorded = Path(__file__).parents[1] / "compat/82dea3a3/state/runs/ra114a9/journal.jsonl.gz"
+    for name in ("r1", "r2"):
+        (path := get_journal_path(disk, name)).parent.mkdir(parents=True)
+        path.write_bytes(gzip.decompress(recorded.read_bytes()).replace(b"ra114a9", name.encode()))
+    with open_store(str(disk / "history.db")):
+        pass
+    fault(disk)
+    for args, code in ((("r2",), 0), (("r2", "--fail-if-worse"), 6), (("r3",), 1)):
+        done = run_isolated(sys.executable, "-m", "stressor", "compare", "r1", *args, state=disk)
+        assert done.returncode == code, done.stderr
+        assert "history.db" in (done.stderr if code == 1 else done.stdout)
