@@ -4,6 +4,7 @@ Anchors, merge keys and multiple documents are rejected. Tagged values (`!vault`
 """
 
 import difflib
+import sys
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -202,10 +203,15 @@ class _NodeConverter:
         if node.tag not in _PLAIN_TAGS:
             return TaggedValue(node.tag)
         try:
-            return yaml.SafeLoader("").construct_object(node)
+            value = yaml.SafeLoader("").construct_object(node)
         except (LookupError, ValueError):
             self._add_error(node, f"`{node.value}` is not a valid YAML value")
             return None
+        # Such a number overflows in any calculation, and Python may refuse to print it.
+        if isinstance(value, int) and abs(value) > sys.float_info.max:
+            self._add_error(node, f"the number `{node.value[:20]}...` is too large: the limit is 308 digits")
+            return None
+        return value
 
     def _convert_mapping(self, node: yaml.Node, location: YamlPath) -> dict[str, object]:
         data: dict[str, object] = {}

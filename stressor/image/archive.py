@@ -8,7 +8,7 @@ import zlib
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
-from typing import IO
+from typing import IO, Any
 
 from stressor.image.model import OPTIONAL_TOOL, TOOLS
 from stressor.kube.images import has_image
@@ -16,12 +16,33 @@ from stressor.kube.images import has_image
 ELF_HEADER_BYTES = 20
 _ARCHITECTURES_BY_MACHINE = {3: "386", 21: "ppc64le", 22: "s390x", 40: "arm", 62: "amd64", 183: "arm64", 243: "riscv64"}
 """By `e_machine` in the ELF header (elf.h)."""
+MAX_IMAGE_BYTES = 4 * 2**30
+"""Uncompressed, for the archive and for each layer."""
+MAX_ENTRIES = 100_000
+MAX_HEADER_BYTES = 2**16
+"""For an entry's long name or extended attributes, which tarfile reads into memory."""
+_HEADER_TYPES = (tarfile.GNUTYPE_LONGNAME, tarfile.GNUTYPE_LONGLINK, b"x", b"X", b"g")
 _MAX_MANIFEST_BYTES = 2**20
 _CHUNK_BYTES = 2**20
 
 
 class ArchiveError(Exception):
     """The file is not a complete archive of one load image."""
+
+
+class _LimitedTarInfo(tarfile.TarInfo):
+    def _proc_member(self, archive: tarfile.TarFile) -> Any:
+        """tarfile's hook for subclasses. It runs before the content of each entry is read."""
+        _require_within_limit("bytes when unpacked", self.offset + self.size, MAX_IMAGE_BYTES)
+        _require_within_limit("entries", len(archive.members) + 1, MAX_ENTRIES)  # type: ignore[attr-defined]
+        if self.type in _HEADER_TYPES:
+            _require_within_limit("bytes in one tar header", self.size, MAX_HEADER_BYTES)
+        return super()._proc_member(archive)  # type: ignore[misc]
+
+
+def _require_within_limit(unit: str, count: int, limit: int) -> None:
+    if count > limit:
+        raise ArchiveError(f"it has at least {count:,} {unit}, and the limit is {limit:,}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,9 +78,9 @@ def read_archive(path: Path) -> ImageArchive:
             manifest, tools_by_entry = _read_entries(file)
             # gzip verifies its checksum only at the end of the file.
             while file.read(_CHUNK_BYTES):
-                pass
+                _require_within_limit("bytes when unpacked", file.tell(), MAX_IMAGE_BYTES)
             image_bytes = file.tell()
-    except (EOFError, zlib.error, gzip.BadGzipFile, tarfile.TarError) as error:
+    except (EOFError, zlib.error, gzip.BadGzipFile, tarfile.TarError, RecursionError) as error:
         raise ArchiveError(f"it is truncated, damaged, or no gzipped tar archive ({error})") from error
     except OSError as error:
         raise ArchiveError(f"it cannot be read: {error.strerror or error}") from error
@@ -77,7 +98,7 @@ def read_archive(path: Path) -> ImageArchive:
 def _read_entries(file: gzip.GzipFile) -> tuple[bytes, dict[str, dict[str, str]]]:
     """Return manifest.json, and the tools in each other entry."""
     manifest, tools_by_entry = b"", {}
-    with tarfile.open(fileobj=file, mode="r|") as archive:
+    with tarfile.open(fileobj=file, mode="r|", tarinfo=_LimitedTarInfo) as archive:
         for entry in archive:
             name = entry.name.removeprefix("./")
             content = archive.extractfile(entry) if entry.isfile() else None
@@ -91,7 +112,7 @@ def _read_entries(file: gzip.GzipFile) -> tuple[bytes, dict[str, dict[str, str]]
 def _read_layer_tools(content: IO[bytes]) -> dict[str, str]:
     """Return no tools for an entry that is no layer. Only the manifest, which may come last, says which are."""
     try:
-        layer = tarfile.open(fileobj=content, mode="r|*")  # noqa: SIM115  `with layer` below closes it
+        layer = tarfile.open(fileobj=content, mode="r|*", tarinfo=_LimitedTarInfo)  # noqa: SIM115  closed below
     except tarfile.ReadError:
         return {}
     architectures = {}

@@ -79,6 +79,8 @@ from stressor.workloads.base.spec import IndivisibleLoad
 from stressor.workloads.base.workload import Workload
 from stressor.workloads.registry import WORKLOADS, WORKLOADS_BY_KIND, get_workload
 
+MAX_STEPS = 1000
+
 
 def load_suite(
     path: Path,
@@ -97,6 +99,7 @@ def load_suite(
     still without a command.
     """
     document = apply_overrides(expand_includes(read_yaml(path)), overrides)
+    _require_step_limit(document)
     validator = _SuiteValidator(
         document,
         inventory,
@@ -125,6 +128,18 @@ def load_suite(
         pinned = dict.fromkeys((*overrides.list_param_names(phase.name), *phase.pinned_params))
         phases.append(replace(phase, pinned_params=tuple(pinned)))
     return replace(suite, phases=tuple(phases), soak_for_s=overrides.soak_for_s)
+
+
+def _require_step_limit(document: YamlDocument) -> None:
+    """Count before the validation, which takes time for each step. A phase without `steps` counts as one."""
+    phases = document.data.get("phases") if isinstance(document.data, dict) else None
+    count = 0
+    for phase in phases if isinstance(phases, list) else ():
+        steps = phase.get("steps") if isinstance(phase, dict) else None
+        count += len(steps) if isinstance(steps, list) else 1
+    if count > MAX_STEPS:
+        message = f"the phases have {count:,} steps (limit {MAX_STEPS:,}): split the file, or use `ramp`"
+        raise_if_errors(document.path, [document.make_error(("phases",), message)])
 
 
 def _is_selected(phase_name: object, selected: Collection[str]) -> bool:

@@ -6,6 +6,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.errors import ConfigError
+from stressor.image import archive
 from stressor.image.archive import ArchiveError, get_checksum_path, read_archive, verify_image_file
 from stressor.image.build import export_checked_image, require_new_file, save_archive
 from stressor.image.model import ImageError
@@ -77,3 +78,22 @@ def test_programs_decide_the_architecture_and_the_last_layer_counts():
 def test_node_is_compared_with_the_label_and_with_the_kernels_answer(facts, is_other):
     state = parse_runtime_state(f"stressor-facts image\nmachine=aarch64\nid=sha256:1\n{facts}\nend image\n")
     assert state.has_other_architecture is is_other
+
+
+@pytest.mark.parametrize("is_layer", [False, True])
+@pytest.mark.parametrize(
+    ("files", "problem"),
+    [
+        ({"x" * 2**17: b""}, "bytes in one tar header"),
+        ({"big": bytes(2**21)}, "bytes when unpacked"),
+        (dict.fromkeys("abcdef", b""), "6 entries, and the limit is 5"),
+    ],
+)
+def test_archive_or_layer_above_a_limit_is_refused(tmp_path, monkeypatch, files, problem, is_layer):
+    monkeypatch.setattr(archive, "MAX_IMAGE_BYTES", 2**20)
+    monkeypatch.setattr(archive, "MAX_ENTRIES", 5)
+    (path := tmp_path / "load.tar.gz").write_bytes(gzip.compress(pack_tar(files)))
+    if is_layer:
+        write_image_file(path, layers=[path.read_bytes()])
+    with pytest.raises(ArchiveError, match=problem):
+        read_archive(path)

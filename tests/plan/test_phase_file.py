@@ -211,3 +211,17 @@ def test_without_an_inventory_the_file_alone_is_checked(tmp_path: Path) -> None:
     elsewhere = GOOD.replace("[node1, node2]", "[far1]")
     assert load_text(tmp_path, elsewhere, None).phases[0].nodes == ("far1",)
     assert len(list_errors(tmp_path, elsewhere.replace("above: 0", "above: x"), None)) == 1
+
+
+@pytest.mark.slow
+def test_more_than_1000_steps_are_refused(tmp_path: Path) -> None:
+    text = GOOD.replace("{load: 25%}, ", "{}, " * 999)
+    assert len(load_text(tmp_path, text).phases[0].steps) == 1000
+    (error,) = list_errors(tmp_path, text + "  - {name: other}\n")
+    assert error.startswith("p.yaml:3: the phases have 1,001 steps (limit 1,000)")
+
+
+@pytest.mark.parametrize("number", ["0x" + "f" * 5000, "-" + "9" * 400], ids=["hex", "decimal"])
+def test_huge_number_is_refused_with_its_line(tmp_path: Path, number: str) -> None:
+    errors = list_errors(tmp_path, GOOD.replace("workers: 1", f"workers: {number}"))
+    assert f"p.yaml:11: the number `{number[:20]}...` is too large: the limit is 308 digits" in errors

@@ -1,5 +1,6 @@
 """The host script that reads the CPU time and memory of Kubernetes' own processes, and its parser."""
 
+import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
@@ -118,6 +119,8 @@ def parse_counter_facts(facts: ScriptFacts) -> HostCounters | None:
         processes = [_parse_process(words, names_by_pid) for words in lines if words[2] not in log_copiers]
     except (ValueError, IndexError, KeyError):
         return None
+    if not 0 <= uptime_s < math.inf:
+        return None
     return HostCounters(uptime_s, tuple(process for process in processes if process is not None))
 
 
@@ -143,8 +146,11 @@ def _parse_process(words: Sequence[str], names_by_pid: Mapping[str, str]) -> Pro
     if is_in_pod or state == "Z":
         return None
     user, system, start = (
-        int(fields[number - _FIRST_FIELD_AFTER_NAME]) for number in (_USER_FIELD, _SYSTEM_FIELD, _START_FIELD)
+        parse_unsigned_int(fields[number - _FIRST_FIELD_AFTER_NAME])
+        for number in (_USER_FIELD, _SYSTEM_FIELD, _START_FIELD)
     )
+    if user is None or system is None or start is None:
+        raise ValueError(f"process {pid} has invalid ticks")
     memory_kib = parse_unsigned_int(memory)
     memory_bytes = None if memory_kib is None else 1024 * memory_kib
     return ProcessCounters(name, int(pid), start, (user + system) / _TICKS_PER_S, memory_bytes)

@@ -94,3 +94,12 @@ def test_i4_missing_memory_is_unknown():
 )
 def test_i4_damaged_output_is_no_reading(output):
     assert parse_counters(output) is None
+
+
+@pytest.mark.parametrize(
+    ("valid", "invalid"), [("12.5", "NaN"), ("12.5", "inf"), ("12.5", "-1"), ("150", "-150"), ("150", "9" * 400)]
+)
+def test_impossible_uptime_or_ticks_are_unknown(valid, invalid):
+    output = build_output(build_line("kubelet"))
+    assert parse_counters(output) is not None
+    assert parse_counters(output.replace(valid, invalid)) is None
