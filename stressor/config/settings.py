@@ -28,6 +28,7 @@ from stressor.state.lifeline import get_state_dir
 ELECTION_TIMEOUT_S = 1.0
 """etcd's default, as kubeadm leaves it."""
 _PASSWORD = re.compile(r"://[^:/]*:[^@]*@|://.*[?&](ssl)?password=", re.DOTALL)
+_CONNECTION_KEYWORD = re.compile(r"(^|[\s;])(host|hostaddr|dbname|user|service|(ssl)?password)\s*=", re.IGNORECASE)
 """Matches a password in a SQLAlchemy URL (any characters) or in a libpq parameter."""
 STATE_KEY_ERROR = (
     "`state` cannot be set in a file, because `stressor abort` needs no config files: export STRESSOR_STATE=FOLDER"
@@ -115,6 +116,8 @@ def _parse_store(value: object) -> str:
     location = parse_text(value)
     if _PASSWORD.search(location):
         raise ValueError("the URL contains a password: move it to ~/.pgpass, or set PGPASSWORD")
+    if _CONNECTION_KEYWORD.search(location):
+        raise ValueError("is a key=value connection string: write postgresql://USER@HOST/DATABASE, without a password")
     return location
 
 

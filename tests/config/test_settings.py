@@ -119,6 +119,10 @@ def test_a_history_is_a_file_or_a_url_without_a_password(dirs: ConfigDirs) -> No
         (error,) = dirs.collect_errors({"STRESSOR_HISTORY": f"postgresql://{rest}"})
         assert "~/.pgpass" in error
         assert "secret" not in error
+    for keywords in ("host=db password=secret", "password = 'secret' dbname=s", "Server=db;Password=secret"):
+        (error,) = dirs.collect_errors({"STRESSOR_HISTORY": keywords})
+        assert "postgresql://" in error
+        assert "secret" not in error
 
 
 def test_only_values_from_files_are_announced(dirs: ConfigDirs) -> None:
