@@ -198,3 +198,8 @@ def test_user_text_stays_text(write_run, judge):
     assert not re.search(r"(?<!\\)(<img|\[a)", outputs["markdown"])
     assert len(list(ElementTree.fromstring(outputs["junit"]).iter("testcase"))) == 2
     assert json.loads(outputs["json"])["assessment"]["sentence"] == text
+
+
+def test_running_assessment_warns_of_its_load_once(write_run):
+    write_run("r1", items=journals.build_loading_run(), requirements=BURST)
+    assert report("r1").count("may still be running") == 1

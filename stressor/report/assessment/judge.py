@@ -106,7 +106,7 @@ def _list_setting_fixes(evidence: Evidence, *topics: ClusterTopic) -> Iterator[C
 def _describe_verdict(evidence: Evidence, rows: Sequence[RequirementRow], fixes: Sequence[ClusterFix]) -> str:
     worst = rows[0]
     if any(report.has_unproven_load and report.verified_unix_s is None for report in evidence.stopped):
-        return "A test's load may still be running, and must be stopped first."
+        return "A test's load is not proven dead, and must be stopped first."
     if worst.status is Status.NOT_MET:
         return fixes[0].problem if fixes and fixes[0].is_blocking else f"Not met: {worst.title} ({worst.found})."
     if worst.status is Status.NOT_MEASURED:

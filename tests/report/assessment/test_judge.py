@@ -240,7 +240,7 @@ def test_stopped_run_is_never_ready_and_keeps_its_exit_code(stop, run_code, verd
         assert (assessment.verdict, assessment.exit_code) == (verdict, exit_code)
         assert assessment.requirements[0].code == "completed"
         assert "In a burst" in assessment.fixes[-1].problem
-        assert ("may still be running" in assessment.sentence) == (run_code == 98)
+        assert ("not proven dead" in assessment.sentence) == (run_code == 98)
 
 
 def test_slow_etcd_disk_is_named_before_the_stop_that_it_explains():
