@@ -3,6 +3,7 @@
 import contextlib
 import gc
 import importlib
+import io
 import os
 import resource
 import sys
@@ -233,6 +234,9 @@ def kubectl_plugin() -> None:
 def main(argv: Sequence[str] | None = None, prog_name: str = "stressor") -> None:
     """Run the command line. A StressorError exits with its code, any other error with 1."""
     raise_descriptor_limit()
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        # A name in a script that the terminal's encoding lacks must not end the command.
+        sys.stdout.reconfigure(errors="backslashreplace")
     if sys.argv[1:2] == ["abort"]:
         gc.set_threshold(ABORT_GC_THRESHOLD)
     try:

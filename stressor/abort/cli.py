@@ -118,7 +118,7 @@ def _print_commands(target: AbortTarget) -> None:
     for host in inventory.missing_hosts:
         print_host(host)
     for text in scope.describe_scope(scope.evaluate_scope(target, inventory, time.time())):
-        click.echo(f"# scope: {manual_commands.sanitize_ascii(text)}")
+        click.echo(f"# scope: {manual_commands.replace_unprintable(text)}")
 
 
 def _print_header(console: AbortConsole, selection: ClusterSelection | None, target: AbortTarget) -> None:

@@ -43,7 +43,9 @@ class BackgroundWriter:
 
     def put(self, text: str) -> None:
         """Queue `text` without blocking."""
-        self._queue.put(text.encode("ascii", "replace"))
+        # ASCII includes the line ends, and the escape sequences of the live screen.
+        visible = "".join(c if c.isascii() or c.isprintable() else "?" for c in text)
+        self._queue.put(visible.encode(sys.getfilesystemencoding(), "replace"))
 
     def wait_until_flushed(self, deadline_s: float) -> bool:
         """Wait until all queued text is written or dropped. Return False on timeout."""

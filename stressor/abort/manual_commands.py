@@ -6,7 +6,6 @@ KnownHostsCommand (OpenSSH 8.5 or later). If only a fingerprint is known, ssh pr
 
 import contextlib
 import itertools
-import re
 import shlex
 from collections.abc import Callable, Iterator
 from dataclasses import replace
@@ -53,7 +52,7 @@ def format_ssh_commands(host: Host, run: str, left_s: float | None, agents: Agen
 
     A route gets a second command if either of two agents may hold its key.
     """
-    yield f"# {sanitize_ascii(host.name)}"
+    yield f"# {replace_unprintable(host.name)}"
     command = shlex.join(wrap_with_sudo(host, _build_kill_command(run, left_s)))
     if host.transport is Transport.LOCAL:
         yield command
@@ -69,7 +68,7 @@ def format_ssh_commands(host: Host, run: str, left_s: float | None, agents: Agen
                 yield "#   if that login is refused, use the other SSH agent:"
                 yield shlex.join(build_ssh_command(alternative, command))
         except SshError as error:
-            yield f"#   {route.address}: {sanitize_ascii(error.detail)}"
+            yield replace_unprintable(f"#   {route.address}: {error.detail}")
 
 
 def _replace_agents(route: Route, choose_agent: Callable[[Route], str]) -> Route:
@@ -90,10 +89,11 @@ def build_ssh_command(route: Route, command: str) -> tuple[str, ...]:
     require_usable_addresses(chain)
     argv = _build_login_args(chain[0])
     for previous, hop in itertools.pairwise(chain):
-        proxy = (*argv, "-W", f"[{hop.address}]:{hop.port}", f"{previous.user}@{previous.address}")
+        proxy = (*argv, "-W", f"[{hop.address}]:{hop.port}", "--", f"{previous.user}@{previous.address}")
         # ssh expands % in this option (ssh_config(5), TOKENS).
         argv = (*_build_login_args(hop), "-o", "ProxyCommand=" + shlex.join(proxy).replace("%", "%%"))
-    return (*argv, f"{route.user}@{route.address}", command)
+    # Without `--`, ssh would take a user name that starts with a dash for an option.
+    return (*argv, "--", f"{route.user}@{route.address}", command)
 
 
 def _build_login_args(hop: Route) -> tuple[str, ...]:
@@ -174,6 +174,6 @@ def _fits_host_options(chain: tuple[Route, ...]) -> bool:
     return len(uses_agent) == 1 and not any(hop.proxy_command for hop in chain[1:])
 
 
-def sanitize_ascii(text: str) -> str:
-    """Replace control characters and non-ASCII characters."""
-    return re.sub(r"[^ -~]", "?", text)
+def replace_unprintable(text: str) -> str:
+    """Replace control characters and invisible ones. Letters of any script stay."""
+    return "".join(c if c.isprintable() else "?" for c in text)

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from importlib.resources import files
 from pathlib import Path
 
-from stressor.abort.manual_commands import list_manual_abort_commands, sanitize_ascii
+from stressor.abort.manual_commands import list_manual_abort_commands, replace_unprintable
 from stressor.common.fs import write_atomically
 from stressor.errors import ConfigError
 from stressor.guard.script import KILL_LIMIT_S, build_kill_command
@@ -104,7 +104,7 @@ def _generate_body(lifeline: Lifeline) -> Iterator[str]:
     yield f"kill_sudo={shlex.quote(shlex.join(sudo))}"
     yield f"scan_limit_s={KILL_LIMIT_S:.0f}"
     count = len(lifeline.hosts)
-    yield f"echo {shlex.quote(sanitize_ascii(f'ABORT  cluster {lifeline.cluster}, {count} hosts'))}"
+    yield f"echo {shlex.quote(replace_unprintable(f'ABORT  cluster {lifeline.cluster}, {count} hosts'))}"
     names = _list_display_names(lifeline.hosts)
     for number, (host, name) in enumerate(zip(lifeline.hosts, names, strict=True), 1):
         yield from _generate_host_job(number, host, name)
@@ -114,7 +114,7 @@ def _generate_body(lifeline: Lifeline) -> Iterator[str]:
 
 def _list_display_names(hosts: tuple[Host, ...]) -> tuple[str, ...]:
     """Return display names, numbered where two would look alike."""
-    names = [sanitize_ascii(host.name) for host in hosts]
+    names = [replace_unprintable(host.name) for host in hosts]
     counts = Counter(names)
     return tuple(f"{name}#{number}" if counts[name] > 1 else name for number, name in enumerate(names, 1))
 
@@ -125,7 +125,7 @@ def _generate_host_job(number: int, host: Host, name: str) -> Iterator[str]:
     It retries once after an answer without proof, because a loaded host may need a second scan.
     """
     yield f"# {name}"
-    yield from (f"#   {sanitize_ascii(line)}" for line in list_manual_abort_commands(host))
+    yield from (f"#   {replace_unprintable(line)}" for line in list_manual_abort_commands(host))
     yield "("
     yield f": >{_format_work_path(number, 'log')}"
     yield "STATE='' STOPPED='' SILENT='' SURVIVED=0 STUCK=0"
@@ -144,7 +144,7 @@ def _generate_route_setup(route: Route) -> Iterator[str]:
     """Generate the commands that choose the route's agents, and that name its proxy command for an error message."""
     for index, hop in enumerate(list_hops(route)):
         if hop.proxy_command:
-            yield f"PROXY={shlex.quote(sanitize_ascii(get_proxy_program(hop.proxy_command)))};"
+            yield f"PROXY={shlex.quote(replace_unprintable(get_proxy_program(hop.proxy_command)))};"
         if hop.agent_socket is not None:
             yield f"select_agent {get_agent_variable(index)} {shlex.quote(hop.agent_socket)};"
 
@@ -154,7 +154,9 @@ def _generate_route_attempt(number: int, route: Route, prefix: str) -> str:
     try:
         attempt = f"try_route {number} {_format_route(route)} {prefix}"
     except SshError as error:
-        return f"{{ echo {shlex.quote(sanitize_ascii(error.detail))} >{_format_work_path(number, 'log')}; false; }}"
+        return (
+            f"{{ echo {shlex.quote(replace_unprintable(error.detail))} >{_format_work_path(number, 'log')}; false; }}"
+        )
     setup = " ".join(_generate_route_setup(route))
     return f"{{ {setup} {attempt}; }}" if setup else attempt
 

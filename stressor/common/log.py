@@ -130,7 +130,7 @@ def _close_log_file(file_sink: "_FileSink", path: Path) -> None:
 
 
 def _sanitize_values(_logger: object, _method: str, values: MutableMapping[str, object]) -> dict[str, object]:
-    """Reduce each value to one line of printable ASCII: host and tool output is untrusted. None is `?`."""
+    """Reduce each value to one printable line: host and tool output is untrusted. None is `?`."""
     return {name: _format_value(value) for name, value in values.items()}
 
 
@@ -143,8 +143,7 @@ def _format_value(value: object) -> str | int | bool:
         return f"{value:.6g}"
     if isinstance(value, tuple | list):
         return ",".join(str(_format_value(item)) for item in value)
-    flat = str(value).replace("\n", " ").encode("ascii", "backslashreplace").decode("ascii")
-    return "".join(c if c.isprintable() else f"\\x{ord(c):02x}" for c in flat)
+    return "".join(c if c.isprintable() else ascii(c)[1:-1] for c in str(value).replace("\n", " "))
 
 
 class _StreamSink:

@@ -1,6 +1,6 @@
 """Plain-text tables, laid out by rich. Emergency commands must not import this module (I6).
 
-A table is printable ASCII without colour, whatever the terminal and the environment. Cells are never read as markup.
+A table is printable text without colour, whatever the terminal and the environment. Cells are never read as markup.
 """
 
 import io
@@ -9,6 +9,7 @@ import textwrap
 from collections.abc import Sequence
 from functools import cache
 
+from rich.cells import cell_len
 from rich.console import Console
 from rich.table import Column, Table
 from rich.text import Text
@@ -47,7 +48,7 @@ def _fit_column_widths(cells: Sequence[Sequence[str]], max_width: float) -> list
     rich itself would always narrow the widest column, and so break metric and host names.
     """
     columns = list(zip(*cells, strict=True))
-    widths = [max(map(len, column)) for column in columns]
+    widths = [max(map(cell_len, column)) for column in columns]
 
     @cache
     def measure_heights(index: int, width: int) -> list[int]:

@@ -1,8 +1,8 @@
 """Plain-text output: wrapped lines, numbers, and the JSON envelope of every command.
 
-Text is printable ASCII, wrapped at 80 columns. A longer path or command stays on one line, so that it can be copied.
-Host and tool output is untrusted and must pass through here: control characters could move the cursor, and other
-characters may not display.
+Text is printable, and wrapped at 80 columns. A longer path or command stays on one line, so that it can be copied.
+Host and tool output is untrusted and must pass through here: control characters could move the cursor, and
+invisible ones could hide or reorder text.
 """
 
 import json
@@ -25,10 +25,12 @@ _UNBREAKABLE_SPACE = "\0"
 
 
 def escape_to_ascii(text: str) -> str:
-    """Return `text` on one line, with everything but printable ASCII escaped."""
-    flat = " ".join(text.splitlines())
-    escaped = flat.encode("ascii", "backslashreplace").decode("ascii")
-    return "".join(c if c.isprintable() else f"\\x{ord(c):02x}" for c in escaped)
+    """Return `text` on one line, with control and invisible characters escaped. Letters of any script stay."""
+    return "".join(c if c.isprintable() else _escape_character(c) for c in " ".join(text.splitlines()))
+
+
+def _escape_character(character: str) -> str:
+    return f"\\x{ord(character):02x}" if character.isascii() else ascii(character)[1:-1]
 
 
 def mask_url_credentials(lines: Iterable[str]) -> tuple[str, ...]:

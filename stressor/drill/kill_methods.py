@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from stressor.abort.kill import SshKiller
-from stressor.abort.manual_commands import sanitize_ascii
+from stressor.abort.manual_commands import replace_unprintable
 from stressor.common.clock import Clock
 from stressor.controller import events as ev
 from stressor.controller.events import EventQueue
@@ -63,7 +63,7 @@ def parse_script_line(host: str, line: str) -> HostProof | None:
     a HostState and a detail. The detail of STOPPED is `N processes killed`. `print_result` in abort/abort_head.sh
     writes it, and tests/abort/test_script_line.py checks both ends.
     """
-    start = f"  {sanitize_ascii(host):<{_SCRIPT_HOST_WIDTH}} "
+    start = f"  {replace_unprintable(host):<{_SCRIPT_HOST_WIDTH}} "
     state, _, rest = line.removeprefix(start).partition(" ")
     if not line.startswith(start) or state not in tuple(HostState):
         return None

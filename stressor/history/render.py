@@ -1,4 +1,4 @@
-"""Render run lists and metric series as 80 columns of printable ASCII."""
+"""Render run lists and metric series as 80 columns of printable text."""
 
 import textwrap
 from collections import Counter

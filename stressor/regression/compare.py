@@ -1,5 +1,6 @@
 """Judge run B against the baseline that ends with run A, as a night after A would be."""
 
+import shlex
 from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -85,7 +86,7 @@ def compare_runs(
             )
     if after.verdict is not Verdict.PASS:
         # What made B fail may be in no measurement (I12).
-        gaps.append(f"B did not pass: run `stressor report {after.run}`")
+        gaps.append(f"B did not pass: run `stressor report {shlex.quote(after.run)}`")
     if not has_judged_values(phases):
         gaps.append("no measurement that decides is valid in both runs")
     pairs = tuple(_pair_measurements(judge, old_phases, {phase.run.phase.phase: phase for phase in phases}))

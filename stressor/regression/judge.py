@@ -1,5 +1,6 @@
 """Judge one run of a phase against its baseline. `compare`, `nightly` and `changepoints` have no other rule."""
 
+import shlex
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
@@ -248,7 +249,7 @@ def _explain_missing_value(
     if measurement is None and metric.evidence is Evidence.COUNT:
         return Outcome.SKIPPED, "the run did not count it"
     if measurement is not None and measurement.expected == 0:
-        return Outcome.SKIPPED, f"the run could not plan it; see `stressor report {run.run.run}`"
+        return Outcome.SKIPPED, f"the run could not plan it; see `stressor report {shlex.quote(run.run.run)}`"
     # Only a count says whether it was planned. Any other value that no run has may not exist on this cluster.
     if has_baseline or metric.evidence is Evidence.COUNT:
         return Outcome.UNKNOWN, NOT_MEASURED

@@ -1,5 +1,6 @@
 """The answer that every report format starts with: the cluster's capacity, or how the run was stopped."""
 
+import shlex
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
@@ -96,9 +97,10 @@ def _describe_etcd_growth(report: RunReport) -> str:
     for size in report.signals:
         is_member_size = size.signal == DB_SIZE_SIGNAL and size.source in members
         if is_member_size and size.low and size.last and size.last > _MAX_DB_GROWTH * size.low:
-            options = f"--cluster {report.cluster} --confirm {report.cluster}"
+            cluster = shlex.quote(report.cluster)
+            options = f"--cluster {cluster} --confirm {cluster}"
             # Whatever stopped the run may have cost etcd a member, and pausing another would lose the quorum.
-            check = f"check etcd with `stressor diagnose --cluster {report.cluster}` first, " if report.stop else ""
+            check = f"check etcd with `stressor diagnose --cluster {cluster}` first, " if report.stop else ""
             return (
                 f"etcd's database grew from {format_amount(size.low, 'bytes')} to {format_amount(size.last, 'bytes')}."
                 f" To get the space back, {check}run `stressor etcd compact {options}`,"

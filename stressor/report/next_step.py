@@ -60,10 +60,11 @@ def find_most_urgent_run(reports: Sequence[RunReport]) -> RunReport:
 
 
 def format_next_command(action: NextAction, report: RunReport, header: JournalHeader | None) -> str:
+    run = shlex.quote(report.run)
     match action:
         case NextAction.ABORT:
             # Without --run, the abort would also stop a colleague's run.
-            command = f"stressor abort --run {report.run}" if report.run else "stressor abort"
+            command = f"stressor abort --run {run}" if report.run else "stressor abort"
         case NextAction.RECOVER:
             assert report.recovery is not None
             command = report.recovery.next_command
@@ -73,7 +74,7 @@ def format_next_command(action: NextAction, report: RunReport, header: JournalHe
         case NextAction.RESUME:
             command = build_resume_command(report.run, report.suite, report.argv)
         case NextAction.CLEAN_UP:
-            command = f"stressor cleanup --run {report.run}"
+            command = f"stressor cleanup --run {run}"
         case NextAction.PLAN_DEFERRED:
             assert header is not None
             deferred = [phase.phase for phase in report.phases if is_phase_pending(phase)]
@@ -85,7 +86,7 @@ def format_next_command(action: NextAction, report: RunReport, header: JournalHe
             assert header is not None
             command = build_repeat_command(report, get_run_args(header))
         case NextAction.REPORT:
-            command = f"stressor report {report.run}"
+            command = f"stressor report {run}"
     return command
 
 

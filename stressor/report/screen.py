@@ -142,7 +142,7 @@ def _render_next_steps(report: RunReport, action: NextAction, run_argument: str)
     elif action is NextAction.REPORT:
         # The operator has just read the text, so the next step is the report with charts.
         page = shlex.quote(f"stressor-{report.run}.html")
-        next_command = f"stressor report {run_argument or report.run} -o html > {page}"
+        next_command = f"stressor report {run_argument or shlex.quote(report.run)} -o html > {page}"
     return _render_commands(resume_command, next_command)
 
 

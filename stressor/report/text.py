@@ -1,5 +1,6 @@
 """The full text report of `--verbose`. It ends with the summary, which so stays on screen."""
 
+import shlex
 from collections.abc import Iterator
 
 from stressor.common.results import Measurement
@@ -77,7 +78,7 @@ def _render_header(report: RunReport) -> Iterator[str]:
     if report.continued is not None:
         yield from format_row("resumes", f"run {report.continued.run}")
     if report.argv:
-        yield from format_next_step(NextStep(" ".join(report.argv)), "command")
+        yield from format_next_step(NextStep(shlex.join(report.argv)), "command")
     if report.summary:
         yield from format_row("summary", report.summary)
     if report.plan is None:

@@ -185,6 +185,6 @@ def _parse_request(line: bytes) -> AbortRequest | None:
 
 
 def _sanitize_field(value: object) -> str:
-    """Reduce to one line of ASCII, for the journal and the screen."""
+    """Reduce to one printable line, for the journal and the screen."""
     text = value if isinstance(value, str) else "?"
-    return "".join(c if " " <= c <= "~" else "?" for c in text[:MAX_FIELD_LENGTH]) or "?"
+    return "".join(c if c.isprintable() else "?" for c in text[:MAX_FIELD_LENGTH]) or "?"

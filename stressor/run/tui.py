@@ -65,7 +65,7 @@ def _relay_if_child_fails(child: "subprocess.Popen[bytes]", pipe: int, direct: N
     if child.wait() != 0:
         direct.write(LEAVE_ALT_SCREEN)
         while data := os.read(pipe, 2**16):
-            direct.write(data.decode("ascii", "replace"))
+            direct.write(os.fsdecode(data))
 
 
 def _run_screen(journal: Path) -> None:

@@ -279,7 +279,7 @@ def test_print_commands_prints_ssh_commands_without_running(tmp_path: Path) -> N
     assert lines[0] == "# n 1"
     assert lines[1].startswith("ssh -p 2222 -i '/k 1' ")
     command = f"'sudo -n -- sh /run/stressor/{RUN}/kill.sh {RUN} console'"
-    assert lines[1].endswith(f" ops@10.0.0.1 {command}")
+    assert lines[1].endswith(f" -- ops@10.0.0.1 {command}")
     assert "StrictHostKeyChecking=yes" in lines[1]
     assert lines[2:] == [
         "# node1",

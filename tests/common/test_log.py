@@ -44,12 +44,12 @@ def test_a_line_begins_with_time_level_event_run_phase_and_node() -> None:
     ]
 
 
-def test_host_output_is_escaped_to_one_line_of_ascii() -> None:
+def test_host_output_is_escaped_to_one_printable_line() -> None:
     screen = io.StringIO()
     with log.open_log(LogLevel.INFO, stderr=screen) as logger:
         logger.info("x", detail='a "b"\nlevel=error\x1b[2J\u202e é')
     (line,) = _strip_timestamps(screen.getvalue())
-    assert line.isascii()
+    assert "é" in line
     assert line.isprintable()
     assert line.startswith('level=info event=x detail="a \\"b\\" level=error')
 

@@ -45,7 +45,7 @@ def test_cells_are_not_read_as_markup(cell: str) -> None:
 def test_environment_changes_neither_layout_nor_colour(monkeypatch: pytest.MonkeyPatch) -> None:
     for name, value in {"FORCE_COLOR": "1", "TERM": "dumb", "COLUMNS": "5", "LINES": "1"}.items():
         monkeypatch.setenv(name, value)
-    assert render_table(("a", "b"), [("\xe4", "x" * 100)], 200) == ["a     b", f"\\xe4  {'x' * 100}"]
+    assert render_table(("a", "b"), [("東京", "x" * 100)], 200) == ["a     b", f"東京  {'x' * 100}"]
 
 
 def test_table_without_rows_has_no_lines() -> None:

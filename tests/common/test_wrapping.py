@@ -35,3 +35,7 @@ def test_width_check_reports_only_lines_that_could_be_wrapped() -> None:
     unbreakable = [f"journal   {PATH}", f"NEXT      {COMMAND}", f"    `{COMMAND}`,"]
     breakable = ["word " * 17, f"FAIL      cannot read {PATH}", f"    `{COMMAND}` and then `a b`"]
     assert find_wide_lines(unbreakable + breakable) == breakable
+
+
+def test_letters_of_any_script_stay_and_control_characters_are_escaped() -> None:
+    assert format_command("Beë 東京 Москва \x1b\x9b\u202e\ud800", 0) == "Beë 東京 Москва \\x1b\\x9b\\u202e\\ud800"

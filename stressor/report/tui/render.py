@@ -1,4 +1,4 @@
-"""Render one frame of the live screen as text that fits any terminal: printable ASCII, except for sparklines.
+"""Render one frame of the live screen as text that fits any terminal. Only sparklines and names are not ASCII.
 
 When space is short, the worst items stay and the rest are counted. Colour only repeats what the text says.
 """
@@ -7,6 +7,8 @@ import textwrap
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
+
+from rich.cells import cell_len, set_cell_size
 
 from stressor.common.text import escape_to_ascii, format_compact, format_elapsed, format_signal_value, format_timestamp
 from stressor.common.workers_only import ETCD_NOT_WATCHED
@@ -212,7 +214,7 @@ def format_time_of_day(header: JournalHeader, at_s: float) -> str:
 
 def _truncate_text(text: str, width: int) -> str:
     plain = escape_to_ascii(text).rstrip()
-    return plain if len(plain) <= width else f"{plain[: width - 1]}~"
+    return plain if cell_len(plain) <= width else f"{set_cell_size(plain, width - 1)}~"
 
 
 def _justify_pair(left: str, right: str, width: int) -> str:

@@ -108,7 +108,7 @@ def test_hostile_names_are_escaped_in_chat() -> None:
     assert len(code) == 2
     assert not set("<>`\x1b").intersection("".join(code))
     assert code[1] == (
-        "&lt;!channel&gt; *x* 'code' ''' @\u200bhere &amp; &lt;https:\u200b//evil.example|click&gt; \\x1b[2J \\xe4"
+        "&lt;!channel&gt; *x* 'code' ''' @\u200bhere &amp; &lt;https:\u200b//evil.example|click&gt; \\x1b[2J \xe4"
     )
 
 
