@@ -49,6 +49,15 @@ def write_atomically(path: Path, data: bytes, mode: int = 0o600, *, overwrite: b
         temporary.unlink(missing_ok=True)
 
 
+def write_report_file(path: Path, text: str, mode: str = "w") -> None:
+    """Write or append to a file that the operator named, which may be /dev/stdout. Raises OSError.
+
+    A new file gets mode 0600. An existing one keeps the mode that the operator gave it.
+    """
+    with open(path, mode, encoding="utf-8", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
+        file.write(text)
+
+
 def create_memory_file(name: str) -> int:
     """Create an anonymous in-memory file (memfd_create(2)) that is closed on exec. Raises OSError."""
     if hasattr(os, "memfd_create"):

@@ -13,6 +13,7 @@ from typing import NoReturn
 import click
 
 from stressor.common.ci import detect_ci_job
+from stressor.common.fs import write_report_file
 from stressor.common.process import print_stderr
 from stressor.config import cli as config_cli
 from stressor.errors import COMPLETED_CODES, NOT_STARTED_CODES, ExitCode, StressorError
@@ -121,9 +122,8 @@ def _write_report_files(request: NightlyRequest, nightly: NightlyResult) -> None
 def write_report(path: str, mode: str, text: str) -> None:
     """Write a report file. A failure is only a warning, and never changes the result."""
     try:
-        Path(path).parent.mkdir(parents=True, exist_ok=True)
-        with open(path, mode, encoding="utf-8") as file:
-            file.write(text)
+        Path(path).parent.mkdir(0o700, parents=True, exist_ok=True)
+        write_report_file(Path(path), text, mode)
     except OSError as error:
         print_stderr(f"WARNING  {path}: not written: {error.strerror}")
 

@@ -7,6 +7,7 @@ from typing import Any
 import click
 
 from stressor import __version__
+from stressor.common.fs import write_report_file
 from stressor.errors import ConfigError
 from stressor.profiling import render
 from stressor.profiling.diff import build_scale, render_speedscope
@@ -58,8 +59,7 @@ def write_speedscope(path: Path | None, profiles: tuple[NamedProfile, ...], forc
 def write_file(path: Path, text: str, force: bool) -> None:
     """Raises ConfigError if the file exists or cannot be written."""
     try:
-        with path.open("w" if force else "x", encoding="utf-8") as file:
-            file.write(text)
+        write_report_file(path, text, "w" if force else "x")
     except FileExistsError as error:
         raise ConfigError((f"{path} exists: choose another file, or add --force",)) from error
     except OSError as error:

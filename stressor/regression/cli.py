@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from stressor.common.fs import write_report_file
 from stressor.common.options import output_option
 from stressor.common.parameters import CommandFunction, Duration, combine_options
 from stressor.common.startup import announce_startup
@@ -34,7 +35,7 @@ def _write_trends_page(path: Path, result: EvaluatedHistory) -> None:
     from stressor.regression.trends_page import render_trends_page
 
     try:
-        path.write_text(render_trends_page(*result), encoding="utf-8")
+        write_report_file(path, render_trends_page(*result))
     except OSError as error:
         raise ConfigError((f"--html {path}: cannot be written: {error.strerror}",)) from error
 
