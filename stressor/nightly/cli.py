@@ -42,6 +42,7 @@ class _NotifyingCommand(click.Command):
 )
 @metrics_options
 @notify_option
+@click.option("--notify-test", is_flag=True, help="Only send a test message to the webhooks of --notify. No load.")
 @rule_options
 @ack_option
 @click.option(
@@ -68,6 +69,7 @@ class _NotifyingCommand(click.Command):
 def nightly_command(
     run_args: tuple[str, ...],
     notify: str | None,
+    notify_test: bool,
     directions: tuple[str, ...],
     precisions: tuple[str, ...],
     max_p: float,
@@ -107,6 +109,8 @@ def nightly_command(
         run_args = rerun.add_default_suite(run_args)
 
     notifier = Notifier.from_file(notify)
+    if notify_test:
+        raise SystemExit(notifier.send_test_message(run_args, as_json=output == "json"))
     with notifier.report_early_exit(run_args):
         request = NightlyRequest(
             run_args=run_args,

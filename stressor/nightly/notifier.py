@@ -13,8 +13,10 @@ import click
 
 from stressor.common.ci import detect_ci_job
 from stressor.common.process import handle_signals, print_stderr
+from stressor.common.text import render_json_document
+from stressor.common.verdict import exit_code_to_verdict
 from stressor.controller.effects import Finish
-from stressor.errors import ExitCode, StressorError
+from stressor.errors import ConfigError, ExitCode, StressorError
 from stressor.nightly.notifications import build_exit_notifications, build_notifications
 from stressor.nightly.options import DEFAULT_SUITE
 from stressor.nightly.result import NightlyResult
@@ -23,7 +25,7 @@ from stressor.notify.alertmanager import AlertmanagerClient, silence_alerts
 from stressor.notify.annotations import RunVerdicts
 from stressor.notify.config import NotifyConfig, load_notify_config
 from stressor.notify.delivery import deliver_messages, render_messages
-from stressor.notify.messages import NotificationEvent, NotificationSource
+from stressor.notify.messages import Notification, NotificationEvent, NotificationSource
 from stressor.plan.suites import resolve_phase_file
 from stressor.run.cli import run as run_command
 from stressor.run.subject import UNKNOWN_SUBJECT, RunSubject, read_run_subject
@@ -84,6 +86,34 @@ class Notifier:
             self._send_all(nightly, run_args, early_exit)
         except Exception as error:  # noqa: BLE001  the exception's text could contain a secret
             print_notify_message(f"some notifications were not sent: {type(error).__name__}")
+
+    def send_test_message(self, run_args: Sequence[str], *, as_json: bool) -> ExitCode:
+        """Send one message to each webhook, and print what became of it. Raises ConfigError if there is no webhook.
+
+        The outbox is not used: a failed test must not arrive during a later night.
+        """
+        webhooks = self.config.webhooks
+        if not webhooks:
+            raise ConfigError(("--notify-test has no webhook to test: add --notify FILE, with `webhooks` in it",))
+        subject = _read_subject(run_args)
+        source = NotificationSource("nightly", subject.cluster, subject.suite, "", ExitCode.PASS, ExitCode.PASS)
+        notification = Notification(NotificationEvent.TEST, ("sent by --notify-test; no load was started",))
+        messages = render_messages(webhooks, source, [notification])
+        batches = []
+        for webhook in webhooks:
+            bodies = [message.body.encode() for message in messages[webhook.name]]
+            batches.append(sender.PostBatch(webhook.web, "", bodies.copy))
+        failures = {item.batch.web.name: item.text for item in sender.deliver_batches(batches, sender.SEND_BUDGET_S)}
+        sent_to = [webhook.name for webhook in webhooks if webhook.web.name not in failures]
+        code = ExitCode.FAILED if failures else ExitCode.PASS
+        for problem in failures.values():
+            print_notify_message(problem)
+        if as_json:
+            fields = {"sent_to": sent_to, "problems": list(failures.values())}
+            click.echo(render_json_document(exit_code_to_verdict(code), code, None, fields), nl=False)
+        elif sent_to:
+            click.echo(f"SENT      a test message to {', '.join(sent_to)}; no load was started")
+        return code
 
     def _send_all(self, nightly: NightlyResult, run_args: Sequence[str], early_exit: Finish | None) -> None:
         command_line, build_url = shlex.join(run_args), detect_ci_job(os.environ).build_url

@@ -36,6 +36,7 @@ class NotificationEvent(StrEnum):
     RESOLVED = "regression_resolved"
     EXPIRED = "acceptance_expired"
     MORE = "more"
+    TEST = "test"
 
 
 _TITLES: Mapping[NotificationEvent, str] = {
@@ -50,6 +51,7 @@ _TITLES: Mapping[NotificationEvent, str] = {
     NotificationEvent.RESOLVED: "Regression resolved",
     NotificationEvent.EXPIRED: "Regression acknowledgement expired",
     NotificationEvent.MORE: "Further regressions omitted",
+    NotificationEvent.TEST: "Test message",
 }
 
 

@@ -1,5 +1,6 @@
 """A message names its cluster and suite, also if no run was started."""
 
+import json
 import os
 from pathlib import Path
 
@@ -34,10 +35,11 @@ def run_command(tmp_path, monkeypatch, statuses):
     with serve_recorder(lambda *_: build_response(statuses.pop() if statuses else 200)) as server:
         Path("url").write_text(server.url)
 
-        def run(command):
+        def run(command, code=None):
             server.requests.clear()
-            with pytest.raises(SystemExit):
+            with pytest.raises(SystemExit) as ended:
                 main([*command.split(), "--notify", "notify.yaml"])
+            assert code in (None, ended.value.code)
             bodies = [request.json for request in server.requests]
             return [body for body in bodies if "event" in body], [body for body in bodies if "event" not in body]
 
@@ -71,6 +73,29 @@ def test_message_of_a_refused_night_is_sent_by_the_next_night_of_its_cluster(run
     assert [message["cluster"] for message in other_messages] == ["given"]
     assert [message["suite"] for message in messages] == ["smoke", "cpu"]
     assert "from a command that started no run" in chats[0]["text"]
+
+
+def test_notify_test_sends_one_message_and_starts_no_run(run_command, monkeypatch, capsys):
+    monkeypatch.setattr(service, "run_nightly", pytest.fail)
+    (message,), (chat,) = run_command("nightly smoke --notify-test", code=0)
+    assert (message["event"], message["cluster"], message["suite"]) == ("test", "default", "smoke")
+    assert chat["text"].startswith("*stressor: Test message*\n```\nsmoke on default\n")
+    assert capsys.readouterr().out == "SENT      a test message to a, b; no load was started\n"
+
+
+def test_notify_test_fails_if_a_webhook_refuses_and_stores_nothing(run_command, statuses, capsys):
+    statuses += [404]
+    run_command("nightly --notify-test -o json", code=7)
+    document = json.loads(capsys.readouterr().out)
+    assert len(document["sent_to"]) == 1
+    assert [problem[-8:] for problem in document["problems"]] == ["HTTP 404"]
+    assert not Path("outbox").exists()
+
+
+def test_notify_test_without_a_webhook_is_a_usage_error(capsys):
+    with pytest.raises(SystemExit, match="2"):
+        main(["nightly", "--notify-test"])
+    assert "no webhook to test" in capsys.readouterr().err
 
 
 def test_saved_plan_names_its_own_cluster_and_suite():
