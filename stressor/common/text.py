@@ -7,6 +7,7 @@ characters may not display.
 
 import json
 import math
+import os
 import re
 import textwrap
 from collections.abc import Iterable, Mapping
@@ -17,6 +18,8 @@ from stressor.common.units import format_duration, format_number
 
 WIDTH = 80
 RULE = "-" * 62
+COMMAND_VARIABLE = "STRESSOR_COMMAND"
+"""What an operator types in place of `stressor` to get a schedule's user, state directory and inventory."""
 _SI_PREFIXES, _SI_PREFIX_THRESHOLD = "kMGT", 99999.5
 _BACKQUOTED = re.compile(r"`[^`]+`")
 _URL_CREDENTIALS = re.compile(r"(?<=://)[^\s/]+@")
@@ -49,10 +52,17 @@ class NextStep:
     prerequisite: str = ""
 
 
+def qualify_command(command: str) -> str:
+    """Return a stressor command as it works in the operator's shell. Any other command is unchanged."""
+    program, space, args = command.partition(" ")
+    prefix = os.environ.get(COMMAND_VARIABLE)
+    return f"{prefix}{space}{args}" if prefix and program == "stressor" else command
+
+
 def format_next_step(step: NextStep, label: str = "NEXT") -> list[str]:
     """Format the NEXT row. The command ends the last line and is never wrapped, so that it can be copied."""
     if not step.prerequisite:
-        return [escape_to_ascii(f"{label:<9} {step.command}")]
+        return [escape_to_ascii(f"{label:<9} {qualify_command(step.command)}")]
     return [*format_row(label, f"{step.prerequisite}, then run:"), format_command(step.command, indent=10)]
 
 
@@ -75,7 +85,7 @@ def format_item(text: str, indent: int = 2) -> list[str]:
 
 def format_command(command: str, indent: int = 2) -> str:
     """Format a command as one indented line, however long: pasting a wrapped command would run a part of it."""
-    return " " * indent + escape_to_ascii(command)
+    return " " * indent + escape_to_ascii(qualify_command(command))
 
 
 def wrap_words(text: str, width: int, first_indent: str = "", next_indent: str = "") -> list[str]:

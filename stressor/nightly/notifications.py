@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from dataclasses import replace
 
-from stressor.common.text import mask_url_credentials
+from stressor.common.text import mask_url_credentials, qualify_command
 from stressor.controller.effects import Finish
 from stressor.errors import COMPLETED_CODES, ExitCode
 from stressor.nightly.regression_messages import build_regression_notifications
@@ -65,7 +65,7 @@ def _build_run_notification(nightly: NightlyResult, command_line: str, build_url
     phases = parse_phases(nightly.report)
     if nightly.run_exit_code == ExitCode.FAILED:
         event = NotificationEvent.REQUESTS_MISSED if has_failed_with_misses(phases) else NotificationEvent.RUN_FAILED
-    command = suggest_next_command(nightly)
+    command = qualify_command(suggest_next_command(nightly))
     head = (format_run_headline(nightly), f"next: {command}" if command else "")
     causes = describe_phase_causes(phases)
     lines = [*head, *describe_run_details(nightly), *causes[:1], *describe_missed_requests(nightly), *causes[1:]]

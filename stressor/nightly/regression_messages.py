@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 
-from stressor.common.text import format_timestamp
+from stressor.common.text import format_timestamp, qualify_command
 from stressor.history.render import format_version_change
 from stressor.nightly.result import NightlyResult, describe_rerun_checks, format_compare_command
 from stressor.notify.messages import Notification, NotificationEvent
@@ -33,7 +33,7 @@ def build_regression_notifications(nightly: NightlyResult, build_url: str) -> li
     keys = sorted(groups, key=lambda key: _MOST_URGENT_FIRST.index(key[0]))
     notifications = [_build_notification(nightly, groups[key], key[0]) for key in keys[:MAX_METRIC_NOTIFICATIONS]]
     if omitted := keys[MAX_METRIC_NOTIFICATIONS:]:
-        summary = f"{len(omitted)} more: run stressor changepoints"
+        summary = f"{len(omitted)} more: run {qualify_command('stressor changepoints')}"
         notifications.append(Notification(NotificationEvent.MORE, (summary,), build_url))
     return notifications
 
@@ -53,7 +53,7 @@ def _build_notification(nightly: NightlyResult, group: Sequence[Regression], eve
                 lines.append("the rerun showed that no suspected value is worse; no action is needed")
             else:
                 lines.append("seen in one run; the next run will confirm or clear it")
-        lines.append(f"next: {format_compare_command(nightly, regression)}")
+        lines.append(f"next: {qualify_command(format_compare_command(nightly, regression))}")
         lines += verdict_render.describe_same_work(history.phases)
         lines += describe_causes(diff)
         lines += [f"cannot be told: {text}" for text in verdict_render.describe_gaps(history.phases)]

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 from xml.etree import ElementTree
 
-from stressor.common.text import escape_to_ascii, format_timestamp
+from stressor.common.text import escape_to_ascii, format_timestamp, qualify_command
 from stressor.errors import ExitCode
 from stressor.nightly.result import (
     NightlyResult,
@@ -172,16 +172,14 @@ def _render_markdown_lines(nightly: NightlyResult) -> Iterator[str]:
     yield ""
     verdict = format_nightly_verdict(nightly)
     yield f"**{verdict}** (exit code {nightly.exit_code}): {escape_markdown(format_run_headline(nightly))}"
-    if suggest_next_command(nightly):
-        yield ""
-        yield f"Next: {escape_markdown(suggest_next_command(nightly))}"
-    if nightly.other_phases_command:
-        yield from (
-            "",
-            f"Or run only the phases that were not refused: {escape_markdown(nightly.other_phases_command)}",
-        )
-    if nightly.advised_command:
-        yield from ("", f"To follow the run's advice: {escape_markdown(nightly.advised_command)}")
+    commands = {
+        "Next": suggest_next_command(nightly),
+        "Or run only the phases that were not refused": nightly.other_phases_command,
+        "To follow the run's advice": nightly.advised_command,
+    }
+    for label, command in commands.items():
+        if command:
+            yield from ("", f"{label}: {escape_markdown(qualify_command(command))}")
     if missed := describe_missed_requests(nightly):
         yield from ("", "Failed and slow requests:", "")
         yield from (f"- {escape_markdown(description)}" for description in missed)

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Sequence
 
 from stressor.common.phase_change import PhaseChange
-from stressor.common.text import NextStep, escape_to_ascii, format_next_step, format_row
+from stressor.common.text import NextStep, format_command, format_next_step, format_row
 from stressor.errors import ConfigError, Refused
 from stressor.report.rerun_command import add_change
 
@@ -46,7 +46,7 @@ def render_advised_command(command: str) -> list[str]:
 
 def render_other_phases_command(command: str) -> list[str]:
     """Render the last lines of a refusal. The command is never wrapped, so that it can be copied."""
-    return [*format_row("OR", "run only the phases that were not refused:"), escape_to_ascii(f"{'':<9} {command}")]
+    return [*format_row("OR", "run only the phases that were not refused:"), format_command(command, indent=10)]
 
 
 def add_changes(options: Sequence[str], changes: Iterable[PhaseChange]) -> tuple[str, ...]:

@@ -134,6 +134,9 @@ def list_scope_rows(phases: Sequence[PhaseJudgement]) -> Iterator[Row]:
         progress = f"{min(assumed_runs)} of the {MIN_DEGREES_OF_FREEDOM + 1} runs that show this cluster's own"
         yield "ASSUMED", f"the variation of {len(assumed_runs)} of the values: their baseline has {progress}"
     for phase in phases:
+        first_values = [item for item in phase.select(Outcome.SKIPPED) if item.value is not None and not item.bounds]
+        if values := [f"{item.key.name} {format_value(phase.run, item.key, item.value)}" for item in first_values]:
+            yield "BASELINE", f"{phase.run.phase.phase}: {'; '.join(values)}"
         titles_by_reason: dict[str, list[str]] = {}
         for judgement in phase.select(Outcome.SKIPPED):
             titles_by_reason.setdefault(judgement.reason, []).append(judgement.metric.title)

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from stressor.common.results import PhaseResult
-from stressor.common.text import mask_url_credentials
+from stressor.common.text import mask_url_credentials, qualify_command
 from stressor.controller.effects import Finish
 from stressor.errors import NOT_STARTED_CODES, ExitCode
 from stressor.model import Verdict
@@ -23,9 +23,9 @@ def build_end_notification(
     lines = [f"run {run}, exit code {finish.exit_code:d}" if run else f"no run, exit code {finish.exit_code:d}"]
     # The next command comes before the details, because a chat message is cut at its end.
     if event is NotificationEvent.LOAD_MAY_BE_ALIVE:
-        lines.append(f"next: stressor abort --run {run}" if run else "next: stressor abort")
+        lines.append("next: " + qualify_command(f"stressor abort --run {run}" if run else "stressor abort"))
     elif run:
-        lines.append(f"next: stressor report {run}")
+        lines.append("next: " + qualify_command(f"stressor report {run}"))
     lines += finish.summary.splitlines()[:MAX_SUMMARY_LINES]
     causes = describe_phase_causes(phases)
     lines += [*causes[:1], *describe_phase_misses(phases), *causes[1:]]

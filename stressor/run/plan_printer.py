@@ -1,7 +1,7 @@
 """Print a run's plan just before the run starts."""
 
 from stressor.common.process import print_stderr
-from stressor.common.text import format_name_list, format_row
+from stressor.common.text import format_name_list, format_row, qualify_command
 from stressor.common.workers_only import ETCD_NOT_WATCHED
 from stressor.controller.dependencies import ResumedRun
 from stressor.model import Plan
@@ -40,7 +40,7 @@ def print_plan(plan: Plan, source: PlanSource, resumed_from: ResumedRun | None, 
     if plan.recover_s is not None:
         _print_row("RECOVER", describe_recovery_policy(plan.recover_s))
     _print_row("TOTAL", describe_total(plan))
-    _print_row("STOP", f"Ctrl-C, or from any terminal: stressor abort --run {plan.run}")
+    print_stderr(f"STOP      Ctrl-C, or from any terminal: {qualify_command(f'stressor abort --run {plan.run}')}")
 
 
 def _print_row(label: str, text: str) -> None:

@@ -2,11 +2,14 @@
 
 import json
 from dataclasses import replace
+from itertools import chain
 
 import pytest
 
+from stressor.common.text import format_compact
 from stressor.main import main
 from stressor.nightly import rerun, service
+from stressor.report.markdown import escape_markdown
 from tests.support.nightly_runs import FIRST_START_S, build_journal_with_iops, write_journal
 from tests.support.simulated_nights import ALLOCATION, START_TIME, build_night, scale_values, simulate_values
 
@@ -70,3 +73,23 @@ def test_the_rerun_of_the_suite_regression_can_clear_a_suspect(run_night, tmp_pa
     assert text in message["text"]
     phase_file = (tmp_path / "runs/r2/again.yaml").read_text()
     assert [name for name in ("pod-fill", "pod-work", "api") if f"name: {name}\n" in phase_file] == ["pod-work", "api"]
+
+
+def test_first_night_prints_its_values_in_private_reports(run_night, tmp_path, capsys):
+    names = {"--markdown": "out/a.md", "--junit": "out/a.xml", "--html": "out/a.html"}
+    run_night(0, {}, *chain.from_iterable(names.items()))
+    value = f"{ALLOCATION.partition('/')[2]} {format_compact(VALUES[0][ALLOCATION])}"
+    assert value in " ".join(capsys.readouterr().out.split())
+    assert escape_markdown(value) in (tmp_path / "out/a.md").read_text()
+    assert [(tmp_path / name).stat().st_mode & 0o777 for name in ("out", *names.values())] == [0o700, *[0o600] * 3]
+    run_night(1, {})
+    assert "BASELINE" not in capsys.readouterr().out
+
+
+def test_commands_of_a_schedule_work_in_the_operators_shell(run_night, tmp_path, monkeypatch, capsys):
+    monkeypatch.setenv("STRESSOR_COMMAND", "sudo stressor")
+    run_night(0, {})
+    _, (message,) = run_night(1, MORE_WORK, "--markdown", "a.md")
+    assert capsys.readouterr().out.endswith("NEXT      sudo stressor compare r0 r1\n")
+    assert "next: sudo stressor compare r0 r1\n" in message["text"]
+    assert "Next: sudo stressor compare r0 r1\n" in (tmp_path / "a.md").read_text()
