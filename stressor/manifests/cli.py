@@ -2,21 +2,27 @@
 
 import os
 import re
+import shlex
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from itertools import pairwise
 
 import click
 import yaml
 
+from stressor.common.host_scripts import load_scripts
 from stressor.common.parameters import Duration
-from stressor.common.text import WIDTH
+from stressor.common.text import WIDTH, mask_url_credentials
 from stressor.common.units import parse_duration
+from stressor.config.load_image import DEFAULT_REPOSITORY
+from stressor.config.settings import resolve_settings
 from stressor.errors import ConfigError
 from stressor.manifests import monitoring, rbac, scheduling
 from stressor.manifests.monitoring import render_dashboard
 from stressor.manifests.rbac import ExtraPermissions, Manifest, RbacProfile
 from stressor.manifests.scheduling import NightlyArgs
 from stressor.plan.suites import resolve_phase_file
+from stressor.storage.scratch import DEFAULT_SCRATCH_DIR
 
 _DNS_LABEL = re.compile(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")
 """An RFC 1123 label, as Kubernetes requires for namespaces."""
@@ -52,7 +58,7 @@ _ROLE_COMMAND = "stressor manifests rbac --profile run --profiling"
 
 @click.group()
 def manifests() -> None:
-    """Print RBAC, CronJob, systemd, alert and dashboard manifests.
+    """Print RBAC, CronJob, systemd, alert and dashboard manifests, and an uninstall script.
 
     Nothing is applied. Review the output first.
     """
@@ -124,6 +130,7 @@ def print_rbac(
 @click.option("--max-duration", required=True, metavar="DURATION", help="Time limit of each run, like 2h.")
 @click.option("--why-in-pod", required=True, metavar="REASON", help="Why the tested cluster cannot kill this pod.")
 @click.option("--namespace", default="stressor", show_default=True, help="Existing namespace for the CronJob.")
+@click.option("--openshift", is_flag=True, help="The CronJob runs on OpenShift, which assigns the user and the group.")
 @_nightly_args_argument
 def print_cronjob(
     image: str,
@@ -132,14 +139,16 @@ def print_cronjob(
     max_duration: str,
     why_in_pod: str,
     namespace: str,
+    openshift: bool,
     nightly_args: tuple[str, ...],
 ) -> None:
     """Print a CronJob that runs `stressor nightly` from another cluster.
 
     In the tested cluster, the load could kill the pod that monitors it. A run in a pod is therefore refused unless you
-    state why that cannot happen. REASON is recorded in the report.
+    state why that cannot happen. REASON is recorded in the report. For the whole setup, see `stressor docs schedule`.
     """
     _validate_namespace(namespace)
+    _refuse_credentials((image, why_in_pod))
     options = scheduling.CronJobOptions(
         image,
         schedule,
@@ -148,7 +157,8 @@ def print_cronjob(
         _validate_reason(why_in_pod),
         max_duration,
         _parse_max_duration(max_duration),
-        _parse_nightly_args(nightly_args),
+        _parse_nightly_args(nightly_args, scheduling.CONFIG_DIR),
+        openshift,
     )
     files = " ".join(f"--from-file={name}" for name in scheduling.SECRET_FILES)
     command = f"kubectl create secret generic stressor --namespace {namespace} {files}"
@@ -178,7 +188,8 @@ def print_service(
 ) -> None:
     """Print the service that runs PHASEFILE, by default the suite regression.
 
-    Save it as /etc/systemd/system/NAME.service. It keeps its state in /var/lib/stressor.
+    Save it as /etc/systemd/system/NAME.service. It keeps its state in /var/lib/stressor. For the whole setup,
+    see `stressor docs schedule`.
     """
     if phasefile is not None and phasefile.startswith("-"):
         # Without a PHASEFILE, Click takes the first option after `--` for it.
@@ -186,9 +197,10 @@ def print_service(
         phasefile = None
     python, hosts = os.path.abspath(sys.executable), os.path.abspath(inventory)
     phases = None if phasefile is None else os.path.abspath(resolve_phase_file(phasefile))
-    scheduling.validate_unit_values(filter(None, (python, phases, hosts)), user)
+    extra = _parse_nightly_args(nightly_args, os.getcwd())
+    scheduling.validate_unit_values(filter(None, (python, phases, hosts, *extra.outputs)), user)
     options = scheduling.SystemdServiceOptions(
-        python, phases, hosts, max_duration, _parse_max_duration(max_duration), user, _parse_nightly_args(nightly_args)
+        python, phases, hosts, max_duration, _parse_max_duration(max_duration), user, extra
     )
     header = (
         f"# The suite regression needs a kubeconfig with this role:\n#  {_ROLE_COMMAND}\n" if phases is None else ""
@@ -232,6 +244,23 @@ def print_dashboard() -> None:
     click.echo(render_dashboard(), nl=False)
 
 
+@manifests.command(name="uninstall")
+@click.option("--scratch-dir", default=DEFAULT_SCRATCH_DIR, show_default=True, help="The hosts' scratch_dir.")
+def print_uninstall_script(scratch_dir: str) -> None:
+    """Print a script that removes what stressor leaves on a host.
+
+    It refuses while a run is not cleaned up, and only lists what a recovery or a restore of etcd has left.
+
+    \b
+    Example:
+      stressor manifests uninstall | ssh HOST sudo sh
+    """
+    functions = (load_scripts("stressor.image", "runtime"), load_scripts("stressor.manifests", "uninstall"))
+    # The call comes last, so that a script that is cut on its way does nothing.
+    call = shlex.join(("uninstall", DEFAULT_REPOSITORY, scratch_dir))
+    click.echo("\n".join(("root=", *functions, f"{call} </dev/null")))
+
+
 def _validate_namespace(name: str) -> None:
     if _DNS_LABEL.fullmatch(name) is None:
         raise ConfigError((f"--namespace {name!a}: use lowercase letters, digits and `-`",))
@@ -243,10 +272,21 @@ def _validate_reason(text: str) -> str:
     return text
 
 
-def _parse_nightly_args(args: tuple[str, ...]) -> NightlyArgs:
+def _refuse_credentials(args: Sequence[str]) -> None:
+    """A manifest or a unit has more readers than a secret may have. Raises ConfigError."""
+    for previous, arg in pairwise(("", *args)):
+        if previous == "--store" or arg.startswith("--store="):
+            # Only the history's URL may name a user. Its setting refuses a password.
+            resolve_settings(os.environ, flags={"history": arg.removeprefix("--store=")})
+        elif mask_url_credentials([arg]) != (arg,):
+            raise ConfigError(("a URL in the options has credentials, which the manifest would show: remove them",))
+
+
+def _parse_nightly_args(args: tuple[str, ...], input_dir: str) -> NightlyArgs:
     """Validate the extra nightly options now, instead of failing at the scheduled time. Raises ConfigError."""
     if not args:
         return NightlyArgs()
+    _refuse_credentials(args)
     from stressor.nightly.cli import nightly_command
     from stressor.run.cli import run
 
@@ -258,7 +298,7 @@ def _parse_nightly_args(args: tuple[str, ...]) -> NightlyArgs:
         if not all(arg.isprintable() for arg in args):
             raise ValueError("use printable characters only")
         within = nightly_params["confirm_within"]
-        return NightlyArgs(args, None if within is None else parse_duration(within))
+        return scheduling.resolve_nightly_paths(args, input_dir, None if within is None else parse_duration(within))
     except click.UsageError as error:
         raise ConfigError((f"invalid nightly options: {error.format_message()}",)) from error
     except ValueError as error:

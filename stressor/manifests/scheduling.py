@@ -1,10 +1,13 @@
 """Schedule `stressor nightly` with a Kubernetes CronJob (in another cluster) or with systemd units."""
 
 import math
+import os
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
+from stressor.common.text import COMMAND_VARIABLE
+from stressor.config.load_image import split_secret_reference
 from stressor.controller.stop import ABORT_BUDGET_S, CLEANING_LIMIT_S, START_BY_S
 from stressor.errors import ConfigError, ExitCode
 from stressor.manifests.rbac import Manifest
@@ -22,10 +25,39 @@ allow an hour) or defragmentation."""
 
 @dataclass(frozen=True, slots=True)
 class NightlyArgs:
-    """Extra options for `stressor nightly`. `rerun_s` is the load limit of the confirmation run, if any."""
+    """Extra options for `stressor nightly`. `rerun_s` is the load limit of the confirmation run, if any.
+
+    `outputs` are the files that these options write.
+    """
 
     args: tuple[str, ...] = ()
     rerun_s: float | None = None
+    outputs: tuple[str, ...] = ()
+
+
+CONFIG_DIR, _STATE_DIR, _TMP_DIR = "/etc/stressor", "/var/lib/stressor", "/tmp"
+_INPUT_OPTIONS = ("--notify", "--ack", "--metrics", "--token-file", "--ca-file", "--requirements", "--pull-secret")
+_OUTPUT_OPTIONS = ("--junit", "--markdown", "--html", "--textfile", "--store")
+
+
+def resolve_nightly_paths(args: Sequence[str], input_dir: str, rerun_s: float | None) -> NightlyArgs:
+    """Make each file in valid `args` absolute. Outputs go to the state directory, where the schedule may write."""
+    resolved, outputs = [], []
+    remaining = iter(args)
+    for arg in remaining:
+        option, equals, value = arg.partition("=")
+        if option not in (*_INPUT_OPTIONS, *_OUTPUT_OPTIONS):
+            resolved.append(arg)
+            continue
+        value = value if equals else next(remaining, "")
+        is_file = "://" not in value and not (option == "--pull-secret" and split_secret_reference(value))
+        if is_file and option in _OUTPUT_OPTIONS:
+            value = os.path.normpath(os.path.join(_STATE_DIR, value))
+            outputs.append(value)
+        elif is_file:
+            value = os.path.normpath(os.path.join(input_dir, value))
+        resolved += (option, value)
+    return NightlyArgs(tuple(resolved), rerun_s, tuple(outputs))
 
 
 def compute_job_timeout_s(max_duration_s: float, nightly_args: NightlyArgs) -> int:
@@ -45,8 +77,8 @@ def _build_fixed_args(max_duration: str) -> tuple[str, ...]:
 SECRET_FILES = ("inventory.yaml", "kubeconfig", "id_ed25519", "known_hosts")
 """The required keys of the Secret. The inventory refers to the last three by file name only."""
 _RESOURCE_NAME = "stressor"
-_CONFIG_DIR, _STATE_DIR, _TMP_DIR = "/etc/stressor", "/var/lib/stressor", "/tmp"
-_PHASE_FILE = f"{_CONFIG_DIR}/phases.yaml"
+_LABELS = {"app.kubernetes.io/name": _RESOURCE_NAME}
+_PHASE_FILE = f"{CONFIG_DIR}/phases.yaml"
 _NIGHTLY_SCRIPT = f'if [ -e {_PHASE_FILE} ]; then set -- {_PHASE_FILE} "$@"; fi; exec stressor nightly "$@"'
 """A phase file in the Secret replaces the default suite, so that a regenerated CronJob starts the same load."""
 _UID = 1000
@@ -61,7 +93,8 @@ class CronJobOptions:
     """Options for the CronJob.
 
     `why_in_pod` states why the tested cluster cannot kill this pod; a run in a pod is refused without it.
-    `max_duration` is the literal for `stressor run`, and `max_duration_s` the same in seconds.
+    `max_duration` is the literal for `stressor run`, and `max_duration_s` the same in seconds. With `openshift`, the
+    pods name no user or group: their SCC assigns both from the namespace's range.
     """
 
     image: str
@@ -72,10 +105,11 @@ class CronJobOptions:
     max_duration: str
     max_duration_s: float
     nightly_args: NightlyArgs
+    openshift: bool
 
 
 def build_cronjob_manifests(options: CronJobOptions) -> tuple[Manifest, ...]:
-    """Build the PVC for the state directory and the CronJob, in apply order."""
+    """Build the PVC for the state directory, the CronJob, and the Deployment for the operator's commands."""
     metadata = {"name": _RESOURCE_NAME, "namespace": options.namespace}
     claim = {
         "apiVersion": "v1",
@@ -90,7 +124,17 @@ def build_cronjob_manifests(options: CronJobOptions) -> tuple[Manifest, ...]:
         "startingDeadlineSeconds": _STARTING_DEADLINE_S,
         "jobTemplate": {"spec": _build_job_spec(options)},
     }
-    return claim, {"apiVersion": "batch/v1", "kind": "CronJob", "metadata": metadata, "spec": spec}
+    cronjob = {"apiVersion": "batch/v1", "kind": "CronJob", "metadata": metadata, "spec": spec}
+    shell = {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": metadata, "spec": _build_shell_spec(options)}
+    return claim, cronjob, shell
+
+
+def _build_shell_spec(options: CronJobOptions) -> Manifest:
+    """Build an idle pod for `kubectl exec`: the Job's pod has ended when the operator reads its commands."""
+    labels = {**_LABELS, "app.kubernetes.io/component": "shell"}
+    container = _build_container("shell", options, ["sleep", "infinity"], cpu="10m")
+    pod = {**_build_shared_pod_spec(options), "containers": [container]}
+    return {"selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": pod}}
 
 
 def _build_job_spec(options: CronJobOptions) -> Manifest:
@@ -99,7 +143,7 @@ def _build_job_spec(options: CronJobOptions) -> Manifest:
         "backoffLimit": 0,
         "activeDeadlineSeconds": DRILL_TIMEOUT_S + compute_job_timeout_s(options.max_duration_s, options.nightly_args),
         "podFailurePolicy": {"rules": [_build_failure_rule(code) for code in _FAIL_JOB_CODES]},
-        "template": {"spec": _build_pod_spec(options)},
+        "template": {"metadata": {"labels": _LABELS}, "spec": _build_pod_spec(options)},
     }
 
 
@@ -114,8 +158,21 @@ def _build_pod_spec(options: CronJobOptions) -> Manifest:
     # Kubernetes expands $(NAME) in a command; $$ escapes $.
     command = [arg.replace("$", "$$") for arg in args]
     return {
+        **_build_shared_pod_spec(options),
         "restartPolicy": "Never",
         "terminationGracePeriodSeconds": STOP_GRACE_S,
+        # The run decides whether a failed drill blocks it.
+        "initContainers": [_build_container("drill", options, ["sh", "-c", "stressor drill || true"])],
+        "containers": [_build_container("run", options, command)],
+    }
+
+
+def _build_shared_pod_spec(options: CronJobOptions) -> Manifest:
+    ids = {} if options.openshift else dict.fromkeys(("runAsUser", "runAsGroup", "fsGroup"), _UID)
+    # The volume attaches to one node. A pod that matches its own term is also scheduled if no other does.
+    same_node = {"labelSelector": {"matchLabels": _LABELS}, "topologyKey": "kubernetes.io/hostname"}
+    return {
+        "affinity": {"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [same_node]}},
         # Otherwise `nightly` is PID 1 and ignores SIGTERM until its run begins (signal(7): PID 1 has no default
         # handlers). It would start the load and then be killed with the load alive.
         "shareProcessNamespace": True,
@@ -123,16 +180,11 @@ def _build_pod_spec(options: CronJobOptions) -> Manifest:
         "enableServiceLinks": False,
         "securityContext": {
             "runAsNonRoot": True,
-            "runAsUser": _UID,
-            "runAsGroup": _UID,
-            "fsGroup": _UID,
+            **ids,
             # Otherwise each start makes the lifeline file accessible to the group.
             "fsGroupChangePolicy": "OnRootMismatch",
             "seccompProfile": {"type": "RuntimeDefault"},
         },
-        # The run decides whether a failed drill blocks it.
-        "initContainers": [_build_container("drill", options.image, ["sh", "-c", "stressor drill || true"])],
-        "containers": [_build_container("run", options.image, command)],
         "volumes": [
             # Kubernetes adds group read permission to 0400. ssh accepts such a key.
             {"name": "config", "secret": {"secretName": _RESOURCE_NAME, "defaultMode": 0o400}},
@@ -142,23 +194,25 @@ def _build_pod_spec(options: CronJobOptions) -> Manifest:
     }
 
 
-def _build_container(name: str, image: str, command: list[str]) -> Manifest:
+def _build_container(name: str, options: CronJobOptions, command: list[str], cpu: str = "500m") -> Manifest:
+    operator_command = f"kubectl exec --namespace {options.namespace} deployment/{_RESOURCE_NAME} -- stressor"
     return {
         "name": name,
-        "image": image,
+        "image": options.image,
         "command": command,
         "env": [
             *({"name": key, "value": value} for key, value in _ENV.items()),
+            {"name": COMMAND_VARIABLE, "value": operator_command},
             *(_build_secret_env_var(variable, key) for variable, key in _HISTORY_SECRET_KEYS.items()),
         ],
-        "resources": {"requests": {"cpu": "500m", "memory": "256Mi"}, "limits": {"cpu": "2", "memory": "1Gi"}},
+        "resources": {"requests": {"cpu": cpu, "memory": "256Mi"}, "limits": {"cpu": "2", "memory": "1Gi"}},
         "securityContext": {
             "allowPrivilegeEscalation": False,
             "capabilities": {"drop": ["ALL"]},
             "readOnlyRootFilesystem": True,
         },
         "volumeMounts": [
-            {"name": "config", "mountPath": _CONFIG_DIR, "readOnly": True},
+            {"name": "config", "mountPath": CONFIG_DIR, "readOnly": True},
             {"name": "state", "mountPath": _STATE_DIR},
             {"name": "tmp", "mountPath": _TMP_DIR},
         ],
@@ -174,7 +228,7 @@ _HISTORY_SECRET_KEYS: Mapping[str, str] = {"STRESSOR_HISTORY": "history", "PGPAS
 """Optional Secret keys by environment variable. Without them the history is kept on the state volume."""
 _ENV: Mapping[str, str] = {
     "HOME": _TMP_DIR,
-    "STRESSOR_INVENTORY": f"{_CONFIG_DIR}/inventory.yaml",
+    "STRESSOR_INVENTORY": f"{CONFIG_DIR}/inventory.yaml",
     "STRESSOR_STATE": _STATE_DIR,
 }
 
@@ -223,6 +277,10 @@ def render_service_unit(options: SystemdServiceOptions) -> str:
     """Render the .service file. Only a timer or an operator starts it, and it never restarts."""
     suite_args = () if options.phases_path is None else (options.phases_path,)
     args = (*suite_args, *_build_fixed_args(options.max_duration), *options.nightly_args.args)
+    variables = f"STRESSOR_STATE={_STATE_DIR} STRESSOR_INVENTORY={options.inventory_path}"
+    # The service's user may not read the operator's directory, and must not use a stressor.yaml there.
+    operator_command = f"sudo -u {options.user} env -C / {variables} {options.python} -m stressor"
+    writable_dirs = dict.fromkeys((_STATE_DIR, *map(os.path.dirname, options.nightly_args.outputs)))
     return f"""\
 [Unit]
 Description={" ".join(("stressor nightly", *suite_args))}
@@ -232,8 +290,10 @@ After=network-online.target
 [Service]
 Type=exec
 User={options.user}
-Environment=STRESSOR_STATE=%S/stressor
+Environment=STRESSOR_STATE={_STATE_DIR}
 Environment=STRESSOR_INVENTORY={options.inventory_path}
+# Printed commands begin with this, so that they work in an operator's shell.
+Environment="{COMMAND_VARIABLE}={operator_command}"
 # The run decides whether a failed drill blocks it.
 ExecStartPre=-{options.python} -m stressor drill
 ExecStart={options.python} -m stressor nightly {" ".join(map(_quote_unit_argument, args))}
@@ -254,6 +314,7 @@ UMask=0077
 NoNewPrivileges=yes
 CapabilityBoundingSet=
 ProtectSystem=strict
+ReadWritePaths={" ".join(f"-{path}" for path in writable_dirs)}
 # Keys and kubeconfigs may be in a home directory. Remove this line if a
 # credential plugin, such as aws or gcloud, writes a cache there.
 ProtectHome=read-only

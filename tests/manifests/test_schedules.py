@@ -14,6 +14,8 @@ from click.testing import CliRunner
 
 from stressor.config.schema import RECOVER_MAX_S
 from stressor.controller.stop import ABORT_BUDGET_S, CLEANING_LIMIT_S, START_BY_S
+from stressor.errors import ConfigError
+from stressor.manifests import scheduling
 from stressor.manifests.cli import manifests
 from stressor.nightly.cli import nightly_command
 from stressor.preflight.service import parse_accept_options
@@ -49,7 +51,7 @@ def flatten_options(options: dict[str, str]) -> list[str]:
 
 @pytest.fixture
 def cronjob() -> dict[str, Any]:
-    _, job = yaml.safe_load_all(render_manifest("cronjob", *flatten_options(CRONJOB)))
+    _, job, _ = yaml.safe_load_all(render_manifest("cronjob", *flatten_options(CRONJOB)))
     parsed: dict[str, Any] = job["spec"]
     return parsed
 
@@ -100,7 +102,7 @@ def test_cronjob_shares_the_pid_namespace_so_that_sigterm_works(cronjob: dict[st
 def test_cronjob_sets_a_time_zone() -> None:
     """Without one, the time zone is that of kube-controller-manager."""
     for args, zone in ((), "Etc/UTC"), (("--time-zone", "Asia/Tokyo"), "Asia/Tokyo"):
-        _, job = yaml.safe_load_all(render_manifest("cronjob", *flatten_options(CRONJOB), *args))
+        _, job, _ = yaml.safe_load_all(render_manifest("cronjob", *flatten_options(CRONJOB), *args))
         assert job["spec"]["timeZone"] == zone
 
 
@@ -181,7 +183,7 @@ def test_extra_options_reach_nightly_and_extend_the_deadline() -> None:
     parsed = parse_unit(render_manifest("systemd", "service", "phases.yaml", *flatten_options(SERVICE), *more))
     assert parsed["ExecStart"][0].endswith(r'learning --confirm-within 30m --set "job=^(a|\"b\")\\d 5%%$$"')
     assert int(parsed["RuntimeMaxSec"][0]) > LONGEST_S + 1800
-    _, job = yaml.safe_load_all(render_manifest("cronjob", *flatten_options(CRONJOB), *more))
+    _, job, _ = yaml.safe_load_all(render_manifest("cronjob", *flatten_options(CRONJOB), *more))
     spec = job["spec"]["jobTemplate"]["spec"]
     assert spec["template"]["spec"]["containers"][0]["command"][-4:] == [*more[1:4], f"{more[4]}$"]
     assert "--pass-while-learning" in spec["template"]["spec"]["containers"][0]["command"]
@@ -199,6 +201,75 @@ def test_extra_options_reach_nightly_and_extend_the_deadline() -> None:
 )
 def test_invalid_nightly_options_are_refused_when_rendering(more: tuple[str, ...], reason: str) -> None:
     assert reason in get_error("systemd", "service", "phases.yaml", *flatten_options(SERVICE), "--", *more)
+
+
+def list_pod_specs(*args: str) -> list[dict[str, Any]]:
+    _, job, shell = yaml.safe_load_all(render_manifest("cronjob", *flatten_options(CRONJOB), *args))
+    return [job["spec"]["jobTemplate"]["spec"]["template"]["spec"], shell["spec"]["template"]["spec"]]
+
+
+@pytest.mark.parametrize(("args", "ids"), [((), [1000] * 3), (("--openshift",), [None] * 3)])
+def test_pods_leave_user_and_group_to_openshift(args: tuple[str, ...], ids: list[int | None]) -> None:
+    for pod in list_pod_specs(*args):
+        assert [pod["securityContext"].get(key) for key in ("runAsUser", "runAsGroup", "fsGroup")] == ids
+        assert pod["securityContext"]["runAsNonRoot"] is True
+
+
+def test_printed_commands_of_a_cronjob_reach_a_pod_with_the_same_files() -> None:
+    night, shell = list_pod_specs("--namespace", "ops")
+    assert (shell["volumes"], shell["affinity"]) == (night["volumes"], night["affinity"])
+    assert shell["containers"][0]["command"] == ["sleep", "infinity"]
+    assert shell["containers"][0]["env"] == night["containers"][0]["env"]
+    command = "kubectl exec --namespace ops deployment/stressor -- stressor"
+    assert {"name": "STRESSOR_COMMAND", "value": command} in night["containers"][0]["env"]
+
+
+def test_printed_commands_of_a_service_have_its_user_and_variables() -> None:
+    parsed = parse_unit(render_manifest("systemd", "service", *flatten_options(SERVICE), "--user", "night"))
+    state, inventory, command, *_ = parsed["Environment"]
+    assert command == f'"STRESSOR_COMMAND=sudo -u night env -C / {state} {inventory} {sys.executable} -m stressor"'
+
+
+def test_relative_paths_become_absolute() -> None:
+    more = ("--", "--notify", "n.yaml", "--junit=out/j.xml", "--textfile", "/srv/a.prom", "--pull-secret", "ns/name")
+    expected = "--notify {}/n.yaml --junit /var/lib/stressor/out/j.xml --textfile /srv/a.prom --pull-secret ns/name"
+    parsed = parse_unit(render_manifest("systemd", "service", *flatten_options(SERVICE), *more))
+    assert parsed["ExecStart"][0].endswith(expected.format(Path.cwd()))
+    assert parsed["ReadWritePaths"] == ["-/var/lib/stressor -/var/lib/stressor/out -/srv"]
+    assert " ".join(list_pod_specs(*more)[0]["containers"][0]["command"]).endswith(expected.format("/etc/stressor"))
+
+
+def test_every_option_that_names_a_file_is_made_absolute() -> None:
+    options = [param for param in (*nightly_command.params, *run.params) if isinstance(param, click.Option)]
+    names = [item.opts[0] for item in options if item.metavar == "FILE" or isinstance(item.type, click.Path)]
+    assert len(names) > 8
+    for name in names:
+        assert scheduling.resolve_nightly_paths((name, "a"), "/etc", None).args[1].startswith("/"), name
+
+
+@pytest.mark.parametrize(
+    "command", [("cronjob", *flatten_options(CRONJOB)), ("systemd", "service", *flatten_options(SERVICE))]
+)
+@pytest.mark.parametrize(
+    "more",
+    [
+        ("--store", "postgresql://u:SECRET@h/d"),
+        ("--store=postgresql://u@h/d?password=SECRET",),
+        ("--store", "postgresql://u:SECRET@h/d", "--store", "history.db"),
+        ("--prometheus", "https://SECRET@h"),
+        ("--stroe", "postgresql://u:SECRET@h/d"),
+        ("--reason", "see https://u:SECRET@h"),
+    ],
+)
+def test_password_reaches_neither_the_output_nor_the_error(command: tuple[str, ...], more: tuple[str, ...]) -> None:
+    done = CliRunner().invoke(manifests, (*command, "--", *more))
+    assert isinstance(done.exception, ConfigError)
+    assert "SECRET" not in f"{done.output}{done.exception}"
+
+
+def test_history_url_without_a_password_is_kept() -> None:
+    unit = render_manifest("systemd", "service", *flatten_options(SERVICE), "--", "--store", "postgresql://u@h/d")
+    assert parse_unit(unit)["ExecStart"][0].endswith(" --store postgresql://u@h/d")
 
 
 def test_timer_does_not_catch_up_on_missed_runs() -> None:
