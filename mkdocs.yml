@@ -41,6 +41,7 @@ nav:
       - Run in CI: ci.md
       - Compare before and after an upgrade: upgrade.md
       - nightly.md
+      - schedule.md
       - result-files.md
       - monitoring.md
       - profiling.md

@@ -1,6 +1,6 @@
 """Which test runs each command shown in the README and docs/. Keys match the start of a line.
 
-test_typed.py runs the other stressor commands, and tests/e2e runs the tutorial and the runbooks.
+test_typed.py runs the other stressor commands, and tests/e2e runs the tutorial, the runbooks and schedule.md.
 """
 
 import re
@@ -24,7 +24,6 @@ RUN_BY = {
     r"stressor watch --serve": "docs/test_shells.py::test_the_page_of_a_run_is_served",
     r"stressor exporter serve|curl ": "docs/test_shells.py::test_curl_gets_the_metrics",
     r'eval "\$\(stressor completion': "docs/test_shells.py::test_a_shell_completes",
-    r"sudo (install|systemctl enable)": "docs/test_shells.py::test_systemd_takes_the_units",
     r"sh abort-CLUSTER\.sh": ("abort/test_shell_script.py::test_real_host_is_proven_clean"),
     r"ansible-playbook .*/(etcd-diagnose|host-audit)": f"{_CHECKED}::test_check_mode_changes_nothing",
     r"ansible-playbook .*/host-prepare": (f"{_CHECKED}::test_host_prepare_is_idempotent_and_can_be_undone"),
@@ -32,6 +31,7 @@ RUN_BY = {
         "playbooks/test_etcd_recover.py::test_i7_playbook_kills_only_the_verified_etcds"
     ),
     r"kubectl (apply -f rbac|create token)": _LOGIN,
+    r"stressor manifests uninstall": "manifests/test_uninstall.py::test_load_images_and_empty_directories_are_removed",
     r"pipx install": f"{_DIST}::test_pipx_installs_it_and_it_works_without_a_network",
     r"python3 -m venv /opt|export PATH=/opt/stressor/|pip install --no-index": (
         f"{_DIST}::test_both_images_are_built_without_an_engine_and_run"
@@ -42,7 +42,6 @@ NOT_RUN = {
     r"ssh (-t )?jump\.example\.com": "the experiment `closed-network` runs the same commands without the jump host",
     r"make test": "it is what runs the tests",
     r"podman build": f"no engine runs where tests do: {_DIST} builds the file with buildah",
-    r"sudo systemctl daemon-reload": "it would change the machine that the tests run on",
     r"kubectl -n monitoring port-forward": "the lab has no Prometheus inside of its cluster",
 }
 ELSEWHERE = re.compile("|".join(RUN_BY))

@@ -2,7 +2,6 @@
 
 import os
 import re
-import shutil
 import sys
 import textwrap
 import urllib.request
@@ -80,15 +79,3 @@ def test_the_page_of_a_run_is_served(tmp_path: Path) -> None:
         session.read_until("PAGE      ")
         with urllib.request.urlopen(session.read_until("\r"), timeout=60.0) as page:
             assert "7f3a" in page.read().decode()
-
-
-def test_systemd_takes_the_units(tmp_path: Path) -> None:
-    """In an empty /etc/systemd/system. Nothing is started: the systemd that runs is not ours."""
-    shutil.copy(Path(__file__).with_name("desk") / "inventory.yaml", tmp_path)
-    shutil.copy(ROOT / "phases" / "demo.yaml", tmp_path / "phases.yaml")
-    lines = read_code_block("monitoring.md", "stressor manifests systemd service").replace("sudo ", "")
-    lines = lines.replace("systemctl daemon-reload", "").replace("--now", "--root=/")
-    script = f"""mount -t tmpfs none /etc/systemd/system; {lines}
-        systemd-analyze verify /etc/systemd/system/nightly.* 2>&1
-        ls /etc/systemd/system/timers.target.wants"""
-    assert run_script(script, tmp_path) == "nightly.timer\n"

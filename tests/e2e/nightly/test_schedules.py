@@ -1,179 +1,219 @@
-"""The CronJob and the systemd timer that `manifests` prints each start a night, and an abort stops it.
+"""Follow docs/schedule.md: each schedule completes a night, an abort stops the next, and messages arrive.
 
-Both run on a worker of the lab that gets no load; in production they belong outside the cluster under test.
-scripts/build-cronjob-image.sh builds the image and the installation that they use.
+The operator's machine is a worker of the lab that gets no load; in production it is outside the cluster under test.
+scripts/build-cronjob-image.sh builds the image, and the installation that replaces step 1. The webhook is a mock.
 """
 
 import json
-import os
 import re
 import shutil
+import subprocess
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
-from pathlib import Path
+from dataclasses import dataclass
 
 import pytest
-import yaml
 
 from stressor.lab import host as lab_host
 from stressor.lab.components import LabNode
-from stressor.lab.paths import resolve_lab_paths
+from stressor.lab.paths import OPERATOR_USER, resolve_lab_paths
 from tests.e2e.harness import LabHarness, wait_for
-from tests.e2e.nightly.nights import LOAD_NODE, abort_and_prove, get_node, render_cpu_suite
+from tests.e2e.nightly.nights import LOAD_NODE, get_node
 from tests.support.paths import ROOT
 
-pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.evidence, pytest.mark.timeout(600, func_only=True)]
+pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.evidence, pytest.mark.timeout(1200, func_only=True)]
 
 BUILD = ROOT / "build" / "cronjob"
-IMAGE, NODE, NAMESPACE = "stressor.local/cronjob:1", "worker-b", f"nightly-{os.getpid()}"
-STRESSOR = ("/opt/stressor/bin/python", "-m", "stressor")
+IMAGE, NODE = "stressor.local/cronjob:1", "worker-b"
+RECEIVER = """
+import http.server, ssl, sys
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_POST(self):
+        with open("messages", "ab") as file:
+            file.write(self.rfile.read(int(self.headers["Content-Length"])) + b"\\n")
+        self.send_response(200)
+        self.send_header("Content-Length", "0")
+        self.end_headers()
+server = http.server.HTTPServer((sys.argv[1], 8443), Handler)
+context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+context.load_cert_chain("ca.pem", "key.pem")
+server.socket = context.wrap_socket(server.socket, server_side=True)
+server.serve_forever()
+"""
+LAB_ANSWERS = """
+stressor init --inventory inventory.yaml --no-bystanders "the stock lab has no other cluster"
+sed -i "s|# example: stressor_load_image: .*|stressor_load_image: $LOAD_IMAGE\\n    disposable: true|" inventory.yaml
+cp ~/ca.pem .
+sed -i 's/}}]/}, ca_file: ca.pem}]/' notify.yaml
+"""
+"""The answer to `init`, the nodes' image, consent to run on a node, and the mock webhook's certificate."""
+
+
+def read_blocks(heading: str) -> list[str]:
+    """Return the shell blocks of a section. The mock's certificate goes wherever notify.yaml is copied."""
+    section = (ROOT / "docs/schedule.md").read_text().split(f"\n## {heading}")[1].split("\n## ")[0]
+    section = section.replace("--from-file=notify.yaml", "--from-file=notify.yaml --from-file=ca.pem")
+    section = section.replace("known_hosts notify.yaml", "known_hosts notify.yaml ca.pem")
+    return re.findall(r"(?ms)^```sh\n(.*?)^```$", section)
+
+
+@dataclass
+class Operator:
+    """A shell on the node, with the variables of the page. `cleanup` runs after the test."""
+
+    node: LabNode
+    variables: dict[str, str]
+    cleanup: ExitStack
+
+    def run(self, script: str, *, is_quiet: bool = False) -> str:
+        variables = (f"{name}={value}" for name, value in self.variables.items())
+        start = "cd; if [ -d nightly ]; then cd nightly; PATH=/opt/stressor/bin:$PATH; fi"
+        shell = ("sudo", "-Hu", OPERATOR_USER, "env", *variables, "bash", "-euc", f"{start}\nexec 2>&1\n{script}")
+        argv = (*lab_host.build_enter_prefix(self.node.state, self.node.host), *shell)
+        done = subprocess.run(argv, input="", capture_output=True, text=True, timeout=400, check=False)
+        if not is_quiet:
+            print(f"$ {script.strip()}\n{done.stdout}", flush=True)
+        assert done.returncode == 0, f"{script}\n{done.stdout}{done.stderr}"
+        return done.stdout
+
+    def read_messages(self) -> list[str]:
+        return [json.loads(line)["text"] for line in self.run("cat ~/messages").splitlines()]
 
 
 @pytest.fixture
-def node(stock_lab: LabHarness) -> LabNode:
+def operator(stock_lab: LabHarness) -> Iterator[Operator]:
+    """The operator after steps 1 to 3."""
     assert (BUILD / "image.tar").exists(), "run `make dist` and scripts/build-cronjob-image.sh"
-    return get_node(NODE)
+    node, paths = get_node(NODE), resolve_lab_paths()
+    root, address = node.paths.get_root(node.host), node.host.address
+    home = root / "home" / OPERATOR_USER
+    variables = {
+        "CLUSTER": "staging",
+        "SSH_USER": OPERATOR_USER,
+        "HOSTS": " ".join(host.address for host in node.state.record.hosts),
+        "WEBHOOK_URL": f"https://{address}:8443/hook",
+        "IMAGE": IMAGE,
+        "LOAD_IMAGE": re.findall(r"stressor_load_image: (\S+)", stock_lab.inventory_path.read_text())[0],
+    }
+    with ExitStack() as cleanup:
+        operator = Operator(node, variables, cleanup)
+        cleanup.callback(operator.run, "cd; sudo rm -rf /opt/stressor /var/lib/stressor .ssh .kube ./*")
+        shutil.copytree(BUILD / "venv", root / "opt/stressor", symlinks=True)
+        logins = {".kube/config": paths.kubeconfig, ".ssh/id_ed25519": paths.client_key}
+        for name, source in {**logins, ".ssh/known_hosts": paths.known_hosts}.items():
+            (home / name).parent.mkdir(0o700, exist_ok=True)
+            shutil.copy(source, home / name)
+        (home / "receiver.py").write_text(RECEIVER)
+        variables["ADDRESS"] = address
+        operator.run("""sudo chown -R "$SSH_USER" .
+            openssl req -x509 -newkey ed25519 -nodes -keyout key.pem -out ca.pem -subj /CN=mock \
+                -addext "subjectAltName=IP:$ADDRESS"
+            sudo systemd-run --collect --unit=receiver --same-dir python3 receiver.py "$ADDRESS" """)
+        cleanup.callback(operator.run, "sudo systemctl stop receiver")
+        cleanup.callback(operator.run, read_blocks("Remove the schedule")[2])
+        describe, prepare = read_blocks("3.")
+        for script in (*read_blocks("2."), describe, LAB_ANSWERS, prepare):
+            operator.run(script)
+        yield operator
 
 
-@pytest.fixture
-def config(stock_lab: LabHarness, tmp_path: Path) -> Path:
-    """The files of the CronJob's Secret."""
-    folder, paths = tmp_path / "config", resolve_lab_paths()
-    folder.mkdir()
-    inventory = yaml.safe_load(stock_lab.inventory_path.read_text())
-    inventory["all"]["vars"] |= {"ansible_ssh_private_key_file": "id_ed25519", "stressor_kubeconfig": "kubeconfig"}
-    (folder / "inventory.yaml").write_text(yaml.safe_dump(inventory))
-    (folder / "phases.yaml").write_text(render_cpu_suite("100s"))
-    for name, path in (
-        ("kubeconfig", paths.kubeconfig),
-        ("id_ed25519", paths.client_key),
-        ("known_hosts", paths.known_hosts),
-    ):
-        shutil.copy(path, folder / name)
-    return folder
+def wait_for_line(read_log: Callable[[], str], pattern: str) -> str:
+    """Return the log once it has such a line."""
 
-
-@pytest.fixture
-def cleanup() -> Iterator[ExitStack]:
-    with ExitStack() as stack:
-        yield stack
-
-
-def run_on_node(node: LabNode, *argv: str) -> str:
-    return lab_host.run_in_host(node.state, node.host, argv, timeout_s=150)
-
-
-def wait_for_load(lab: LabHarness, cleanup: ExitStack, read_log: Callable[[], str]) -> str:
-    """Return the ID of the night's run once its load is on the node."""
-
-    def find_run() -> str | None:
-        time.sleep(1.0)
+    def find_line() -> str | None:
+        time.sleep(3.0)
         log = read_log()
-        assert "NIGHTLY " not in log, f"the night has ended:\n{log[-4000:]}"
-        match = re.search(r"^RUN (\S+)", log, re.MULTILINE)
-        return match[1] if match and " LOAD   phase " in log else None
+        is_found = re.search(pattern, log, re.MULTILINE)
+        assert is_found or "\nNIGHTLY " not in log, f"the night has ended:\n{log}"
+        return log if is_found else None
 
-    run = wait_for(find_run, 400.0, read_log)
-    cleanup.callback(lab.kubectl, "delete", "namespace", f"stressor-{run}", "--ignore-not-found", "--wait=false")
-    assert lab.list_marked_processes(LOAD_NODE, run)
-    return run
+    return wait_for(find_line, 600.0, read_log)
 
 
-def install_service(lab: LabHarness, node: LabNode, config: Path, cleanup: ExitStack) -> None:
-    root = node.paths.get_root(node.host)
-    cleanup.callback(run_on_node, node, "rm", "-rf", "/opt/stressor", "/etc/stressor", "/var/lib/stressor")
-    shutil.copytree(BUILD / "venv", root / "opt/stressor", symlinks=True)
-    shutil.copytree(config, root / "etc/stressor")
-    run_on_node(node, "useradd", "--system", "stressor")
-    cleanup.callback(run_on_node, node, "userdel", "--force", "stressor")
-    run_on_node(node, "chown", "-R", "stressor", "/etc/stressor")
-    files = ("/etc/stressor/phases.yaml", "--inventory", "/etc/stressor/inventory.yaml")
-    service = run_on_node(node, *STRESSOR, "manifests", "systemd", "service", *files, "--max-duration", "10m")
-    timer = lab.stressor("manifests", "systemd", "timer", "--on-calendar", "*:*:0/2").stdout
-    cleanup.callback(run_on_node, node, "systemctl", "daemon-reload")
-    cleanup.callback(run_on_node, node, "systemctl", "reset-failed")
-    for name, text in (("nightly.service", service), ("nightly.timer", timer)):
-        (root / "etc/systemd/system" / name).write_text(text)
-        cleanup.callback((root / "etc/systemd/system" / name).unlink)
-    run_on_node(node, "systemctl", "daemon-reload")
-    cleanup.callback(run_on_node, node, "systemctl", "stop", "nightly.timer", "nightly.service")
-    run_on_node(node, "systemctl", "start", "nightly.timer")
+def follow_first_night(operator: Operator, read_log: Callable[[], str]) -> None:
+    wait_for_line(read_log, "^NIGHTLY ")
+    time.sleep(3.0)
+    print(log := read_log())
+    assert "\nBASELINE  pod-fill: " in log
+    assert re.findall(r"(?m)^VERDICT +(.*)", log)[-1] == "PASS  exit code 0"
+    assert "VERDICT   PASS" in operator.run(re.findall(r"(?m)^NEXT +(.*)", log)[-1])
+    (message,) = operator.read_messages()
+    assert message.startswith("*stressor: Test message*\n```\nregression on staging\n")
 
 
-def test_timer_starts_a_night_and_abort_stops_it(
-    stock_lab: LabHarness, node: LabNode, config: Path, cleanup: ExitStack
-) -> None:
-    since = f"--since=@{time.time():.0f}"
+def abort_second_night(lab: LabHarness, operator: Operator, read_log: Callable[[], str]) -> None:
+    log = wait_for_line(read_log, " LOAD   phase ")
+    (abort,) = re.findall(r"(?m)^STOP .*terminal: (.*)", log)
+    run = abort.split()[-1]
+    operator.cleanup.callback(lab.kubectl, "delete", "ns", f"stressor-{run}", "--ignore-not-found", "--wait=false")
+    wait_for(lambda: lab.list_marked_processes(LOAD_NODE, run) or None, 60.0, read_log)
+    operator.run(abort)
+    assert lab.list_marked_processes(LOAD_NODE, run) == ()
+    print(wait_for_line(read_log, "^NIGHTLY .* exit code 99"))
+    time.sleep(3.0)
+    _, message = operator.read_messages()
+    assert message.startswith("*stressor: Nightly run was stopped by the operator*\n```\nregression on staging\n")
+    operator.run(re.findall(r"(?m)^next: (.*)", message)[0])
+    operator.run(abort.replace(" abort ", " cleanup "))
 
+
+def test_systemd_recipe(stock_lab: LabHarness, operator: Operator) -> None:
     def read_log() -> str:
-        return run_on_node(node, "journalctl", "--unit=nightly.service", "--output=cat", since)
+        invocation = "_SYSTEMD_INVOCATION_ID=$(systemctl show nightly.service --value --property=InvocationID)"
+        return operator.run(f"sudo journalctl --output=cat {invocation}", is_quiet=True)
 
-    def read_property(name: str) -> str:
-        return run_on_node(node, "systemctl", "show", "nightly.service", "--value", f"--property={name}").strip()
-
-    install_service(stock_lab, node, config, cleanup)
-    cleanup.callback(lambda: print(read_log()))
-    wait_for(lambda: read_property("ActiveState") != "inactive" or None, 30.0, read_log)
-    run_on_node(node, "systemctl", "stop", "nightly.timer")
-    run = wait_for_load(stock_lab, cleanup, read_log)
-    as_service = ("sudo", "-u", "stressor", "env", "STRESSOR_STATE=/var/lib/stressor", *STRESSOR)
-    assert f"open   run {run}" in run_on_node(node, *as_service, "abort")
-    assert stock_lab.list_marked_processes(LOAD_NODE, run) == ()
-    wait_for(lambda: read_property("ExecMainStatus") == "99" or None, 90.0, read_log)
-    assert "the run was stopped by the operator" in " ".join(read_log().split())
-    run_on_node(node, *as_service, "cleanup", "--run", run)
+    operator.cleanup.callback(operator.run, read_blocks("Remove the schedule")[0])
+    operator.cleanup.callback(operator.run, "sudo systemctl stop nightly.service; sudo systemctl reset-failed")
+    assert "SENT " in operator.run(*read_blocks("Schedule with systemd"))
+    assert operator.run("systemd-analyze verify /etc/systemd/system/nightly.*") == ""
+    operator.run("""sudo sed -i 's/^OnCalendar=.*/OnActiveSec=1/' /etc/systemd/system/nightly.timer
+        sudo systemctl daemon-reload; sudo systemctl restart nightly.timer""")
+    follow_first_night(operator, read_log)
+    operator.run("sudo systemctl start nightly.service")
+    abort_second_night(stock_lab, operator, read_log)
+    assert operator.run("systemctl show nightly.service --value --property=ExecMainStatus") == "99\n"
 
 
-def install_cronjob(lab: LabHarness, node: LabNode, config: Path, cleanup: ExitStack) -> None:
-    """The lab has no storage class, so the claim gets a local volume. That also pins the pod to the node."""
-    images = ("ctr", f"--address={node.state.layout.runtime_socket}", "-n", "k8s.io", "images", "list", "--quiet")
-    marker = node.paths.get_root(node.host) / f"var/tmp/cronjob-{(BUILD / 'image.tar').stat().st_mtime_ns}"
-    if not marker.exists() or IMAGE not in run_on_node(node, *images):
-        lab_host.import_image(node.state, node.paths, node.host, BUILD / "image.tar")
-        marker.touch()
-    run_on_node(node, "mkdir", "-p", f"/var/lib/{NAMESPACE}")
-    cleanup.callback(run_on_node, node, "rm", "-rf", f"/var/lib/{NAMESPACE}")
+def prepare_image_and_volume(lab: LabHarness, operator: Operator) -> None:
+    """The lab has no registry and no StorageClass. The local volume also pins the pods to the node."""
+    node = operator.node
+    lab_host.import_image(node.state, node.paths, node.host, BUILD / "image.tar")
+    operator.run("sudo mkdir -p /var/lib/nightly")
+    operator.cleanup.callback(operator.run, "sudo rm -rf /var/lib/nightly")
     on_node = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [NODE]}]}
     spec = {
         "capacity": {"storage": "5Gi"},
         "accessModes": ["ReadWriteOnce"],
-        "local": {"path": f"/var/lib/{NAMESPACE}"},
+        "local": {"path": "/var/lib/nightly"},
         "nodeAffinity": {"required": {"nodeSelectorTerms": [on_node]}},
     }
-    volume = {"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": NAMESPACE}, "spec": spec}
+    volume = {"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "nightly"}, "spec": spec}
     lab.kubectl("create", "-f", "-", stdin=json.dumps(volume))
-    cleanup.callback(lab.kubectl, "delete", "persistentvolume", NAMESPACE, "--wait=false")
-    lab.kubectl("create", "namespace", NAMESPACE)
-    cleanup.callback(lab.kubectl, "delete", "namespace", NAMESPACE, "--wait=false")
-    lab.kubectl("create", "secret", "generic", "stressor", "-n", NAMESPACE, f"--from-file={config}")
-    options = ("--image", IMAGE, "--schedule", "* * * * *", "--max-duration", "10m", "--namespace", NAMESPACE)
-    printed = lab.stressor("manifests", "cronjob", *options, "--why-in-pod", "its node gets no load")
-    assert printed.returncode == 0, printed.stderr
-    lab.kubectl("apply", "-f", "-", stdin=printed.stdout)
+    operator.cleanup.callback(lab.kubectl, "delete", "persistentvolume", "nightly", "--wait=false")
 
 
-def test_cronjob_starts_a_night_and_abort_from_outside_the_pod_stops_it(
-    laptop: LabHarness, node: LabNode, config: Path, cleanup: ExitStack
-) -> None:
+def test_cronjob_recipe(stock_lab: LabHarness, operator: Operator) -> None:
     def query(kind: str, path: str) -> str:
-        return laptop.kubectl("get", kind, "-n", NAMESPACE, "-o", f"jsonpath={{.items[*]{path}}}")
+        return stock_lab.kubectl("get", kind, "-n", "nightly", "-o", f"jsonpath={{{path}}}")
 
     def read_log() -> str:
-        if not query("pods", ".status.containerStatuses[*].containerID"):
-            return query("pods", ".status")
-        return laptop.kubectl("logs", "-n", NAMESPACE, f"job/{job}", "--container=run")
+        pod = f'.items[?(@.metadata.labels.job-name=="{job}")]'
+        if not query("pods", f"{pod}.status.containerStatuses[*].containerID"):
+            return query("pods", f"{pod}.status")
+        return stock_lab.kubectl("logs", "-n", "nightly", f"job/{job}", "--container=run")
 
-    install_cronjob(laptop, node, config, cleanup)
-    pod_logs = node.paths.get_root(node.host) / "var/log/pods"
-    cleanup.callback(lambda: print(*(path.read_text() for path in sorted(pod_logs.glob(f"{NAMESPACE}_*/*/*.log")))))
-    job = wait_for(
-        lambda: query("jobs", ".metadata.name") or time.sleep(1.0), 90.0, lambda: query("cronjobs", ".status")
-    )
-    laptop.kubectl("patch", "cronjob", "stressor", "-n", NAMESPACE, "-p", '{"spec": {"suspend": true}}')
-    run = wait_for_load(laptop, cleanup, read_log)
-    abort_and_prove(laptop)
-    assert laptop.list_marked_processes(LOAD_NODE, run) == ()
-    message = wait_for(lambda: query("jobs", ".status.conditions[*].message") or time.sleep(1.0), 90.0, read_log)
-    assert "exit code 99 matching FailJob rule at index 1" in message, read_log()
-    assert "the run was stopped by the operator" in " ".join(read_log().split())
+    def change_cronjob(**spec: object) -> None:
+        stock_lab.kubectl("patch", "cronjob", "stressor", "-n", "nightly", "-p", json.dumps({"spec": spec}))
+
+    prepare_image_and_volume(stock_lab, operator)
+    operator.cleanup.callback(operator.run, read_blocks("Remove the schedule")[1])
+    assert "SENT " in operator.run(*read_blocks("Schedule with a CronJob"))
+    change_cronjob(schedule="* * * * *")
+    job = wait_for(lambda: query("jobs", ".items[*].metadata.name") or time.sleep(1.0), 90.0, lambda: "no Job")
+    change_cronjob(suspend=True)
+    follow_first_night(operator, read_log)
+    job = "second"
+    operator.run("kubectl create job --namespace nightly second --from cronjob/stressor")
+    abort_second_night(stock_lab, operator, read_log)
+    assert "exit code 99 matching FailJob rule at index 1" in query("job/second", ".status.conditions[*].message")
