@@ -146,16 +146,18 @@ def abort_second_night(lab: LabHarness, operator: Operator, read_log: Callable[[
     log = wait_for_line(read_log, " LOAD   phase ")
     (abort,) = re.findall(r"(?m)^STOP .*terminal: (.*)", log)
     run = abort.split()[-1]
-    operator.cleanup.callback(lab.kubectl, "delete", "ns", f"stressor-{run}", "--ignore-not-found", "--wait=false")
+    operator.cleanup.callback(operator.run, abort.replace(" abort ", " cleanup "))
     wait_for(lambda: lab.list_marked_processes(LOAD_NODE, run) or None, 60.0, read_log)
     operator.run(abort)
-    assert lab.list_marked_processes(LOAD_NODE, run) == ()
+    # The kubelet still starts the pods of a fill that it had begun, and the host kills those every 5 s.
+    aborted_s = time.monotonic()
+    wait_for(lambda: not lab.list_marked_processes(LOAD_NODE, run) or None, 15.0, read_log)
+    print(f"no load {time.monotonic() - aborted_s:.1f} s after the abort")
     print(wait_for_line(read_log, "^NIGHTLY .* exit code 99"))
     time.sleep(3.0)
     _, message = operator.read_messages()
     assert message.startswith("*stressor: Nightly run was stopped by the operator*\n```\nregression on staging\n")
     operator.run(re.findall(r"(?m)^next: (.*)", message)[0])
-    operator.run(abort.replace(" abort ", " cleanup "))
 
 
 def test_systemd_recipe(stock_lab: LabHarness, operator: Operator) -> None:
