@@ -3,7 +3,6 @@
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from operator import attrgetter
 
 from stressor.common.request_results import MissPeriod
 from stressor.controller import effects as fx
@@ -36,6 +35,11 @@ class RequestTotals:
     unknown: int = 0
     expected: int = 0
     pending: int = 0
+
+
+def rank_period(period: MissPeriod) -> tuple[int, float, str, str]:
+    """Return a key whose maximum is the worst period. A tie goes to the earliest, in whatever order they were read."""
+    return period.missed, -period.from_unix_s, period.server, period.request_type
 
 
 class LiveRequests:
@@ -114,7 +118,7 @@ class LiveRequests:
                 closed.append(period)
         if closed:
             ended = [*self._ended, *closed]
-            worst = sorted(ended[:-MAX_PERIODS], key=attrgetter("missed"))[-MAX_PERIODS:]
+            worst = sorted(ended[:-MAX_PERIODS], key=rank_period)[-MAX_PERIODS:]
             self._ended = [*worst, *ended[-MAX_PERIODS:]]
 
     @property
@@ -164,7 +168,7 @@ class LiveRequests:
         periods = [period for period in self.periods if period.to_unix_s > since_s]
         if not periods:
             return ""
-        worst = max(periods, key=attrgetter("missed"))
+        worst = max(periods, key=rank_period)
         simultaneous = []
         for period in periods:
             distance_s = max(abs(period.from_unix_s - worst.from_unix_s), abs(period.to_unix_s - worst.to_unix_s))

@@ -4,12 +4,11 @@ Error texts are never labels, because their number has no bound.
 """
 
 from collections.abc import Iterable, Mapping
-from operator import attrgetter
 
 from stressor.common.request_results import MissPeriod, RequestSummary, ServerRequests
 from stressor.common.results import PhaseResult
 from stressor.model import Verdict
-from stressor.report.live_requests import LiveRequests, RequestTotals
+from stressor.report.live_requests import LiveRequests, RequestTotals, rank_period
 from stressor.report.prometheus import MetricFamilies
 
 _WINDOW_RESULTS = {Verdict.PASS: "met", Verdict.FAIL: "missed", Verdict.UNKNOWN: "unknown"}
@@ -66,7 +65,7 @@ def _add_results(families: MetricFamilies, name: str, labels: Mapping[str, str],
 def _add_worst_period(
     families: MetricFamilies, run_labels: Mapping[str, str], periods: Iterable[MissPeriod], offset_s: float = 0.0
 ) -> None:
-    worst = max(periods, key=attrgetter("missed"), default=None)
+    worst = max(periods, key=rank_period, default=None)
     if worst is not None:
         labels = {"server": worst.server, "type": worst.request_type, **run_labels}
         families.add("stressor_probe_worst_miss_timestamp_seconds", offset_s + worst.from_unix_s, **labels)

@@ -3,18 +3,23 @@
 A journal can reach a gigabyte within days. Re-reading it for every scrape would compete with the run for CPU and disk.
 """
 
+import sys
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+from itertools import pairwise
 from pathlib import Path
 from typing import BinaryIO
 
 from stressor.errors import JournalError
-from stressor.journal.reader import JournalHeader, parse_journal
-from stressor.journal.records import JournalRecord
-from stressor.journal.unpacking import RowDecoder
+from stressor.journal.reader import JournalHeader, parse_journal, parse_line
+from stressor.journal.records import JournalRecord, RecordKind
+from stressor.journal.sections import find_sections, read_lines, trim_summary
+from stressor.journal.unpacking import DAMAGE_ERRORS, RowDecoder, unpack_summary
 from stressor.report.live import CompactedJournal, LiveRunStatus
 
 READ_CHUNK_BYTES = 2**17
+
+RecordConsumer = Callable[[tuple[JournalRecord, ...]], None]
 
 
 @dataclass(slots=True)
@@ -22,22 +27,27 @@ class LineTail:
     """Yields each complete line of a growing file once."""
 
     path: Path
-    _read_to: int = 0
+    offset: int = 0
 
-    def read_new_lines(self) -> Iterator[bytes]:
+    def read_new_lines(self, end_offset: int = sys.maxsize) -> Iterator[bytes]:
         """Yield new data in chunks of whole lines. A chunk is repeated if its consumer raised. Raises OSError."""
         with open(self.path, "rb") as file:
-            file.seek(self._read_to)
-            for lines in _read_whole_lines(file):
+            file.seek(self.offset)
+            for lines in _read_whole_lines(file, end_offset):
                 yield lines
-                self._read_to += len(lines)
+                self.offset += len(lines)
 
 
 @dataclass(slots=True)
 class JournalTail:
-    """Yields each record of a journal once. `header` is None until it has been written."""
+    """Yields each record of a journal once. `header` is None until it has been written.
+
+    With `use_summaries`, the first poll skips the packed rows under a long soak's summaries. It yields the summaries'
+    probe windows instead, and no samples. The last five minutes of a hold always come from its rows.
+    """
 
     path: Path
+    use_summaries: bool = False
     header: JournalHeader | None = None
     _head: bytes = b""
     _lines: LineTail = field(init=False)
@@ -46,19 +56,43 @@ class JournalTail:
     def __post_init__(self) -> None:
         self._lines = LineTail(self.path)
 
-    def poll_records(self, on_records: Callable[[tuple[JournalRecord, ...]], None]) -> bool:
+    def poll_records(self, on_records: RecordConsumer) -> bool:
         """Pass new records to `on_records`, and return whether there were any. Raises JournalError."""
-        has_grown = False
+        start_offset = self._lines.offset
         try:
-            for lines in self._lines.read_new_lines():
-                on_records(self._parse_records(lines))
-                has_grown = True
+            if self.use_summaries and start_offset == 0:
+                self._read_through_summaries(on_records)
+            self._read_records(on_records)
         except FileNotFoundError:
             # The lifeline file that names this journal may come from another machine.
             return False
         except OSError as error:
             raise JournalError(f"{self.path}: cannot be read: {error.strerror}") from error
-        return has_grown
+        return self._lines.offset > start_offset
+
+    def _read_records(self, on_records: RecordConsumer, end_offset: int = sys.maxsize) -> None:
+        for lines in self._lines.read_new_lines(end_offset):
+            on_records(self._parse_records(lines))
+
+    def _read_through_summaries(self, on_records: RecordConsumer) -> None:
+        with open(self.path, "rb") as file:
+            file.readline()
+            sections, _ = find_sections(file)
+            for section, following in pairwise(sections):
+                if not section.is_summarized:
+                    continue
+                self._read_records(on_records, section.offset)
+                *plain, (number, checkpoint) = read_lines(file, (section,), use_summaries=True)
+                records = self._parse_records(b"".join(line for _, line in plain))
+                on_records((*records, *self._parse_probe_summary(checkpoint, number)))
+                self._lines.offset = following.offset
+
+    def _parse_probe_summary(self, checkpoint: bytes, number: int) -> list[JournalRecord]:
+        kinds = (RecordKind.PROBE_MEASURED,)
+        try:
+            return unpack_summary(parse_line(trim_summary(checkpoint, kinds), self.path, number), kinds)
+        except DAMAGE_ERRORS as error:
+            raise JournalError(f"{self.path}:{number}: damaged: invalid summary") from error
 
     def _parse_records(self, lines: bytes) -> tuple[JournalRecord, ...]:
         head = self._head or lines[: lines.index(b"\n") + 1]
@@ -77,7 +111,7 @@ class RunStatusTail:
     _status: LiveRunStatus | None = None
 
     def __post_init__(self) -> None:
-        self._tail = JournalTail(self.path)
+        self._tail = JournalTail(self.path, use_summaries=True)
 
     def poll_status(self) -> LiveRunStatus | None:
         """Return the current status; None if the journal has no header yet. Raises JournalError."""
@@ -86,10 +120,10 @@ class RunStatusTail:
         return self._status
 
 
-def _read_whole_lines(file: BinaryIO) -> Iterator[bytes]:
-    """Yield the rest of the file in chunks of whole lines, without a partial last line."""
+def _read_whole_lines(file: BinaryIO, end_offset: int) -> Iterator[bytes]:
+    """Yield the file up to `end_offset` in chunks of whole lines, without a partial last line."""
     rest = b""
-    while chunk := file.read(READ_CHUNK_BYTES):
+    while chunk := file.read(min(READ_CHUNK_BYTES, end_offset - file.tell())):
         lines, end, rest = (rest + chunk).rpartition(b"\n")
         if end:
             yield lines + end

@@ -95,7 +95,7 @@ class RunFollower:
     _tail: JournalTail = field(init=False)
 
     def __post_init__(self) -> None:
-        self._tail = JournalTail(self.path)
+        self._tail = JournalTail(self.path, use_summaries=True)
 
     @property
     def header(self) -> JournalHeader | None:
