@@ -1,5 +1,6 @@
 """Limits on JSON and YAML from users: size, nesting depth and alias expansion."""
 
+import gc
 import json
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
@@ -61,6 +62,22 @@ def check_yaml(name: str, text: str, inspect: Callable[[Events], Events] = iter)
         except (yaml.YAMLError, UnicodeError):
             continue
     return YamlSize()
+
+
+def compose_yaml(text: str) -> yaml.Node | None:
+    """Return the node tree of text that passed `check_yaml`; None if it is empty or libyaml rejects it."""
+    # Garbage collection would take two thirds of the time for a large file, and free nothing.
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+        root: yaml.Node | None = yaml.compose(text, Loader=loader)
+    except (yaml.YAMLError, UnicodeError):
+        return None
+    finally:
+        if was_enabled:
+            gc.enable()
+    return root
 
 
 def _measure_events(name: str, events: Events) -> YamlSize:

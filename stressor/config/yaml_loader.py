@@ -119,7 +119,8 @@ def parse_yaml(display_path: str, text: str) -> YamlDocument:
     try:
         if "*" in text:
             _reject_aliases(display_path, text)
-        root = yaml.compose(text, Loader=yaml.SafeLoader)
+        # The Python parser takes ten times as long, but accepts a few more documents and describes errors better.
+        root = parse_limits.compose_yaml(text) or yaml.compose(text, Loader=yaml.SafeLoader)
     except yaml.YAMLError as error:
         raise ConfigError((_describe_syntax_error(display_path, text, error),)) from error
     if root is None:

@@ -156,10 +156,11 @@ class _InventoryImporter:
         raw_address = variables.get("ansible_host", InventoryVariable(name, 0)).value
         self._record_unsupported(name, variables)
         imported = dict(self.parse_values(name, variables, ALL_HOST_VARIABLES))
-        has_etcd = self._is_member(name, self.find_etcd_groups())
+        etcd_groups = self.find_etcd_groups()
+        has_etcd = self.groups.is_member(name, etcd_groups)
         if has_etcd:
             self._import_metrics_port(name, variables, imported)
-        elif roles - {Role.BYSTANDER} and any(map(self.groups.list_members, self.find_etcd_groups())):
+        elif roles - {Role.BYSTANDER} and any(group.hosts for group in self.groups.list_subgroups(etcd_groups)):
             # kubespray sets etcd_data_dir for all hosts.
             data_dir = imported.pop("etcd_data_dir", None)
             if data_dir is not None:
@@ -205,14 +206,11 @@ class _InventoryImporter:
             imported.setdefault("etcd_metrics_url", f"http://127.0.0.1:{number}/metrics")
 
     def _resolve_roles(self, name: str, groups: Mapping[Role, tuple[str, ...]]) -> frozenset[Role]:
-        roles = frozenset(role for role, names in groups.items() if self._is_member(name, names))
+        roles = frozenset(role for role, names in groups.items() if self.groups.is_member(name, names))
         if Role.CONTROL_PLANE in roles and not self.overrides.workers:
             worker_groups = (group for group in groups[Role.WORKER] if group != _ALL_NODES_GROUP)
-            return roles if self._is_member(name, worker_groups) else roles - {Role.WORKER}
+            return roles if self.groups.is_member(name, worker_groups) else roles - {Role.WORKER}
         return roles
-
-    def _is_member(self, name: str, groups: Iterable[str]) -> bool:
-        return any(name in self.groups.list_members(group) for group in groups)
 
     def _format_origin(self, name: str) -> str:
         line = self.groups.host_lines[name]

@@ -3,6 +3,7 @@
 import os
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
+from functools import cached_property
 from pathlib import Path
 
 from stressor.common.addresses import is_ip_address
@@ -18,7 +19,7 @@ from stressor.ssh.base import SshError
 from stressor.ssh.host_keys import require_trusted_keys
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class DestinationResolver:
     """Resolves draft hosts as the inventory loader will. `config_path` is the value of `stressor_ssh_config`.
 
@@ -61,7 +62,7 @@ class DestinationResolver:
         if self.config_path is None:
             return
         for destination in host.candidates:
-            if not self._create_route_resolver().is_known_name(destination):
+            if not self._route_resolver.is_known_name(destination):
                 continue
             try:
                 choice = self.resolve(host, destination)
@@ -92,16 +93,17 @@ class DestinationResolver:
             parsed = {key: ALL_HOST_VARIABLES[key](value) for key, value in merged.items()}
         except ValueError as error:
             raise ResolutionError(str(error)) from error
-        resolver = self._create_route_resolver()
-        routes = resolver.resolve_routes(build_route_settings(name, parsed, self.resolve_path)[:1])
+        routes = self._route_resolver.resolve_routes(build_route_settings(name, parsed, self.resolve_path)[:1])
         unresolved = list_unresolved_names(routes)
         if unresolved and self.uses_dns:
-            reason = resolver.dns_errors[unresolved[0]]
+            reason = self._route_resolver.dns_errors[unresolved[0]]
             raise ResolutionError(f"{reason}: add a HostName to ssh_config, or use an IP address")
         return routes[0]
 
-    def _create_route_resolver(self) -> RouteResolver:
-        return RouteResolver(self.config_path, self.env, uses_dns=self.uses_dns)
+    @cached_property
+    def _route_resolver(self) -> RouteResolver:
+        """It has no deadline, because logins take their time between its queries."""
+        return RouteResolver(self.config_path, self.env, uses_dns=self.uses_dns, has_deadline=False)
 
     def resolve_path(self, value: object) -> str | None:
         return None if value is None else os.path.abspath(self.folder / expand_home(str(value), get_home(self.env)))

@@ -52,7 +52,7 @@ def build_group_resolver(
     placeholder = ""
     with_placeholder = dict(groups.groups)
     for name in group_names:
-        with_placeholder[name] = replace(groups.groups.get(name, InventoryGroup(name)), hosts=[placeholder])
+        with_placeholder[name] = replace(groups.groups.get(name, InventoryGroup(name)), hosts={placeholder: None})
     inherited = replace(groups, groups=with_placeholder).merge_variables(placeholder)
     known_hosts = tuple(read_known_hosts_files(env))
     resolver = DestinationResolver(None, env, select_host_variables(inherited), known_hosts, path.parent, uses_dns)

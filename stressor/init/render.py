@@ -28,6 +28,7 @@ from stressor.inventory.schema import build_inventory
 from stressor.model import Inventory, Role
 from stressor.storage.scratch import DEFAULT_SCRATCH_DIR
 
+_RESOLVER, _TEXT_TAG = yaml.resolver.Resolver(), yaml.resolver.Resolver.DEFAULT_SCALAR_TAG
 _PLAIN_SCALAR = re.compile(r"[A-Za-z0-9_/~][A-Za-z0-9_/~.+@-]*")
 _COMMENT_WIDTH = 96
 
@@ -51,7 +52,7 @@ def format_yaml_value(value: object) -> str:
 
 
 def _quote_if_needed(value: str) -> str:
-    if _PLAIN_SCALAR.fullmatch(value) and yaml.safe_load(value) == value:
+    if _PLAIN_SCALAR.fullmatch(value) and _RESOLVER.resolve(yaml.ScalarNode, value, (True, False)) == _TEXT_TAG:
         return value
     dumped = yaml.safe_dump(value, default_style='"', allow_unicode=True, width=float("inf"))
     return str(dumped).removesuffix("\n")
@@ -419,7 +420,7 @@ def _render_host(draft: InventoryDraft, host: DraftHost, common: Mapping[str, ob
         if name in host.variables and name not in common:
             yield from render_entry(6, name, host.variables[name])
     yield from _render_host_guesses(draft, host)
-    if host in draft.unwatched_bystanders:
+    if Role.BYSTANDER in host.roles and host in draft.unwatched_bystanders:
         yield from render_comment("Preflight must find its etcd, unless one of these is set:", 6)
         yield render_example(6, f"etcd_metrics_url: {DEFAULT_URL}")
         yield render_example(6, 'stressor_etcd_none: "a worker node; its etcd is on other hosts"')

@@ -289,7 +289,7 @@ def _parse_listing_groups(listing: object) -> InventoryGroups:
         body = _require_mapping(bodies[name], f"group {name}")
         groups.group_lines[name] = 0
         groups.groups[name] = InventoryGroup(
-            name, hosts=_require_name_list(body, "hosts"), children=_require_name_list(body, "children")
+            name, hosts=dict.fromkeys(_require_name_list(body, "hosts")), children=_require_name_list(body, "children")
         )
     for host in (*(h for g in groups.groups.values() for h in g.hosts), *hostvars):
         groups.host_lines.setdefault(host, 0)

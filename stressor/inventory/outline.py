@@ -5,7 +5,6 @@ are expanded. It also has the assignments that Ansible would apply to no host. S
 left to the reader that follows.
 """
 
-import gc
 import re
 import string
 import tomllib
@@ -64,7 +63,7 @@ class InventoryOutline:
         return self.groups.groups.setdefault(name, InventoryGroup(name))
 
     def add_host(self, group: str, pattern: str, location: str) -> None:
-        self.add_group(group).hosts.append(pattern)
+        self.add_group(group).hosts[pattern] = None
         if pattern in self.hosts:
             return
         self.hosts[pattern] = count_hosts(pattern)
@@ -92,26 +91,10 @@ def outline_inventory(path: Path, folders: tuple[Path, ...]) -> InventoryOutline
         if nodes > parse_limits.MAX_NODES:
             problem = f"the inventory has more than {parse_limits.MAX_NODES:,} values with this file"
             raise ConfigError((f"{file.path}: {problem}: remove unused variables",))
-        root = compose_yaml(file.text) if size.depth else None
+        root = parse_limits.compose_yaml(file.text) if size.depth else None
         _outline_file(outline, file, root, size.nodes)
     _check_expansion(path, outline)
     return outline
-
-
-def compose_yaml(text: str) -> yaml.Node | None:
-    """Return the node tree of text that passed `check_yaml`; None if it is empty or not YAML."""
-    # Garbage collection would take two thirds of the time for a large file, and free nothing.
-    was_enabled = gc.isenabled()
-    gc.disable()
-    try:
-        loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
-        root: yaml.Node | None = yaml.compose(text, Loader=loader)
-    except yaml.YAMLError:
-        return None
-    finally:
-        if was_enabled:
-            gc.enable()
-    return root
 
 
 def count_hosts(pattern: str) -> int:

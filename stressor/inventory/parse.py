@@ -25,11 +25,11 @@ class InventoryVariable:
 
 @dataclass(slots=True)
 class InventoryGroup:
-    """A group, merged from all of its definitions."""
+    """A group, merged from all of its definitions. `hosts` is an ordered set."""
 
     name: str
     variables: dict[str, InventoryVariable] = field(default_factory=dict)
-    hosts: list[str] = field(default_factory=list)
+    hosts: dict[str, None] = field(default_factory=dict)
     children: list[str] = field(default_factory=list)
 
 
@@ -53,9 +53,16 @@ class InventoryGroups:
 
     def list_members(self, name: str) -> frozenset[str]:
         """Return the hosts of a group and its descendants; empty for an unknown group."""
-        names = _find_reachable(lambda n: self.groups[n].children if n in self.groups else (), (name,))
-        below = (self.groups[group] for group in names if group in self.groups)
-        return frozenset[str]().union(*(group.hosts for group in below))
+        return frozenset[str]().union(*(group.hosts for group in self.list_subgroups((name,))))
+
+    def is_member(self, host: str, names: Iterable[str]) -> bool:
+        """Return whether the host is in one of these groups or their descendants."""
+        return any(host in group.hosts for group in self.list_subgroups(names))
+
+    def list_subgroups(self, names: Iterable[str]) -> list[InventoryGroup]:
+        """Return those of the groups that exist, and their descendants."""
+        reachable = _find_reachable(lambda n: self.groups[n].children if n in self.groups else (), names)
+        return [self.groups[name] for name in reachable if name in self.groups]
 
     def merge_variables(self, host: str) -> Mapping[str, InventoryVariable]:
         """Return the host's variables, merged with Ansible's precedence."""
@@ -187,8 +194,7 @@ class _GroupParser:
                 self.add_error(host_location, f"host name `{name}` is a Jinja template: use a literal name")
                 continue
             self.result.host_lines.setdefault(name, self.document.find_line(host_location))
-            if name not in group.hosts:
-                group.hosts.append(name)
+            group.hosts[name] = None
             host_vars = self.result.host_vars.setdefault(name, {})
             host_vars.update(self._parse_variables(body, host_location, f"host `{name}`"))
 

@@ -165,10 +165,10 @@ class _InventoryBuilder:
     def _resolve_roles(self, name: str) -> frozenset[Role]:
         """The group `etcd` gives no role to a bystander, whose etcd is another cluster's, and none
         at all when every member is a control-plane host (stacked etcd)."""
-        members = self.groups.list_members
-        roles = frozenset(role for group, role in ROLES.items() if name in members(group))
+        roles = frozenset(role for group, role in ROLES.items() if self.groups.is_member(name, (group,)))
         if Role.ETCD not in roles:
             return roles
+        members = self.groups.list_members
         external = members("etcd") - members("control_plane") - members("bystanders")
         return roles if external and Role.BYSTANDER not in roles else roles - {Role.ETCD}
 

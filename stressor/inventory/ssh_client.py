@@ -20,6 +20,9 @@ SSH_TIMEOUT_S = 10.0
 DNS_TIMEOUT_S = 6.0
 """Long enough for the resolver to try a second name server, which it does after 5 s."""
 SYSTEM_CONFIG = "/etc/ssh/ssh_config"
+CONFIG_FILES = "config files"
+"""The key of the files that ssh read, in its options. It is missing if ssh did not name them."""
+_CONFIG_FILE_READ = re.compile(r"^debug1: Reading configuration data (.*?)\r?$", re.MULTILINE)
 _DEFAULT_KEYS = ("id_rsa", "id_ecdsa", "id_ecdsa_sk", "id_ed25519", "id_ed25519_sk")
 _EXPANDED_HOME = re.compile(r"expanded UserKnownHostsFile '(?:~|%d)/.*' -> '(.*)'")
 _PATH_SEPARATOR = re.compile(r" (?=[/~%])")
@@ -68,7 +71,11 @@ def query_ssh_options(
             stdout, stderr = _run_ssh((*argv, "-F", path, "--", settings.destination), env, timeout_s)
     except OSError as error:
         raise ResolutionError(f"ssh -G cannot be started: {error.strerror}") from error
-    return _parse_options(stdout, stderr, home)
+    options = _parse_options(stdout, stderr, home)
+    if files := _CONFIG_FILE_READ.findall(stderr):
+        # For the default configuration, `path` only included the others, and is gone.
+        options[CONFIG_FILES] = [file for file in files if file != path or file == config_path]
+    return options
 
 
 @contextlib.contextmanager
@@ -106,7 +113,7 @@ def _run_ssh(argv: Sequence[str], env: Mapping[str, str], timeout_s: float) -> t
     return output, log
 
 
-def _parse_options(stdout: str, debug_log: str, home: str) -> SshOptions:
+def _parse_options(stdout: str, debug_log: str, home: str) -> dict[str, list[str]]:
     """Parse the output. Where ssh has expanded `~` from the passwd entry, use `home` instead."""
     options: dict[str, list[str]] = {}
     for line in stdout.splitlines():

@@ -5,6 +5,7 @@ ControlMaster, ForwardAgent and StrictHostKeyChecking have no effect.
 """
 
 import hashlib
+import math
 import os
 import re
 import socket
@@ -26,6 +27,7 @@ from stressor.inventory.route_settings import (
     build_literal_hop,
 )
 from stressor.inventory.ssh_client import ResolutionError, SshOptions
+from stressor.inventory.ssh_query_cache import SshQueryCache
 from stressor.model import Route
 from stressor.ssh import identities
 from stressor.ssh.host_keys import parse_known_hosts
@@ -45,7 +47,7 @@ class RouteResolver:
     `config_path` is a path, `default` or `none`, and applies to all destinations. If it is None, the user's ssh_config
     applies to names only. `pinned_addresses` maps names to the addresses that they had before. A name that DNS does not
     resolve keeps that address, or else stays in the route; `dns_errors` has the reasons by name. Without
-    `uses_dns`, that applies to every name.
+    `uses_dns`, that applies to every name. Without `has_deadline`, only each single query has a timeout.
     """
 
     def __init__(
@@ -55,12 +57,15 @@ class RouteResolver:
         pinned_addresses: Mapping[str, str] | None = None,
         *,
         uses_dns: bool = True,
+        has_deadline: bool = True,
     ) -> None:
         self._uses_dns = uses_dns
         self.dns_errors: dict[str, str] = {}
         self._config_path, self._env, self._home = config_path, env, ssh_client.get_home(env)
+        self._local_user = ssh_client.get_local_account()[0]
         self._pinned_addresses = pinned_addresses or {}
-        self._deadline = Deadline.after(RESOLUTION_TIMEOUT_S)
+        self._deadline = Deadline.after(RESOLUTION_TIMEOUT_S if has_deadline else math.inf)
+        self._queries = SshQueryCache(env)
         self._lock = threading.Lock()
         self._results: dict[Hashable, Future[Any]] = {}
 
@@ -124,10 +129,9 @@ class RouteResolver:
         hop = self._add_proxy(hop, settings, options, primary, visited)
         return hop if hop.jumps or hop.proxy_command else self._pin_address(hop, _get_option(options, "addressfamily"))
 
-    @staticmethod
-    def _should_inherit_user(settings: RouteSettings, options: SshOptions) -> bool:
+    def _should_inherit_user(self, settings: RouteSettings, options: SshOptions) -> bool:
         """`ssh -G` prints the local user if ssh_config sets none."""
-        is_unset = settings.user is None and options["user"][0] == ssh_client.get_local_account()[0]
+        is_unset = settings.user is None and options["user"][0] == self._local_user
         return settings.inherits_user and is_unset
 
     def _add_proxy(
@@ -232,7 +236,7 @@ class RouteResolver:
 
     def _run_query(self, query: RouteSettings, config_path: str) -> SshOptions:
         timeout_s = self._limit_timeout_s(ssh_client.SSH_TIMEOUT_S)
-        return ssh_client.query_ssh_options(query, config_path, self._env, timeout_s)
+        return self._queries.query_options(query, config_path, timeout_s)
 
     def _read_key(self, path: str) -> KeyFile | None:
         return self._call_once(identities.read_key_file, path)
@@ -268,7 +272,7 @@ class RouteResolver:
             "l": local_host,
             "L": local_host.partition(".")[0],
             "d": self._home,
-            "u": ssh_client.get_local_account()[0],
+            "u": self._local_user,
             "i": str(os.getuid()),
             "C": hashlib.sha1(connection, usedforsecurity=False).hexdigest(),
         }

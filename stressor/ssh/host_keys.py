@@ -13,6 +13,7 @@ import fnmatch
 import hashlib
 import hmac
 import re
+from collections import defaultdict
 from dataclasses import dataclass, replace
 from functools import lru_cache
 
@@ -136,14 +137,46 @@ def parse_known_hosts(text: str, address: str, port: int) -> TrustedKeys:
 
 
 def _parse_entries(text: str, name: str) -> TrustedKeys:
-    lines = [line.split() for line in text.splitlines() if not line.lstrip().startswith("#")]
-    marked = [fields if fields[0].startswith("@") else ["", *fields] for fields in lines if fields]
+    return _index_known_hosts(text).find_keys(name)
 
-    def list_keys(marker: str) -> tuple[HostKey, ...]:
-        entries = (fields for fields in marked if fields[0] == marker and fields[3:])
-        return tuple(filter(None, (_parse_key(entry[2:]) for entry in entries if _matches_host_field(entry[1], name))))
 
-    return TrustedKeys(list_keys(""), list_keys("@revoked"), (), list_keys("@cert-authority"))
+class _KnownHostsIndex:
+    """Finds a name's entries without trying every line. Only wildcards and hashed names are tried for each name."""
+
+    def __init__(self, text: str) -> None:
+        self._lines: list[list[str]] = []
+        self._positions_by_name: dict[str, list[int]] = {}
+        self._other_positions: list[int] = []
+        self._results: dict[str, TrustedKeys] = {}
+        for line in text.splitlines():
+            fields = line.split()
+            if fields and not fields[0].startswith("#"):
+                self._add_line(fields if fields[0].startswith("@") else ["", *fields])
+
+    def _add_line(self, fields: list[str]) -> None:
+        """The fields are a marker or "", the hosts, and the key's type and blob."""
+        if len(fields) < 4:
+            return
+        if re.search(r"[*?|]", fields[1]):
+            self._other_positions.append(len(self._lines))
+        else:
+            for name in set(fields[1].lower().split(",")):
+                self._positions_by_name.setdefault(name, []).append(len(self._lines))
+        self._lines.append(fields)
+
+    def find_keys(self, name: str) -> TrustedKeys:
+        if name not in self._results:
+            keys = defaultdict[str, tuple[HostKey, ...]](tuple)
+            for position in sorted((*self._positions_by_name.get(name.lower(), ()), *self._other_positions)):
+                fields = self._lines[position]
+                if _matches_host_field(fields[1], name) and (key := _parse_key(fields[2:])):
+                    keys[fields[0]] += (key,)
+            self._results[name] = TrustedKeys(keys[""], keys["@revoked"], (), keys["@cert-authority"])
+        return self._results[name]
+
+
+_index_known_hosts = lru_cache(maxsize=8)(_KnownHostsIndex)
+"""By a file's content, so that a changed file counts at once."""
 
 
 @lru_cache(maxsize=1)  # With --host, all hosts share one pin that lists every fingerprint.

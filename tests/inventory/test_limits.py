@@ -4,6 +4,7 @@ import os
 
 import pytest
 
+from stressor.common import parse_limits
 from stressor.errors import ConfigError
 from stressor.init.hosts import parse_hosts
 from stressor.inventory import files as inventory_files
@@ -67,7 +68,7 @@ def test_pipe_device_and_large_file_are_refused(tmp_path, name, kind):
 
 def test_hosts_are_counted_before_the_file_is_composed(tmp_path, monkeypatch):
     monkeypatch.setattr(outline, "MAX_HOSTS", 2)
-    monkeypatch.setattr(outline, "compose_yaml", fail_if_started)
+    monkeypatch.setattr(parse_limits, "compose_yaml", fail_if_started)
     text = "all:\n  vars: {hosts: {x: 1, y: 2, z: 3}}\n  children:\n    a:\n      hosts:\n"
     text += "".join(f"        h{n}: {{k: [1, 2, 3], l: m}}\n" for n in range(3))
     write_files(tmp_path, {"inv.yaml": text})
