@@ -10,7 +10,7 @@ import shlex
 import sys
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NoReturn
 
 import click
 from click.core import ParameterSource
@@ -104,7 +104,7 @@ def init(output: str, **option_values: Any) -> None:
 
     Without --hosts, --from-ansible or --from-lab, the hosts are the cluster's nodes. init logs in to each host as ssh
     would, to find out whether it needs sudo and where its etcd is. It changes nothing there, and never overwrites a
-    file.
+    file. If it logs in to no host, it writes the files and exits with 4.
 
     Soak, disk, etcd and API load need to know the bystanders: etcd hosts of other clusters that may share storage with
     this one. At a terminal, init asks for them. Otherwise pass --bystander or --no-bystanders. With --inventory, init
@@ -173,6 +173,8 @@ def _create_files(
     written = service.write_new_files(options.out, {INVENTORY_NAME: inventory_text, SETTINGS_NAME: generated.settings})
     if output != "json":
         _print_paths("WRITTEN", written)
+    if generated.has_no_login:
+        _exit_without_login(written, generated.notes, output)
     # The question comes after the files are written, so that Ctrl-C at the prompt loses nothing.
     if is_undeclared and output == "text" and question.is_operator_present(os.environ):
         is_undeclared = not _record_typed_answer(recorder)
@@ -180,6 +182,20 @@ def _create_files(
     _print_notes(undeclared_notes)
     next_command = _build_preflight_command(recorder.path) if generated.has_ssh else "stressor psi estimate"
     _print_next_step(next_command, written, (*generated.notes, *undeclared_notes), output)
+
+
+def _exit_without_login(written: Iterable[Path], notes: Iterable[str], output: str) -> NoReturn:
+    """Preflight would only fail in the same way, so it is not the next step."""
+    paths = [str(path) for path in written]
+    advice = (
+        "logged in to no host, so sudo and etcd's settings are unknown. Fix the logins as the notes say, then remove "
+        f"{' and '.join(paths)} and run init again. To draft the files without a login, pass --offline"
+    )
+    click.echo("\n".join(format_row("FAILED", advice)), err=True)
+    if output == "json":
+        facts = {"written": paths, "notes": [*notes, advice]}
+        click.echo(render_json_document("unknown", ExitCode.UNVERIFIED_HOSTS, None, facts), nl=False)
+    raise click.exceptions.Exit(ExitCode.UNVERIFIED_HOSTS)
 
 
 def _record_typed_answer(recorder: BystanderRecorder) -> bool:

@@ -70,6 +70,7 @@ class GeneratedFiles:
     """The text of both files, and what to print: notes, and summary rows of a label and a text.
 
     `nodes` are those that the API listed. With `needs_bystander_answer`, the inventory does not declare bystanders.
+    `has_no_login` means that logins were wanted, and none worked.
     """
 
     inventory: str
@@ -79,6 +80,7 @@ class GeneratedFiles:
     has_ssh: bool = True
     nodes: tuple[NodeFacts, ...] = ()
     needs_bystander_answer: bool = False
+    has_no_login: bool = False
 
 
 def generate_files(
@@ -118,7 +120,9 @@ def generate_files(
     notes = tuple(map(escape_to_ascii, (*notes, *_describe_vars_dirs(options.out))))
     summary = tuple((label, escape_to_ascii(row)) for label, row in summarize_draft(draft, api, hosts))
     needs_answer = draft.needs_bystander_answer and draft.has_ssh
-    return GeneratedFiles(text, render_settings(draft), notes, summary, draft.has_ssh, api.nodes or (), needs_answer)
+    has_no_login = connect is not None and draft.has_ssh and not any(host.is_reached for host in hosts)
+    settings, nodes = render_settings(draft), api.nodes or ()
+    return GeneratedFiles(text, settings, notes, summary, draft.has_ssh, nodes, needs_answer, has_no_login)
 
 
 def build_recorder(
@@ -253,7 +257,7 @@ def _resolve_entries(
 
 def _apply_survey(draft: InventoryDraft, hosts: Sequence[SurveyedHost], options: InitOptions) -> InventoryDraft:
     """Use the completed hosts, and the distribution that the cluster's etcd hosts agree on."""
-    is_verified = all(host.login is not None and not host.login.problem for host in hosts)
+    is_verified = all(host.is_reached for host in hosts)
     draft = replace(draft, hosts=tuple(surveyed.host for surveyed in hosts), is_verified=is_verified)
     distros = {h.login.discovery.distro for h in hosts if h.host.etcd and h.login and h.login.discovery} - {None}
     if options.distro is None and len(distros) == 1:

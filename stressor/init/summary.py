@@ -98,8 +98,7 @@ def _describe_problem(surveyed: SurveyedHost) -> str | None:
     host, login = surveyed.host, surveyed.login
     if platform := host.unsupported_platform:
         return f"{platform.name} {platform.limitation}, so preflight will fail for it"
-    is_reached = login is not None and not login.problem
-    if _is_unready_worker(host) and not is_reached and not surveyed.resolution_error:
+    if _is_unready_worker(host) and not surveyed.is_reached and not surveyed.resolution_error:
         return _describe_unready_worker(surveyed)
     if login is None:
         return surveyed.resolution_error and f"no SSH route: {surveyed.resolution_error}"
@@ -139,7 +138,7 @@ def _format_count(count: int, noun: str) -> str:
 def _describe_ssh(draft: InventoryDraft, hosts: Sequence[SurveyedHost]) -> str:
     logins = format_name_list(dict.fromkeys(_describe_logins(draft, draft.hosts)), _MAX_LOGIN_VARIANTS)
     source = {None: "", NO_SSH_CONFIG: "", DEFAULT_SSH_CONFIG: "~/.ssh/config"}.get(draft.ssh_config, draft.ssh_config)
-    reached = sum(host.login is not None and not host.login.problem for host in hosts)
+    reached = sum(host.is_reached for host in hosts)
     tried = any(host.login is not None for host in hosts)
     result = f"logged in to {reached} of {len(hosts)} hosts" if tried else "no login was tried"
     return "; ".join(filter(None, (logins, result, source and f"{source} applies")))

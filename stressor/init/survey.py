@@ -33,6 +33,11 @@ class SurveyedHost:
     login: LoginResult | None = None
     resolution_error: str = ""
 
+    @property
+    def is_reached(self) -> bool:
+        """Whether a login worked, and commands ran as root."""
+        return self.login is not None and not self.login.problem
+
 
 @dataclass(frozen=True, slots=True)
 class HostSurvey:

@@ -1,5 +1,6 @@
 """`stressor init` finds each node in ssh_config, logs in, and writes what it discovers. Hosts are imitated."""
 
+import json
 import os
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -285,6 +286,35 @@ def test_nodes_without_ssh_are_named_and_not_contacted(
     assert f"{platform} offers no SSH" in dict(files.summary)["SSH"]
     assert "stressor psi estimate" in dict(files.summary)["WORKS"]
     assert (files.has_ssh, site.logins) == (False, [])
+
+
+@pytest.mark.parametrize(
+    ("known", "refused", "options", "exit_code", "advice"),
+    [
+        (("192.0.2.1", "192.0.2.2"), ("oncall", "root"), (), 4, "pass --user and --key"),
+        ((), (), (), 4, "no trusted host key"),
+        (("192.0.2.1", "192.0.2.2"), ("192.0.2.2",), (), 0, "logged in to 1 of 2"),
+        ((), (), ("--offline", "--hosts", "hosts", "--cluster", "c"), 0, "no login was tried"),
+    ],
+)
+def test_init_exits_4_only_if_it_should_log_in_and_reaches_no_host(
+    site: Site, monkeypatch: pytest.MonkeyPatch, known, refused, options, exit_code, advice
+) -> None:
+    workspace = site.workspace
+    site.write_ssh_files(SSH_CONFIG, *known)
+    site.failures = dict.fromkeys(refused, UnreachableReason.AUTH)
+    (workspace.path / "hosts").write_text("cp1 192.0.2.1 group=control_plane\n")
+    monkeypatch.setattr(cli, "_connect_to_api", workspace.open_api)
+    monkeypatch.setattr("stressor.ssh.connect.connect_with_fallback", lambda host: FakeRemote(host, site))
+    monkeypatch.setattr(os, "environ", {**workspace.env, "PATH": os.defpath, "STRESSOR_STATE": str(workspace.path)})
+    monkeypatch.chdir(workspace.path)
+    result = CliRunner().invoke(cli.init, (*options, "-o", "json"), catch_exceptions=False)
+    document, messages = json.loads(result.stdout), " ".join(result.stderr.split())
+    assert (result.exit_code, document["exit_code"]) == (exit_code, exit_code)
+    assert document["written"] == ["inventory.yaml", "stressor.yaml"]
+    assert document["next_command"] == (None if exit_code else "stressor preflight --prepare")
+    assert advice in messages
+    assert ("remove inventory.yaml and stressor.yaml and run init again" in messages) == bool(exit_code)
 
 
 @pytest.mark.ssh
