@@ -129,7 +129,7 @@ bench-changepoint: setup ## False alarms and power of `stressor changepoints`, b
 
 lock: ## Regenerate requirements.lock from pyproject.toml
 	$(VENV)/python -m pip install -q uv
-	$(VENV)/uv pip compile -q --universal --python-version 3.11 --generate-hashes \
+	$(VENV)/uv pip compile -q --universal --python-version 3.15 --generate-hashes \
 		--no-emit-index-url --no-header --extra lab --extra ansible --extra dev \
 		--output-file requirements.lock pyproject.toml
 

@@ -16,7 +16,7 @@ refuse() {
 command -v apt-get >/dev/null ||
     refuse "the lab's Debian packages need apt-get. Use Debian 12, or \`make check\`, which needs neither"
 
-packages="python3 python3-venv ca-certificates git make gcc libc6-dev debootstrap systemd-container
+packages="ca-certificates git make gcc libc6-dev debootstrap systemd-container
 iproute2 iptables procps kmod e2fsprogs util-linux fuse3 busybox dash openssh-client openssh-server
 sudo curl wget fio stress-ng iperf3 buildah docker-registry $*"
 missing=

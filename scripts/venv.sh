@@ -5,7 +5,7 @@ set -eu
 cd "$(dirname "$0")/.."
 
 say() { printf 'venv: %s\n' "$*" >&2; }
-can_create_venv() { "$1" -c 'import sys, ensurepip; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; }
+can_create_venv() { "$1" -c 'import sys, ensurepip; sys.exit(sys.version_info < (3, 15))' 2>/dev/null; }
 is_installed() { cmp -s "$1" ".venv/installed-$1"; }
 record_installed() { cp "$1" ".venv/installed-$1"; }
 install_packages() { .venv/bin/python -m pip install -q --disable-pip-version-check "$@"; }
@@ -14,11 +14,11 @@ create_venv() {
     python=${PYTHON:-python3}
     # No fallback from a Python that the caller named: the tests would pass on another version than was asked for.
     if [ -z "${PYTHON:-}" ] && ! can_create_venv "$python"; then
-        python=/usr/bin/python3
+        python=python3.15
     fi
     if ! can_create_venv "$python"; then
-        say "REFUSED: $python is not Python 3.11 or newer with the venv module." \
-            "Install one (on Debian: apt-get install python3-venv), or set PYTHON to its path."
+        say "REFUSED: $python is not Python 3.15 or newer with the venv module." \
+            "Install it, or set PYTHON to its path."
         exit 3
     fi
     "$python" -m venv --clear .venv
