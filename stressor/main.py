@@ -114,7 +114,7 @@ class LazyCommandGroup(click.Group):
         with announce_startup(args[0]):
             return super().resolve_command(ctx, args)
 
-    def shell_complete(self, ctx: click.Context, incomplete: str) -> "list[CompletionItem]":
+    def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
         """Complete command names without importing every command, which would take seconds."""
         from click.shell_completion import CompletionItem
 
@@ -130,7 +130,7 @@ class LazyCommandGroup(click.Group):
             if any(error.option_name in param.opts for param in self.params):
                 raise click.UsageError(f"{error.option_name} must come before the subcommand.", error.ctx) from error
             raise
-        except (StressorError, click.ClickException, click.Abort, Exit, BrokenPipeError):
+        except StressorError, click.ClickException, click.Abort, Exit, BrokenPipeError:
             raise
         except KeyboardInterrupt:
             with contextlib.suppress(OSError):
@@ -270,7 +270,7 @@ def _flush_or_discard(stream: TextIO | None) -> None:
         return
     try:
         stream.flush()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         with contextlib.suppress(OSError, ValueError):
             null = os.open(os.devnull, os.O_WRONLY)
             os.dup2(null, stream.fileno())

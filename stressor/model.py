@@ -87,7 +87,7 @@ class Route:
     key_path: str | None = None
     host_key: str | None = None
     known_hosts_path: str | None = None
-    jumps: tuple["Route", ...] = ()
+    jumps: tuple[Route, ...] = ()
     name: str | None = None
     host_key_alias: str | None = None
     extra_key_paths: tuple[str, ...] = ()
@@ -941,7 +941,7 @@ class Plan:
     tolerate_silence_s: float | None = None
     ends_after_outage: bool = False
 
-    def add_accepted_failures(self, failures: tuple[AcceptedFailure, ...]) -> "Plan":
+    def add_accepted_failures(self, failures: tuple[AcceptedFailure, ...]) -> Plan:
         """Return the plan with these failures in both fields that record them."""
         notes = tuple(failure.note for failure in failures)
         return replace(self, accepted=self.accepted + notes, accepted_failures=self.accepted_failures + failures)

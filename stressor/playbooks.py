@@ -18,7 +18,6 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import TypeVar
 
 from stressor import shipped
 from stressor.common import userfile
@@ -236,10 +235,7 @@ def _kill_process_group(child: subprocess.Popen[bytes]) -> bytes:
         return b""
 
 
-T = TypeVar("T")
-
-
-def read_playbook_results(path: str, parse: Callable[[str], T]) -> T:
+def read_playbook_results[T](path: str, parse: Callable[[str], T]) -> T:
     """Read a playbook's results from `path` (`-` for stdin) and parse them. Raises ConfigError."""
     try:
         if path == "-":

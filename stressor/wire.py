@@ -29,9 +29,7 @@ the tests turn into an error. This module is on the abort path and imports only 
 import warnings
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import MISSING, Field, fields, is_dataclass
-from typing import Any, NamedTuple, TypeVar
-
-T = TypeVar("T")
+from typing import Any, NamedTuple
 
 
 class MissingNameWarning(Warning):
@@ -63,7 +61,7 @@ DECLARATIONS: dict[type, Declaration] = {}
 _FIELDS: dict[type, tuple[WireField, ...]] = {}
 
 
-def names(
+def names[T](
     *, tag: str | None = None, renamed: Mapping[str, str] | None = None, optional: Sequence[str] = ()
 ) -> Callable[[type[T]], type[T]]:
     """Declare that a dataclass is stored. `renamed` and `optional` refer to fields by their Python names."""
@@ -132,13 +130,13 @@ def to_arguments(cls: type, data: Mapping[str, Any]) -> dict[str, Any]:
     return {attributes[key]: value for key, value in data.items()}
 
 
-def from_dict(cls: type[T], data: Mapping[str, Any]) -> T:
+def from_dict[T](cls: type[T], data: Mapping[str, Any]) -> T:
     """Build a dataclass from values by key; the caller converts nested values. Raises TypeError
     for an unknown key, and for a missing key whose field has no default."""
     return cls(**to_arguments(cls, data))
 
 
-def _bind_key(member: "Field[Any]", declaration: Declaration) -> WireField:
+def _bind_key(member: Field[Any], declaration: Declaration) -> WireField:
     key = declaration.renamed.get(member.name, member.name)
     if member.name not in declaration.optional:
         return WireField(key, member.name, member.type)

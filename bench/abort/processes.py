@@ -25,7 +25,7 @@ class ProcessHandle:
     start_ticks: int
 
     @classmethod
-    def from_pid(cls, pid: int) -> "ProcessHandle":
+    def from_pid(cls, pid: int) -> ProcessHandle:
         """Raises FileNotFoundError or ProcessLookupError when it is gone."""
         return cls(pid, int(_read_stat(pid)[19]))
 

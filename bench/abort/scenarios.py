@@ -199,7 +199,7 @@ def _count_waiting(tree: Path) -> int:
     for pid in (tree / "cgroup.procs").read_text().split():
         try:
             stat = Path(f"/proc/{pid}/stat").read_text()
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             continue
         count += stat.rpartition(") ")[2].startswith("D")
     return count

@@ -35,9 +35,9 @@ class BackgroundWriter:
 
     open_fd: Callable[[], int]
     failure: str | None = field(default=None, init=False)
-    _queue: "queue.SimpleQueue[bytes | threading.Event]" = field(default_factory=queue.SimpleQueue, init=False)
+    _queue: queue.SimpleQueue[bytes | threading.Event] = field(default_factory=queue.SimpleQueue, init=False)
 
-    def start(self) -> "BackgroundWriter":
+    def start(self) -> BackgroundWriter:
         threading.Thread(target=self._write_loop, name="abort-out", daemon=True).start()
         return self
 

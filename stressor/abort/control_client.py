@@ -125,7 +125,7 @@ def _parse_proof(data: Mapping[str, object]) -> HostProof | None:
         state = HostState(str(data["state"]))
         host, stopped, took_s, raw_survivors = (data[k] for k in ("host", "stopped", "took_s", "survivors"))
         survivors = tuple(wire.from_dict(Survivor, raw) for raw in raw_survivors)  # type: ignore[attr-defined]
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         return None
     is_valid = isinstance(host, str) and _is_count(stopped) and _is_duration(took_s)
     is_valid = is_valid and all(map(_is_valid_survivor, survivors))
@@ -177,7 +177,7 @@ def encode_message(data: Mapping[str, object]) -> bytes:
 def decode_message(line: bytes) -> Mapping[str, object]:
     try:
         data = json.loads(line)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
     return data if isinstance(data, dict) else {}
 

@@ -389,7 +389,7 @@ class ClusterKiller:
         return sorted((item for item in waiting if item.due_s <= now_s), key=lambda item: item.attempt)
 
     def _wait_for_result(
-        self, results: "queue.SimpleQueue[_AttemptReport]", waiting: list[_ScheduledAttempt], busy: int
+        self, results: queue.SimpleQueue[_AttemptReport], waiting: list[_ScheduledAttempt], busy: int
     ) -> _AttemptReport | None:
         """Return the next result, or None when another attempt is due or the budget has expired."""
         now_s = self.now_s()

@@ -85,7 +85,7 @@ class AbortRace:
     acknowledged: set[str] = field(default_factory=set, init=False)
     accepted: bool = field(default=False, init=False)
     interrupted: bool = field(default=False, init=False)
-    _queue: "queue.SimpleQueue[_QueueItem]" = field(default_factory=queue.SimpleQueue, init=False)
+    _queue: queue.SimpleQueue[_QueueItem] = field(default_factory=queue.SimpleQueue, init=False)
     _finished_hosts: set[str] = field(default_factory=set, init=False)
     _clean_scans: dict[str, list[ScanTime]] = field(default_factory=dict, init=False)
     _survivors: dict[str, list[tuple[ScanTime, HostProof]]] = field(default_factory=dict, init=False)

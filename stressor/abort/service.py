@@ -40,7 +40,7 @@ class JobSuspender:
 
     target: AbortTarget
     started_count: int = field(default=0, init=False)
-    _exit_codes: "queue.SimpleQueue[int]" = field(default_factory=queue.SimpleQueue, init=False)
+    _exit_codes: queue.SimpleQueue[int] = field(default_factory=queue.SimpleQueue, init=False)
     _started_s: float = field(default=0.0, init=False)
 
     def start(self) -> None:

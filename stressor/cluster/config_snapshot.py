@@ -386,7 +386,7 @@ def parse_etcd_settings(body: bytes) -> SettingValues | None:
 def parse_apiserver_version(body: bytes) -> SettingValues | None:
     try:
         version = json.loads(body)["gitVersion"]
-    except (ValueError, KeyError, TypeError, RecursionError):
+    except ValueError, KeyError, TypeError, RecursionError:
         return None
     return {"version": version} if isinstance(version, str) and version else None
 

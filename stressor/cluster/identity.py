@@ -65,7 +65,7 @@ def fetch_reported_cluster(inventory: Inventory) -> ReportedCluster | None:
     try:
         kube = open_cluster(inventory)
         uid = kube.get_cluster_uid(deadline_s=API_DEADLINE_S)
-    except (ConfigError, KubeError):
+    except ConfigError, KubeError:
         return None
     addresses: set[str] = set()
     try:

@@ -81,7 +81,7 @@ class ClusterLock:
     _stopping: threading.Event = field(default_factory=threading.Event, init=False)
 
     @classmethod
-    def acquire(cls, kube: Kube, holder: str, run: str, note: Callable[[str, str], None]) -> "ClusterLock":
+    def acquire(cls, kube: Kube, holder: str, run: str, note: Callable[[str, str], None]) -> ClusterLock:
         """Acquire the Lease and renew it in the background. Raises LockHeld or KubeError."""
 
         def acquire_lease() -> Lease:

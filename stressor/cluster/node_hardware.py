@@ -18,7 +18,7 @@ class NodeHardware:
     memory_bytes: float
     model: tuple[str | None, ...]
 
-    def is_like(self, other: "NodeHardware") -> bool:
+    def is_like(self, other: NodeHardware) -> bool:
         return (
             self.model == other.model
             and math.isclose(self.cpu_cores, other.cpu_cores, rel_tol=SIZE_TOLERANCE)

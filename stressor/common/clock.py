@@ -27,7 +27,7 @@ class BootClock:
     anchor_unix_s: float
 
     @classmethod
-    def start(cls) -> "BootClock":
+    def start(cls) -> BootClock:
         """Create a clock that reads zero now."""
         return cls(concurrency.now_s(), time.time())
 

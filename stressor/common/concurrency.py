@@ -2,20 +2,12 @@
 
 import contextlib
 import os
-import subprocess
 import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import Generic, TypeVar
-
-# exec can block on a disk. With vfork(2), Python before 3.11.4 (Debian 12 has 3.11.2) then blocks all threads, so no
-# deadline would hold. With fork(2), only the caller blocks.
-subprocess._USE_VFORK = False  # type: ignore[misc]  # documented as a switch
-
-T = TypeVar("T")
 
 GRACE_S = 0.15
 """How long a call may overrun its deadline before it is abandoned. Most calls notice the deadline themselves, and
@@ -39,7 +31,7 @@ class Deadline:
     at_s: float
 
     @classmethod
-    def after(cls, seconds: float) -> "Deadline":
+    def after(cls, seconds: float) -> Deadline:
         start = now_s()
         return cls(start, start + seconds)
 
@@ -61,7 +53,7 @@ class DeadlineExceeded(Exception):
     """A call did not return by its deadline and was abandoned."""
 
 
-class TimedCall(Generic[T]):
+class TimedCall[T]:
     """A call on a daemon thread that is abandoned at a deadline.
 
     paramiko can block forever (on the reply to an exec request, or a write to a full socket), so it must not run on the
@@ -174,7 +166,7 @@ class WakeupPipe:
     writer: int
 
     @classmethod
-    def create(cls) -> "WakeupPipe":
+    def create(cls) -> WakeupPipe:
         reader, writer = os.pipe()  # macOS has no pipe2.
         os.set_blocking(reader, False)
         os.set_blocking(writer, False)

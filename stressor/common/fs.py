@@ -12,7 +12,7 @@ _NOT_FOUND_ERRNOS = frozenset({errno.ENOENT, errno.ENOTDIR, errno.ELOOP})
 def path_exists(path: Path) -> bool:
     """Return whether `path` exists. Raises OSError if that cannot be determined.
 
-    Since Python 3.14, `Path.exists` also returns False for a failing disk.
+    `Path.exists` also returns False for a failing disk.
     """
     try:
         path.stat()

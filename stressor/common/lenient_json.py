@@ -8,6 +8,6 @@ def parse_json_object(body: bytes) -> dict[str, Any]:
     """Return the JSON object in `body`, or an empty one if `body` is anything else."""
     try:
         data = json.loads(body)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
     return data if isinstance(data, dict) else {}

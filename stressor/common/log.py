@@ -40,7 +40,7 @@ class Logger(Protocol):
     `bind` returns a logger that adds the values to every line. `run`, `phase` and `node` come first.
     """
 
-    def bind(self, **values: object) -> "Logger": ...
+    def bind(self, **values: object) -> Logger: ...
 
     def debug(self, event: str, **values: object) -> object: ...
 
@@ -62,7 +62,7 @@ class TextStream(Protocol):
 class NullLogger:
     """A logger that discards everything."""
 
-    def bind(self, **values: object) -> "NullLogger":
+    def bind(self, **values: object) -> NullLogger:
         return self
 
     def debug(self, event: str, **values: object) -> None: ...
@@ -122,7 +122,7 @@ def _open_log_file(path: Path) -> int:
         raise ConfigError((f"{path}: cannot open the log file: {error.strerror}",)) from error
 
 
-def _close_log_file(file_sink: "_FileSink", path: Path) -> None:
+def _close_log_file(file_sink: _FileSink, path: Path) -> None:
     lost = file_sink.close(CLOSE_TIMEOUT_S)
     if lost and sys.stderr is not None:
         with contextlib.suppress(OSError):
@@ -157,7 +157,7 @@ class _StreamSink:
             try:
                 self._stream.write(line + "\n")
                 self._stream.flush()
-            except (OSError, ValueError):
+            except OSError, ValueError:
                 self._failed = True
 
 

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext, redirect_stdout, suppress
 from datetime import datetime
 from functools import wraps
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import click
 
@@ -72,30 +72,31 @@ overrides_option = click.option(
 
 # The `-o` option. Commands print text or JSON; YAML and JSON lines are converted from the JSON here.
 
-CommandT = TypeVar("CommandT", bound=Callable[..., Any])
 OUTPUT_FORMATS = ("text", "table", "wide", "json", "jsonl", "yaml")
 """`table` is an alias of `text`, as in kubectl. So is `wide`, unless a command implements it."""
 WIDE_HELP = "Output format. wide keeps each table row on one line."
 
 
-def output_option_with(*extra_formats: str, help_text: str | None = None) -> Callable[[CommandT], CommandT]:
+def output_option_with[CommandT: Callable[..., Any]](
+    *extra_formats: str, help_text: str | None = None
+) -> Callable[[CommandT], CommandT]:
     """Add `-o` with OUTPUT_FORMATS and `extra_formats`. The command receives `text`, `json` or an extra format."""
     choice = click.Choice(list(dict.fromkeys((*OUTPUT_FORMATS, *extra_formats))))
     option = click.option("-o", "--output", type=choice, default="text", help=help_text or "Output format.")
     return lambda command: option(_wrap_with_conversion(command, {"table", "wide"}.difference(extra_formats)))
 
 
-def output_option(command: CommandT) -> CommandT:
+def output_option[CommandT: Callable[..., Any]](command: CommandT) -> CommandT:
     """Add `-o` with the standard formats."""
     return output_option_with()(command)
 
 
-def table_output_option(command: CommandT) -> CommandT:
+def table_output_option[CommandT: Callable[..., Any]](command: CommandT) -> CommandT:
     """Add `-o` for a command that prints a table."""
     return output_option_with("wide", help_text=WIDE_HELP)(command)
 
 
-def _wrap_with_conversion(command: CommandT, text_aliases: set[str]) -> CommandT:
+def _wrap_with_conversion[CommandT: Callable[..., Any]](command: CommandT, text_aliases: set[str]) -> CommandT:
     @wraps(command)
     def run_command(*args: Any, output: str, **kwargs: Any) -> Any:
         if output not in ("json", "jsonl", "yaml"):

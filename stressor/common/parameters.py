@@ -27,7 +27,7 @@ class Duration(click.ParamType[float]):
 
     name = "duration"
 
-    def __init__(self, number_type: "click.ParamType[Any]" = click.FLOAT, unit: str = "s") -> None:
+    def __init__(self, number_type: click.ParamType[Any] = click.FLOAT, unit: str = "s") -> None:
         self.number_type, self.unit = number_type, unit
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:

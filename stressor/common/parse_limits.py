@@ -59,7 +59,7 @@ def check_yaml(name: str, text: str, inspect: Callable[[Events], Events] = iter)
     for loader in (getattr(yaml, "CSafeLoader", yaml.SafeLoader), yaml.SafeLoader):
         try:
             return _measure_events(name, inspect(yaml.parse(text, Loader=loader)))
-        except (yaml.YAMLError, UnicodeError):
+        except yaml.YAMLError, UnicodeError:
             continue
     return YamlSize()
 
@@ -72,7 +72,7 @@ def compose_yaml(text: str) -> yaml.Node | None:
     try:
         loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
         root: yaml.Node | None = yaml.compose(text, Loader=loader)
-    except (yaml.YAMLError, UnicodeError):
+    except yaml.YAMLError, UnicodeError:
         return None
     finally:
         if was_enabled:

@@ -6,14 +6,11 @@ Not for abort, diagnose, recover or the start of load, which import no retry lib
 import operator
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 import tenacity
 
-T = TypeVar("T")
 
-
-def poll_until(
+def poll_until[T](
     read: Callable[[], T],
     is_done: Callable[[T], bool],
     *,
@@ -34,7 +31,7 @@ def poll_until(
     )(read)
 
 
-def poll_while(read: Callable[[], T], timeout_s: float, interval_s: float) -> T:
+def poll_while[T](read: Callable[[], T], timeout_s: float, interval_s: float) -> T:
     """Call `read` until its result is false or `timeout_s` has passed. Return the last result."""
     end_s = time.monotonic() + timeout_s
     return poll_until(

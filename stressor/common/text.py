@@ -137,7 +137,7 @@ def format_timestamp(unix_s: float | None) -> str:
         return "?"
     try:
         return datetime.fromtimestamp(unix_s, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         return "?"
 
 

@@ -215,7 +215,7 @@ class _NodeConverter:
             return TaggedValue(node.tag)
         try:
             value = yaml.SafeLoader("").construct_object(node)
-        except (LookupError, ValueError):
+        except LookupError, ValueError:
             self._add_error(node, f"`{node.value}` is not a valid YAML value")
             return None
         # Such a number overflows in any calculation, and Python may refuse to print it.

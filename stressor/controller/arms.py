@@ -6,7 +6,6 @@ equally. Each block yields one pair, whatever the number of samples.
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import TypeVar
 
 from stressor.stats.inference import (
     ALPHA,
@@ -16,8 +15,6 @@ from stressor.stats.inference import (
     draw_permutations,
     get_min_p_value,
 )
-
-_T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +39,7 @@ class ArmComparison:
         return self.ratio is not None and self.ratio.p <= ALPHA
 
 
-def order_arms(arms: Sequence[_T], blocks: int, seed: int) -> tuple[tuple[_T, ...], ...]:
+def order_arms[T](arms: Sequence[T], blocks: int, seed: int) -> tuple[tuple[T, ...], ...]:
     """Return the order of arms in each block. The same seed gives the same order."""
     return tuple((*order, *reversed(order)) for order in draw_permutations(arms, blocks, seed))
 

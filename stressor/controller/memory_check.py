@@ -22,7 +22,7 @@ class MemoryCheck:
     is_final: bool = False
     has_ended_phase: bool = False
 
-    def add_event(self, event: ev.MemoryChecked) -> "MemoryCheck":
+    def add_event(self, event: ev.MemoryChecked) -> MemoryCheck:
         # Later events go first, because the final check names the victims. None withdraws an earlier fault (I11).
         faults = tuple(dict.fromkeys((*event.faults, *self.faults)))
         unknowns = (*self.unknowns, *event.unknowns)

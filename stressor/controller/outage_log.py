@@ -17,12 +17,12 @@ class OutageLog:
     windows: tuple[ProbeWindow, ...] = ()
     outage: str = ""
 
-    def begin_step(self, at_s: float) -> "OutageLog":
+    def begin_step(self, at_s: float) -> OutageLog:
         """An outage that began just before a step counts for it, if it reaches into the step."""
         from_s = at_s - (OUTAGE_S - 1)
         return OutageLog(tuple(window for window in self.windows if window.from_s >= from_s))
 
-    def add_windows(self, added: Sequence[ProbeWindow], objective: Objective) -> "OutageLog":
+    def add_windows(self, added: Sequence[ProbeWindow], objective: Objective) -> OutageLog:
         if not added:
             return self
         from_s = added[0].from_s - _HISTORY_S

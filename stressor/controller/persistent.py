@@ -7,29 +7,26 @@ proportion to the square of the number of hosts.
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from itertools import chain
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 CHUNK_SIZE = 64
 """An update copies one chunk and the list of chunks: 143 references for 5,000 values."""
 
-K = TypeVar("K")
-V = TypeVar("V")
-
 
 @dataclass(frozen=True, slots=True, eq=False)
-class PersistentMap(Mapping[K, V]):
+class PersistentMap[K, V](Mapping[K, V]):
     """A mapping in insertion order. Replacing a value is cheap; adding a key copies the index of all keys."""
 
     _positions: Mapping[K, int] = field(default_factory=dict)
     _chunks: tuple[tuple[V, ...], ...] = ()
 
     @classmethod
-    def from_mapping(cls, items: Mapping[K, V]) -> "PersistentMap[K, V]":
+    def from_mapping(cls, items: Mapping[K, V]) -> PersistentMap[K, V]:
         values = tuple(items.values())
         chunks = tuple(values[start : start + CHUNK_SIZE] for start in range(0, len(values), CHUNK_SIZE))
         return cls({key: position for position, key in enumerate(items)}, chunks)
 
-    def with_value(self, key: K, value: V) -> "PersistentMap[K, V]":
+    def with_value(self, key: K, value: V) -> PersistentMap[K, V]:
         positions = self._positions if key in self._positions else {**self._positions, key: len(self)}
         number, offset = divmod(positions[key], CHUNK_SIZE)
         old = self._chunks[number] if number < len(self._chunks) else ()
@@ -56,24 +53,21 @@ class HasSeries(Protocol):
     def series(self) -> tuple[str, str]: ...
 
 
-M = TypeVar("M", bound=HasSeries)
-
-
 @dataclass(frozen=True, slots=True)
-class MonitorSet(Generic[M]):
+class MonitorSet[M: HasSeries]:
     """Monitors in a fixed order, indexed by their signal and source."""
 
     _monitors: PersistentMap[int, M] = field(default_factory=PersistentMap)
     _positions: Mapping[tuple[str, str], list[int]] = field(default_factory=dict)
 
     @classmethod
-    def from_monitors(cls, monitors: Iterable[M]) -> "MonitorSet[M]":
+    def from_monitors(cls, monitors: Iterable[M]) -> MonitorSet[M]:
         by_position, positions = dict(enumerate(monitors)), dict[tuple[str, str], list[int]]()
         for position, monitor in by_position.items():
             positions.setdefault(monitor.series, []).append(position)
         return cls(PersistentMap.from_mapping(by_position), positions)
 
-    def update_series(self, series: tuple[str, str], update: Callable[[M], M]) -> tuple["MonitorSet[M]", list[M]]:
+    def update_series(self, series: tuple[str, str], update: Callable[[M], M]) -> tuple[MonitorSet[M], list[M]]:
         """Apply `update` to the monitors of `series`. Return the new set and those monitors."""
         monitors, updated = self._monitors, []
         for position in self._positions.get(series, ()):

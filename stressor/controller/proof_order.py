@@ -24,11 +24,11 @@ class ScanTime:
     uptime_s: float | None
 
     @classmethod
-    def from_proof(cls, proof: HostProof, received_s: float) -> "ScanTime":
+    def from_proof(cls, proof: HostProof, received_s: float) -> ScanTime:
         """The time of a proof whose `took_s` counts from the request to its arrival."""
         return cls(received_s - (proof.took_s or 0.0), received_s, proof.uptime_s)
 
-    def is_after(self, other: "ScanTime") -> bool:
+    def is_after(self, other: ScanTime) -> bool:
         """Return whether this scan is known to be the later one. False if the order is unknown.
 
         The host's uptime decides. If it is missing or does not fit the elapsed time, as after a

@@ -198,16 +198,16 @@ class RunState:
         """Whether the current step is the last of its phase to run."""
         return all(step.phase != self.step.phase for step in self.upcoming_steps)
 
-    def with_changes(self, **changes: object) -> "RunState":
+    def with_changes(self, **changes: object) -> RunState:
         """Like `dataclasses.replace`, without its checks and ten times faster. For the events that every host sends."""
         state = object.__new__(RunState)
         state.__dict__.update(self.__dict__, **changes)
         return state
 
-    def enter_stage(self, stage: Stage, at_s: float) -> "RunState":
+    def enter_stage(self, stage: Stage, at_s: float) -> RunState:
         return replace(self, stage=stage, stage_since_s=at_s)
 
-    def monitor_gates(self, gates: tuple[Gate, ...], at_s: float) -> "RunState":
+    def monitor_gates(self, gates: tuple[Gate, ...], at_s: float) -> RunState:
         """Switch to these gates. Gates that were already monitored keep their history."""
         sources, periods_s = dict(self.plan.sources), dict(self.plan.periods_s)
         adjust = partial(adjust_gate, self.plan)
@@ -233,7 +233,7 @@ class RunState:
         scan, survivors = ScanTime.from_proof(proof, at_s), self.survivor_scans.get(proof.host, ())
         return proof.state in PROVEN and not all(map(scan.is_after, survivors))
 
-    def record_proof(self, proof: HostProof, at_s: float) -> "RunState":
+    def record_proof(self, proof: HostProof, at_s: float) -> RunState:
         """Store `proof`, received at `at_s`, as its host's current status."""
         scans = () if proof.state in PROVEN else self.survivor_scans.get(proof.host, ())
         if has_survivors(proof):

@@ -162,7 +162,7 @@ class AbortDrill:
             working.result()
 
     def _collect_results(
-        self, results: "queue.SimpleQueue[KillResult]", method: KillMethod, canaries: Sequence[Canary]
+        self, results: queue.SimpleQueue[KillResult], method: KillMethod, canaries: Sequence[Canary]
     ) -> Iterator[KillResult]:
         missing = {canary.host.name: canary for canary in canaries}
         until_s = self.clock.now_s() + METHOD_TIMEOUT_S

@@ -131,7 +131,7 @@ def _compare_with_inventory(
 ) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """Return the differences from the inventory, and other warnings."""
     warning = check_file_permissions(path)
-    notes = () if warning is None else (f"the lifeline file {warning}",)
+    notes: tuple[str, ...] = () if warning is None else (f"the lifeline file {warning}",)
     try:
         inventory_path = load_settings(os.environ, inventory_flag=inventory).inventory_path
         current = open_inventory(inventory_path)

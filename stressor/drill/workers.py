@@ -11,7 +11,6 @@ from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from functools import partial
 from queue import Empty, SimpleQueue
-from typing import TypeVar
 
 from stressor.drill.model import Canary
 from stressor.model import Host, HostProof, HostState
@@ -26,8 +25,6 @@ LATE_KILL_WINDOW_S = 10.0
 
 INTERRUPTED_DETAIL = "the drill was interrupted"
 
-T = TypeVar("T")
-A = TypeVar("A")
 KillByMarks = Callable[[Host, str, str, float], HostProof]
 KillByPid = Callable[[Canary], bool | None]
 
@@ -48,14 +45,14 @@ class DrillWorkers:
         """Whether the drill was interrupted."""
         return self._stopping.is_set()
 
-    def spawn_task(self, work: Callable[[], T]) -> "Future[T]":
+    def spawn_task[T](self, work: Callable[[], T]) -> Future[T]:
         """Run `work` in a new thread immediately."""
         future: Future[T] = Future()
         thread = threading.Thread(target=_run_into_future, args=(future, work), name="drill", daemon=True)
         thread.start()
         return future
 
-    def submit_task(self, work: Callable[[], T]) -> "Future[T]":
+    def submit_task[T](self, work: Callable[[], T]) -> Future[T]:
         """Run `work` once fewer than MAX_PARALLEL_LOGINS submitted tasks are running."""
 
         def run_in_slot() -> T:
@@ -64,12 +61,12 @@ class DrillWorkers:
 
         return self.spawn_task(run_in_slot)
 
-    def map_items(self, work: Callable[[A], T], items: Iterable[A]) -> tuple[T, ...]:
+    def map_items[T, A](self, work: Callable[[A], T], items: Iterable[A]) -> tuple[T, ...]:
         """Apply `work` to all items concurrently and return the results in order."""
         futures = [self.submit_task(partial(work, item)) for item in items]
         return tuple(future.result() for future in futures)
 
-    def stream_results(self, work: Callable[[A], Iterable[T]], items: Sequence[A]) -> Iterator[T]:
+    def stream_results[T, A](self, work: Callable[[A], Iterable[T]], items: Sequence[A]) -> Iterator[T]:
         """Yield what `work` yields for any item, as it arrives. Exceptions propagate."""
         results: SimpleQueue[T | Future[None]] = SimpleQueue()
 
@@ -155,7 +152,7 @@ class DrillWorkers:
         return tuple((host, proof) for (host, _), proof in proofs.items())
 
 
-def _run_into_future(future: "Future[T]", work: Callable[[], T]) -> None:
+def _run_into_future[T](future: Future[T], work: Callable[[], T]) -> None:
     try:
         future.set_result(work())
     except BaseException as error:  # noqa: BLE001 - re-raised by future.result()

@@ -499,7 +499,7 @@ class MemberFacts:
         return self.status[-1].raft_index if self.status else -1
 
     @property
-    def db_usage(self) -> "DbUsage":
+    def db_usage(self) -> DbUsage:
         """The database usage in the latest scrape."""
         return get_db_usage(self.counters[-1] if self.counters else None)
 

@@ -1,7 +1,5 @@
 """`stressor history`. Journals are the source of truth; the database can be rebuilt."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable
 from typing import TYPE_CHECKING

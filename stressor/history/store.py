@@ -85,7 +85,7 @@ class SavedRun(NamedTuple):
 
 
 @contextmanager
-def open_store(location: str) -> Iterator["HistoryStore"]:
+def open_store(location: str) -> Iterator[HistoryStore]:
     """Open or create the history database at `location`."""
     engine = open_engine(location)
     try:
@@ -442,7 +442,7 @@ def _row_to_profile(row: Row[tuple[object, ...]]) -> StoredProfile:
         return StoredProfile(row.component, reason=row.reason)
     try:
         return StoredProfile(row.component, _SHARES_ADAPTER.validate_json(zlib.decompress(row.shares)))
-    except (ValueError, zlib.error):
+    except ValueError, zlib.error:
         return StoredProfile(row.component, reason="the stored profile is damaged: run `stressor history import`")
 
 

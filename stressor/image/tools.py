@@ -38,5 +38,5 @@ def _read_cache(path: Path) -> dict[str, Mapping[str, str]]:
     try:
         entries = json.loads(path.read_bytes()).items()
         return {image_id: {tool: str(versions[tool]) for tool in (*TOOLS, *versions)} for image_id, versions in entries}
-    except (OSError, ValueError, AttributeError, LookupError, TypeError):
+    except OSError, ValueError, AttributeError, LookupError, TypeError:
         return {}

@@ -3,8 +3,6 @@
 It writes both files or neither, and never discards what a file holds.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import sys

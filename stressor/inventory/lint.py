@@ -107,7 +107,7 @@ def _is_python_literal(value: str) -> bool:
     """Ansible evaluates such a value, which drops the comment: `2222 # ssh`, `"ops" # login`."""
     try:
         ast.literal_eval(value)
-    except (ValueError, SyntaxError, TypeError, RecursionError, MemoryError):
+    except ValueError, SyntaxError, TypeError, RecursionError, MemoryError:
         return False
     return True
 

@@ -194,7 +194,7 @@ class _AnsibleQuery:
                 failed[host, name] = result.reason
         return failed
 
-    def _evaluate_variables(self, names: Iterable[str]) -> dict[str, "_DebugResult"]:
+    def _evaluate_variables(self, names: Iterable[str]) -> dict[str, _DebugResult]:
         # The names come from stressor's tables, never from the inventory. `omit` drops variables that a host lacks, so
         # a template with undefined parts is reported as missing.
         message = {name: f"{{{{ {name} | default(omit) }}}}" for name in names}
@@ -247,7 +247,7 @@ def _parse_debug_output(stdout: str) -> Iterator[tuple[str, _DebugResult]]:
     for match in _RESULT.finditer(stdout):
         try:
             result, _ = json.JSONDecoder().raw_decode(stdout, match.end())
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             continue  # reported later as unresolved
         message = result.get("msg")
         if match[2] == "SUCCESS" and isinstance(message, dict):

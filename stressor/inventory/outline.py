@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import yaml
 
@@ -242,12 +243,12 @@ def _outline_toml(outline: InventoryOutline, file: InventoryFile) -> None:
         raise ConfigError((f"{file.path}:{line}: nested too deeply to be read: {limit}",))
     try:
         groups = tomllib.loads(file.text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return
     for group, body in groups.items():
-        hosts, variables = (
-            body[key] if isinstance(body, dict) and isinstance(body.get(key), dict) else {} for key in ("hosts", "vars")
-        )
+        tables: dict[str, Any] = body if isinstance(body, dict) else {}
+        hosts = tables["hosts"] if isinstance(tables.get("hosts"), dict) else {}
+        variables = tables["vars"] if isinstance(tables.get("vars"), dict) else {}
         outline.add_group(group)
         for pattern in hosts:
             outline.add_host(group, pattern, str(file.path))

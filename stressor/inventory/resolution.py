@@ -130,7 +130,7 @@ def _is_name_taken(state: Path, inventory: Inventory) -> bool:
         return False
     try:
         return read_stored_uid(state, inventory) not in (None, inventory.cluster_uid)
-    except (ConfigError, OSError):
+    except ConfigError, OSError:
         return False  # The commands that need the lifeline file report the damage.
 
 
@@ -146,7 +146,7 @@ def _resolve_host_without_dns(host: Host, settings: Sequence[RouteSettings], res
 def _read_pins(state: Path, cluster: str) -> dict[str, tuple[Route, ...]]:
     try:
         return {host.name: host.routes for host in read_or_create_lifeline(state, cluster).hosts}
-    except (ConfigError, OSError):
+    except ConfigError, OSError:
         return {}  # The commands that need the lifeline file report the damage.
 
 

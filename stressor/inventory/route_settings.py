@@ -28,7 +28,7 @@ class RouteSettings:
     key_path: str | None = None
     host_key: str | None = None
     known_hosts_path: str | None = None
-    jumps: tuple["RouteSettings", ...] | None = None
+    jumps: tuple[RouteSettings, ...] | None = None
     proxy_command: str | None = None
     config_path: str | None = None
     options: tuple[str, ...] = ()

@@ -9,7 +9,6 @@ import re
 import shlex
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TypeVar
 
 from stressor.common.addresses import parse_ssh_destination
 from stressor.config import values
@@ -39,7 +38,6 @@ _SSH_OPTION = re.compile(r"(?P<name>\w+)(?:\s*=\s*|\s+)(?P<value>.*)")
 
 Hop = Mapping[str, object]
 PathResolver = Callable[[object], str | None]
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -205,7 +203,7 @@ def _require_list(value: object, example: str) -> list[object]:
     return value
 
 
-def _parse_items(label: str, items: Iterable[object], parse: Callable[[object], T]) -> tuple[T, ...]:
+def _parse_items[T](label: str, items: Iterable[object], parse: Callable[[object], T]) -> tuple[T, ...]:
     """Parse every item. Raises ValueError with all errors, each prefixed with its item number."""
     parsed, errors = list[T](), list[str]()
     for number, item in enumerate(items, 1):

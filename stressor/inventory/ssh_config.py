@@ -13,7 +13,7 @@ import threading
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from concurrent.futures import Future
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Any
 
 from stressor.common.addresses import is_ip_address
 from stressor.common.concurrency import Deadline
@@ -37,8 +37,6 @@ RESOLUTION_TIMEOUT_S = 30.0
 """Total time for all hosts of one resolver."""
 MAX_JUMPS = 8
 _ENVIRONMENT_VARIABLE = re.compile(r"\$\{(\w+)\}")
-
-T = TypeVar("T")
 
 
 class RouteResolver:
@@ -84,7 +82,7 @@ class RouteResolver:
             settings = RouteSettings(parse_host_address(name))
             options = self._query_options(settings, self._config_path or DEFAULT_SSH_CONFIG)
             hop = self._build_configured_hop(settings, options, None)
-        except (ResolutionError, ValueError):
+        except ResolutionError, ValueError:
             return False
         if hop.address != name.lower() or _get_option(options, "proxyjump") or _get_option(options, "proxycommand"):
             return True
@@ -246,7 +244,7 @@ class RouteResolver:
             raise ResolutionError(f"resolving all hosts took more than {RESOLUTION_TIMEOUT_S:g} s: check DNS")
         return min(timeout_s, self._deadline.remaining_s())
 
-    def _call_once(self, function: Callable[..., T], *arguments: Hashable) -> T:
+    def _call_once[T](self, function: Callable[..., T], *arguments: Hashable) -> T:
         """Call the function, or wait for the result or error of an equal call."""
         future: Future[T] = Future()
         with self._lock:

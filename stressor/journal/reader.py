@@ -92,10 +92,10 @@ class Journal:
     known_digest: JournalDigest | None = field(default=None, compare=False)
 
     @classmethod
-    def from_digest(cls, header: JournalHeader, digest: JournalDigest, is_truncated: bool) -> "Journal":
+    def from_digest(cls, header: JournalHeader, digest: JournalDigest, is_truncated: bool) -> Journal:
         return cls(header, digest.records, is_truncated, digest)
 
-    def with_record(self, record: JournalRecord) -> "Journal":
+    def with_record(self, record: JournalRecord) -> Journal:
         """Return this journal as if an infrequent `record` followed. A large one gains it only in its digest."""
         if not isinstance(self.records, _StoredRecords):
             return Journal(self.header, (*self.records, record), self.is_truncated)

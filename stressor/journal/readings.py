@@ -76,7 +76,8 @@ class Readings(Sequence[float | None]):
         return self._starts[-1] + len(self.values) - len(self._lengths_s)
 
     def __iter__(self) -> Iterator[float | None]:
-        return iter(self[:])
+        values: list[float | None] = self[:]
+        return iter(values)
 
     def __getitem__(self, index: int | slice) -> Any:
         if not isinstance(index, slice):

@@ -71,7 +71,7 @@ class HealthProbe:
             probe.close()
         return True
 
-    def stream_metrics(self, deadline_s: float) -> Generator[bytes, None, None]:
+    def stream_metrics(self, deadline_s: float) -> Generator[bytes]:
         """Stream the lines of /metrics, which can be many megabytes. Compression is not requested, to save server CPU.
 
         Raises KubeRefused if the status is not 200, and KubeError if the response is incomplete after `deadline_s`,
@@ -122,7 +122,7 @@ def _send_get(connection: HttpsConnection, path: str, deadline: Deadline, keep: 
     if connection.connect(deadline):
         try:
             return connection.send("GET", path, headers, deadline)
-        except (ConnectionError, RemoteError):
+        except ConnectionError, RemoteError:
             # The server may have closed the idle connection while the request was on its way.
             connection.close()
             connection.connect(deadline)

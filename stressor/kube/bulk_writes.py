@@ -4,7 +4,6 @@ import math
 import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
-from typing import TypeVar
 
 from stressor.errors import KubeError
 
@@ -13,10 +12,8 @@ MAX_WRITES_IN_FLIGHT = 10
 MAX_OVERLAPPING_WRITES_PER_S = 40.0
 """The cluster may just have tripped a gate. Only a server that has answered every write gets the next one sooner."""
 
-T = TypeVar("T")
 
-
-def send_writes(
+def send_writes[T](
     write: Callable[[T], None], resources: Iterable[T], *, start_within_s: float = math.inf
 ) -> dict[T, KubeError]:
     """Start `write` for each resource in order, and return the errors. `write` must have a deadline.

@@ -86,7 +86,7 @@ def is_closed_by_peer(idle_stream: Stream) -> bool:
         idle_stream.recv(1)
     except TimeoutError:
         return False
-    except (OSError, RemoteError):
+    except OSError, RemoteError:
         return True
     # Data, such as a last HTTP 408, also ends the connection: it would be taken for the next request's response.
     return True

@@ -52,7 +52,7 @@ def parse_exec_credential(output: bytes, api_version: str) -> Credential:
     """Parse a plugin's output. Raises ValueError, also if it contains no credential."""
     try:
         document = json.loads(output)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise ValueError("its output is not JSON") from None
     if not isinstance(document, dict) or not isinstance(status := document.get("status"), dict):
         raise ValueError("its output is not an ExecCredential with a status")
@@ -82,7 +82,7 @@ def _get_text(status: Mapping[str, object], name: str) -> str:
 def _parse_timestamp(text: str) -> float:
     try:
         return datetime.fromisoformat(text).timestamp()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise ValueError("status.expirationTimestamp is not an RFC 3339 time") from None
 
 
@@ -131,7 +131,7 @@ def mask_secrets(message: str, plugin: Mapping[str, Any]) -> str:
     return _TOKEN_LIKE.sub("***", message)
 
 
-def _wait_for_exit(process: "subprocess.Popen[bytes]", outputs: tuple[IO[bytes], ...], deadline_s: float) -> int:
+def _wait_for_exit(process: subprocess.Popen[bytes], outputs: tuple[IO[bytes], ...], deadline_s: float) -> int:
     deadline = Deadline.after(deadline_s)
     while not deadline.is_expired():
         with suppress(subprocess.TimeoutExpired):

@@ -59,7 +59,7 @@ def load_host_probe(remote: Remote, path: str, url: str, dial: Dialer, *, keep_s
         credential = Credential(client_pem=pem)
         credentials = ApiServerCredentials(StaticSource(credential), authority, name, name_is_fixed=True)
         credentials.get_tls_context(credential)
-    except (ConfigError, InvalidNodeError, OSError, ValueError, LookupError, TypeError, AttributeError):
+    except ConfigError, InvalidNodeError, OSError, ValueError, LookupError, TypeError, AttributeError:
         # The cause is dropped, because a parser's message may quote the key.
         raise KubeError(f"{path} is not a kubeconfig with a valid CA and client certificate") from None
     return HealthProbe(ApiTarget(url, credentials, dial), keep_s=keep_s)

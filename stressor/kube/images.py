@@ -22,7 +22,7 @@ class ImageReference:
     digest: str
     is_short: bool
 
-    def is_satisfied_by(self, other: "ImageReference") -> bool:
+    def is_satisfied_by(self, other: ImageReference) -> bool:
         """Return whether a node's image satisfies this reference.
 
         A short name also matches images built on the node (localhost/ in podman and CRI-O).

@@ -10,7 +10,7 @@ import os
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from importlib.util import find_spec
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import urlsplit
 
 from stressor.common import userfile
@@ -28,7 +28,6 @@ from stressor.kube.kubeconfig_parse import (
 )
 from stressor.kube.model import KubeLogin
 
-T = TypeVar("T")
 _INTERACTIVE_MODES = ("Never", "IfAvailable", "Always")
 _PROXY_SCHEMES = ("http", "https", "socks5")
 SERVICE_ACCOUNT_DIR = "/var/run/secrets/kubernetes.io/serviceaccount"
@@ -150,7 +149,7 @@ def _read_all(paths: tuple[str, ...], *, must_exist: bool) -> tuple[list[Kubecon
     return files, tuple(missing)
 
 
-def _merge_entries(parts: list[Mapping[str, T]]) -> dict[str, T]:
+def _merge_entries[T](parts: list[Mapping[str, T]]) -> dict[str, T]:
     """Merge entries by name. The first definition wins as a whole."""
     return {name: entry for part in reversed(parts) for name, entry in part.items()}
 
@@ -429,7 +428,7 @@ def parse_certificate_expiry(pem: bytes) -> float | None:
 
     try:
         return x509.load_pem_x509_certificate(pem).not_valid_after_utc.timestamp()
-    except (ValueError, x509.InvalidVersion):
+    except ValueError, x509.InvalidVersion:
         return None
 
 
@@ -440,7 +439,7 @@ def parse_token_expiry(token: str) -> float | None:
         return None
     try:
         claims = json.loads(base64.urlsafe_b64decode(parts[1] + "=" * (-len(parts[1]) % 4)))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     expiry = claims.get("exp") if isinstance(claims, dict) else None
     if isinstance(expiry, bool) or not isinstance(expiry, int | float):

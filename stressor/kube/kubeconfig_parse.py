@@ -12,7 +12,7 @@ import os
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import TypeVar
+from typing import Any
 
 import yaml
 
@@ -51,10 +51,10 @@ class InvalidNodeError(Exception):
 class _GoLoader(yaml.SafeLoader):
     """Gives plain scalars the types that Go's YAML reader gives them."""
 
-    def resolve(self, kind: type[yaml.Node], value: str, implicit: tuple[bool, bool]) -> str:
+    def resolve(self, kind: Any, value: Any, implicit: Any) -> str:
         if kind is yaml.ScalarNode and implicit[0]:
             return _CORE + _infer_scalar_type(value)
-        return super().resolve(kind, value, implicit)  # type: ignore[no-any-return,no-untyped-call]
+        return super().resolve(kind, value, implicit)
 
 
 def _infer_scalar_type(value: str) -> str:
@@ -208,7 +208,6 @@ def _decode_base64(node: yaml.Node, text: str) -> bytes:
         raise InvalidNodeError(node, "is not base64") from error
 
 
-T = TypeVar("T")
 EXEC_EXTENSION = "client.authentication.k8s.io/exec"
 _OLD_EXEC_VERSIONS = frozenset(f"client.authentication.k8s.io/{version}" for version in ("v1alpha1", "v1beta1"))
 
@@ -329,7 +328,7 @@ class _EntryParser:
 
     path: str
 
-    def parse_entries(self, node: yaml.Node | None, key: str, read: Callable[[str, str, Fields], T]) -> dict[str, T]:
+    def parse_entries[T](self, node: yaml.Node | None, key: str, read: Callable[[str, str, Fields], T]) -> dict[str, T]:
         entries: dict[str, T] = {}
         for item in parse_list(node):
             mapping = parse_mapping(item)

@@ -43,7 +43,7 @@ def _read_preference(path: str) -> Mapping[str, Any]:
     """Return the file's first Preference. Raises ConfigError and ValueError."""
     try:
         documents = [document for document in yaml.safe_load_all(userfile.load_text(path)) if document is not None]
-    except (yaml.YAMLError, RecursionError):
+    except yaml.YAMLError, RecursionError:
         raise ValueError("it is not valid YAML") from None
     for document in documents:
         if isinstance(document, dict) and document.get("kind") == "Preference":

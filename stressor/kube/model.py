@@ -135,7 +135,7 @@ class NodeRequests:
     addresses: int = 0
     containers: int = 0
     images: tuple[tuple[str, str], ...] = ()
-    without_load: "NodeRequests | None" = None
+    without_load: NodeRequests | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -491,7 +491,7 @@ class RunNamespace:
 class Kube(Protocol):
     """Thread-safe access to one cluster. Methods that take a `run` raise ValueError for an invalid run ID."""
 
-    def copy_with_throttling_allowance(self) -> "Kube":
+    def copy_with_throttling_allowance(self) -> Kube:
         """Return a client on the same connections. Once an operation is throttled, its deadline grows by 32 s.
 
         That is the longest Retry-After. It is for the checks before a run: a run's own time limits have no such margin.

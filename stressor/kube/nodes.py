@@ -1,7 +1,7 @@
 """Match inventory hosts to Kubernetes nodes, and recognise Windows nodes and managed services."""
 
 from collections.abc import Iterable
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from stressor.kube.model import NodeFacts
 from stressor.model import Host, Role
@@ -29,16 +29,13 @@ class NodeIdentity(Protocol):
     def addresses(self) -> tuple[str, ...]: ...
 
 
-N = TypeVar("N", bound=NodeIdentity)
-
-
 def is_same_node(host: Host, name: str, addresses: Iterable[str]) -> bool:
     """Return whether `host` matches the node by name or by any route address. Either can differ."""
     route_addresses = {route.address for route in host.routes}
     return host.name == name or not route_addresses.isdisjoint(addresses)
 
 
-def match_nodes(hosts: Iterable[Host], nodes: Iterable[N]) -> dict[str, N]:
+def match_nodes[N: NodeIdentity](hosts: Iterable[Host], nodes: Iterable[N]) -> dict[str, N]:
     """Map host names to nodes in linear time. Names take precedence over addresses; unmatched hosts are omitted."""
     by_name, by_address = dict[str, N](), dict[str, N]()
     for node in nodes:

@@ -58,7 +58,7 @@ def parse_docker_config(text: str, image: str) -> PullSecret:
     """Take only the logins for the image's registry, so that no other reaches the cluster. Raises ValueError."""
     try:
         config = json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise ValueError("not a docker config file: invalid JSON") from None
     auths = config.get("auths", {}) if isinstance(config, dict) else None
     if not isinstance(auths, dict):

@@ -6,7 +6,6 @@ have taken effect. The latency probe, the health gates and API load have their o
 
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 from stressor.kube.model import KubeThrottled
 
@@ -17,10 +16,10 @@ MIN_WAIT_S = 0.2
 MIN_RESPONSE_S = 0.5
 """A repeat that has less time would turn a certain refusal into a timeout, whose effect is unknown."""
 
-T = TypeVar("T")
 
-
-def repeat_while_throttled(request: Callable[[], T], limit_s: float, wait: Callable[[float], None] = time.sleep) -> T:
+def repeat_while_throttled[T](
+    request: Callable[[], T], limit_s: float, wait: Callable[[float], None] = time.sleep
+) -> T:
     """Call `request` until it is not throttled. Raises KubeThrottled at once if a wait does not fit into `limit_s`.
 
     `wait` gets the seconds to wait, and raises to cancel the repeat.

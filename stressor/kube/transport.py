@@ -113,7 +113,7 @@ def _parse_status(body: bytes) -> dict[str, Any]:
     """Return the fields of a Status object. A proxy's error page has none."""
     try:
         parsed = json.loads(body)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
     return parsed if isinstance(parsed, dict) else {}
 

@@ -33,7 +33,7 @@ def compute_cpu_cores(facts: ScriptFacts) -> float | None:
     cgroups = _group_cgroup_files(facts)
     try:
         limits = [limit for files in cgroups for limit in _list_cpu_limits(files)]
-    except (ValueError, ZeroDivisionError):
+    except ValueError, ZeroDivisionError:
         return None
     return (min((float(len(facts.get_all("cpu"))), *limits)) or None) if cgroups else None
 
@@ -45,7 +45,7 @@ def compute_fillable_bytes(facts: ScriptFacts, kubelet: KubeletConfig | None) ->
     try:
         total, available = _parse_host_memory(facts)
         pools = [(total, available), *(pool for files in cgroups for pool in _list_memory_pools(files, total))]
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return None
     threshold = _parse_threshold_bytes(kubelet, total)
     fillable = min(

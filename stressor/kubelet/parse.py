@@ -46,7 +46,7 @@ def parse_configz(document: Mapping[str, Any]) -> KubeletConfig | None:
     """Parse a /configz response. Return None if it is malformed."""
     try:
         return _build_kubelet_config(document["kubeletconfig"])
-    except (KeyError, TypeError, ValueError, AttributeError):
+    except KeyError, TypeError, ValueError, AttributeError:
         return None
 
 

@@ -1,14 +1,12 @@
 """The `stressor lab` commands. Progress goes to stderr and results to stdout."""
 
-from __future__ import annotations
-
 import functools
 import json
 import time
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -22,7 +20,6 @@ from stressor.lab.paths import LabPaths, resolve_lab_paths
 from stressor.lab.presets import PROFILES, Flavour, ProfileName
 from stressor.lab.state import LabState, hold_lab_lock
 
-_F = TypeVar("_F", bound=Callable[..., Any])
 _PROFILE_CHOICE = click.Choice([member.value for member in ProfileName])
 
 
@@ -36,7 +33,7 @@ def _make_progress_printer() -> Callable[[str], None]:
     return print_progress
 
 
-def _handle_lab_errors(function: _F) -> _F:
+def _handle_lab_errors[F: Callable[..., Any]](function: F) -> F:
     """Turn lab errors into a message on stderr and their exit code."""
 
     @functools.wraps(function)

@@ -1,7 +1,5 @@
 """Find, stop and start the Kubernetes components on a lab host."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Callable, Mapping, Sequence

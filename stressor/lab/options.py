@@ -2,17 +2,15 @@
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
 from stressor.lab.paths import BINARIES_VARIABLE
 from stressor.lab.versions import DEFAULT_ETCD, DEFAULT_KUBERNETES, ETCD_RELEASES, KUBERNETES_VERSIONS
 
-_F = TypeVar("_F", bound=Callable[..., Any])
 
-
-def add_version_options(function: _F) -> _F:
+def add_version_options[F: Callable[..., Any]](function: F) -> F:
     """Add the parameters `kubernetes_version`, `etcd_version` and `binaries`, each None unless it is given."""
     kubernetes_option = click.option(
         "--kubernetes-version",

@@ -1,7 +1,5 @@
 """The lab's file paths, and its fixed host names and addresses."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass

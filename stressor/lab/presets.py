@@ -4,8 +4,6 @@ The `rke2` flavour imitates RKE2's paths and static pods (see `stressor.lab.rke2
 `rke2-server.service`. With KillMode=process, a stop ends containerd and the kubelet but not the containers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum

@@ -38,7 +38,7 @@ def read_delay_ms(path: Path) -> float:
     """Return the configured delay, or the default if it is unreadable or out of range."""
     try:
         value = float(path.read_text())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return DEFAULT_DELAY_MS
     return value if 0.0 <= value <= MAX_DELAY_MS else DEFAULT_DELAY_MS
 

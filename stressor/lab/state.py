@@ -4,8 +4,6 @@ Each resource is recorded before it is created, so `down` finds every process, m
 however `up` ended. Removing a resource that was never created succeeds.
 """
 
-from __future__ import annotations
-
 import fcntl
 import json
 import os
@@ -88,7 +86,7 @@ def read_start_time(pid: int) -> int | None:
     """Start time of `pid` in clock ticks after boot, or None when there is no such process."""
     try:
         text = Path(f"/proc/{pid}/stat").read_text(errors="replace")
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return None
     fields = text.rpartition(")")[2].split()
     return None if fields[0] in "ZX" else int(fields[19])

@@ -1,7 +1,5 @@
 """`lab up`: start a healthy cluster from the cached artifacts, recording every resource."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable, Iterable

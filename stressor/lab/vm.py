@@ -4,8 +4,6 @@ They are emulated in software and slow, and are for tests that containers cannot
 machine, and can reach only the ports that they are given.
 """
 
-from __future__ import annotations
-
 import hashlib
 import shutil
 import signal

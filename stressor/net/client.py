@@ -84,7 +84,7 @@ class WebClient:
     proxy: Proxy | None = None
     connection_advice: str = ""
 
-    def apply_proxy_choice(self, uses_proxy: bool, setting: str) -> "WebClient":
+    def apply_proxy_choice(self, uses_proxy: bool, setting: str) -> WebClient:
         """Return the client with the environment's proxy, or with the advice to opt in by `setting`.
 
         Raises ValueError for an invalid variable.

@@ -13,7 +13,6 @@ from dataclasses import dataclass
 from datetime import UTC
 from email.utils import parsedate_to_datetime
 from functools import partial
-from typing import TypeVar
 
 from stressor import USER_AGENT
 from stressor.common.concurrency import Deadline
@@ -47,7 +46,7 @@ def parse_retry_after(header: str, now_unix_s: float) -> float:
     try:
         date = parsedate_to_datetime(header)
         return max(0.0, date.replace(tzinfo=date.tzinfo or UTC).timestamp() - now_unix_s)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return 0.0
 
 
@@ -118,9 +117,7 @@ def request_status(
         return response.status
 
 
-def stream_post_lines(
-    stream: Stream, path: str, body: bytes, *, host: str, silence_s: float
-) -> Generator[bytes, None, None]:
+def stream_post_lines(stream: Stream, path: str, body: bytes, *, host: str, silence_s: float) -> Generator[bytes]:
     """Send a POST and yield the lines of a response that is too large to buffer.
 
     Raises TimeoutError after `silence_s` without data; HttpError for an error status or a truncated
@@ -262,8 +259,6 @@ class _StreamReader(io.RawIOBase):
         return len(data)
 
 
-T = TypeVar("T")
-
 _NO_CHECK_TIME = ssl.VerifyFlags(0x200000)
 """OpenSSL's X509_V_FLAG_NO_CHECK_TIME. An expired certificate must be diagnosed, not fail the connection."""
 
@@ -343,7 +338,7 @@ class TlsStream:
         """Close the underlying stream without waiting for a TLS shutdown."""
         self._stream.close()
 
-    def _pump_until_done(self, step: Callable[[], T]) -> T:
+    def _pump_until_done[T](self, step: Callable[[], T]) -> T:
         """Repeat `step` until it needs nothing more from the peer."""
         while True:
             try:

@@ -10,7 +10,7 @@ def create_verifying_context(authorities: bytes | None = None, client_pem: bytes
 
     It presents the certificate and key in `client_pem`, which stay in memory. Raises OSError or ValueError.
     """
-    # From Python 3.13, the default contexts of ssl and urllib3 set VERIFY_X509_STRICT. That rejects certificates
+    # The default contexts of ssl and urllib3 set VERIFY_X509_STRICT. That rejects certificates
     # without key identifiers, which older clusters have and kubectl accepts. Chain, dates and name are still verified.
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     # Like kubectl, accept an intermediate CA as the trust anchor.

@@ -345,7 +345,7 @@ def request_endpoint(
 
 def stream_endpoint_lines(
     remote: Remote, endpoint: HostEndpoint, path: str, body: bytes, *, silence_s: float
-) -> Generator[bytes, None, None]:
+) -> Generator[bytes]:
     """POST `body` and yield the response's lines. Needs forwarding: there is no curl fallback.
 
     `silence_s` is the longest allowed pause between chunks. Raises RemoteError or TimeoutError.
@@ -373,7 +373,7 @@ def fetch_peer_certificate(remote: Remote, endpoint: HostEndpoint, *, deadline_s
     stream.settimeout(deadline.remaining_s())
     try:
         return TlsStream(stream, endpoint.tls).do_handshake()
-    except (RemoteError, TimeoutError):
+    except RemoteError, TimeoutError:
         return None
     finally:
         stream.close()

@@ -48,7 +48,7 @@ class Notifier:
     _subject: RunSubject = UNKNOWN_SUBJECT
 
     @classmethod
-    def from_file(cls, path: str | None) -> "Notifier":
+    def from_file(cls, path: str | None) -> Notifier:
         """Raises ConfigError with every error in the file."""
         return cls() if path is None else cls(load_notify_config(Path(path), os.environ))
 

@@ -89,7 +89,7 @@ class NightlyResult:
     problem: str = ""
     history: HistoryVerdict = field(default_factory=HistoryVerdict)
     updates: Sequence[Regression] = ()
-    rerun: "NightlyResult | None" = None
+    rerun: NightlyResult | None = None
     rerun_checks: Mapping[str, RerunCheck] = field(default_factory=dict)
     unmeasured: Mapping[str, str] = field(default_factory=dict)
     refusal_code: str | None = None

@@ -76,7 +76,7 @@ def silence_local_run(
 
 
 @contextmanager
-def _run_watcher(watcher: "_SilenceWatcher", work: Callable[[], None], warn: Callable[[str], None]) -> Iterator[None]:
+def _run_watcher(watcher: _SilenceWatcher, work: Callable[[], None], warn: Callable[[str], None]) -> Iterator[None]:
     try:
         threading.Thread(target=watcher.run, args=(work,), name="silences", daemon=True).start()
     except RuntimeError:
@@ -162,7 +162,7 @@ def read_started_run(journal: Path) -> SilencedRun | None:
 def is_live_child(pid: int) -> bool:
     try:
         state, parent, *_ = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     return state != "Z" and int(parent) == os.getpid()
 

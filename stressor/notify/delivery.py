@@ -11,7 +11,6 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 from stressor.common.concurrency import Deadline
 from stressor.common.text import format_timestamp
@@ -20,8 +19,6 @@ from stressor.notify.config import Webhook, WebhookFormat
 from stressor.notify.outbox import MAX_STORED_MESSAGES, Claim, Outbox, WebhookMessage
 from stressor.ssh.dialer import try_start_thread
 from stressor.state.lifeline import get_state_dir
-
-T = TypeVar("T")
 
 DISK_BUDGET_SHARE = 0.15
 MAX_DISK_WAIT_S = 5.0
@@ -187,7 +184,7 @@ def _build_body(message: WebhookMessage) -> bytes:
     return messages.mark_json_message_delayed(message.body, message.run, message.created_unix_s)
 
 
-def _start_disk_call(call: Callable[[], T]) -> Future[T]:
+def _start_disk_call[T](call: Callable[[], T]) -> Future[T]:
     """Run `call` in a daemon thread, which a hung disk can block without blocking the exit."""
     future: Future[T] = Future()
 

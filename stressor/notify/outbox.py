@@ -73,7 +73,7 @@ class Outbox:
                     # NFS locks only a file that is open for writing.
                     file = locks.enter_context(open(path, "r+b", opener=open_private))
                     fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                except (FileNotFoundError, BlockingIOError):
+                except FileNotFoundError, BlockingIOError:
                     continue
                 # Another process may have sent and removed the message between the open and the lock.
                 if os.fstat(file.fileno()).st_nlink == 0:

@@ -27,7 +27,7 @@ _INPUT_ADAPTER = TypeAdapter(dict[str, list[WebhookMessage]])
 
 def start_resender(
     config: Path, log: Path, cluster: str, unstored: dict[str, list[WebhookMessage]]
-) -> "subprocess.Popen[bytes]":
+) -> subprocess.Popen[bytes]:
     """Start the child process for the webhooks that `unstored` names. Raises OSError."""
     with open(create_memory_file("stressor-notify"), "r+b") as stdin:
         stdin.write(_INPUT_ADAPTER.dump_json(unstored))

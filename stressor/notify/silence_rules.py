@@ -173,7 +173,7 @@ def parse_silence_id(status: int, body: bytes) -> str:
 def _parse_response(status: int, body: bytes) -> Mapping[str, object]:
     try:
         document = json.loads(body) if status == 200 else {}
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
     return document if isinstance(document, dict) else {}
 

@@ -128,7 +128,7 @@ def apply_overrides(document: YamlDocument, overrides: SuiteOverrides) -> YamlDo
     return replace(document, data={**data, "phases": phases}, options=options)
 
 
-def _set_soak_durations(editors: Sequence["_PhaseEditor"], soak_for_s: float) -> None:
+def _set_soak_durations(editors: Sequence[_PhaseEditor], soak_for_s: float) -> None:
     option = f"--for {format_duration_literal(soak_for_s)}"
     soaks = [editor for editor in editors if str(editor.phase.get("kind")) in SOAK_KINDS]
     if not soaks:

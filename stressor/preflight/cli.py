@@ -1,7 +1,5 @@
 """`stressor preflight`: check that load can start safely and can be stopped."""
 
-from __future__ import annotations
-
 import json
 import os
 import sys

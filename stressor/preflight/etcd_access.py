@@ -5,7 +5,6 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
-from typing import TypeVar
 
 from stressor.common.checks import Check, CheckFinding
 from stressor.common.phase_change import PhaseChange, format_set_options
@@ -33,8 +32,6 @@ from stressor.workloads.control_plane.etcdctl_driver import (
 )
 from stressor.workloads.control_plane.gateway_driver import EtcdGateway
 from stressor.workloads.control_plane.planning import list_etcd_write_steps
-
-T = TypeVar("T")
 
 ETCDCTL_CHECK = "etcdctl"
 _ETCDCTL = Check(ETCDCTL_CHECK)
@@ -143,7 +140,7 @@ def _find_nodes_with_keys(journal: Path) -> Mapping[str, bool]:
             # Skip the samples, which make up most of a journal.
             relevant = [line for line in iterate_lines(file) if any(kind in line for kind in _RELEVANT_RECORDS)]
         phases = collect_evidence(parse_journal(b"".join((header, *relevant)), str(journal)))
-    except (JournalError, ValueError):
+    except JournalError, ValueError:
         return {}
     steps = (step for phase in phases if phase.kind == control_plane_spec.KIND for step in phase.steps)
     unclean = (step for step in steps if count_leftover_keys(step) != 0)
@@ -165,7 +162,7 @@ def locate_etcdctls(hosts: Sequence[Host]) -> dict[str, Etcdctl | EtcdAccessProb
     return _map_members(hosts, locate_etcdctl)
 
 
-def _map_members(hosts: Sequence[Host], find: Callable[[Remote, MemberFacts], T]) -> dict[str, T]:
+def _map_members[T](hosts: Sequence[Host], find: Callable[[Remote, MemberFacts], T]) -> dict[str, T]:
     """Call `find` on each host with the facts of its etcd member."""
     if not hosts:
         return {}

@@ -72,7 +72,7 @@ def fetch_unavailable_workers(inventory: Inventory) -> tuple[ExcludedNode, ...]:
             return ()
         expected_uid = inventory.cluster_uid or read_stored_uid(get_state_dir(os.environ), inventory)
         return unavailable if expected_uid in (None, kube.get_cluster_uid(deadline_s=API_DEADLINE_S)) else ()
-    except (ConfigError, KubeError):
+    except ConfigError, KubeError:
         return ()
 
 

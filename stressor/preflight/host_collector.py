@@ -14,7 +14,7 @@ from concurrent.futures import Future, ThreadPoolExecutor, as_completed
 from contextlib import closing
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import TypeGuard, TypeVar
+from typing import TypeGuard
 
 from stressor.abort.kill import KILL_DEADLINE_S
 from stressor.cluster.host_merge import SshLogin, list_logins
@@ -111,7 +111,6 @@ NO_SHELL_REASONS = frozenset({UnreachableReason.PROTOCOL, UnreachableReason.FORB
 refused session as LOST. If the jump host is really at fault, the logins of the hosts behind it fail."""
 SUDO = ("sudo", "-n", "--")
 
-T = TypeVar("T")
 Connect = Callable[[Host, int], Remote]
 Clock = Callable[[], float]
 
@@ -123,7 +122,7 @@ class HostBudget:
     now_s: Clock
     remaining_s: float = HOST_DEADLINE_S
 
-    def run_timed(self, call: Callable[[float], T], max_s: float) -> tuple[T, float]:
+    def run_timed[T](self, call: Callable[[float], T], max_s: float) -> tuple[T, float]:
         """Run `call` with its allowed seconds, and return its result and duration."""
         started_s = self.now_s()
         outcome = call(max(min(max_s, self.remaining_s), 0.001))
@@ -256,7 +255,7 @@ class HostInspector:
     def _filter_findings(self, findings: tuple[CheckFinding, ...]) -> tuple[CheckFinding, ...]:
         return tuple(f for f in findings if self.is_selected(f.check) or f.level is CheckLevel.FAIL)
 
-    def _try_route(self, host: Host, route: int, budget: HostBudget, on_login: "OnLogin | None") -> RouteResult:
+    def _try_route(self, host: Host, route: int, budget: HostBudget, on_login: OnLogin | None) -> RouteResult:
         """Log in on a route and, on success, run `on_login` over the same connection."""
         route_info = host.routes[route]
         attempt_template = ssh.LoginAttempt(

@@ -23,7 +23,7 @@ def check_profiles(plan: Plan | None, inventory: Inventory, servers: ApiServers 
         return ()
     try:
         kube = open_pinned_cluster(inventory)
-    except (ConfigError, KubeError):
+    except ConfigError, KubeError:
         return (_CHECK.skip("the cluster's API cannot be used"),)  # The API checks say why.
     findings = []
     with ExitStack() as stack:

@@ -507,7 +507,7 @@ def _read_live_kubelets(
             if is_enabled
             else {}
         )
-    except (ConfigError, KubeError):
+    except ConfigError, KubeError:
         return {}
 
 

@@ -145,7 +145,7 @@ class ProbeEngine:
     def _get_rate_per_s(self) -> float:
         return min(self.settings.rate_per_s, self.grant.rate_per_s or math.inf)
 
-    def _dispatch_request(self, client: "_ServerClient", due: _DueRequest, now_s: float) -> None:
+    def _dispatch_request(self, client: _ServerClient, due: _DueRequest, now_s: float) -> None:
         verb = ProbeVerb.GET if due.verb is ProbeVerb.WRITE and not self.grant.may_write else due.verb
         if not self.is_granted(verb, due.due_s):
             return

@@ -10,7 +10,7 @@ def describe_http_error(status: int, body: bytes) -> str:
     message = body.decode(errors="replace")
     try:
         document = json.loads(message)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         document = None
     if isinstance(document, dict):
         message = str(document.get("message") or "")

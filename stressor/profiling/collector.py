@@ -347,7 +347,7 @@ def _fetch_api_version(target: ApiTarget) -> str:
     try:
         _, body = fetch_path(target, "/version", deadline_s=VERSION_TIMEOUT_S, limit_bytes=MAX_VERSION_BYTES)
         return str(json.loads(body)["gitVersion"])
-    except (KubeError, ValueError, KeyError, TypeError):
+    except KubeError, ValueError, KeyError, TypeError:
         return ""
 
 

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 from ipaddress import ip_address
-from typing import Any, TypeVar, get_origin
+from typing import Any, get_origin
 
 from stressor import wire
 from stressor.common import parse_limits
@@ -93,8 +93,6 @@ def explain_http_error(
         return ProfileProblem("unauthorized: the credentials were rejected", RBAC_COMMAND)
     return ProfileProblem(f"HTTP {status}: {message or 'empty response'}")
 
-
-T = TypeVar("T", "ProfileCollection", "ProfileRecording")
 
 INDEX_FILE = "collection.json"
 INDEX_SCHEMA = 1
@@ -185,7 +183,7 @@ def _parse_recording(data: dict[str, Any]) -> ProfileRecording:
     return _check_field_types(wire.from_dict(ProfileRecording, {**data, **enums}))
 
 
-def _check_field_types(record: T) -> T:
+def _check_field_types[T: ("ProfileCollection", "ProfileRecording")](record: T) -> T:
     """Return `record` if every field has its declared type. Raises TypeError."""
     for field in wire.get_fields(type(record)):
         expected = get_origin(field.annotation) or field.annotation
@@ -251,7 +249,7 @@ def find_port_owner(rows: str, port: int) -> PortOwner | None:
             address, _, number = columns[1].partition(":")
             if int(number, 16) == port:
                 return PortOwner(_parse_hex_address(address), int(columns[7]))
-        except (IndexError, ValueError):
+        except IndexError, ValueError:
             continue
     return None
 

@@ -243,8 +243,8 @@ class _Tables:
     """
 
     sample_types: list[tuple[int, int]] = field(default_factory=list)
-    string_starts: "array[int]" = field(default_factory=lambda: array("I"))
-    string_ends: "array[int]" = field(default_factory=lambda: array("I"))
+    string_starts: array[int] = field(default_factory=lambda: array("I"))
+    string_ends: array[int] = field(default_factory=lambda: array("I"))
     functions: dict[int, int] = field(default_factory=dict)
     locations: dict[int, tuple[int, ...]] = field(default_factory=dict)
     lines: int = 0

@@ -10,7 +10,6 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
-from typing import TypeVar
 from urllib.parse import quote
 
 from stressor.common import userfile
@@ -26,8 +25,6 @@ from stressor.profiling.model import (
 )
 from stressor.profiling.pprof import MAX_PROFILE_BYTES, CpuProfile, decode_profile, read_program_name
 from stressor.workloads.base.process_costs import ReadingPoint
-
-T = TypeVar("T")
 
 MAX_COLLECTIONS_PER_PHASE = 30
 """Collections kept per phase, so that ad hoc recordings do not displace the good nightly runs. A regression is reported
@@ -174,7 +171,7 @@ def read_profile_program(path: Path) -> str:
     return _parse_file(path, read_program_name)
 
 
-def _parse_file(path: Path, parse: Callable[[bytes], T]) -> T:
+def _parse_file[T](path: Path, parse: Callable[[bytes], T]) -> T:
     try:
         return parse(userfile.read_bytes(path, MAX_PROFILE_BYTES))
     except OSError as error:

@@ -164,7 +164,7 @@ def _is_range_too_short(
             *_build_request(text, build_evaluation_grid(span, 0.0, 0.0), remaining_s), remaining_s
         )
         return bool(parse_query_response(response.status, response.body).series)
-    except (ValueError, RemoteError):
+    except ValueError, RemoteError:
         return False
 
 

@@ -45,7 +45,7 @@ class QueryVariable:
     kind: VariableKind
     token: str
 
-    def with_value(self, text: str) -> "QueryVariable":
+    def with_value(self, text: str) -> QueryVariable:
         """Return a copy with another value. Raises ValueError."""
         return QueryVariable(self.kind, _build_token(self.kind, text))
 

@@ -8,7 +8,7 @@ from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from stressor.cluster.connect import open_pinned_cluster
 from stressor.cluster.routes import Connect
@@ -46,10 +46,8 @@ NODE_PROXY_ACCESS = AccessQuery("get", "nodes", subresource="proxy")
 TIME_LIMIT_REACHED = "not queried: the time limit was reached (--timeout)"
 _NOT_ALLOWED = "these credentials may not get nodes/proxy"
 
-T = TypeVar("T")
 
-
-def query_kubelets(
+def query_kubelets[T](
     kube: Kube, nodes: Iterable[NodeFacts], query: Callable[[str, Deadline], T], deadline_s: float
 ) -> Mapping[str, T | str]:
     """Call `query` for each node within `deadline_s` in total, Ready nodes first. Returns results or reasons.
@@ -190,7 +188,7 @@ def _fetch_feature_gates(kube: Kube, node: str, deadline: Deadline) -> FeatureGa
         document: Any = kube.read_configz(node, deadline_s=min(deadline.remaining_s(), CONFIGZ_TIMEOUT_S))
         gates = document["kubeletconfig"].get("featureGates") or {}
         return {str(name): on for name, on in gates.items() if isinstance(on, bool)}
-    except (KubeError, KeyError, TypeError, AttributeError):
+    except KubeError, KeyError, TypeError, AttributeError:
         return None
 
 

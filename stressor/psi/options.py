@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from dataclasses import dataclass, fields
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -63,10 +63,9 @@ class ExperimentOptions:
     observe_s: float
 
 
-_Options = TypeVar("_Options", RebootOptions, MetricsSourceOptions, CrossoverOptions, ExperimentOptions)
-
-
-def build_options(options_type: type[_Options], params: dict[str, Any]) -> _Options:
+def build_options[Options: (RebootOptions, MetricsSourceOptions, CrossoverOptions, ExperimentOptions)](
+    options_type: type[Options], params: dict[str, Any]
+) -> Options:
     """Build the dataclass `options_type` from the command parameters that match its fields."""
     return options_type(**{field.name: params[field.name] for field in fields(options_type)})
 

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from stressor.stats.changepoint import ChangeStatus
 
@@ -49,10 +49,7 @@ class Change(Protocol):
     def status(self) -> ChangeStatus: ...
 
 
-C = TypeVar("C", bound=Change)
-
-
-def find_acknowledged(ack: Ack, runs: Sequence[str], regressions: Iterable[C]) -> C | None:
+def find_acknowledged[C: Change](ack: Ack, runs: Sequence[str], regressions: Iterable[C]) -> C | None:
     """Return the regression nearest to the ack's run. None if that is resolved: an ack covers no recurrence."""
     if ack.run not in runs:
         return None

@@ -1,7 +1,5 @@
 """`stressor changepoints`: find the run in which a metric regressed, from the history or from result files."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path

@@ -96,5 +96,5 @@ def parse_comparisons(text: str) -> dict[str, ProfileComparison]:
         data = json.loads(text)
         is_current = data["version"] == __version__
         return TypeAdapter(dict[str, ProfileComparison]).validate_python(data["profiles"]) if is_current else {}
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         return {}

@@ -2,15 +2,12 @@
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import TypeVar
 
 from stressor.errors import ConfigError
 from stressor.regression.model import RunHistory, apply_default_precision
 from stressor.stats.changepoint import DetectionRules, WorseDirection
 from stressor.tables.model import normalize_text
 from stressor.tables.records import parse_precision, parse_worse
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,7 +20,7 @@ class RuleOverrides:
     has_default_precision: bool = False
 
     @classmethod
-    def from_options(cls, directions: Sequence[str], precisions: Sequence[str], max_p: float) -> "RuleOverrides":
+    def from_options(cls, directions: Sequence[str], precisions: Sequence[str], max_p: float) -> RuleOverrides:
         """Raises ConfigError for a malformed option."""
         worse, default_worse = _parse_rule_option("--worse", directions, parse_worse)
         precision, default_precision = _parse_rule_option("--precision", precisions, parse_precision)
@@ -47,7 +44,7 @@ class RuleOverrides:
 DEFAULT_RULES = RuleOverrides(DetectionRules(), {}, {})
 
 
-def _parse_rule_option(
+def _parse_rule_option[T](
     option: str, arguments: Sequence[str], parse: Callable[[object], T]
 ) -> tuple[dict[str, T], T | None]:
     """Return the values given for named metrics, and the default."""

@@ -84,7 +84,7 @@ def parse_assignments(pairs: Sequence[str]) -> dict[str, str]:
     return {name: value for name, _, value in (pair.partition("=") for pair in pairs)}
 
 
-def _resolve_spans(run: str | None, start: str | None, end: str | None) -> tuple[str, "tuple[TimeSpan, ...]"]:
+def _resolve_spans(run: str | None, start: str | None, end: str | None) -> tuple[str, tuple[TimeSpan, ...]]:
     """Return the run ID (empty for an explicit time range) and the spans to query."""
     from stressor.prometheus.query import TimeSpan
 
@@ -101,7 +101,7 @@ def _resolve_spans(run: str | None, start: str | None, end: str | None) -> tuple
     return "", (span,)
 
 
-def load_phase_spans(run: str | None) -> tuple[str, "tuple[TimeSpan, ...]"]:
+def load_phase_spans(run: str | None) -> tuple[str, tuple[TimeSpan, ...]]:
     """Return the ID of `run` (default: the latest) and its phases' load times. Raises ConfigError."""
     from stressor.journal.reader import read_journal
     from stressor.report.phases import get_phase_spans

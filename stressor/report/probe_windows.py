@@ -78,7 +78,7 @@ def _parse_window(data: RecordData) -> Iterator[ProbeWindow]:
 def _parse_counts(entries: Any) -> tuple[tuple[int, int], ...] | None:
     try:
         return tuple(starmap(_parse_bucket, entries)) if isinstance(entries, list | zip) else None
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return None
 
 

@@ -7,7 +7,7 @@ import sys
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from enum import StrEnum
-from typing import Any, TypeVar, get_args, get_origin
+from typing import Any, get_args, get_origin
 
 from stressor import wire
 from stressor.common.phase_change import PhaseChange
@@ -52,8 +52,6 @@ from stressor.report.model import (
 from stressor.signals.etcd import DB_SIZE_SIGNAL
 from stressor.workloads.base.analysis import decode_record
 
-T = TypeVar("T")
-
 
 def get_number(data: RecordData, key: str) -> float | None:
     """Return a finite number, or None."""
@@ -93,7 +91,7 @@ def get_mappings(data: RecordData, key: str) -> tuple[RecordData, ...]:
     return tuple(item for item in value if isinstance(item, dict)) if isinstance(value, list) else ()
 
 
-def decode_fields(cls: type[T], data: RecordData) -> T:
+def decode_fields[T](cls: type[T], data: RecordData) -> T:
     """Build one of `_LENIENT_CLASSES` by its wire names. A damaged field loses only itself."""
     return cls(
         **{field.attribute: _decode_value(field.annotation, data.get(field.key)) for field in wire.get_fields(cls)}
@@ -134,7 +132,7 @@ _LENIENT_CLASSES = frozenset(
 """Each of their fields can be unknown."""
 
 
-def decode_list(cls: type[T], data: RecordData, key: str) -> tuple[T, ...]:
+def decode_list[T](cls: type[T], data: RecordData, key: str) -> tuple[T, ...]:
     return tuple(decode_fields(cls, item) for item in get_mappings(data, key))
 
 
@@ -273,7 +271,7 @@ def parse_cluster_facts(data: RecordData) -> ClusterFacts | None:
     return _try_decode(ClusterFacts, data)
 
 
-def _try_decode(cls: type[T], data: RecordData) -> T | None:
+def _try_decode[T](cls: type[T], data: RecordData) -> T | None:
     """Return None for a missing or malformed record."""
     try:
         return decode_record(cls, data) if data else None

@@ -98,7 +98,7 @@ def _evaluate_leader(step: _LastStep, stop: StopFact) -> LeaderOutcome:
         return LeaderOutcome.CHANGED
     if step.plan.workers_only or not members:
         return LeaderOutcome.UNKNOWN
-    last_s = min(map(_find_counted_until_s, has_leader, changes))
+    last_s = min(map(_find_counted_until_s, has_leader, changes, strict=True))
     if last_s > stop.ordered_s:
         return LeaderOutcome.KEPT
     period_s = step.plan.periods_s.get(HAS_LEADER_SIGNAL, records.DEFAULT_PERIOD_S)

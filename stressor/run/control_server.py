@@ -42,7 +42,7 @@ class AbortClient:
 
     requested_s: float
     thread: threading.Thread = field(default_factory=threading.current_thread)
-    events: "queue.SimpleQueue[ev.Event | None]" = field(default_factory=queue.SimpleQueue)
+    events: queue.SimpleQueue[ev.Event | None] = field(default_factory=queue.SimpleQueue)
 
 
 @dataclass(slots=True)

@@ -35,7 +35,7 @@ SYNC_LIMIT_S, COLLECTORS_LIMIT_S = 2.0, 10.0
 class EarlyVerdict:
     """An observer of the controller. It never blocks, and prints nothing if the evaluation fails."""
 
-    child: "subprocess.Popen[bytes] | None"
+    child: subprocess.Popen[bytes] | None
     sync_journal: Callable[[float], bool] = lambda _: False
     print_line: Callable[[str], None] = lambda _: None
     _is_requested: bool = False

@@ -61,7 +61,7 @@ def open_live_screen(journal: Path, direct: NonBlockingStream) -> Iterator[NonBl
         fallback.join(FRAME_S)
 
 
-def _relay_if_child_fails(child: "subprocess.Popen[bytes]", pipe: int, direct: NonBlockingStream) -> None:
+def _relay_if_child_fails(child: subprocess.Popen[bytes], pipe: int, direct: NonBlockingStream) -> None:
     if child.wait() != 0:
         direct.write(LEAVE_ALT_SCREEN)
         while data := os.read(pipe, 2**16):
@@ -86,7 +86,7 @@ def _write_stderr(data: bytes) -> None:
     sys.stderr.buffer.flush()
 
 
-def _show_frames(frames: "queue.Queue[str | None]", buffered: deque[bytes]) -> None:
+def _show_frames(frames: queue.Queue[str | None], buffered: deque[bytes]) -> None:
     """Show frames until the run stops or they go stale."""
     shown_s = time.monotonic()
     while time.monotonic() - shown_s < MAX_FRAME_AGE_S:
@@ -103,7 +103,7 @@ def _show_frames(frames: "queue.Queue[str | None]", buffered: deque[bytes]) -> N
             shown_s = time.monotonic()
 
 
-def _render_frames(journal: Path, frames: "queue.Queue[str | None]") -> None:
+def _render_frames(journal: Path, frames: queue.Queue[str | None]) -> None:
     """Queue one frame per second, replacing any that was not shown. None marks the end."""
     follower = RunFollower(journal)
     with suppress(JournalError):

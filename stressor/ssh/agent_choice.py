@@ -88,7 +88,7 @@ def _query_agent(path: str, timeout_s: float) -> Agent | str:
         keys = list_keys(path, Deadline.after(timeout_s))
     except TimeoutError:
         return f"did not respond within {timeout_s:.1f} s"
-    except (FileNotFoundError, ConnectionRefusedError):
+    except FileNotFoundError, ConnectionRefusedError:
         return "is not running"
     except (OSError, ValueError) as error:
         return f"cannot be used ({getattr(error, 'strerror', None) or error})"

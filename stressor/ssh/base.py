@@ -195,7 +195,7 @@ class SshError(RemoteError):
 
 
 @contextmanager
-def hold_lock(lock: "threading.Lock | threading.Semaphore", timeout_s: float, detail: str) -> Iterator[None]:
+def hold_lock(lock: threading.Lock | threading.Semaphore, timeout_s: float, detail: str) -> Iterator[None]:
     """Hold `lock` for the block. Raises SshError (SILENT) with `detail` if it is not free within `timeout_s`."""
     if not lock.acquire(timeout=timeout_s):
         raise SshError(UnreachableReason.SILENT, detail)
@@ -276,7 +276,7 @@ class LineBuffer:
 class SocketStream:
     """A Stream over a socket. Raises TimeoutError on timeout and RemoteError on other failures."""
 
-    def __init__(self, raw: "socket.socket", release: Callable[[], object]) -> None:
+    def __init__(self, raw: socket.socket, release: Callable[[], object]) -> None:
         self._raw = raw
         self._release = release
         self._closed = False

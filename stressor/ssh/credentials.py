@@ -45,7 +45,7 @@ class LoginContext:
         sockets = {get_agent_variable(index): agent.socket_path for index, agent in self.hop_agents.items()}
         return build_ssh_env(self.base_env) | sockets
 
-    def switch_agents(self, remaining_s: float) -> "LoginContext | None":
+    def switch_agents(self, remaining_s: float) -> LoginContext | None:
         """Return the second try after a rejection, or None if there is no other agent or this was the second try."""
         if self.rejected_agents:
             return None

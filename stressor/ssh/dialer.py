@@ -12,15 +12,12 @@ from collections import deque
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass, field
-from typing import Generic, TypeVar
 
 from stressor.common.concurrency import ConcurrencyLimiter, Deadline
 from stressor.model import Host, Route
 from stressor.ssh.base import Channel, Remote, TimedOut, Unreachable, UnreachableReason, list_hops
 from stressor.ssh.handshake_limit import HandshakeLimited
 from stressor.ssh.routing import RouteCache, RouteCandidate, list_direct_routes
-
-T = TypeVar("T")
 
 MAX_HANDSHAKES = 32
 MAX_JUMP_HANDSHAKES = 8
@@ -204,7 +201,7 @@ class RouteProgress:
 
 
 @dataclass
-class RouteRace(Generic[T]):
+class RouteRace[T]:
     """Tries routes in order, starting the next when one stalls or fails, until a result is decisive.
 
     Losing routes run on until their deadline, because killing twice is harmless. `next_route` may return more routes
@@ -216,7 +213,7 @@ class RouteRace(Generic[T]):
     attempt: Callable[[RouteCandidate, RouteProgress], T]
     is_decisive: Callable[[RouteCandidate, T], bool]
     on_timeout: Callable[[RouteCandidate], T]
-    _results: "queue.SimpleQueue[tuple[int, T]]" = field(default_factory=queue.SimpleQueue, init=False)
+    _results: queue.SimpleQueue[tuple[int, T]] = field(default_factory=queue.SimpleQueue, init=False)
     _in_flight: dict[int, tuple[RouteCandidate, RouteProgress]] = field(default_factory=dict, init=False)
     _started: int = field(default=0, init=False)
     _decided: bool = field(default=False, init=False)

@@ -240,6 +240,6 @@ def _matches_pattern(pattern: str, name: str) -> bool:
 def _matches_hashed_name(field: str, name: str) -> bool:
     try:
         salt, digest = (base64.b64decode(part) for part in field.split("|")[2:4])
-    except (ValueError, binascii.Error):
+    except ValueError, binascii.Error:
         return False
     return hmac.compare_digest(hmac.new(salt, name.encode(), "sha1").digest(), digest)

@@ -82,7 +82,7 @@ def list_agent_keys(socket_path: str) -> tuple[str, ...]:
     """Return the agent's keys and certificates as `TYPE BASE64`. Empty if it does not answer."""
     try:
         return list_keys(socket_path, Deadline.after(AGENT_TIMEOUT_S))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ()
 
 
@@ -94,7 +94,7 @@ def can_sign_unattended(socket_path: str, public_key: str) -> bool:
     flags = struct.pack(">I", _RSA_SHA2_256 if kind.startswith("ssh-rsa") else 0)
     try:
         answer = call_agent(socket_path, _SIGN_REQUEST + request + flags, Deadline.after(AGENT_TIMEOUT_S))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     if not answer.startswith(_SIGN_RESPONSE):
         return False

@@ -87,7 +87,7 @@ def parse_private_key_type(private: str) -> PrivateKeyType | None:
     try:
         blob = base64.b64decode("".join(match[2].split()), validate=True)
         return _parse_openssh_key(blob) if blob.startswith(_MAGIC) else None
-    except (ValueError, binascii.Error, UnicodeDecodeError):
+    except ValueError, binascii.Error, UnicodeDecodeError:
         return None
 
 

@@ -51,7 +51,7 @@ def find_network_path(route: Route) -> NetworkPath | None:
         with socket.socket(family, socket.SOCK_DGRAM) as lookup:
             lookup.connect((route.address, route.port))
             return ((lookup.getsockname()[0], 0),)
-    except (OSError, SshError):
+    except OSError, SshError:
         return None
 
 

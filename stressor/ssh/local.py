@@ -2,7 +2,6 @@
 
 import socket
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 from stressor.common.concurrency import Deadline
 from stressor.model import Host
@@ -24,8 +23,6 @@ from stressor.ssh.command import (
     wrap_with_begin_marker,
 )
 from stressor.ssh.process import ChildProcess, PipeChannel, PipeStream, await_begin, kill_child, run_child, start_child
-
-T = TypeVar("T")
 
 
 class LocalRemote(FileTransferMixin):
@@ -54,7 +51,7 @@ class LocalRemote(FileTransferMixin):
         """See Remote.open_stream."""
         return self._start_command(argv, silence_s, lambda child, stderr: PipeStream(child, stderr, silence_s))
 
-    def _start_command(
+    def _start_command[T](
         self, argv: Sequence[str], deadline_s: float, wrap: Callable[[ChildProcess, bytes], T]
     ) -> T | Unreachable | TimedOut:
         deadline = Deadline.after(deadline_s)

@@ -176,7 +176,7 @@ def find_shared_master(route: Route, env: Mapping[str, str]) -> SharedMaster | N
     try:
         socket_path, log_path = json.loads(env[STANDBY_VARIABLE])[_compute_route_id(route)]
         master = SharedMaster(Path(socket_path), Path(log_path))
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         return None
     return master if master.is_ready() else None
 

@@ -7,7 +7,6 @@ import contextlib
 import threading
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
-from typing import TypeVar
 
 import paramiko
 
@@ -45,8 +44,6 @@ from stressor.ssh.paramiko_connection import (
     connect_route,
 )
 from stressor.ssh.paramiko_keys import PrivateKeys, load_keys
-
-T = TypeVar("T")
 
 _RETRYABLE_REASONS = frozenset({UnreachableReason.LOST, UnreachableReason.SILENT})
 
@@ -121,7 +118,7 @@ class ParamikoRemote(FileTransferMixin, HandshakeLimited):
             if connection is not None:
                 connection.close()
 
-    def _wait_for_call(
+    def _wait_for_call[T](
         self, call: TimedCall[T], deadline: Deadline, lease: ConnectionLease
     ) -> T | Unreachable | TimedOut:
         """Wait for a call on the shared connection."""

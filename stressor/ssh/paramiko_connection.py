@@ -45,7 +45,7 @@ class OrderedTransport:
     def __getattr__(self, name: str) -> Any:
         return getattr(self._transport, name)
 
-    def _send_user_message(self, message: "Message") -> None:
+    def _send_user_message(self, message: Message) -> None:
         """Called by paramiko.Channel for every message."""
         with self._sending:
             if self._closed:
@@ -133,7 +133,7 @@ class ParamikoConnection:
         if empty:
             self.close()
 
-    def update_lease(self, lease: "ConnectionLease", *, is_held: bool) -> None:
+    def update_lease(self, lease: ConnectionLease, *, is_held: bool) -> None:
         """Add or remove a lease. Idempotent."""
         with self._lock:
             (self._leases.add if is_held else self._leases.discard)(lease)
@@ -255,7 +255,7 @@ class _QuickAckSocket(socket.socket):
 
     is_quick = True
 
-    def send(self, data: "ReadableBuffer", flags: int = 0, /) -> int:
+    def send(self, data: ReadableBuffer, flags: int = 0, /) -> int:
         sent = super().send(data, flags)
         if self.is_quick:
             # A kernel without the option only makes the login slower.

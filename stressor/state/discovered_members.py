@@ -50,7 +50,7 @@ def read_members(state: Path, cluster: str) -> dict[str, StoredMember]:
     remedy = "remove it and run `stressor preflight`"
     try:
         return _parse_members(parse_limits.parse_json(userfile.read_bytes(path, userfile.MAX_DATA_BYTES)))
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return {}
     except OSError as error:
         raise ConfigError((f"{path}: cannot be read: {error.strerror}",)) from error

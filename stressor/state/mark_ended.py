@@ -36,7 +36,7 @@ def run_detached_write(argv: tuple[str, ...], wait_s: float, stdin: bytes = b"")
     try:
         # Starting the child can also block, on the disk that holds the interpreter.
         return TimedCall(run_writer).wait(Deadline.after(wait_s))
-    except (DeadlineExceeded, OSError, RuntimeError):  # no process, no thread
+    except DeadlineExceeded, OSError, RuntimeError:  # no process, no thread
         return None
 
 

@@ -149,8 +149,8 @@ def _compute_spreads(values: Sequence[float]) -> list[list[float]]:
     for stop, new in enumerate(values, 1):
         distances = accumulate([abs(new - old) for old in reversed(values[: stop - 1])])
         # By start, the nearest first: one value, then two, ...
-        pairs = [0.0, *map(add, pairs, distances)]
-        spreads.append(list(map(truediv, pairs, chain((1,), range(1, stop))))[::-1])
+        pairs = [0.0, *map(add, pairs, distances, strict=True)]
+        spreads.append(list(map(truediv, pairs, chain((1,), range(1, stop)), strict=True))[::-1])
     return spreads
 
 
@@ -164,7 +164,7 @@ def _find_best_split(spreads: Sequence[Sequence[float]], start: int, stop: int) 
     best, best_cut, best_end = -math.inf, start, stop
     for end in range(start + 2, stop + 1):
         row, count = spreads[end], end - start
-        sums = list(map(add, before, row[start + 1 : end]))
+        sums = list(map(add, before, row[start + 1 : end], strict=False))
         smallest = min(sums)
         statistic = 2 * (count - 1) / count * (row[start] - smallest)
         if statistic > best:

@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 from operator import itemgetter
-from typing import TypeVar
 
 
 def compute_t_p_value(t: float, df: int) -> float:
@@ -43,10 +42,8 @@ def find_critical_t(confidence: float, df: int) -> float:
 
 # Consecutive measurements are correlated, so they are batched.
 
-_T = TypeVar("_T")
 
-
-def split_into_batches(values: Sequence[_T], max_batches: int) -> list[Sequence[_T]]:
+def split_into_batches[T](values: Sequence[T], max_batches: int) -> list[Sequence[T]]:
     """Split `values` in order into at most `max_batches` batches whose sizes differ by at most one."""
     groups = min(len(values), max_batches)
     edges = [len(values) * index // groups for index in range(groups + 1)] if groups else []
@@ -149,7 +146,7 @@ def draw_uniform(seed: int, count: int) -> tuple[float, ...]:
     return tuple((bits >> 11) * 2.0**-53 for (bits,) in struct.iter_unpack("<Q", stream))
 
 
-def draw_permutations(items: Sequence[_T], count: int, seed: int) -> tuple[tuple[_T, ...], ...]:
+def draw_permutations[T](items: Sequence[T], count: int, seed: int) -> tuple[tuple[T, ...], ...]:
     """Return `count` uniformly random permutations of `items`."""
     keys = draw_uniform(seed, count * len(items))
     blocks = (keys[begin : begin + len(items)] for begin in range(0, len(keys), len(items)))

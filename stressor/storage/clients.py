@@ -5,7 +5,6 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
-from typing import TypeVar
 
 from stressor.common.concurrency import Deadline
 from stressor.common.supervisor import build_supervised_argv
@@ -15,9 +14,6 @@ from stressor.storage import parse
 from stressor.storage.isolation import BackingDisk, CephState, StorageBacking
 from stressor.storage.parse import CinderVolume, NovaServer, RbdPool
 
-T = TypeVar("T")
-
-
 # The clients run as local child processes, without a shell, and are killed at the deadline. They read their own
 # configuration and secrets. Their stderr is discarded, because it may quote a configuration line.
 
@@ -26,7 +22,7 @@ class StorageQueryError(Exception):
     """A storage client returned no usable answer."""
 
 
-def run_client_query(argv: Sequence[str], parse_output: Callable[[str], T | None], deadline: Deadline) -> T:
+def run_client_query[T](argv: Sequence[str], parse_output: Callable[[str], T | None], deadline: Deadline) -> T:
     """Run a client and parse its output. Raise StorageQueryError if it is missing, fails, times out or prints something
     unexpected."""
     program = argv[0]
@@ -75,7 +71,7 @@ class CephClient:
             osds = pool.submit(self._query_ceph, parse.parse_osd_metadata, "osd", "metadata")
         errors = dict[str, str]()
 
-        def get_result(name: str, query: Future[T], empty: T) -> T:
+        def get_result[T](name: str, query: Future[T], empty: T) -> T:
             try:
                 return query.result()
             except StorageQueryError as error:
@@ -141,7 +137,7 @@ class CephClient:
         argv = ("rbd", *self._build_auth_args(), "info", *spec)
         return run_client_query(argv, partial(parse.parse_image_info, pool=pool), self.deadline)
 
-    def _query_ceph(self, parse_output: Callable[[str], T | None], *args: str) -> T:
+    def _query_ceph[T](self, parse_output: Callable[[str], T | None], *args: str) -> T:
         argv = ("ceph", *self._build_auth_args(), f"--connect-timeout={CEPH_CONNECT_TIMEOUT_S}", "--format=json", *args)
         return run_client_query(argv, parse_output, self.deadline)
 

@@ -9,7 +9,7 @@ import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
-from typing import Any, TypeVar
+from typing import Any
 
 from stressor.storage.isolation import CephPool, CrushNode, CrushTake, Osd, PoolPlacement
 
@@ -21,7 +21,6 @@ _STRING_OR_NON_FINITE = re.compile(r"""("[^"\\]*(?:\\.[^"\\]*)*"?)|-?\b(?:inf|na
 """Ceph 18 prints a bare `inf` or `nan` in a pool's read_balance, which is not valid JSON."""
 _VIRTIO = "vd"
 """The device name prefix of virtio disks, whose ids the hypervisor assigns."""
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,11 +43,11 @@ class ImageDefaults:
     enforced: bool = False
 
 
-def parse_json(text: str, parse: Callable[[Any], T]) -> T | None:
+def parse_json[T](text: str, parse: Callable[[Any], T]) -> T | None:
     """Apply `parse` to a JSON document. Return None if it is invalid or has another shape."""
     try:
         return parse(_load_json(text))
-    except (AttributeError, LookupError, OverflowError, RecursionError, TypeError, ValueError):
+    except AttributeError, LookupError, OverflowError, RecursionError, TypeError, ValueError:
         return None
 
 
@@ -234,7 +233,7 @@ def parse_storage_class(driver: str, attributes: Mapping[str, str]) -> CsiVolume
         return None
     try:
         choices = _parse_choices(attributes)
-    except (KeyError, TypeError, ValueError, RecursionError):
+    except KeyError, TypeError, ValueError, RecursionError:
         return None
     if not choices or not attributes.get("clusterID"):
         return None

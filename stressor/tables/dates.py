@@ -40,7 +40,7 @@ def parse_date(text: str, order: DateOrder) -> float | None:
     text leaves it open. A date without a zone is in UTC."""
     try:
         return to_unix_time(datetime.fromisoformat(text))
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         pass
     if len(text) > _MAX_LENGTH:
         return None
@@ -50,7 +50,7 @@ def parse_date(text: str, order: DateOrder) -> float | None:
     try:
         date = _parse_day(date_text, order)
         return to_unix_time(_add_clock(date, clock) if clock else date)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
 
 

@@ -4,7 +4,6 @@ import math
 import re
 from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import TypeVar
 
 from stressor.stats.changepoint import WorseDirection
 from stressor.tables.layout import TableLayout, detect_layout, get_time_cells
@@ -13,8 +12,6 @@ from stressor.tables.numbers import is_missing, list_readings, parse_numbers
 from stressor.tables.runs import MAX_PAUSE_S
 from stressor.tables.times import parse_times
 from stressor.tables.units import BYTES, SECONDS, find_common_unit, list_scales
-
-T = TypeVar("T")
 
 _RUN_ID_NAMES = ("uuid", "runid", "runnumber", "buildid", "buildnumber", "build", "jobid", "pipelineid")
 _UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)
@@ -199,7 +196,7 @@ def _check_precision(number: float | None, written: object) -> float:
     return number
 
 
-def _set_rule(rules: dict[str, T], metrics: Mapping[str, object], value: T, column: str) -> None:
+def _set_rule[T](rules: dict[str, T], metrics: Mapping[str, object], value: T, column: str) -> None:
     for metric in metrics:
         if rules.setdefault(metric, value) != value:
             raise ValueError(

@@ -79,7 +79,7 @@ def parse_time(text: str) -> float:
 def _apply_pattern(text: str, pattern: str) -> float | None:
     try:
         return to_unix_time(datetime.strptime(text, pattern))
-    except (ValueError, OverflowError, re.error):
+    except ValueError, OverflowError, re.error:
         return None
 
 

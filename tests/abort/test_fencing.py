@@ -119,7 +119,7 @@ def _has_exited(pid: int) -> bool:
         try:
             os.kill(pid, 0)
             stat = Path(f"/proc/{pid}/stat").read_text()
-        except (ProcessLookupError, FileNotFoundError):
+        except ProcessLookupError, FileNotFoundError:
             return True
         if stat.rpartition(")")[2].split()[0] == "Z":
             return True

@@ -54,7 +54,7 @@ def test_jobs_of_latest_runs_are_suspended(monkeypatch: pytest.MonkeyPatch) -> N
     """Many stale runs must not start many child processes."""
     started = list[str]()
 
-    def start(run: str) -> "subprocess.Popen[bytes]":
+    def start(run: str) -> subprocess.Popen[bytes]:
         started.append(run)
         return subprocess.Popen(("true",))
 

@@ -91,7 +91,7 @@ class CaseResult:
 class LoadExitWatcher:
     """Waits in the background until a host has no marked process."""
 
-    inspector: "HostInspector"
+    inspector: HostInspector
     host: str
     run: str
     limit_s: float
@@ -147,7 +147,7 @@ class HostInspector:
     hosts: Mapping[str, paths.LabHost]
 
     @classmethod
-    def from_lab(cls) -> "HostInspector":
+    def from_lab(cls) -> HostInspector:
         state = LabState.load(paths.resolve_lab_paths().state_file)
         assert state is not None
         return cls(state, {host.name: host for host in paths.list_default_hosts(state.record.nodes)})

@@ -12,7 +12,6 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 from stressor.journal.reader import read_journal
 from stressor.lab import golang
@@ -22,8 +21,6 @@ from stressor.ssh.base import Completed
 from stressor.ssh.connect import connect
 from stressor.state.lifeline import get_journal_path, get_state_dir
 from tests.support.inventories import load_inventory
-
-T = TypeVar("T")
 
 PODLESS = ("apiserver", "etcd", "kubelet", "containerd", "cut", "freeze")
 """Faults after which a node that is Ready may not start pods yet."""
@@ -60,7 +57,7 @@ class LabHarness:
     wrapper: tuple[str, ...] = ()
 
     @classmethod
-    def from_lab(cls) -> "LabHarness":
+    def from_lab(cls) -> LabHarness:
         path = get_state_dir(os.environ) / "lab" / "inventory.yaml"
         return cls(path, load_inventory(path))
 
@@ -183,7 +180,7 @@ class LabHarness:
             flags = ("--ignore-not-found", "--grace-period=0", "--force", "--wait=false")
             self._kubectl_with_retry("delete", "pod", name, "-n", "default", *flags)
 
-    def start(self, phases: Path, *options: str, log: Path, nodes: tuple[str, ...] = (), program=()) -> "RunProcess":
+    def start(self, phases: Path, *options: str, log: Path, nodes: tuple[str, ...] = (), program=()) -> RunProcess:
         """Start `stressor run` and wait until it has named its run. `program` replaces the checkout's command."""
         program = program or (sys.executable, "-m", "stressor")
         with log.open("wb") as file:
@@ -288,7 +285,7 @@ def find_vegeta() -> Path:
     return golang.get_binary_path(resolve_lab_paths(), golang.VEGETA)
 
 
-def wait_for(check: Callable[[], T | None], limit_s: float, describe: Callable[[], str]) -> T:
+def wait_for[T](check: Callable[[], T | None], limit_s: float, describe: Callable[[], str]) -> T:
     """The first answer of `check` that is not None. Fails the test at `limit_s`."""
     end_s = time.monotonic() + limit_s
     while True:

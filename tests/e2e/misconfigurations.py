@@ -31,7 +31,7 @@ class LabSetup:
     undo: contextlib.ExitStack = field(default_factory=contextlib.ExitStack)
 
     @classmethod
-    def from_bed(cls, bed: LabHarness, folder: Path) -> "LabSetup":
+    def from_bed(cls, bed: LabHarness, folder: Path) -> LabSetup:
         document = yaml.safe_load(bed.inventory_path.read_text())
         document["all"]["vars"] |= {"ansible_user": OPERATOR_USER, "ansible_become": True}
         return cls(bed, folder, document)

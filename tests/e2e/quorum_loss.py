@@ -51,7 +51,7 @@ class QuorumProbe:
     _over: threading.Event = field(default_factory=threading.Event, init=False)
     _asking: list[threading.Thread] = field(default_factory=list, init=False)
 
-    def __enter__(self) -> "QuorumProbe":
+    def __enter__(self) -> QuorumProbe:
         self._asking = [threading.Thread(target=self._ask, args=(item,)) for item in self.sites]
         for thread in self._asking:
             thread.start()

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import urlencode
 
 import pytest
@@ -42,7 +42,6 @@ from tests.support.paths import FIXTURE_DIR
 
 pytestmark = [pytest.mark.evidence, pytest.mark.timeout(300)]
 
-T = TypeVar("T")
 DAY_S = 86_400.0
 RUN_COUNT = 13
 CONFIG = """\
@@ -193,7 +192,7 @@ def monitoring(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MonitoringS
         yield MonitoringStack(live, f"http://{node}/metrics", f"http://{prometheus}")
 
 
-def poll_until_truthy(seconds: float, poll: Callable[[], T]) -> T:
+def poll_until_truthy[T](seconds: float, poll: Callable[[], T]) -> T:
     end_s = time.monotonic() + seconds
     while time.monotonic() < end_s:
         with suppress(OSError):

@@ -130,7 +130,7 @@ class GuardClient:
 def _read_session_id(entry: Path) -> int:
     try:
         text = (entry / "stat").read_text(errors="replace")
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return 0
     return int(text.rpartition(") ")[2].split()[3])
 

@@ -13,7 +13,6 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from enum import StrEnum
 from pathlib import Path
-from typing import TypeVar
 
 from stressor.guard.protocol import ProofLine, WatchReport, parse_guard_line
 from stressor.guard.script import GuardShell, build_guard_command, build_kill_command
@@ -30,7 +29,6 @@ from tests.guard.trees import (
     temporary_cgroup,
 )
 
-T = TypeVar("T")
 BASES = Path("/sys/fs/cgroup")
 
 
@@ -127,7 +125,7 @@ class SandboxProcess:
         """Its PID inside the sandbox, or 0 if it is gone."""
         try:
             text = Path(f"/proc/{self.pid}/status").read_text()
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             return 0
         return int(next(x for x in text.splitlines() if x.startswith("NSpid:")).split()[-1])
 
@@ -288,7 +286,7 @@ class SandboxGuard(GuardClient):
         self.process = subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True)
 
 
-def retry_if_disturbed(scenario: Callable[[], T]) -> T:
+def retry_if_disturbed[T](scenario: Callable[[], T]) -> T:
     """Run `scenario`, and repeat it if another test's kill of all runs disturbed it.
 
     A kill outside reaches into sandboxes but not the reverse, so a dead canary outside shows a disturbance.
@@ -317,7 +315,7 @@ def _wait_until(condition: Callable[[], bool]) -> bool:
 def _list_children(pid: int) -> list[int]:
     try:
         text = Path(f"/proc/{pid}/task/{pid}/children").read_text()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return []
     return [int(item) for item in text.split()]
 

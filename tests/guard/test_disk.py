@@ -142,7 +142,7 @@ def test_i5_a_thread_that_outlives_its_leader_is_no_zombie(state: Path, shell: G
 def _count_tasks(pid: int) -> int:
     try:
         return len(list(Path(f"/proc/{pid}/task").iterdir()))
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return 0
 
 
@@ -150,5 +150,5 @@ def _task_states(pid: int) -> list[str]:
     try:
         tasks = list(Path(f"/proc/{pid}/task").iterdir())
         return [t.joinpath("stat").read_text().rpartition(") ")[2][0] for t in tasks]
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return []

@@ -30,7 +30,7 @@ pytestmark = pytest.mark.slow
 def read_comm(pid: int) -> str:
     try:
         return Path(f"/proc/{pid}/comm").read_text()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return ""
 
 

@@ -30,7 +30,7 @@ def read_process_state(pid: int) -> str:
     """The state letter of a process, "" when there is none."""
     try:
         text = Path(f"/proc/{pid}/stat").read_text(errors="replace")
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return ""
     return text.rpartition(") ")[2].split()[0]
 
@@ -44,7 +44,7 @@ def read_cmdline(pid: int) -> str:
     """Return the command line, or "" for a zombie or a missing process."""
     try:
         return Path(f"/proc/{pid}/cmdline").read_text(errors="replace")
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return ""
 
 
@@ -132,7 +132,7 @@ class ProcessTree:
                 continue
             try:
                 text = (entry / "stat").read_text(errors="replace")
-            except (FileNotFoundError, ProcessLookupError):
+            except FileNotFoundError, ProcessLookupError:
                 continue
             fields = text.rpartition(") ")[2].split()
             if int(fields[3]) == self.leader.pid and fields[0] not in ("Z", "X"):

@@ -23,7 +23,7 @@ def corrupt_text(text: str, rng: random.Random) -> str:
     for _ in range(rng.randint(1, 2)):
         try:
             document = json.loads(text) if rng.random() < 0.8 else None
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             document = None
         text = json.dumps(corrupt_one_value(document, rng)) if document else _corrupt_one_token(text, rng)
     return text

@@ -105,7 +105,7 @@ def wrap_object_parser(parser: Callable[[dict[str, object]], object]) -> Callabl
     def parse(output: str) -> object:
         try:
             document = json.loads(output)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return None
         return parser(document) if isinstance(document, dict) else None
 

@@ -42,7 +42,7 @@ MEMBER = HostDiscovery(
 @dataclass
 class FakeRemote:
     host: Host
-    site: "Site"
+    site: Site
 
     def run(self, argv: Sequence[str], *, deadline_s: float) -> CommandOutcome:
         route = self.host.routes[0]

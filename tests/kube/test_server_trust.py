@@ -1,11 +1,9 @@
-"""stressor trusts the servers that kubectl trusts, also with the strict default contexts of Python 3.13."""
+"""stressor trusts the servers that kubectl trusts, also with Python's strict default contexts."""
 
 import json
 import socket
-import ssl
 
 import pytest
-import urllib3.connection
 from click.testing import CliRunner
 
 from stressor.kube.client import connect_cluster
@@ -19,22 +17,6 @@ from tests.support.inventories import load_inventory
 
 OLD_AUTHORITY = Authority("old", has_key_identifiers=False)
 CLUSTER_UID = "3f2a9c1e-0000-4000-8000-000000000001"
-
-
-@pytest.fixture(autouse=True)
-def strict_defaults(monkeypatch):
-    """Give older versions of Python the defaults of 3.13."""
-
-    def make_strict(create_context):
-        def create_strict_context(*args, **kwargs):
-            context = create_context(*args, **kwargs)
-            context.verify_flags |= ssl.VERIFY_X509_STRICT
-            return context
-
-        return create_strict_context
-
-    for module, name in ((ssl, "create_default_context"), (urllib3.connection, "create_urllib3_context")):
-        monkeypatch.setattr(module, name, make_strict(getattr(module, name)))
 
 
 @pytest.fixture

@@ -1,7 +1,5 @@
 """Fixtures that restore the lab's state, and snapshots of what a lab can leave on the machine."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The lab is a real cluster, with nodes, etcd members and pod networking."""
 
-from __future__ import annotations
-
 import json
 import time
 

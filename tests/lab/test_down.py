@@ -1,7 +1,5 @@
 """`down` leaves nothing however `up` ended, and `up` cleans up after a killed one and after its joins."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Each fault has its effect, and healing removes it and is idempotent."""
 
-from __future__ import annotations
-
 import json
 import re
 import urllib.request

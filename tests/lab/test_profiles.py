@@ -1,7 +1,5 @@
 """Tests for the files that profiles generate, and for the profile that `lab up` selects."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Unit tests of the lab, which need neither root nor a running lab."""
 
-from __future__ import annotations
-
 import datetime
 import itertools
 import json

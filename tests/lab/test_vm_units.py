@@ -1,7 +1,5 @@
 """Unit tests of the lab's VM support, which need neither root nor a VM."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

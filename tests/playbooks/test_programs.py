@@ -126,7 +126,7 @@ def _is_gone(pid: int) -> bool:
             os.kill(pid, 0)
             if Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] == "Z":
                 return True
-        except (ProcessLookupError, FileNotFoundError):
+        except ProcessLookupError, FileNotFoundError:
             return True
         time.sleep(0.01)
     return False

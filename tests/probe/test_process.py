@@ -52,7 +52,7 @@ def read_status(pid: int | str) -> list[str]:
     """Return a process's state and parent, or nothing if it is gone."""
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[:2]
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return []
 
 

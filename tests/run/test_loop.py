@@ -35,7 +35,7 @@ class LoopHarness:
     """A loop over fakes. `script` maps a time to what happens then; `end_s` ends the run."""
 
     end_s: float = 6.0
-    script: dict[float, Callable[["LoopHarness"], None]] = field(default_factory=dict)
+    script: dict[float, Callable[[LoopHarness], None]] = field(default_factory=dict)
     armed: bool = True
     journal_age_s: float = 0.0
     hang_after_s: float | None = None

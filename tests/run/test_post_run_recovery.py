@@ -51,13 +51,13 @@ class ObservedStory(ControllerScenario):
 
     observer: EtcdHealthObserver = field(default_factory=EtcdHealthObserver)
 
-    def send_events(self, *events: ev.Event) -> "ObservedStory":
+    def send_events(self, *events: ev.Event) -> ObservedStory:
         for event in events:
             ControllerScenario.send_events(self, event)
             self.observer.record_event(event, self.last_effects)
         return self
 
-    def report_leaders(self, value: float | None, *, at_s: float | None = None) -> "ObservedStory":
+    def report_leaders(self, value: float | None, *, at_s: float | None = None) -> ObservedStory:
         """Send each member's has_leader sample and a completed write."""
         at_s = self.at_s if at_s is None else at_s
         for host in HOSTS:

@@ -185,7 +185,7 @@ def test_log_has_each_status_change_once_and_each_result() -> None:
 PLAN = make_plan(make_step(kind="density", params={}))
 
 
-def build_burst_collector(kube: FakeKube) -> tuple[ImagePullCollector, "queue.SimpleQueue[Any]"]:
+def build_burst_collector(kube: FakeKube) -> tuple[ImagePullCollector, queue.SimpleQueue[Any]]:
     """n1 lists the image, n2 does not."""
     kube.api.add_node("n1", images=((PLAN.image,),))
     kube.api.add_node("n2")

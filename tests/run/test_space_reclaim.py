@@ -39,7 +39,7 @@ class FakeSubcommands:
         code = 3 if argv[index + 1] == self.failing else 0
         return SubcommandResult(code, json.dumps(STATUS).encode())
 
-    def reclaim_after(self, exit_code: int, **params: ParamValue) -> "FakeSubcommands":
+    def reclaim_after(self, exit_code: int, **params: ParamValue) -> FakeSubcommands:
         plan = make_plan(make_step(kind="control_plane", nodes=("n1",), params=params))
         note = lambda *fact: self.notes.append(fact)  # noqa: E731
         SpaceReclaimer(plan, note, self.lines.append, self.run_child).reclaim_space(Finish(exit_code, ""))

@@ -42,17 +42,17 @@ class ControllerScenario:
         self.state, self.last_effects = start_run(self.plan, self.traits)
         self.effects = list(self.last_effects)
 
-    def send_events(self, *events: ev.Event) -> "ControllerScenario":
+    def send_events(self, *events: ev.Event) -> ControllerScenario:
         for event in events:
             self.state, self.last_effects = handle_event(self.state, event)
             self.effects.extend(self.last_effects)
         return self
 
-    def tick(self, after_s: float = 0.25, lateness_s: float = 0.0) -> "ControllerScenario":
+    def tick(self, after_s: float = 0.25, lateness_s: float = 0.0) -> ControllerScenario:
         self.at_s += after_s
         return self.send_events(ev.Tick(self.at_s, lateness_s))
 
-    def run_healthy(self, span_s: float, silent: Iterable[str] = (), fsync_s: float = 0.005) -> "ControllerScenario":
+    def run_healthy(self, span_s: float, silent: Iterable[str] = (), fsync_s: float = 0.005) -> ControllerScenario:
         """Tick for `span_s` with good samples and acknowledgements from all guards except `silent`."""
         for _ in range(round(span_s / 0.25)):
             for host in self.plan.guarded:
@@ -64,42 +64,42 @@ class ControllerScenario:
             self.tick()
         return self
 
-    def send_sample(self, value: float | None, signal: str = "fsync_p99_s", source: str = "cp") -> "ControllerScenario":
+    def send_sample(self, value: float | None, signal: str = "fsync_p99_s", source: str = "cp") -> ControllerScenario:
         return self.send_events(ev.SampleTaken(self.at_s, Sample(self.at_s, signal, source, value)))
 
-    def arm_guards(self, *hosts: str) -> "ControllerScenario":
+    def arm_guards(self, *hosts: str) -> ControllerScenario:
         return self.send_events(*(ev.GuardArmed(self.at_s, h, ()) for h in hosts or self.plan.guarded))
 
-    def advance_to_starting(self) -> "ControllerScenario":
+    def advance_to_starting(self) -> ControllerScenario:
         return self.arm_guards().run_healthy(2.25)
 
-    def report_created(self, index: int = 0, *, listed: bool = True) -> "ControllerScenario":
+    def report_created(self, index: int = 0, *, listed: bool = True) -> ControllerScenario:
         """Report that the Jobs exist. With `listed`, the API has also shown their marked pods."""
         for node in self.state.step.nodes if listed else ():
             self.send_events(ev.PodsChecked(self.at_s, index, node, ev.PodFinding.MARKED))
         return self.send_events(ev.LoadCreated(self.at_s, index))
 
-    def report_load_seen(self, *nodes: str) -> "ControllerScenario":
+    def report_load_seen(self, *nodes: str) -> ControllerScenario:
         return self.send_events(*(ev.LoadSeen(self.at_s, n, 4, ("fio",)) for n in nodes or NODES))
 
-    def advance_to_loading(self) -> "ControllerScenario":
+    def advance_to_loading(self) -> ControllerScenario:
         return self.advance_to_starting().report_created().report_load_seen()
 
-    def report_finished(self, *nodes: str, index: int = 0, verdict: Verdict = Verdict.PASS) -> "ControllerScenario":
+    def report_finished(self, *nodes: str, index: int = 0, verdict: Verdict = Verdict.PASS) -> ControllerScenario:
         results = (LoadResult(n, verdict) for n in nodes or NODES)
         return self.send_events(*(ev.LoadFinished(self.at_s, index, r) for r in results))
 
     def report_proofs(
         self, *hosts: str, state: HostState = HostState.CLEAN, took_s: float | None = 0.0, uptime_s: float | None = None
-    ) -> "ControllerScenario":
+    ) -> ControllerScenario:
         names = hosts or self.plan.guarded
         proofs = (HostProof(name, state, took_s=took_s, uptime_s=uptime_s) for name in names)
         return self.send_events(*(ev.HostProven(self.at_s, p) for p in proofs))
 
-    def request_stop(self, reason: StopReason = StopReason.OPERATOR) -> "ControllerScenario":
+    def request_stop(self, reason: StopReason = StopReason.OPERATOR) -> ControllerScenario:
         return self.send_events(ev.StopRequested(self.at_s, reason, "by hand"))
 
-    def report_cleaned(self) -> "ControllerScenario":
+    def report_cleaned(self) -> ControllerScenario:
         return self.send_events(ev.CleanupDone(self.at_s, True, ""))
 
     @property

@@ -122,7 +122,7 @@ def _run_diagnose(state: Path, *, prove: bool) -> Sequence[Mapping[str, Any]]:
     try:
         done = run_isolated(*argv, state=state, limit_s=(60.0 if prove else 20.0) + _LATE_S)
         members: Sequence[Mapping[str, Any]] = json.loads(done.stdout)["members"]
-    except (subprocess.TimeoutExpired, json.JSONDecodeError):
+    except subprocess.TimeoutExpired, json.JSONDecodeError:
         return ()
     return members
 

@@ -3,7 +3,6 @@
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 from stressor.abort.kill import SshKiller
 from stressor.drill.workers import DrillWorkers
@@ -15,9 +14,6 @@ PROOF = "! proof {} state={} stopped={} scans=2 took_ms=300 detail=grep"
 HOST = Host("n1", (Route("10.0.0.1"),), frozenset({Role.WORKER}))
 SLEEP_S = 60.0
 BOOT_ID = "0f8fad5b-d9cb-469f-a165-70867728950e"
-
-A = TypeVar("A")
-T = TypeVar("T")
 
 
 class JumpingClock:
@@ -43,7 +39,7 @@ class JumpingClock:
 class SequentialPool(DrillWorkers):
     """Runs work sequentially, because the fake clock is shared."""
 
-    def stream_results(self, work: Callable[[A], Iterable[T]], items: Sequence[A]) -> Iterator[T]:
+    def stream_results[A, T](self, work: Callable[[A], Iterable[T]], items: Sequence[A]) -> Iterator[T]:
         for item in items:
             yield from work(item)
 

@@ -4,7 +4,6 @@ import threading
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
-from typing import TypeVar
 
 from stressor.common.concurrency import SelectableEvent
 from stressor.errors import ChannelClosed
@@ -24,7 +23,6 @@ from stressor.ssh.base import (
 CommandHandler = Callable[[tuple[str, ...], bytes], CommandOutcome]
 LineHandler = Callable[[str], Sequence[str]]
 PortHandler = Callable[[bytes], bytes]
-Scripted = TypeVar("Scripted")
 
 
 class FakeFault(StrEnum):
@@ -57,7 +55,7 @@ class FakeHost:
     address: str = LOOPBACK
     fault: FakeFault = FakeFault.NONE
     calls: list[tuple[str, ...]] = field(default_factory=list)
-    opened: list["FakeChannel"] = field(default_factory=list)
+    opened: list[FakeChannel] = field(default_factory=list)
 
     def drop_channels(self) -> None:
         """Close every open channel from the host's side, as when sshd dies."""
@@ -225,6 +223,8 @@ class FakeStream:
         """Do nothing."""
 
 
-def _match_longest_prefix(table: Mapping[tuple[str, ...], Scripted], argv: tuple[str, ...]) -> Scripted | None:
+def _match_longest_prefix[Scripted](
+    table: Mapping[tuple[str, ...], Scripted], argv: tuple[str, ...]
+) -> Scripted | None:
     prefixes = [prefix for prefix in table if argv[: len(prefix)] == prefix]
     return table[max(prefixes, key=len)] if prefixes else None

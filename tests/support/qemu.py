@@ -1,7 +1,5 @@
 """Start an emulated machine from the lab's image."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

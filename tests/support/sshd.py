@@ -30,7 +30,7 @@ class ProcessHandle:
     start_ticks: int
 
     @classmethod
-    def from_pid(cls, pid: int) -> "ProcessHandle":
+    def from_pid(cls, pid: int) -> ProcessHandle:
         return cls(pid, start_ticks(pid))
 
     def signal(self, number: int) -> None:
@@ -61,7 +61,7 @@ def list_descendants(pid: int) -> tuple[int, ...]:
     """The pids below `pid`, at any depth."""
     try:
         text = Path(f"/proc/{pid}/task/{pid}/children").read_text()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return ()
     direct = tuple(int(arg) for arg in text.split())
     return tuple(descendant for child in direct for descendant in (child, *list_descendants(child)))
@@ -177,7 +177,7 @@ def _supports_penalties() -> bool:
     return b"persourcepenalties" in output.stdout
 
 
-def _wait_for_listener(port: int, process: "subprocess.Popen[bytes]", log: Path) -> None:
+def _wait_for_listener(port: int, process: subprocess.Popen[bytes], log: Path) -> None:
     end_s = time.monotonic() + _START_S
     while time.monotonic() < end_s and process.poll() is None:
         with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port), 1):

@@ -29,9 +29,9 @@ from tests.support.suite_run import SuiteRun
 class Faults:
     """Each function gets the run once a second. `is_slow`: some requests time out. `is_down`: all of them do."""
 
-    is_slow: Callable[["StagingRun"], bool] = lambda _run: False
-    is_down: Callable[["StagingRun"], bool] = lambda _run: False
-    is_stop_due: Callable[["StagingRun"], bool] = lambda _run: False
+    is_slow: Callable[[StagingRun], bool] = lambda _run: False
+    is_down: Callable[[StagingRun], bool] = lambda _run: False
+    is_stop_due: Callable[[StagingRun], bool] = lambda _run: False
 
 
 NO_FAULTS = Faults()

@@ -79,7 +79,7 @@ class VmNode:
         def try_console():
             try:
                 return self.run("true", limit_s=5.0)
-            except (TimeoutError, ValueError):  # A port that is not raw yet echoes the request.
+            except TimeoutError, ValueError:  # A port that is not raw yet echoes the request.
                 return None
 
         wait_for(try_console, 120.0, lambda: "the console does not answer")

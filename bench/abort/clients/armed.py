@@ -105,7 +105,7 @@ class ArmedClient:
     lost: dict[str, str] = field(default_factory=dict)
 
     @classmethod
-    def from_job(cls, job: ClientMessage) -> "ArmedClient":
+    def from_job(cls, job: ClientMessage) -> ArmedClient:
         events: EventQueue = queue.SimpleQueue()
         argv = build_guard_command(GuardShell(job["shell"]))
         pool = GuardPool(job["run"], MonotonicClock(), events, connect, lambda _: None, argv, "bench")

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 @contextmanager
-def prepare_client(task: "KillTask") -> "Iterator[KillFunction]":
+def prepare_client(task: KillTask) -> Iterator[KillFunction]:
     """The process is up and the library imported; nothing is connected."""
     from bench.abort.clients.libraries import build_library_job, make_kill_function
     from bench.abort.peers import get_peers_bin

@@ -89,7 +89,7 @@ class RequestLog:
                 return burst_s
         return []
 
-    def add_windows(self, windows: Iterable[ProbeWindow], to_s: float) -> "RequestLog":
+    def add_windows(self, windows: Iterable[ProbeWindow], to_s: float) -> RequestLog:
         """Add the windows that start before `to_s`."""
         seconds: dict[tuple[float, str], list[ProbeWindow]] = {}
         for window in windows:

@@ -9,7 +9,6 @@ import math
 from collections.abc import Generator, Sequence
 from dataclasses import dataclass, field
 from statistics import mean
-from typing import TypeVar
 
 from stressor.common.search_results import (
     IDLE_LEVEL,
@@ -57,8 +56,7 @@ class NextTrial:
     bad: int | None = None
 
 
-_T = TypeVar("_T")
-_Trials = Generator[NextTrial, SearchTrial, _T]
+type _Trials[T] = Generator[NextTrial, SearchTrial, T]
 
 
 class _SearchEndError(Exception):

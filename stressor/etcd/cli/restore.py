@@ -207,8 +207,8 @@ def _parse_reasons(options: tuple[str, ...]) -> dict[str, str]:
 
 
 def _refuse_url(
-    target: EtcdTarget | None, choice: "RestoreChoice", rehearse: bool, work_dir: Path | None
-) -> "RestoreResult":
+    target: EtcdTarget | None, choice: RestoreChoice, rehearse: bool, work_dir: Path | None
+) -> RestoreResult:
     """Return the refusal of `--snapshot URL`. It omits the URL, which may hold a credential."""
     from stressor.etcd.restore.refusals import FETCHED_SNAPSHOT, format_restore_command
     from stressor.etcd.restore.render import RestoreResult
@@ -223,7 +223,7 @@ def _refuse_url(
     return RestoreResult(ExitCode.REFUSED, verdict, next_step, "snapshot-unreadable", problems)
 
 
-def _parse_location(text: str, target: EtcdTarget | None) -> "FileLocation":
+def _parse_location(text: str, target: EtcdTarget | None) -> FileLocation:
     from stressor.etcd.recover.restore_steps.model import FileLocation
 
     hosts = () if target is None else (*target.hosts, *target.other_hosts)
@@ -233,7 +233,7 @@ def _parse_location(text: str, target: EtcdTarget | None) -> "FileLocation":
     return FileLocation("", str(Path(text).absolute()))
 
 
-def _rehearse(target: EtcdTarget | None, choice: "RestoreChoice", work_dir: Path | None) -> "RestoreResult":
+def _rehearse(target: EtcdTarget | None, choice: RestoreChoice, work_dir: Path | None) -> RestoreResult:
     from stressor.etcd.diagnose.collector import connect_host
     from stressor.etcd.maintenance.snapshot import get_snapshot_dir
     from stressor.etcd.restore.connections import HostConnections

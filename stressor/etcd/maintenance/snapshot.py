@@ -195,7 +195,7 @@ def read_snapshot_version(path: Path) -> str:
     """Return the oldest version of etcd that opens the snapshot, or an empty string."""
     try:
         return read_local_database(path, max_leaves=0).version
-    except (OSError, DatabaseError):
+    except OSError, DatabaseError:
         return ""
 
 

@@ -123,7 +123,7 @@ def parse_first_key(body: bytes) -> str | None:
         return None
     try:
         return base64.b64decode(response["kvs"][0]["key"]).decode() if response.get("kvs") else ""
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         return None
 
 
@@ -133,7 +133,7 @@ def parse_member_data(body: bytes) -> MemberData | None:
     try:
         revision = int(response["header"]["revision"])
         values = [base64.b64decode(entry.get("value", "")) for entry in response.get("kvs", ())]
-    except (AttributeError, KeyError, OverflowError, TypeError, ValueError):
+    except AttributeError, KeyError, OverflowError, TypeError, ValueError:
         return None
     if values:
         return MemberData(revision=revision, cluster_uid=parse_namespace_uid(values[0]))
@@ -152,7 +152,7 @@ def _parse_integers(data: Mapping[str, Any], *names: str) -> tuple[int, ...] | N
     """Return None if a value is malformed. The gateway omits zeros and encodes 64-bit integers as strings."""
     try:
         return tuple(int(data.get(name, 0)) for name in names)
-    except (OverflowError, TypeError, ValueError):
+    except OverflowError, TypeError, ValueError:
         return None
 
 

@@ -213,7 +213,7 @@ def parse_namespace_uid(value: bytes) -> str | None:
     """Return the UID of a stored namespace. None for an encrypted value, and for anything else."""
     try:
         return _decode_namespace_uid(value)
-    except (ValueError, KeyError, TypeError, IndexError):
+    except ValueError, KeyError, TypeError, IndexError:
         # A client may store any value under this key. That is no damage.
         return None
 

@@ -122,7 +122,7 @@ def parse_etcd_config(text: str) -> EtcdFlags:
 def _parse_json_config(text: str) -> dict[str, str]:
     try:
         data = json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}  # Empty flags mean "unknown": etcd's defaults are not applied to them.
     values: dict[str, str] = {}
     for name, value in data.items():

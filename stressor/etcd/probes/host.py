@@ -249,7 +249,7 @@ def _parse_socket(row: str) -> ListeningSocket | None:
     try:
         port, queued = int(columns[1].rpartition(":")[2], 16), int(columns[4].partition(":")[2], 16)
         return ListeningSocket(port, queued, columns[9])
-    except (IndexError, ValueError):
+    except IndexError, ValueError:
         return None
 
 
@@ -348,7 +348,7 @@ def parse_certificates(path: str, pem: str) -> tuple[Certificate, ...]:
             )
             for certificate in x509.load_pem_x509_certificates(pem.encode())
         )
-    except (ValueError, x509.InvalidVersion):
+    except ValueError, x509.InvalidVersion:
         return ()
 
 
@@ -431,7 +431,7 @@ def _format_log_line(line: str) -> str:
     """Format a JSON log line as time, message and fields."""
     try:
         data = json.loads(line)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         # A fatal line ends in a stack trace and is cut off. The fields before that are complete.
         is_fatal = line.startswith(('{"level":"fatal"', '{"level":"panic"'))
         data = dict(_JSON_FIELD.findall(line)) if is_fatal else None

@@ -179,7 +179,7 @@ class AnsibleTransport:
             raise RemoteError(f"the playbook returned no output: {summary}")
         return tuple(parse_playbook_member(host.name, {}, (summary,)) for host in hosts)
 
-    def create_step_runner(self, cluster: str, local_runner: SshStepRunner) -> "AnsibleStepRunner":
+    def create_step_runner(self, cluster: str, local_runner: SshStepRunner) -> AnsibleStepRunner:
         return AnsibleStepRunner(cluster, self, local_runner)
 
     def collect_answers(

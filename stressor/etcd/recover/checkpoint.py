@@ -5,7 +5,7 @@ import os
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from stressor.errors import JournalError, LockHeld
 from stressor.etcd.recover.model import (
@@ -25,7 +25,6 @@ from stressor.journal.writer import JournalWriter, encode_value
 from stressor.ssh.base import Completed
 from stressor.ssh.local import LocalRemote
 
-T = TypeVar("T")
 SYNC_S = 2.0
 """Longest wait for the local disk while units are stopped on the hosts."""
 OPEN_S = 5.0
@@ -167,7 +166,7 @@ def load_checkpoint(folder: Path, now_unix_s: float) -> RecoveryCheckpoint | Non
             return None
         journal = read_journal(paths[-1])
         return parse_checkpoint(journal, now_unix_s)
-    except (OSError, JournalError, KeyError, TypeError, ValueError, OverflowError):
+    except OSError, JournalError, KeyError, TypeError, ValueError, OverflowError:
         return None
 
 
@@ -217,7 +216,7 @@ def _parse_step(data: Any) -> RecoveryStep:
     return RecoveryStep(str(data["host"]), level, action, argv, str(data["expects"]), limit_s, repeatable)
 
 
-def _parse_list(parse_item: Callable[[Any], T], data: object) -> tuple[T, ...]:
+def _parse_list[T](parse_item: Callable[[Any], T], data: object) -> tuple[T, ...]:
     if not isinstance(data, list):
         raise TypeError(f"{data!r} is not a list")
     return tuple(map(parse_item, data))

@@ -197,7 +197,7 @@ class RecoveryOptions:
     set_aside: frozenset[str] = frozenset()
     """The hosts named by `--set-aside`. If their data is lost, their etcd may be stopped although it runs."""
 
-    def with_attempted(self, levels: AttemptedLevels) -> "RecoveryOptions":
+    def with_attempted(self, levels: AttemptedLevels) -> RecoveryOptions:
         """Return a copy in which `levels` are attempted too."""
         return replace(self, attempted=self.attempted | levels)
 

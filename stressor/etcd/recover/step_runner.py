@@ -122,7 +122,7 @@ class SshStepRunner:
             remote.close()
 
     def _run_into_queue(
-        self, answers: "queue.SimpleQueue[tuple[int, StepResult]]", number: int, step: RecoveryStep, remaining_s: float
+        self, answers: queue.SimpleQueue[tuple[int, StepResult]], number: int, step: RecoveryStep, remaining_s: float
     ) -> None:
         try:
             answers.put((number, self._run_with_retry(step, remaining_s)))
@@ -206,7 +206,7 @@ def _parse_unverified_abort(outcome: Completed) -> tuple[StepState, str]:
         document = json.loads(outcome.stdout)
         state = StepState.UNKNOWN if document["verdict"] == "unknown" else StepState.FAILED
         hosts = [f"{host['host']} ({host['state']})" for host in document["hosts"] if not host["proven"]]
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return StepState.FAILED, "exit 4"
     return state, f"exit 4: {', '.join(hosts) or 'some hosts could not be checked'}"
 
@@ -223,7 +223,7 @@ def _parse_unreachable_other_hosts(outcome: Completed) -> tuple[str, ...]:
             if host["state"] != HostState.UNREACHABLE or host["host"] not in other_hosts:
                 return ()
             names.append(host["host"])
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return ()
     return tuple(names)
 

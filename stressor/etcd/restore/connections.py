@@ -3,7 +3,6 @@
 import queue
 import threading
 from collections.abc import Callable, Iterable, Sequence
-from typing import TypeVar
 
 from stressor.errors import RemoteError
 from stressor.etcd.probes.database import ReadBytes, create_block_reader
@@ -12,9 +11,6 @@ from stressor.etcd.recover.step_runner import LOCAL_HOST
 from stressor.model import Host
 from stressor.ssh.base import CommandOutcome, CommandStream, Completed, Remote, TimedOut, Unreachable
 from stressor.ssh.dialer import try_start_thread
-
-T = TypeVar("T")
-R = TypeVar("R")
 
 READ_LIMIT_S = 120.0
 MAX_PARALLEL_HOSTS = 16
@@ -85,7 +81,7 @@ def describe_failure(outcome: CommandOutcome) -> str:
     return "; ".join(messages[-3:]) or f"exit code {outcome.returncode}"
 
 
-def map_in_parallel(work: Callable[[T], R], items: Sequence[T]) -> list[R]:
+def map_in_parallel[T, R](work: Callable[[T], R], items: Sequence[T]) -> list[R]:
     """Return the results in order. An exception is raised once all work has ended.
 
     The threads are daemons, unlike those of a ThreadPoolExecutor, so Ctrl-C does not wait for a hung host.

@@ -123,7 +123,7 @@ class RestoreChoice:
     def has_source(self) -> bool:
         return self.snapshot is not None or self.from_member is not None
 
-    def drop_source(self) -> "RestoreChoice":
+    def drop_source(self) -> RestoreChoice:
         """Return the options without the source, and without the reasons that were given for it."""
         return replace(self, snapshot=None, from_member=None, origin_reason="", checksum_reason="")
 

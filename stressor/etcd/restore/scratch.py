@@ -25,11 +25,11 @@ class ScratchSpace:
     is_memory: bool = False
 
     @classmethod
-    def in_temp_dir(cls) -> "ScratchSpace":
+    def in_temp_dir(cls) -> ScratchSpace:
         return cls(Path(tempfile.gettempdir()), "set TMPDIR to a directory with more space")
 
     @classmethod
-    def in_memory(cls, advice: str) -> "ScratchSpace":
+    def in_memory(cls, advice: str) -> ScratchSpace:
         """Raises RestoreRefused."""
         mounts = [line.split() for line in Path("/proc/mounts").read_text().splitlines()]
         types = [mount[2] for mount in mounts if mount[1] == str(MEMORY_DIR)]

@@ -9,7 +9,6 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import TypeVar
 
 from stressor.cluster.connect import open_cluster
 from stressor.cluster.identity import verify_cluster_identity
@@ -44,8 +43,6 @@ POLL_INTERVAL_S = 0.5
 EVENT_WAIT_S = 3.0
 """A kubelet's event may arrive after its pod has ended, or never."""
 _EXIT_MARGIN_S = 10
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,7 +153,7 @@ class ImagePuller:
         cause = self._poll(read_status, is_final, end_s)
         return pod, cause
 
-    def _poll(self, read: Callable[[], T], is_done: Callable[[T], bool], end_s: float) -> T:
+    def _poll[T](self, read: Callable[[], T], is_done: Callable[[T], bool], end_s: float) -> T:
         return poll_until(
             read, is_done, is_expired=lambda: self.clock.now_s() >= end_s, interval_s=POLL_INTERVAL_S, sleep=self.pause
         )

@@ -75,7 +75,7 @@ class ApiModel:
     def is_quiet(self) -> bool:
         return self.has_capacity and math.isinf(self.stall_period_s)
 
-    def apply_drift(self, at_s: float) -> "ApiModel":
+    def apply_drift(self, at_s: float) -> ApiModel:
         """Return the model with the knee that it has at `at_s`."""
         swing = math.sin(math.tau * (at_s + self.drift_offset_s) / DRIFT_PERIOD_S)
         return replace(self, knee=self.knee * (1.0 + self.drift * swing), drift=0.0)

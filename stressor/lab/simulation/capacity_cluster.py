@@ -43,9 +43,7 @@ class Interruption:
     def compute_wait_s(self, at_s: float) -> float:
         return max(0.0, self.from_s + self.length_s - at_s) if at_s >= self.from_s else 0.0
 
-    def draw_next(
-        self, at_s: float, period_s: float, range_s: tuple[float, float], rng: random.Random
-    ) -> "Interruption":
+    def draw_next(self, at_s: float, period_s: float, range_s: tuple[float, float], rng: random.Random) -> Interruption:
         """Return this interruption until it is over, and then the next."""
         if math.isinf(period_s) or at_s < self.from_s + self.length_s:
             return self

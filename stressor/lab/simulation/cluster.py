@@ -122,7 +122,7 @@ class SimHost:
             case _:
                 pass
 
-    def copy_for_next_run(self, at_s: float) -> "SimHost":
+    def copy_for_next_run(self, at_s: float) -> SimHost:
         """Return this host as seen by a process that starts at `at_s`, with times relative to that.
 
         Its load counts as marked: a run that dies before it sends a pod's UID is not simulated.

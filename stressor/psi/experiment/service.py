@@ -42,7 +42,7 @@ class ExperimentMonitor:
     profile: MetricsProfile
 
     @classmethod
-    def from_options(cls, source: MetricsSourceOptions) -> "ExperimentMonitor":
+    def from_options(cls, source: MetricsSourceOptions) -> ExperimentMonitor:
         """Sends no request. Raises ConfigError."""
         path = source.profile or Path(str(files("stressor.psi.experiment") / "psi-experiment.yaml"))
         profile = load_metrics_profile(path, parse_assignments(source.overrides), source.step)

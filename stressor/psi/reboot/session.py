@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import dataclass, field
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from stressor.cluster.lock import API_DEADLINE_S, ClusterLock
 from stressor.cluster.routes import connect_first_route
@@ -111,7 +111,6 @@ PROBE_TIMEOUT_S = 20.0
 """For a login and a few reads, as in `diagnose`."""
 MAX_PARALLEL_LOGINS = 8
 """Below the 10 concurrent logins at which a jump host's sshd starts to drop some (MaxStartups)."""
-_T = TypeVar("_T")
 
 
 class HostOperations(Protocol):
@@ -134,7 +133,7 @@ class HostOperations(Protocol):
         ...
 
 
-def map_hosts(function: Callable[[Host], _T], hosts: Sequence[Host]) -> dict[Host, _T]:
+def map_hosts[T](function: Callable[[Host], T], hosts: Sequence[Host]) -> dict[Host, T]:
     """Call `function` for each host in parallel."""
     with ThreadPoolExecutor(MAX_PARALLEL_LOGINS, thread_name_prefix="maintenance") as pool:
         return dict(zip(hosts, pool.map(function, hosts), strict=True))

@@ -75,7 +75,7 @@ class ResultFile:
     warnings: Sequence[str] = ()
     is_decimal_mark_unclear: bool = False
     problems: Sequence[FileProblem] = ()
-    reread: "Callable[[ReadOptions], ResultFile] | None" = None
+    reread: Callable[[ReadOptions], ResultFile] | None = None
 
 
 @dataclass(frozen=True, slots=True)

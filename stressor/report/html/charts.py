@@ -81,7 +81,7 @@ class Bucket:
     high: float
     after_gap: bool
 
-    def merge_with(self, other: "Bucket | None") -> "Bucket":
+    def merge_with(self, other: Bucket | None) -> Bucket:
         if other is None:
             return self
         gap = self.after_gap or other.after_gap

@@ -60,7 +60,7 @@ class SearchProgress:
     is_over: bool = False
     started_steps: list[Step] = field(default_factory=list)
     facts: dict[int, list[StepFact]] = field(default_factory=dict)
-    sharer: "SearchProgress | None" = None
+    sharer: SearchProgress | None = None
 
     def apply_decision(self, decision: fx.RecordDecision, at_s: float) -> None:
         trial, self.since_s = decision.trial, at_s

@@ -38,7 +38,7 @@ def is_interactive_terminal(stream: TextIO | None, env: Mapping[str, str]) -> bo
         return False
     try:
         return os.tcgetpgrp(stream.fileno()) == os.getpgrp()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
 
 
@@ -51,7 +51,7 @@ def get_terminal_view(stream: TextIO, key_hints: str, *, wide: bool = False) -> 
     """Use the terminal's current size, or 80 by 24 if it is unknown."""
     try:
         columns, lines = os.get_terminal_size(stream.fileno())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         columns = lines = 0
     blocks = columns > 0 and stream.encoding == "utf-8" and _is_utf8_locale(os.environ)
     return Viewport(columns or 80, lines or 24, key_hints, wide, blocks)

@@ -29,7 +29,7 @@ class RequestLatencies:
     above_s: float
 
     @classmethod
-    def from_window(cls, window: HistogramWindow) -> "RequestLatencies":
+    def from_window(cls, window: HistogramWindow) -> RequestLatencies:
         has_few_samples = window.count < P99_MIN_COUNT
         slow = histogram.estimate_maximum(window) if has_few_samples else histogram.estimate_quantile(window, 0.99)
         median_s = histogram.estimate_quantile(window, 0.5).value_s
@@ -100,7 +100,7 @@ def parse_api_metrics(lines: Iterable[bytes]) -> ApiMetricsScrape | str:
                 return f"not a metric: {line[:200].decode('utf-8', 'replace')}"
     try:
         return accumulator.build_scrape()
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         return "not a metric: a count is not a finite number"
 
 
@@ -139,7 +139,7 @@ def parse_queue_lengths(lines: Iterable[bytes]) -> Mapping[str, int]:
         labels, _, number = line.rpartition(b" ")
         try:
             lengths[_get_priority_level(dict(_LABEL.findall(labels)))] += int(float(number))
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             return {}
     return dict(lengths)
 

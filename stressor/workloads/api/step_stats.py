@@ -47,7 +47,7 @@ def read_server_stats(step: StepEvidence) -> Iterator[ApiServerStats]:
     for server in step.nodes:
         try:
             yield _parse_server_stats(server, by_server[server])
-        except (KeyError, TypeError, ValueError):
+        except KeyError, TypeError, ValueError:
             yield ApiServerStats(server, None, "its metrics were not read")
 
 

@@ -33,7 +33,7 @@ def choose_pod_addresses(
                 # vegeta's -connect-to cannot parse an IPv6 address.
                 pod_url = next((candidate for candidate in candidates if "[" not in candidate), None)
                 by_name.append(pod_url or "")
-        except (ConfigError, KubeError):
+        except ConfigError, KubeError:
             # No answer says nothing about the certificate (I11). Preflight reports a server that is unreachable.
             pod_url = planned_url
         if pod_url is None:

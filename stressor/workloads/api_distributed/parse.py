@@ -144,7 +144,7 @@ def _pop_histogram(totals: dict[str, float], prefix: str) -> dict[int, float]:
 def _parse_time(value: object) -> float | None:
     try:
         return datetime.fromisoformat(str(value)).timestamp()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
 
 

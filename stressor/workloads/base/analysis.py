@@ -9,7 +9,7 @@ from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache
 from statistics import median
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from stressor.common.results import MIN_READINGS_RATIO, Finding, PhaseResult
 from stressor.common.search_results import SearchTrial
@@ -21,7 +21,6 @@ READYZ_LATENCY_SIGNAL = "apiserver_readyz_s"
 FSYNC_MEAN_SIGNAL = "etcd_wal_fsync_mean_s"
 BEFORE_GAP_S, AFTER_GAP_S = 2.0, 4.0
 """Requests were still in flight when a guard fell silent, and other connections may recover later than the guard's."""
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,7 +120,7 @@ class StepEvidence:
         """Return the data of the facts on a topic, in time order."""
         return [fact.data for fact in self.facts if fact.topic == topic]
 
-    def decode_facts(self, topic: str, cls: type[T]) -> list[T]:
+    def decode_facts[T](self, topic: str, cls: type[T]) -> list[T]:
         """Return the facts on a topic as records. A damaged one is left out."""
         records = []
         for data in self.get_facts(topic):
@@ -216,7 +215,7 @@ def get_number(data: Mapping[str, object], key: str) -> float | None:
     return value if isinstance(value, int | float) and not isinstance(value, bool) else None
 
 
-def decode_record(cls: type[T], data: object) -> T:
+def decode_record[T](cls: type[T], data: object) -> T:
     """Decode a dataclass from a fact, by its wire names. Raise ValueError if the fact is malformed."""
     return cast(T, _build_adapter(cast(Hashable, cls)).validate_python(data))
 

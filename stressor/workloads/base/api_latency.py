@@ -298,7 +298,7 @@ def _read_intervals(phase: PhaseEvidence) -> Iterator[_ScrapeInterval]:
     for data in (data for step in phase.steps for data in step.get_facts(API_VERBS_TOPIC)):
         try:
             interval = _parse_interval(data)
-        except (AttributeError, LookupError, OverflowError, TypeError, ValueError):
+        except AttributeError, LookupError, OverflowError, TypeError, ValueError:
             continue
         if interval.time.length_s > 0:
             yield interval

@@ -117,7 +117,7 @@ def parse_counter_facts(facts: ScriptFacts) -> HostCounters | None:
         names_by_pid = {words[2]: words[3].strip("()") for words in lines}
         log_copiers = {words[5] for words in lines if _is_k3s_child(words, names_by_pid)}
         processes = [_parse_process(words, names_by_pid) for words in lines if words[2] not in log_copiers]
-    except (ValueError, IndexError, KeyError):
+    except ValueError, IndexError, KeyError:
         return None
     if not 0 <= uptime_s < math.inf:
         return None

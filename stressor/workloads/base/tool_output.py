@@ -19,7 +19,7 @@ def iter_json_objects(text: str) -> Iterator[Mapping[str, object]]:
     while start >= 0:
         try:
             document, end = decoder.raw_decode(text, start)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return
         yield document
         start = text.find("{", end)

@@ -65,7 +65,7 @@ def _load_last_json_line(text: str) -> object:
     for line in reversed(text.splitlines()):
         try:
             return json.loads(line)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             continue
     return None
 

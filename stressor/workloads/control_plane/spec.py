@@ -141,7 +141,7 @@ class WritePerf:
     error_count: float | None
 
     @classmethod
-    def from_metrics(cls, load: str, metrics: Mapping[str, float]) -> "WritePerf":
+    def from_metrics(cls, load: str, metrics: Mapping[str, float]) -> WritePerf:
         names = ("etcd_writes_per_s", "etcd_write_slowest_s", "etcd_write_stddev_s")
         return cls(load, *(metrics.get(name) for name in (*names, "etcd_write_error_count")))
 

@@ -43,7 +43,7 @@ def read_node_facts(step: StepEvidence) -> Iterator[tuple[NodeNetwork, MachineId
         for node in nodes if isinstance(nodes, list) else ():
             try:
                 yield decode_record(NodeNetwork, node["end"]), decode_record(MachineIdentity, node["machine"])
-            except (KeyError, TypeError, ValueError):
+            except KeyError, TypeError, ValueError:
                 continue
 
 

@@ -54,7 +54,7 @@ def parse_network_snapshot(
         return None
     try:
         return _build_snapshot(host, facts, hypervisor, (labels or {}).get(HOST_ID_LABEL))
-    except (AttributeError, KeyError, OverflowError, RecursionError, TypeError, ValueError):
+    except AttributeError, KeyError, OverflowError, RecursionError, TypeError, ValueError:
         return None
 
 

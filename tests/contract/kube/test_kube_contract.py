@@ -4,7 +4,7 @@ import concurrent.futures
 import time
 from collections.abc import Callable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 
@@ -15,7 +15,6 @@ from stressor.model import Step
 from tests.contract.kube.conftest import Cluster
 
 BUDGET_S = 20.0
-T = TypeVar("T")
 
 
 def get_namespace(cluster: Cluster) -> str:
@@ -43,7 +42,7 @@ def create_namespace(cluster: Cluster) -> None:
     cluster.kube.apply_namespace(manifests, deadline_s=BUDGET_S)
 
 
-def poll_until(fetch: Callable[[], T], is_done: Callable[[T], bool]) -> T:
+def poll_until[T](fetch: Callable[[], T], is_done: Callable[[T], bool]) -> T:
     end_s = time.monotonic() + BUDGET_S
     while True:
         result = fetch()

@@ -43,7 +43,7 @@ class FakeGateway:
     forwards: bool = True
     keys: set[bytes] = field(default_factory=lambda: set(OTHERS))
     puts: list[tuple[bytes, bytes]] = field(default_factory=list)
-    stuck: list["FakeSshConnection"] = field(default_factory=list)
+    stuck: list[FakeSshConnection] = field(default_factory=list)
 
     def connect(self, host: Host) -> Remote:
         return cast(Remote, FakeSshConnection(self, host))
@@ -75,7 +75,7 @@ class FakeSshConnection:
     def run(self, argv: Sequence[str], *, deadline_s: float) -> TimedOut:
         return TimedOut(self.host.name, deadline_s)
 
-    def forward(self, port: int, *, deadline_s: float, address: str) -> "FakeStream | Unreachable":
+    def forward(self, port: int, *, deadline_s: float, address: str) -> FakeStream | Unreachable:
         no = Unreachable(self.host.name, UnreachableReason.FORBIDDEN, "sshd says no")
         return FakeStream(self) if self.etcd.forwards else no
 
@@ -121,7 +121,7 @@ class Harness:
         self.driver = GatewayLoadDriver(*arguments, lambda _, topic, data: self.notes.update({topic: data}))
         return self.driver.start(STEP, "n1", self.halted, self.clock.unix_s())
 
-    def start_and_grant(self, count: int, until_s: float = 1.0) -> "Harness":
+    def start_and_grant(self, count: int, until_s: float = 1.0) -> Harness:
         assert self.start() is None
         self.driver.grant(fx.GrantRequests(0, count, until_s, last=True))
         return self

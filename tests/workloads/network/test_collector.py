@@ -41,7 +41,7 @@ class Harness:
     kube: FakeKube = field(default_factory=FakeKube)
     halted: threading.Event = field(default_factory=threading.Event)
     machines: dict[str, FakeHost] = field(default_factory=dict)
-    written: "queue.SimpleQueue[tuple[int, str, Any]]" = field(default_factory=queue.SimpleQueue)
+    written: queue.SimpleQueue[tuple[int, str, Any]] = field(default_factory=queue.SimpleQueue)
 
     def __post_init__(self) -> None:
         for name in NODES:

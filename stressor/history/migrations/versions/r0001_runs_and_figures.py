@@ -41,13 +41,13 @@ def upgrade() -> None:
     )
 
 
-def _run_id_column() -> "sa.Column[int]":
+def _run_id_column() -> sa.Column[int]:
     return sa.Column("run_id", sa.Integer, primary_key=True, autoincrement=False)
 
 
-def _key_columns(*names: str) -> list["sa.Column[str]"]:
+def _key_columns(*names: str) -> list[sa.Column[str]]:
     return [sa.Column(name, sa.Text, primary_key=True) for name in names]
 
 
-def _text_columns(*names: str) -> list["sa.Column[str]"]:
+def _text_columns(*names: str) -> list[sa.Column[str]]:
     return [sa.Column(name, sa.Text, nullable=False) for name in names]
