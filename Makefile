@@ -55,8 +55,7 @@ test-all: lint-playbooks setup ## Every test once, except the experiments (root)
 lint: venv ## ruff, shellcheck, import contracts and mypy
 	$(VENV)/ruff check -q .
 	$(VENV)/ruff format -q --check .
-	@# SC2217: host scripts give every command /dev/null as its input, whether it reads any or not.
-	$(VENV)/shellcheck --exclude SC2217 $(SHELL_SCRIPTS)
+	$(VENV)/shellcheck $(SHELL_SCRIPTS)
 	$(VENV)/lint-imports --no-logo
 	$(VENV)/mypy
 

@@ -14,7 +14,7 @@ from rich.console import Console
 from rich.table import Column, Table
 from rich.text import Text
 
-from stressor.common.text import WIDTH, escape_to_ascii
+from stressor.common.text import WIDTH, escape_unprintable
 
 COLUMN_GAP = 2
 """Spaces between columns."""
@@ -30,7 +30,7 @@ def get_table_width(output: str) -> float:
 def render_table(header: Sequence[str], rows: Sequence[Sequence[str]], width: float = WIDTH) -> list[str]:
     """Render a table within `width`, wrapping cells that do not fit. Empty columns and rows are omitted."""
     used_columns = [index for index in range(len(header)) if any(row[index].strip() for row in rows)]
-    cells = [[escape_to_ascii(row[index]) for index in used_columns] for row in (header, *rows)]
+    cells = [[escape_unprintable(row[index]) for index in used_columns] for row in (header, *rows)]
     widths = _fit_column_widths(cells, width - COLUMN_GAP * (len(used_columns) - 1))
     if not widths:
         return []

@@ -27,7 +27,7 @@ _UNBREAKABLE_SPACE = "\0"
 """Stands for a space while text is wrapped. Printable text cannot contain it."""
 
 
-def escape_to_ascii(text: str) -> str:
+def escape_unprintable(text: str) -> str:
     """Return `text` on one line, with control and invisible characters escaped. Letters of any script stay."""
     return "".join(c if c.isprintable() else _escape_character(c) for c in " ".join(text.splitlines()))
 
@@ -64,7 +64,7 @@ def qualify_command(command: str) -> str:
 def format_next_step(step: NextStep, label: str = "NEXT") -> list[str]:
     """Format the NEXT row. The command ends the last line and is never wrapped, so that it can be copied."""
     if not step.prerequisite:
-        return [escape_to_ascii(f"{label:<9} {qualify_command(step.command)}")]
+        return [escape_unprintable(f"{label:<9} {qualify_command(step.command)}")]
     return [*format_row(label, f"{step.prerequisite}, then run:"), format_command(step.command, indent=10)]
 
 
@@ -87,7 +87,7 @@ def format_item(text: str, indent: int = 2) -> list[str]:
 
 def format_command(command: str, indent: int = 2) -> str:
     """Format a command as one indented line, however long: pasting a wrapped command would run a part of it."""
-    return " " * indent + escape_to_ascii(qualify_command(command))
+    return " " * indent + escape_unprintable(qualify_command(command))
 
 
 def wrap_words(text: str, width: int, first_indent: str = "", next_indent: str = "") -> list[str]:
@@ -99,7 +99,7 @@ def wrap_words(text: str, width: int, first_indent: str = "", next_indent: str =
 
 def _wrap_text(text: str, first_indent: str, next_indent: str) -> list[str]:
     """Escape, and wrap to WIDTH. Blank text gives no lines."""
-    return wrap_words(escape_to_ascii(text), WIDTH, first_indent, next_indent)
+    return wrap_words(escape_unprintable(text), WIDTH, first_indent, next_indent)
 
 
 def format_compact(value: float | None) -> str:

@@ -11,7 +11,7 @@ import click
 from stressor.common import log
 from stressor.common.log import Logger, LogLevel, TextStream
 from stressor.common.options import output_option
-from stressor.common.text import escape_to_ascii
+from stressor.common.text import escape_unprintable
 from stressor.config.render import render_json, render_text
 from stressor.config.settings import (
     SETTING_KEYS,
@@ -94,7 +94,7 @@ def view_config(show_origin: bool, output: str) -> None:
     for line in render_text(resolved, show_origin):
         click.echo(line)
     for warning in warnings:
-        click.echo(f"WARNING  {escape_to_ascii(warning)}", err=True)
+        click.echo(f"WARNING  {escape_unprintable(warning)}", err=True)
 
 
 def find_misspelled_variables(env: Mapping[str, str]) -> Iterator[str]:

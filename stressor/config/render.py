@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Iterator
 
-from stressor.common.text import escape_to_ascii, render_json_document
+from stressor.common.text import escape_unprintable, render_json_document
 from stressor.config.settings import (
     ConfigFile,
     ConfigLayer,
@@ -36,14 +36,14 @@ def _build_rows(resolved: ResolvedSettings, overridden: bool) -> Iterator[tuple[
 
 
 def _build_row(origin: SettingOrigin, line: str) -> tuple[str, str]:
-    return escape_to_ascii(str(origin)), escape_to_ascii(line)
+    return escape_unprintable(str(origin)), escape_unprintable(line)
 
 
 def _format_config_file(file: ConfigFile) -> str:
     if file.path is None:
         return f"{file.layer:<8} no stressor.yaml in this directory or its parents"
     state = "" if file.exists else "  (does not exist)"
-    return f"{file.layer:<8} {escape_to_ascii(str(file.path))}{state}"
+    return f"{file.layer:<8} {escape_unprintable(str(file.path))}{state}"
 
 
 def render_json(resolved: ResolvedSettings, warnings: Iterable[str]) -> str:

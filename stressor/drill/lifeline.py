@@ -15,7 +15,7 @@ from stressor import wire
 from stressor.abort.factory import create_ssh_killer
 from stressor.abort.kill import SshKiller
 from stressor.common.clock import BootClock, Clock
-from stressor.common.text import RULE, escape_to_ascii, format_row, render_json_document
+from stressor.common.text import RULE, escape_unprintable, format_row, render_json_document
 from stressor.config.settings import load_settings
 from stressor.drill.records import format_route
 from stressor.drill.routes import split_by_route
@@ -112,8 +112,8 @@ def _format_login(login: RouteLogin) -> str:
     state = "ROOT" if login.problem is None else "FAILED"
     text = "" if login.pinned else "; host key is only in a known_hosts file"
     text = f"{login.route}{text}" if login.problem is None else f"{login.route}: {login.problem}"
-    head = f"{login.took_s:4.1f}s  {escape_to_ascii(login.host):<14} route {login.number:<2} {state:<7} "
-    return head + escape_to_ascii(text)
+    head = f"{login.took_s:4.1f}s  {escape_unprintable(login.host):<14} route {login.number:<2} {state:<7} "
+    return head + escape_unprintable(text)
 
 
 def _summarize_reachability(host: Host, logins: Sequence[RouteLogin]) -> HostReachability:

@@ -3,7 +3,7 @@
 import shlex
 from collections.abc import Sequence
 
-from stressor.common.text import RULE, NextStep, escape_to_ascii, format_next_step, format_row, render_json_document
+from stressor.common.text import RULE, NextStep, escape_unprintable, format_next_step, format_row, render_json_document
 from stressor.drill.model import BackstopResult, CanaryIsolation, DrillVerdict, KillMethod, KillResult, get_backstop_key
 from stressor.errors import ExitCode
 from stressor.journal.writer import encode_value
@@ -32,14 +32,14 @@ def format_kill_result(kill: KillResult) -> str:
     state = "PROVEN" if kill.proven else "FAILED"
     text = _describe_kill(kill) if kill.proven else kill.detail
     return (
-        f"{_format_duration(kill.took_s)}  {escape_to_ascii(kill.host):<14} {kill.method:<7} {state:<7} "
-        f"{escape_to_ascii(text)}"
+        f"{_format_duration(kill.took_s)}  {escape_unprintable(kill.host):<14} {kill.method:<7} {state:<7} "
+        f"{escape_unprintable(text)}"
     )
 
 
 def format_backstop_result(result: BackstopResult) -> str:
-    text = ", ".join(escape_to_ascii(text) for text in (result.route, result.detail) if text)
-    line = f"{_format_duration(result.took_s)}  {escape_to_ascii(result.host):<14} {result.backstop:<8} "
+    text = ", ".join(escape_unprintable(text) for text in (result.route, result.detail) if text)
+    line = f"{_format_duration(result.took_s)}  {escape_unprintable(result.host):<14} {result.backstop:<8} "
     return f"{line}{result.verdict.upper():<7} {text}".rstrip()
 
 

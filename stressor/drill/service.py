@@ -25,7 +25,7 @@ from stressor.cluster.stored_routes import check_stored_routes
 from stressor.common.clock import BootClock
 from stressor.common.log import Logger
 from stressor.common.process import handle_signals, print_stderr
-from stressor.common.text import escape_to_ascii, format_row
+from stressor.common.text import escape_unprintable, format_row
 from stressor.config.cli import start_logging_best_effort
 from stressor.config.settings import load_settings
 from stressor.drill import render
@@ -205,6 +205,6 @@ def _kill_over_new_connection(canary: Canary) -> bool | None:
 
 def _format_interrupt_result(host: str, proof: HostProof | None) -> str:
     if proof is not None and proof.state in PROVEN:
-        return f"  {escape_to_ascii(host):<14} {proof.state:<12} no canary left"
+        return f"  {escape_unprintable(host):<14} {proof.state:<12} no canary left"
     status = "UNVERIFIED" if proof is None else str(proof.state)
-    return f"  {escape_to_ascii(host):<14} {status:<12} its canary expires within {CANARY_LIFETIME_S} s"
+    return f"  {escape_unprintable(host):<14} {status:<12} its canary expires within {CANARY_LIFETIME_S} s"

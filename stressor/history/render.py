@@ -8,7 +8,7 @@ from itertools import groupby, pairwise
 from stressor.common.table import render_table
 from stressor.common.text import (
     WIDTH,
-    escape_to_ascii,
+    escape_unprintable,
     format_compact,
     format_item,
     format_name_list,
@@ -176,7 +176,7 @@ def _build_point_row(metric: HistoryMetric, point: HistoryPoint, plan_changed: b
     if _is_lower_bound(metric, point):
         notes.append("no limit found")
     if point.invalid_reason:
-        notes.append(textwrap.shorten(escape_to_ascii(point.invalid_reason), MAX_REASON_CHARS, placeholder=" ..."))
+        notes.append(textwrap.shorten(escape_unprintable(point.invalid_reason), MAX_REASON_CHARS, placeholder=" ..."))
     return (
         format_timestamp(point.started_unix_s),
         point.run,

@@ -13,7 +13,7 @@ from stressor.cluster.reservation import derive_follow_up_name
 from stressor.common.ci import CiJob
 from stressor.common.fs import path_exists, write_atomically
 from stressor.common.results import Measurement
-from stressor.common.text import escape_to_ascii
+from stressor.common.text import escape_unprintable
 from stressor.config.settings import resolve_settings
 from stressor.errors import ConfigError, JournalError
 from stressor.history.ingest import build_stored_run, list_profiled_phases
@@ -212,7 +212,7 @@ def match_metrics(metrics: Sequence[HistoryMetric], pattern: str) -> tuple[Histo
         raise ConfigError(("no matching run has measurements. See `stressor history list`.",))
     if not matches:
         close_matches = difflib.get_close_matches(pattern, {metric.name for metric in metrics}, n=1)
-        suggestion = f" (did you mean `{escape_to_ascii(close_matches[0])}`?)" if close_matches else ""
+        suggestion = f" (did you mean `{escape_unprintable(close_matches[0])}`?)" if close_matches else ""
         raise ConfigError(
             (f"no run has measured `{pattern}`{suggestion}. List the metrics with `stressor history show`.",)
         )

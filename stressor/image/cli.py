@@ -14,7 +14,7 @@ from stressor.common.excluded_nodes import describe_excluded_nodes
 from stressor.common.options import image_file_option, output_option
 from stressor.common.process import handle_signals, print_stderr
 from stressor.common.startup import announce_startup
-from stressor.common.text import RULE, escape_to_ascii, format_row, render_json_document
+from stressor.common.text import RULE, escape_unprintable, format_row, render_json_document
 from stressor.config.settings import load_settings
 from stressor.errors import ConfigError, ExitCode, Refused
 from stressor.image.builder import BUILDERS, VEGETA_SUFFIX, find_local_base, select_builder
@@ -243,7 +243,7 @@ def load(
         for result in loader.load_on_nodes():
             results.append(result)
             label = "PASS" if result.has_image else "SKIP" if result.status is LoadStatus.SKIPPED else "FAIL"
-            echo("\n".join(format_row(label, escape_to_ascii(f"{result.host}: {result.detail}"))))
+            echo("\n".join(format_row(label, escape_unprintable(f"{result.host}: {result.detail}"))))
     sys.exit(int(_print_summary(name, results, targets.excluded_nodes, output)))
 
 

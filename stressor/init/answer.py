@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 from stressor.common.addresses import is_ip_address, parse_ssh_destination
 from stressor.common.bystanders import REASON_PLACEHOLDER
-from stressor.common.text import escape_to_ascii
+from stressor.common.text import escape_unprintable
 from stressor.config.values import parse_host_address, parse_port, parse_user_name
 from stressor.errors import ConfigError
 from stressor.init.hosts import HostEntry, validate_host_name
@@ -41,7 +41,7 @@ def parse_none_reason(text: str) -> BystanderAnswer:
     problem = _find_reason_problem(reason)
     if problem is not None:
         remedy = f"say in one line of plain text why no other cluster shares the storage, such as {_REASON_EXAMPLE}"
-        raise ConfigError((escape_to_ascii(f"the reason {reason!r} {problem}: {remedy}"),))
+        raise ConfigError((escape_unprintable(f"the reason {reason!r} {problem}: {remedy}"),))
     return BystanderAnswer(none_reason=reason, options=("--no-bystanders", reason))
 
 
@@ -71,7 +71,7 @@ def parse_bystanders(values: Sequence[str]) -> BystanderAnswer:
         try:
             entries.append(_parse_bystander(text))
         except ValueError as error:
-            errors.append(escape_to_ascii(f"bystander {text!r}: {error}: write {HOST_SYNTAX}"))
+            errors.append(escape_unprintable(f"bystander {text!r}: {error}: write {HOST_SYNTAX}"))
         options += ("--bystander", text)
     if errors:
         raise ConfigError(tuple(errors))

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from stressor.common.text import escape_to_ascii
+from stressor.common.text import escape_unprintable
 from stressor.config.yaml_loader import parse_yaml
 from stressor.errors import ConfigError
 from stressor.init.answer import BystanderAnswer
@@ -137,10 +137,10 @@ def _require_no_conflict(answer: BystanderAnswer, existing_reason: str | None, l
     """An earlier answer is the operator's, so init never replaces it."""
     if existing_reason is not None and answer.none_reason != existing_reason:
         problem = f"the inventory already declares that there are no bystanders ({existing_reason!r})"
-        raise ConfigError((escape_to_ascii(f"{problem}: to change that, first remove its {NONE_VARIABLE}"),))
+        raise ConfigError((escape_unprintable(f"{problem}: to change that, first remove its {NONE_VARIABLE}"),))
     if listed and answer.none_reason is not None:
         problem = f"the inventory already lists bystanders ({', '.join(listed)})"
-        raise ConfigError((escape_to_ascii(f"{problem}: to declare that there are none, first remove them"),))
+        raise ConfigError((escape_unprintable(f"{problem}: to declare that there are none, first remove them"),))
 
 
 def _map_endpoints(groups: InventoryGroups, resolver: DestinationResolver) -> dict[tuple[str, int], str]:
@@ -173,4 +173,4 @@ def _describe_bystander(surveyed: SurveyedHost) -> str:
 
 
 def _make_error(name: str, problem: str) -> ConfigError:
-    return ConfigError((escape_to_ascii(f"bystander {name}: {problem}"),))
+    return ConfigError((escape_unprintable(f"bystander {name}: {problem}"),))

@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 
 from stressor.cluster.checks import PIN_REMEDY, check_cluster_uid
 from stressor.common.checks import CheckLevel
-from stressor.common.text import escape_to_ascii, format_name_list
+from stressor.common.text import escape_unprintable, format_name_list
 from stressor.config.yaml_loader import parse_yaml
 from stressor.errors import ConfigError
 from stressor.init.discovery import ApiDiscovery, InitOptions, OpenApi, query_inventory_api
@@ -100,7 +100,7 @@ def refresh_inventory(
         *list_host_key_notes(item.host for item in surveyed_hosts),
         *_describe_consequences(added, changes.departed),
     )
-    return RefreshedInventory(path, old_text, text, added, changes.departed, tuple(map(escape_to_ascii, notes)))
+    return RefreshedInventory(path, old_text, text, added, changes.departed, tuple(map(escape_unprintable, notes)))
 
 
 def _require_nodes_of_cluster(inventory: Inventory, api: ApiDiscovery, state_dir: Path) -> tuple[NodeFacts, ...]:
@@ -167,7 +167,7 @@ def _comment_out_hosts(path: Path, text: str, names: Sequence[str]) -> str:
     edited = comment_out_entries(text, locations, DEPARTED_MARK)
     if edited is None:
         problem = f"{path}: its YAML layout does not let init take hosts out safely"
-        raise ConfigError((escape_to_ascii(f"{problem}: remove these yourself, and try again: {', '.join(names)}"),))
+        raise ConfigError((escape_unprintable(f"{problem}: remove these yourself, and try again: {', '.join(names)}"),))
     return edited
 
 
@@ -181,4 +181,4 @@ def _describe_consequences(added: Sequence[str], departed: Sequence[str]) -> Ite
 
 
 def _make_error(inventory: Inventory, problem: str) -> ConfigError:
-    return ConfigError((escape_to_ascii(f"{inventory.source_path}: not refreshed: {problem}"),))
+    return ConfigError((escape_unprintable(f"{inventory.source_path}: not refreshed: {problem}"),))

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from stressor.common.bystanders import format_init_command
 from stressor.common.fs import write_atomically
-from stressor.common.text import escape_to_ascii, format_name_list
+from stressor.common.text import escape_unprintable, format_name_list
 from stressor.config.values import HEALTH_CHECKS_VARIABLE
 from stressor.errors import ConfigError
 from stressor.init.answer import BystanderAnswer
@@ -117,8 +117,8 @@ def generate_files(
     if api.is_rancher_proxy and not has_health_checks:
         notes += suggest_rancher_check(options.out / INVENTORY_NAME)
     # Notes contain names from the API or from files, and are printed to a terminal.
-    notes = tuple(map(escape_to_ascii, (*notes, *_describe_vars_dirs(options.out))))
-    summary = tuple((label, escape_to_ascii(row)) for label, row in summarize_draft(draft, api, hosts))
+    notes = tuple(map(escape_unprintable, (*notes, *_describe_vars_dirs(options.out))))
+    summary = tuple((label, escape_unprintable(row)) for label, row in summarize_draft(draft, api, hosts))
     needs_answer = draft.needs_bystander_answer and draft.has_ssh
     has_no_login = connect is not None and draft.has_ssh and not any(host.is_reached for host in hosts)
     settings, nodes = render_settings(draft), api.nodes or ()

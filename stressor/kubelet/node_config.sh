@@ -40,7 +40,7 @@ grep -Elsx 'kubelet|hyperkube|k3s(-server|-agent)?' /proc/[0-9]*/comm </dev/null
         # A kubelet in a nested pid namespace belongs to a node in a container.
         grep -Eqs '^NSpid:[[:space:]]+[0-9]+$' "$process/status" </dev/null || continue
         name=$(cat "$path" 2>/dev/null </dev/null)
-        exe=$(readlink "$process/exe" 2>/dev/null </dev/null)
+        exe=$(readlink "$process/exe" 2>/dev/null)
         echo "process=${process#/proc/} $name ${exe% (deleted)}"
         words=$($limit tr '\000\n' '\n ' 2>/dev/null <"$process/cmdline")
         printf '%s\n' "$words" | sed "s|^|word:${process#/proc/}=|"

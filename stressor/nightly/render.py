@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 from xml.etree import ElementTree
 
-from stressor.common.text import escape_to_ascii, format_timestamp, qualify_command
+from stressor.common.text import escape_unprintable, format_timestamp, qualify_command
 from stressor.errors import ExitCode
 from stressor.nightly.result import (
     NightlyResult,
@@ -66,7 +66,7 @@ def _build_run_case(nightly: NightlyResult) -> ElementTree.Element:
     elif nightly.run_exit_code == ExitCode.INCONCLUSIVE:
         _add_outcome(case, "error", "a phase has no valid measurement", format_run_headline(nightly))
     if missed := describe_missed_requests(nightly):
-        ElementTree.SubElement(case, "system-out").text = "\n".join(map(escape_to_ascii, missed))
+        ElementTree.SubElement(case, "system-out").text = "\n".join(map(escape_unprintable, missed))
     return case
 
 
@@ -86,7 +86,7 @@ def _build_metric_cases(nightly: NightlyResult) -> Iterable[ElementTree.Element]
     cases: dict[str, ElementTree.Element] = {}
     for name, kind, message, text in sorted(outcomes, key=lambda outcome: _WORST_CASE_FIRST.index(outcome.kind)):
         if name not in cases:
-            cases[name] = ElementTree.Element("testcase", name=escape_to_ascii(name))
+            cases[name] = ElementTree.Element("testcase", name=escape_unprintable(name))
             _add_outcome(cases[name], kind, message, text or message)
     return cases.values()
 
@@ -134,13 +134,13 @@ def _describe_regression(nightly: NightlyResult, regression: Regression) -> Iter
 def _add_outcome(case: ElementTree.Element, kind: str, message: str, text: str = "") -> None:
     """Always set the text: viewers hide an element without it."""
     if kind == "system-out":
-        ElementTree.SubElement(case, kind).text = escape_to_ascii(message)
+        ElementTree.SubElement(case, kind).text = escape_unprintable(message)
         return
-    element = ElementTree.SubElement(case, kind, message=escape_to_ascii(message))
+    element = ElementTree.SubElement(case, kind, message=escape_unprintable(message))
     if kind != "skipped":
         is_regression = kind == "failure" and case.get("name") != "run"
         element.set("type", "regression" if is_regression else kind)
-        element.text = escape_to_ascii(text)
+        element.text = escape_unprintable(text)
 
 
 # Markdown, for a CI step summary, an issue or a chat.

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from stressor.common.text import escape_to_ascii, format_timestamp
+from stressor.common.text import escape_unprintable, format_timestamp
 from stressor.errors import JournalError, RemoteError
 from stressor.journal.reader import JournalHeader, read_journal
 from stressor.journal.records import RecordKind
@@ -132,7 +132,7 @@ class _SilenceWatcher:
             silence_id = self._client.create_silence(run)
         except (RemoteError, ValueError) as error:
             # The silence may exist even though the request failed.
-            reason = escape_to_ascii(str(error))
+            reason = escape_unprintable(str(error))
             self._warn(f"could not silence alerts (any silence that was created ends at {end}): {reason}")
             return
         self._warn(f"alerts are silenced until {end} at the latest: silence {silence_id}")
@@ -141,7 +141,7 @@ class _SilenceWatcher:
         try:
             self._client.expire_silence(silence_id)
         except (RemoteError, ValueError) as error:
-            reason = escape_to_ascii(str(error))
+            reason = escape_unprintable(str(error))
             warning = f"alerts may be silenced until {end}: {reason}"
             self._warn(f"{warning}; to end the silence: amtool silence expire {silence_id}")
 

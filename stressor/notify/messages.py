@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from stressor.common.text import SCHEMA_VERSION, escape_to_ascii, format_timestamp
+from stressor.common.text import SCHEMA_VERSION, escape_unprintable, format_timestamp
 
 SAFE_URL = re.compile(r"https?://[!-;=?-\[\]-{}~]{1,2000}")
 """Printable ASCII without `<`, `>`, `|` and backslash."""
@@ -158,7 +158,7 @@ def _render_slack_section(notification: Notification, scope: str, limit: int) ->
 def _escape_code(line: str) -> str:
     """Escape a line for a code block. Slack links addresses there, and Rocket.Chat has resolved
     mentions (its issues 7759 and 16510): a zero-width space breaks both."""
-    text = escape_to_ascii(line).replace("`", "'")
+    text = escape_unprintable(line).replace("`", "'")
     return _escape_slack(_LINK_TRIGGER.sub("\\g<0>\u200b", text))
 
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from stressor.common.parameters import parse_option_duration
-from stressor.common.text import escape_to_ascii
+from stressor.common.text import escape_unprintable
 from stressor.common.units import format_duration_literal, parse_duration
 from stressor.config.schema import DEADLINE_LIMIT_S
 from stressor.config.yaml_loader import YamlDocument, YamlPath, did_you_mean, find_option, parse_yaml
@@ -82,14 +82,14 @@ def _parse_override(text: str) -> Override:
     # YAML reads text after `#` as a comment.
     if not value_text.strip() or value_text.lstrip().startswith("#"):
         raise _make_error(option, "the value is empty: give one, or null to remove the key")
-    document = parse_yaml(escape_to_ascii(option), value_text)
+    document = parse_yaml(escape_unprintable(option), value_text)
     if document.errors:
         raise _make_error(option, document.errors[0].message)
     return Override(text, phase, tuple(keys), document.data)
 
 
 def _make_error(option: str, message: str) -> ConfigError:
-    return ConfigError((escape_to_ascii(f"{option}: {message}"),))
+    return ConfigError((escape_unprintable(f"{option}: {message}"),))
 
 
 def apply_overrides(document: YamlDocument, overrides: SuiteOverrides) -> YamlDocument:
@@ -124,7 +124,7 @@ def apply_overrides(document: YamlDocument, overrides: SuiteOverrides) -> YamlDo
         editor.drop_superseded_keys()
         editor.move_deadline()
         for location, option in editor.options.items():
-            options["phases", editor.index, *location] = escape_to_ascii(option)
+            options["phases", editor.index, *location] = escape_unprintable(option)
     return replace(document, data={**data, "phases": phases}, options=options)
 
 

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
 
 from stressor.common.excluded_nodes import describe_excluded_nodes
-from stressor.common.text import WIDTH, escape_to_ascii, format_name_list, format_row
+from stressor.common.text import WIDTH, escape_unprintable, format_name_list, format_row
 from stressor.controller.capacity.duration import USUAL_STEP_OVERHEAD_S, estimate_search_in_plan_s
 from stressor.controller.capacity.shared_fill import find_rate_step
 from stressor.controller.parts import expand_parts
@@ -36,7 +36,7 @@ def render_phase_table(plan: Plan) -> Iterator[str]:
     for phase in dict.fromkeys(step.phase for step in plan.steps):
         steps = [step for step in plan.steps if step.phase == phase]
         count_text = f"up to {len(steps)}" if steps[-1].is_spare else str(len(steps))
-        cells = (escape_to_ascii(phase), steps[0].kind, count_text, format_span(_estimate_typical_s(plan, steps)))
+        cells = (escape_unprintable(phase), steps[0].kind, count_text, format_span(_estimate_typical_s(plan, steps)))
         rows.append((cells, _list_nodes(steps)))
     widths = [max(len(cells[column]) for cells, _ in rows) for column in range(len(_HEADINGS) - 1)]
     widths[0] = min(widths[0], _MAX_PHASE_WIDTH)
@@ -62,7 +62,7 @@ def _list_nodes(steps: Sequence[Step]) -> tuple[str, ...]:
 
 
 def _fit_nodes(nodes: Sequence[str], width: int) -> str:
-    lists = (escape_to_ascii(format_name_list(nodes, limit)) for limit in range(min(len(nodes), width), 0, -1))
+    lists = (escape_unprintable(format_name_list(nodes, limit)) for limit in range(min(len(nodes), width), 0, -1))
     return next((text for text in lists if len(text) <= width), _format_count(len(nodes), "node"))
 
 
@@ -126,7 +126,7 @@ def render_unmeasured(phases: Iterable[UnmeasuredPhase]) -> Iterator[str]:
     """Render each phase that was left out. Its command is never wrapped, so that it can be copied."""
     for phase in phases:
         yield from format_row("SKIP", f"{phase.name} is not measured: {phase.reason}. To measure it:")
-        yield escape_to_ascii(f"{'':<9} {phase.command}")
+        yield escape_unprintable(f"{'':<9} {phase.command}")
 
 
 def describe_total(plan: Plan) -> str:

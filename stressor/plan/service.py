@@ -11,7 +11,7 @@ from pathlib import Path
 from stressor import __version__
 from stressor.common.discovered import strip_discovered_hosts
 from stressor.common.excluded_nodes import describe_excluded_nodes
-from stressor.common.text import escape_to_ascii
+from stressor.common.text import escape_unprintable
 from stressor.common.units import format_duration_literal, format_number, parse_duration
 from stressor.config.load_image import is_default_image, select_load_image
 from stressor.config.settings import ELECTION_TIMEOUT_S, Settings, load_settings
@@ -489,7 +489,7 @@ def _describe_unused_overrides(overrides: SuiteOverrides, suite: Suite) -> Itera
     selected = {phase.name for phase in suite.phases} | {phase.name for phase in suite.unmeasured}
     for override in overrides.values:
         if override.phase not in selected:
-            yield f"--set {escape_to_ascii(override.text)} has no effect: --phases leaves out {override.phase}"
+            yield f"--set {escape_unprintable(override.text)} has no effect: --phases leaves out {override.phase}"
 
 
 def restrict_to_phases(source: PlanSource, phase_names: tuple[str, ...]) -> PlanSource:
@@ -565,7 +565,7 @@ def refuse_differences(source: PlanSource, differences: tuple[PlanDifference, ..
         return
     has_cluster = source.planned_cluster is not None
     command = _format_replan_command(source.path, source.phasefile, build_plan_args(source), has_cluster=has_cluster)
-    lines = "\n".join(f"  {escape_to_ascii(str(difference))}" for difference in differences)
+    lines = "\n".join(f"  {escape_unprintable(str(difference))}" for difference in differences)
     raise Refused(
         f"REFUSED: {source.path} is out of date: its inputs have changed. Nothing was started.\n{lines}\n"
         f"  -> review the changes, then run: {command}",
@@ -652,10 +652,10 @@ def _refuse_other_version(path: Path, outline: PlanOutline, inventory: str | Non
     phasefile = format_saved_phase_file(Path(outline.phasefile))
     if phasefile is None:
         lines.append(f"-> the built-in suite {Path(outline.phasefile).stem} is gone: CHANGELOG.md has its upgrade step")
-        raise Refused("\n  ".join(map(escape_to_ascii, lines)), code="plan-out-of-date")
+        raise Refused("\n  ".join(map(escape_unprintable, lines)), code="plan-out-of-date")
     args = ("--inventory", inventory or outline.inventory_path, *_list_saved_options(outline).to_args())
     command = _format_replan_command(str(path), phasefile, args, has_cluster=saved.cluster is not None)
-    lines = [*map(escape_to_ascii, lines), f"-> plan it again, and review the new plan: {command}"]
+    lines = [*map(escape_unprintable, lines), f"-> plan it again, and review the new plan: {command}"]
     raise Refused("\n  ".join(lines), code="plan-out-of-date", fields={"next_command": command})
 
 

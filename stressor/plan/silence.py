@@ -3,7 +3,7 @@
 import math
 from collections.abc import Iterator
 
-from stressor.common.text import escape_to_ascii, format_row
+from stressor.common.text import escape_unprintable, format_row
 from stressor.common.units import format_duration_literal, parse_duration
 from stressor.controller.parts import expand_parts
 from stressor.errors import ConfigError, Refused
@@ -22,10 +22,10 @@ def parse_tolerated_silence(text: str | None) -> float | None:
     try:
         seconds = round(parse_duration(text), 6)
     except ValueError as error:
-        raise ConfigError((escape_to_ascii(f"--tolerate-silence: {error}"),)) from error
+        raise ConfigError((escape_unprintable(f"--tolerate-silence: {error}"),)) from error
     if not SILENCE_MIN_S <= seconds <= SILENCE_MAX_S:
         problem = f"--tolerate-silence {text} is not {SILENCE_RANGE}: give a time in that range, like 15s"
-        raise ConfigError((escape_to_ascii(problem),))
+        raise ConfigError((escape_unprintable(problem),))
     return seconds
 
 

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from stressor.common.text import escape_to_ascii
+from stressor.common.text import escape_unprintable
 from stressor.config.yaml_loader import read_yaml
 from stressor.errors import ConfigError
 from stressor.plan.includes import expand_includes
@@ -25,7 +25,7 @@ def list_soak_settings(churn_per_s: float | None, stages: str | None, phasefile:
     if stages is not None:
         shares = [share.strip() for share in stages.split(",")]
         if problem := find_stages_problem(shares):
-            raise ConfigError((escape_to_ascii(f"--stages {problem}"),))
+            raise ConfigError((escape_unprintable(f"--stages {problem}"),))
         for name in _list_soak_names(phasefile, "--stages"):
             settings.append(f"{name}.{STAGES_KEY}=[{','.join(shares)}]")
     return tuple(settings)
@@ -38,5 +38,5 @@ def _list_soak_names(phasefile: Path, option: str) -> list[str]:
         return []  # Reported by the schema.
     soaks = [phase for phase in phases if isinstance(phase, dict) and str(phase.get("kind")) in SOAK_KINDS]
     if not soaks:
-        raise ConfigError((escape_to_ascii(f"{option}: {phasefile.stem} has no soak: run the suite soak instead"),))
+        raise ConfigError((escape_unprintable(f"{option}: {phasefile.stem} has no soak: run the suite soak instead"),))
     return [str(phase.get("name")) for phase in soaks]

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from stressor.common.results import SoakPart
 from stressor.common.soak_results import is_hold_complete
-from stressor.common.text import escape_to_ascii
+from stressor.common.text import escape_unprintable
 from stressor.common.units import format_duration_literal
 from stressor.errors import ConfigError
 from stressor.model import Phase, Verdict
@@ -46,7 +46,7 @@ def _require_same_soak(source: PlanSource, inputs: SoakInputs, written: Phase, r
         now = replace(source.suite, phases=(replace(source.suite.phases[0], levels=()),))
         problems = [f"ran a different soak: {difference}" for difference in detect_suite_drift(before, now)]
     if problems:
-        lines = [escape_to_ascii(f"--resume: run {run} {problem}") for problem in problems]
+        lines = [escape_unprintable(f"--resume: run {run} {problem}") for problem in problems]
         raise ConfigError((*lines, "undo the change, or start a new soak without --resume"))
 
 

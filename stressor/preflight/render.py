@@ -19,7 +19,7 @@ from stressor.common.checks import (
 from stressor.common.text import (
     RULE,
     NextStep,
-    escape_to_ascii,
+    escape_unprintable,
     format_command,
     format_item,
     format_name_list,
@@ -97,7 +97,7 @@ def format_host_line(host: str, findings: Iterable[CheckFinding], elapsed_s: flo
     """Format a host's progress line. An empty `host` means the cluster."""
     counts = Counter(finding.level for finding in findings)
     summary = "  ".join(f"{counts[level]:>2} {level}" for level in CheckLevel)
-    return f"{elapsed_s:6.1f}s {escape_to_ascii(host or '(cluster)')[:16]:<16} {summary}"
+    return f"{elapsed_s:6.1f}s {escape_unprintable(host or '(cluster)')[:16]:<16} {summary}"
 
 
 def render_preflight_text(result: PreflightResult, *, show_all: bool = False) -> str:
@@ -301,15 +301,15 @@ def _build_test_suite(host: str, findings: Sequence[CheckFinding]) -> ElementTre
 
 def _build_test_case(host: str, finding: CheckFinding) -> ElementTree.Element:
     case = ElementTree.Element("testcase", classname=host or "cluster", name=finding.check)
-    text = escape_to_ascii(finding.text)
+    text = escape_unprintable(finding.text)
     match finding.level:
         case CheckLevel.FAIL:
             kind = "error" if finding.unknown else "failure"
-            ElementTree.SubElement(case, kind, message=text).text = escape_to_ascii(finding.remedy)
+            ElementTree.SubElement(case, kind, message=text).text = escape_unprintable(finding.remedy)
         case CheckLevel.SKIP:
             ElementTree.SubElement(case, "skipped", message=text)
         case CheckLevel.WARN:
-            output = f"WARN {text} -> {escape_to_ascii(finding.remedy)}"
+            output = f"WARN {text} -> {escape_unprintable(finding.remedy)}"
             ElementTree.SubElement(case, "system-out").text = output
         case CheckLevel.PASS:
             ElementTree.SubElement(case, "system-out").text = text

@@ -12,7 +12,7 @@ from stressor.common.table import render_table
 from stressor.common.text import (
     RULE,
     WIDTH,
-    escape_to_ascii,
+    escape_unprintable,
     format_command,
     format_item,
     format_row,
@@ -179,7 +179,7 @@ def _format_change_row(entry: FunctionChange) -> list[str]:
 def _format_function_row(columns: str, function: str) -> list[str]:
     """Format the numeric columns and the function name, which wraps in its column."""
     indent = " " * len(columns)
-    parts = textwrap.wrap(escape_to_ascii(shorten_function_name(function)), WIDTH - len(columns) - 2) or ["?"]
+    parts = textwrap.wrap(escape_unprintable(shorten_function_name(function)), WIDTH - len(columns) - 2) or ["?"]
     return [f"{indent if index else columns}  {part}" for index, part in enumerate(parts)]
 
 
@@ -297,7 +297,7 @@ def render_collection_text(collection: ProfileCollection, folder: Path | None, n
     lines += [RULE, *format_row("PROFILES", summary)]
     if folder is not None:
         # Not wrapped, so that it can be copied.
-        lines.append(f"SAVED IN  {escape_to_ascii(str(folder))}")
+        lines.append(f"SAVED IN  {escape_unprintable(str(folder))}")
     if next_command is not None:
         lines += ["next:", format_command(next_command)]
     return "\n".join(lines) + "\n"

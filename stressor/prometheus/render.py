@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from stressor import wire
 from stressor.common.text import (
     RULE,
-    escape_to_ascii,
+    escape_unprintable,
     format_compact,
     format_item,
     format_row,
@@ -109,7 +109,7 @@ def _format_query_stats(result: QueryResult) -> Iterator[str]:
     if len(result.stats) == 1:
         yield from _format_stats_row(result.name, result.stats[0], result.expected)
         return
-    yield escape_to_ascii(result.name)
+    yield escape_unprintable(result.name)
     common = set.intersection(*(set(series.labels.items()) for series in result.stats))
     largest = sorted(result.stats, key=lambda series: -series.max)
     for series in largest[:MAX_SERIES_SHOWN]:
@@ -121,7 +121,7 @@ def _format_query_stats(result: QueryResult) -> Iterator[str]:
 
 def _format_stats_row(name: str, series: SeriesStats, expected: int) -> Iterator[str]:
     """A long name gets separate lines. An instant query shows one value."""
-    label = escape_to_ascii(name)
+    label = escape_unprintable(name)
     if len(label) > _NAME_WIDTH:
         indent = len(name) - len(name.lstrip())
         yield from format_item(label.strip(), indent)

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from stressor import wire
-from stressor.common.text import RULE, escape_to_ascii, format_item, format_row, render_json_document, wrap_hanging
+from stressor.common.text import RULE, escape_unprintable, format_item, format_row, render_json_document, wrap_hanging
 from stressor.common.units import format_number
 from stressor.errors import ExitCode
 from stressor.psi.cardinality import (
@@ -114,7 +114,7 @@ def _suggest_next_command(nodes: Sequence[NodePsiStatus]) -> str:
 
 
 def _format_node_status(node: NodePsiStatus) -> Iterator[str]:
-    yield escape_to_ascii(node.node)
+    yield escape_unprintable(node.node)
     for check in node.checks:
         yield from wrap_hanging(f"  {_STATE_LABELS[check.state]:<8} {check.name:<8} {check.text}", 20)
         if check.fix:

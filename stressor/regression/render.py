@@ -11,7 +11,7 @@ from stressor.cluster import config_snapshot
 from stressor.common.table import render_table
 from stressor.common.text import (
     RULE,
-    escape_to_ascii,
+    escape_unprintable,
     format_compact,
     format_item,
     format_name_list,
@@ -297,7 +297,7 @@ def _render_change_details(history: RunHistory, metric: MetricSeries, change: Ch
             yield from format_item(f"{label}: {run.name}", 4)
         if run.build_url:
             # Do not wrap a link: it could not be opened.
-            yield f"      {escape_to_ascii(run.build_url)}"
+            yield f"      {escape_unprintable(run.build_url)}"
 
 
 def describe_causes(diff: RunDiff | None) -> Iterator[str]:

@@ -5,7 +5,7 @@ from types import MappingProxyType
 
 from stressor.common.text import (
     RULE,
-    escape_to_ascii,
+    escape_unprintable,
     format_compact,
     format_item,
     format_name_list,
@@ -202,7 +202,7 @@ def render_body(verdict: HistoryVerdict) -> Iterator[str]:
             yield from format_item(f"{name}: {verdict.runs[position].run}", 4)
             if url := verdict.runs[position].job.build_url:
                 # Do not wrap a link: it could not be opened.
-                yield f"      {escape_to_ascii(url)}"
+                yield f"      {escape_unprintable(url)}"
         for text in render.describe_causes(verdict.causes.get(regression.first_after)):
             yield from format_item(text, 4)
         yield ""

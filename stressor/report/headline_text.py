@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from stressor.common.soak_results import SoakStage
 from stressor.common.table import render_table
-from stressor.common.text import WIDTH, escape_to_ascii, format_command, format_item, format_row, wrap_hanging
+from stressor.common.text import WIDTH, escape_unprintable, format_command, format_item, format_row, wrap_hanging
 from stressor.model import Verdict
 from stressor.report.model import CapacityLine, Fix, Headline
 from stressor.report.scorecard import MAX_FINDING_LINES, truncate_lines
@@ -54,7 +54,7 @@ def render_resource(line: CapacityLine) -> list[str]:
     if line.command:
         # Not wrapped, so that it can be copied.
         label = "go higher: " if line.verdict is Verdict.PASS else ""
-        lines.append(" " * indent + label + escape_to_ascii(line.command))
+        lines.append(" " * indent + label + escape_unprintable(line.command))
     return lines
 
 

@@ -5,7 +5,7 @@ from xml.etree import ElementTree
 
 from stressor.common.results import PhaseResult
 from stressor.common.soak_results import SoakStage
-from stressor.common.text import escape_to_ascii
+from stressor.common.text import escape_unprintable
 from stressor.common.verdict import exit_code_to_verdict, format_verdict
 from stressor.common.workers_only import ETCD_NOT_WATCHED
 from stressor.errors import ExitCode
@@ -59,10 +59,10 @@ def render_junit_assessment(assessment: Assessment, reports: Sequence[RunReport]
 def render_test_suite(title: str, name: str, cases: Sequence[ElementTree.Element], **attributes: str) -> str:
     """Render a JUnit document with one suite, which has `attributes` after its counts."""
     root = ElementTree.Element("testsuites", name=title)
-    suite = ElementTree.SubElement(root, "testsuite", name=escape_to_ascii(name), tests=str(len(cases)))
+    suite = ElementTree.SubElement(root, "testsuite", name=escape_unprintable(name), tests=str(len(cases)))
     suite.attrib |= {counter: count_cases(cases, kind) for kind, counter in _COUNTERS.items()} | attributes
     for case in cases:
-        case.set("classname", escape_to_ascii(name))
+        case.set("classname", escape_unprintable(name))
         suite.append(case)
     return ElementTree.tostring(root, encoding="unicode") + "\n"
 
@@ -111,14 +111,14 @@ def _build_stage_case(stage: SoakStage) -> ElementTree.Element:
 
 
 def _build_skipped_case(name: str, message: str, text: str) -> ElementTree.Element:
-    case = ElementTree.Element("testcase", name=escape_to_ascii(name))
-    ElementTree.SubElement(case, "skipped", message=escape_to_ascii(message)).text = escape_to_ascii(text)
+    case = ElementTree.Element("testcase", name=escape_unprintable(name))
+    ElementTree.SubElement(case, "skipped", message=escape_unprintable(message)).text = escape_unprintable(text)
     return case
 
 
 def _build_case(name: str, verdict: Verdict, message: str, text: str) -> ElementTree.Element:
-    case = ElementTree.Element("testcase", name=escape_to_ascii(name))
+    case = ElementTree.Element("testcase", name=escape_unprintable(name))
     kind = _JUNIT_ELEMENTS.get(verdict)
-    attributes = {} if kind is None else {"type": kind, "message": escape_to_ascii(message)}
-    ElementTree.SubElement(case, kind or "system-out", attributes).text = escape_to_ascii(text)
+    attributes = {} if kind is None else {"type": kind, "message": escape_unprintable(message)}
+    ElementTree.SubElement(case, kind or "system-out", attributes).text = escape_unprintable(text)
     return case

@@ -4,7 +4,7 @@ import re
 from collections.abc import Callable, Iterator, Sequence
 
 from stressor.common.results import Measurement, PhaseResult
-from stressor.common.text import escape_to_ascii, format_compact, format_sample_count, format_timestamp
+from stressor.common.text import escape_unprintable, format_compact, format_sample_count, format_timestamp
 from stressor.common.workers_only import describe_unwatched_etcd
 from stressor.model import Verdict
 from stressor.report.assessment.model import Assessment
@@ -63,7 +63,7 @@ def render_markdown_assessment(assessment: Assessment, reports: Sequence[RunRepo
 
 def escape_markdown(text: str) -> str:
     """Escape text from users, hosts and tools so that it renders as it is and links nowhere."""
-    parts = _CODE_SPAN_TOKEN.split(escape_to_ascii(text))
+    parts = _CODE_SPAN_TOKEN.split(escape_unprintable(text))
     escaped = "".join(
         f"`{part}`" if index % 2 and _AUTOLINK.search(part) else _MARKUP_CHARS.sub(r"\\\1", part)
         for index, part in enumerate(parts)
@@ -151,7 +151,7 @@ def _format_command(command: str) -> str:
     """A path could name the operator, and a backtick would end the code span."""
     if "/" in command or "`" in command:
         return "`stressor report --verbose` prints the command"
-    return f"`{escape_to_ascii(command)}`"
+    return f"`{escape_unprintable(command)}`"
 
 
 def _render_findings(phases: Sequence[PhaseResult]) -> Iterator[str]:

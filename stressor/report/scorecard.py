@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator
 
 from stressor.common.results import Finding, PhaseResult
 from stressor.common.table import render_table
-from stressor.common.text import WIDTH, escape_to_ascii, format_command, format_item, format_row
+from stressor.common.text import WIDTH, escape_unprintable, format_command, format_item, format_row
 from stressor.model import Verdict
 from stressor.report.model import RunReport
 from stressor.report.phase_progress import is_phase_pending, list_inherited_phases
@@ -123,7 +123,7 @@ def _render_resume_hint(report: RunReport) -> Iterator[str]:
     remaining, command = get_resume_hint(report)
     if remaining:
         yield from format_item(f"to resume with {', '.join(remaining)}:")
-        yield escape_to_ascii(f"      {command}")
+        yield escape_unprintable(f"      {command}")
 
 
 def _render_findings(phases: Iterable[PhaseResult]) -> Iterator[str]:

@@ -5,7 +5,7 @@ import subprocess
 import sys
 
 from stressor.common.lenient_json import parse_json_object
-from stressor.common.text import escape_to_ascii
+from stressor.common.text import escape_unprintable
 from stressor.report import records
 
 CLEANUP_TIMEOUT_S = 30.0
@@ -57,4 +57,4 @@ def describe_cleanup_output(output: bytes) -> str:
     problems.extend(records.get_texts(document, "objects_left"))
     if not problems:
         return f"CLEAN  nothing of run {records.get_text(document, 'run')} is left"
-    return f"LEFT   {escape_to_ascii(problems[0])}; NEXT   {records.get_text(document, 'next_command')}"
+    return f"LEFT   {escape_unprintable(problems[0])}; NEXT   {records.get_text(document, 'next_command')}"

@@ -23,7 +23,7 @@ from stressor.common.concurrency import Deadline
 from stressor.common.log import TextStream
 from stressor.common.process import handle_signals
 from stressor.common.results import PhaseResult
-from stressor.common.text import escape_to_ascii
+from stressor.common.text import escape_unprintable
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.state import RunState, Stage
@@ -184,7 +184,7 @@ class RunNotifier:
 
     def _print(self, text: str) -> None:
         if self._screen is not None:
-            self._screen.write(f"NOTIFY  {escape_to_ascii(text)}\n")
+            self._screen.write(f"NOTIFY  {escape_unprintable(text)}\n")
 
 
 @contextmanager

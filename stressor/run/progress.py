@@ -14,7 +14,7 @@ from typing import TextIO
 from stressor.abort.console import DRAIN_S, start_stream_writer
 from stressor.common.clock import Clock
 from stressor.common.log import TextStream
-from stressor.common.text import escape_to_ascii, format_elapsed, format_name_list, format_signal_value, wrap_hanging
+from stressor.common.text import escape_unprintable, format_elapsed, format_name_list, format_signal_value, wrap_hanging
 from stressor.common.units import format_duration, format_number
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
@@ -85,7 +85,7 @@ class ProgressPrinter:
             return
         stamp = time.strftime("%H:%M:%SZ", time.gmtime(self.anchor_unix_s + at_s))
         line = f"{stamp} {at_s:7.2f}s  {text}"
-        lines = wrap_hanging(line, INDENT) if self.wrap_lines else [escape_to_ascii(line)]
+        lines = wrap_hanging(line, INDENT) if self.wrap_lines else [escape_unprintable(line)]
         try:
             self.screen.write("\n".join(lines) + "\n")
             self.screen.flush()

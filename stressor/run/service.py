@@ -11,7 +11,7 @@ import click
 from stressor.common.log import Logger, TextStream
 from stressor.common.process import print_stderr
 from stressor.common.results import PhaseResult
-from stressor.common.text import escape_to_ascii
+from stressor.common.text import escape_unprintable
 from stressor.config.cli import get_global_flags, start_logging
 from stressor.config.settings import resolve_settings
 from stressor.controller.effects import Finish
@@ -145,7 +145,7 @@ def _run_follow_ups(outcome: RunOutcome, options: RunOptions, screen: NonBlockin
             follow_up.release_reservation(outcome.request.reservation)
             outcome = replace(outcome, request=replace(outcome.request, reservation=None))
             problem = f"the follow-up run was not started: {later}"
-            screen.write(f"NOTE  {escape_to_ascii(problem)}\n")
+            screen.write(f"NOTE  {escape_unprintable(problem)}\n")
             summary = f"{outcome.finish.summary}; {problem}"
             return replace(outcome, finish=replace(outcome.finish, summary=summary))
         outcome = replace(later, phases=follow_up.merge_phase_results(outcome.phases, later.phases))
@@ -167,7 +167,7 @@ def _try_follow_up(previous: RunOutcome, options: RunOptions, screen: NonBlockin
     except StressorError as error:
         if error.exit_code not in NOT_STARTED_CODES and not isinstance(error, NothingToMeasure):
             raise
-        print_stderr("\n".join(map(escape_to_ascii, str(error).splitlines())))
+        print_stderr("\n".join(map(escape_unprintable, str(error).splitlines())))
         return str(error).partition("\n")[0].removeprefix("REFUSED: ")
     if later.finish.exit_code not in NOT_STARTED_CODES:
         return later

@@ -213,7 +213,7 @@ def test_request_text_is_sanitized(run: ControlServer, tmp_path: Path) -> None:
         caller.sendall(json.dumps({"abort": messages}).encode() + b"\n")
         event = run.events.get(timeout=WAIT_S)
     assert isinstance(event, ev.StopRequested)
-    assert event.detail == f"stressor abort by a?[2J?b? from ?: {'x' * 200}"
+    assert event.detail == f"stressor abort by a?[2J?b\u00e9 from ?: {'x' * 200}"
 
 
 def test_client_that_never_reads_does_not_block_controller(run: ControlServer, tmp_path: Path) -> None:

@@ -233,7 +233,7 @@ def test_reached_host_without_proof_is_unverified(tmp_path: Path) -> None:
 
 
 def test_lookalike_host_names_are_numbered(tmp_path: Path) -> None:
-    hosts = (replace(PLAIN, name="\u00e91"), replace(PLAIN, name="\u00f61"), PLAIN)
+    hosts = (replace(PLAIN, name="\u200b1"), replace(PLAIN, name="\u202e1"), PLAIN)
     _, lines = run_with_fake_ssh(tmp_path, PROOF.format("CLEAN", 0), using=["sh"], hosts=hosts)
     assert sorted(line.split()[0] for line in lines[1:4]) == ["?1#1", "?1#2", "node1"]
 

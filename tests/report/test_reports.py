@@ -47,7 +47,7 @@ RUNS = {
 def test_text_report_matches_snapshot(name: str, snapshot: SnapshotAssertion) -> None:
     output = text.render_text_report(build_report(RUNS[name]))
     assert output == snapshot
-    assert output.isascii()
+    assert output.replace("\n", "").isprintable()
     assert find_wide_lines(output) == []
     assert output.endswith(render_screen_report(build_report(RUNS[name])))
 

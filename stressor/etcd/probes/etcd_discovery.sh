@@ -18,19 +18,19 @@ read_option() {
     printf '%s\n' "$arguments" | sed -n -e "s/^--*$1=//p" -e "/^--*$1\$/{n;p;}" | tail -n 1
 }
 
-echo "net=$(readlink /proc/self/ns/net 2>/dev/null </dev/null)"
+echo "net=$(readlink /proc/self/ns/net 2>/dev/null)"
 candidates | sort -un | while read -r pid; do
     { read -r stat <"/proc/$pid/stat"; } 2>/dev/null || continue
     case ${stat##*) } in Z* | X*) continue ;; esac
     echo "pid=$pid"
-    echo "net:$pid=$(readlink "/proc/$pid/ns/net" 2>/dev/null </dev/null)"
+    echo "net:$pid=$(readlink "/proc/$pid/ns/net" 2>/dev/null)"
     arguments=$(read_list "/proc/$pid/cmdline")
     variables=$(read_list "/proc/$pid/environ" |
         grep -E '^ETCD_(DATA_DIR|LISTEN_METRICS_URLS|CONFIG_FILE|FORCE_NEW_CLUSTER)=')
     printf '%s\n' "$variables" | sed "s/^/env:$pid=/"
     config=$(read_option config-file)
     [ -n "$config" ] || config=$(printf '%s\n' "$variables" | sed -n 's/^ETCD_CONFIG_FILE=//p')
-    file=$(readlink "/proc/$pid/exe" 2>/dev/null </dev/null)
+    file=$(readlink "/proc/$pid/exe" 2>/dev/null)
     case $stat:${file##*/} in
     *' (k3s'* | *:k3s*)
         # k3s overwrites its arguments. Its executable is below its data directory.

@@ -7,12 +7,12 @@ echo "unix=$(date +%s.%N </dev/null)"
 [ "$(id -u </dev/null)" = 0 ] && echo user=root
 [ "$is_listing_complete" = yes ] || echo hidden=all
 grep -Elsx 'etcd|k3s(-server)?' /proc/[0-9]*/comm </dev/null | while read -r file; do
-    readlink "${file%comm}exe" >/dev/null 2>&1 </dev/null && continue
+    readlink "${file%comm}exe" >/dev/null 2>&1 && continue
     { read -r stat <"${file%comm}stat"; } 2>/dev/null || continue
     # A zombie has no executable.
     case ${stat##*) } in Z* | X*) ;; *) echo "hidden=${stat%% *}" ;; esac
 done
-echo "net=$(readlink /proc/self/ns/net 2>/dev/null </dev/null)"
+echo "net=$(readlink /proc/self/ns/net 2>/dev/null)"
 read -r up _ </proc/uptime && echo "uptime=$up"
 grep -s '^full' /proc/pressure/io </dev/null | sed 's/^/psi=/'
 # Completed I/O distinguishes a slow disk from a hung one. Devices with iostats off are reported as unknown.
@@ -30,7 +30,7 @@ print_process() {
     echo "$1=$2 $3"
     echo "stat:$2=$stat"
     sed "s/^/cgroup:$2=/" "/proc/$2/cgroup" 2>/dev/null </dev/null
-    echo "net:$2=$(readlink "/proc/$2/ns/net" 2>/dev/null </dev/null)"
+    echo "net:$2=$(readlink "/proc/$2/ns/net" 2>/dev/null)"
 }
 
 running "$ETCD" | while read -r pid file; do
@@ -46,7 +46,7 @@ running "$ETCD" | while read -r pid file; do
     ls -ln "/proc/$pid/fd" 2>/dev/null | sed -n -e "s|^.* -> \(socket:\[\)|owns:$pid=\1|p" \
         -e "s|^.* -> \(/.*/member/snap/db\)\( (deleted)\)\{0,1\}\$|db:$pid=\1|p" \
         -e "s|^.* -> \(/.*/server/db/state\.db\)\$|sqlite:$pid=\1|p"
-    echo "stderr:$pid=$(readlink "/proc/$pid/fd/2" 2>/dev/null </dev/null)"
+    echo "stderr:$pid=$(readlink "/proc/$pid/fd/2" 2>/dev/null)"
 done
 running "$APISERVER" | while read -r pid file; do
     print_process apiserver "$pid" "$file"

@@ -39,6 +39,6 @@ shim() {
     parent=${stat##*) }
     parent=${parent#* }
     parent=${parent%% *}
-    file=$(readlink "/proc/$parent/exe" 2>/dev/null </dev/null)
+    file=$(readlink "/proc/$parent/exe" 2>/dev/null)
     case ${file##*/} in containerd-shim* | conmon*) echo "$parent ${file% (deleted)}" ;; esac
 }

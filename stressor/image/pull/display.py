@@ -8,7 +8,7 @@ from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, SpinnerColumn, TextColumn, TimeElapsedColumn
 
 from stressor import wire
-from stressor.common.text import escape_to_ascii, format_row
+from stressor.common.text import escape_unprintable, format_row
 from stressor.workloads.density.startup_latency import ImageState
 
 
@@ -47,7 +47,7 @@ class PullDisplay:
         """Ignore a closed terminal, which must not prevent the cleanup."""
         if self._console is not None:
             with suppress(OSError):
-                self._progress.update(self._task, description=escape_to_ascii(text))
+                self._progress.update(self._task, description=escape_unprintable(text))
                 self._progress.start()
 
     def print_result(self, result: PullResult) -> None:

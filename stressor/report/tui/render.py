@@ -10,7 +10,13 @@ from enum import StrEnum
 
 from rich.cells import cell_len, set_cell_size
 
-from stressor.common.text import escape_to_ascii, format_compact, format_elapsed, format_signal_value, format_timestamp
+from stressor.common.text import (
+    escape_unprintable,
+    format_compact,
+    format_elapsed,
+    format_signal_value,
+    format_timestamp,
+)
 from stressor.common.workers_only import ETCD_NOT_WATCHED
 from stressor.controller.machine import SILENCE_LIMIT_S
 from stressor.controller.state import LOAD_STAGES, STOPPED_STAGES, Stage
@@ -204,7 +210,7 @@ def render_progress_line(header: JournalHeader, dashboard: DashboardState, now_s
         fields.append(f"missed={dashboard.requests.missed}")
     if dashboard.plan.workers_only:
         fields.append("etcd=not-watched")
-    return escape_to_ascii(" ".join(fields))
+    return escape_unprintable(" ".join(fields))
 
 
 def format_time_of_day(header: JournalHeader, at_s: float) -> str:
@@ -213,7 +219,7 @@ def format_time_of_day(header: JournalHeader, at_s: float) -> str:
 
 
 def _truncate_text(text: str, width: int) -> str:
-    plain = escape_to_ascii(text).rstrip()
+    plain = escape_unprintable(text).rstrip()
     return plain if cell_len(plain) <= width else f"{set_cell_size(plain, width - 1)}~"
 
 
@@ -227,7 +233,7 @@ def _render_header(header: JournalHeader, dashboard: DashboardState, now_s: floa
     name = f"run {header.run}  cluster {header.cluster}  suite {header.suite}"
     yield ScreenLine(_justify_pair(name, format_time_of_day(header, now_s), width), LineStyle.HEADING)
     if header.is_simulated:
-        notice = textwrap.wrap(escape_to_ascii(header.reason), width)[:MAX_NOTICE_LINES]
+        notice = textwrap.wrap(escape_unprintable(header.reason), width)[:MAX_NOTICE_LINES]
         yield from (ScreenLine(line, LineStyle.WARNING) for line in notice)
     safety = _render_safety_state(dashboard, now_s)
     yield ScreenLine(_justify_pair(_format_phase(dashboard), safety.text, width), safety.style)
@@ -270,7 +276,7 @@ def _render_requests(
     style = LineStyle.ERROR if recent else LineStyle.WARNING
     yield ScreenLine(f"MISSED {requests.describe_totals()}", style)
     text = f"now    {recent}" if recent else f"worst  {requests.describe_worst_period(header.anchor_unix_s)}"
-    for line in textwrap.wrap(escape_to_ascii(text), width)[:MAX_NOTICE_LINES]:
+    for line in textwrap.wrap(escape_unprintable(text), width)[:MAX_NOTICE_LINES]:
         yield ScreenLine(line, style)
 
 
@@ -381,7 +387,7 @@ def _format_columns(cells: Sequence[str], width: int) -> str:
         return _justify_pair(signal, f"{value:>8} {limit:>8} {state:<5}", width)
     available = width - 68
     # Keep the end of the host name, where names differ.
-    host = escape_to_ascii(source) if len(source) <= available else f"~{escape_to_ascii(source)[1 - available :]}"
+    host = escape_unprintable(source) if len(source) <= available else f"~{escape_unprintable(source)[1 - available :]}"
     numbers = f"{value:>7} {limit:>8} {hold:>4}"
     return f"{_truncate_text(signal, 26):<26} {host:<{available}} {numbers} {history:<{SPARKLINE_WIDTH}} {state}"
 
@@ -445,7 +451,7 @@ def _render_event(when: str, event: DashboardEvent, width: int, max_lines: int) 
     if event.kind != RecordKind.STOP_LOAD:
         style = LineStyle.WARNING if event.kind == RecordKind.WARN_OPERATOR else LineStyle.PLAIN
         return [ScreenLine(when + event.text, style)]
-    first, *rest = textwrap.wrap(escape_to_ascii(event.text), max(1, width - len(when)))
+    first, *rest = textwrap.wrap(escape_unprintable(event.text), max(1, width - len(when)))
     lines = [when + first, *(" " * len(when) + line for line in rest)]
     if len(lines) > max_lines:
         lines[max_lines - 1 :] = [f"{lines[max_lines - 1]} ~"]

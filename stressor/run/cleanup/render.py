@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from stressor.common.text import escape_to_ascii, render_json_document
+from stressor.common.text import escape_unprintable, render_json_document
 from stressor.errors import ExitCode
 from stressor.run.cleanup.service import CleanupResult
 from stressor.state.lifeline import RunEntry
@@ -13,11 +13,11 @@ def format_cleanup_text(result: CleanupResult) -> str:
     if result.deleted is not None:
         summary = f"{result.deleted} objects deleted" if result.deleted else "nothing found"
         lines.append(f"api    {summary}")
-    lines += [f"LEFT   {escape_to_ascii(problem)}" for problem in result.problems]
+    lines += [f"LEFT   {escape_unprintable(problem)}" for problem in result.problems]
     if result.problems:
         lines.append(f"NEXT   {result.next_command}")
     else:
-        lines += [f"scope  not checked: {escape_to_ascii(subject)}" for subject in result.not_checked]
+        lines += [f"scope  not checked: {escape_unprintable(subject)}" for subject in result.not_checked]
         lines.append(f"CLEAN  nothing of run {result.run} is left")
     return "\n".join(lines) + "\n"
 
@@ -49,7 +49,7 @@ def format_preview(cluster: str, entry: RunEntry, objects: Sequence[str], *, as_
         "DRY    nothing was changed",
         f"NEXT   {next_command}",
     )
-    return "\n".join(map(escape_to_ascii, lines)) + "\n"
+    return "\n".join(map(escape_unprintable, lines)) + "\n"
 
 
 def format_suspension(cluster: str, run: str, jobs: Sequence[str], pods: Sequence[str], *, as_json: bool) -> str:

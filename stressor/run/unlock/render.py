@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from stressor.common.text import (
     RULE,
     NextStep,
-    escape_to_ascii,
+    escape_unprintable,
     format_next_step,
     format_row,
     format_timestamp,
@@ -20,7 +20,7 @@ _VERDICTS = {ExitCode.PASS: "pass", ExitCode.LOCK_HELD: "fail", ExitCode.UNVERIF
 
 def format_unlock_text(run: str, host_locks: HostLocks, result: UnlockResult) -> Iterator[str]:
     for name, hold in host_locks.items():
-        yield f"  {escape_to_ascii(name):<16} {hold or 'unknown'}"
+        yield f"  {escape_unprintable(name):<16} {hold or 'unknown'}"
     yield RULE
     for warning in result.warnings:
         yield from format_row("WARNING", warning)

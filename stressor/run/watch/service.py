@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 
 import click
 
-from stressor.common.text import RULE, NextStep, escape_to_ascii, format_next_step, format_row
+from stressor.common.text import RULE, NextStep, escape_unprintable, format_next_step, format_row
 from stressor.errors import ExitCode
 from stressor.journal.records import RecordKind
 from stressor.report.tui.render import format_time_of_day, render_progress_line
@@ -136,7 +136,7 @@ def _print_events(follower: RunFollower, *, as_json: bool) -> None:
 
 def _print_record(kind: str, at_s: float, text: str, as_json: bool, **fields: object) -> None:
     record = {"kind": kind, "t": round(at_s, 3), "text": text, **fields}
-    click.echo(json.dumps(record) if as_json else escape_to_ascii(text))
+    click.echo(json.dumps(record) if as_json else escape_unprintable(text))
 
 
 def _print_verdict(follower: RunFollower, *, as_json: bool) -> int:

@@ -104,8 +104,7 @@ def test_i5_host_without_proof_is_not_shown_as_clean() -> None:
 def test_control_characters_from_hosts_are_escaped() -> None:
     output = render_screen(journals.build_unproven_run(), 43.0)
     assert "fio\\x1b[2J" in output
-    assert output.isascii()
-    assert "\x1b" not in output
+    assert output.replace("\n", "").isprintable()
 
 
 def test_state_does_not_grow_with_run_length() -> None:
