@@ -2,7 +2,7 @@
 .DELETE_ON_ERROR:
 .PHONY: help venv setup check test test-all lint lint-playbooks test-fast test-system test-serial test-etcd \
 	test-lab demo lab-build lab-up lab-down experiments experiment docs audit dist bench-abort \
-	bench-changepoint lock clean
+	bench-changepoint bench-commands lock clean
 MAKEFLAGS += --no-print-directory
 # Container images often set this. Each process that a test starts would then compile stressor again.
 unexport PYTHONDONTWRITEBYTECODE
@@ -126,6 +126,9 @@ bench-changepoint: setup ## False alarms and power of `stressor changepoints`, b
 		.venv-otava/bin/pip install -q "numpy==2.2.*" "scipy==1.17.*" && \
 		.venv-otava/bin/pip install -q --no-deps apache-otava==0.8.0; }
 	$(VENV)/python -m bench.changepoint run --otava .venv-otava/bin/python
+
+bench-commands: venv ## CPU time and memory of the commands that need no cluster, at two sizes; writes docs/benchmarks.md
+	$(VENV)/python -m bench.commands
 
 lock: ## Regenerate requirements.lock from pyproject.toml
 	$(VENV)/python -m pip install -q uv

@@ -5,6 +5,7 @@ from pathlib import Path
 
 from bench.abort import table as abort_table
 from bench.changepoint import page as changepoint_page
+from bench.commands import results as command_results
 from bench.section import replace_section
 from scripts import ROOT
 from scripts.pages import (
@@ -21,7 +22,7 @@ from scripts.pages import (
     simulated_searches,
     stop_times,
 )
-from scripts.pages.machine import list_benchmark_origins, list_experiment_origins, render_origins
+from scripts.pages.machine import Origin, list_benchmark_origins, list_experiment_origins, render_origins
 from scripts.pages.results import load_benchmark, load_results
 from scripts.pages.summary import (
     build_row,
@@ -76,6 +77,9 @@ def _render_sections() -> Iterator[tuple[str, str]]:
     for anchor in dict.fromkeys(row.anchor for row in rows):
         yield f"results-{anchor}", _join_lines(render_subject(rows, anchor))
     origins = list(list_benchmark_origins(abort_results, changepoint_results))
+    commands = load_benchmark("commands")
+    origins.append(Origin(commands["made"]["cpu"], "bench-commands", commands["made"]["revision"]))
+    yield "commands", command_results.render(commands)
     for result in load_results("*"):
         origins += list_experiment_origins(result, list_measured_commits(result))
     yield "origins", _join_lines(render_origins(origins))

@@ -106,10 +106,17 @@ def build_probe_event(second: int, rng: random.Random, error_share: float = 0.0)
 
 
 def measure_cost(
-    count: int, length_s: int, path: Path, *, is_packed: bool = True, has_probe: bool = False, error_share: float = 0.0
+    count: int,
+    length_s: int,
+    path: Path,
+    *,
+    is_packed: bool = True,
+    has_probe: bool = False,
+    error_share: float = 0.0,
+    planned_s: int | None = None,
 ) -> ControllerCost:
     """Without `is_packed`, the journal has one line per record, as in release 0.1.0."""
-    plan, started_s, rng = build_plan(count, length_s), time.process_time(), random.Random(1)
+    plan, started_s, rng = build_plan(count, planned_s or length_s), time.process_time(), random.Random(1)
     writer = JournalWriter(path, replace(HEADER, schema=PACKED_SCHEMA), clock=float, queue_limit=10**6)
     journal = PackingJournal(writer, SoakHold(plan, SOAK_KINDS)) if is_packed else writer
     journal.append("note.Plan", 0.0, plan)
