@@ -1,4 +1,4 @@
-# `make check` works for any user. `make demo` and `make test` also set up the lab, on a bare Debian 12 as root.
+# `make check` works for any user. `make demo` and `make test` also set up the lab, as root on Debian 12 with Python 3.15.
 .DELETE_ON_ERROR:
 .PHONY: help venv setup check test test-all lint lint-playbooks test-fast test-system test-serial test-etcd \
 	test-lab demo lab-build lab-up lab-down experiments experiment docs audit dist bench-abort \
@@ -61,7 +61,7 @@ lint: venv ## ruff, shellcheck, import contracts and mypy
 
 lint-playbooks: ## ansible-lint over playbooks/, in an environment of its own
 	@test -x .venv-lint/bin/ansible-lint || \
-		{ python3 -m venv .venv-lint && .venv-lint/bin/pip install -q ansible-lint==26.11.0; }
+		{ python3 -m venv .venv-lint && .venv-lint/bin/pip install -q ansible-lint==26.11.1; }
 	PATH=$(CURDIR)/.venv-lint/bin:$$PATH .venv-lint/bin/ansible-lint --offline playbooks
 
 test-fast: venv ## Tier 1: tests without a marker, on all cores
@@ -102,7 +102,7 @@ experiment: setup ## Run one of them and update its pages: make experiment NAME=
 
 $(TOOLS)/mkdocs:
 	python3 -m venv .venv-tools
-	$(TOOLS)/pip install -q --disable-pip-version-check mkdocs==1.6.1 build==1.6.1 cyclonedx-bom==9.0.0 pipx==1.21.8
+	$(TOOLS)/pip install -q --disable-pip-version-check mkdocs==1.6.1 build==1.6.1 cyclonedx-bom==9.0.2 pipx==1.22.0
 
 docs: setup $(TOOLS)/mkdocs ## Rewrite the generated pages in docs/, and build the site into site/
 	$(VENV)/python -m scripts.pages
@@ -122,8 +122,8 @@ bench-abort: setup ## Kill load on 3 to 200 hosts, beside ssh, pdsh, clush, Ansi
 	$(VENV)/python -m bench.abort run
 
 bench-changepoint: setup ## False alarms and power of `stressor changepoints`, beside Apache Otava; writes docs/benchmarks.md
-	@test -x .venv-otava/bin/python || { python3 -m venv .venv-otava && \
-		.venv-otava/bin/pip install -q "numpy==2.2.*" "scipy==1.17.*" && \
+	@test -x .venv-otava/bin/python || { python3.14 -m venv .venv-otava && \
+		.venv-otava/bin/pip install -q "numpy==2.3.*" "scipy==1.16.*" && \
 		.venv-otava/bin/pip install -q --no-deps apache-otava==0.8.0; }
 	$(VENV)/python -m bench.changepoint run --otava .venv-otava/bin/python
 

@@ -1,11 +1,11 @@
-# The stressor image for `stressor manifests cronjob`. In a clone, after `make dist` with Python 3.11:
+# The stressor image for `stressor manifests cronjob`. In a clone, after `make dist` with Python 3.15:
 #   podman build -f containers/cronjob.Containerfile -t REGISTRY/stressor:1 dist
-ARG BASE=debian:12-slim
+ARG BASE=python:3.15-slim
 FROM ${BASE}
 # ssh refuses to run for a UID without a passwd entry.
 RUN apt-get update \
     && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends \
-        ca-certificates openssh-client python3-venv \
+        ca-certificates openssh-client \
     && rm -rf /var/lib/apt/lists/* \
     && { getent passwd 1000 || useradd --uid 1000 --create-home stressor; }
 COPY requirements.txt wheelhouse /usr/src/stressor/

@@ -1,5 +1,6 @@
 #!/bin/sh
-# Build containers/cronjob.Containerfile from dist/, on the lab's root filesystem so that no registry is contacted.
+# Build containers/cronjob.Containerfile from dist/, so that no registry is contacted: the base is the lab's root
+# filesystem with a copy of .venv's Python, which must have a directory of its own, in /opt/python.
 # Writes build/cronjob/image.tar, and build/cronjob/venv: the image's installation, for a systemd service on a lab node.
 set -eu
 cd "$(dirname "$0")/.."
@@ -13,6 +14,8 @@ run_buildah rm --all >/dev/null
 if ! run_buildah inspect --type image localhost/base >/dev/null 2>&1; then
     run_buildah from --name base scratch
     run_buildah add --quiet base "$rootfs" /
+    run_buildah add --quiet base "$(.venv/bin/python -c 'import sys; print(sys.base_prefix)')" /opt/python
+    run_buildah config --env PATH=/opt/python/bin:/usr/local/bin:/usr/sbin:/usr/bin base
     run_buildah commit --quiet base base
 fi
 run_buildah build --layers --build-arg BASE=localhost/base -f containers/cronjob.Containerfile -t cronjob dist

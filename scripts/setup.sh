@@ -1,5 +1,5 @@
 #!/bin/sh
-# Set up a bare Debian 12 as root for the lab and the tests after tier 1: packages, then the virtual environment.
+# Set up Debian 12 with Python 3.15, as root, for the lab and the tests after tier 1: packages, then .venv.
 # The arguments are extra Debian packages. Safe to interrupt and to repeat: finished parts are skipped.
 # Exits with 3 where it cannot install packages. The lab checks memory, disk space and the kernel itself.
 set -eu

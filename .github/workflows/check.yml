@@ -1,4 +1,4 @@
-# `make check` on the oldest and newest supported Python. The tiers that need root and the lab run in .ci/run.
+# `make check`. The tiers that need root and the lab run in .ci/run.
 name: check
 
 on:
@@ -17,21 +17,15 @@ jobs:
   check:
     runs-on: ubuntu-24.04
     timeout-minutes: 20
-    strategy:
-      fail-fast: false
-      matrix:
-        python: ["3.11", "3.14"]
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with:
           persist-credentials: false
       - uses: actions/setup-python@e797f83bcb11b83ae66e0230d6156d7c80228e7c # v6.0.0
         with:
-          python-version: ${{ matrix.python }}
+          python-version: "3.15"
           cache: pip
           cache-dependency-path: requirements.lock
       - name: Install busybox, so that its tests are not skipped
         run: sudo apt-get update -qq && sudo apt-get install -y -qq --no-install-recommends busybox
       - run: make check
-        env:
-          PYTHON: python${{ matrix.python }}

@@ -42,7 +42,8 @@ def install_peers() -> None:
     want = "\n".join(list_python_packages())
     if stamp.exists() and stamp.read_text() == want:
         return
-    subprocess.run((sys.executable, "-m", "venv", str(get_peers_bin().parent)), check=True, timeout=120)
+    # parallel-ssh has no build for Python 3.15.
+    subprocess.run(("python3.14", "-m", "venv", str(get_peers_bin().parent)), check=True, timeout=120)
     pip = (str(get_peers_bin() / "python"), "-m", "pip", "install", "-q", *list_python_packages())
     subprocess.run(pip, check=True, timeout=900)
     stamp.write_text(want)

@@ -1,6 +1,6 @@
 """Connect to a real API server through the Kubernetes client's connection pool.
 
-The client (36 and 37) sets up the pool and proxies. Its generated calls are not used: they differ between versions,
+The client sets up the pool and proxies. Its generated calls are not used: they differ between versions,
 37 rejects bodies that 36 sends, both reject objects that servers return, and hidden retries stretch a 2 s timeout to
 8 s. Nor does it get the credentials: it runs a plugin without a deadline, and continues anonymously if that fails.
 """

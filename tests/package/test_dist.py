@@ -19,8 +19,6 @@ from tests.support.paths import ROOT
 pytestmark = [pytest.mark.evidence, pytest.mark.timeout(1200)]
 DIST = ROOT / "dist"
 WHEEL = DIST / f"stressor-{__version__}-py3-none-any.whl"
-PYTHONS = os.environ.get("STRESSOR_PYTHONS", "").split() or ["python3.13", "python3.14"]
-"""Names on PATH, or paths. One that is not there fails."""
 HELPS = """
 from stressor.main import stressor
 from stressor.manual import walk_commands
@@ -84,14 +82,6 @@ def test_install_from_a_git_url_runs_the_simulated_demo(tmp_path: Path) -> None:
     assert all("</html>" in report.read_text() for report in reports)
 
 
-def test_the_older_kubernetes_client_keeps_the_contract(tmp_path: Path) -> None:
-    run_checked(sys.executable, "-m", "pip", "install", "-q", "--target", tmp_path, "kubernetes==36.*")
-    script = "import kubernetes; print(kubernetes.__version__)"
-    assert run_checked(sys.executable, "-c", script, PYTHONPATH=str(tmp_path)).startswith("36.")
-    tests = ("-q", "-m", "not lab", "tests/contract/kube")
-    assert " passed" in run_checked(sys.executable, "-m", "pytest", *tests, PYTHONPATH=str(tmp_path))
-
-
 def test_both_images_are_built_without_an_engine_and_run(tmp_path: Path) -> None:
     """Uses the lab's root filesystem as the base, so no registry is contacted."""
 
@@ -101,6 +91,8 @@ def test_both_images_are_built_without_an_engine_and_run(tmp_path: Path) -> None
 
     buildah("from", "--name", "debian", "scratch")
     buildah("add", "debian", rootfs.get_rootfs_path(resolve_lab_paths()), "/")
+    buildah("add", "debian", sys.base_prefix, "/opt/python")
+    buildah("config", "--env", "PATH=/opt/python/bin:/usr/local/bin:/usr/sbin:/usr/bin", "debian")
     buildah("commit", "debian", "base")
     for name, context in (("load", "image"), ("cronjob", "dist")):
         file = f"containers/{name}.Containerfile"
@@ -111,11 +103,10 @@ def test_both_images_are_built_without_an_engine_and_run(tmp_path: Path) -> None
     assert "--detach" in buildah("run", "cronjob", "--", "stressor", "run", "--help")
 
 
-@pytest.mark.parametrize("python", PYTHONS, ids=lambda name: Path(name).name)
-def test_a_later_python_runs_the_wheel(tmp_path: Path, python: str) -> None:
+def test_the_wheel_runs_without_the_checkout(tmp_path: Path) -> None:
     """Runs every command's help, the demo, an SSH abort and the stdlib-heavy tests against only the wheel."""
     bin_dir, work = tmp_path / "venv/bin", tmp_path / "work"
-    run_checked(python, "-m", "venv", bin_dir.parent)
+    run_checked(sys.executable, "-m", "venv", bin_dir.parent)
     pip = (bin_dir / "pip", "install", "-q", "--no-compile")
     run_checked(*pip, "--require-hashes", "-r", ROOT / "requirements.lock")
     run_checked(*pip, "--no-deps", WHEEL)

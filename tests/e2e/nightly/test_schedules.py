@@ -8,6 +8,7 @@ import json
 import re
 import shutil
 import subprocess
+import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
@@ -98,7 +99,8 @@ def operator(stock_lab: LabHarness) -> Iterator[Operator]:
     }
     with ExitStack() as cleanup:
         operator = Operator(node, variables, cleanup)
-        cleanup.callback(operator.run, "cd; sudo rm -rf /opt/stressor /var/lib/stressor .ssh .kube ./*")
+        cleanup.callback(operator.run, "cd; sudo rm -rf /opt/python /opt/stressor /var/lib/stressor .ssh .kube ./*")
+        shutil.copytree(sys.base_prefix, root / "opt/python", symlinks=True)
         shutil.copytree(BUILD / "venv", root / "opt/stressor", symlinks=True)
         logins = {".kube/config": paths.kubeconfig, ".ssh/id_ed25519": paths.client_key}
         for name, source in {**logins, ".ssh/known_hosts": paths.known_hosts}.items():
