@@ -5,6 +5,7 @@
 hosts may be missing from it.
 """
 
+import base64
 import json
 import os
 import re
@@ -152,9 +153,9 @@ class _AnsibleQuery:
     run_ansible: AnsibleRunner
 
     def list_inventory(self) -> object:
-        stdout = self._run_program(
-            INVENTORY_PROGRAM, ("-i", self._get_source_path(), "--list"), (0,), _find_significant_warnings
-        )
+        # On its display, Ansible 2.22 masks every value of an encrypted file, also an address or a path.
+        arguments = ("-i", self._get_source_path(), "--list", "--output", "/dev/stdout")
+        stdout = self._run_program(INVENTORY_PROGRAM, arguments, (0,), _find_significant_warnings)
         try:
             return json.loads(stdout)
         except (ValueError, RecursionError) as error:
@@ -196,8 +197,9 @@ class _AnsibleQuery:
 
     def _evaluate_variables(self, names: Iterable[str]) -> dict[str, _DebugResult]:
         # The names come from stressor's tables, never from the inventory. `omit` drops variables that a host lacks, so
-        # a template with undefined parts is reported as missing.
-        message = {name: f"{{{{ {name} | default(omit) }}}}" for name in names}
+        # a template with undefined parts is reported as missing. Values are encoded because the display would mask
+        # one from a vault. None is a password, and the output goes only to stressor.
+        message = {name: f"{{{{ {name} | to_json | b64encode if {name} is defined else omit }}}}" for name in names}
         task: tuple[str, ...] = ("-m", "ansible.builtin.debug", "-a", json.dumps({"msg": message}))
         # Ansible decrypts the login passwords even for a task that does not connect.
         task += ("-e", json.dumps(dict.fromkeys(_PASSWORDS, "unused")))
@@ -247,14 +249,17 @@ def _parse_debug_output(stdout: str) -> Iterator[tuple[str, _DebugResult]]:
     for match in _RESULT.finditer(stdout):
         try:
             result, _ = json.JSONDecoder().raw_decode(stdout, match.end())
-        except ValueError, RecursionError:
+            yield match[1], _read_debug_message(match[2], result.get("msg"))
+        except ValueError, TypeError, RecursionError:
             continue  # reported later as unresolved
-        message = result.get("msg")
-        if match[2] == "SUCCESS" and isinstance(message, dict):
-            values = {name: value for name, value in message.items() if not is_unresolved(value)}
-            yield match[1], _DebugResult(values, "a part of it is not defined")
-        else:
-            yield match[1], _DebugResult({}, " ".join(str(message).split()))
+
+
+def _read_debug_message(status: str, message: object) -> _DebugResult:
+    if status != "SUCCESS" or not isinstance(message, dict):
+        return _DebugResult({}, " ".join(str(message).split()))
+    decoded = {name: json.loads(base64.b64decode(text, validate=True)) for name, text in message.items()}
+    values = {name: value for name, value in decoded.items() if not is_unresolved(value)}
+    return _DebugResult(values, "a part of it is not defined")
 
 
 def _parse_stderr(stderr: bytes) -> tuple[str, ...]:

@@ -332,3 +332,17 @@ def test_what_ansible_would_skip_is_an_error(tmp_path: Path, name: str, text: st
     (tmp_path / name).write_text(text)
     with pytest.raises(ConfigError, match=r"Ansible warns|ansible-inventory failed"):
         read_inventory(tmp_path / name, require_ansible().run_program, tmp_path)
+
+
+def test_values_of_an_encrypted_file_are_not_masked(tmp_path: Path) -> None:
+    path, password = tmp_path / "site.ini", tmp_path / "password"
+    path.write_text("[control_plane]\ncp1\n[all:vars]\nstressor_cluster=real\n")
+    password.write_text("sesame")
+    variables = tmp_path / "host_vars" / "cp1.yml"
+    variables.parent.mkdir()
+    variables.write_text("ansible_host: 10.3.0.7\nansible_user: operator\n")
+    encrypt = (require_ansible().folder / "ansible-vault", "encrypt", "--vault-password-file", password, variables)
+    subprocess.run(encrypt, input=b"", capture_output=True, check=True)
+    operators = with_setting(tmp_path / "programs", f"ANSIBLE_VAULT_PASSWORD_FILE='{password}'")
+    (host,) = read_inventory(path, operators.run_program, tmp_path).hosts
+    assert (host.routes[0].address, host.routes[0].user) == ("10.3.0.7", "operator")

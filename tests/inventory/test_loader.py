@@ -1,8 +1,11 @@
 """Ansible's output becomes a complete inventory, or an error that names what is missing.
 
 The files in ansible_answers/ were recorded from ansible-core 2.19.14.
+The values in site_*.txt were encoded afterwards.
 """
 
+import base64
+import json
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -36,6 +39,11 @@ class FakeAnsible:
 
 def load_recorded(name: str, returncode: int = 0, stderr: bytes = b"") -> ProgramOutput:
     return ProgramOutput(returncode, (RECORDED / name).read_bytes(), stderr)
+
+
+def render_success(host, **values):
+    encoded = {name: base64.b64encode(json.dumps(value).encode()).decode() for name, value in values.items()}
+    return f"{host} | SUCCESS => {json.dumps({'msg': encoded})}"
 
 
 def make_result(text: str) -> ProgramOutput:
@@ -90,7 +98,7 @@ def test_ansible_runs_without_a_shell_and_with_a_deadline(tmp_path: Path) -> Non
     ansible = FakeAnsible([load_recorded("site.json"), load_recorded("site_values.txt")])
     read_inventory(path, ansible.run_program, tmp_path)
     first, second = ansible.calls
-    assert first == ("ansible-inventory", ("-i", str(path), "--list"), ANSIBLE_DEADLINE_S)
+    assert first == ("ansible-inventory", ("-i", str(path), "--list", "--output", "/dev/stdout"), ANSIBLE_DEADLINE_S)
     program, arguments, deadline_s = second
     assert (program, arguments[:5], deadline_s) == (
         "ansible",
@@ -120,8 +128,8 @@ def test_variables_that_fail_together_are_retried_separately(tmp_path: Path) -> 
         "stressor_cluster": "a", "etcd_data_dir": "{{ x }}", "scratch_dir": "{{ y }}"}}},
         "control_plane": {"hosts": ["10.0.0.1"]}}"""
     together = make_result('10.0.0.1 | FAILED! => {"msg": "broken"}')
-    etcd = make_result('10.0.0.1 | SUCCESS => {"msg": {"etcd_data_dir": "/etcd"}}')
-    scratch = make_result('10.0.0.1 | SUCCESS => {"msg": {"scratch_dir": "/scratch"}}')
+    etcd = make_result(render_success("10.0.0.1", etcd_data_dir="/etcd"))
+    scratch = make_result(render_success("10.0.0.1", scratch_dir="/scratch"))
     expected = "site.ini: host `10.0.0.1`: Ansible cannot resolve `scratch_dir`: broken"
     assert collect_errors(tmp_path, make_result(text), together, etcd, together) == [expected]
     (host,) = load_with_results(tmp_path, make_result(text), together, etcd, scratch).hosts
@@ -132,9 +140,10 @@ def test_unresolved_or_missing_value_is_an_error(tmp_path: Path) -> None:
     host = '{"_meta": {"hostvars": {"n1": {"etcd_data_dir": "{{ x }}"}}}, "all": {"hosts": ["n1"]}}'
     expected = "site.ini: host `n1`: Ansible cannot resolve `etcd_data_dir`: "
     for answer, reason in (
-        ('n1 | SUCCESS => {"msg": {"etcd_data_dir": "{{ y }}"}}', "a part of it is not defined"),
+        (render_success("n1", etcd_data_dir="{{ y }}"), "a part of it is not defined"),
         ('n1 | SUCCESS => {"msg": {}}', "a part of it is not defined"),
-        ('n2 | SUCCESS => {"msg": {"etcd_data_dir": "/x"}}', "no value was returned"),
+        (render_success("n2", etcd_data_dir="/x"), "no value was returned"),
+        ('n1 | SUCCESS => {"msg": {"etcd_data_dir": "Ii9$REDACTED$"}}', "no value was returned"),
         ('n1 | SUCCESS => {"msg": ', "no value was returned"),
         ('n1 | UNREACHABLE! => {"msg": "no route"}', "no route"),
     ):
