@@ -44,8 +44,10 @@ def evaluate_audit_outputs(
     host: str, outputs: Mapping[str, str], problem: str, demand: ssh.SshdDemand, extra_checks: Sequence[HostCheck] = ()
 ) -> Iterator[CheckFinding]:
     """Evaluate the outputs of those commands. `problem` explains any that are missing."""
-    names: dict[HostCheck, str] = {free_disk: "room", etcd_snapshot: "snapshots"}
-    checks = [*_BATCHED_CHECKS, *extra_checks, free_disk, *((etcd_snapshot,) if "snapshots" in outputs else ())]
-    for check in checks:
-        yield from evaluate_check(check, ScriptOutput(host, outputs.get(names.get(check, "checks")), 0.0, 0.0, problem))
+    checks = [("checks", check) for check in (*_BATCHED_CHECKS, *extra_checks)]
+    checks.append(("room", free_disk))
+    if "snapshots" in outputs:
+        checks.append(("snapshots", etcd_snapshot))
+    for name, check in checks:
+        yield from evaluate_check(check, ScriptOutput(host, outputs.get(name), 0.0, 0.0, problem))
     yield from ssh.evaluate_output(ScriptOutput(host, outputs.get("checks"), 0.0, 0.0, problem), demand)
