@@ -10,6 +10,7 @@ import sys
 import pytest
 
 from stressor.common.supervisor import build_prefix, build_supervised_argv
+from tests.support.pidfd import open_pidfd, signal_pidfd
 
 TIMEOUT_S = 20
 # The grandchild is an orphan in a separate session and ignores SIGTERM.
@@ -60,7 +61,7 @@ def start_caller(folder, program):
         stack.callback(caller.wait)
         stack.callback(caller.kill)
         assert select.select([pipe], [], [], TIMEOUT_S)[0]
-        processes = [os.pidfd_open(int(pid)) for pid in pipe.readline().split()]
+        processes = [open_pidfd(int(pid)) for pid in pipe.readline().split()]
         for process in processes:
             stack.callback(kill_and_close, process)
         yield caller, processes
@@ -68,7 +69,7 @@ def start_caller(folder, program):
 
 def kill_and_close(process):
     with contextlib.suppress(ProcessLookupError):
-        signal.pidfd_send_signal(process, signal.SIGKILL)
+        signal_pidfd(process, signal.SIGKILL)
     os.close(process)
 
 

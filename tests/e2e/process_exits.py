@@ -9,6 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from tests.support.pidfd import open_pidfd
+
 
 @contextmanager
 def record_exit_times(program: str) -> Iterator[list[float]]:
@@ -30,7 +32,7 @@ def _watch_exits(program: str, stop: threading.Event, times_s: list[float]) -> N
             for folder in set(Path("/proc").glob("[0-9]*")) - seen:
                 with suppress(FileNotFoundError, ProcessLookupError):
                     if (folder / "comm").read_bytes() == f"{program}\n".encode():
-                        pidfds.append(os.pidfd_open(int(folder.name)))
+                        pidfds.append(open_pidfd(int(folder.name)))
                         seen.add(folder)
             for pidfd in select.select(pidfds, [], [], 0.5)[0]:
                 times_s.append(time.clock_gettime(time.CLOCK_BOOTTIME))

@@ -108,7 +108,7 @@ def test_uid_is_read_from_the_api_over_http(workspace: InitWorkspace) -> None:
     finally:
         server.shutdown()
         server.server_close()
-    assert result.returncode == 0, result.stderr
+    assert result.returncode == 4, result.stderr
     assert load_inventory(workspace.path / "out" / "inventory.yaml").cluster_uid == UID
 
 

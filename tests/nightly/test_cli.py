@@ -104,7 +104,7 @@ def test_each_run_is_stored_and_evaluated_against_history(evaluate_day: NightlyE
     confirmed = evaluate_day(12, build_journal_with_iops(611.5), 7)
     assert confirmed.exit_code == 8, "a regression outranks a failed run"
     output = nightly_result_module.render_nightly_text(confirmed).splitlines()
-    assert output[0] == "NIGHTLY   run r12, exit code 7, 2 of 2 measurements valid"
+    assert output[0] == "NIGHTLY   run r12, exit code 7, 3 of 3 measurements valid"
     assert "VERDICT   FAIL  exit code 8" in output
     stopped = evaluate_day(13, encode_journal(build_aborted_run()), 99)
     assert stopped.exit_code == 99

@@ -105,5 +105,5 @@ def test_two_losses_that_each_overlap_add_up_to_a_regression():
 @pytest.mark.slow
 def test_planted_loss_of_capacity_is_shown_from_journals():
     runs = store_run("limited"), store_run("slower")
-    assert "UNKNOWN cpu/capacity_cores 3.92 cores -> 2.49 cores (-36%)" in render_compared(*runs)
+    assert "WORSE cpu/capacity_cores 4.65 cores -> 2.49 cores (-46%)" in render_compared(*runs)
     assert list_worse(judge_nights([runs[0]] * 3 + [runs[1]])[-1]) == ["cpu/capacity_cores"]

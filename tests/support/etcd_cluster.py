@@ -6,7 +6,6 @@ import json
 import os
 import select
 import signal
-import ssl
 import subprocess
 import threading
 import time
@@ -22,6 +21,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from stressor.lab.versions import DEFAULT_RELEASES
+from stressor.net.tls import create_verifying_context
 from tests.support.faulty_disks import mount_tmpfs
 from tests.support.sshd import ProcessHandle, free_port, is_alive
 
@@ -163,7 +163,7 @@ class EtcdCluster:
 
     def request(self, member: EtcdMember, path: str, body: object) -> dict[str, object]:
         """Send one request to the member's JSON gateway."""
-        context = ssl.create_default_context(cafile=str(self.ca.cert))
+        context = create_verifying_context(self.ca.cert.read_bytes())
         context.load_cert_chain(self.key_pair.cert, self.key_pair.key)
         url = f"https://127.0.0.1:{member.client_port}{path}"
         request = urllib.request.Request(url, json.dumps(body).encode())
@@ -241,7 +241,7 @@ class EtcdCluster:
 
     def provoke_log_line(self, member: EtcdMember) -> None:
         """Connect without a client certificate, which etcd logs."""
-        context = ssl.create_default_context(cafile=str(self.ca.cert))
+        context = create_verifying_context(self.ca.cert.read_bytes())
         for _ in range(3):
             with contextlib.suppress(OSError):
                 url = f"https://127.0.0.1:{member.client_port}/version"

@@ -9,6 +9,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 from stressor.lab.paths import API_PORT
+from stressor.net.tls import create_verifying_context
 
 PATH_PREFIX = "/k8s/clusters/c-m-lab"
 SERVER_FILE, TOKEN_FILE = "proxy.pem", "proxy-token"
@@ -27,7 +28,7 @@ class ProxyServer(ThreadingHTTPServer):
         super().__init__(address, _ProxyHandler)
         self.upstream = upstream
         self.authorization = f"Bearer {(folder / TOKEN_FILE).read_text()}".encode()
-        self.upstream_tls = ssl.create_default_context(cafile=folder / UPSTREAM_CA_FILE)
+        self.upstream_tls = create_verifying_context((folder / UPSTREAM_CA_FILE).read_bytes())
         self.upstream_tls.load_cert_chain(folder / UPSTREAM_LOGIN_FILE)
         server_tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         server_tls.load_cert_chain(folder / SERVER_FILE)

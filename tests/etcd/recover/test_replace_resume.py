@@ -33,7 +33,12 @@ CONFIG_STEPS = ("prepare", "aside", "finish")
 """Steps that differ between a unit and a static pod."""
 URL = MEMBER_LIST[1].peer_urls[0]
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(170)]
+# A forked copy of the test is killed. The threads that Python warns of are the test runner's.
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.timeout(170),
+    pytest.mark.filterwarnings("ignore:This process .* is multi-threaded"),
+]
 
 
 class ReplacementHosts:

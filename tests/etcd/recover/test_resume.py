@@ -25,7 +25,8 @@ ACTIONS = ("probe", "hold", "stop", "end", "end-api", "socket", "start", "read",
 """All steps of R4, in order."""
 CLIENT_FILES = ClientFiles("/ca", "/cert", "/key")
 
-pytestmark = pytest.mark.slow
+# A forked copy of the test is killed. The threads that Python warns of are the test runner's.
+pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")]
 
 
 class KillingRemote(SimulatedRemote):

@@ -43,7 +43,13 @@ from tests.support.restore_cluster import (
     start_cluster,
 )
 
-pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(600)]
+# A forked copy of the test is killed. The threads that Python warns of are the test runner's.
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.no_cluster,
+    pytest.mark.timeout(600),
+    pytest.mark.filterwarnings("ignore:This process .* is multi-threaded"),
+]
 
 VERSIONS = ("3.5", "3.6")
 SURVIVOR = {"n1": down, "n2": emptied, "n3": emptied}
