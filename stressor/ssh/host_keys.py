@@ -12,8 +12,12 @@ import errno
 import fnmatch
 import hashlib
 import hmac
+import os
 import re
+import stat
+import time
 from collections import defaultdict
+from collections.abc import Hashable
 from dataclasses import dataclass, replace
 from functools import lru_cache
 
@@ -24,6 +28,8 @@ from stressor.ssh.base import SshError, UnreachableReason
 _MAX_BYTES = 64 * 2**20
 """Above the usual limit: a fleet's known_hosts file is large, and an abort depends on it."""
 _PIPE_TIMEOUT_S = 1.0
+_TIMESTAMP_STEP_S = 2.0
+"""On the coarsest file systems, two changes within this time can leave the same timestamp."""
 _FINGERPRINT = re.compile(r"SHA256:[A-Za-z0-9+/]{43}")
 """A SHA-256 digest in base64 without padding, as ssh-keygen(1) shows it."""
 
@@ -87,13 +93,28 @@ def load_trusted_keys(route: Route) -> TrustedKeys:
     """
     if route.host_key is not None:
         return parse_pin(route.host_key)
-    text = _read_known_hosts(list_known_hosts_paths(route))
+    paths = list_known_hosts_paths(route)
+    text = _read_known_hosts(paths, tuple(map(_identify_version, paths)))
     matches = [_parse_entries(text, name) for name in _list_lookup_names(route)]
     trust = next((match for match in matches if match.keys or match.authorities), matches[0])
     return replace(trust, revoked=tuple(dict.fromkeys(key for match in matches for key in match.revoked)))
 
 
-def _read_known_hosts(paths: tuple[str, ...]) -> str:
+def _identify_version(path: str) -> Hashable:
+    """Return a value that changes with the file. In doubt it equals no other, so that a revocation counts at once."""
+    try:
+        status = os.stat(path)
+    except FileNotFoundError:
+        return None
+    except OSError:
+        return object()
+    if not stat.S_ISREG(status.st_mode) or time.time() - status.st_ctime < _TIMESTAMP_STEP_S:
+        return object()
+    return status.st_dev, status.st_ino, status.st_size, status.st_ctime_ns
+
+
+@lru_cache(maxsize=8)  # Reading a fleet's file again for each of its hosts would take quadratic time.
+def _read_known_hosts(paths: tuple[str, ...], _versions: Hashable) -> str:
     """Join the files. Some may be missing, as ssh's defaults are. An unreadable one may hide a revocation."""
     texts: list[str] = []
     errors: list[tuple[str, OSError]] = []
