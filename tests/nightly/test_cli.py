@@ -112,7 +112,8 @@ def test_each_run_is_stored_and_evaluated_against_history(evaluate_day: NightlyE
         "run r13, exit code 99, nothing measured: a limit was breached and the load was stopped"
     )
     document = json.loads(nightly_result_module.render_nightly_json(stopped))
-    assert [item["verdict"] for item in document["metrics"]] == ["fail"], "an unmeasured night resolves nothing"
+    verdicts = [item["verdict"] for item in document["metrics"]]
+    assert verdicts == ["fail", "fail"], "an unmeasured night resolves neither node1's IOPS nor the disk's capacity"
 
 
 def test_first_nights_pass_while_learning_but_failures_still_fail(evaluate_day: NightlyEvaluator) -> None:
