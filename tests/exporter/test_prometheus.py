@@ -6,7 +6,6 @@ import socket
 import subprocess
 import threading
 import time
-import urllib.request
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
@@ -39,6 +38,7 @@ from tests.support.journals import (
     encode_journal,
 )
 from tests.support.paths import FIXTURE_DIR
+from tests.support.urls import open_url
 
 pytestmark = [pytest.mark.evidence, pytest.mark.timeout(300)]
 
@@ -148,7 +148,7 @@ def free_port() -> int:
 
 
 def fetch_text(url: str) -> str:
-    with urllib.request.urlopen(url, timeout=10.0) as answer:
+    with open_url(url, timeout=10.0) as answer:
         text: str = answer.read().decode()
         return text
 

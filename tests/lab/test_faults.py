@@ -2,12 +2,12 @@
 
 import json
 import re
-import urllib.request
 
 import pytest
 
 from stressor.lab import host as lab_host
 from tests.lab.conftest import LabDriver, wait_until
+from tests.support.urls import open_url
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(4000)]
 
@@ -18,7 +18,7 @@ def _is_api_live(lab: LabDriver, name: str) -> bool:
     unverified = ssl._create_unverified_context()
     url = f"{lab.get_host(name).api_url}/livez"
     try:
-        with urllib.request.urlopen(url, timeout=2, context=unverified) as answer:
+        with open_url(url, timeout=2, context=unverified) as answer:
             return bool(answer.status == 200)
     except OSError:
         return False

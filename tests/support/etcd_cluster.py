@@ -24,6 +24,7 @@ from stressor.lab.versions import DEFAULT_RELEASES
 from stressor.net.tls import create_verifying_context
 from tests.support.faulty_disks import mount_tmpfs
 from tests.support.sshd import ProcessHandle, free_port, is_alive
+from tests.support.urls import open_url
 
 _START_S = 30.0
 _DAY = datetime.timedelta(days=1)
@@ -167,7 +168,7 @@ class EtcdCluster:
         context.load_cert_chain(self.key_pair.cert, self.key_pair.key)
         url = f"https://127.0.0.1:{member.client_port}{path}"
         request = urllib.request.Request(url, json.dumps(body).encode())
-        with urllib.request.urlopen(request, timeout=10, context=context) as answer:
+        with open_url(request, timeout=10, context=context) as answer:
             response: dict[str, object] = json.load(answer)
             return response
 
@@ -245,7 +246,7 @@ class EtcdCluster:
         for _ in range(3):
             with contextlib.suppress(OSError):
                 url = f"https://127.0.0.1:{member.client_port}/version"
-                urllib.request.urlopen(url, timeout=2, context=context)
+                open_url(url, timeout=2, context=context)
 
 
 class _PipeDrain:

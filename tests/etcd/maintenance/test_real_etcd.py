@@ -9,7 +9,6 @@ import stat
 import subprocess
 import sys
 import time
-import urllib.request
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -45,6 +44,7 @@ from tests.support.etcd_cluster import EtcdCluster, find_etcd_binary, running_et
 from tests.support.recovery_cluster import RecoveryCluster
 from tests.support.recovery_host import SimulatedRemote
 from tests.support.sshd import free_port, running_sshd
+from tests.support.urls import open_url
 
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(170)]
 ACKNOWLEDGED = {f"key-{number}": f"value-{number}" for number in range(20)}
@@ -90,7 +90,7 @@ def read_all(url: str) -> dict[str, str]:
     end_s = time.monotonic() + 30
     while True:
         try:
-            with urllib.request.urlopen(f"{url}/v3/kv/range", body, timeout=5) as answer:
+            with open_url(f"{url}/v3/kv/range", body, timeout=5) as answer:
                 rows = json.load(answer)["kvs"]
             decode = base64.b64decode
             return {decode(item["key"]).decode(): decode(item["value"]).decode() for item in rows}
