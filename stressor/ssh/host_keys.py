@@ -29,7 +29,7 @@ _MAX_BYTES = 64 * 2**20
 """Above the usual limit: a fleet's known_hosts file is large, and an abort depends on it."""
 _PIPE_TIMEOUT_S = 1.0
 _TIMESTAMP_STEP_S = 2.0
-"""On the coarsest file systems, two changes within this time can leave the same timestamp."""
+"""FAT's resolution, the coarsest in use: two changes within this time can leave the same timestamp."""
 _FINGERPRINT = re.compile(r"SHA256:[A-Za-z0-9+/]{43}")
 """A SHA-256 digest in base64 without padding, as ssh-keygen(1) shows it."""
 
