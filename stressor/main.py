@@ -15,49 +15,61 @@ import click
 from click.exceptions import Exit
 
 from stressor import __version__
-from stressor.errors import ConfigError, ExitCode, StressorError
+from stressor.base.errors import ConfigError, ExitCode, StressorError
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
 COMMAND_GROUPS: Mapping[str, Mapping[str, tuple[str, str]]] = {
     "Test a cluster": {
-        "init": ("stressor.init.cli:init", "Generate an inventory for a cluster"),
-        "preflight": ("stressor.preflight.cli:preflight", "Check that load can be started and stopped safely"),
-        "drill": ("stressor.drill.cli:drill", "Test every abort mechanism with harmless processes"),
-        "plan": ("stressor.plan.cli:plan", "Show what a phase file would do, without running it"),
-        "run": ("stressor.run.cli:run", "Run a suite of load tests, such as smoke, capacity or soak"),
-        "watch": ("stressor.run.watch.cli:watch", "Follow a run live in the terminal or a browser"),
-        "status": ("stressor.report.cli:status_command", "Show the progress of a run"),
-        "report": ("stressor.report.cli:report_command", "Show the results of a run"),
-        "cleanup": ("stressor.run.cleanup.cli:cleanup", "Remove a run's Jobs, namespace and host files"),
+        "init": ("stressor.load.init.cli:init", "Generate an inventory for a cluster"),
+        "preflight": ("stressor.load.preflight.cli:preflight", "Check that load can be started and stopped safely"),
+        "drill": ("stressor.safety.drill.cli:drill", "Test every abort mechanism with harmless processes"),
+        "plan": ("stressor.load.plan.cli:plan", "Show what a phase file would do, without running it"),
+        "run": ("stressor.load.run.cli:run", "Run a suite of load tests, such as smoke, capacity or soak"),
+        "watch": ("stressor.load.run.watch.cli:watch", "Follow a run live in the terminal or a browser"),
+        "status": ("stressor.measure.report.cli:status_command", "Show the progress of a run"),
+        "report": ("stressor.measure.report.cli:report_command", "Show the results of a run"),
+        "cleanup": ("stressor.load.run.cleanup.cli:cleanup", "Remove a run's Jobs, namespace and host files"),
     },
     "Emergency": {
-        "abort": ("stressor.abort.cli:abort", "Stop all load over SSH and verify that it is gone"),
-        "diagnose": ("stressor.etcd.cli.diagnose:diagnose", "Diagnose etcd over SSH, without the Kubernetes API"),
-        "recover": ("stressor.etcd.cli.recover:recover", "Restore etcd quorum over SSH"),
-        "etcd": ("stressor.etcd.cli.maintenance:etcd", "Check, snapshot, restore or defragment etcd"),
-        "unlock": ("stressor.run.unlock.cli:unlock", "Release the cluster lock of a finished run"),
+        "abort": ("stressor.safety.abort.cli:abort", "Stop all load over SSH and verify that it is gone"),
+        "diagnose": (
+            "stressor.safety.etcd.cli.diagnose:diagnose",
+            "Diagnose etcd over SSH, without the Kubernetes API",
+        ),
+        "recover": ("stressor.safety.etcd.cli.recover:recover", "Restore etcd quorum over SSH"),
+        "etcd": ("stressor.safety.etcd.cli.maintenance:etcd", "Check, snapshot, restore or defragment etcd"),
+        "unlock": ("stressor.load.run.unlock.cli:unlock", "Release the cluster lock of a finished run"),
     },
     "Track results": {
-        "nightly": ("stressor.nightly.cli:nightly_command", "Run a suite and report regressions from earlier runs"),
-        "history": ("stressor.history.cli:history", "Store and query results across runs"),
-        "compare": ("stressor.regression.compare_cli:compare_command", "Compare the results of two runs"),
-        "changepoints": ("stressor.regression.cli:changepoints_command", "Find the run in which a metric regressed"),
-        "metrics": ("stressor.report.metrics_cli:metrics_command", "Query Prometheus for the time range of a run"),
-        "profile": ("stressor.profiling.cli:profile", "Collect and compare Go CPU profiles (pprof)"),
-        "exporter": ("stressor.exporter.cli:exporter", "Serve run metrics to Prometheus"),
+        "nightly": (
+            "stressor.track.nightly.cli:nightly_command",
+            "Run a suite and report regressions from earlier runs",
+        ),
+        "history": ("stressor.track.history.cli:history", "Store and query results across runs"),
+        "compare": ("stressor.track.regression.compare_cli:compare_command", "Compare the results of two runs"),
+        "changepoints": (
+            "stressor.track.regression.cli:changepoints_command",
+            "Find the run in which a metric regressed",
+        ),
+        "metrics": (
+            "stressor.measure.report.metrics_cli:metrics_command",
+            "Query Prometheus for the time range of a run",
+        ),
+        "profile": ("stressor.measure.profiling.cli:profile", "Collect and compare Go CPU profiles (pprof)"),
+        "exporter": ("stressor.track.exporter.cli:exporter", "Serve run metrics to Prometheus"),
     },
     "More": {
         "docs": ("stressor.manual:docs", "Read the manual"),
         "demo": ("stressor.lab.demo:demo", "Run a demo on the local lab, or --simulated in 20 s"),
         "lab": ("stressor.lab.cli:lab", "Run a local Kubernetes cluster and inject faults"),
-        "image": ("stressor.image.cli:image_group", "Build the load image, push it, or load it onto the nodes"),
-        "pull": ("stressor.run.pull.cli:pull", "Pull the load image onto the nodes and time it"),
-        "psi": ("stressor.psi.cli:psi", "Check kubelet PSI metrics and measure their overhead"),
-        "crossover": ("stressor.psi.crossover.cli:crossover", "Analyse an A/B test of a host setting"),
-        "manifests": ("stressor.manifests.cli:manifests", "Print RBAC, schedule, alert and dashboard manifests"),
-        "config": ("stressor.config.cli:config", "Show the effective settings and their sources"),
+        "image": ("stressor.load.image.cli:image_group", "Build the load image, push it, or load it onto the nodes"),
+        "pull": ("stressor.load.run.pull.cli:pull", "Pull the load image onto the nodes and time it"),
+        "psi": ("stressor.track.psi.cli:psi", "Check kubelet PSI metrics and measure their overhead"),
+        "crossover": ("stressor.track.psi.crossover.cli:crossover", "Analyse an A/B test of a host setting"),
+        "manifests": ("stressor.track.manifests.cli:manifests", "Print RBAC, schedule, alert and dashboard manifests"),
+        "config": ("stressor.access.config.cli:config", "Show the effective settings and their sources"),
         "examples": ("stressor.manual:examples", "Copy the example phase files and playbooks"),
         "completion": ("stressor.manual:completion", "Print a completion script for bash, zsh or fish"),
         "man": ("stressor.manual:man", "Write man pages"),
@@ -92,7 +104,7 @@ class LazyCommandGroup(click.Group):
         command = getattr(importlib.import_module(module), name)
         assert isinstance(command, click.Command)
         if ctx.resilient_parsing:
-            from stressor.common.completion import enable_file_completion
+            from stressor.base.common.completion import enable_file_completion
 
             enable_file_completion(command)
         return command
@@ -109,7 +121,7 @@ class LazyCommandGroup(click.Group):
         # abort imports little and prints its first line itself.
         if ctx.resilient_parsing or args[0] == "abort":
             return super().resolve_command(ctx, args)
-        from stressor.common.startup import announce_startup
+        from stressor.base.common.startup import announce_startup
 
         with announce_startup(args[0]):
             return super().resolve_command(ctx, args)

@@ -11,10 +11,11 @@ from pathlib import Path
 import click
 from click.shell_completion import get_completion_class
 
-from stressor import __version__, shipped
-from stressor.common.options import output_option
-from stressor.common.text import render_json_document
-from stressor.errors import EXIT_CODE_DESCRIPTIONS, ConfigError, ExitCode
+from stressor import __version__
+from stressor.base import shipped
+from stressor.base.common.options import output_option
+from stressor.base.common.text import render_json_document
+from stressor.base.errors import EXIT_CODE_DESCRIPTIONS, ConfigError, ExitCode
 
 COMPINIT = "(( $+functions[compdef] )) || { autoload -Uz compinit && compinit -i }"
 """zsh has no `compdef` until `compinit` has run, and a new account does not run it."""
@@ -53,7 +54,7 @@ def docs(topic: str | None) -> None:
     Example:
       stressor docs stop-load
     """
-    from stressor.common.table import render_table
+    from stressor.base.common.table import render_table
 
     pages = shipped.list_manual_pages()
     if topic is None:
@@ -80,7 +81,7 @@ def _read_title(page: Path) -> str:
 @output_option
 def exit_codes(output: str) -> None:
     """List the exit codes. They are the same for every command."""
-    from stressor.common.table import render_table
+    from stressor.base.common.table import render_table
 
     if output == "json":
         codes = [{"code": int(c), "name": c.name, "meaning": EXIT_CODE_DESCRIPTIONS[c]} for c in ExitCode]

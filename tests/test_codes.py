@@ -12,8 +12,8 @@ import yaml
 from click.testing import CliRunner
 
 import stressor
-from stressor.common.options import output_option
-from stressor.errors import LockHeld, RefusalError, Refused
+from stressor.base.common.options import output_option
+from stressor.base.errors import LockHeld, RefusalError, Refused
 
 CODED_CONSTRUCTORS = ("CheckFinding", "make_unknown_finding", "RecoveryRefusal", "Refused", "LockHeld", "Check")
 CODED_CALL = re.compile(

@@ -11,12 +11,12 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from stressor.common.parameters import Duration, run_argument
+from stressor.base.common.parameters import Duration, run_argument
+from stressor.load.plan.suites import list_builtin_suites
+from stressor.load.run import detach, service
+from stressor.load.run.options import RunOptions
 from stressor.main import COMMAND_GROUPS, COMMANDS, stressor
 from stressor.manual import walk_commands
-from stressor.plan.suites import list_builtin_suites
-from stressor.run import detach, service
-from stressor.run.options import RunOptions
 from tests.support.child_process import run_isolated
 
 NUMBERS_WITHOUT_TIME = {
@@ -72,14 +72,14 @@ def test_help_lists_every_command_once_by_task() -> None:
 def test_help_imports_no_command(tmp_path: Path) -> None:
     result = run_isolated(sys.executable, "-c", PRINT_IMPORTS, "--help", state=tmp_path)
     imported = {name for name in result.stderr.split() if name.startswith("stressor")}
-    assert imported == {"stressor", "stressor.errors", "stressor.main"}
+    assert imported == {"stressor", "stressor.base.errors", "stressor.main"}
 
 
 @pytest.mark.slow
 def test_abort_help_imports_no_network_or_crypto_module(tmp_path: Path) -> None:
     imported = set(run_isolated(sys.executable, "-c", PRINT_IMPORTS, "abort", "--help", state=tmp_path).stderr.split())
-    assert "stressor.abort.cli" in imported
-    assert imported & {"socket", "hashlib", "decimal", "logging", "paramiko", "stressor.abort.service"} == set()
+    assert "stressor.safety.abort.cli" in imported
+    assert imported & {"socket", "hashlib", "decimal", "logging", "paramiko", "stressor.safety.abort.service"} == set()
 
 
 @pytest.mark.slow
@@ -89,7 +89,7 @@ def test_help_of_every_command_imports_no_heavy_library_or_service(tmp_path: Pat
         "[ctx.get_help() for ctx in walk_commands(stressor)]; print(*sys.modules)"
     )
     imported = set(run_isolated(sys.executable, "-c", code, state=tmp_path).stdout.split())
-    assert "stressor.run.cli" in imported
+    assert "stressor.load.run.cli" in imported
     assert imported & HEAVY_LIBRARIES == set()
     assert [name for name in imported if name.startswith("stressor.") and name.endswith(".service")] == []
 
@@ -98,7 +98,9 @@ def test_help_of_every_command_imports_no_heavy_library_or_service(tmp_path: Pat
 def test_help_of_a_drill_subcommand_imports_no_service(tmp_path: Path) -> None:
     """click calls a group's function before it shows the help of a subcommand."""
     result = run_isolated(sys.executable, "-c", PRINT_IMPORTS, "drill", "lifeline", "--help", state=tmp_path)
-    assert {"stressor.drill.cli", "stressor.drill.service"} & set(result.stderr.split()) == {"stressor.drill.cli"}
+    assert {"stressor.safety.drill.cli", "stressor.safety.drill.service"} & set(result.stderr.split()) == {
+        "stressor.safety.drill.cli"
+    }
 
 
 def test_every_option_and_argument_has_help() -> None:

@@ -2,19 +2,19 @@
 
 import pytest
 
-from stressor.common.framing import build_script_argv
-from stressor.drill import backstops
-from stressor.etcd.probes import scripts
-from stressor.etcd.probes.host import parse_process_scan
-from stressor.etcd.recover.step_runner import load_recovery_script
-from stressor.kubelet.limits import build_limits_command
-from stressor.kubelet.parse import build_node_config_command
+from stressor.access.ssh.command import OUTPUT_LIMIT_BYTES
+from stressor.base.common.framing import build_script_argv
+from stressor.base.model import Host, Route
 from stressor.lab.crowd import CrowdSize
-from stressor.model import Host, Route
-from stressor.preflight.checks.registry import HOST_CHECKS
-from stressor.psi.reboot.policy import build_boot_probe_argv
-from stressor.ssh.command import OUTPUT_LIMIT_BYTES
-from stressor.storage.mounts import build_mounts_command
+from stressor.load.preflight.checks.registry import HOST_CHECKS
+from stressor.safety.drill import backstops
+from stressor.safety.etcd.probes import scripts
+from stressor.safety.etcd.probes.host import parse_process_scan
+from stressor.safety.etcd.recover.step_runner import load_recovery_script
+from stressor.safety.kubelet.limits import build_limits_command
+from stressor.safety.kubelet.parse import build_node_config_command
+from stressor.safety.storage.mounts import build_mounts_command
+from stressor.track.psi.reboot.policy import build_boot_probe_argv
 from tests.support.crowded_host import SHELLS, start_crowded_host
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]

@@ -8,11 +8,11 @@ from contextlib import ExitStack
 
 import pytest
 
-from stressor.common.concurrency import Deadline
-from stressor.errors import RemoteError
-from stressor.net.client import MAX_DISCARDED_BYTES, NoResponseError, WebClient, parse_server_url
-from stressor.net.http import HttpError, http_request, read_response, request_status, stream_post_lines
-from stressor.net.proxy import Proxy
+from stressor.access.net.client import MAX_DISCARDED_BYTES, NoResponseError, WebClient, parse_server_url
+from stressor.access.net.http import HttpError, http_request, read_response, request_status, stream_post_lines
+from stressor.access.net.proxy import Proxy
+from stressor.base.common.concurrency import Deadline
+from stressor.base.errors import RemoteError
 from tests.support.http_recorder import build_response, serve_recorder
 
 CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"

@@ -12,8 +12,8 @@ import pytest
 import yaml
 from click.testing import CliRunner
 
-from stressor.common.options import OUTPUT_FORMATS, output_option
-from stressor.errors import ConfigError, ExitCode, StressorError
+from stressor.base.common.options import OUTPUT_FORMATS, output_option
+from stressor.base.errors import ConfigError, ExitCode, StressorError
 from stressor.main import LazyCommandGroup, stressor
 from stressor.manual import walk_commands
 from tests.support.child_process import run_isolated
@@ -87,7 +87,13 @@ def test_first_output_precedes_importing_the_command(tmp_path: Path, command: st
     probe = str(ROOT / "tests" / "support" / "first_output.py")
     result = run_isolated(sys.executable, "-P", probe, command, state=tmp_path, TERM="xterm", CI="")
     imported = {name for name in result.stdout.split() if name.startswith("stressor")}
-    expected = {"stressor", "stressor.errors", "stressor.main", "stressor.common", "stressor.common.startup"}
+    expected = {
+        "stressor",
+        "stressor.base.errors",
+        "stressor.main",
+        "stressor.base.common",
+        "stressor.base.common.startup",
+    }
     assert imported == expected, result.stderr
 
 
@@ -140,7 +146,7 @@ def test_unexpected_error_shows_a_traceback_only_with_debug() -> None:
 def test_terminal_shows_a_notice_while_the_command_loads(tmp_path: Path, term: str, expect_notice: bool) -> None:
     line = shlex.join((sys.executable, "-X", "importtime", "-m", "stressor", "plan", "--help"))
     output = run_isolated("script", "-qec", line, "/dev/null", state=tmp_path, TERM=term, CI="").stdout
-    assert ("plan ..." in output[: output.index("stressor.plan")], "\x1b[K" in output) == (
+    assert ("plan ..." in output[: output.index("stressor.load.plan")], "\x1b[K" in output) == (
         expect_notice,
         expect_notice,
     )

@@ -4,14 +4,14 @@ import json
 import subprocess
 from dataclasses import astuple
 
-from stressor.common.host_scripts import load_scripts
-from stressor.etcd.probes.api import parse_alarms, parse_status
-from stressor.kube.job import LoadRequirements, build_job_manifest
-from stressor.kube.parse import parse_job, parse_pod
-from stressor.kube.restart_rules import list_unknown_fields, list_unsafe_job_fields, list_unsafe_pod_fields
-from stressor.kubelet.parse import parse_configz
-from stressor.model import Step
-from stressor.signals.etcd import parse_etcd_metrics
+from stressor.access.kube.job import LoadRequirements, build_job_manifest
+from stressor.access.kube.parse import parse_job, parse_pod
+from stressor.access.kube.restart_rules import list_unknown_fields, list_unsafe_job_fields, list_unsafe_pod_fields
+from stressor.base.common.host_scripts import load_scripts
+from stressor.base.model import Step
+from stressor.engine.signals.etcd import parse_etcd_metrics
+from stressor.safety.etcd.probes.api import parse_alarms, parse_status
+from stressor.safety.kubelet.parse import parse_configz
 from tests.support.paths import ROOT
 
 FIXTURES = ROOT / "tests/fixtures/newest"
@@ -79,6 +79,6 @@ def test_etcd_status_and_metrics_are_read():
 
 
 def test_tools_of_an_image_do_not_run_as_root():
-    script = IMITATED_RUNTIME + load_scripts("stressor.image", "query")
+    script = IMITATED_RUNTIME + load_scripts("stressor.load.image", "query")
     argv = ("sh", "-c", script, "sh", FIXTURES / "ctr-run-help.txt")
     assert "ran=run --rm --read-only --user 65534:65534 load " in subprocess.check_output(argv, text=True)

@@ -2,12 +2,12 @@
 
 import pytest
 
-from stressor.common.text import NextStep
-from stressor.drill.model import KillMethod, KillResult
-from stressor.drill.render import format_drill_summary
-from stressor.errors import ExitCode
-from stressor.model import Inventory
-from stressor.run.pull.cli import suggest_step_after_pull
+from stressor.base.common.text import NextStep
+from stressor.base.errors import ExitCode
+from stressor.base.model import Inventory
+from stressor.load.run.pull.cli import suggest_step_after_pull
+from stressor.safety.drill.model import KillMethod, KillResult
+from stressor.safety.drill.render import format_drill_summary
 
 
 @pytest.mark.parametrize(

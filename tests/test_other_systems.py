@@ -7,7 +7,7 @@ import signal
 
 import pytest
 
-from stressor.common.concurrency import SelectableEvent
+from stressor.base.common.concurrency import SelectableEvent
 from tests.compat.test_emergency_files import run_id, start_process  # noqa: F401 (fixtures)
 from tests.compat.workspace import SECOND_RELEASE, open_workspace
 from tests.support.sshd import running_sshd

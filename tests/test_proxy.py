@@ -7,13 +7,13 @@ import subprocess
 
 import pytest
 
-from stressor.common.polling import poll_while
-from stressor.errors import ConfigError, RemoteError
-from stressor.inventory.health_checks import parse_health_checks
-from stressor.notify.config import load_notify_config
-from stressor.notify.sender import PostBatch, deliver_batches
-from stressor.prometheus.client import create_prometheus_client
-from stressor.signals.health_reader import build_health_reader
+from stressor.access.inventory.health_checks import parse_health_checks
+from stressor.access.prometheus.client import create_prometheus_client
+from stressor.base.common.polling import poll_while
+from stressor.base.errors import ConfigError, RemoteError
+from stressor.engine.signals.health_reader import build_health_reader
+from stressor.measure.notify.config import load_notify_config
+from stressor.measure.notify.sender import PostBatch, deliver_batches
 from tests.support.certificates import write_certificate
 from tests.support.http_recorder import build_response, serve_recorder
 from tests.support.sshd import free_port

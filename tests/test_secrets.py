@@ -6,14 +6,14 @@ from urllib.parse import quote
 
 import pytest
 
-from stressor.config.settings import load_settings
-from stressor.errors import ConfigError
-from stressor.net.client import WebClient, parse_server_url
-from stressor.net.proxy import parse_proxy_url
-from stressor.notify.config import load_notify_config
-from stressor.prometheus.client import create_prometheus_client
-from stressor.prometheus.query import parse_query_response
-from tests.plan.test_cli import INVENTORY
+from stressor.access.config.settings import load_settings
+from stressor.access.net.client import WebClient, parse_server_url
+from stressor.access.net.proxy import parse_proxy_url
+from stressor.access.prometheus.client import create_prometheus_client
+from stressor.access.prometheus.query import parse_query_response
+from stressor.base.errors import ConfigError
+from stressor.measure.notify.config import load_notify_config
+from tests.load.plan.test_cli import INVENTORY
 from tests.support.http_recorder import build_response, serve_recorder
 from tests.support.inventories import load_inventory
 

@@ -14,11 +14,11 @@ import pytest
 from pydantic import TypeAdapter
 
 import stressor
-from stressor import wire
-from stressor.controller import effects, events
-from stressor.etcd.recover import model as recover_model
-from stressor.journal.writer import encode_value, get_record_kind
-from stressor.state import lifeline
+from stressor.access.state import lifeline
+from stressor.base import wire
+from stressor.engine.controller import effects, events
+from stressor.engine.journal.writer import encode_value, get_record_kind
+from stressor.safety.etcd.recover import model as recover_model
 from tests.compat.workspace import RELEASE, RELEASES
 
 PACKAGE = Path(stressor.__file__).parent
@@ -137,7 +137,9 @@ def format_wire_names(cls, tag):
 def test_wire_names_equal_the_pinned_ones(declarations):
     pinned = [line for line in PINNED_NAMES.read_text().splitlines() if not line.startswith("#")]
     current = [format_wire_names(cls, declaration.tag) for cls, declaration in declarations.items()]
-    assert sorted(current) == sorted(pinned), f"follow the steps in stressor/wire.py, then update {PINNED_NAMES.name}"
+    assert sorted(current) == sorted(pinned), (
+        f"follow the steps in stressor/base/wire.py, then update {PINNED_NAMES.name}"
+    )
 
 
 def list_keys(cls):

@@ -20,8 +20,8 @@ WRITER = """
 import sys
 from pathlib import Path
 from stressor.lab.simulation.incident import create_incident, to_journal_records
-from stressor.plan.plan_file import read_plan, write_plan
-from stressor.state.lifeline import read_lifeline, write_lifeline
+from stressor.load.plan.plan_file import read_plan, write_plan
+from stressor.access.state.lifeline import read_lifeline, write_lifeline
 
 output = Path(sys.argv[1])
 print(write_lifeline(output, read_lifeline(Path("state/lifeline/lab.json"))).read_text())

@@ -13,8 +13,8 @@ from bench.abort.hosts import BenchCluster, BenchHost, kill_leftovers
 from bench.abort.processes import list_descendants, read_cpu_s, read_pss_mib
 from bench.abort.trees import choose_tree_size, run_trees
 from bench.abort.trial import make_run_id
-from stressor.guard.script import GuardShell
-from stressor.model import Transport
+from stressor.base.model import Transport
+from stressor.safety.guard.script import GuardShell
 
 BEAT_S = 200.0
 """Arming 200 hosts on two cores takes a minute without heartbeats, during which no guard may trip."""

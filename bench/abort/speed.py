@@ -16,7 +16,7 @@ from bench.abort.processes import clean_up
 from bench.abort.roster import CLIENTS
 from bench.abort.speed_targets import Comparison, SpeedRow
 from bench.abort.trial import TrialResult, run_trial
-from stressor.guard.script import GuardShell
+from stressor.safety.guard.script import GuardShell
 
 SHELLS = (GuardShell.BASH, GuardShell.BUSYBOX)
 ARMED_KILL, WARM_SSH = ARMED[0], "ssh, ControlMaster"

@@ -15,7 +15,7 @@ from bench.abort.results import make_stamp, write_page
 from bench.changepoint import measure, reading
 from bench.changepoint.page import render
 from bench.changepoint.series import KINDS, LEVEL
-from stressor.stats.changepoint import DetectionRules
+from stressor.base.stats.changepoint import DetectionRules
 
 PATH = Path(__file__).with_name("results.json")
 STEPS = ((0.1, 0.02), (0.1, 0.05), (0.2, 0.05), (0.3, 0.05), (0.3, 0.1), (0.5, 0.1))

@@ -10,7 +10,7 @@ from random import Random
 from typing import Any
 
 from bench.changepoint.series import KINDS, LEVEL, generate_stable, generate_step
-from stressor.stats.changepoint import (
+from stressor.base.stats.changepoint import (
     MIN_DATA_POINTS,
     ChangeStatus,
     DataPoint,

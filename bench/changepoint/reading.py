@@ -15,10 +15,10 @@ from statistics import mean
 from uuid import UUID
 
 from bench.changepoint.measure import BenchResults
-from stressor.regression.results.collector import collect_results
-from stressor.regression.results.history import build_history
-from stressor.stats.changepoint import DetectionRules
-from stressor.tables.model import ReadOptions
+from stressor.base.stats.changepoint import DetectionRules
+from stressor.track.regression.results.collector import collect_results
+from stressor.track.regression.results.history import build_history
+from stressor.track.tables.model import ReadOptions
 
 SMALL_RUNS, LARGE_RUNS = 365, 3650
 MAX_RATIO = 12

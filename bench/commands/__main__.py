@@ -17,7 +17,7 @@ from bench.commands import launcher
 from bench.commands.cases import CASES, Case
 from bench.commands.inputs import OUTPUT, STATE
 from bench.commands.results import SIZE_FACTOR, list_misses, render
-from stressor.errors import ExitCode
+from stressor.base.errors import ExitCode
 
 PATH = Path(__file__).with_name("results.json")
 MAX_TRIES, REPEAT_BELOW_S = 3, 5.0

@@ -10,12 +10,12 @@ from pathlib import Path
 import yaml
 
 from bench.changepoint.reading import write_runs
-from stressor.history.model import StoredProfile
-from stressor.history.store import open_store
-from stressor.journal.sections import add_summary_trailer, is_checkpoint
-from stressor.journal.writer import dump_line
-from stressor.objective.windows import WINDOW_S
-from stressor.state.lifeline import get_journal_path
+from stressor.access.state.lifeline import get_journal_path
+from stressor.base.objective.windows import WINDOW_S
+from stressor.engine.journal.sections import add_summary_trailer, is_checkpoint
+from stressor.engine.journal.writer import dump_line
+from stressor.track.history.model import StoredProfile
+from stressor.track.history.store import open_store
 from tests.scale.controller_cost import measure_cost
 from tests.support.journals import HEADER
 from tests.support.pprof_builder import build_profile_bytes

@@ -7,7 +7,7 @@ from typing import Any
 
 from scripts.pages.long_soak import evaluate_long_soak
 from scripts.pages.summary import Case, Evaluation, format_range
-from stressor.errors import ExitCode
+from stressor.base.errors import ExitCode
 
 PROBE_TOLERANCE, PROBE_TOLERANCE_MS = 0.15, 1
 MIN_RATE_SHARE = 0.9

@@ -10,8 +10,8 @@ from enum import StrEnum
 from typing import Any
 
 from scripts.pages.summary import Case, Evaluation, format_range
-from stressor.errors import ExitCode
-from stressor.notify.messages import NotificationEvent
+from stressor.base.errors import ExitCode
+from stressor.measure.notify.messages import NotificationEvent
 
 
 class Mode(StrEnum):

@@ -10,8 +10,8 @@ from typing import Any
 
 import click
 
-from stressor import wire
-from stressor.common.parameters import Duration
+from stressor.base import wire
+from stressor.base.common.parameters import Duration
 from stressor.lab import cpu_quota
 from stressor.lab.errors import LabError, LabRefused
 from stressor.lab.fault_names import QUORUM_LOSS, LabFault

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from stressor.common.polling import poll_while
+from stressor.base.common.polling import poll_while
 from stressor.lab import host as lab_host
 from stressor.lab import kubeadm, network
 from stressor.lab.components import LabNode

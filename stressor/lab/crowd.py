@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from pathlib import Path
 
-from stressor.common.host_scripts import load_scripts
+from stressor.base.common.host_scripts import load_scripts
 from stressor.lab import host as lab_host
 from stressor.lab.components import LabNode
 from stressor.lab.errors import LabRefused

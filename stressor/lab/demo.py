@@ -17,8 +17,8 @@ from typing import Any
 import click
 import yaml
 
-from stressor import shipped
-from stressor.errors import ExitCode, StressorError
+from stressor.base import shipped
+from stressor.base.errors import ExitCode, StressorError
 from stressor.lab.options import add_version_options
 from stressor.lab.paths import LabPaths, resolve_lab_paths
 
@@ -92,8 +92,8 @@ def demo(
     if simulated and lab_options:
         raise click.UsageError(f"{lab_options[0]} applies to the lab, which --simulated does not start: omit one")
     if simulated:
+        from stressor.access.state.lifeline import get_state_dir
         from stressor.lab.simulated_demo import run_simulated_demo
-        from stressor.state.lifeline import get_state_dir
 
         run_simulated_demo(get_state_dir(os.environ))
         return

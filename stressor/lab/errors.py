@@ -1,6 +1,6 @@
 """Lab errors and their exit codes."""
 
-from stressor.errors import ExitCode, Refused, StressorError
+from stressor.base.errors import ExitCode, Refused, StressorError
 
 
 class LabError(StressorError):

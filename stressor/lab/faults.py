@@ -15,8 +15,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
-from stressor import wire
-from stressor.common.polling import poll_while
+from stressor.base import wire
+from stressor.base.common.polling import poll_while
 from stressor.lab import (
     cgroups,
     components,

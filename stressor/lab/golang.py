@@ -10,11 +10,11 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from stressor.image.model import VEGETA_VERSION
 from stressor.lab.errors import LabError, LabRefused
 from stressor.lab.paths import LabPaths
 from stressor.lab.process import run_checked, run_unchecked
 from stressor.lab.versions import COMPILED_KUBERNETES_RELEASES, CONTAINERD_RELEASE, ETCD_RELEASES, LabReleases
+from stressor.load.image.model import VEGETA_VERSION
 
 _PINS_DIR = Path(__file__).with_name("golang")
 _BUILD_LIMIT_S = 3600.0

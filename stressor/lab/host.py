@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from stressor.common.polling import poll_while
+from stressor.base.common.polling import poll_while
 from stressor.lab import cgroups, host_files
 from stressor.lab.build import LabArtifacts
 from stressor.lab.errors import LabError

@@ -13,10 +13,10 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from stressor.image.model import VEGETA_VERSION
 from stressor.lab import paths
 from stressor.lab.errors import LabError
 from stressor.lab.process import run_checked
+from stressor.load.image.model import VEGETA_VERSION
 
 ENTRY_POINT = "/usr/local/bin/stressor-entry"
 LOAD_TOOLS = (

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from string import ascii_lowercase
 
-from stressor import shipped
+from stressor.base import shipped
 
 BINARIES_VARIABLE = "STRESSOR_LAB_BINARIES"
 PAUSE_TAG = "3.10.1"

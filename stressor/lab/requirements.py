@@ -5,7 +5,7 @@ import shutil
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-from stressor.common.meminfo import read_available_memory_bytes
+from stressor.base.common.meminfo import read_available_memory_bytes
 from stressor.lab import cgroups, golang, slow_disk
 from stressor.lab.errors import LabError, LabRefused
 from stressor.lab.paths import LabPaths

@@ -5,7 +5,7 @@ import shutil
 import sys
 from pathlib import Path
 
-from stressor.common.polling import poll_while
+from stressor.base.common.polling import poll_while
 from stressor.lab import host as lab_host
 from stressor.lab.components import LabNode
 from stressor.lab.errors import LabError

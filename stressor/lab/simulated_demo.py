@@ -15,20 +15,20 @@ from pathlib import Path
 import click
 
 from stressor import __version__
-from stressor.common.clock import BootClock
-from stressor.common.supervisor import build_supervised_argv
-from stressor.common.text import WIDTH, format_row
-from stressor.controller.effects import RecordDecision
-from stressor.errors import StressorError
-from stressor.journal.reader import SIMULATED_ARGV, JournalHeader, read_journal
-from stressor.journal.records import JournalRecord
-from stressor.journal.writer import JournalWriter
+from stressor.base.common.clock import BootClock
+from stressor.base.common.supervisor import build_supervised_argv
+from stressor.base.common.text import WIDTH, format_row
+from stressor.base.errors import StressorError
+from stressor.base.model import Plan
+from stressor.engine.controller.effects import RecordDecision
+from stressor.engine.journal.reader import SIMULATED_ARGV, JournalHeader, read_journal
+from stressor.engine.journal.records import JournalRecord
+from stressor.engine.journal.writer import JournalWriter
 from stressor.lab.simulation.capacity import create_capacity_search
 from stressor.lab.simulation.incident import NEIGHBOUR, create_incident, to_journal_records
-from stressor.model import Plan
-from stressor.report.capacity import build_capacity_line
-from stressor.report.html.render import render_html_report
-from stressor.report.phases import evaluate_phases
+from stressor.measure.report.capacity import build_capacity_line
+from stressor.measure.report.html.render import render_html_report
+from stressor.measure.report.phases import evaluate_phases
 
 SIMULATION_NOTICE = "SIMULATED: the controller is real; hosts and measurements are not."
 CAPACITY_STORY = (

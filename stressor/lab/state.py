@@ -14,7 +14,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from stressor import wire
+from stressor.base import wire
 from stressor.lab.errors import LabError
 from stressor.lab.paths import LabHost
 from stressor.lab.presets import FlavourLayout, LabProfile, ProfileName, get_layout, get_profile

@@ -8,7 +8,9 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from stressor.common.polling import poll_while
+from stressor.access.state import known_clusters
+from stressor.access.state.lifeline import read_or_create_lifeline
+from stressor.base.common.polling import poll_while
 from stressor.lab import (
     binaries,
     cluster,
@@ -34,8 +36,6 @@ from stressor.lab.paths import SUBNET, LabHost, LabPaths, select_control_plane
 from stressor.lab.presets import Flavour, ProfileName, get_base_profile, get_profile
 from stressor.lab.state import LabRecord, LabState, is_alive, read_boot_id, write_atomic
 from stressor.lab.versions import LabVersions, parse_version
-from stressor.state import known_clusters
-from stressor.state.lifeline import read_or_create_lifeline
 
 _MOUNT_LIMIT_S = 15.0
 _TMPFS_SIZE = "size=4g"

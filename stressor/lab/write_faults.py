@@ -5,7 +5,7 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from stressor.common.polling import poll_while
+from stressor.base.common.polling import poll_while
 from stressor.lab import cluster
 from stressor.lab.access.certificates import create_authority, issue_certificate
 from stressor.lab.admission import build_webhook_configuration

@@ -9,7 +9,7 @@ from bench.changepoint.series import generate_stable
 from bench.section import read_section
 from scripts.pages.benchmarks import list_changepoint_rows
 from scripts.pages.summary import Status
-from stressor.stats.changepoint import DetectionRules
+from stressor.base.stats.changepoint import DetectionRules
 from tests.support.paths import ROOT
 
 

@@ -11,10 +11,10 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.model import Host, Inventory
-from stressor.storage.collector import query_storage
-from stressor.storage.isolation import Isolation, Mount, StorageLocation, compare_storage, decide_storage_load
-from stressor.storage.parse import CsiVolume, PoolChoice
+from stressor.base.model import Host, Inventory
+from stressor.safety.storage.collector import query_storage
+from stressor.safety.storage.isolation import Isolation, Mount, StorageLocation, compare_storage, decide_storage_load
+from stressor.safety.storage.parse import CsiVolume, PoolChoice
 from tests.ceph.cluster import run_cluster
 from tests.support.fake_storage_clients import CEPH, FIXTURES, FSID, RBD, install_fake_programs
 

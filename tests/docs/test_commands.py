@@ -9,8 +9,8 @@ from types import SimpleNamespace
 import click
 
 from scripts.pages import reference, site_hook
+from stressor.base.shipped import list_manual_pages
 from stressor.main import stressor
-from stressor.shipped import list_manual_pages
 from tests.docs.commands import NOT_RUN, RUN_BY, TASK_PAGES, list_documented_commands, read_first_command
 from tests.support.paths import ROOT
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.run.watch.test_commands import STRESSOR, open_terminal, write_journal
+from tests.load.run.watch.test_commands import STRESSOR, open_terminal, write_journal
 from tests.support import journals
 from tests.support.child_process import run_isolated
 from tests.support.paths import ROOT

@@ -16,11 +16,11 @@ from pathlib import Path
 import pytest
 from syrupy.assertion import SnapshotAssertion
 
-from stressor.cluster.lifeline_update import publish_lifeline
+from stressor.access.state.lifeline import RunEntry, get_journal_path, record_run
 from stressor.main import COMMANDS
-from stressor.profiling.model import KubeComponent, ProfileCollection, ProfileRecording, RecordingState
-from stressor.profiling.store import get_profiles_root, store_collection
-from stressor.state.lifeline import RunEntry, get_journal_path, record_run
+from stressor.measure.profiling.model import KubeComponent, ProfileCollection, ProfileRecording, RecordingState
+from stressor.measure.profiling.store import get_profiles_root, store_collection
+from stressor.safety.cluster.lifeline_update import publish_lifeline
 from tests.docs.commands import ELSEWHERE
 from tests.support import journals
 from tests.support.inventories import load_inventory

@@ -13,11 +13,11 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from types import MappingProxyType
 
+from stressor.base.model import StopReason
 from stressor.lab import host as hosting
 from stressor.lab import paths
 from stressor.lab.components import Component
 from stressor.lab.state import LabState
-from stressor.model import StopReason
 from tests.e2e.harness import SCAN, LabHarness, RunProcess
 
 Launch = Callable[..., RunProcess]

@@ -8,10 +8,8 @@ import math
 from collections import Counter
 from dataclasses import dataclass
 
-from stressor.common.search_results import TrialOutcome
-from stressor.controller.capacity.request_log import SLOW_SECONDS, SLOW_SHARE
-from stressor.controller.capacity.trial_limits import compute_trial_s, count_allowed_misses
-from stressor.model import (
+from stressor.base.common.search_results import TrialOutcome
+from stressor.base.model import (
     DEFAULT_OBJECTIVE,
     PROBE_WRITE_SHARE,
     PROVEN,
@@ -20,8 +18,10 @@ from stressor.model import (
     Objective,
     ProbeVerb,
 )
-from stressor.objective.misses import count_misses, group_into_batches
-from stressor.report.probe_windows import read_probe_windows
+from stressor.base.objective.misses import count_misses, group_into_batches
+from stressor.engine.controller.capacity.request_log import SLOW_SECONDS, SLOW_SHARE
+from stressor.engine.controller.capacity.trial_limits import compute_trial_s, count_allowed_misses
+from stressor.measure.report.probe_windows import read_probe_windows
 
 KINDS = (
     *("effect.StartLoad", "effect.EndStep"),

@@ -13,13 +13,13 @@ from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
-from stressor.journal.reader import read_journal
+from stressor.access.ssh.base import Completed
+from stressor.access.ssh.connect import connect
+from stressor.access.state.lifeline import get_journal_path, get_state_dir
+from stressor.base.model import Inventory, Role
+from stressor.engine.journal.reader import read_journal
 from stressor.lab import golang
 from stressor.lab.paths import IMAGE_REPOSITORY, PAUSE_TAG, resolve_lab_paths
-from stressor.model import Inventory, Role
-from stressor.ssh.base import Completed
-from stressor.ssh.connect import connect
-from stressor.state.lifeline import get_journal_path, get_state_dir
 from tests.support.inventories import load_inventory
 
 PODLESS = ("apiserver", "etcd", "kubelet", "containerd", "cut", "freeze")

@@ -6,8 +6,8 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from stressor.journal.records import PACKED_KINDS, JournalRecord
-from stressor.journal.unpacking import RowDecoder
+from stressor.engine.journal.records import PACKED_KINDS, JournalRecord
+from stressor.engine.journal.unpacking import RowDecoder
 
 SEED = 20261201
 LOAD_SEEN = "event.LoadSeen with load"

@@ -9,10 +9,10 @@ from dataclasses import dataclass
 import pytest
 
 from scripts.pages.searches import STOP_LIMIT_S
-from stressor.common.search_results import TrialOutcome
-from stressor.journal.reader import Journal, read_journal
-from stressor.report.builder import build_report
-from stressor.state.lifeline import get_journal_path, get_state_dir
+from stressor.access.state.lifeline import get_journal_path, get_state_dir
+from stressor.base.common.search_results import TrialOutcome
+from stressor.engine.journal.reader import Journal, read_journal
+from stressor.measure.report.builder import build_report
 from tests.e2e.access import FROM_CHECKOUT, WORKERS
 from tests.e2e.capacity import read_cpu_ticks
 from tests.e2e.early_ends import measure_early_ends

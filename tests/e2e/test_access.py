@@ -9,15 +9,15 @@ from pathlib import Path
 
 import pytest
 
-from stressor.journal.reader import read_journal
+from stressor.access.state.lifeline import get_journal_path
+from stressor.engine.journal.reader import read_journal
 from stressor.lab import faults
 from stressor.lab.access import bastion, services, token_plugin
 from stressor.lab.access.etcd_tls import METRICS_PORT
 from stressor.lab.components import Component, LabNode
 from stressor.lab.fault_names import LabFault
 from stressor.lab.launch import signal_process
-from stressor.report.probe_windows import read_probe_windows
-from stressor.state.lifeline import get_journal_path
+from stressor.measure.report.probe_windows import read_probe_windows
 from tests.e2e.access import CONTROL_PLANE, WORKERS, Operator, abort_with_the_api_down, start_profile
 from tests.e2e.harness import wait_for
 from tests.support.wheel import install_wheel

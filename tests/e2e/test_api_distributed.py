@@ -7,7 +7,7 @@ from statistics import median
 
 import pytest
 
-from stressor.kube.api_reader_role import build_reader_role
+from stressor.access.kube.api_reader_role import build_reader_role
 from tests.e2e.access import CONTROL_PLANE, WORKERS, start_stock_lab
 from tests.e2e.capacity import limit_cpu
 from tests.e2e.harness import find_vegeta, wait_for

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from stressor.guard.script import build_guard_command
-from stressor.ssh.base import Channel, Remote, TimedOut, Unreachable
-from stressor.ssh.connect import connect
+from stressor.access.ssh.base import Channel, Remote, TimedOut, Unreachable
+from stressor.access.ssh.connect import connect
+from stressor.safety.guard.script import build_guard_command
 from tests.e2e.harness import LabHarness, wait_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400), pytest.mark.ci]

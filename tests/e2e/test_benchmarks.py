@@ -9,27 +9,27 @@ from pathlib import Path
 
 import pytest
 
-from stressor.abort.factory import create_ssh_killer
-from stressor.cluster.connect import open_cluster
-from stressor.controller import events as ev
-from stressor.etcd.diagnose.collector import connect_host, create_diagnoser
-from stressor.guard.cleanup import clean_up_host
-from stressor.guard.pool import GuardPool
-from stressor.guard.script import build_guard_command
-from stressor.model import Host, StopReason
-from stressor.psi.crossover.runner import GuardedBenchmarks
-from stressor.psi.reboot.session import (
+from stressor.access.ssh.connect import connect_with_fallback
+from stressor.base.model import Host, StopReason
+from stressor.engine.controller import events as ev
+from stressor.safety.abort.factory import create_ssh_killer
+from stressor.safety.cluster.connect import open_cluster
+from stressor.safety.etcd.diagnose.collector import connect_host, create_diagnoser
+from stressor.safety.guard.cleanup import clean_up_host
+from stressor.safety.guard.pool import GuardPool
+from stressor.safety.guard.script import build_guard_command
+from stressor.track.psi.crossover.runner import GuardedBenchmarks
+from stressor.track.psi.reboot.session import (
     JournaledSession,
     MaintenanceHalted,
     MaintenancePermit,
     SshHostOperations,
     get_stdout,
 )
-from stressor.ssh.connect import connect_with_fallback
 from tests.e2e.harness import LabHarness, wait_for
-from tests.guard.trees import new_run_id
-from tests.psi.reboot.test_integration import open_session
+from tests.safety.guard.trees import new_run_id
 from tests.support.fake_kube import FakeKube
+from tests.track.psi.reboot.test_integration import open_session
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 

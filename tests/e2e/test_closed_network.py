@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from scripts.pages import releases
-from stressor.config.load_image import compute_default_image
+from stressor.access.config.load_image import compute_default_image
 from stressor.lab import host as hosting
 from stressor.lab import network
 from stressor.lab.access import home

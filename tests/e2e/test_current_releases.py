@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from scripts.pages import releases as page
+from stressor.access.state.lifeline import get_journal_path, get_runs_dir, get_state_dir
 from stressor.lab import binaries, faults, golang, images, rootfs
 from stressor.lab import host as hosting
 from stressor.lab.access import home
@@ -18,7 +19,6 @@ from stressor.lab.admission import API_VERSION, build_create_rule
 from stressor.lab.components import LabNode
 from stressor.lab.fault_names import LabFault
 from stressor.lab.versions import ETCD_RELEASES
-from stressor.state.lifeline import get_journal_path, get_runs_dir, get_state_dir
 from tests.e2e.access import CONTROL_PLANE, FROM_CHECKOUT, WORKERS, Operator, start_profile
 from tests.e2e.attempts import OUTPUT_DIR, install_commit, resolve_commit
 from tests.e2e.harness import LabHarness, wait_for

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from scripts.pages.services import evaluate_service_limit, evaluate_service_stops
-from stressor.state.lifeline import get_state_dir
+from stressor.access.state.lifeline import get_state_dir
 from tests.e2e.access import WORKERS, start_stock_lab
 from tests.e2e.health_service import SECRET, Service, watch_service
 from tests.e2e.searches import run_search, wait_until_settled

@@ -8,11 +8,11 @@ import time
 
 import pytest
 
+from stressor.access.state.lifeline import get_runs_dir, get_state_dir
 from stressor.lab import faults
 from stressor.lab.access.in_use_objects import QUEUE_NAMESPACE, TEAM_NAMESPACE
 from stressor.lab.admission import SIDECAR_NAME
 from stressor.lab.fault_names import LabFault
-from stressor.state.lifeline import get_runs_dir, get_state_dir
 from tests.e2e.access import CONTROL_PLANE, WORKERS, Operator, start_profile
 from tests.e2e.harness import LabHarness
 from tests.support.paths import ROOT

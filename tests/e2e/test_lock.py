@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from stressor.errors import ExitCode
+from stressor.base.errors import ExitCode
 from tests.e2e.harness import LabHarness, RunProcess
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]

@@ -6,12 +6,12 @@ from dataclasses import dataclass, replace
 
 import pytest
 
-from stressor.kube.client import connect_cluster
-from stressor.kube.kubeconfig import build_login, load_kubeconfig
-from stressor.kube.model import Kube
-from stressor.manifests.rbac import ExtraPermissions, RbacProfile
+from stressor.access.kube.client import connect_cluster
+from stressor.access.kube.kubeconfig import build_login, load_kubeconfig
+from stressor.access.kube.model import Kube
+from stressor.track.manifests.rbac import ExtraPermissions, RbacProfile
 from tests.e2e.harness import LabHarness, wait_for
-from tests.preflight.checks.test_rbac import make_job, make_namespace
+from tests.load.preflight.checks.test_rbac import make_job, make_namespace
 from tests.support.rbac_authorizer import build_expected_access, find_access_mismatches
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]

@@ -16,17 +16,17 @@ from scripts.pages.searches import (
     POD_RATE_TOLERANCE,
     evaluate_planted_limit,
 )
-from stressor.common.polling import poll_while
-from stressor.common.request_results import RequestType
-from stressor.journal.reader import read_journal
-from stressor.kube.job import RUN_LABEL
+from stressor.access.kube.job import RUN_LABEL
+from stressor.access.state.lifeline import get_journal_path, get_state_dir
+from stressor.base.common.polling import poll_while
+from stressor.base.common.request_results import RequestType
+from stressor.engine.journal.reader import read_journal
 from stressor.lab.paths import SCRATCH_DIR, list_stock_hosts, resolve_lab_paths
 from stressor.lab.pod_network_limits import count_pod_addresses
 from stressor.lab.throttled_disk import BURST_S
-from stressor.report.builder import build_report
-from stressor.state.lifeline import get_journal_path, get_state_dir
-from stressor.workloads.base.paced_pods import SANDBOX_COMPONENT
-from stressor.workloads.disk.search import SEARCH as DISK_SEARCH
+from stressor.measure.report.builder import build_report
+from stressor.measure.workloads.base.paced_pods import SANDBOX_COMPONENT
+from stressor.measure.workloads.disk.search import SEARCH as DISK_SEARCH
 from tests.e2e.access import WORKERS, start_stock_lab
 from tests.e2e.searches import (
     SEARCH_LIMIT_S,
@@ -41,7 +41,7 @@ pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.timeout(SEARCH_LIMIT
 
 WAITING_ABORT = """\
 import sys
-import stressor.abort.cli, stressor.abort.service
+import stressor.safety.abort.cli, stressor.safety.abort.service
 from stressor.main import main
 sys.stdin.readline()
 main()

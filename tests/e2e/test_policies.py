@@ -10,11 +10,11 @@ from urllib.parse import urlsplit
 import pytest
 import yaml
 
-from stressor.kube.credentials import open_credential_source
-from stressor.kube.kubeconfig import build_login, load_kubeconfig, read_pem
+from stressor.access.kube.credentials import open_credential_source
+from stressor.access.kube.kubeconfig import build_login, load_kubeconfig, read_pem
+from stressor.access.net.tls import create_verifying_context
 from stressor.lab.admission import SIDECAR_COMMAND, build_owner_policy, build_sidecar_patch
-from stressor.net.tls import create_verifying_context
-from stressor.run.launcher import API_DEADLINE_S
+from stressor.load.run.launcher import API_DEADLINE_S
 from tests.e2e.conftest import render_cpu_phases
 from tests.e2e.harness import wait_for
 from tests.e2e.misconfigurations import LabSetup

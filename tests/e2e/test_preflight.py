@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from stressor.abort.kill import KILL_DEADLINE_S
+from stressor.safety.abort.kill import KILL_DEADLINE_S
 from tests.e2e.harness import LabHarness
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]

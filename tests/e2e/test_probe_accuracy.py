@@ -8,10 +8,10 @@ from contextlib import closing
 
 import pytest
 
-from stressor.cluster.api_servers import ApiServers
-from stressor.probe import spec
-from stressor.probe.engine import ProbeServer, ProbeSettings
-from stressor.stats.latency import list_latencies_s
+from stressor.base.stats.latency import list_latencies_s
+from stressor.measure.probe import spec
+from stressor.measure.probe.engine import ProbeServer, ProbeSettings
+from stressor.safety.cluster.api_servers import ApiServers
 from tests.e2e.harness import find_vegeta
 from tests.support.probe_runs import measure_latency
 

@@ -11,11 +11,11 @@ import time
 import pytest
 
 from scripts.pages.searches import list_quick_start_problems, list_storage_bound_problems
-from stressor.journal.reader import read_journal
+from stressor.access.state.lifeline import get_journal_path, get_runs_dir, get_state_dir
+from stressor.engine.journal.reader import read_journal
 from stressor.lab.access import home
 from stressor.lab.presets import get_profile
-from stressor.report.builder import build_report
-from stressor.state.lifeline import get_journal_path, get_runs_dir, get_state_dir
+from stressor.measure.report.builder import build_report
 from tests.docs.commands import TASK_PAGES, read_first_command
 from tests.e2e.access import Operator, start_profile
 from tests.e2e.attempts import OUTPUT_DIR, install_commit, record_attempt, resolve_commit

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor.journal.reader import read_journal
-from stressor.state.lifeline import get_journal_path, get_state_dir
+from stressor.access.state.lifeline import get_journal_path, get_state_dir
+from stressor.engine.journal.reader import read_journal
 from tests.e2e.harness import LabHarness, RunProcess
 from tests.e2e.process_exits import record_exit_times
 

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from stressor.run.watch.terminal import LEAVE_ALT_SCREEN
+from stressor.load.run.watch.terminal import LEAVE_ALT_SCREEN
 from tests.e2e.conftest import render_cpu_phases
 from tests.e2e.harness import LabHarness, wait_for
 from tests.e2e.tutorial import Operator, parse_exchanges
-from tests.run.watch.test_commands import STRESSOR, open_terminal
+from tests.load.run.watch.test_commands import STRESSOR, open_terminal
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.evidence, pytest.mark.timeout(600)]

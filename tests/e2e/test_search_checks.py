@@ -6,11 +6,11 @@ from dataclasses import replace
 import pytest
 
 from scripts.pages import results
-from stressor.common.search_results import SearchTrial, TrialOutcome, TrialPurpose
-from stressor.controller import effects as fx
-from stressor.controller import events as ev
-from stressor.model import HostState, ProbeVerb, ProbeWindow, Sample
-from stressor.stats.latency import count_by_bucket
+from stressor.base.common.search_results import SearchTrial, TrialOutcome, TrialPurpose
+from stressor.base.model import HostState, ProbeVerb, ProbeWindow, Sample
+from stressor.base.stats.latency import count_by_bucket
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller import events as ev
 from tests.e2e.attempts import record_attempt
 from tests.e2e.early_ends import EarlyEnd, measure_early_ends
 from tests.e2e.vegeta_alone import RATE_STEP, Result, Vegeta, find_highest_rate, summarize_probe

@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from stressor.guard.cleanup import clean_up_host
-from stressor.guard.script import build_kill_command
-from stressor.ssh.connect import connect
-from stressor.state.lifeline import get_journal_path, get_lifeline_path, get_state_dir, read_lifeline
+from stressor.access.ssh.connect import connect
+from stressor.access.state.lifeline import get_journal_path, get_lifeline_path, get_state_dir, read_lifeline
+from stressor.safety.guard.cleanup import clean_up_host
+from stressor.safety.guard.script import build_kill_command
 from tests.e2e.harness import LabHarness, RunProcess, wait_for
 from tests.e2e.kill_points import SEED, await_record, list_kill_points
 

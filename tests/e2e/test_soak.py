@@ -8,11 +8,11 @@ from contextlib import closing
 import pytest
 import yaml
 
-from stressor.cluster.api_servers import ApiServers
 from stressor.lab.faults import RunningLab
 from stressor.lab.paths import resolve_lab_paths
 from stressor.lab.state import LabState
-from stressor.plan.suites import resolve_phase_file
+from stressor.load.plan.suites import resolve_phase_file
+from stressor.safety.cluster.api_servers import ApiServers
 from tests.e2e.access import start_stock_lab
 from tests.e2e.harness import wait_for
 from tests.support import soak_faults

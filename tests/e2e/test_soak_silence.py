@@ -6,11 +6,11 @@ from contextlib import contextmanager
 
 import pytest
 
-from stressor.journal.reader import read_journal
+from stressor.access.state.lifeline import get_journal_path, get_state_dir
+from stressor.engine.journal.reader import read_journal
 from stressor.lab import faults
 from stressor.lab.fault_names import LabFault
 from stressor.lab.host import run_in_host
-from stressor.state.lifeline import get_journal_path, get_state_dir
 from tests.e2e.access import start_profile, start_stock_lab
 from tests.e2e.harness import SCAN, wait_for
 from tests.e2e.searches import list_stops

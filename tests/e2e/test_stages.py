@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from stressor.journal.reader import read_journal
-from stressor.model import Verdict
-from stressor.report.builder import build_report
-from stressor.state.lifeline import get_journal_path, get_state_dir
+from stressor.access.state.lifeline import get_journal_path, get_state_dir
+from stressor.base.model import Verdict
+from stressor.engine.journal.reader import read_journal
+from stressor.measure.report.builder import build_report
 from tests.e2e.access import WORKERS, start_stock_lab
 from tests.e2e.harness import wait_for
 from tests.e2e.health_service import Service, watch_service

@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from stressor.errors import ExitCode
-from stressor.history.store import open_store
+from stressor.base.errors import ExitCode
+from stressor.base.stats.changepoint import MIN_DATA_POINTS
 from stressor.lab.faults import POD_START_DELAY_S
 from stressor.lab.paths import resolve_lab_paths
-from stressor.stats.changepoint import MIN_DATA_POINTS
+from stressor.track.history.store import open_store
 from tests.e2e.access import start_stock_lab
 from tests.e2e.harness import LabHarness
 

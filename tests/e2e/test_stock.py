@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from stressor.history.service import load_run_from_journal
 from stressor.lab.paths import IMAGE_REPOSITORY, PAUSE_TAG, SCRATCH_DIR, resolve_lab_paths
-from stressor.regression.metrics import RATIO_NUMERATORS
-from stressor.regression.series import list_phase_runs
-from stressor.workloads.registry import WORKLOADS
+from stressor.measure.workloads.registry import WORKLOADS
+from stressor.track.history.service import load_run_from_journal
+from stressor.track.regression.metrics import RATIO_NUMERATORS
+from stressor.track.regression.series import list_phase_runs
 from tests.e2e.harness import LabHarness, wait_for
 
 pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.timeout(800, func_only=True)]

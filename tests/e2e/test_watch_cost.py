@@ -9,7 +9,7 @@ from statistics import mean
 import pytest
 
 from scripts.pages.searches import MAX_ADDED_CPU_RATIO, MAX_RUN_CPU_RATIO
-from stressor.common.search_results import TrialPurpose
+from stressor.base.common.search_results import TrialPurpose
 from tests.e2e.access import start_stock_lab
 from tests.e2e.attempts import install_commit, resolve_commit
 from tests.e2e.capacity import read_cpu_ticks

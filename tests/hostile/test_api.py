@@ -8,13 +8,13 @@ from dataclasses import dataclass, replace
 
 import pytest
 
-from stressor.errors import KubeError, LockHeld
-from stressor.journal.writer import encode_value
-from stressor.kube.api import ApiKube
-from stressor.kube.transport import KubeRequest, KubeResponse
+from stressor.access.kube.api import ApiKube
+from stressor.access.kube.transport import KubeRequest, KubeResponse
+from stressor.base.errors import KubeError, LockHeld
+from stressor.engine.journal.writer import encode_value
 from tests.hostile.damage import corrupt_text
 from tests.hostile.test_parsers import SEEDS, run_each_seed
-from tests.run.test_launcher import LauncherHarness
+from tests.load.run.test_launcher import LauncherHarness
 from tests.support.fake_kube import MemoryApi
 from tests.support.paths import ROOT
 
@@ -22,7 +22,7 @@ pytestmark = [
     pytest.mark.slow,
     pytest.mark.timeout(60 + len(SEEDS)),
     # The encoder checks values here. Classes that are never stored need no wire names.
-    pytest.mark.filterwarnings("ignore::stressor.wire.MissingNameWarning"),
+    pytest.mark.filterwarnings("ignore::stressor.base.wire.MissingNameWarning"),
 ]
 RECORDED = {
     "node": "/api/v1/nodes",

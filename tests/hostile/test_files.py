@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cluster.lifeline_update import publish_lifeline
-from stressor.errors import ConfigError, JournalError
-from stressor.history import service as history_service
-from stressor.journal.writer import JournalWriter
+from stressor.base.errors import ConfigError, JournalError
+from stressor.engine.journal.writer import JournalWriter
+from stressor.safety.cluster.lifeline_update import publish_lifeline
+from stressor.track.history import service as history_service
 from tests.support.journals import HEADER
 
 

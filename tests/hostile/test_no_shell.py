@@ -24,7 +24,7 @@ ALLOWED_SCRIPTS = {
     ("workloads/soak/events_hosts.py", "body"): "up to four constants, joined",
     ("net/tunnel.py", "script"): "one of two constants",
     ("psi/reboot/policy.py", "_REQUIRE_SAME_BOOT + setting"): "a constant with 0 or 1 substituted",
-    ("kubelet/parse.py", "prelude + load_scripts('stressor.kubelet', 'node_config')"): "a constant, and a file",
+    ("kubelet/parse.py", "prelude + load_scripts('stressor.safety.kubelet', 'node_config')"): "a constant, and a file",
     ("image/runtime.py", "text"): "a constant, and two files of the package",
     ("lab/crowd.py", "script"): "a file of the package",
     ("etcd/recover/restore_steps/commands.py", "script"): "a literal of each caller",

@@ -13,30 +13,30 @@ from pathlib import Path
 
 import pytest
 
-from stressor.common.framing import parse_facts
-from stressor.errors import ConfigError, JournalError
-from stressor.etcd.probes import api as probes_api
-from stressor.etcd.probes import discovery, flags
-from stressor.etcd.probes import host as probes_host
-from stressor.journal.reader import parse_journal
-from stressor.journal.writer import encode_value
-from stressor.kubelet import parse as kubelet_parse
-from stressor.plan.phase_file import load_suite
-from stressor.prometheus import query
-from stressor.psi import status
-from stressor.report import json as as_json
-from stressor.report import markdown, text
-from stressor.report.builder import build_report
-from stressor.report.html.render import render_html_report
-from stressor.report.screen import render_screen_report
-from stressor.report.tui.render import Viewport, render_frame, render_progress_line
-from stressor.report.tui.state import DashboardState
-from stressor.signals import apiserver_metrics, etcd
-from stressor.storage import parse as storage_parse
-from stressor.workloads.api import parse as api_parse
-from stressor.workloads.control_plane import parse as control_plane_parse
-from stressor.workloads.network import parse as network_parse
-from stressor.workloads.registry import get_workload
+from stressor.access.prometheus import query
+from stressor.base.common.framing import parse_facts
+from stressor.base.errors import ConfigError, JournalError
+from stressor.engine.journal.reader import parse_journal
+from stressor.engine.journal.writer import encode_value
+from stressor.engine.signals import apiserver_metrics, etcd
+from stressor.load.plan.phase_file import load_suite
+from stressor.measure.report import json as as_json
+from stressor.measure.report import markdown, text
+from stressor.measure.report.builder import build_report
+from stressor.measure.report.html.render import render_html_report
+from stressor.measure.report.screen import render_screen_report
+from stressor.measure.report.tui.render import Viewport, render_frame, render_progress_line
+from stressor.measure.report.tui.state import DashboardState
+from stressor.measure.workloads.api import parse as api_parse
+from stressor.measure.workloads.control_plane import parse as control_plane_parse
+from stressor.measure.workloads.network import parse as network_parse
+from stressor.measure.workloads.registry import get_workload
+from stressor.safety.etcd.probes import api as probes_api
+from stressor.safety.etcd.probes import discovery, flags
+from stressor.safety.etcd.probes import host as probes_host
+from stressor.safety.kubelet import parse as kubelet_parse
+from stressor.safety.storage import parse as storage_parse
+from stressor.track.psi import status
 from tests.hostile.damage import corrupt_text
 from tests.support import journals
 from tests.support.inventories import load_inventory

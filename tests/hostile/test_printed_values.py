@@ -7,12 +7,12 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.abort.console import BackgroundWriter
-from stressor.abort.manual_commands import build_ssh_command
-from stressor.model import Route
-from stressor.report.builder import build_report
-from stressor.report.model import NextAction
-from stressor.report.next_step import format_next_command
+from stressor.base.model import Route
+from stressor.measure.report.builder import build_report
+from stressor.measure.report.model import NextAction
+from stressor.measure.report.next_step import format_next_command
+from stressor.safety.abort.console import BackgroundWriter
+from stressor.safety.abort.manual_commands import build_ssh_command
 from tests.support.child_process import run_isolated
 from tests.support.journals import HEADER, build_journal, build_passed_run, encode_journal
 

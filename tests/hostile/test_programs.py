@@ -11,15 +11,15 @@ from pathlib import Path
 
 import pytest
 
-from stressor.abort import control_client
-from stressor.abort.render import format_survivor
-from stressor.errors import ConfigError
-from stressor.etcd.probes.host import parse_certificates
-from stressor.kube.kubeconfig import parse_certificate_expiry
-from stressor.model import HostProof, HostState, Survivor
+from stressor.access.kube.kubeconfig import parse_certificate_expiry
+from stressor.base.errors import ConfigError
+from stressor.base.model import HostProof, HostState, Survivor
+from stressor.safety.abort import control_client
+from stressor.safety.abort.render import format_survivor
+from stressor.safety.etcd.probes.host import parse_certificates
+from tests.access.inventory.test_loader import RECORDED, load_with_results, make_result
 from tests.hostile.damage import corrupt_text
 from tests.hostile.test_parsers import SEEDS, run_each_seed
-from tests.inventory.test_loader import RECORDED, load_with_results, make_result
 from tests.support.certificates import write_certificate
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(60 + len(SEEDS))]

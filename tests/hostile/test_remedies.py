@@ -4,9 +4,9 @@ import shlex
 
 import pytest
 
-from stressor.errors import LockHeld
-from stressor.preflight.checks import hostname
-from stressor.run.unlock.service import release_lease
+from stressor.base.errors import LockHeld
+from stressor.load.preflight.checks import hostname
+from stressor.load.run.unlock.service import release_lease
 from tests.support.fake_kube import FakeKube
 from tests.support.host_readings import frame_facts, make_reading
 

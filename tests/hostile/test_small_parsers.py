@@ -11,37 +11,37 @@ from contextlib import suppress
 
 import pytest
 
-from stressor.cluster import config_snapshot
-from stressor.common.checks import HostReading, ScriptOutput, evaluate_check
-from stressor.common.framing import ScriptFacts, parse_facts
-from stressor.etcd.diagnose.diagnosis import diagnose_cluster
-from stressor.etcd.probes import ansible
-from stressor.etcd.probes import api as probes_api
-from stressor.journal.writer import encode_value
-from stressor.kubelet import parse as kubelet_parse
-from stressor.net import http
-from stressor.notify import silence_rules
-from stressor.preflight.checks import ssh
-from stressor.preflight.checks.capacity import MemoryCheck
-from stressor.preflight.checks.registry import HOST_CHECKS
-from stressor.profiling import model as profiling_model
-from stressor.psi.crossover import analysis as crossover_analysis
-from stressor.psi.reboot import policy
-from stressor.signals import apiserver, apiserver_metrics, etcd
-from stressor.storage import parse as storage_parse
-from stressor.workloads.api import parse as api_parse
-from stressor.workloads.control_plane import parse as control_plane_parse
-from stressor.workloads.memory import parse as memory_parse
-from tests.etcd.probes.test_ansible import PLACE, SCAN, SITE, build_curl_output
+from stressor.access.net import http
+from stressor.base.common.checks import HostReading, ScriptOutput, evaluate_check
+from stressor.base.common.framing import ScriptFacts, parse_facts
+from stressor.engine.journal.writer import encode_value
+from stressor.engine.signals import apiserver, apiserver_metrics, etcd
+from stressor.load.preflight.checks import ssh
+from stressor.load.preflight.checks.capacity import MemoryCheck
+from stressor.load.preflight.checks.registry import HOST_CHECKS
+from stressor.measure.notify import silence_rules
+from stressor.measure.profiling import model as profiling_model
+from stressor.measure.workloads.api import parse as api_parse
+from stressor.measure.workloads.control_plane import parse as control_plane_parse
+from stressor.measure.workloads.memory import parse as memory_parse
+from stressor.safety.cluster import config_snapshot
+from stressor.safety.etcd.diagnose.diagnosis import diagnose_cluster
+from stressor.safety.etcd.probes import ansible
+from stressor.safety.etcd.probes import api as probes_api
+from stressor.safety.kubelet import parse as kubelet_parse
+from stressor.safety.storage import parse as storage_parse
+from stressor.track.psi.crossover import analysis as crossover_analysis
+from stressor.track.psi.reboot import policy
 from tests.hostile.damage import corrupt_text
 from tests.hostile.test_parsers import PROBES, SEEDS, ignore_value_errors, read_fixtures, run_each_seed, split_lines
+from tests.safety.etcd.probes.test_ansible import PLACE, SCAN, SITE, build_curl_output
 from tests.support.host_readings import frame_facts
 
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.timeout(60 + len(SEEDS)),
     # The encoder checks values here. Classes that are never stored need no wire names.
-    pytest.mark.filterwarnings("ignore::stressor.wire.MissingNameWarning"),
+    pytest.mark.filterwarnings("ignore::stressor.base.wire.MissingNameWarning"),
 ]
 BOOT = frame_facts(
     "boot", "boot_id=0f8fad5b-d9cb-469f-a165-70867728950e", *("uid=0", "program=grubby", "has=systemd", "has=etcd")

@@ -7,22 +7,22 @@ from pathlib import Path
 
 import pytest
 
-from stressor.abort import manual_commands, shell_script
-from stressor.config.settings import ConfigFile, ConfigLayer, read_config_file
-from stressor.config.yaml_loader import read_yaml
-from stressor.errors import ConfigError
-from stressor.etcd.maintenance import snapshot
-from stressor.kube import kubeconfig_parse
-from stressor.notify.config import load_notify_config
-from stressor.plan import plan_file
-from stressor.prometheus.profile import load_metrics_profile
-from stressor.regression.acks import parse_acks
-from stressor.ssh.host_keys import parse_known_hosts
-from stressor.state import lifeline
-from stressor.state.lifeline import Lifeline, RunEntry
+from stressor.access.config.settings import ConfigFile, ConfigLayer, read_config_file
+from stressor.access.config.yaml_loader import read_yaml
+from stressor.access.kube import kubeconfig_parse
+from stressor.access.prometheus.profile import load_metrics_profile
+from stressor.access.ssh.host_keys import parse_known_hosts
+from stressor.access.state import lifeline
+from stressor.access.state.lifeline import Lifeline, RunEntry
+from stressor.base.errors import ConfigError
+from stressor.load.plan import plan_file
+from stressor.measure.notify.config import load_notify_config
+from stressor.safety.abort import manual_commands, shell_script
+from stressor.safety.etcd.maintenance import snapshot
+from stressor.track.regression.acks import parse_acks
 from tests.hostile.damage import corrupt_text
 from tests.hostile.test_parsers import SEEDS, read_fixtures, run_each_seed
-from tests.plan.test_plan_file import PLAN
+from tests.load.plan.test_plan_file import PLAN
 from tests.support.inventories import load_inventory
 from tests.support.paths import ROOT
 

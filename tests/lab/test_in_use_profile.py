@@ -5,7 +5,7 @@ from http import HTTPStatus
 
 import pytest
 
-from stressor.kube.parse import parse_node
+from stressor.access.kube.parse import parse_node
 from stressor.lab import cluster
 from stressor.lab.access import admin_api, in_use_objects
 from stressor.lab.access.admin_api import ApiRequest
@@ -13,7 +13,7 @@ from stressor.lab.errors import LabError
 from stressor.lab.faults import RunningLab
 from stressor.lab.paths import resolve_lab_paths
 from stressor.lab.state import LabRecord, LabState
-from stressor.plan.excluded_nodes import find_exclusion_reason
+from stressor.load.plan.excluded_nodes import find_exclusion_reason
 
 RECORD = LabRecord(boot_id="b", phase="up", nodes=3, flavour="kubeadm", profile="in-use")
 EXTRA_NODES = in_use_objects.build_nodes("v1.34.4")

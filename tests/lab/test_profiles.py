@@ -10,8 +10,6 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from stressor.etcd.model import Distro
-from stressor.kubelet.audit import DISTRO_EVICTION_HARD
 from stressor.lab import faults, host_files, inventory, kubeadm, network, requirements, slow_disk
 from stressor.lab import paths as lab_paths
 from stressor.lab.cli import lab
@@ -20,6 +18,8 @@ from stressor.lab.faults import RunningLab
 from stressor.lab.presets import PROFILES, Flavour, ProfileName, get_layout, get_profile
 from stressor.lab.state import LabRecord, LabState, decode_record, encode_record
 from stressor.lab.up import LabSpec
+from stressor.safety.etcd.model import Distro
+from stressor.safety.kubelet.audit import DISTRO_EVICTION_HARD
 from tests.support.inventories import load_inventory
 
 PLAIN, REPORT = get_profile("plain"), get_profile("storage-bound")

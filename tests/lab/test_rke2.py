@@ -2,10 +2,10 @@
 
 import yaml
 
-from stressor.etcd.probes.discovery import find_gateway
-from stressor.etcd.probes.flags import parse_etcd_config
 from stressor.lab import rke2
 from stressor.lab.presets import get_layout
+from stressor.safety.etcd.probes.discovery import find_gateway
+from stressor.safety.etcd.probes.flags import parse_etcd_config
 
 LAYOUT = get_layout("rke2")
 

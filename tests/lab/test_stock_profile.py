@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 import yaml
 
+from stressor.base.model import Role
 from stressor.lab import cgroups, faults, host_files, inventory, kubeadm
 from stressor.lab import host as lab_host
 from stressor.lab import paths as lab_paths
@@ -18,7 +19,6 @@ from stressor.lab.faults import RunningLab
 from stressor.lab.presets import Flavour, get_layout, get_profile
 from stressor.lab.state import LabRecord, LabState
 from stressor.lab.versions import DEFAULT_RELEASES
-from stressor.model import Role
 from tests.support.inventories import load_inventory
 
 RECORD = LabRecord(boot_id="b", phase="up", nodes=3, flavour="kubeadm", profile="stock")

@@ -11,7 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor import __version__, shipped
+from stressor import __version__
+from stressor.base import shipped
 from stressor.lab import rootfs
 from stressor.lab.paths import resolve_lab_paths
 from tests.support.paths import ROOT
@@ -27,10 +28,15 @@ for context in walk_commands(stressor):
 """
 FAST = "not lab and not ssh and not slow and not evidence"
 STDLIB_HEAVY_TESTS = (
-    *("tests/contract/kube", "tests/journal", "tests/state/test_lifeline.py", "tests/common/test_log.py"),
-    *("tests/nightly/test_cli.py", "tests/common/test_fs.py"),
+    *(
+        "tests/contract/kube",
+        "tests/engine/journal",
+        "tests/access/state/test_lifeline.py",
+        "tests/base/common/test_log.py",
+    ),
+    *("tests/track/nightly/test_cli.py", "tests/base/common/test_fs.py"),
 )
-ABORT = "tests/abort/test_cli.py::test_concurrent_and_repeated_aborts_report_clean"
+ABORT = "tests/safety/abort/test_cli.py::test_concurrent_and_repeated_aborts_report_clean"
 
 
 def run_checked(*argv: str | Path, cwd: Path = ROOT, **env: str) -> str:
@@ -42,8 +48,8 @@ def run_checked(*argv: str | Path, cwd: Path = ROOT, **env: str) -> str:
 
 def test_the_wheel_has_every_file() -> None:
     expected = {name for name in run_checked("git", "ls-files", "stressor").split() if (ROOT / name).is_file()}
-    expected |= {f"stressor/shipped/{n}" for n in run_checked("git", "ls-files", *shipped.DATA_DIRS).split()}
-    expected |= {f"stressor/shipped/{n}" for n in run_checked("git", "ls-files", "docs/*.md").split()}
+    expected |= {f"stressor/base/shipped/{n}" for n in run_checked("git", "ls-files", *shipped.DATA_DIRS).split()}
+    expected |= {f"stressor/base/shipped/{n}" for n in run_checked("git", "ls-files", "docs/*.md").split()}
     with zipfile.ZipFile(WHEEL) as wheel:
         assert expected - set(wheel.namelist()) == set()
 

@@ -5,13 +5,13 @@ from pathlib import Path
 
 import pytest
 
-from stressor.config.values import CLUSTER_VARIABLES
-from stressor.controller import schedule
-from stressor.errors import ConfigError
-from stressor.inventory.routes import ALL_HOST_VARIABLES
-from stressor.model import Host, Inventory, Role, Route
-from stressor.plan.levels import resolve_levels
-from stressor.plan.phase_file import load_suite
+from stressor.access.config.values import CLUSTER_VARIABLES
+from stressor.access.inventory.routes import ALL_HOST_VARIABLES
+from stressor.base.errors import ConfigError
+from stressor.base.model import Host, Inventory, Role, Route
+from stressor.engine.controller import schedule
+from stressor.load.plan.levels import resolve_levels
+from stressor.load.plan.phase_file import load_suite
 from tests.support.inventories import load_inventory
 from tests.support.paths import ROOT
 from tests.support.pulses import plan_pulse_rounds

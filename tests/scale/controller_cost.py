@@ -11,16 +11,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, fields, replace
 from pathlib import Path
 
-from stressor.controller import events as ev
-from stressor.controller.effects import SendHeartbeat
-from stressor.controller.machine import handle_event, start_run
-from stressor.controller.state import Stage
-from stressor.journal.packing import PackingJournal
-from stressor.journal.reader import PACKED_SCHEMA
-from stressor.journal.records import RecordKind
-from stressor.journal.summarizing import SoakHold
-from stressor.journal.writer import JournalWriter, get_record_kind
-from stressor.model import (
+from stressor.base.model import (
     Host,
     Inventory,
     LoadResult,
@@ -33,11 +24,20 @@ from stressor.model import (
     Suite,
     Verdict,
 )
-from stressor.plan.service import make_plan
-from stressor.report.live_requests import LiveRequests
-from stressor.report.verdict import RULES_VERSION, RunVerdict
-from stressor.stats.latency import count_by_bucket
-from stressor.workloads.registry import SOAK_KINDS, TRAITS_BY_KIND
+from stressor.base.stats.latency import count_by_bucket
+from stressor.engine.controller import events as ev
+from stressor.engine.controller.effects import SendHeartbeat
+from stressor.engine.controller.machine import handle_event, start_run
+from stressor.engine.controller.state import Stage
+from stressor.engine.journal.packing import PackingJournal
+from stressor.engine.journal.reader import PACKED_SCHEMA
+from stressor.engine.journal.records import RecordKind
+from stressor.engine.journal.summarizing import SoakHold
+from stressor.engine.journal.writer import JournalWriter, get_record_kind
+from stressor.load.plan.service import make_plan
+from stressor.measure.report.live_requests import LiveRequests
+from stressor.measure.report.verdict import RULES_VERSION, RunVerdict
+from stressor.measure.workloads.registry import SOAK_KINDS, TRAITS_BY_KIND
 from tests.support.journals import HEADER
 
 _FIXED_VALUES = {

@@ -4,11 +4,11 @@ import pickle
 import sys
 from pathlib import Path
 
-from stressor.cluster.api_servers import ApiServers
-from stressor.cluster.connect import open_cluster
+from stressor.load.run import factory as run_factory
+from stressor.load.run.execution import execute_run
 from stressor.main import raise_descriptor_limit
-from stressor.run import factory as run_factory
-from stressor.run.execution import execute_run
+from stressor.safety.cluster.api_servers import ApiServers
+from stressor.safety.cluster.connect import open_cluster
 
 if __name__ == "__main__":
     raise_descriptor_limit()

@@ -8,11 +8,11 @@ import time
 from contextlib import closing
 from pathlib import Path
 
-from stressor.etcd.diagnose.collector import connect_host
-from stressor.etcd.restore.connections import HostConnections
-from stressor.etcd.restore.scratch import ScratchSpace
-from stressor.etcd.restore.sources import SourceFinder
-from stressor.etcd.restore.transfer import copy_file
+from stressor.safety.etcd.diagnose.collector import connect_host
+from stressor.safety.etcd.restore.connections import HostConnections
+from stressor.safety.etcd.restore.scratch import ScratchSpace
+from stressor.safety.etcd.restore.sources import SourceFinder
+from stressor.safety.etcd.restore.transfer import copy_file
 
 
 def main():

@@ -23,14 +23,14 @@ import pytest
 from bench.abort.hosts import BenchCluster, run_hosts
 from bench.abort.processes import clean_up, prioritize_client, read_cpu_s
 from bench.abort.trees import count_processes, run_trees
-from stressor.cluster.lifeline_update import publish_lifeline
-from stressor.journal.reader import Journal, read_journal
-from stressor.model import Inventory, Phase, Plan, Role, StopReason, Suite, Transport
-from stressor.plan.service import make_plan
-from stressor.preflight.checks.capacity import estimate_journal_bytes
-from stressor.report.builder import build_report
-from stressor.report.records import get_mapping
-from stressor.state.lifeline import get_journal_path
+from stressor.access.state.lifeline import get_journal_path
+from stressor.base.model import Inventory, Phase, Plan, Role, StopReason, Suite, Transport
+from stressor.engine.journal.reader import Journal, read_journal
+from stressor.load.plan.service import make_plan
+from stressor.load.preflight.checks.capacity import estimate_journal_bytes
+from stressor.measure.report.builder import build_report
+from stressor.measure.report.records import get_mapping
+from stressor.safety.cluster.lifeline_update import publish_lifeline
 from tests.e2e.harness import wait_for
 from tests.scale.control_plane import LocalControlPlane, run_control_plane
 

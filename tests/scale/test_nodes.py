@@ -16,19 +16,19 @@ from typing import Any
 
 import pytest
 
-from stressor.cluster.connect import open_cluster
-from stressor.common.clock import BootClock
-from stressor.controller import effects as fx
-from stressor.controller import events as ev
-from stressor.kube.model import Kube
-from stressor.model import Plan
-from stressor.plan.phase_file import load_suite
-from stressor.plan.service import make_plan
-from stressor.run.job_watcher import JobWatcher
-from stressor.run.launcher import LoadLauncher
-from stressor.workloads.pod_startup import CAPACITY_TOPIC, PODS_TOPIC, PodStartupRecorder
+from stressor.access.kube.model import Kube
+from stressor.base.common.clock import BootClock
+from stressor.base.model import Plan
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller import events as ev
+from stressor.load.plan.phase_file import load_suite
+from stressor.load.plan.service import make_plan
+from stressor.load.run.job_watcher import JobWatcher
+from stressor.load.run.launcher import LoadLauncher
+from stressor.measure.workloads.pod_startup import CAPACITY_TOPIC, PODS_TOPIC, PodStartupRecorder
+from stressor.safety.cluster.connect import open_cluster
 from tests.e2e.harness import wait_for
-from tests.run.test_launcher import LauncherHarness
+from tests.load.run.test_launcher import LauncherHarness
 from tests.scale.control_plane import LocalControlPlane, run_control_plane
 from tests.support.inventories import load_inventory
 from tests.support.paths import ROOT

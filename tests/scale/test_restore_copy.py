@@ -19,8 +19,8 @@ from pathlib import Path
 import pytest
 
 from scripts.pages.recovery import evaluate_copy_memory, evaluate_copy_time
-from stressor.etcd.recover.restore_steps.model import FileLocation
-from stressor.model import Transport
+from stressor.base.model import Transport
+from stressor.safety.etcd.recover.restore_steps.model import FileLocation
 from tests.support.etcd_cluster import running_etcds
 from tests.support.faulty_disks import mount_tmpfs
 from tests.support.restore_cluster import find_etcd, put_key, put_namespace, save_snapshot

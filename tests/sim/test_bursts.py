@@ -5,10 +5,10 @@ from collections import Counter
 from dataclasses import replace
 from functools import partial
 
-from stressor.controller import effects as fx
-from stressor.controller import events as ev
-from stressor.controller.stop import START_BY_S
-from stressor.errors import ExitCode
+from stressor.base.errors import ExitCode
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller import events as ev
+from stressor.engine.controller.stop import START_BY_S
 from stressor.lab.simulation.cluster import SimCluster, SimFault
 from stressor.lab.simulation.scenarios import make_plan, make_step
 

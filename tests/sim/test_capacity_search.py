@@ -15,20 +15,20 @@ from scripts.pages.simulated_searches import (
     compute_answer_bounds,
     list_unmet_criteria,
 )
-from stressor.common.search_results import TrialOutcome
-from stressor.controller import effects as fx
-from stressor.controller import step_end
-from stressor.controller.capacity import rule as capacity_rule
-from stressor.controller.capacity import search as capacity_search
-from stressor.errors import ExitCode
+from stressor.base.common.search_results import TrialOutcome
+from stressor.base.errors import ExitCode
+from stressor.base.model import Verdict
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller import step_end
+from stressor.engine.controller.capacity import rule as capacity_rule
+from stressor.engine.controller.capacity import search as capacity_search
 from stressor.lab.paths import resolve_lab_paths
 from stressor.lab.simulation.api_models import API_MODELS, ApiModel, Curve
 from stressor.lab.simulation.capacity import KNEE_CORES, create_capacity_search
 from stressor.lab.simulation.capacity_cluster import CapacityCluster, Interruption
 from stressor.lab.simulation.capacity_runs import CONTROL_PLANE, make_capacity_plan, make_cpu_search
 from stressor.lab.simulation.cluster import InvariantViolation
-from stressor.model import Verdict
-from stressor.report.builder import build_report
+from stressor.measure.report.builder import build_report
 from tests.support.capacity_models import (
     create_disturbed_search,
     run_search,

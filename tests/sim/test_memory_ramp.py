@@ -5,11 +5,11 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.controller import effects as fx
-from stressor.errors import ExitCode
+from stressor.base.errors import ExitCode
+from stressor.engine.controller import effects as fx
 from stressor.lab.simulation.memory_ramp import VICTIM
-from stressor.report.builder import build_report
-from stressor.report.phases import collect_evidence
+from stressor.measure.report.builder import build_report
+from stressor.measure.report.phases import collect_evidence
 from tests.support.seeded_clusters import create_seeded_memory_search, to_journal
 
 

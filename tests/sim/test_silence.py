@@ -5,11 +5,11 @@ import random
 
 import pytest
 
-from stressor.controller import effects as fx
-from stressor.controller import silence
-from stressor.errors import ExitCode
+from stressor.base.errors import ExitCode
+from stressor.base.model import StopReason
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller import silence
 from stressor.lab.simulation.cluster import InvariantViolation, SimFault
-from stressor.model import StopReason
 from tests.support.silent_soak import LinkCut, SilentSoak, create_silent_soak, make_soak_plan
 from tests.support.simulations import run_seed
 

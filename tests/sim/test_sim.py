@@ -8,16 +8,16 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.controller import effects as fx
-from stressor.controller import events as ev
-from stressor.controller import schedule
-from stressor.errors import ExitCode
-from stressor.journal.writer import get_record_kind
+from stressor.base.errors import ExitCode
+from stressor.base.model import BlockDesign, Host, Inventory, Phase, Role, SignalSpec, SignalSubject, Suite, Verdict
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller import events as ev
+from stressor.engine.controller import schedule
+from stressor.engine.journal.writer import get_record_kind
 from stressor.lab.simulation.cluster import InvariantViolation, SimCluster, SimFault
 from stressor.lab.simulation.scenarios import FSYNC_GATE, HOSTS, make_plan
-from stressor.model import BlockDesign, Host, Inventory, Phase, Role, SignalSpec, SignalSubject, Suite, Verdict
-from stressor.report.phases import collect_evidence
-from stressor.workloads.registry import evaluate_phase
+from stressor.measure.report.phases import collect_evidence
+from stressor.measure.workloads.registry import evaluate_phase
 from tests.support.journals import build_journal
 from tests.support.seeded_clusters import create_seeded_cluster
 from tests.support.simulated_abort import simulate_abort

@@ -5,9 +5,9 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.errors import ExitCode
-from stressor.report.headline import build_headline
-from stressor.report.screen import render_screen_report
+from stressor.base.errors import ExitCode
+from stressor.measure.report.headline import build_headline
+from stressor.measure.report.screen import render_screen_report
 from tests.support.suite_clusters import STORAGE_BOUND, plan_command
 from tests.support.suite_run import simulate_command
 

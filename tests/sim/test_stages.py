@@ -4,10 +4,10 @@ import random
 
 import pytest
 
-from stressor.controller import effects as fx
-from stressor.controller import soak_stages
+from stressor.base.model import Verdict
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller import soak_stages
 from stressor.lab.simulation.cluster import InvariantViolation, SimFault
-from stressor.model import Verdict
 from tests.support.silent_soak import make_soak_plan
 from tests.support.simulated_services import add_churn, add_health_check
 from tests.support.simulated_stages import StagedSoak, add_stages, create_staged_soak

@@ -4,11 +4,11 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.errors import ExitCode
-from stressor.model import Verdict
-from stressor.report.phase_progress import is_phase_pending
-from stressor.report.scorecard import list_all_phases
-from stressor.report.search.headline import list_unmeasured
+from stressor.base.errors import ExitCode
+from stressor.base.model import Verdict
+from stressor.measure.report.phase_progress import is_phase_pending
+from stressor.measure.report.scorecard import list_all_phases
+from stressor.measure.report.search.headline import list_unmeasured
 from tests.support.staging_run import NO_FAULTS, Faults, simulate_suite
 from tests.support.suite_clusters import LARGE, fit_command
 

@@ -5,14 +5,14 @@ import random
 
 import pytest
 
-from stressor.controller import effects as fx
-from stressor.controller import events as ev
+from stressor.base.model import Verdict
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller import events as ev
 from stressor.lab.simulation.api_models import ApiModel, Curve
 from stressor.lab.simulation.capacity_cluster import CapacityCluster, Interruption
 from stressor.lab.simulation.capacity_runs import GIB, make_capacity_plan, make_memory_search
-from stressor.model import Verdict
-from stressor.report.builder import build_report
-from stressor.report.search.headline import build_resource_line, describe_limit
+from stressor.measure.report.builder import build_report
+from stressor.measure.report.search.headline import build_resource_line, describe_limit
 from tests.support import suite_run
 from tests.support.seeded_clusters import to_journal
 from tests.support.suite_clusters import LARGE

@@ -5,16 +5,16 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.common.search_results import SearchTrial, TrialOutcome, TrialPurpose
-from stressor.controller import effects as fx
-from stressor.controller.capacity import search as capacity_search
-from stressor.controller.capacity.rule import choose_next_trial
-from stressor.errors import ExitCode
+from stressor.base.common.search_results import SearchTrial, TrialOutcome, TrialPurpose
+from stressor.base.errors import ExitCode
+from stressor.base.model import DEFAULT_OBJECTIVE, RampStopReason, Verdict
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller.capacity import search as capacity_search
+from stressor.engine.controller.capacity.rule import choose_next_trial
 from stressor.lab.simulation.api_models import ApiModel, Curve
 from stressor.lab.simulation.capacity_cluster import CapacityCluster
 from stressor.lab.simulation.capacity_runs import make_cpu_search
-from stressor.model import DEFAULT_OBJECTIVE, RampStopReason, Verdict
-from stressor.report.builder import build_report
+from stressor.measure.report.builder import build_report
 from tests.support.capacity_plans import make_api_search, make_short_plan
 from tests.support.seeded_clusters import to_journal
 

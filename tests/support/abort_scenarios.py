@@ -5,7 +5,7 @@ import random
 import time
 from dataclasses import dataclass, replace
 
-from stressor.state.lifeline import Lifeline, RunEntry, get_lifeline_path, write_lifeline
+from stressor.access.state.lifeline import Lifeline, RunEntry, get_lifeline_path, write_lifeline
 
 CLUSTER = "staging"
 UID = "11111111-1111-4111-8111-111111111111"

@@ -9,7 +9,7 @@ import time
 from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-from stressor.workloads.api_distributed import parse, spec
+from stressor.measure.workloads.api_distributed import parse, spec
 from tests.support.certificates import write_certificate
 
 TOKEN = "t" * 1000

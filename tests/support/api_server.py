@@ -19,7 +19,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from stressor.kube.model import KubeLogin
+from stressor.access.kube.model import KubeLogin
 
 ANONYMOUS = "anonymous"
 

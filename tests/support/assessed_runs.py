@@ -2,15 +2,21 @@
 
 from dataclasses import MISSING, fields, replace
 
-from stressor.common.request_results import RequestSummary, RequestType
-from stressor.common.results import BurstStage, BurstStartup, Capacity, Finding, PhaseResult
-from stressor.common.search_results import SearchLimit, SearchSummary, StartTimes
-from stressor.common.soak_results import SoakStage, SoakSummary
-from stressor.controller.dependencies import ResumedRun
-from stressor.kube.capacity import FreeResources
-from stressor.model import DEFAULT_OBJECTIVE, HostState, Verdict
-from stressor.report.cluster_facts import ClusterFacts, ClusterFinding, ClusterNodeFacts, ClusterTopic, FindingState
-from stressor.report.model import HealthFact, IdleFsyncFact, ProofFact, RunReport
+from stressor.access.kube.capacity import FreeResources
+from stressor.base.common.request_results import RequestSummary, RequestType
+from stressor.base.common.results import BurstStage, BurstStartup, Capacity, Finding, PhaseResult
+from stressor.base.common.search_results import SearchLimit, SearchSummary, StartTimes
+from stressor.base.common.soak_results import SoakStage, SoakSummary
+from stressor.base.model import DEFAULT_OBJECTIVE, HostState, Verdict
+from stressor.engine.controller.dependencies import ResumedRun
+from stressor.measure.report.cluster_facts import (
+    ClusterFacts,
+    ClusterFinding,
+    ClusterNodeFacts,
+    ClusterTopic,
+    FindingState,
+)
+from stressor.measure.report.model import HealthFact, IdleFsyncFact, ProofFact, RunReport
 
 GIB = 2**30
 PASS, FAIL, UNKNOWN = Verdict.PASS, Verdict.FAIL, Verdict.UNKNOWN

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from stressor.config.load_image import read_default_base
+from stressor.access.config.load_image import read_default_base
 from stressor.lab import golang
 from stressor.lab.paths import LabPaths
 from stressor.lab.process import run_checked, run_unchecked

@@ -9,15 +9,15 @@ from itertools import accumulate
 from statistics import median
 
 from scripts.pages.simulated_searches import MAX_ANSWER_CHANGE, MAX_DURATION_RATIO
-from stressor.controller import effects as fx
-from stressor.controller.gate_margin import READY_SIGNAL
-from stressor.errors import ExitCode
+from stressor.base.errors import ExitCode
+from stressor.base.model import Sample
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller.gate_margin import READY_SIGNAL
+from stressor.engine.signals.etcd import FSYNC_SIGNALS
+from stressor.engine.signals.sampler import EtcdReader
 from stressor.lab.simulation.api_models import API_MODELS
 from stressor.lab.simulation.capacity_cluster import CapacityCluster, Interruption
 from stressor.lab.simulation.capacity_runs import CONTROL_PLANE, HOLD_S
-from stressor.model import Sample
-from stressor.signals.etcd import FSYNC_SIGNALS
-from stressor.signals.sampler import EtcdReader
 from tests.support.capacity_plans import KNEE_RANGES, create_model_search
 
 SLOW_FSYNC_LIMIT_S = 0.5

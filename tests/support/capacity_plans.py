@@ -4,7 +4,12 @@ import random
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 
-from stressor.controller.gate_margin import READY_SIGNAL
+from stressor.base.model import (
+    Phase,
+    Plan,
+    RampRange,
+)
+from stressor.engine.controller.gate_margin import READY_SIGNAL
 from stressor.lab.simulation.api_models import DRIFT_PERIOD_S, ApiModel
 from stressor.lab.simulation.capacity_cluster import CapacityCluster
 from stressor.lab.simulation.capacity_invariants import LEADER_CHANGES_SIGNAL
@@ -19,15 +24,10 @@ from stressor.lab.simulation.capacity_runs import (
 )
 from stressor.lab.simulation.cluster import READYZ_SIGNAL
 from stressor.lab.simulation.scenarios import FSYNC_GATE
-from stressor.model import (
-    Phase,
-    Plan,
-    RampRange,
-)
-from stressor.plan.levels import resolve_levels
-from stressor.workloads.api_distributed.budget import fit_to_etcd_space
-from stressor.workloads.base.etcd_space import remove_size_margin
-from stressor.workloads.base.spec import Params
+from stressor.load.plan.levels import resolve_levels
+from stressor.measure.workloads.api_distributed.budget import fit_to_etcd_space
+from stressor.measure.workloads.base.etcd_space import remove_size_margin
+from stressor.measure.workloads.base.spec import Params
 
 ETCD_SIZE_BYTES, ETCD_QUOTA_BYTES = GIB // 4, 2 * GIB
 NODE_CORES = (2, 4, 8, 16, 32, 64, 128)

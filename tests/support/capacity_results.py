@@ -1,9 +1,9 @@
 """Invented results of a whole suite, one phase for each kind of chart."""
 
-from stressor.common.results import Capacity, CurvePoint, Finding, Measurement, PhaseResult
-from stressor.controller.dependencies import ResumedRun
-from stressor.journal.reader import Journal
-from stressor.model import Verdict
+from stressor.base.common.results import Capacity, CurvePoint, Finding, Measurement, PhaseResult
+from stressor.base.model import Verdict
+from stressor.engine.controller.dependencies import ResumedRun
+from stressor.engine.journal.reader import Journal
 from tests.support import journals
 
 PASS = Verdict.PASS

@@ -2,13 +2,13 @@
 
 from dataclasses import dataclass, replace
 
-from stressor.controller import effects as fx
-from stressor.controller import events as ev
-from stressor.controller.gate_margin import READY_SIGNAL
-from stressor.controller.state import Stage
+from stressor.base.model import ProbeVerb, ProbeWindow, Sample, Verdict
+from stressor.base.stats.latency import count_by_bucket
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller import events as ev
+from stressor.engine.controller.gate_margin import READY_SIGNAL
+from stressor.engine.controller.state import Stage
 from stressor.lab.simulation.capacity_runs import make_cpu_search
-from stressor.model import ProbeVerb, ProbeWindow, Sample, Verdict
-from stressor.stats.latency import count_by_bucket
 from tests.support.capacity_plans import make_short_plan
 from tests.support.controller_scenario import ControllerScenario
 

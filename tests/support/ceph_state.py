@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from stressor.storage.isolation import CephPool, CephState, CrushNode, CrushTake, Osd, PoolPlacement
+from stressor.safety.storage.isolation import CephPool, CephState, CrushNode, CrushTake, Osd, PoolPlacement
 
 MACHINES = {0: "ceph1", 1: "ceph1", 2: "ceph2", 3: "ceph2", 4: "ceph3"}
 CEPH = CephState(

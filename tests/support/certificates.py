@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives import serialization as pem
 from cryptography.hazmat.primitives.asymmetric import padding, rsa
 
-from stressor.common.addresses import is_ip_address
+from stressor.base.common.addresses import is_ip_address
 
 
 def write_certificate(

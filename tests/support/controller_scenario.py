@@ -3,13 +3,7 @@
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from stressor.controller import effects as fx
-from stressor.controller import events as ev
-from stressor.controller.machine import handle_event, start_run
-from stressor.controller.state import RunState, Stage
-from stressor.controller.traits import TraitsByKind
-from stressor.lab.simulation.scenarios import NODES, make_plan
-from stressor.model import (
+from stressor.base.model import (
     Comparison,
     Gate,
     GateAction,
@@ -21,7 +15,13 @@ from stressor.model import (
     StopReason,
     Verdict,
 )
-from stressor.workloads.registry import TRAITS_BY_KIND
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller import events as ev
+from stressor.engine.controller.machine import handle_event, start_run
+from stressor.engine.controller.state import RunState, Stage
+from stressor.engine.controller.traits import TraitsByKind
+from stressor.lab.simulation.scenarios import NODES, make_plan
+from stressor.measure.workloads.registry import TRAITS_BY_KIND
 
 LOAD_GATE = Gate("load_1m", Comparison.ABOVE, 8.0)
 WARN_GATE = Gate("fsync_p99_s", Comparison.ABOVE, 0.01, action=GateAction.WARN)

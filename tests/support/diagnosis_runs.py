@@ -16,10 +16,10 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from stressor.etcd.model import MemberState
-from stressor.model import Host, Role
-from stressor.state import lifeline
-from stressor.state.lifeline import Lifeline
+from stressor.access.state import lifeline
+from stressor.access.state.lifeline import Lifeline
+from stressor.base.model import Host, Role
+from stressor.safety.etcd.model import MemberState
 from tests.support.child_process import run_isolated
 from tests.support.etcd_cluster import EtcdCluster
 from tests.support.etcd_loads import EtcdLoad, EtcdTestbed, apply_loads, draw_loads, transfer_leadership

@@ -20,8 +20,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from stressor.access.net.tls import create_verifying_context
 from stressor.lab.versions import DEFAULT_RELEASES
-from stressor.net.tls import create_verifying_context
 from tests.support.faulty_disks import mount_tmpfs
 from tests.support.sshd import ProcessHandle, free_port, is_alive
 from tests.support.urls import open_url

@@ -3,8 +3,8 @@
 from dataclasses import replace
 from typing import Any
 
-from stressor.etcd.diagnose.diagnosis import diagnose_cluster
-from stressor.etcd.model import (
+from stressor.safety.etcd.diagnose.diagnosis import diagnose_cluster
+from stressor.safety.etcd.model import (
     ClientFiles,
     Diagnosis,
     Distro,
@@ -16,8 +16,8 @@ from stressor.etcd.model import (
     RuntimeSocket,
     ThreadState,
 )
-from stressor.etcd.recover.model import RecoveryDecision, RecoveryOptions
-from stressor.etcd.recover.planner import preview_recovery
+from stressor.safety.etcd.recover.model import RecoveryDecision, RecoveryOptions
+from stressor.safety.etcd.recover.planner import preview_recovery
 from tests.support.etcd_members import (
     NOW_UNIX_S,
     make_frozen_counters,

@@ -3,8 +3,8 @@
 from dataclasses import replace
 from typing import Any
 
-from stressor.etcd.diagnose.member_data import classify_members
-from stressor.etcd.model import (
+from stressor.safety.etcd.diagnose.member_data import classify_members
+from stressor.safety.etcd.model import (
     DeviceCounters,
     Gateway,
     ListedMember,

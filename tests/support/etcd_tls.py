@@ -14,7 +14,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from stressor.common.framing import format_host_port
+from stressor.base.common.framing import format_host_port
 
 _FSYNC = "etcd_disk_wal_fsync_duration_seconds"
 METRICS = (

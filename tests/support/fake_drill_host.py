@@ -4,10 +4,10 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 
-from stressor.abort.kill import SshKiller
-from stressor.drill.workers import DrillWorkers
-from stressor.model import Host, Role, Route
-from stressor.ssh.base import Channel, CommandOutcome, Completed, Remote, TimedOut, Unreachable
+from stressor.access.ssh.base import Channel, CommandOutcome, Completed, Remote, TimedOut, Unreachable
+from stressor.base.model import Host, Role, Route
+from stressor.safety.abort.kill import SshKiller
+from stressor.safety.drill.workers import DrillWorkers
 from tests.support.fake_ssh import CommandHandler, FakeHost, FakeRemote
 
 PROOF = "! proof {} state={} stopped={} scans=2 took_ms=300 detail=grep"

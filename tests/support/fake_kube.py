@@ -12,10 +12,10 @@ from collections.abc import Callable, Generator, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
-from stressor.errors import KubeError
-from stressor.kube.api import ApiKube
-from stressor.kube.model import AccessQuery
-from stressor.kube.transport import KubeRequest, KubeResponse, raise_for_status
+from stressor.access.kube.api import ApiKube
+from stressor.access.kube.model import AccessQuery
+from stressor.access.kube.transport import KubeRequest, KubeResponse, raise_for_status
+from stressor.base.errors import KubeError
 
 # Authorization attributes of a request, derived from its method and path as the API server does.
 

@@ -5,7 +5,7 @@ import subprocess
 import time
 from pathlib import Path
 
-from stressor.ssh.base import Completed
+from stressor.access.ssh.base import Completed
 from tests.support.fake_ssh import CommandHandler
 
 EXEC_AFTER_OPTIONS = 'while :; do case $1 in -*) shift ;; *) break ;; esac; done; exec "$@"'

@@ -6,10 +6,11 @@ It fails the test if a host is rebooted unsafely.
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 
-from stressor.errors import ExitCode, KubeError
-from stressor.etcd.model import ClusterState, Diagnosis, PauseCheck
-from stressor.model import Host, Role, Route
-from stressor.psi.reboot.policy import (
+from stressor.access.ssh.base import CommandOutcome, Completed, Unreachable, UnreachableReason
+from stressor.base.errors import ExitCode, KubeError
+from stressor.base.model import Host, Role, Route
+from stressor.safety.etcd.model import ClusterState, Diagnosis, PauseCheck
+from stressor.track.psi.reboot.policy import (
     BootLoader,
     BootState,
     NodeBootStatus,
@@ -17,9 +18,8 @@ from stressor.psi.reboot.policy import (
     build_reboot_argv,
     build_set_psi_argv,
 )
-from stressor.psi.reboot.rolling import RollingReboot
-from stressor.psi.reboot.session import MaintenanceHalted
-from stressor.ssh.base import CommandOutcome, Completed, Unreachable, UnreachableReason
+from stressor.track.psi.reboot.rolling import RollingReboot
+from stressor.track.psi.reboot.session import MaintenanceHalted
 
 HOSTS = tuple(
     Host(name, (Route(f"10.0.0.{at}"),), frozenset({Role.CONTROL_PLANE if at < 3 else Role.WORKER}))

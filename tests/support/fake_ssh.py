@@ -5,10 +5,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from stressor.common.concurrency import SelectableEvent
-from stressor.errors import ChannelClosed
-from stressor.model import Host
-from stressor.ssh.base import (
+from stressor.access.ssh.base import (
     LOOPBACK,
     Channel,
     CommandOutcome,
@@ -19,6 +16,9 @@ from stressor.ssh.base import (
     UnreachableReason,
     encode_line,
 )
+from stressor.base.common.concurrency import SelectableEvent
+from stressor.base.errors import ChannelClosed
+from stressor.base.model import Host
 
 CommandHandler = Callable[[tuple[str, ...], bytes], CommandOutcome]
 LineHandler = Callable[[str], Sequence[str]]

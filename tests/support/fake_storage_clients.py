@@ -65,5 +65,5 @@ def make_host_root(folder: Path, patch: pytest.MonkeyPatch) -> Path:
     root = folder / "root"
     (root / "proc/1").mkdir(parents=True)
     (root / "proc/1/comm").write_text("systemd\n")
-    patch.setattr("stressor.storage.mounts.HOST_ROOT", str(root))
+    patch.setattr("stressor.safety.storage.mounts.HOST_ROOT", str(root))
     return root

@@ -3,15 +3,15 @@
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from stressor.plan.obstacles import FitOptions
-from stressor.plan.service import PlanOptions, load_plan_source
-from stressor.plan.suites import resolve_phase_file
-from stressor.preflight import cluster_collector, fit_service, image_collector, phase_obstacles
-from stressor.preflight.checks import image_tools
-from stressor.preflight.host_discovery import DiscoverySession
-from stressor.ssh.base import Completed
-from stressor.storage.isolation import Isolation, IsolationFinding, decide_storage_load
-from tests.plan.test_overview import INVENTORY
+from stressor.access.ssh.base import Completed
+from stressor.load.plan.obstacles import FitOptions
+from stressor.load.plan.service import PlanOptions, load_plan_source
+from stressor.load.plan.suites import resolve_phase_file
+from stressor.load.preflight import cluster_collector, fit_service, image_collector, phase_obstacles
+from stressor.load.preflight.checks import image_tools
+from stressor.load.preflight.host_discovery import DiscoverySession
+from stressor.safety.storage.isolation import Isolation, IsolationFinding, decide_storage_load
+from tests.load.plan.test_overview import INVENTORY
 from tests.support.fake_kube import FakeKube
 from tests.support.fake_ssh import FakeHost, FakeRemote
 
@@ -55,9 +55,9 @@ class FittingCluster:
             self.kube.api.add_node(name, control_plane=name.startswith("cp"), images=(("r.test/i:latest",),))
         for number, name in enumerate(("cp1", "cp2", "cp3"), 1):
             self.get_node(name)["status"]["addresses"] = [{"type": "InternalIP", "address": f"192.0.2.{number}"}]
-        monkeypatch.setattr("stressor.cluster.connect.open_cluster", lambda _inventory: self.kube)
+        monkeypatch.setattr("stressor.safety.cluster.connect.open_cluster", lambda _inventory: self.kube)
         monkeypatch.setattr(fit_service, "open_cluster", lambda _inventory: self.kube)
-        monkeypatch.setattr("stressor.plan.level_service.connect_with_fallback", self.connect)
+        monkeypatch.setattr("stressor.load.plan.level_service.connect_with_fallback", self.connect)
         monkeypatch.setattr(DiscoverySession, "connect", lambda _session, host, route=0: self.connect(host, route))
         monkeypatch.setattr(DiscoverySession, "refresh", lambda _session, inventory, _state_dir: inventory)
         monkeypatch.setattr(phase_obstacles, "query_storage_isolation", self.query_storage_isolation)

@@ -2,7 +2,7 @@
 
 import math
 
-from stressor.stats.histogram import Histogram, HistogramWindow, subtract_histograms
+from stressor.base.stats.histogram import Histogram, HistogramWindow, subtract_histograms
 
 EDGES_S = (*(0.001 * 2**n for n in range(14)), math.inf)
 

@@ -1,6 +1,6 @@
 """Helpers that evaluate recorded and hand-written host check output."""
 
-from stressor.common.checks import (
+from stressor.base.common.checks import (
     CheckFinding,
     CheckLevel,
     HostCheck,
@@ -10,7 +10,7 @@ from stressor.common.checks import (
     evaluate_check,
     parse_facts,
 )
-from stressor.preflight.checks.registry import HOST_CHECKS
+from stressor.load.preflight.checks.registry import HOST_CHECKS
 from tests.support.paths import FIXTURE_DIR
 
 FIXTURES = FIXTURE_DIR / "checks"

@@ -1,8 +1,8 @@
 """Read an inventory without Ansible, ssh_config or stored state."""
 
-from stressor.config.yaml_loader import read_yaml
-from stressor.inventory.parse import read_groups
-from stressor.inventory.schema import build_inventory_with_ssh_settings, find_unread_variables
+from stressor.access.config.yaml_loader import read_yaml
+from stressor.access.inventory.parse import read_groups
+from stressor.access.inventory.schema import build_inventory_with_ssh_settings, find_unread_variables
 
 
 def load_inventory(path):

@@ -3,11 +3,7 @@
 import json
 from collections.abc import Iterable
 
-from stressor.controller import effects as fx
-from stressor.controller import events as ev
-from stressor.journal.reader import Journal, JournalHeader, parse_journal
-from stressor.journal.writer import encode_value, get_record_kind
-from stressor.model import (
+from stressor.base.model import (
     Breach,
     Comparison,
     Gate,
@@ -22,6 +18,10 @@ from stressor.model import (
     Survivor,
     Verdict,
 )
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller import events as ev
+from stressor.engine.journal.reader import Journal, JournalHeader, parse_journal
+from stressor.engine.journal.writer import encode_value, get_record_kind
 
 SLOW = Gate("etcd_wal_fsync_slow_count", Comparison.ABOVE, 0.0)
 PRESSURE = Gate("psi_cpu_some_ratio", Comparison.ABOVE, 0.6, hold_s=10.0, action=GateAction.WARN)

@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from stressor.common.polling import poll_while
+from stressor.base.common.polling import poll_while
 from stressor.lab import binaries, golang
 from stressor.lab.cluster import run_kubectl
 from stressor.lab.components import Component, LabNode

@@ -3,7 +3,7 @@
 import re
 from collections.abc import Iterable
 
-from stressor.common.text import WIDTH
+from stressor.base.common.text import WIDTH
 
 _LABEL = r"\s*(?:\S{1,12} +)?"
 _WORD = r"(?:`[^`]+`|[^\s`])+"

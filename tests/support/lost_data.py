@@ -4,8 +4,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from stressor.etcd.diagnose import member_data
-from stressor.etcd.model import DataKind, Distro, FilesystemSpace, ListedMember, MemberData, MemberFacts
+from stressor.safety.etcd.diagnose import member_data
+from stressor.safety.etcd.model import DataKind, Distro, FilesystemSpace, ListedMember, MemberData, MemberFacts
 from tests.support import etcd_clusters
 from tests.support.etcd_members import make_status
 

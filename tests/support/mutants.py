@@ -39,7 +39,7 @@ MUTANTS: Mapping[str, tuple[str, str, str]] = {
     "99 without proof": ("stop", "    if missing:", "    if False:"),
     "an abort has no end": ("stop", "ABORT_BUDGET_S = 30.0", "ABORT_BUDGET_S = 1e9"),
 }
-"""By name: the module in `stressor.controller`, the original text and its replacement."""
+"""By name: the module in `stressor.engine.controller`, the original text and its replacement."""
 _SEED_SEARCH = """
 from tests.support.seeded_clusters import create_seeded_cluster
 from stressor.lab.simulation.cluster import InvariantViolation, SimCluster, SimFault
@@ -69,7 +69,7 @@ def find_catching_seed(name: str, folder: Path) -> str:
         copy = folder / file.relative_to(ROOT)
         copy.parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(file, copy)
-    path = folder / "stressor" / "controller" / f"{module}.py"
+    path = folder / "stressor" / "engine" / "controller" / f"{module}.py"
     assert path.read_text().count(original) == 1, f"{name}: the code has changed"
     path.write_text(path.read_text().replace(original, mutated))
     argv = (sys.executable, "-c", _SEED_SEARCH)

@@ -3,11 +3,11 @@
 from collections.abc import Callable
 from pathlib import Path
 
-from stressor.nightly.result import NightlyResult
-from stressor.nightly.service import evaluate_nightly_run
-from stressor.regression.overrides import RuleOverrides
-from stressor.run.child_process import ChildRunResult
-from stressor.state.lifeline import get_journal_path
+from stressor.access.state.lifeline import get_journal_path
+from stressor.load.run.child_process import ChildRunResult
+from stressor.track.nightly.result import NightlyResult
+from stressor.track.nightly.service import evaluate_nightly_run
+from stressor.track.regression.overrides import RuleOverrides
 from tests.support.journals import HEADER, build_passed_run, encode_journal
 
 FIRST_START_S = 1_790_000_000

@@ -6,14 +6,9 @@ import threading
 import uuid
 from dataclasses import dataclass, replace
 
-from stressor.controller import effects as fx
-from stressor.controller import events as ev
-from stressor.controller.machine import handle_event, start_run
-from stressor.controller.schedule import build_plan
-from stressor.kube.capacity import FreeResources
-from stressor.kube.parse import parse_pod
-from stressor.lab.simulation.scenarios import FSYNC_GATE
-from stressor.model import (
+from stressor.access.kube.capacity import FreeResources
+from stressor.access.kube.parse import parse_pod
+from stressor.base.model import (
     Host,
     HostProof,
     HostState,
@@ -27,16 +22,21 @@ from stressor.model import (
     SignalSubject,
     Suite,
 )
-from stressor.plan.levels import resolve_levels
-from stressor.report.phases import evaluate_phases
-from stressor.run.job_watcher import JobWatcher
-from stressor.run.launcher import LoadLauncher
-from stressor.run.pacing.paced_step import PacerContext
-from stressor.run.pacing.pod_pacer import PodPacer
-from stressor.stats.latency import count_by_bucket
-from stressor.workloads.base.scaling import UsableResources
-from stressor.workloads.pod_startup import PodStartupRecorder
-from stressor.workloads.registry import TRAITS_BY_KIND
+from stressor.base.stats.latency import count_by_bucket
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller import events as ev
+from stressor.engine.controller.machine import handle_event, start_run
+from stressor.engine.controller.schedule import build_plan
+from stressor.lab.simulation.scenarios import FSYNC_GATE
+from stressor.load.plan.levels import resolve_levels
+from stressor.load.run.job_watcher import JobWatcher
+from stressor.load.run.launcher import LoadLauncher
+from stressor.load.run.pacing.paced_step import PacerContext
+from stressor.load.run.pacing.pod_pacer import PodPacer
+from stressor.measure.report.phases import evaluate_phases
+from stressor.measure.workloads.base.scaling import UsableResources
+from stressor.measure.workloads.pod_startup import PodStartupRecorder
+from stressor.measure.workloads.registry import TRAITS_BY_KIND
 from tests.support.fake_clock import ManualClock
 from tests.support.fake_kube import FakeKube, MemoryApi
 from tests.support.journals import build_effect_item, build_event_item, build_journal

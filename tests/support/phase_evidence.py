@@ -2,8 +2,8 @@
 
 from collections.abc import Mapping, Sequence
 
-from stressor.model import LoadResult, Verdict
-from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence, TimeWindow
+from stressor.base.model import LoadResult, Verdict
+from stressor.measure.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence, TimeWindow
 
 HOLD_S, GAP_S = 20.0, 10.0
 BASELINE_S = 30.0

@@ -5,8 +5,20 @@ from dataclasses import fields, is_dataclass, replace
 from enum import Enum
 from typing import Any
 
-from stressor.model import Comparison, Gate, GateAction, Host, Inventory, Phase, Role, Route, Step, Suite, Transport
-from stressor.plan.drift import PlanInputs, PlannedCluster, PlannedNode
+from stressor.base.model import (
+    Comparison,
+    Gate,
+    GateAction,
+    Host,
+    Inventory,
+    Phase,
+    Role,
+    Route,
+    Step,
+    Suite,
+    Transport,
+)
+from stressor.load.plan.drift import PlanInputs, PlannedCluster, PlannedNode
 
 GATE = Gate("psi_io_full_ratio", Comparison.ABOVE, 0.4, 20.0, 60.0, GateAction.WARN)
 ROUTE = Route("10.0.0.3", 22, "root", "/k", "ssh-ed25519 AAAA", "/known", (Route("10.0.0.9", jumps=()),))

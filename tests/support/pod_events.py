@@ -4,10 +4,10 @@ import json
 from collections.abc import Sequence
 from dataclasses import replace
 
-from stressor import wire
-from stressor.model import LoadResult, Verdict
-from stressor.workloads.base.analysis import StepEvidence, StepFact
-from stressor.workloads.density.timeline import WATCH_STATUS_TOPIC, WATCH_TOPIC, PodTiming
+from stressor.base import wire
+from stressor.base.model import LoadResult, Verdict
+from stressor.measure.workloads.base.analysis import StepEvidence, StepFact
+from stressor.measure.workloads.density.timeline import WATCH_STATUS_TOPIC, WATCH_TOPIC, PodTiming
 from tests.support.phase_evidence import build_step
 
 NODES = ("n1", "n2")

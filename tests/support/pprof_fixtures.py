@@ -6,10 +6,10 @@ from dataclasses import replace
 from functools import cache
 from random import Random
 
-from stressor.profiling.diff import FunctionTime
-from stressor.profiling.model import KubeComponent
-from stressor.profiling.pprof import CpuProfile, decode_profile
-from stressor.profiling.shares import ProfileShares, summarize_profile
+from stressor.measure.profiling.diff import FunctionTime
+from stressor.measure.profiling.model import KubeComponent
+from stressor.measure.profiling.pprof import CpuProfile, decode_profile
+from stressor.measure.profiling.shares import ProfileShares, summarize_profile
 from tests.support.paths import FIXTURE_DIR
 
 FIXTURES = FIXTURE_DIR / "profiles"

@@ -14,8 +14,8 @@ from collections.abc import Iterable
 from pathlib import Path
 from random import Random
 
-from stressor.errors import ProfileError
-from stressor.profiling.pprof import decode_profile
+from stressor.base.errors import ProfileError
+from stressor.measure.profiling.pprof import decode_profile
 from tests.support import pprof_builder
 from tests.support.pprof_fixtures import FIXTURES
 

@@ -3,9 +3,9 @@
 import threading
 from collections.abc import Sequence
 
-from stressor.model import ProbeWindow
-from stressor.probe.engine import ProbeEngine, ProbeServer, ProbeSettings, read_boot_time_s
-from stressor.probe.messages import Grant
+from stressor.base.model import ProbeWindow
+from stressor.measure.probe.engine import ProbeEngine, ProbeServer, ProbeSettings, read_boot_time_s
+from stressor.measure.probe.messages import Grant
 
 LAST_WINDOW_S = 1.2
 """Time for the last one-second window to close, and for the engine to notice."""

@@ -5,9 +5,9 @@ from collections.abc import Callable
 from dataclasses import replace
 from random import Random
 
-from stressor.model import ProbeVerb, ProbeWindow
-from stressor.stats.latency import count_by_bucket
-from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence, TimeWindow
+from stressor.base.model import ProbeVerb, ProbeWindow
+from stressor.base.stats.latency import count_by_bucket
+from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence, TimeWindow
 
 IDLE_S = 0.014
 

@@ -1,7 +1,7 @@
 """The order of the steps in an isolation phase, as phases/isolation.yaml has it."""
 
-from stressor.stats.inference import draw_permutations
-from stressor.workloads.isolation.analysis import PulseArm
+from stressor.base.stats.inference import draw_permutations
+from stressor.measure.workloads.isolation.analysis import PulseArm
 
 PULSE_ROUNDS = 6
 """Enough for a two-sided p of 0.05. The test is one-sided, so one round may be lost."""

@@ -9,7 +9,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from stressor.common.polling import poll_while
+from stressor.base.common.polling import poll_while
+from stressor.base.model import Host, Route
 from stressor.lab import host, host_files
 from stressor.lab.errors import LabError, LabRefused
 from stressor.lab.host import has_ssh_banner
@@ -27,7 +28,6 @@ from stressor.lab.vm import (
     stop_orphaned_vms,
     stop_vm,
 )
-from stressor.model import Host, Route
 
 
 def make_private_entry(path: str, content: bytes) -> CpioEntry:

@@ -6,8 +6,8 @@ from typing import Any
 
 import yaml
 
-from stressor.kube.model import AccessQuery, Kube
-from stressor.manifests.rbac import ExtraPermissions, RbacProfile, list_permissions
+from stressor.access.kube.model import AccessQuery, Kube
+from stressor.track.manifests.rbac import ExtraPermissions, RbacProfile, list_permissions
 from tests.support.fake_kube import MemoryApi
 
 ALL_EXTRAS = ExtraPermissions(ceph=True, openshift=True, rancher=True)

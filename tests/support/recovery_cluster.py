@@ -6,16 +6,16 @@ import time
 from dataclasses import replace
 from pathlib import Path
 
-from stressor.etcd.diagnose.collector import BUDGET_S, EtcdDiagnoser
-from stressor.etcd.model import Distro, MemberFacts
-from stressor.etcd.recover.checkpoint import open_recovery_journal
-from stressor.etcd.recover.executor import RecoveryExecutor, RecoveryResult
-from stressor.etcd.recover.model import SCRIPT_PATH, AttemptedLevels, RecoveryOptions
-from stressor.etcd.recover.service import QUICK_DIAGNOSIS_S
-from stressor.etcd.recover.step_runner import SshStepRunner
-from stressor.journal.reader import JournalHeader
-from stressor.model import Host, Route, Transport
-from stressor.ssh.connect import connect
+from stressor.access.ssh.connect import connect
+from stressor.base.model import Host, Route, Transport
+from stressor.engine.journal.reader import JournalHeader
+from stressor.safety.etcd.diagnose.collector import BUDGET_S, EtcdDiagnoser
+from stressor.safety.etcd.model import Distro, MemberFacts
+from stressor.safety.etcd.recover.checkpoint import open_recovery_journal
+from stressor.safety.etcd.recover.executor import RecoveryExecutor, RecoveryResult
+from stressor.safety.etcd.recover.model import SCRIPT_PATH, AttemptedLevels, RecoveryOptions
+from stressor.safety.etcd.recover.service import QUICK_DIAGNOSIS_S
+from stressor.safety.etcd.recover.step_runner import SshStepRunner
 from tests.support.etcd_cluster import EtcdCluster, EtcdMember
 from tests.support.recovery_host import SimulatedHost, SimulatedRemote
 

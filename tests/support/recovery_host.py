@@ -16,11 +16,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from stressor.etcd.model import Distro, Listener, MemberFacts, ProcessInfo
-from stressor.etcd.recover.model import SCRIPT_PATH
-from stressor.model import Host, Transport
-from stressor.ssh.base import CommandOutcome
-from stressor.ssh.local import LocalRemote
+from stressor.access.ssh.base import CommandOutcome
+from stressor.access.ssh.local import LocalRemote
+from stressor.base.model import Host, Transport
+from stressor.safety.etcd.model import Distro, Listener, MemberFacts, ProcessInfo
+from stressor.safety.etcd.recover.model import SCRIPT_PATH
 from tests.support import etcd_clusters
 from tests.support.sshd import free_port
 

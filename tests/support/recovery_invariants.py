@@ -2,8 +2,14 @@
 
 from collections.abc import Sequence
 
-from stressor.etcd.model import MemberFacts, MemberFinding, MemberState, WedgeEvidence
-from stressor.etcd.recover.model import RecoveryDecision, RecoveryLevel, RecoveryOptions, RecoveryPlan, StepAction
+from stressor.safety.etcd.model import MemberFacts, MemberFinding, MemberState, WedgeEvidence
+from stressor.safety.etcd.recover.model import (
+    RecoveryDecision,
+    RecoveryLevel,
+    RecoveryOptions,
+    RecoveryPlan,
+    StepAction,
+)
 
 REPLACING = (
     StepAction.PREPARE,

@@ -3,10 +3,10 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from stressor.common.ci import CiJob
-from stressor.common.results import Measurement
-from stressor.history.model import ComponentVersion, StoredMeasurement, StoredPhase, StoredRun
-from stressor.model import Verdict
+from stressor.base.common.ci import CiJob
+from stressor.base.common.results import Measurement
+from stressor.base.model import Verdict
+from stressor.track.history.model import ComponentVersion, StoredMeasurement, StoredPhase, StoredRun
 from tests.support.stored_runs import build_run
 
 OLD, NEW = "v1.33.4", "v1.34.0"

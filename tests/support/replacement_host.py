@@ -8,11 +8,11 @@ import json
 from collections.abc import Sequence
 from pathlib import Path
 
-from stressor.etcd.model import Distro, ListedMember
-from stressor.etcd.probes.api import parse_member_list
-from stressor.etcd.probes.host import DataDirInfo, parse_data_dir_info
-from stressor.etcd.probes.scripts import build_data_dir_command
-from stressor.ssh.base import Completed
+from stressor.access.ssh.base import Completed
+from stressor.safety.etcd.model import Distro, ListedMember
+from stressor.safety.etcd.probes.api import parse_member_list
+from stressor.safety.etcd.probes.host import DataDirInfo, parse_data_dir_info
+from stressor.safety.etcd.probes.scripts import build_data_dir_command
 from tests.support.etcd_members import MEMBER_LIST
 from tests.support.recovery_host import SimulatedHost, SimulatedRemote
 

@@ -9,14 +9,14 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.etcd.model import ClientFiles, Distro
-from stressor.etcd.recover.model import RecoveryOptions
-from stressor.etcd.recover.restore_steps.model import REVISION_BUMP
-from stressor.etcd.recover.target import EtcdTarget
-from stressor.etcd.restore.model import RestoreChoice
-from stressor.etcd.restore.survey import RestoreRequest
 from stressor.lab import binaries, golang
 from stressor.lab.paths import resolve_lab_paths
+from stressor.safety.etcd.model import ClientFiles, Distro
+from stressor.safety.etcd.recover.model import RecoveryOptions
+from stressor.safety.etcd.recover.restore_steps.model import REVISION_BUMP
+from stressor.safety.etcd.recover.target import EtcdTarget
+from stressor.safety.etcd.restore.model import RestoreChoice
+from stressor.safety.etcd.restore.survey import RestoreRequest
 from tests.support import etcd_clusters
 from tests.support.etcd_cluster import find_etcd_binary, running_etcds
 from tests.support.etcd_members import make_status

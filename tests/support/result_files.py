@@ -8,12 +8,12 @@ from typing import Any
 
 from click.testing import CliRunner, Result
 
-from stressor.regression.cli import changepoints_command
-from stressor.regression.results.history import build_history
-from stressor.regression.results.model import LoadedHistory, ResultSet
-from stressor.regression.results.parse import parse_result_file
-from stressor.stats.changepoint import DetectionRules
-from stressor.tables.model import ReadOptions
+from stressor.base.stats.changepoint import DetectionRules
+from stressor.track.regression.cli import changepoints_command
+from stressor.track.regression.results.history import build_history
+from stressor.track.regression.results.model import LoadedHistory, ResultSet
+from stressor.track.regression.results.parse import parse_result_file
+from stressor.track.tables.model import ReadOptions
 
 NIGHTS, STEP_NIGHT = 20, 14
 FIRST_NIGHT_S = 1777600800

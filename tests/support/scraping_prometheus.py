@@ -7,8 +7,8 @@ from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-from tests.exporter.test_prometheus import fetch_text, poll_until_truthy, start_process
 from tests.support.sshd import free_port
+from tests.track.exporter.test_prometheus import fetch_text, poll_until_truthy, start_process
 
 
 @contextmanager

@@ -5,17 +5,17 @@ import random
 from dataclasses import replace
 from functools import cache
 
-from stressor.common.results import PhaseResult
-from stressor.journal.reader import Journal, parse_journal
-from stressor.journal.records import JournalRecord, RecordKind
-from stressor.journal.writer import encode_value
+from stressor.base.common.results import PhaseResult
+from stressor.engine.journal.reader import Journal, parse_journal
+from stressor.engine.journal.records import JournalRecord, RecordKind
+from stressor.engine.journal.writer import encode_value
 from stressor.lab.simulation.api_models import ApiModel, Curve
 from stressor.lab.simulation.capacity_cluster import CapacityCluster
 from stressor.lab.simulation.capacity_runs import make_capacity_plan, make_cpu_search, make_memory_search
 from stressor.lab.simulation.incident import to_journal_records
-from stressor.report.builder import build_report
-from stressor.report.model import RunReport
-from stressor.report.verdict import RULES_VERSION
+from stressor.measure.report.builder import build_report
+from stressor.measure.report.model import RunReport
+from stressor.measure.report.verdict import RULES_VERSION
 from tests.support.journals import HEADER
 
 CORES, HOLD_S = 8, 24.0

@@ -4,14 +4,14 @@ import math
 import random
 from dataclasses import replace
 
-from stressor.journal.reader import Journal
+from stressor.base.model import Phase
+from stressor.engine.journal.reader import Journal
 from stressor.lab.simulation.api_models import API_MODELS
 from stressor.lab.simulation.capacity_cluster import CapacityCluster
 from stressor.lab.simulation.capacity_runs import make_cpu_search, make_memory_search
 from stressor.lab.simulation.cluster import SimCluster, SimFault
 from stressor.lab.simulation.incident import to_journal_records
 from stressor.lab.simulation.latency import LatencyModel
-from stressor.model import Phase
 from tests.support.capacity_plans import (
     NODE_CORES,
     NODE_MEMORY_GIB,

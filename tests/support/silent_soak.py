@@ -6,14 +6,14 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import partial
 
-from stressor.controller import effects as fx
-from stressor.controller import events as ev
+from stressor.base.model import Plan
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller import events as ev
+from stressor.engine.signals.etcd import DB_SIZE_SIGNAL
 from stressor.lab.simulation.cluster import READYZ_SIGNAL, SimCluster, SimFault
 from stressor.lab.simulation.invariants import SLACK_S, InvariantChecker
 from stressor.lab.simulation.scenarios import FSYNC_GATE, NODES, make_plan, make_step
-from stressor.model import Plan
-from stressor.signals.etcd import DB_SIZE_SIGNAL
-from stressor.workloads.registry import TRAITS_BY_KIND
+from stressor.measure.workloads.registry import TRAITS_BY_KIND
 
 MEMBERS = ("cp", "cp2", "cp3")
 BYSTANDER = "other"

@@ -4,12 +4,12 @@ import random
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
-from stressor.abort.kill import ClusterKiller, SshKiller
-from stressor.abort.render import AbortSummary
-from stressor.guard.script import build_kill_command
+from stressor.access.ssh import base as ssh_base
+from stressor.base.model import PROVEN, Host, HostProof, Route
 from stressor.lab.simulation.cluster import SimFault, SimHost
-from stressor.model import PROVEN, Host, HostProof, Route
-from stressor.ssh import base as ssh_base
+from stressor.safety.abort.kill import ClusterKiller, SshKiller
+from stressor.safety.abort.render import AbortSummary
+from stressor.safety.guard.script import build_kill_command
 from tests.support.fake_clock import ManualClock
 from tests.support.fake_ssh import FakeHost, FakeRemote
 

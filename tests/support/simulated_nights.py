@@ -9,17 +9,17 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from stressor.common.results import Measurement
-from stressor.history.model import RunConditions, StoredMeasurement, StoredPhase, StoredRun
-from stressor.history.store import HistoryStore
-from stressor.model import Verdict
-from stressor.nightly.result import NightlyResult
-from stressor.regression.ack_matching import Ack
-from stressor.regression.overrides import DEFAULT_RULES
-from stressor.regression.series import list_phase_runs
-from stressor.regression.stored import judge_history, open_judge
-from stressor.regression.tracking import replay_history
-from stressor.regression.verdict import conclude_night
+from stressor.base.common.results import Measurement
+from stressor.base.model import Verdict
+from stressor.track.history.model import RunConditions, StoredMeasurement, StoredPhase, StoredRun
+from stressor.track.history.store import HistoryStore
+from stressor.track.nightly.result import NightlyResult
+from stressor.track.regression.ack_matching import Ack
+from stressor.track.regression.overrides import DEFAULT_RULES
+from stressor.track.regression.series import list_phase_runs
+from stressor.track.regression.stored import judge_history, open_judge
+from stressor.track.regression.tracking import replay_history
+from stressor.track.regression.verdict import conclude_night
 from tests.support.stored_runs import build_run
 
 

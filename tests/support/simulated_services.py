@@ -6,17 +6,17 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from stressor.controller import effects as fx
-from stressor.controller import events as ev
-from stressor.controller.parts import format_result_source
+from stressor.base.model import HEALTH_GATE, HEALTH_SIGNAL, Host, Inventory, LoadResult, Plan, Role, Verdict
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller import events as ev
+from stressor.engine.controller.parts import format_result_source
 from stressor.lab.simulation.capacity_cluster import CapacityCluster
 from stressor.lab.simulation.capacity_runs import make_cpu_search
 from stressor.lab.simulation.cluster import SimFault
 from stressor.lab.simulation.invariants import SLACK_S, InvariantChecker
 from stressor.lab.simulation.scenarios import NODES
-from stressor.model import HEALTH_GATE, HEALTH_SIGNAL, Host, Inventory, LoadResult, Plan, Role, Verdict
-from stressor.workloads.registry import TRAITS_BY_KIND
-from stressor.workloads.soak.parts import CHURN_PER_S, plan_parts
+from stressor.measure.workloads.registry import TRAITS_BY_KIND
+from stressor.measure.workloads.soak.parts import CHURN_PER_S, plan_parts
 from tests.support.capacity_plans import NODE_CORES, SHORT_HOLD_S, make_short_plan
 from tests.support.silent_soak import SilenceChecker, SilentSoak, create_silent_soak
 

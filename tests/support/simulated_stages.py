@@ -4,16 +4,16 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from stressor.controller import effects as fx
-from stressor.controller import events as ev
-from stressor.controller.parts import format_result_source
-from stressor.controller.schedule import compute_run_deadline_s
+from stressor.base.model import LoadResult, Plan, Verdict
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller import events as ev
+from stressor.engine.controller.parts import format_result_source
+from stressor.engine.controller.schedule import compute_run_deadline_s
 from stressor.lab.simulation.cluster import API_DOWN_FAULTS, SimFault
 from stressor.lab.simulation.invariants import SLACK_S, InvariantChecker
-from stressor.model import LoadResult, Plan, Verdict
-from stressor.plan.stages import allow_stage_time
-from stressor.workloads.registry import TRAITS_BY_KIND
-from stressor.workloads.soak.parts import plan_parts
+from stressor.load.plan.stages import allow_stage_time
+from stressor.measure.workloads.registry import TRAITS_BY_KIND
+from stressor.measure.workloads.soak.parts import plan_parts
 from tests.support.simulated_services import WORKERS, ChurnChecker, ChurningSoak, create_churning_soak
 
 SHARES = (25, 50, 75)

@@ -2,19 +2,19 @@
 
 import random
 
-from stressor.controller import effects as fx
-from stressor.controller import events as ev
-from stressor.controller.machine import handle_event, start_run
-from stressor.controller.state import Stage
-from stressor.errors import ExitCode
-from stressor.journal.reader import Journal
+from stressor.base.errors import ExitCode
+from stressor.base.model import Verdict
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller import events as ev
+from stressor.engine.controller.machine import handle_event, start_run
+from stressor.engine.controller.state import Stage
+from stressor.engine.journal.reader import Journal
 from stressor.lab.simulation.cluster import SimCluster
 from stressor.lab.simulation.incident import to_journal_records
-from stressor.model import Verdict
-from stressor.report.builder import build_report
-from stressor.report.stages import StageTracker
-from stressor.workloads.registry import TRAITS_BY_KIND
-from tests.etcd.recover.test_simulated_clusters import plan_for_seed
+from stressor.measure.report.builder import build_report
+from stressor.measure.report.stages import StageTracker
+from stressor.measure.workloads.registry import TRAITS_BY_KIND
+from tests.safety.etcd.recover.test_simulated_clusters import plan_for_seed
 from tests.support.journals import HEADER
 from tests.support.seeded_clusters import (
     create_seeded_capacity_run,

@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 
-from stressor.common.concurrency import Deadline
-from stressor.kube.connection import ApiTarget, HttpsConnection
+from stressor.access.kube.connection import ApiTarget, HttpsConnection
+from stressor.base.common.concurrency import Deadline
 from stressor.lab import slow_disk
 from stressor.lab.components import Component, LabNode
 from stressor.lab.errors import LabError

@@ -6,9 +6,9 @@ Every host reports every signal, and all values are noise, which compresses wors
 import random
 from collections.abc import Iterator
 
-from stressor.journal.reader import Journal
-from stressor.journal.records import JournalRecord
-from stressor.signals.registry import SIGNALS
+from stressor.engine.journal.reader import Journal
+from stressor.engine.journal.records import JournalRecord
+from stressor.engine.signals.registry import SIGNALS
 from tests.support import journals
 
 

@@ -11,18 +11,18 @@ from random import Random
 from tempfile import TemporaryDirectory
 
 from scripts.pages.results import load_results
-from stressor.controller import effects as fx
-from stressor.controller import events as ev
-from stressor.journal.reader import PACKED_SCHEMA, read_journal
-from stressor.journal.records import RecordKind
-from stressor.model import LoadResult, ProbeVerb, ProbeWindow, Sample, Verdict
-from stressor.report.phases import evaluate_phases
-from stressor.report.verdict import RULES_VERSION
-from stressor.run.monitors import MAX_MEMORY_RECORDS
-from stressor.stats.latency import count_by_bucket
-from stressor.workloads.soak import events_model as polls
-from stressor.workloads.soak import trends
-from stressor.workloads.soak.node_state import compute_poll_period_s
+from stressor.base.model import LoadResult, ProbeVerb, ProbeWindow, Sample, Verdict
+from stressor.base.stats.latency import count_by_bucket
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller import events as ev
+from stressor.engine.journal.reader import PACKED_SCHEMA, read_journal
+from stressor.engine.journal.records import RecordKind
+from stressor.load.run.monitors import MAX_MEMORY_RECORDS
+from stressor.measure.report.phases import evaluate_phases
+from stressor.measure.report.verdict import RULES_VERSION
+from stressor.measure.workloads.soak import events_model as polls
+from stressor.measure.workloads.soak import trends
+from stressor.measure.workloads.soak.node_state import compute_poll_period_s
 from tests.support.journals import HEADER, build_effect_item, build_event_item, build_proof_item
 from tests.support.paths import ROOT
 from tests.support.soak_parts import ImitatedSoak, _write_journal

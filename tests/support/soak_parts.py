@@ -5,26 +5,26 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from types import SimpleNamespace
 
-from stressor.controller import effects as fx
-from stressor.controller import events as ev
-from stressor.journal.packing import PackingJournal
-from stressor.journal.reader import PACKED_SCHEMA, read_journal
-from stressor.journal.records import RecordKind
-from stressor.journal.summarizing import SoakHold
-from stressor.journal.writer import JournalWriter
-from stressor.model import HostState, LoadResult, ProbeVerb, ProbeWindow, Sample, StopReason, Verdict
-from stressor.plan.resume import resume_soak
-from stressor.plan.service import PlanOptions, apply_usable_resources, load_plan_source
-from stressor.plan.soak_runs import inherit_options
-from stressor.report.builder import build_report
-from stressor.report.verdict import RULES_VERSION
-from stressor.run.soak_resume import build_soak_inputs, find_stopped_soak
-from stressor.state.lifeline import get_journal_path
-from stressor.stats.latency import count_by_bucket
-from stressor.workloads.base.scaling import UsableResources
-from stressor.workloads.registry import SOAK_KINDS
-from stressor.workloads.soak.events_model import API_POLL_TOPIC, HOST_POLL_TOPIC, HOSTS_TOPIC, Poll
-from tests.plan.test_cli import make_inventory_without_bystanders
+from stressor.access.state.lifeline import get_journal_path
+from stressor.base.model import HostState, LoadResult, ProbeVerb, ProbeWindow, Sample, StopReason, Verdict
+from stressor.base.stats.latency import count_by_bucket
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller import events as ev
+from stressor.engine.journal.packing import PackingJournal
+from stressor.engine.journal.reader import PACKED_SCHEMA, read_journal
+from stressor.engine.journal.records import RecordKind
+from stressor.engine.journal.summarizing import SoakHold
+from stressor.engine.journal.writer import JournalWriter
+from stressor.load.plan.resume import resume_soak
+from stressor.load.plan.service import PlanOptions, apply_usable_resources, load_plan_source
+from stressor.load.plan.soak_runs import inherit_options
+from stressor.load.run.soak_resume import build_soak_inputs, find_stopped_soak
+from stressor.measure.report.builder import build_report
+from stressor.measure.report.verdict import RULES_VERSION
+from stressor.measure.workloads.base.scaling import UsableResources
+from stressor.measure.workloads.registry import SOAK_KINDS
+from stressor.measure.workloads.soak.events_model import API_POLL_TOPIC, HOST_POLL_TOPIC, HOSTS_TOPIC, Poll
+from tests.load.plan.test_cli import make_inventory_without_bystanders
 from tests.support.journals import HEADER, build_effect_item, build_event_item, build_proof_item
 
 PHASE_FILE = """\

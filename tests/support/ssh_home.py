@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from stressor.inventory import ssh_client
+from stressor.access.inventory import ssh_client
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,15 +2,15 @@
 
 from dataclasses import replace
 
-from stressor.controller import effects as fx
-from stressor.controller import events as ev
-from stressor.controller.dependencies import ResumedRun
-from stressor.journal.reader import PACKED_SCHEMA, read_journal
-from stressor.journal.records import RecordKind
-from stressor.model import HEALTH_SIGNAL, LoadResult, Sample, StepPart, Verdict
-from stressor.report.phases import collect_evidence
-from stressor.report.soak.parts import list_soak_parts
-from stressor.workloads.soak.events_model import API_POLL_TOPIC, HOST_POLL_TOPIC, HOSTS_TOPIC, Poll
+from stressor.base.model import HEALTH_SIGNAL, LoadResult, Sample, StepPart, Verdict
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller import events as ev
+from stressor.engine.controller.dependencies import ResumedRun
+from stressor.engine.journal.reader import PACKED_SCHEMA, read_journal
+from stressor.engine.journal.records import RecordKind
+from stressor.measure.report.phases import collect_evidence
+from stressor.measure.report.soak.parts import list_soak_parts
+from stressor.measure.workloads.soak.events_model import API_POLL_TOPIC, HOST_POLL_TOPIC, HOSTS_TOPIC, Poll
 from tests.support.journals import HEADER, build_effect_item, build_event_item, build_proof_item
 from tests.support.soak_parts import ImitatedSoak, _measure_second, _write_journal
 

@@ -7,18 +7,18 @@ import shlex
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
-from stressor.controller import effects as fx
-from stressor.controller import events as ev
-from stressor.controller.parts import format_result_source, list_part_steps
-from stressor.journal.records import RecordKind
-from stressor.model import LoadResult, StopReason, Verdict
-from stressor.report.builder import build_report
-from stressor.report.phases import evaluate_latest_stage
-from stressor.run.follow_up import is_follow_up_due
-from stressor.workloads.api_distributed.parse import OFFERED
-from stressor.workloads.base.fill_rules import READY_METRIC
-from stressor.workloads.soak.events_model import API_POLL_TOPIC, HOST_POLL_TOPIC, HOSTS_TOPIC, Poll
-from stressor.workloads.soak.step_levels import read_step_levels
+from stressor.base.model import LoadResult, StopReason, Verdict
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller import events as ev
+from stressor.engine.controller.parts import format_result_source, list_part_steps
+from stressor.engine.journal.records import RecordKind
+from stressor.load.run.follow_up import is_follow_up_due
+from stressor.measure.report.builder import build_report
+from stressor.measure.report.phases import evaluate_latest_stage
+from stressor.measure.workloads.api_distributed.parse import OFFERED
+from stressor.measure.workloads.base.fill_rules import READY_METRIC
+from stressor.measure.workloads.soak.events_model import API_POLL_TOPIC, HOST_POLL_TOPIC, HOSTS_TOPIC, Poll
+from stressor.measure.workloads.soak.step_levels import read_step_levels
 from tests.support.journals import build_event_item, build_journal
 from tests.support.pod_events import build_timing, build_watched_step
 from tests.support.suite_clusters import fit_command

@@ -1,8 +1,8 @@
 """Builders for stored runs."""
 
-from stressor.common.results import Measurement
-from stressor.history.model import StoredMeasurement, StoredPhase, StoredRun
-from stressor.model import Verdict
+from stressor.base.common.results import Measurement
+from stressor.base.model import Verdict
+from stressor.track.history.model import StoredMeasurement, StoredPhase, StoredRun
 
 DAY_S = 86_400.0
 

@@ -6,14 +6,14 @@ from dataclasses import dataclass
 import pytest
 import yaml
 
-from stressor.cluster.config_snapshot import ConfigTopic, SettingsGroup, format_gib, serialize_snapshot
-from stressor.plan.obstacles import FitOptions
-from stressor.plan.resume import resume_from_report
-from stressor.plan.service import PlanOptions, load_plan_source
-from stressor.plan.suites import resolve_phase_file
-from stressor.preflight.fit_service import fit_to_cluster
-from stressor.run.cli import run
-from stressor.storage.isolation import Isolation
+from stressor.load.plan.obstacles import FitOptions
+from stressor.load.plan.resume import resume_from_report
+from stressor.load.plan.service import PlanOptions, load_plan_source
+from stressor.load.plan.suites import resolve_phase_file
+from stressor.load.preflight.fit_service import fit_to_cluster
+from stressor.load.run.cli import run
+from stressor.safety.cluster.config_snapshot import ConfigTopic, SettingsGroup, format_gib, serialize_snapshot
+from stressor.safety.storage.isolation import Isolation
 from tests.support.fitting_cluster import MIB, FittingCluster
 
 CONTROL_PLANE, LEADER, BYSTANDER = ("cp1", "cp2", "cp3"), "cp1", "rancher1"

@@ -8,17 +8,7 @@ import random
 import shlex
 from dataclasses import dataclass, replace
 
-from stressor.controller import effects as fx
-from stressor.controller import events as ev
-from stressor.controller.election_timeout import compute_slow_fsync_s
-from stressor.controller.gate_margin import READY_SIGNAL
-from stressor.journal.records import RecordKind
-from stressor.lab.simulation.api_generator import ApiGenerator
-from stressor.lab.simulation.api_models import SIGMA, SLOT_S, SLOTS_PER_S, ApiModel, Curve, RequestSlot
-from stressor.lab.simulation.capacity_cluster import ProbeSchedule
-from stressor.lab.simulation.capacity_invariants import find_step_level
-from stressor.lab.simulation.cluster import READYZ_SIGNAL
-from stressor.model import (
+from stressor.base.model import (
     API_ENDPOINT_SOURCE,
     DEFAULT_OBJECTIVE,
     HostProof,
@@ -30,14 +20,25 @@ from stressor.model import (
     Step,
     Verdict,
 )
-from stressor.report.builder import build_report
-from stressor.report.verdict import RULES_VERSION
-from stressor.signals.sampler import SCRAPE_DEADLINE_S, SCRAPE_PERIOD_S, EtcdReader
-from stressor.stats.latency import count_by_bucket
-from stressor.workloads.api_distributed import spec as api_spec
-from stressor.workloads.disk.fio import SYNC_TAIL_METRIC
-from stressor.workloads.network.overlay import MachineIdentity, NodeNetwork
-from stressor.workloads.registry import get_workload
+from stressor.base.stats.latency import count_by_bucket
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller import events as ev
+from stressor.engine.controller.election_timeout import compute_slow_fsync_s
+from stressor.engine.controller.gate_margin import READY_SIGNAL
+from stressor.engine.journal.records import RecordKind
+from stressor.engine.signals.sampler import SCRAPE_DEADLINE_S, SCRAPE_PERIOD_S, EtcdReader
+from stressor.lab.simulation.api_generator import ApiGenerator
+from stressor.lab.simulation.api_models import SIGMA, SLOT_S, SLOTS_PER_S, ApiModel, Curve, RequestSlot
+from stressor.lab.simulation.capacity_cluster import ProbeSchedule
+from stressor.lab.simulation.capacity_invariants import find_step_level
+from stressor.lab.simulation.cluster import READYZ_SIGNAL
+from stressor.measure.report.builder import build_report
+from stressor.measure.report.verdict import RULES_VERSION
+from stressor.measure.workloads.api_distributed import spec as api_spec
+from stressor.measure.workloads.disk.fio import SYNC_TAIL_METRIC
+from stressor.measure.workloads.network.overlay import MachineIdentity, NodeNetwork
+from stressor.measure.workloads.registry import get_workload
+from tests.measure.workloads.network.test_analysis import BUSY, CALICO, VIRTIO, build_facts
 from tests.support.capacity_models import EtcdDisk
 from tests.support.journals import build_journal
 from tests.support.paced_cluster import ClusterModel, PacedRun
@@ -49,7 +50,6 @@ from tests.support.suite_clusters import (
     build_config_snapshot,
     plan_command,
 )
-from tests.workloads.network.test_analysis import BUSY, CALICO, VIRTIO, build_facts
 
 IDLE_WRITES_PER_S = 12.0
 """The probe's writes and the cluster's leases."""

@@ -2,13 +2,13 @@
 
 import os
 
-from stressor.controller.effects import Finish
-from stressor.report.headline import build_headline
-from stressor.report.runs import LoadedRun, ReportedRuns
-from stressor.run.evaluation import RunEvaluation
-from stressor.run.final_summary import EndedRun, encode_summary, render_final_summary
-from stressor.run.subcommand import SubcommandResult
-from stressor.state.lifeline import get_journal_path, get_state_dir
+from stressor.access.state.lifeline import get_journal_path, get_state_dir
+from stressor.engine.controller.effects import Finish
+from stressor.load.run.evaluation import RunEvaluation
+from stressor.load.run.final_summary import EndedRun, encode_summary, render_final_summary
+from stressor.load.run.subcommand import SubcommandResult
+from stressor.measure.report.headline import build_headline
+from stressor.measure.report.runs import LoadedRun, ReportedRuns
 from tests.support.journals import PLAN
 
 

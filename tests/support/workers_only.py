@@ -3,10 +3,10 @@
 from dataclasses import replace
 from pathlib import Path
 
-from stressor.model import Host, Inventory, Plan, Role, Route, Suite
-from stressor.plan.phase_file import load_suite
-from stressor.plan.service import make_plan
-from stressor.plan.suites import resolve_phase_file
+from stressor.base.model import Host, Inventory, Plan, Role, Route, Suite
+from stressor.load.plan.phase_file import load_suite
+from stressor.load.plan.service import make_plan
+from stressor.load.plan.suites import resolve_phase_file
 
 WORKERS = tuple(Host(f"w{n}", (Route(f"192.0.2.2{n}"),), frozenset({Role.WORKER})) for n in (1, 2))
 BYSTANDER = Host(

@@ -6,12 +6,12 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from stressor.guard.protocol import ProofLine, parse_guard_line
-from stressor.guard.script import GuardShell, build_guard_command
-from stressor.model import PROVEN, Host
-from stressor.ssh.base import Channel, Completed, Remote, TimedOut, Unreachable
-from stressor.ssh.connect import connect
-from tests.guard.trees import new_run_id
+from stressor.access.ssh.base import Channel, Completed, Remote, TimedOut, Unreachable
+from stressor.access.ssh.connect import connect
+from stressor.base.model import PROVEN, Host
+from stressor.safety.guard.protocol import ProofLine, parse_guard_line
+from stressor.safety.guard.script import GuardShell, build_guard_command
+from tests.safety.guard.trees import new_run_id
 
 LOADS = "/sys/fs/cgroup/kubepods"
 RESPONSE_TIMEOUT_S = 40.0

@@ -6,7 +6,7 @@ It has no cluster, so Kubernetes' programs and the slow disk are placeholders.
 import os
 from pathlib import Path
 
-from stressor.common.polling import poll_while
+from stressor.base.common.polling import poll_while
 from stressor.lab import cgroups, cpu_quota, host, network
 from stressor.lab.build import LabArtifacts
 from stressor.lab.down import take_down

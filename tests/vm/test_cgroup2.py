@@ -5,10 +5,10 @@ from collections.abc import Callable
 
 import pytest
 
-from stressor.guard.protocol import ProofLine, parse_kill_output
-from stressor.guard.script import GuardShell, build_guard_command, build_kill_command
-from stressor.model import HostState
-from tests.guard.trees import new_run_id
+from stressor.base.model import HostState
+from stressor.safety.guard.protocol import ProofLine, parse_kill_output
+from stressor.safety.guard.script import GuardShell, build_guard_command, build_kill_command
+from tests.safety.guard.trees import new_run_id
 from tests.vm.guest import Guest, LineProcess, Load
 
 pytestmark = [

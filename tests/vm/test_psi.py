@@ -13,8 +13,8 @@ import pytest
 
 from stressor.lab import paths
 from tests.e2e.harness import LabHarness, wait_for
-from tests.exporter.test_prometheus import fetch_text
 from tests.support.scraping_prometheus import run_prometheus, serve_page
+from tests.track.exporter.test_prometheus import fetch_text
 from tests.vm.workers import (
     EXPORTER_PORT,
     MARKS,

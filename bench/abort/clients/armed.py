@@ -24,13 +24,13 @@ from bench.abort.clients.resident import (
 from bench.abort.hosts import PORT
 from bench.abort.processes import list_descendants, read_pss_mib
 from bench.abort.processes import read_cpu_s as process_cpu_s
-from stressor.controller import events as ev
-from stressor.controller.events import EventQueue
-from stressor.controller.schedule import resolve_trip_limits
-from stressor.guard.pool import GuardPool
-from stressor.guard.script import GuardShell, build_guard_command
-from stressor.model import PROVEN, TRIP_LIMITS, Host, Route, Transport
-from stressor.ssh.connect import connect, preload_abort_modules
+from stressor.access.ssh.connect import connect, preload_abort_modules
+from stressor.base.model import PROVEN, TRIP_LIMITS, Host, Route, Transport
+from stressor.engine.controller import events as ev
+from stressor.engine.controller.events import EventQueue
+from stressor.engine.controller.schedule import resolve_trip_limits
+from stressor.safety.guard.pool import GuardPool
+from stressor.safety.guard.script import GuardShell, build_guard_command
 
 AT_ONCE = 32
 """Hosts that are armed at the same time: a run refuses slow logins, and all share two cores."""
@@ -203,8 +203,8 @@ class ArmedClient:
     def watch_steady_load(self, seconds: float) -> ClientMessage:
         """Send what a run sends while load holds. Raises RuntimeError if a guard stops reporting the load."""
         # Imported here, so that they do not count as the pool's memory in the part `cost`.
-        from stressor.controller.machine import LOADING_SCAN_PERIOD_S
-        from stressor.run.loop import HEARTBEAT_INTERVAL_S
+        from stressor.engine.controller.machine import LOADING_SCAN_PERIOD_S
+        from stressor.load.run.loop import HEARTBEAT_INTERVAL_S
 
         started_s, next_watch_s, watches = time.monotonic(), 0.0, 0
         for tick in range(round(seconds / HEARTBEAT_INTERVAL_S)):

@@ -12,7 +12,7 @@ from dataclasses import replace
 from bench.abort.clients.base import KillFunction, KillTask, run_commands
 from bench.abort.clocks import KillResult
 from bench.abort.hosts import PORT
-from stressor.ssh.host_keys import parse_pin
+from stressor.access.ssh.host_keys import parse_pin
 
 _PROVEN = re.compile(r" *[\d.]+s (\S+) +(?:CLEAN|STOPPED) ")
 BUDGET_S = 120

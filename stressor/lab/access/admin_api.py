@@ -8,11 +8,11 @@ from contextlib import closing
 from http.client import HTTPException, HTTPSConnection
 from typing import Any, NamedTuple
 
+from stressor.access.net.tls import create_verifying_context
 from stressor.lab.access import home
 from stressor.lab.errors import LabError
 from stressor.lab.faults import RunningLab
 from stressor.lab.paths import API_PORT, LabHost, select_control_plane
-from stressor.net.tls import create_verifying_context
 
 _CONNECTIONS = 12
 """etcd stores concurrent writes with one fsync, which is the slowest part of a write in the lab."""

@@ -6,8 +6,8 @@ from contextlib import closing
 from functools import partial
 from http import HTTPStatus
 
-from stressor.common.polling import poll_while
-from stressor.kube.parse import NAMESPACES_PATH, NODES_PATH, get_collection_path, get_kind_path
+from stressor.access.kube.parse import NAMESPACES_PATH, NODES_PATH, get_collection_path, get_kind_path
+from stressor.base.common.polling import poll_while
 from stressor.lab import admission, patch_webhook
 from stressor.lab.access import certificates, home, kubectl, services
 from stressor.lab.access import in_use_objects as objects

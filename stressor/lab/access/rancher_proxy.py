@@ -8,8 +8,8 @@ from http.client import HTTPException, HTTPResponse, HTTPSConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
+from stressor.access.net.tls import create_verifying_context
 from stressor.lab.paths import API_PORT
-from stressor.net.tls import create_verifying_context
 
 PATH_PREFIX = "/k8s/clusters/c-m-lab"
 SERVER_FILE, TOKEN_FILE = "proxy.pem", "proxy-token"

@@ -7,9 +7,9 @@ from dataclasses import dataclass, field
 from statistics import NormalDist
 
 from stressor.lab.simulation.api_models import SIGMA, SLOT_S, ApiModel, Curve, RequestSlot
-from stressor.workloads.api_distributed.parse import MEAN_LATENCY, READ_P99
-from stressor.workloads.api_distributed.spec import REQUEST_TIMEOUT_S
-from stressor.workloads.base import api_rate
+from stressor.measure.workloads.api_distributed.parse import MEAN_LATENCY, READ_P99
+from stressor.measure.workloads.api_distributed.spec import REQUEST_TIMEOUT_S
+from stressor.measure.workloads.base import api_rate
 
 _BISECTIONS = 12
 _LOG_LATENCY = NormalDist(0.0, SIGMA)

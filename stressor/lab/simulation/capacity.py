@@ -5,7 +5,7 @@ All readings are synthetic.
 
 import random
 
-from stressor.controller.gate_margin import READY_SIGNAL
+from stressor.engine.controller.gate_margin import READY_SIGNAL
 from stressor.lab.simulation.api_models import ApiModel, Curve
 from stressor.lab.simulation.capacity_cluster import CapacityCluster
 from stressor.lab.simulation.capacity_runs import CONTROL_PLANE, make_capacity_plan, make_cpu_search

@@ -5,9 +5,12 @@ import random
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from stressor.controller import effects as fx
-from stressor.controller import events as ev
-from stressor.controller.gate_margin import READY_SIGNAL
+from stressor.base.model import DEFAULT_OBJECTIVE, LoadResult, ProbeVerb, ProbeWindow, Step, Verdict
+from stressor.base.stats.latency import count_by_bucket
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller import events as ev
+from stressor.engine.controller.gate_margin import READY_SIGNAL
+from stressor.engine.signals.sampler import SCRAPE_DEADLINE_S
 from stressor.lab.simulation.api_generator import ApiGenerator
 from stressor.lab.simulation.api_models import (
     PAUSE_RANGE_S,
@@ -22,12 +25,9 @@ from stressor.lab.simulation.api_models import (
 from stressor.lab.simulation.capacity_invariants import LEADER_CHANGES_SIGNAL, find_step_level
 from stressor.lab.simulation.cluster import SimCluster, SimFault
 from stressor.lab.simulation.memory_ramp import MemoryRampCluster
-from stressor.model import DEFAULT_OBJECTIVE, LoadResult, ProbeVerb, ProbeWindow, Step, Verdict
-from stressor.probe.spec import VERB_MIX
-from stressor.signals.sampler import SCRAPE_DEADLINE_S
-from stressor.stats.latency import count_by_bucket
-from stressor.workloads.api_distributed.spec import count_connections
-from stressor.workloads.base import api_rate
+from stressor.measure.probe.spec import VERB_MIX
+from stressor.measure.workloads.api_distributed.spec import count_connections
+from stressor.measure.workloads.base import api_rate
 
 TIMEOUT_REPORT_DELAY_S = 1.25
 """The real probe reports a second with a timeout this long after its end, at the latest."""

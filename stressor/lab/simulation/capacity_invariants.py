@@ -5,11 +5,11 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from stressor.common.search_results import SearchTrial, TrialOutcome, TrialPurpose
-from stressor.controller import effects as fx
-from stressor.controller import events as ev
-from stressor.errors import ExitCode
-from stressor.model import Plan, ProbeVerb, ProbeWindow, Ramp, Step, Verdict
+from stressor.base.common.search_results import SearchTrial, TrialOutcome, TrialPurpose
+from stressor.base.errors import ExitCode
+from stressor.base.model import Plan, ProbeVerb, ProbeWindow, Ramp, Step, Verdict
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller import events as ev
 
 ROUNDING = 1.02
 """A load tool rounds its levels, so a rise may exceed the growth by this factor."""

@@ -3,11 +3,7 @@
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 
-from stressor.controller import schedule
-from stressor.controller.gate_margin import READY_SIGNAL
-from stressor.lab.simulation.incident import ELECTION_TIMEOUT_S
-from stressor.lab.simulation.scenarios import FSYNC_GATE
-from stressor.model import (
+from stressor.base.model import (
     DEFAULT_OBJECTIVE,
     Host,
     Inventory,
@@ -19,11 +15,15 @@ from stressor.model import (
     SignalSubject,
     Suite,
 )
-from stressor.plan.levels import resolve_levels
-from stressor.probe.planning import share_probe_budget
-from stressor.signals.registry import SIGNALS
-from stressor.workloads.base.scaling import UsableResources
-from stressor.workloads.base.spec import build_safety_gates
+from stressor.engine.controller import schedule
+from stressor.engine.controller.gate_margin import READY_SIGNAL
+from stressor.engine.signals.registry import SIGNALS
+from stressor.lab.simulation.incident import ELECTION_TIMEOUT_S
+from stressor.lab.simulation.scenarios import FSYNC_GATE
+from stressor.load.plan.levels import resolve_levels
+from stressor.measure.probe.planning import share_probe_budget
+from stressor.measure.workloads.base.scaling import UsableResources
+from stressor.measure.workloads.base.spec import build_safety_gates
 
 CONTROL_PLANE = ("cp-1", "cp-2", "cp-3")
 GIB = 2**30

@@ -12,19 +12,19 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import partial
 
-from stressor import model
-from stressor.controller import effects as fx
-from stressor.controller import events as ev
-from stressor.controller.machine import handle_event, start_run
-from stressor.controller.schedule import START_MARGIN_S
-from stressor.controller.state import STOPPED_STAGES, RunState
-from stressor.errors import ExitCode
+from stressor.base import model
+from stressor.base.errors import ExitCode
+from stressor.base.model import HostProof, HostState, LoadResult, Plan, Sample, Step, StopReason, Survivor, Verdict
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller import events as ev
+from stressor.engine.controller.machine import handle_event, start_run
+from stressor.engine.controller.schedule import START_MARGIN_S
+from stressor.engine.controller.state import STOPPED_STAGES, RunState
 from stressor.lab.simulation.invariants import InvariantChecker
 from stressor.lab.simulation.latency import LatencyModel
 from stressor.lab.simulation.probe import SimProbe
 from stressor.lab.simulation.scenarios import HOSTS, make_plan, make_step
-from stressor.model import HostProof, HostState, LoadResult, Plan, Sample, Step, StopReason, Survivor, Verdict
-from stressor.workloads.registry import TRAITS_BY_KIND
+from stressor.measure.workloads.registry import TRAITS_BY_KIND
 
 # Simulated hosts and faults. Times are absolute.
 

@@ -8,16 +8,16 @@ import random
 from collections.abc import Iterator
 from dataclasses import replace
 
-from stressor.controller import effects as fx
-from stressor.controller import events as ev
-from stressor.controller import schedule
-from stressor.controller.election_timeout import compute_slow_fsync_s
-from stressor.journal.records import JournalRecord
-from stressor.journal.writer import encode_value, get_record_kind
+from stressor.base.model import Host, Inventory, Phase, Plan, Role, Suite
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller import events as ev
+from stressor.engine.controller import schedule
+from stressor.engine.controller.election_timeout import compute_slow_fsync_s
+from stressor.engine.journal.records import JournalRecord
+from stressor.engine.journal.writer import encode_value, get_record_kind
+from stressor.engine.signals.registry import SIGNALS
 from stressor.lab.simulation.cluster import SimCluster
-from stressor.model import Host, Inventory, Phase, Plan, Role, Suite
-from stressor.signals.registry import SIGNALS
-from stressor.workloads.base.spec import build_safety_gates
+from stressor.measure.workloads.base.spec import build_safety_gates
 
 NEIGHBOUR = "mgmt-1"
 WORKERS = ("work-1", "work-2")

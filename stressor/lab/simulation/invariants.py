@@ -8,12 +8,12 @@ import math
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from stressor.controller import effects as fx
-from stressor.controller import events as ev
-from stressor.controller.traits import LoadOrigin, TraitsByKind
-from stressor.errors import ExitCode
+from stressor.base.errors import ExitCode
+from stressor.base.model import Comparison, Gate, GateAction, HostProof, HostState, Plan, Sample, Step
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller import events as ev
+from stressor.engine.controller.traits import LoadOrigin, TraitsByKind
 from stressor.lab.simulation.search_invariants import SearchChecker
-from stressor.model import Comparison, Gate, GateAction, HostProof, HostState, Plan, Sample, Step
 
 SILENCE_S = 3.0
 LATENESS_S = 1.0

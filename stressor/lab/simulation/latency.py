@@ -4,9 +4,9 @@ import math
 import random
 from dataclasses import dataclass
 
-from stressor.common.units import try_parse_percent
-from stressor.model import ProbeVerb, ProbeWindow, Step
-from stressor.stats.latency import count_by_bucket
+from stressor.base.common.units import try_parse_percent
+from stressor.base.model import ProbeVerb, ProbeWindow, Step
+from stressor.base.stats.latency import count_by_bucket
 
 _SHARE_AND_COST = {ProbeVerb.WRITE: (0.6, 1.0), ProbeVerb.GET: (0.3, 0.3), ProbeVerb.LIST: (0.1, 0.5)}
 """Each request type's share of the probe's rate, and its latency relative to a write."""

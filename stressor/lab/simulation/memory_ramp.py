@@ -4,8 +4,8 @@ import math
 from dataclasses import dataclass, field
 from functools import partial
 
-from stressor.controller import effects as fx
-from stressor.controller import events as ev
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller import events as ev
 from stressor.lab.simulation.cluster import SimCluster
 
 VICTIM = "cp ran out of memory, and the kernel killed java[7]"

@@ -4,9 +4,9 @@ import math
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from stressor.controller import effects as fx
-from stressor.controller import events as ev
-from stressor.model import Plan
+from stressor.base.model import Plan
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller import events as ev
 
 HUNG_LIMIT_S = 1.0
 SLACK_S = 0.01

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from stressor.model import (
+from stressor.base.model import (
     Comparison,
     Gate,
     Plan,

@@ -3,10 +3,10 @@
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 
-from stressor.controller import effects as fx
-from stressor.controller import events as ev
+from stressor.base.model import Comparison, GateAction, Plan, Sample, Step, Verdict
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller import events as ev
 from stressor.lab.simulation.capacity_invariants import MAX_IN_FLIGHT, CapacityChecker
-from stressor.model import Comparison, GateAction, Plan, Sample, Step, Verdict
 
 NEAR_RATIO = 0.75
 """Simulated signals idle near zero, so this is past halfway to a limit."""

@@ -11,11 +11,11 @@ from urllib.parse import parse_qsl, urlsplit
 
 import pytest
 
-from stressor.errors import KubeError
-from stressor.kube.client import connect_cluster
-from stressor.kube.kubeconfig import build_login, load_kubeconfig
-from stressor.kube.model import Kube, KubeLogin
-from stressor.kube.transport import KubeRequest
+from stressor.access.kube.client import connect_cluster
+from stressor.access.kube.kubeconfig import build_login, load_kubeconfig
+from stressor.access.kube.model import Kube, KubeLogin
+from stressor.access.kube.transport import KubeRequest
+from stressor.base.errors import KubeError
 from tests.e2e.harness import LabHarness
 from tests.support.fake_kube import FakeKube, MemoryApi
 

@@ -13,9 +13,9 @@ from pathlib import Path
 
 import pytest
 
-from stressor.errors import KubeError
-from stressor.kube.client import connect_cluster
-from stressor.kube.model import KubeLogin
+from stressor.access.kube.client import connect_cluster
+from stressor.access.kube.model import KubeLogin
+from stressor.base.errors import KubeError
 from tests.contract.kube.conftest import login
 
 TIMED_OUT = r"GET /api/v1/namespaces/kube-system: .*(no response within|deadline) 0\.(2|1\d*) s"
@@ -189,7 +189,7 @@ _AT_ONCE = """
 import pathlib, threading, time
 from concurrent.futures import ThreadPoolExecutor
 from kubernetes.config import kube_config
-from stressor.kube.client import _create_client
+from stressor.access.kube.client import _create_client
 from tests.contract.kube.conftest import login
 
 writing = threading.Event()

@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from stressor.errors import LockHeld
-from stressor.kube.job import LoadRequirements, build_job_manifest, build_job_name, build_namespace_manifests
-from stressor.kube.model import Kube, KubeRefused, Lease
-from stressor.model import Step
+from stressor.access.kube.job import LoadRequirements, build_job_manifest, build_job_name, build_namespace_manifests
+from stressor.access.kube.model import Kube, KubeRefused, Lease
+from stressor.base.errors import LockHeld
+from stressor.base.model import Step
 from tests.contract.kube.conftest import Cluster
 
 BUDGET_S = 20.0

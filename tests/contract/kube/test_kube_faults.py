@@ -5,12 +5,12 @@ from functools import partial
 
 import pytest
 
-from stressor.cluster.lock import ClusterLock
-from stressor.errors import KubeError, LockHeld
-from stressor.kube.job import LoadRequirements, build_job_manifest, build_namespace_manifests
-from stressor.kube.model import KubeRefused, Lease, QuotaConflict
-from stressor.kube.transport import KubeRequest, KubeResponse, parse_response
-from stressor.model import Step
+from stressor.access.kube.job import LoadRequirements, build_job_manifest, build_namespace_manifests
+from stressor.access.kube.model import KubeRefused, Lease, QuotaConflict
+from stressor.access.kube.transport import KubeRequest, KubeResponse, parse_response
+from stressor.base.errors import KubeError, LockHeld
+from stressor.base.model import Step
+from stressor.safety.cluster.lock import ClusterLock
 from tests.support.fake_kube import ApiFault, FakeKube, MemoryApi, make_quota_conflict
 
 RUN = "r1"

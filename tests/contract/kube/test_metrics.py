@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from stressor.errors import KubeError
-from stressor.kube.apiserver import HealthProbe
-from stressor.kube.connection import ApiTarget, load_credentials
+from stressor.access.kube.apiserver import HealthProbe
+from stressor.access.kube.connection import ApiTarget, load_credentials
+from stressor.base.errors import KubeError
 from tests.contract.kube.test_kube_client import ANSWER_S, SOON_S, read_request, repeat_send
 from tests.contract.kube.test_readyz import GOOD, keep_silent, login, respond_with, serve_tls
 

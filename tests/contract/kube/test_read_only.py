@@ -4,18 +4,18 @@ from typing import Any
 
 import pytest
 
-from stressor.errors import KubeError
-from stressor.kube.client import connect_cluster
-from stressor.kube.job import build_namespace_manifests
-from stressor.kube.model import AccessQuery, FreeVolume, KubeRefused, NodeRequests, RunNamespace
-from stressor.kube.parse import (
+from stressor.access.kube.client import connect_cluster
+from stressor.access.kube.job import build_namespace_manifests
+from stressor.access.kube.model import AccessQuery, FreeVolume, KubeRefused, NodeRequests, RunNamespace
+from stressor.access.kube.parse import (
     is_selected_by_quota,
     parse_limit_range,
     parse_quota,
     parse_run_namespace,
     sum_node_requests,
 )
-from stressor.kube.transport import KubeRequest
+from stressor.access.kube.transport import KubeRequest
+from stressor.base.errors import KubeError
 from tests.contract.kube.conftest import login
 from tests.support.fake_kube import ApiFault, FakeKube, MemoryApi
 

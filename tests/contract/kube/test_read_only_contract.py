@@ -1,7 +1,7 @@
 """The contract of the read-only `Kube` methods: the fake, the real client over HTTP, and the lab."""
 
-from stressor.kube.job import build_namespace_manifests
-from stressor.kube.model import AccessQuery
+from stressor.access.kube.job import build_namespace_manifests
+from stressor.access.kube.model import AccessQuery
 from tests.contract.kube.conftest import Cluster
 from tests.contract.kube.test_kube_contract import BUDGET_S, create_namespace, get_namespace, make_job
 

@@ -19,10 +19,10 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
-from stressor.errors import KubeError
-from stressor.kube.apiserver import HealthProbe, ReadyzResponse
-from stressor.kube.connection import ApiServerCredentials, ApiTarget, load_credentials
-from stressor.kube.model import KubeLogin
+from stressor.access.kube.apiserver import HealthProbe, ReadyzResponse
+from stressor.access.kube.connection import ApiServerCredentials, ApiTarget, load_credentials
+from stressor.access.kube.model import KubeLogin
+from stressor.base.errors import KubeError
 from tests.contract.kube.test_kube_client import ANSWER_S, LONG_S, SOON_S, read_request, repeat_send
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"

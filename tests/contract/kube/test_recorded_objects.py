@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from stressor.kube.model import AccessQuery, LimitFacts, RunNamespace, StorageClassFacts
-from stressor.kube.parse import parse_access_review
+from stressor.access.kube.model import AccessQuery, LimitFacts, RunNamespace, StorageClassFacts
+from stressor.access.kube.parse import parse_access_review
 from tests.support.fake_kube import FakeKube, MemoryApi
 
 FIXTURES = Path(__file__).parent / "fixtures"

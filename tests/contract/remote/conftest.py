@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from stressor.model import Host, Transport
-from stressor.ssh.base import Remote
-from stressor.ssh.connect import connect
+from stressor.access.ssh.base import Remote
+from stressor.access.ssh.connect import connect
+from stressor.base.model import Host, Transport
 from tests.support.sshd import Sshd, running_sshd
 
 SSH = (Transport.PARAMIKO, Transport.OPENSSH)

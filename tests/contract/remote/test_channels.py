@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from stressor.errors import ChannelClosed
-from stressor.model import Host, Transport
-from stressor.ssh.base import Channel, Remote, TimedOut, Unreachable
+from stressor.access.ssh.base import Channel, Remote, TimedOut, Unreachable
+from stressor.base.errors import ChannelClosed
+from stressor.base.model import Host, Transport
 from tests.support.sshd import Sshd
 
 DEADLINE_S = 15.0

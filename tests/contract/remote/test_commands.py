@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from stressor.model import Host
-from stressor.ssh.base import Completed, Remote, TimedOut
-from stressor.ssh.command import OUTPUT_LIMIT_BYTES
+from stressor.access.ssh.base import Completed, Remote, TimedOut
+from stressor.access.ssh.command import OUTPUT_LIMIT_BYTES
+from stressor.base.model import Host
 
 DEADLINE_S = 15.0
 LATE_S = 10.0

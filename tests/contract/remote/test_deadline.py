@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from stressor.common.concurrency import Deadline, DeadlineExceeded, TimedCall
+from stressor.base.common.concurrency import Deadline, DeadlineExceeded, TimedCall
 
 
 def test_stuck_work_is_abandoned_and_late_result_discarded() -> None:

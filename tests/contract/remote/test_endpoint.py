@@ -11,9 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor.model import Host, Transport
-from stressor.net.http import TlsError, create_client_context
-from stressor.net.tunnel import (
+from stressor.access.net.http import TlsError, create_client_context
+from stressor.access.net.tunnel import (
     FetchedPage,
     FetchFailed,
     FetchMethod,
@@ -22,7 +21,8 @@ from stressor.net.tunnel import (
     fetch_peer_certificate,
     request_endpoint,
 )
-from stressor.ssh.base import Remote, TimedOut
+from stressor.access.ssh.base import Remote, TimedOut
+from stressor.base.model import Host, Transport
 from tests.support.etcd_cluster import KeyPair, create_ca, issue_certificate
 from tests.support.sshd import Sshd
 

@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from stressor.kube.dialers import DeadlineStream, is_closed_by_peer
-from stressor.model import Host, Transport
-from stressor.net.http import HttpError, http_request, read_response
-from stressor.net.tunnel import FetchedPage, FetchFailed, FetchMethod, Scraper
-from stressor.ssh.base import Remote, Stream, TimedOut, Unreachable, UnreachableReason
+from stressor.access.kube.dialers import DeadlineStream, is_closed_by_peer
+from stressor.access.net.http import HttpError, http_request, read_response
+from stressor.access.net.tunnel import FetchedPage, FetchFailed, FetchMethod, Scraper
+from stressor.access.ssh.base import Remote, Stream, TimedOut, Unreachable, UnreachableReason
+from stressor.base.model import Host, Transport
 from tests.contract.remote.conftest import CountingServer
-from tests.probe.api_server import wait_until
+from tests.measure.probe.api_server import wait_until
 from tests.support.sshd import Sshd, free_port, running_sshd
 
 DEADLINE_S = 15.0

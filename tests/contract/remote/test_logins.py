@@ -16,15 +16,15 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from stressor.model import Host, Transport
-from stressor.ssh.base import CommandOutcome, Completed, Remote, Unreachable, UnreachableReason
-from stressor.ssh.openssh_config import (
+from stressor.access.ssh.base import CommandOutcome, Completed, Remote, Unreachable, UnreachableReason
+from stressor.access.ssh.openssh_config import (
     CONNECT_TIMEOUT_S,
     KEX_ALGORITHMS,
     TARGET_ALIAS,
     format_portable_config,
     format_ssh_config,
 )
+from stressor.base.model import Host, Transport
 from tests.support.sshd import Sshd, make_key, running_sshd
 
 pytestmark = pytest.mark.ssh
@@ -223,8 +223,8 @@ def test_long_banner_does_not_stall_login(transport: Transport, open_remote: Ope
 KILLED_CLIENT = """\
 import os, signal, sys
 from pathlib import Path
-from stressor.model import Host, Route, Transport
-from stressor.ssh.connect import connect
+from stressor.base.model import Host, Route, Transport
+from stressor.access.ssh.connect import connect
 port, key, host_key = sys.argv[1:]
 route = Route("127.0.0.1", int(port), "root", key, host_key)
 said = connect(Host("h", (route,), transport=Transport.OPENSSH)).run(["true"], deadline_s=30.0)

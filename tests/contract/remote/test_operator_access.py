@@ -12,17 +12,17 @@ from pathlib import Path
 
 import pytest
 
-from stressor.abort.factory import create_ssh_killer
-from stressor.model import Host, HostState, Route, Transport
-from stressor.net.tunnel import FetchedPage, Scraper
-from stressor.ssh import openssh
-from stressor.ssh.base import CommandOutcome, Completed, TimedOut, Unreachable, UnreachableReason
-from stressor.ssh.connect import connect, connect_with_fallback
-from stressor.ssh.openssh import OpenSshRemote
-from stressor.ssh.options import SshOptions, build_hosts_from_options
-from stressor.ssh.refusals import REFUSALS
-from stressor.ssh.standby import keep_standby_connections
-from stressor.state import lifeline
+from stressor.access.net.tunnel import FetchedPage, Scraper
+from stressor.access.ssh import openssh
+from stressor.access.ssh.base import CommandOutcome, Completed, TimedOut, Unreachable, UnreachableReason
+from stressor.access.ssh.connect import connect, connect_with_fallback
+from stressor.access.ssh.openssh import OpenSshRemote
+from stressor.access.ssh.options import SshOptions, build_hosts_from_options
+from stressor.access.ssh.refusals import REFUSALS
+from stressor.access.ssh.standby import keep_standby_connections
+from stressor.access.state import lifeline
+from stressor.base.model import Host, HostState, Route, Transport
+from stressor.safety.abort.factory import create_ssh_killer
 from tests.contract.remote.conftest import CountingServer
 from tests.support.ssh_access import (
     copy_with_passphrase,

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from stressor.errors import ConfigError, RemoteError
-from stressor.net.client import MAX_RESPONSE_BYTES
-from stressor.prometheus.client import create_prometheus_client
+from stressor.access.net.client import MAX_RESPONSE_BYTES
+from stressor.access.prometheus.client import create_prometheus_client
+from stressor.base.errors import ConfigError, RemoteError
 from tests.contract.kube.test_kube_client import ANSWER_S, SOON_S, repeat_send
 from tests.contract.kube.test_readyz import GOOD, OTHER_NAME, respond_with, serve_tls
 from tests.support.fake_prometheus import FakePrometheus, load_recorded_response, serve_prometheus

@@ -9,8 +9,8 @@ from pathlib import Path
 import paramiko
 import pytest
 
-from stressor.model import Host, Transport
-from stressor.ssh.base import Completed, Remote, TimedOut, Unreachable
+from stressor.access.ssh.base import Completed, Remote, TimedOut, Unreachable
+from stressor.base.model import Host, Transport
 from tests.support.sshd import Sshd, running_sshd
 
 pytestmark = pytest.mark.ssh

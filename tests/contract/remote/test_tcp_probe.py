@@ -7,9 +7,9 @@ from contextlib import contextmanager
 
 import pytest
 
-from stressor.model import Route
-from stressor.ssh.base import UnreachableReason
-from stressor.ssh.tcp_probe import probe_ssh_banner
+from stressor.access.ssh.base import UnreachableReason
+from stressor.access.ssh.tcp_probe import probe_ssh_banner
+from stressor.base.model import Route
 from tests.support.sshd import free_port
 
 

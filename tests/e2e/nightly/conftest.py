@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.state.lifeline import get_lifeline_path, get_state_dir
+from stressor.access.state.lifeline import get_lifeline_path, get_state_dir
 from tests.e2e.access import start_stock_lab
 from tests.e2e.harness import LabHarness
 

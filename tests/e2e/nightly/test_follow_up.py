@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cluster.reservation import derive_follow_up_name
+from stressor.safety.cluster.reservation import derive_follow_up_name
 from tests.e2e.harness import LabHarness
 from tests.e2e.nightly.nights import (
     LOAD_NODE,

@@ -13,9 +13,9 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cluster.reservation import derive_follow_up_name
-from stressor.history.store import open_store
-from stressor.stats.changepoint import MIN_DATA_POINTS
+from stressor.base.stats.changepoint import MIN_DATA_POINTS
+from stressor.safety.cluster.reservation import derive_follow_up_name
+from stressor.track.history.store import open_store
 from tests.e2e.harness import LabHarness, wait_for
 from tests.e2e.nightly.conftest import isolate_state
 from tests.e2e.nightly.nights import (
@@ -26,8 +26,8 @@ from tests.e2e.nightly.nights import (
     start_command,
     wait_for_text,
 )
-from tests.exporter.test_prometheus import fetch_text
 from tests.support.scraping_prometheus import run_prometheus, serve_page
+from tests.track.exporter.test_prometheus import fetch_text
 
 pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.evidence, pytest.mark.timeout(400, func_only=True)]
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from scripts.pages.regression import PLAN, Mode
-from stressor.errors import COMPLETED_CODES
+from stressor.base.errors import COMPLETED_CODES
 from stressor.lab.paths import resolve_lab_paths
 from stressor.lab.state import write_atomic
 from tests.support.http_recorder import serve_recorder

@@ -12,13 +12,13 @@ from pathlib import Path
 import yaml
 
 from scripts.pages.regression import Mode
-from stressor.common.polling import poll_while
-from stressor.errors import ExitCode
-from stressor.history.service import load_run_from_journal
-from stressor.journal.reader import read_journal
+from stressor.access.state.lifeline import get_journal_path, get_lifeline_path, get_runs_dir
+from stressor.base.common.polling import poll_while
+from stressor.base.errors import ExitCode
+from stressor.engine.journal.reader import read_journal
 from stressor.lab.paths import resolve_lab_paths
 from stressor.lab.state import write_atomic
-from stressor.state.lifeline import get_journal_path, get_lifeline_path, get_runs_dir
+from stressor.track.history.service import load_run_from_journal
 from tests.e2e.access import start_stock_lab
 from tests.e2e.harness import LabHarness
 from tests.e2e.nightly.conftest import isolate_state

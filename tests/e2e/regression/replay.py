@@ -12,9 +12,9 @@ from pathlib import Path
 from typing import Any
 
 from scripts.pages.regression import FIXED, HEALTHY, REGRESSED, Mode
-from stressor.history.service import load_run_from_journal
-from stressor.regression.metrics import is_deciding
-from stressor.state.lifeline import get_journal_path, get_runs_dir
+from stressor.access.state.lifeline import get_journal_path, get_runs_dir
+from stressor.track.history.service import load_run_from_journal
+from stressor.track.regression.metrics import is_deciding
 from tests.compat import batch
 from tests.e2e.regression.attempts import Attempt, list_nights, load_attempts, receive_messages
 
@@ -25,7 +25,7 @@ from stressor.main import main
 report, exit_code, *args = sys.argv[1:]
 stored_run = ("sh", "-c", 'cat "$1"; exit "$2"', "sh", report, exit_code)
 sys.argv = ["stressor", "nightly", *args]
-with patch("stressor.nightly.service.build_run_command", return_value=stored_run):
+with patch("stressor.track.nightly.service.build_run_command", return_value=stored_run):
     sys.exit(main())
 """
 """The real `stressor nightly`. In place of a run on a cluster, it gets a stored run's report and exit code."""

@@ -1,0 +1,130 @@
+"""`stressor run --resume RUN`: plan the phases that an earlier run did not start, and the rest of a soak.
+
+The result is a new run with a new ID, guards and tombstones; load never restarts in the old one (I3). The old journal
+provides the planned phases and their results.
+"""
+
+import shlex
+from dataclasses import replace
+
+from stressor.access.state.lookup import find_journal
+from stressor.base.common.results import SoakPart
+from stressor.base.errors import ConfigError, Refused
+from stressor.base.model import UnmeasuredPhase, Verdict
+from stressor.engine.controller.dependencies import (
+    ResumedRun,
+    SustainedLoad,
+    list_remaining_phases,
+    select_runnable_phases,
+)
+from stressor.engine.journal.reader import read_journal
+from stressor.load.plan.service import PlanSource, build_plan_args, restrict_to_phases
+from stressor.load.plan.soak_remainder import plan_remainder
+from stressor.load.plan.soak_runs import SoakRun
+from stressor.measure.report.builder import build_report
+from stressor.measure.report.excluded_nodes import list_excluded_nodes
+from stressor.measure.report.model import RunReport
+from stressor.measure.report.phases import collect_evidence, list_sustained_loads
+from stressor.measure.report.scorecard import list_all_phases
+from stressor.measure.report.search.headline import list_unmeasured
+from stressor.measure.report.soak.parts import list_soak_parts
+from stressor.measure.workloads.registry import SOAK_KINDS
+from stressor.measure.workloads.soak.inherited_levels import apply_sustained_levels
+
+
+def resume_run(run: str | None, source: PlanSource) -> tuple[PlanSource, ResumedRun | None]:
+    """Resume from the journal of `run`. If `run` is None, return the source unchanged."""
+    if run is None:
+        return source, None
+    return resume_from_report(build_report(read_journal(find_journal(run))), source)
+
+
+def resume_soak(run: SoakRun, source: PlanSource) -> tuple[PlanSource, ResumedRun]:
+    """Resume a run that was started with --for. If it stopped in a soak, begin with the rest of that."""
+    journal = read_journal(run.path)
+    parts = list_soak_parts(journal, collect_evidence(journal))
+    source, continued = resume_from_report(build_report(journal), source, parts)
+    if continued.soak_parts:
+        source = plan_remainder(source, run.inputs, parts)
+    return source, continued
+
+
+def resume_from_report(
+    report: RunReport, source: PlanSource, soak_parts: tuple[SoakPart, ...] = ()
+) -> tuple[PlanSource, ResumedRun]:
+    """Restrict `source` to the phases after the last one started, and carry over the earlier results.
+
+    Soaks get their levels from the phases that they depend on. Raises ConfigError if the run used another suite,
+    cluster or phase file, and Refused if no phases remain.
+    """
+    # The pod start rate can pass without a step of its own.
+    passed = {phase.phase for phase in report.phases if phase.verdict is Verdict.PASS}
+    names = list_remaining_phases(report.phases, passed | {step.phase for step in report.steps})
+    if soak_parts:
+        soak = soak_parts[0].result.phase
+        names = tuple(name for name in names if name != soak)
+        if source.phases and soak not in source.phases:
+            soak_parts = ()  # --phases gives up the soak. Its result so far stays in the verdict.
+        else:
+            names = (soak, *names)
+    _require_same_suite(report, source, names)
+    results = tuple(phase for phase in list_all_phases(report) if phase.phase not in names)
+    phases = (phase for phase in source.suite.phases if phase.name in names)
+    remaining, skipped = select_runnable_phases(phases, {phase.phase: phase.verdict for phase in results})
+    # An optional phase may have lost its nodes since the earlier run. The report must still list it (I12).
+    without_nodes = [phase for phase in source.suite.unmeasured if phase.name in names]
+    if not remaining:
+        reasons = [f"{skip.phase} is skipped: {skip.reason}" for skip in skipped]
+        reasons += [f"{phase.name} cannot run: {phase.reason}" for phase in without_nodes]
+        reason = "; ".join(reasons) or "its last phase already started"
+        raise Refused(f"REFUSED: run {report.run} has no phases left to resume: {reason}", code="nothing-to-resume")
+    unmeasured = tuple(UnmeasuredPhase(e.name, e.kind, e.reason, e.command) for e in list_unmeasured(report))
+    continued = ResumedRun(report.run, results, skipped, list_sustained_loads(report), soak_parts, unmeasured)
+    continued = replace(continued, excluded_nodes=list_excluded_nodes(report))
+    if source.is_saved_plan:
+        return _restrict_to_saved_steps(report.run, source, remaining), continued
+    selected = (*remaining, *(phase.name for phase in without_nodes))
+    return restrict_to_phases(_apply_soak_levels(source, continued.sustained), selected), continued
+
+
+def _build_deferred_plan_command(run: str, source: PlanSource) -> str:
+    """Return the command that plans the phases which a saved plan deferred, or ""."""
+    if not source.plan.deferred:
+        return ""
+    deferred = tuple(phase.name for phase in source.plan.deferred)
+    args = build_plan_args(replace(source, phases=deferred, levels_from=(run,)))
+    return shlex.join(("stressor", "plan", source.phasefile, *args))
+
+
+def _apply_soak_levels(source: PlanSource, sustained: tuple[SustainedLoad, ...]) -> PlanSource:
+    phases = (
+        apply_sustained_levels(phase, sustained) if phase.kind in SOAK_KINDS and phase.depends_on else phase
+        for phase in source.suite.phases
+    )
+    return replace(source, suite=replace(source.suite, phases=tuple(phases)))
+
+
+def _restrict_to_saved_steps(run: str, source: PlanSource, remaining: tuple[str, ...]) -> PlanSource:
+    """Keep only phases with steps in the plan file. Deferred phases were never reviewed."""
+    saved = tuple(name for name in remaining if any(s.phase == name for s in source.plan.steps))
+    if saved == remaining:
+        return restrict_to_phases(source, remaining)
+    text = f"{source.path} has no steps for {', '.join(name for name in remaining if name not in saved)}"
+    if not saved:
+        raise Refused(
+            f"REFUSED: {text}. Nothing was started.\n  -> {_build_deferred_plan_command(run, source)}",
+            code="resume-needs-new-plan",
+        )
+    note = f"{text}: plan them afterwards with --phases and --levels-from"
+    return restrict_to_phases(replace(source, notes=(*source.notes, note)), saved)
+
+
+def _require_same_suite(report: RunReport, source: PlanSource, names: tuple[str, ...]) -> None:
+    available = {phase.name for phase in source.suite.phases} | {phase.name for phase in source.suite.unmeasured}
+    pairs = (("cluster", report.cluster, source.inventory.cluster), ("suite", report.suite, source.suite.name))
+    errors = [f"used {field} {previous}, not {current}" for field, previous, current in pairs if previous != current]
+    if not source.phases:  # With --phases, the user chose which phases to keep.
+        missing = (name for name in names if name not in available)
+        errors += [f"has phase `{name}`, which is not in this file" for name in missing]
+    if errors:
+        raise ConfigError(tuple(f"{source.path}: --resume: run {report.run} {error}" for error in errors))

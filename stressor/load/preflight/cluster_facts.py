@@ -1,0 +1,190 @@
+"""Turn preflight's readings into the record of the cluster that a run stores. No I/O.
+
+What was not read is unknown, never fine (I11). No error text of a host or a storage system is stored, because it may
+quote a secret.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+
+from stressor.access.kube.capacity import FreeResources, compute_free_capacity
+from stressor.access.kube.model import NodeFacts, StorageClassFacts
+from stressor.access.kube.nodes import detect_provider, is_windows_node, match_nodes
+from stressor.access.kube.taints import find_blocking_taints
+from stressor.base.common.checks import CheckLevel
+from stressor.base.common.text import format_name_list, mask_url_credentials
+from stressor.base.common.workers_only import ETCD_NOT_WATCHED
+from stressor.base.model import Host, Inventory
+from stressor.load.preflight.checks import storage
+from stressor.load.preflight.readings import ClusterReadings
+from stressor.measure.report.cluster_facts import (
+    ClusterFacts,
+    ClusterFinding,
+    ClusterNodeFacts,
+    ClusterTopic,
+    FindingState,
+)
+from stressor.safety.cluster.config_snapshot import ConfigSnapshot, ConfigTopic
+from stressor.safety.etcd.model import Distro
+from stressor.safety.kubelet import audit
+from stressor.safety.kubelet.audit import NodeConfig, SettingFinding, SettingSeverity
+from stressor.safety.storage.isolation import Isolation
+
+_DISTRIBUTION_NAMES = {Distro.RKE2: "RKE2", Distro.OPENSHIFT: "OpenShift"}
+_NODE_TOPICS = (ClusterTopic.MEMORY_EVICTION, ClusterTopic.DISK_EVICTION, ClusterTopic.OVERCOMMIT)
+_MAX_NAMES = 3
+
+
+def build_cluster_facts(
+    readings: ClusterReadings, inventory: Inventory, uid: str, nodes: Sequence[NodeFacts], snapshot: ConfigSnapshot
+) -> ClusterFacts:
+    hosts = {host.name: host for host in inventory.hosts}
+    hosts_by_node = {node.name: hosts[name] for name, node in match_nodes(inventory.hosts, nodes).items()}
+    distros = {config.origin.distro for config in readings.node_configs.values() if config.origin.distro}
+    distribution = " and ".join(_DISTRIBUTION_NAMES.get(distro, distro.value) for distro in sorted(distros))
+    provider = detect_provider(nodes)
+    findings = (
+        _report_quorum(readings, inventory),
+        *_report_node_settings(readings.node_configs, nodes, hosts_by_node),
+        _report_shared_storage(readings, inventory),
+        _report_storage_classes(readings.storage_classes, distros, provider),
+    )
+    return ClusterFacts(
+        uid,
+        provider or distribution,
+        _list_versions(snapshot, ConfigTopic.API_SERVER),
+        _list_versions(snapshot, ConfigTopic.ETCD),
+        tuple(_describe_node(node, hosts_by_node.get(node.name), readings) for node in nodes),
+        findings,
+    )
+
+
+def _list_versions(snapshot: ConfigSnapshot, topic: ConfigTopic) -> tuple[str, ...]:
+    versions = {dict(group.settings).get("version", "") for group in snapshot if group.topic is topic}
+    return tuple(sorted(versions - {""}))
+
+
+def _describe_node(node: NodeFacts, host: Host | None, readings: ClusterReadings) -> ClusterNodeFacts:
+    free = FreeResources(None, None, None)
+    if readings.node_requests is not None:
+        requests = readings.node_requests.get(node.name)
+        free = compute_free_capacity(node, requests and (requests.without_load or requests))
+    is_blocked = is_windows_node(node) or find_blocking_taints(node.taints, (), cordoned=node.unschedulable)
+    return ClusterNodeFacts(
+        node.name,
+        is_control_plane=node.is_control_plane_or_etcd,
+        is_schedulable=node.ready is True and not is_blocked,
+        cpu_cores=node.cpu_cores,
+        memory_bytes=node.memory_bytes,
+        pod_limit=node.pod_limit,
+        free=free,
+        versions=node.versions,
+        is_etcd_voter=host is not None and host.name in readings.etcd_voters,
+        hypervisor=(host and host.hypervisor) or "",
+    )
+
+
+def _report_unwatched_etcd(topic: ClusterTopic) -> ClusterFinding:
+    return ClusterFinding(topic, FindingState.UNKNOWN, ETCD_NOT_WATCHED, "ask the provider", code="etcd-not-watched")
+
+
+def _report_quorum(readings: ClusterReadings, inventory: Inventory) -> ClusterFinding:
+    topic, finding = ClusterTopic.QUORUM, readings.quorum
+    if inventory.workers_only:
+        return _report_unwatched_etcd(topic)
+    if finding is None:
+        remedy = f"run `stressor preflight --only {storage.FAILURE_DOMAIN_CHECK}`"
+        return ClusterFinding(topic, FindingState.UNKNOWN, "not checked", remedy, "etcd-voters-unknown")
+    if finding.level is CheckLevel.PASS:
+        return ClusterFinding(topic, FindingState.FINE, finding.text)
+    state = FindingState.UNKNOWN if finding.unknown else FindingState.FAULTY
+    text = finding.text.removeprefix("unknown: ")
+    return ClusterFinding(topic, state, text, finding.remedy, finding.code, is_serious=not finding.unknown)
+
+
+def _report_node_settings(
+    configs: Mapping[str, NodeConfig], nodes: Sequence[NodeFacts], hosts_by_node: Mapping[str, Host]
+) -> list[ClusterFinding]:
+    """Every Linux node has an answer on each topic, so that the nodes that were read never speak for the others."""
+    names_by_finding: dict[ClusterFinding, list[str]] = {}
+    for node in nodes:
+        if is_windows_node(node):
+            continue
+        host = hosts_by_node.get(node.name)
+        known = {} if host is None or host.name not in configs else dict(_audit_node(configs[host.name]))
+        for topic in _NODE_TOPICS:
+            finding = known.get(topic) or _report_unread_node(topic, is_listed=host is not None)
+            names_by_finding.setdefault(finding, []).append(node.name)
+    findings = [replace(finding, hosts=tuple(names)) for finding, names in names_by_finding.items()]
+    return sorted(findings, key=lambda finding: _NODE_TOPICS.index(finding.topic))
+
+
+def _audit_node(config: NodeConfig) -> Iterator[tuple[ClusterTopic, ClusterFinding]]:
+    for setting in audit.audit_node_config(config):
+        topic = _get_topic(setting)
+        if topic is None or setting.severity is SettingSeverity.UNKNOWN:
+            continue
+        text, is_serious = f"{setting.setting}: {setting.reason}", setting.severity is SettingSeverity.SERIOUS
+        if setting.is_fine:
+            yield topic, ClusterFinding(topic, FindingState.FINE, text)
+        else:
+            yield topic, ClusterFinding(topic, FindingState.FAULTY, text, setting.fix, setting.code, (), is_serious)
+
+
+def _get_topic(setting: SettingFinding) -> ClusterTopic | None:
+    if setting.setting == "evictionHard":
+        return ClusterTopic.MEMORY_EVICTION if setting.is_memory_threshold else ClusterTopic.DISK_EVICTION
+    return ClusterTopic.OVERCOMMIT if setting.setting == "vm.overcommit_memory" else None
+
+
+def _report_unread_node(topic: ClusterTopic, *, is_listed: bool) -> ClusterFinding:
+    text, code = "the setting could not be read", "kubelet-unknown"
+    remedy = f"fix what `stressor preflight --only {audit.NODE_CONFIG_CHECK}` reports"
+    if not is_listed:
+        text, code, remedy = "the node is not in the inventory", "node-not-listed", "run `stressor init --refresh`"
+    return ClusterFinding(topic, FindingState.UNKNOWN, text, remedy, code)
+
+
+def _report_shared_storage(readings: ClusterReadings, inventory: Inventory) -> ClusterFinding:
+    """Report the worst comparison. The text names its hosts, because not every worker is compared (I12)."""
+    topic = ClusterTopic.SHARED_STORAGE
+    shared = [pair for pair in (*readings.storage_pairs, *readings.mount_pairs) if pair.isolation is Isolation.SHARED]
+    compared = readings.storage_pairs or readings.mount_pairs
+    pairs = shared or [pair for pair in compared if pair.isolation is Isolation.UNKNOWN] or compared
+    remedy, code = f"run `stressor preflight --only {storage.ISOLATION_CHECK}`", "storage-isolation-unknown"
+    if not pairs and inventory.workers_only:
+        return _report_unwatched_etcd(topic)
+    if not pairs or pairs[0].query_failed:
+        return ClusterFinding(topic, FindingState.UNKNOWN, "the disks could not be compared", remedy, code)
+    load_hosts = format_name_list(dict.fromkeys(pair.load_host for pair in pairs), _MAX_NAMES)
+    etcd_hosts = format_name_list(dict.fromkeys(pair.etcd_host for pair in pairs), _MAX_NAMES)
+    subject = f"pods on {load_hosts} and etcd on {etcd_hosts}"
+    (reason,) = mask_url_credentials((pairs[0].reason,))
+    if shared:
+        data_dir = inventory.get_host(shared[0].etcd_host).etcd_data_dir or "etcd's data directory"
+        remedy = f"move {data_dir} to a disk of its own, one member at a time; on Ceph, to a pool with its own OSDs"
+        text = f"{subject} share storage: {reason}"
+        return ClusterFinding(topic, FindingState.FAULTY, text, remedy, "storage-shared-with-etcd", is_serious=True)
+    if pairs[0].isolation is Isolation.DISJOINT:
+        return ClusterFinding(topic, FindingState.FINE, f"{subject} have separate storage: {reason}")
+    remedy = f"ask whoever runs the storage; with Ceph, follow `stressor docs storage` and {remedy}"
+    return ClusterFinding(topic, FindingState.UNKNOWN, f"{subject} may share storage: {reason}", remedy, code)
+
+
+def _report_storage_classes(
+    classes: Sequence[StorageClassFacts] | None, distros: set[Distro], provider: str | None
+) -> ClusterFinding:
+    topic = ClusterTopic.STORAGE_CLASS
+    if classes is None:
+        text, remedy = "StorageClasses could not be listed", "allow stressor's user to list storageclasses"
+        return ClusterFinding(topic, FindingState.UNKNOWN, text, remedy, "storage-classes-unknown")
+    if classes:
+        names = [f"{item.name} (default)" if item.default else item.name for item in classes]
+        return ClusterFinding(topic, FindingState.FINE, f"available: {format_name_list(names)}")
+    (finding,) = storage.check_storage_classes((), classes)
+    remedy = finding.remedy
+    if provider is not None:
+        remedy = f"enable the CSI driver add-on of {provider}, and create a StorageClass for it"
+    elif Distro.K3S in distros:
+        remedy = f"remove local-storage from `disable` in /etc/rancher/k3s/config.yaml and restart k3s, or {remedy}"
+    return ClusterFinding(topic, FindingState.FAULTY, finding.text, remedy, finding.code)

@@ -1,0 +1,145 @@
+"""Choose the command that makes progress after preflight, and decide which failures `--prepare` can fix."""
+
+import shlex
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
+
+from stressor.base.common.checks import CheckFinding, CheckLevel
+from stressor.base.common.phase_change import PhaseChange
+from stressor.base.common.text import NextStep
+from stressor.load.plan.advised_options import CHECK_SETTINGS, add_changes, add_settings
+from stressor.load.preflight.summary import PREPARATION_FAILURE_CODES, Area, Problem, get_area
+
+DEFAULT_SUITE = "capacity"
+"""The built-in suite to suggest if no phase file was given."""
+_COMMAND_BY_CODE = {"snapshot-required": ("etcd", "snapshot")}
+_AREAS_UNRELATED_TO_PREPARATION = (Area.WORKLOAD, Area.STORAGE, Area.IMAGE, Area.DRILL)
+_CHECKS_UNRELATED_TO_PREPARATION = frozenset(
+    {"rbac", "journal-room", "probe-pace", "etcdctl", "selinux", "unwatched-etcd", "health-check"}
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Invocation:
+    """The arguments that a suggested command must repeat to mean the same cluster and load.
+
+    `options` are accepted by both `preflight` and `run`. `only` is the value of --only. `run_options` is None unless
+    the checks are part of `stressor run`, and then holds the options that only `run` accepts.
+    `accepts_overrides` is true for a new run of a built-in suite; a saved plan or a resumed soak refuses --set.
+    `checks_default_suite` is true for --prepare without a phase file.
+    """
+
+    phasefile: str | None = None
+    options: tuple[str, ...] = ()
+    inventory: str | None = None
+    only: tuple[str, ...] = ()
+    run_options: tuple[str, ...] | None = None
+    accepts_overrides: bool = False
+    checks_default_suite: bool = False
+
+    def format_command(self, *args: str) -> str:
+        return shlex.join(("stressor", *args, *(("--inventory", self.inventory) if self.inventory else ())))
+
+    def format_preflight(self, *flags: str) -> str:
+        return self.format_command("preflight", *flags, *filter(None, [self.phasefile]), *self.options)
+
+    def format_run(self) -> str:
+        return self.format_command("run", self.phasefile or DEFAULT_SUITE, *self.options, *(self.run_options or ()))
+
+    def format_rerun(self) -> str:
+        """Format the command that ran the checks."""
+        if self.checks_default_suite and self.phasefile is None:
+            # A plain preflight checks no suite, so it would pass with a failed quota or admission check unfixed (I12).
+            return self.format_preflight("--prepare")
+        return self.format_preflight() if self.run_options is None else self.format_run()
+
+    def format_changed(self, changes: Sequence[PhaseChange]) -> str:
+        """Format that command with `changes`; "" without any, or if the phases cannot be changed this way."""
+        if not changes or not self.accepts_overrides:
+            return ""
+        return replace(self, options=add_changes(self.options, changes)).format_rerun()
+
+
+def needs_drill(finding: CheckFinding) -> bool:
+    """Return whether a finding reports a missing or stale drill."""
+    is_drill_failure = finding.check == "drill" and finding.level is CheckLevel.FAIL
+    return is_drill_failure and finding.code not in PREPARATION_FAILURE_CODES
+
+
+def lacks_image(finding: CheckFinding) -> bool:
+    """Return whether a finding reports a node that has no load image and cannot pull it."""
+    return finding.code == "image-missing"
+
+
+def is_preparable(finding: CheckFinding) -> bool:
+    """Return whether `--prepare` fixes a finding."""
+    return needs_drill(finding) or lacks_image(finding)
+
+
+def list_preparation_blockers(findings: Iterable[CheckFinding]) -> tuple[CheckFinding, ...]:
+    """Return the failures that make a drill or an image import unsafe or pointless: all but the known harmless ones."""
+    return tuple(finding for finding in findings if finding.level is CheckLevel.FAIL and _affects_preparation(finding))
+
+
+def list_unpreparable_workers(findings: Iterable[CheckFinding]) -> frozenset[str]:
+    """Return the unused workers with such a failure. It keeps `--prepare` away from that host only."""
+    return frozenset(f.host for f in findings if f.is_on_unused_worker and _affects_preparation(f))
+
+
+def _affects_preparation(finding: CheckFinding) -> bool:
+    if finding.allows_preparation:
+        return False
+    is_unrelated_area = get_area(finding) in _AREAS_UNRELATED_TO_PREPARATION
+    return not is_unrelated_area and finding.check not in _CHECKS_UNRELATED_TO_PREPARATION
+
+
+def _apply_settings(invocation: Invocation, findings: Iterable[CheckFinding]) -> Invocation:
+    """Add --set options with the values that suit every host."""
+    if not invocation.accepts_overrides:
+        return invocation
+    settings: list[str] = []
+    lowest: dict[str, int] = {}
+    for finding in findings:
+        if finding.setting:
+            lowest[finding.setting] = min(finding.max_value, lowest.get(finding.setting, finding.max_value))
+        settings += finding.settings
+    for setting, value in lowest.items():
+        settings.append(f"{setting}={value}")
+    return replace(invocation, options=add_settings(invocation.options, settings))
+
+
+def suggest_problem_command(problem: Problem, invocation: Invocation) -> str:
+    """Return the command with the settings that fix one problem; "" if it has none, or the phases take no --set."""
+    if invocation.phasefile is None:
+        invocation = replace(invocation, phasefile="SUITE", accepts_overrides=True)
+    advised = _apply_settings(invocation, problem.findings)
+    return "" if advised == invocation else advised.format_rerun()
+
+
+def suggest_next_step(problems: Sequence[Problem], invocation: Invocation, *, is_protected: bool = False) -> NextStep:
+    """Return the next command, and what a person must fix before it can succeed."""
+    failures = [problem.first for problem in problems if problem.first.level is CheckLevel.FAIL]
+    findings = [finding for problem in problems for finding in (*problem.findings, *problem.consequences)]
+    needs_preparation = any(map(is_preparable, findings)) or any(f.code in PREPARATION_FAILURE_CODES for f in findings)
+    manual = [f for f in failures if not is_preparable(f) and f.code not in _COMMAND_BY_CODE]
+    if manual:
+        checks = ", ".join(dict.fromkeys(finding.check for finding in manual))
+        fix = f"fix the {'failure' if len(manual) == 1 else 'failures'} above ({checks})"
+        # The operator may ignore a warning, so its settings are offered with it and not here.
+        advised = _apply_settings(invocation, [f for f in findings if f.level is CheckLevel.FAIL or f.setting])
+        if advised != invocation and all(finding.setting for finding in manual):
+            invocation, fix = advised, "check that the lower load is enough"
+        elif advised != invocation and all(finding.setting or finding.settings for finding in manual):
+            # Never a command without a prerequisite: a taint, for example, may be there to keep load away.
+            invocation, fix = advised, CHECK_SETTINGS
+        if needs_preparation and not is_protected:
+            return NextStep(invocation.format_preflight("--prepare"), fix)
+        return NextStep(invocation.format_rerun(), fix)
+    unprotect = "to load this cluster, remove `protected: true` from its inventory" if is_protected else ""
+    if needs_preparation:
+        return NextStep(invocation.format_preflight("--prepare"), unprotect)
+    if failures:
+        return NextStep(invocation.format_command(*_COMMAND_BY_CODE[failures[0].code]))
+    if invocation.only:
+        return NextStep(invocation.format_preflight())
+    return NextStep(invocation.format_run(), unprotect)

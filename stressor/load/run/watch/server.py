@@ -1,0 +1,98 @@
+"""`stressor watch --serve`: a read-only live report on loopback.
+
+Other local users and any page in a browser can reach loopback too, so only the secret URL gets a response.
+"""
+
+import secrets
+import threading
+import time
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
+from http import HTTPStatus
+from http.server import BaseHTTPRequestHandler
+from pathlib import Path
+
+from stressor.access.net.server import CLIENT_TIMEOUT_S, BoundedServer
+from stressor.base.errors import ConfigError, JournalError
+from stressor.engine.journal.records import JournalRecord
+from stressor.measure.report.formats import render_runs
+from stressor.measure.report.html.charts import Timeline
+from stressor.measure.report.html.render import render_live_page
+from stressor.measure.report.live import CompactedJournal
+from stressor.measure.report.runs import load_reported_runs
+from stressor.measure.report.tail import JournalTail
+from stressor.measure.report.tui.state import DashboardState
+
+
+class LivePage:
+    """Renders a journal's page on request. Thread-safe."""
+
+    def __init__(self, path: Path) -> None:
+        self._tail, self._lock = JournalTail(path), threading.Lock()
+        self._present, self._timeline, self._board = CompactedJournal(), Timeline(), DashboardState()
+        self._final: str | None = None
+
+    def render_current(self) -> str:
+        """Raises JournalError."""
+        with self._lock:
+            self._tail.poll_records(self._apply_records)
+            if self._board.finish is not None:
+                self._final = self._final or render_runs(load_reported_runs([self._tail.path]), "html")
+                return self._final
+            if (header := self._tail.header) is None:
+                raise JournalError("the run has not started its journal")
+            now_s = time.clock_gettime(time.CLOCK_BOOTTIME) - header.anchor_boot_s
+            return render_live_page(self._present.build_status(header), self._timeline, self._board, now_s)
+
+    def _apply_records(self, records: Iterable[JournalRecord]) -> None:
+        for view in (self._present, self._timeline, self._board):
+            view.apply_records(records)
+
+
+@contextmanager
+def serve_page(render_page: Callable[[], str], port: int) -> Iterator[str]:
+    """Serve the page and yield its URL. Open connections do not delay the exit. Port 0 picks a free port.
+
+    Raises ConfigError.
+    """
+    path = f"/{secrets.token_urlsafe(16)}"
+    try:
+        server = BoundedServer(("127.0.0.1", port), _build_handler(render_page, path))
+    except OSError as error:
+        raise ConfigError((f"--port {port}: {error.strerror}; choose another port or omit --port",)) from error
+    threading.Thread(target=server.serve_forever, args=(0.1,), daemon=True).start()
+    try:
+        yield f"http://127.0.0.1:{server.server_port}{path}"
+    finally:
+        server.shutdown()
+        server.server_close()
+
+
+def _build_handler(render_page: Callable[[], str], path: str) -> type[BaseHTTPRequestHandler]:
+    class Handler(BaseHTTPRequestHandler):
+        timeout = CLIENT_TIMEOUT_S
+
+        def handle(self) -> None:
+            with suppress(ConnectionError):
+                super().handle()
+
+        def do_GET(self) -> None:
+            if not secrets.compare_digest(self.path.encode(), path.encode()):
+                self.send_error(HTTPStatus.NOT_FOUND)
+                return
+            try:
+                body = render_page().encode()
+            except JournalError as error:
+                self.send_error(HTTPStatus.SERVICE_UNAVAILABLE, explain=str(error))
+                return
+            self.send_response(HTTPStatus.OK)
+            self.send_header("Content-Type", "text/html; charset=utf-8")
+            self.send_header("Content-Length", str(len(body)))
+            self.send_header("Cache-Control", "no-store")
+            self.end_headers()
+            self.wfile.write(body)
+
+        def log_message(self, format: str, *args: object) -> None:  # noqa: A002
+            """Log nothing, because it would corrupt the live screen."""
+
+    return Handler

@@ -1,0 +1,531 @@
+"""The frozen records that every report format is rendered from.
+
+Times are seconds since the run's anchor. None means unknown.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from enum import StrEnum
+
+from stressor.base import wire
+from stressor.base.common.phase_change import PhaseChange
+from stressor.base.common.results import PhaseResult
+from stressor.base.common.soak_results import SoakStage
+from stressor.base.errors import ExitCode
+from stressor.base.model import PROVEN, AcceptedFailure, ExcludedNode, HostState, OperatorStop, Verdict
+from stressor.engine.controller.dependencies import ResumedRun
+from stressor.measure.report.cluster_facts import ClusterFacts
+
+RecordData = Mapping[str, object]
+
+
+@wire.names()
+@dataclass(frozen=True, slots=True)
+class BreachFact:
+    """A gate that fired. `value` is None if the signal was stale."""
+
+    at_s: float | None
+    signal: str
+    source: str
+    value: float | None
+    comparison: str
+    limit: float | None
+    since_s: float | None
+    stale: bool
+    action: str
+
+
+@wire.names()
+@dataclass(frozen=True, slots=True)
+class ResultFact:
+    """What a load tool reported from one node."""
+
+    node: str
+    verdict: Verdict
+    metrics: Mapping[str, float]
+    problems: tuple[str, ...]
+
+
+@wire.names(optional=["ended_early"])
+@dataclass(frozen=True, slots=True)
+class StepFact:
+    """One step, from its start order on.
+
+    `breaches` are the gates that fired during it. `dropped` says why its start was abandoned, after `created` Jobs had
+    been created. `ended_early` says why a capacity search ended its load. That is a result, not a failure.
+    """
+
+    index: int
+    phase: str
+    kind: str
+    nodes: tuple[str, ...]
+    params: RecordData
+    verdict: Verdict
+    ordered_s: float | None = None
+    created_s: float | None = None
+    results: tuple[ResultFact, ...] = ()
+    breaches: tuple[BreachFact, ...] = ()
+    dropped: str | None = None
+    created: int | None = None
+    ended_early: str = ""
+
+    @property
+    def never_started(self) -> bool:
+        """Whether it is certain that the step created no load."""
+        return self.dropped is not None and self.created == 0
+
+
+@wire.names()
+@dataclass(frozen=True, slots=True)
+class HostTiming:
+    """When a host acknowledged the kill, and when its load was proven dead."""
+
+    host: str
+    acknowledged_s: float | None
+    proven_s: float | None
+
+
+class LeaderOutcome(StrEnum):
+    """What happened to etcd's leader from the start of the stopped step on. KEPT_UNTIL_STOP: no later samples."""
+
+    KEPT = "kept"
+    KEPT_UNTIL_STOP = "kept_until_stop"
+    CHANGED = "changed"
+    LOST = "lost"
+    UNKNOWN = "unknown"
+
+
+@wire.names()
+@dataclass(frozen=True, slots=True)
+class SlowFsyncFact:
+    """The latency above which an fsync is slow, and the p99 at the breach. Few fsyncs only bound the p99 from above."""
+
+    limit_s: float
+    p99_s: float | None
+    is_upper_bound: bool
+
+
+@wire.names(optional=["leader", "slow_fsync", "is_automatic", "guard_breach"])
+@dataclass(frozen=True, slots=True)
+class StopFact:
+    """The timeline of an abort. `sample_s` is when the breaching sample arrived; None if no sample caused it.
+
+    `is_automatic` is as in `StopLoad`. `guard_breach`: the slow fsyncs that a guard saw before any gate fired.
+    """
+
+    ordered_s: float
+    reason: str
+    detail: str
+    breach: BreachFact | None
+    sample_s: float | None
+    hosts: tuple[HostTiming, ...]
+    leader: LeaderOutcome = LeaderOutcome.UNKNOWN
+    slow_fsync: SlowFsyncFact | None = None
+    is_automatic: bool = False
+    guard_breach: BreachFact | None = None
+
+    @property
+    def last_proven_s(self) -> float | None:
+        """When the last host was proven clean; None while any is not."""
+        times = [host.proven_s for host in self.hosts]
+        known = [time for time in times if time is not None]
+        return max(known) if known and len(known) == len(times) else None
+
+
+@wire.names(renamed={"via_new_connection": "cold"})
+@dataclass(frozen=True, slots=True)
+class ProofFact:
+    """A host's latest proof. `at_s` is None if it never sent one."""
+
+    host: str
+    state: HostState
+    at_s: float | None
+    stopped: int
+    survivors: tuple[str, ...]
+    detail: str
+    via_new_connection: bool
+
+    @property
+    def proven(self) -> bool:
+        """Whether this proves that the run has no load left on the host (I5)."""
+        return self.state in PROVEN
+
+
+@wire.names(optional=["has_rebooted"])
+@dataclass(frozen=True, slots=True)
+class GuardFact:
+    """One host's guard. `has_rebooted`: a later uptime proves that the host rebooted after the guard was armed."""
+
+    host: str
+    armed_s: float | None = None
+    facts: tuple[str, ...] = ()
+    last_ack_s: float | None = None
+    refused: str | None = None
+    lost: str | None = None
+    tripped: str | None = None
+    has_rebooted: bool = False
+
+
+@wire.names()
+@dataclass(frozen=True, slots=True)
+class SignalFact:
+    """A summary of one signal at one source. `unknown` counts samples without a value."""
+
+    signal: str
+    source: str
+    count: int
+    unknown: int
+    low: float | None
+    high: float | None
+    last: float | None
+    last_s: float
+
+
+@wire.names()
+@dataclass(frozen=True, slots=True)
+class GateFact:
+    """The fields of a gate that reports show."""
+
+    signal: str
+    comparison: str
+    limit: float | None
+    action: str
+
+
+@wire.names()
+@dataclass(frozen=True, slots=True)
+class UnmeasuredFact:
+    """A phase that the plan left out because this cluster cannot run it safely. `command` enables it, or is empty."""
+
+    name: str
+    kind: str
+    reason: str
+    command: str
+
+
+@wire.names(
+    optional=[
+        "workers_only",
+        "omitted_gates",
+        "spare_steps",
+        "dropped_before",
+        "probe_note",
+        "unmeasured",
+        "excluded_nodes",
+        "storage_overrides",
+        "accepted_failures",
+    ]
+)
+@dataclass(frozen=True, slots=True)
+class PlanFact:
+    """The plan as recorded before any load started, less the steps that a search has dropped since. `spare_steps` of
+    the `steps` may still be dropped. `dropped_before` were dropped before the last step that started."""
+
+    guarded: tuple[str, ...]
+    steps: int
+    deadline_s: float | None
+    namespace: str
+    storage_notes: tuple[str, ...]
+    accepted: tuple[str, ...]
+    gates: tuple[GateFact, ...]
+    workers_only: bool = False
+    omitted_gates: tuple[str, ...] = ()
+    spare_steps: int = 0
+    dropped_before: int = 0
+    probe_note: str = ""
+    unmeasured: tuple[UnmeasuredFact, ...] = ()
+    excluded_nodes: tuple[ExcludedNode, ...] = ()
+    storage_overrides: tuple[str, ...] = ()
+    accepted_failures: tuple[AcceptedFailure, ...] = ()
+
+
+@wire.names()
+@dataclass(frozen=True, slots=True)
+class CleanupFact:
+    """Whether the Kubernetes objects were cleaned up. This is never part of the proof that load is dead."""
+
+    ok: bool
+    detail: str
+
+
+@wire.names(renamed={"reason": "why", "messages": "told", "levels": "rungs"})
+@dataclass(frozen=True, slots=True)
+class RecoveryFact:
+    """What was done after a stopped run ended without a confirmed etcd quorum.
+
+    `budget_s` is the time allowed for automatic recovery; None means diagnosis only. `members` are the diagnosis and
+    `levels` the recovery levels applied. `verdict` is empty if recovery did not finish. `exit_code` is that of
+    `stressor recover`, if it ran and exited.
+    """
+
+    quorum: str
+    reason: str
+    budget_s: float | None
+    next_command: str
+    messages: tuple[str, ...] = ()
+    members: tuple[str, ...] = ()
+    levels: tuple[str, ...] = ()
+    verdict: str = ""
+    exit_code: int | None = None
+
+
+@wire.names(optional=["median_s", "p99_s"])
+@dataclass(frozen=True, slots=True)
+class IdleFsyncFact:
+    """The mean of an etcd member's `count` WAL fsyncs before the run's first load.
+
+    At least `slow_count` of them took longer than the default gate allows for the p99.
+    `median_s` is the median of the scrapes' means, which one slow fsync does not move.
+    `p99_s` lies in the histogram bucket that their p99 is known to reach.
+    """
+
+    member: str
+    mean_s: float | None
+    count: int
+    slow_count: int = 0
+    median_s: float | None = None
+    p99_s: float | None = None
+
+
+@wire.names()
+@dataclass(frozen=True, slots=True)
+class HealthFailure:
+    """`requests` health checks in a row that failed. The first one's `status` is None without an HTTP answer."""
+
+    at_unix_s: float
+    requests: int
+    status: int | None
+    is_timeout: bool
+
+
+@wire.names()
+@dataclass(frozen=True, slots=True)
+class HealthFact:
+    """The requests of one health check during the whole run, with and without load."""
+
+    name: str
+    requests: int
+    failed: int
+    longest_failure: HealthFailure | None
+
+
+class NextAction(StrEnum):
+    """What the operator should do after a run."""
+
+    ABORT = "abort"
+    RECOVER = "recover"
+    RESUME = "resume"
+    CLEAN_UP = "clean_up"
+    PLAN_DEFERRED = "plan_deferred"
+    DIAGNOSE = "diagnose"
+    REPEAT_SEARCH = "repeat_search"
+    REPORT = "report"
+
+
+@wire.names(
+    renamed={"user": "who", "is_truncated": "cut", "manual_abort_commands": "by_hand"},
+    optional=[
+        "search_status",
+        "is_saved_plan",
+        "idle_fsyncs",
+        "next_action",
+        "leader_note",
+        "verified_unix_s",
+        "has_finished",
+        "health_checks",
+        "cluster_facts",
+    ],
+)
+@dataclass(frozen=True, slots=True)
+class RunReport:
+    """A run as its journal records it.
+
+    `exit_code` is None if the run was killed or is still running. `phases` includes planned phases that never started.
+    `manual_abort_commands` has, for each route, an abort command that needs no files. `continued` is the run that this
+    one resumes. `search_status` has a line for each capacity search that an unfinished run has begun.
+    `is_saved_plan`: the run was started from a saved plan, which takes no --set.
+    `leader_note` says who leads etcd, if the run moved the leader and not back.
+    `verified_unix_s` is when `stressor cleanup` proved every host free of load, after a run that could not.
+    `has_finished`: the controller ended the run. A run that crashed has an exit code, but has not finished.
+    `cluster_facts` is None if the run did not record them.
+    """
+
+    run: str
+    cluster: str
+    suite: str
+    user: str
+    host: str
+    argv: tuple[str, ...]
+    reason: str
+    started_unix_s: float | None
+    stage: str
+    verdict: Verdict
+    exit_code: int | None
+    summary: str
+    next_command: str
+    is_truncated: bool
+    last_s: float | None
+    plan: PlanFact | None
+    steps: tuple[StepFact, ...]
+    phases: tuple[PhaseResult, ...]
+    stop: StopFact | None
+    warnings: tuple[BreachFact, ...]
+    proofs: tuple[ProofFact, ...]
+    guards: tuple[GuardFact, ...]
+    signals: tuple[SignalFact, ...]
+    cleanup: CleanupFact | None
+    recovery: RecoveryFact | None
+    manual_abort_commands: tuple[str, ...]
+    unknown_kinds: tuple[str, ...]
+    continued: ResumedRun | None
+    search_status: tuple[str, ...] = ()
+    is_saved_plan: bool = False
+    idle_fsyncs: tuple[IdleFsyncFact, ...] = ()
+    next_action: NextAction = NextAction.REPORT
+    leader_note: str = ""
+    verified_unix_s: float | None = None
+    has_finished: bool = False
+    health_checks: tuple[HealthFact, ...] = ()
+    cluster_facts: ClusterFacts | None = None
+
+    @property
+    def has_started_load(self) -> bool:
+        return any(not step.never_started for step in self.steps)
+
+    @property
+    def has_unproven_load(self) -> bool:
+        """Whether the run itself lacks the proof that its load is dead (I5)."""
+        is_proven = bool(self.proofs) and all(proof.proven for proof in self.proofs)
+        return self.exit_code == ExitCode.NOT_PROVEN_DEAD or (self.has_started_load and not is_proven)
+
+
+class Outcome(StrEnum):
+    """How a run ended. STOPPED_SAFELY and ABORTED both mean that every host is proven free of load."""
+
+    COMPLETED = "completed"
+    STOPPED_SAFELY = "stopped_safely"
+    ABORTED = "aborted"
+    ERROR = "error"
+    NOT_PROVEN_DEAD = "not_proven_dead"
+    UNFINISHED = "unfinished"
+    NO_LOAD = "no_load"
+
+
+@wire.names(optional=["evidence", "command", "note"])
+@dataclass(frozen=True, slots=True)
+class CapacityLine:
+    """One phase's answer in words. `detail` is the scope and the node's total, the limit, or why it is unknown.
+
+    In a capacity run, `evidence` is a search's confirmation or why it has no answer, and `command` enables a resource
+    that was not measured, or raises the ceiling of one that passed. `note` has context, such as etcd's idle fsync.
+    """
+
+    phase: str
+    resource: str
+    verdict: Verdict
+    amount: str
+    detail: str
+    evidence: str = ""
+    command: str = ""
+    note: str = ""
+
+
+@wire.names()
+@dataclass(frozen=True, slots=True)
+class ClusterLimit:
+    """The component that limited the searches of `phases`. Without any, it is the etcd disks that are slow at idle.
+
+    Only etcd's disk has times: the slowest member's mean fsync at the limit, the median member's without load, and the
+    median write without load.
+    """
+
+    component: str
+    phases: tuple[str, ...]
+    fsync_s: float | None = None
+    idle_fsync_s: float | None = None
+    idle_write_s: float | None = None
+    has_several_components: bool = False
+
+
+@wire.names(optional=["command", "change"])
+@dataclass(frozen=True, slots=True)
+class Fix:
+    """Something to fix. Either `problem` or `action` may be empty.
+
+    `command` carries out the action, and `change` is what that command changes in the phase.
+    """
+
+    phase: str
+    problem: str
+    action: str
+    command: str = ""
+    change: PhaseChange | None = None
+
+
+@wire.names(
+    renamed={"objective": "judged_objective", "request_limit": "objective"},
+    optional=[
+        "operator_stop",
+        "objective",
+        "request_limit",
+        "misses",
+        "soak",
+        "is_soak",
+        "is_capacity",
+        "limits",
+        "expected_misses",
+        "idle",
+        "safety",
+        "next_command",
+        "cluster_limit",
+        "health",
+        "first_limit",
+        "etcd_growth",
+        "stages",
+    ],
+)
+@dataclass(frozen=True, slots=True)
+class Headline:
+    """The answer that a report starts with. `sentences` say how a run ended that did not complete.
+
+    `objective` says what the probe's requests were judged by. `request_limit` is only for JSON, and also covers the
+    phases in which it merely says which requests are slow. `misses` are a few sentences on the failed and slow
+    requests of all phases. `soak` has each soak's load, windows, parts and events. `is_soak`: all phases are soaks.
+    `health` says how the operator's services answered. `first_limit` is `cluster_limit` in words, and precedes the
+    answers. `etcd_growth` says how to get back the space by which etcd's database has grown. `stages` are those
+    of the staged soaks.
+
+    The other fields are set only in a capacity run. `limits` say what ended each search, and `expected_misses` counts
+    the misses that the searches caused on purpose, which `misses` leaves out. Its `bottleneck` is `first_limit`.
+    """
+
+    outcome: Outcome
+    title: str
+    sentences: tuple[str, ...] = ()
+    capacities: tuple[CapacityLine, ...] = ()
+    bottleneck: str = ""
+    fixes: tuple[Fix, ...] = ()
+    operator_stop: OperatorStop | None = None
+    objective: str = ""
+    misses: tuple[str, ...] = ()
+    soak: tuple[str, ...] = ()
+    is_soak: bool = False
+    is_capacity: bool = False
+    limits: tuple[str, ...] = ()
+    expected_misses: str = ""
+    idle: str = ""
+    safety: str = ""
+    next_command: str = ""
+    cluster_limit: ClusterLimit | None = None
+    request_limit: str = ""
+    health: str = ""
+    first_limit: str = ""
+    etcd_growth: str = ""
+    stages: tuple[SoakStage, ...] = ()
+
+    @property
+    def heading(self) -> str:
+        """The title as reports show it. A soak's title, and that of a stopped run, stand alone."""
+        if self.outcome is Outcome.COMPLETED and not self.is_soak:
+            return f"Result: {self.title.lower()}"
+        return self.title

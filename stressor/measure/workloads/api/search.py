@@ -1,0 +1,75 @@
+"""The capacity search of the `api` workload, whose generator ends at a low rate."""
+
+from dataclasses import replace
+from typing import cast
+
+from stressor.base.common.results import PhaseResult
+from stressor.base.common.search_results import SearchLimit
+from stressor.base.common.text import format_name_list
+from stressor.base.model import Comparison, LoadLimit, Objective
+from stressor.measure.workloads.api import rates, spec
+from stressor.measure.workloads.api.step_stats import API_SERVED_TOPIC
+from stressor.measure.workloads.base import api_rate
+from stressor.measure.workloads.base.analysis import PhaseEvidence
+from stressor.measure.workloads.base.api_answer import add_write_rates
+from stressor.measure.workloads.base.search_result import set_node
+from stressor.measure.workloads.base.search_spec import SearchSpec
+from stressor.measure.workloads.base.spec import Params
+
+
+def build_limits(params: Params, objective: Objective) -> tuple[LoadLimit, ...]:
+    """Each client sends one request at a time, so a slow server lowers the rate. That is a miss, not a shortfall."""
+    blocked = LoadLimit(
+        rates.BLOCKED_RATIO_METRIC,
+        "requests not sent while the clients waited for answers",
+        Comparison.ABOVE,
+        api_rate.MAX_ERROR_RATIO,
+    )
+    return (*api_rate.build_request_limits(objective, has_writes=spec.get_write_percent(params) > 0), blocked)
+
+
+def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
+    """Add the scope. At the generator's cap no higher ceiling can be set, so the generator ended the search."""
+    write_percent = spec.get_write_percent(cast(Params, phase.steps[0].params))
+    result = add_write_rates(phase, result, write_percent * len(phase.steps[0].nodes))
+    if _is_through_endpoint(phase):
+        result = set_node(result, "")
+    assert phase.ramp is not None
+    assert result.capacity is not None
+    assert result.capacity.search is not None
+    writes = api_rate.describe_writes(write_percent)
+    capacity = replace(result.capacity, scope=f"{_describe_target(phase)}, {writes}")
+    summary = result.capacity.search
+    if summary.ended_by is SearchLimit.CEILING and phase.ramp.levels[-1].value >= spec.MAX_RATE_PER_S:
+        capacity = replace(
+            capacity,
+            limited_by=f"stressor itself sends at most {spec.MAX_RATE_PER_S} requests/s",
+            search=replace(summary, ended_by=SearchLimit.GENERATOR),
+        )
+    return replace(result, capacity=capacity)
+
+
+def _is_through_endpoint(phase: PhaseEvidence) -> bool:
+    facts = [fact for step in phase.steps for fact in step.get_facts(API_SERVED_TOPIC)]
+    return phase.workers_only or any(fact.get("through_endpoint") for fact in facts)
+
+
+def _describe_target(phase: PhaseEvidence) -> str:
+    nodes = phase.steps[0].nodes
+    if _is_through_endpoint(phase):
+        return "through the API endpoint" if len(nodes) == 1 else "per API server, through the API endpoint"
+    return f"on {nodes[0]}" if len(nodes) == 1 else f"on each of {format_name_list(nodes)}"
+
+
+SEARCH = SearchSpec(
+    resource=api_rate.RESOURCE,
+    measurement=api_rate.MEASUREMENT,
+    start=api_rate.START_PER_S,
+    ceiling=spec.MAX_RATE_PER_S,
+    has_large_rises=True,
+    build_limits=build_limits,
+    achieved_metric=api_rate.OFFERED,
+    is_rate=True,
+    is_write_rate=lambda params: spec.get_write_percent(params) > 0,
+    complete_result=complete_result,
+)

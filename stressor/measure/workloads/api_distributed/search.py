@@ -1,0 +1,120 @@
+"""The capacity search of the `api_distributed` workload. The pods of one node share each level equally."""
+
+from dataclasses import replace
+from typing import cast
+
+from stressor.base.common.results import PhaseResult
+from stressor.base.common.search_results import SearchLimit, TrialOutcome
+from stressor.base.model import Comparison, LoadLimit, Objective, Verdict
+from stressor.engine.controller.capacity.trial import MIN_HELD_SHARE
+from stressor.measure.workloads.api_distributed import budget, parse, spec
+from stressor.measure.workloads.base import api_rate
+from stressor.measure.workloads.base.analysis import PhaseEvidence
+from stressor.measure.workloads.base.api_answer import add_write_rates
+from stressor.measure.workloads.base.search_result import (
+    BELOW_LOWEST_LEVEL,
+    find_limit_trial,
+    list_confirmations,
+    set_node,
+    set_scope,
+    withdraw_answer,
+)
+from stressor.measure.workloads.base.search_spec import SearchSpec
+from stressor.measure.workloads.base.spec import Params
+
+
+def build_limits(params: Params, objective: Objective) -> tuple[LoadLimit, ...]:
+    """Slow reads are a miss too. They can use up the pod's requests in flight, which would look like a shortfall."""
+    reads = LoadLimit(parse.READ_P99, "the load's read p99", Comparison.ABOVE, objective.within_s)
+    return (*api_rate.build_request_limits(objective, has_writes=spec.get_write_percent(params) > 0), reads)
+
+
+def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
+    """Name the API servers in the scope, instead of the generator's node."""
+    params = cast(Params, phase.steps[0].params)
+    target = f"on {params.get(spec.SERVER_NAMES) or ', '.join(spec.list_servers(params))}"
+    node = str(params.get(spec.SERVER_NAMES, ""))
+    if len(spec.list_servers(params)) > 1:
+        target, node = f"{target} together", ""
+    scope = f"{target}, {api_rate.describe_writes(spec.get_write_percent(params))}"
+    result = set_node(set_scope(result, scope), node)
+    result = add_write_rates(phase, result, spec.get_write_percent(params))
+    if late_start := _describe_late_start(phase):
+        return withdraw_answer(result, late_start)
+    result = _drop_staggered_throughput(phase, result)
+    if _is_generator_terminated(phase):
+        return _blame_generator(result)
+    return result
+
+
+def _drop_staggered_throughput(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
+    """Pods that ran together for under half of a short trial do not show that the server reached their sum (I12)."""
+    assert result.capacity is not None
+    assert result.capacity.search is not None
+    held_by_step_s = {trial.step: trial.held_s for trial in phase.trials if trial.is_good}
+    for step in phase.steps:
+        spread_s = max((load.metrics.get(parse.START_SPREAD, 0.0) for load in step.results), default=0.0)
+        if step.index in held_by_step_s and spread_s > held_by_step_s[step.index] / 2:
+            summary = replace(result.capacity.search, reached_before=None, reached_after=None)
+            return replace(result, capacity=replace(result.capacity, search=summary))
+    return result
+
+
+def _describe_late_start(phase: PhaseEvidence) -> str:
+    """The pods' rates add up only while all of them run. Otherwise the server never had the confirmed load (I12)."""
+    results_by_step = {step.index: step.results for step in phase.steps}
+    for trial in list_confirmations(phase):
+        if trial.step is None:
+            continue
+        allowed_s = (1 - MIN_HELD_SHARE) * trial.held_s
+        for result in results_by_step.get(trial.step, ()):
+            spread_s = result.metrics.get(parse.START_SPREAD)
+            if spread_s is not None and spread_s > allowed_s:
+                return (
+                    f"the generator's pods started {spread_s:.0f} s apart (limit {allowed_s:.0f} s):"
+                    " lower `pods`, or raise `hold`"
+                )
+    return ""
+
+
+def _is_generator_terminated(phase: PhaseEvidence) -> bool:
+    """Return whether only the generator's OOM kill or eviction ended the search.
+
+    A generator also grows when the API is slow, but then writes miss.
+    """
+    trial = find_limit_trial(phase)
+    if trial is None or trial.outcome is not TrialOutcome.MARGIN or trial.missed or trial.margin_signal:
+        return False
+    results = [result for step in phase.steps if step.index == trial.step for result in step.results]
+    return any(result.termination for result in results)
+
+
+def _blame_generator(result: PhaseResult) -> PhaseResult:
+    """The controller treated the level as a margin, so that it was not repeated. It says nothing about the API."""
+    capacity = result.capacity
+    assert capacity is not None
+    assert capacity.search is not None
+    if capacity.carried is not None:
+        summary = replace(capacity.search, ended_by=SearchLimit.GENERATOR, component="")
+        return replace(result, capacity=replace(capacity, exceeded=None, search=summary))
+    if any(finding.code == BELOW_LOWEST_LEVEL for finding in result.findings):
+        return replace(result, verdict=Verdict.UNKNOWN, bottleneck="", findings=(), reasons=(result.bottleneck,))
+    return result
+
+
+SEARCH = SearchSpec(
+    resource=api_rate.RESOURCE,
+    measurement=api_rate.MEASUREMENT,
+    start=api_rate.START_PER_S,
+    ceiling=spec.DEFAULT_CEILING_PER_S,
+    # The bound on its backlog keeps a level above the limit from building a queue.
+    skipped_rises=3,
+    has_large_rises=True,
+    build_limits=build_limits,
+    achieved_metric=api_rate.OFFERED,
+    is_rate=True,
+    is_write_rate=lambda params: spec.get_write_percent(params) > 0,
+    backlog_metric=parse.MEAN_LATENCY,
+    compute_default_budget=budget.compute_default_budget,
+    complete_result=complete_result,
+)

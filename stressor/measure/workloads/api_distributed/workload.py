@@ -1,0 +1,38 @@
+"""The definition of the `api_distributed` workload."""
+
+from stressor.engine.controller.traits import KindTraits, LoadOrigin
+from stressor.measure.workloads.api_distributed import addresses, analysis, budget, parse, planning, search, spec
+from stressor.measure.workloads.base.workload import Workload
+
+WORKLOAD = Workload(
+    kind=spec.KIND,
+    tools=("vegeta",),
+    defaults=spec.DEFAULTS,
+    validate_params=spec.validate_params,
+    get_requirements=spec.get_requirements,
+    build_command=spec.build_command,
+    parse_result=parse.parse_result,
+    add_up_pods=parse.add_up_pods,
+    traits=KindTraits(origin=LoadOrigin.PODS),
+    touches_storage=False,
+    writes_to_etcd=False,  # With `writes`, its requirements say that it does.
+    startup_allowance_s=spec.STARTUP_ALLOWANCE_S,
+    complete_params=planning.add_servers,
+    needs_addresses=planning.has_shared_servers,
+    choose_addresses=addresses.choose_pod_addresses,
+    planned_params=spec.ADDRESS_PARAMS,
+    scale=spec.SCALE,
+    search=search.SEARCH,
+    complete_search=planning.add_search_server,
+    fit_to_etcd_space=budget.fit_to_etcd_space,
+    build_fallback_phase=budget.build_fallback_phase,
+    validate_plan=planning.validate_plan,
+    describe_step=planning.describe_step,
+    describe_risks=planning.describe_risks,
+    list_objects=planning.list_objects,
+    has_generator_pods=True,
+    evaluate=analysis.evaluate_phase,
+    gains_from_time=True,
+    param_advice={"api-load-generator-limit": ("pods", 2.0), "api-distributed-saturated": ("connections", 2.0)},
+    deciding_measurements=("requests_answered_per_s", "client_(read|write)_p50_s"),
+)

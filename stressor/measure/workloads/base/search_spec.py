@@ -1,0 +1,52 @@
+"""What a kind of load declares so that a capacity search can use it."""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+
+from stressor.base.common.results import PhaseResult
+from stressor.base.model import Gate, LoadLimit, Objective, ParamValue
+from stressor.measure.workloads.base.analysis import PhaseEvidence
+from stressor.measure.workloads.base.limiting_component import LimitingComponent
+from stressor.measure.workloads.base.scaling import LoadScale, UsableResources
+from stressor.measure.workloads.base.spec import Params
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SearchSpec:
+    """The search varies the parameter of the kind's `scale`. `start` and `ceiling` are the defaults of its `ramp`."""
+
+    resource: str
+    """The name of the answer in reports, such as "API rate"."""
+    measurement: str
+    """The name of the answer in the history. It ends in the unit."""
+    start: ParamValue | None
+    """None: the search fills the node up to the ceiling. After a miss, its levels are quarters of that."""
+    ceiling: ParamValue
+    skipped_rises: int = 0
+    """Without a written `from`, the search begins this many rises above `start`. It can still go as low."""
+    has_large_rises: bool = False
+    """Whether too much of this load does no harm that outlasts it, so that the search may rise faster."""
+    is_self_paced: bool = False
+    """Becomes `SearchRules.is_self_paced`. The lower levels of such a fill are close together, instead of quarters."""
+    scale: LoadScale | None = None
+    """Replaces the kind's scale when the levels are built, so that a written level keeps its load."""
+    fit_params: Callable[[Params, Sequence[UsableResources]], Params] = lambda params, nodes: {}
+    """Returns the parameters that planning sets from the size of the phase's nodes, the same for all levels."""
+    build_limits: Callable[[Params, Objective], tuple[LoadLimit, ...]] = lambda params, objective: ()
+    """Returns what the load itself must meet, besides the objective."""
+    achieved_metric: str = ""
+    """The metric of a node's result that gives the load's real size. The answer is never above it."""
+    is_rate: bool = False
+    """Whether the answer also gives the throughput before and after its confirmation."""
+    backlog_metric: str = ""
+    """The metric that gives the load's mean latency, if the load obeys `controller.capacity.backlog`."""
+    margins: tuple[Gate, ...] = ()
+    """Safety margins besides those of every search."""
+    compute_default_budget: Callable[[Params], float | None] = lambda params: None
+    """Returns the `load_budget` of a search that planning gave none."""
+    is_write_rate: Callable[[Params], bool] = lambda params: False
+    """Returns whether the load is a rate of requests of which some wait for etcd's commits."""
+    find_component: Callable[[PhaseEvidence], LimitingComponent] = lambda phase: LimitingComponent()
+    """Returns the limit that the load's own results show. It is named before those that the signals show."""
+    complete_result: Callable[[PhaseEvidence, PhaseResult], PhaseResult] = lambda phase, result: result
+    """Adds what only this kind knows, such as the answer's scope. The result may have no answer."""

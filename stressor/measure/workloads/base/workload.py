@@ -1,0 +1,165 @@
+"""The definition of a workload kind: everything that plan, run, report and regression detection know about it."""
+
+import re
+from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import dataclass, field
+
+from stressor.access.kube.job import LoadRequirements
+from stressor.access.kube.model import NodeFacts
+from stressor.base.common.results import PhaseResult
+from stressor.base.model import Gate, Inventory, LoadResult, Phase, Plan, Step, StepPart
+from stressor.base.stats.changepoint import WorseDirection
+from stressor.engine.controller.traits import KindTraits
+from stressor.measure.workloads.base.analysis import PhaseEvidence, evaluate_load_only_phase
+from stressor.measure.workloads.base.evidence_gaps import EvidenceGap, PlannedEvidence
+from stressor.measure.workloads.base.paced_pods import PodPacing
+from stressor.measure.workloads.base.process_costs import CostPlan
+from stressor.measure.workloads.base.scaling import LoadScale
+from stressor.measure.workloads.base.search_spec import SearchSpec
+from stressor.measure.workloads.base.spec import ParamError, Params
+
+HasCertificate = Callable[[str, str], bool]
+"""Whether the certificate of a host's API server names an address. Raises ConfigError or KubeError if unknown."""
+
+
+@dataclass(frozen=True, slots=True)
+class PodTotals:
+    """The metrics of all pods of one Job, and facts for the journal by topic."""
+
+    metrics: Mapping[str, float]
+    facts: Mapping[str, Mapping[str, object]]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Workload:
+    """A kind of load. Its functions may raise ValueError for parameters that `validate_params` rejects."""
+
+    kind: str
+    """The value of `kind` in a phase file."""
+    defaults: Params
+    validate_params: Callable[[Params], tuple[ParamError, ...]]
+    """Returns the errors in a step's merged parameters."""
+    get_requirements: Callable[[Params], LoadRequirements]
+    build_command: Callable[[Params, float], tuple[str, ...]]
+    """Returns the tool's command line for that many seconds of load. Load without a pod needs a driver in `run`."""
+    parse_result: Callable[[str, int | None, float, str], LoadResult]
+    """Takes the tool's output and exit code, the requested seconds and the node."""
+    add_up_pods: Callable[[Collection[LoadResult]], PodTotals] | None = None
+    """Without it, a Job with several pods reports only how many passed."""
+    has_silent_pods: bool = False
+    """Whether a pod that exits with 0 has printed nothing, so that its log is not read."""
+    pacing: PodPacing | None = None
+    """Judges pods that are created one after another. It goes with `schedule_pods` in the traits."""
+    choose_fill_pacing: Callable[[Params], PodPacing | None] = lambda params: None
+    """Returns what takes the place of `pacing` in a step that is a fill."""
+
+    # Safety. These have no default, so that a new kind cannot leave one out.
+    traits: KindTraits
+    """What the controller knows about the kind."""
+    touches_storage: bool
+    """Whether it writes to storage on purpose, so that storage isolation must be proven."""
+    writes_to_etcd: bool
+    """Whether every step writes to the cluster's etcd on purpose, directly or through the API."""
+
+    # Planning
+    gates: tuple[Gate, ...] = ()
+    """Gates in addition to the safety gates."""
+    judges_written_objective: Callable[[Params], bool] = lambda params: False
+    """Whether a phase with an `objective` must meet it, even if it is neither a soak nor a capacity search."""
+    has_few_writes: Callable[[Params], bool] = lambda params: False
+    """Whether these parameters make the load so slow that `writes_to_etcd` does not apply."""
+    reduce_writes: Callable[[Params], Params | None] = lambda params: None
+    """Returns parameters with few writes, if the phase still measures something where writes are not allowed."""
+    needs_node_memory: bool = False
+    """Whether it may use up a node's memory, so that preflight's summary includes the kubelet's settings."""
+    measures_etcd_fsyncs: bool = False
+    """Whether its result comes from etcd's metrics, so that in workers-only mode it needs a bystander's etcd."""
+    startup_allowance_s: float = 0.0
+    """The extra deadline, beyond warm-up and hold, if pods start one by one."""
+    divide_load: Callable[[Params, int], Params] | None = None
+    """Divides one node's load among that many nodes, for `turns`. Raises ValueError if it does not divide."""
+    needs_addresses: Callable[[Phase], bool] = lambda phase: False
+    choose_addresses: Callable[[Phase, Inventory, Mapping[str, NodeFacts], HasCertificate], Phase | str] = (
+        lambda phase, inventory, nodes, has_certificate: phase
+    )
+    """Return the phase with the API server addresses that its pods use, or the reason why there is none."""
+    planned_params: tuple[str, ...] = ()
+    """Parameters that planning may add to a phase, and that `validate_params` refuses in a phase file."""
+    complete_params: Callable[[Params, Inventory], Params] = lambda params, inventory: params
+    """Adds the parameters whose default comes from the inventory."""
+    plan_parts: Callable[[Step, Inventory], tuple[StepPart, ...]] = lambda step, inventory: ()
+    """Returns the load of other kinds that runs during a step."""
+    scale: LoadScale | None = None
+    """The parameter that a `ramp` varies."""
+    fill_scale: LoadScale | None = None
+    """The size of a fill, if that is another parameter."""
+    search: SearchSpec | None = None
+    """Lets a capacity search vary that parameter."""
+    complete_search: Callable[[Phase, Inventory], Phase] = lambda phase, inventory: phase
+    """Adds the parameters of a capacity search whose default comes from the inventory."""
+    fit_to_etcd_space: Callable[[Phase, int, int], Phase | None] | None = None
+    """Limits a search's writes, given the size and the quota of etcd's database in bytes. None: no level fits."""
+    build_fallback_phase: Callable[[Phase], Phase] | None = None
+    """Returns the same search with requests from this machine, for an optional phase that cannot run as written."""
+    validate_plan: Callable[[Plan, Inventory], Iterable[str]] = lambda plan, inventory: ()
+    """Returns the reasons why this kind's steps cannot run, without contacting the cluster."""
+    find_evidence_gaps: Callable[[PlannedEvidence], Iterable[EvidenceGap]] = lambda planned: ()
+    """Returns the reasons why `evaluate` could never reach a verdict, each with its remedy."""
+    describe_step: Callable[[Step], Iterable[str]] = lambda step: ()
+    """Returns additional lines for a step in `stressor plan`."""
+    describe_risks: Callable[[Step], Iterable[str]] = lambda step: ()
+    """Returns CAUTION lines for the short plan, which `run` also prints."""
+    list_objects: Callable[[Step], Iterable[str]] = lambda step: ()
+    """Describes the objects that a step creates in the run's namespace, other than Jobs."""
+
+    # Analysis
+    evaluate: Callable[[PhaseEvidence], PhaseResult] = evaluate_load_only_phase
+    """A pure function of the journal. Its result is the phase's section in every report format."""
+    evaluates_api_recovery: Callable[[PhaseEvidence], bool] = lambda phase: False
+    """Whether `evaluate` covers the return of API latency to its baseline. If not, that is appended to the result."""
+    plan_costs: Callable[[Params], CostPlan | None] = lambda params: None
+    """Returns whose CPU time, memory and CPU profile the run records during a step."""
+    needs_verb_latencies: bool = False
+    """Whether the run records the API servers' latency by verb during its steps."""
+    measures_pod_startup: bool = False
+    """Whether the run watches its pods start, which needs a permission. Its charts show start-up times."""
+    has_bottleneck_only_on_failure: bool = False
+    """Whether a phase that passed names a cost that every cluster has, such as its overlay."""
+    has_generator_pods: bool = False
+    """Whether a search can send more API requests with more `pods`."""
+    gains_from_time: bool = False
+    """Whether more samples narrow its intervals, so that an inconclusive result advises measuring for longer."""
+    param_advice: Mapping[str, tuple[str, float]] = field(default_factory=dict)
+    """By finding code: the parameter that the report's command changes, and the factor to change it by."""
+
+    # History and regression detection
+    deciding_measurements: tuple[str, ...] = ()
+    """Regular expressions for the whole names of the few measurements that can be a regression. The others are
+    context. A capacity always decides, and need not be listed."""
+    worse_directions: Mapping[str, WorseDirection] = field(default_factory=dict)
+    """By a regular expression for the end of a measurement's name. Needed only where the unit misleads."""
+    tools: tuple[str, ...] = ()
+    """The load image's tools that it runs. Another version of one starts new series."""
+    replaced_measurements: Mapping[str, str] = field(default_factory=dict)
+    """Deciding measurements that are context while the steadier one that each maps to is measured. Both are regular
+    expressions for a whole name."""
+    merges_steps: bool = False
+    """Whether measurements do not name their step: if one step is invalid, another's would take its place."""
+
+    def has_etcd_writes(self, params: Params) -> bool:
+        """Return whether a step with these parameters writes to the cluster's etcd on purpose."""
+        if self.has_few_writes(params):
+            return False
+        return self.writes_to_etcd or self.get_requirements(params).writes_api
+
+    def is_deciding(self, name: str, measured: Collection[str] = ()) -> bool:
+        """Return whether a measurement can be a regression. `measured` names the phase's others that have a value."""
+        for coarse, fine in self.replaced_measurements.items():
+            if re.fullmatch(coarse, name) and any(re.fullmatch(fine, other) for other in measured):
+                return False
+        return any(re.fullmatch(pattern, name) for pattern in self.deciding_measurements)
+
+    @property
+    def is_soak(self) -> bool:
+        """A soak starts only if the inventory declares its bystanders. Its memory use is monitored."""
+        return self.traits.is_soak

@@ -1,0 +1,35 @@
+"""The definition of the `cpu` workload."""
+
+from stressor.engine.controller.traits import KindTraits, LoadOrigin
+from stressor.measure.workloads.base.workload import Workload
+from stressor.measure.workloads.cpu import analysis, planning, search, spec
+
+# No gate on CPU pressure, which alone says little: a throttled pod shows 58 % on a healthy node.
+WORKLOAD = Workload(
+    kind=spec.KIND,
+    tools=("stress-ng",),
+    defaults=spec.DEFAULTS,
+    validate_params=spec.validate_params,
+    get_requirements=spec.get_requirements,
+    build_command=spec.build_command,
+    parse_result=spec.parse_busy_cores,
+    traits=KindTraits(origin=LoadOrigin.PODS),
+    touches_storage=False,
+    writes_to_etcd=False,
+    scale=spec.SCALE,
+    search=search.SEARCH,
+    validate_plan=search.validate_plan,
+    describe_risks=search.describe_risks,
+    divide_load=spec.divide_workers,
+    find_evidence_gaps=planning.find_evidence_gaps,
+    evaluate=analysis.evaluate_cpu_phase,
+    gains_from_time=True,
+    evaluates_api_recovery=analysis.is_ramp,
+    needs_verb_latencies=True,
+    deciding_measurements=(
+        r"(at .+|first level): (probe_\w+|apiserver_readyz)_p50_s",
+        "knee_cores",
+        r"load_on_\w+_p50_s",
+        r"(leader|follower|spread)_against_\w+_ratio",
+    ),
+)

@@ -1,0 +1,218 @@
+"""Collect memory facts from the nodes before, during and after a step.
+
+The facts go to the journal for later analysis. Each query has a thread and a deadline, and a failure is recorded as
+such. The phase's `MemoryPoller` also gets what the queries find.
+"""
+
+import threading
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from functools import partial
+
+from stressor.access.kube.model import EventFacts, Kube
+from stressor.access.ssh.base import Remote
+from stressor.base.common.clock import Clock
+from stressor.base.common.framing import join_scripts, parse_facts
+from stressor.base.errors import KubeError
+from stressor.base.model import Host, Ramp, Step
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller import events as ev
+from stressor.engine.controller.state import LOAD_STAGES, RunState, Stage
+from stressor.engine.journal.writer import encode_value
+from stressor.measure.workloads.base.collector_threads import start_collector
+from stressor.measure.workloads.base.driver import FactRecorder, RunObserver
+from stressor.measure.workloads.base.workload import Workload
+from stressor.measure.workloads.memory import parse, spec
+from stressor.measure.workloads.memory.client import API_DEADLINE_S, fetch_nodes, run_script
+from stressor.measure.workloads.memory.parse import EVENTS_TOPIC, LOAD_TOPIC, NODE_TOPIC, SETUP_TOPIC, CollectionPoint
+from stressor.measure.workloads.memory.poller import MemoryPoller
+from stressor.measure.workloads.memory.watch import MemoryWatch
+from stressor.safety.kubelet import audit
+from stressor.safety.kubelet import parse as kubelet_parse
+from stressor.safety.kubelet.audit import SettingSeverity
+
+MAX_EVENTS = 50
+"""Per step in the journal. More add no information."""
+
+
+@dataclass(slots=True)
+class MemoryCollector:
+    """Collects memory facts for one run. `hostname` returns the hostname label of a host's node."""
+
+    hosts: Mapping[str, Host]
+    hostname: Callable[[str], str]
+    kube: Kube
+    connect: Callable[[Host], Remote]
+    record_fact: FactRecorder
+    get_workload: Callable[[str], Workload]
+    clock: Clock
+    events: ev.EventQueue
+    _done: set[tuple[int, CollectionPoint]] = field(default_factory=set, init=False)
+    _events: dict[int, Mapping[str, int]] = field(default_factory=dict, init=False)
+    _pollers: dict[str, MemoryPoller] = field(default_factory=dict, init=False)
+    _prepared_step: int | None = field(default=None, init=False)
+    _remotes: dict[str, Remote] = field(default_factory=dict, init=False)
+
+    def wrap_observer(self, watch: RunObserver) -> RunObserver:
+        """Wrap `watch` to start the queries that are due. They run in threads, so the controller never blocks."""
+
+        def observe_event(state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
+            if state.stage not in LOAD_STAGES:
+                for poller in self._pollers.values():
+                    poller.stop_polls()
+            self._update_logins(state)
+            when = self.get_due_point(state, event.at_s)
+            if when is not None and (state.step.index, when) not in self._done:
+                self._done.add((state.step.index, when))
+                if when is CollectionPoint.BEFORE:
+                    self._start_polls(state.step, state.plan.ramps.get(state.step.phase))
+                self._start_queries(state.step, when, is_stopped=state.stop is not None)
+            watch(state, event, effects)
+
+        return observe_event
+
+    def _update_logins(self, state: RunState) -> None:
+        """Log in before a step, and stay logged in.
+
+        After a slow login, the first reading would come too late to count. A node without memory may allow no login.
+        """
+        if state.stage is Stage.ENDED or (state.stage is Stage.STARTING and state.step.kind != spec.KIND):
+            while self._remotes:
+                _, remote = self._remotes.popitem()
+                # Closing waits for ssh and removes files. A hung disk must not stall the gates and heartbeats.
+                start_collector(remote.close, "memory-logout")
+        if state.stage not in (Stage.BASELINE, Stage.COOLING):
+            return
+        for step in (state.step,) if state.stage is Stage.BASELINE else state.upcoming_steps:
+            if step.kind == spec.KIND and step.index != self._prepared_step:
+                self._prepared_step = step.index
+                for name in step.nodes:
+                    start_collector(partial(self._log_in, name), "memory-login")
+
+    def _log_in(self, name: str) -> None:
+        run_script(self._get_remote(name), ("true",))
+
+    def _get_remote(self, name: str) -> Remote:
+        """A Remote connects at its first use, so one that loses a race here holds nothing."""
+        return self._remotes.get(name) or self._remotes.setdefault(name, self.connect(self.hosts[name]))
+
+    def get_due_point(self, state: RunState, at_s: float) -> CollectionPoint | None:
+        """Return the collection point that is due, if any."""
+        # A soak has its own polls. Other kinds do not fill memory, and their measurements should not be disturbed.
+        if state.step.kind != spec.KIND:
+            return None
+        if state.stage is Stage.STARTING:
+            return CollectionPoint.BEFORE
+        if state.stage is Stage.PROVING:
+            return CollectionPoint.AFTER
+        # A node that runs out of memory may stop the run. Its victims are read only after the kill.
+        if state.stage is Stage.CLEANING and (state.step.index, CollectionPoint.BEFORE) in self._done:
+            return CollectionPoint.AFTER
+        half_s = state.step.warm_up_s + state.step.hold_s / 2
+        if state.stage is Stage.LOADING and at_s - state.stage_since_s >= half_s:
+            return CollectionPoint.HELD
+        return None
+
+    def _start_polls(self, step: Step, ramp: Ramp | None) -> None:
+        if step.phase not in self._pollers:
+            self._pollers[step.phase] = MemoryPoller(
+                ramp=ramp,
+                watch=MemoryWatch(step.nodes),
+                fetch_nodes=partial(fetch_nodes, self.kube, self.hostname, step.nodes),
+                get_remote=self._get_remote,
+                clock=self.clock,
+                events=self.events,
+            )
+        self._pollers[step.phase].start_polls(step)
+
+    def _start_queries(self, step: Step, when: CollectionPoint, *, is_stopped: bool) -> None:
+        poller = None if is_stopped else self._pollers.get(step.phase)
+        # After a stop, the API may be overloaded, so it is spared the lists.
+        queries = [] if is_stopped else [partial(self.collect_from_api, step, when)]
+        for name in step.nodes:
+            queries.append(partial(self.collect_from_host, step, when, self.hosts[name]))
+        finished = threading.Semaphore(0)
+
+        def run_query(query: Callable[[], None]) -> None:
+            query()
+            if poller is not None:
+                poller.report_faults(step)
+            # Not released after an error: the controller then gets no final check, and ends the ramp (I11).
+            finished.release()
+
+        for query in queries:
+            start_collector(partial(run_query, query), f"memory-{when}")
+        if when is CollectionPoint.AFTER and poller is not None:
+            start_collector(partial(poller.report_final_check, step, finished, len(queries)), "memory-check")
+
+    def collect_from_api(self, step: Step, when: CollectionPoint) -> None:
+        """Record every node's conditions, and new events."""
+        if when is CollectionPoint.BEFORE:
+            held_bytes = self.get_workload(step.kind).get_requirements(step.params).held_bytes
+            self.record_fact(step.index, LOAD_TOPIC, {"held_bytes": held_bytes})
+        try:
+            nodes = fetch_nodes(self.kube, self.hostname, step.nodes)
+            if poller := self._pollers.get(step.phase):
+                poller.add_nodes(when, nodes)
+            for name, node in nodes.items():
+                conditions = {"ready": node.ready, "memory_pressure": node.memory_pressure}
+                self.record_fact(step.index, NODE_TOPIC, {"when": when, "node": name, **conditions})
+            if when is not CollectionPoint.HELD:
+                self._collect_events(step, when, {node.name: name for name, node in nodes.items()})
+        except KubeError as error:
+            self.record_fact(step.index, EVENTS_TOPIC, {"when": when, "found": None, "problem": str(error)})
+
+    def _collect_events(self, step: Step, when: CollectionPoint, hosts_by_node: Mapping[str, str]) -> None:
+        """Events last an hour, so only those since the start of the step count."""
+        events = self.kube.list_node_events(deadline_s=API_DEADLINE_S)
+        if poller := self._pollers.get(step.phase):
+            poller.watch.add_events(when, events, hosts_by_node)
+        if when is CollectionPoint.BEFORE:
+            self._events[step.index] = {event.uid: event.count for event in events}
+        elif step.index in self._events:
+            before = self._events[step.index]
+            # An event that names no known node may be from a loaded one, so it counts (I11).
+            other_nodes = {node for node, host in hosts_by_node.items() if host not in step.nodes}
+            new = []
+            for event in events:
+                if event.count > before.get(event.uid, 0) and event.node not in other_nodes:
+                    new.append(_encode_event(event))
+            self.record_fact(step.index, EVENTS_TOPIC, {"when": when, "found": new[:MAX_EVENTS]})
+
+    def collect_from_host(self, step: Step, when: CollectionPoint, host: Host) -> None:
+        """Record the kernel's memory state and, before the load, the kubelet's configuration."""
+        is_first = when is CollectionPoint.BEFORE
+        argv = join_scripts(
+            (parse.build_memory_command(), *((kubelet_parse.build_node_config_command(),) if is_first else ()))
+        )
+        text = run_script(self._get_remote(host.name), argv)
+        memory = parse.parse_script_output(text)
+        if memory is not None and (poller := self._pollers.get(step.phase)):
+            poller.watch.add_host_memory(when, host.name, memory)
+        self.record_fact(step.index, NODE_TOPIC, {"when": when, "node": host.name, **_encode_memory(memory)})
+        if is_first:
+            for finding in _audit_kubelet(text):
+                self.record_fact(step.index, SETUP_TOPIC, {"node": host.name, **finding})
+
+
+def _encode_memory(memory: parse.HostMemory | None) -> Mapping[str, object]:
+    if memory is None:
+        return {"problem": "the host did not respond"}
+    record = encode_value(memory)
+    return record if isinstance(record, dict) else {}
+
+
+def _audit_kubelet(text: str) -> tuple[Mapping[str, object], ...]:
+    """Return the findings on memory eviction, and any serious ones."""
+    facts = parse_facts(kubelet_parse.SCRIPT_NAME, text)
+    findings = () if facts is None else audit.audit_node_config(kubelet_parse.parse_node_config(facts))
+    return tuple(
+        {"severity": finding.severity, "setting": finding.setting, "reason": finding.reason, "fix": finding.fix}
+        for finding in findings
+        if finding.severity is SettingSeverity.SERIOUS or finding.setting == "kubelet" or finding.is_memory_threshold
+    )
+
+
+def _encode_event(event: EventFacts) -> Mapping[str, object]:
+    name = "/".join(filter(None, (event.namespace, event.name)))
+    return {"reason": event.reason, "name": name, "message": event.message, "count": event.count}

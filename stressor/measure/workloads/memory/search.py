@@ -1,0 +1,56 @@
+"""The capacity search of a node's memory: how much a pod can hold without an OOM kill, eviction or MemoryPressure."""
+
+import math
+from dataclasses import replace
+
+from stressor.base.common.results import PhaseResult
+from stressor.base.model import Comparison, LoadLimit, Verdict
+from stressor.measure.workloads.base.analysis import PhaseEvidence, sort_findings
+from stressor.measure.workloads.base.search_result import withdraw_answer
+from stressor.measure.workloads.base.search_spec import SearchSpec
+from stressor.measure.workloads.base.spec import Params
+from stressor.measure.workloads.memory import analysis, spec
+
+BYTES_PER_FILL_WORKER = 32 * 2**30
+"""One worker fills this in about a minute. Few machines have less than one core for this much memory."""
+MAX_FILL_WORKERS = 4
+"""Each can keep a core busy, and the search must not turn into CPU load."""
+_WRITTEN_METRIC = "written_bytes"
+_FILL_LIMIT = LoadLimit(
+    _WRITTEN_METRIC, "bytes written", Comparison.BELOW, 0.99, is_share_of_level=True, is_shortfall=True
+)
+
+
+def count_fill_workers(size_bytes: float) -> int:
+    return min(MAX_FILL_WORKERS, max(1, math.ceil(size_bytes / BYTES_PER_FILL_WORKER)))
+
+
+def _build_level_params(size_bytes: float) -> Params:
+    return {**spec.SCALE.build_params(size_bytes), "fill_workers": count_fill_workers(size_bytes)}
+
+
+def _estimate_fill_s(size_bytes: float) -> float:
+    """Never less than for a smaller level, because the plan allows every level only the ceiling's time."""
+    share_bytes = max(min(size_bytes, BYTES_PER_FILL_WORKER), size_bytes / MAX_FILL_WORKERS)
+    return spec.SCALE.estimate_warm_up_s(share_bytes)
+
+
+def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
+    """The steps' facts also show faults that the polls leave out, or that came just before a stop (I12)."""
+    failures = () if result.verdict is Verdict.FAIL else tuple(analysis.report_node_failures(phase))
+    if failures:
+        result = replace(withdraw_answer(result), verdict=Verdict.FAIL, bottleneck=failures[0].text)
+    return replace(result, findings=sort_findings((*result.findings, *failures, *analysis.report_notes(phase))))
+
+
+SEARCH = SearchSpec(
+    resource="Memory",
+    measurement="capacity_bytes",
+    start=None,
+    ceiling="75%",
+    scale=replace(spec.SCALE, build_params=_build_level_params, estimate_warm_up_s=_estimate_fill_s),
+    build_limits=lambda params, objective: (_FILL_LIMIT,),
+    # stress-ng also exits with 0 if its time ends before the memory is filled.
+    achieved_metric=_WRITTEN_METRIC,
+    complete_result=complete_result,
+)

@@ -1,0 +1,115 @@
+"""Evaluate a fill: how fast the node started its pods, and what that cost the kubelet and the container runtime."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+
+from stressor.base.common.results import Finding, Measurement, PhaseResult
+from stressor.base.common.units import format_duration
+from stressor.base.model import Verdict
+from stressor.measure.workloads.base import process_costs
+from stressor.measure.workloads.base.analysis import (
+    PhaseEvidence,
+    StepEvidence,
+    TimeWindow,
+    find_invalid_reasons,
+    get_number,
+)
+from stressor.measure.workloads.base.fill_rules import READY_METRIC
+from stressor.measure.workloads.base.paced_pods import PACED_TOPIC, evaluate_fixed_levels, list_outcomes
+from stressor.measure.workloads.base.requests import add_requests, summarize_requests
+from stressor.measure.workloads.base.written_objective import apply_objective, check_objective
+from stressor.measure.workloads.pod_rate import fill, work_analysis
+from stressor.measure.workloads.pod_rate.fill_timings import (
+    MEAN_ERROR_METRIC,
+    MEAN_METRIC,
+    MEDIAN_METRIC,
+    NEAR_RATE_LIMIT,
+    RATE_METRIC,
+    SLOWEST_METRIC,
+)
+
+_SOURCE = "a fill of one node"
+"""It identifies a series in the history, so it names no host."""
+
+
+def evaluate_fill_phase(phase: PhaseEvidence) -> PhaseResult:
+    step = phase.steps[0]
+    result = evaluate_fixed_levels(phase, "pods-not-held", lambda _step: iter(()))
+    is_valid = not find_invalid_reasons(phase, step)
+    if is_valid:
+        result = _add_measurements(result, step)
+    # The fill and the drain are the load. The hold between them is almost idle.
+    ends_s = [fact.at_s for fact in step.facts if fact.topic == PACED_TOPIC]
+    if ends_s and not step.stopped:
+        phase = replace(phase, steps=(replace(step, held=TimeWindow(step.ordered_s, ends_s[-1])),))
+    if phase.is_objective_written and is_valid:
+        result = apply_objective(result, check_objective(phase, "pod starts"))
+    return add_requests(phase, result, summarize_requests(phase))
+
+
+def _add_measurements(result: PhaseResult, step: StepEvidence) -> PhaseResult:
+    metrics, plan = step.results[0].metrics, fill.plan_costs(step.params)
+    assert plan is not None
+    pods, planned = int(metrics.get(READY_METRIC, 0)), int(get_number(step.params, fill.PODS_PARAM) or 0)
+    findings = list(_report_fewer_pods(step, pods, planned))
+    if MEAN_METRIC not in metrics:
+        text = f"only {pods} pods started on {step.nodes[0]} (minimum {fill.MIN_PODS}), which is too few to time"
+        finding = Finding(Verdict.UNKNOWN, text, "choose a node with more room", code="fill-too-small")
+        return process_costs.add_findings(result, (finding, *findings))
+    if plan.counts_work:
+        findings += process_costs.report_missing_profile(step, plan.profiled)
+        # The pace hides how fast the node is, so its times would say nothing.
+        ready = Measurement(READY_METRIC, pods, _SOURCE)
+        result = replace(result, measured=f"{pods} pods on {step.nodes[0]}", measurements=(ready,))
+        return work_analysis.add_counts(process_costs.add_findings(result, findings), step, pods)
+    measurements = list(_measure_starts(step, metrics, pods, planned))
+    for program in plan.programs:
+        cost = process_costs.measure_process_cost(step, program)
+        per_start_s = None if cost.cpu_s is None else cost.cpu_s / pods
+        measurements.append(Measurement(f"{program}_cpu_per_start_s", per_start_s, process_costs.COUNTERS_SOURCE))
+        measurements.append(Measurement(f"{program}_memory_bytes", cost.memory_bytes, process_costs.COUNTERS_SOURCE))
+        findings += cost.findings
+    findings += process_costs.report_missing_profile(step, plan.profiled)
+    result = replace(result, measured=_describe_fill(step, pods, measurements), measurements=tuple(measurements))
+    return process_costs.add_findings(result, findings)
+
+
+def _measure_starts(step: StepEvidence, metrics: Mapping[str, float], pods: int, planned: int) -> Iterator[Measurement]:
+    if not fill.has_slow_pace(step.params):
+        # At the slow pace, the rate would only repeat that pace.
+        yield Measurement(RATE_METRIC, metrics.get(RATE_METRIC), _SOURCE, pods)
+    mean_s, error_s = metrics[MEAN_METRIC], metrics.get(MEAN_ERROR_METRIC, 0.0)
+    yield Measurement(MEAN_METRIC, mean_s, _SOURCE, pods, None, max(0.0, mean_s - error_s), mean_s + error_s)
+    for name in (MEDIAN_METRIC, SLOWEST_METRIC):
+        yield Measurement(name, metrics.get(name), _SOURCE, pods)
+    yield Measurement(READY_METRIC, pods, _SOURCE)
+    # A node that can suddenly start fewer pods also needs less CPU time and memory, which must not look healthy.
+    yield Measurement("fill_reached_ratio", pods / max(pods, planned), _SOURCE)
+
+
+def _report_fewer_pods(step: StepEvidence, pods: int, planned: int) -> Iterator[Finding]:
+    node = step.nodes[0]
+    if limit := step.params.get(fill.LIMIT_PARAM):
+        text = f"the fill added only {planned} pods to {node}, because of {limit}"
+        yield Finding(Verdict.PASS, text, code="fill-limited")
+    for outcome in list_outcomes(step):
+        if not outcome.shortfall:
+            continue
+        # Unless the node is known to be full, its runtime or network plug-in may be broken or very slow.
+        severity = Verdict.PASS if outcome.is_node_full else Verdict.UNKNOWN
+        text = f"{node} started only {pods} of {planned} pods: {outcome.reason or outcome.shortfall}"
+        yield Finding(severity, text, "check the node with `kubectl describe node`", code="fill-limited")
+
+
+def _describe_fill(step: StepEvidence, pods: int, measurements: Sequence[Measurement]) -> str:
+    values = {measurement.name: measurement.value for measurement in measurements}
+    clauses = [f"{pods} pods on {step.nodes[0]}"]
+    if fill.has_slow_pace(step.params):
+        clauses.append(f"paced at {fill.get_rate_limit(step.params):g} a second")
+    elif rate_per_s := values[RATE_METRIC]:
+        is_capped = rate_per_s >= NEAR_RATE_LIMIT * fill.get_rate_limit(step.params)
+        clauses.append(f"{'at least ' if is_capped else ''}{rate_per_s:.2g} starts a second")
+    clauses.append(f"mean start {format_duration(values[MEAN_METRIC] or 0.0)}")
+    if cpu_s := values["kubelet_cpu_per_start_s"]:
+        clauses.append(f"{format_duration(cpu_s)} of kubelet CPU each")
+    return ", ".join(clauses)

@@ -1,0 +1,119 @@
+"""Complete the answer of a search for the pod start rate: how long the starts took, and what limited their rate."""
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from stressor.base.common.results import Capacity, Finding, PhaseResult
+from stressor.base.common.search_results import SearchLimit, SearchTrial, StartTimes
+from stressor.base.common.units import format_duration
+from stressor.base.model import Verdict
+from stressor.measure.workloads.base import pod_fill
+from stressor.measure.workloads.base.analysis import PhaseEvidence
+from stressor.measure.workloads.base.limiting_component import LimitingComponent
+from stressor.measure.workloads.base.paced_pods import NODE_COMPONENT, SCHEDULER, is_self_paced, list_step_outcomes
+from stressor.measure.workloads.base.search_result import find_limit_trial, list_confirmations, withdraw_answer
+from stressor.measure.workloads.pod_rate import start_rate
+from stressor.measure.workloads.pod_rate.fill_timings import MEDIAN_METRIC, NEAR_RATE_LIMIT, SLOWEST_METRIC
+
+QUEUED_RATIO = 1.3
+"""If pods that start together take this many times as long as those that start alone, they wait for the node."""
+MAX_CREATION_S = 0.5
+"""An idle Job controller creates a pod in under half of that."""
+_NEEDED_METRICS = {
+    start_rate.STARTED_METRIC,
+    start_rate.TIMELY_METRIC,
+    start_rate.STUCK_METRIC,
+    start_rate.LONE_METRIC,
+    start_rate.CREATION_METRIC,
+    MEDIAN_METRIC,
+    SLOWEST_METRIC,
+}
+
+
+def find_component(phase: PhaseEvidence) -> LimitingComponent:
+    """Name the stage at which a pod was late, or else the API if it missed its objective."""
+    trial = find_limit_trial(phase)
+    if trial is None or trial.is_good:
+        return LimitingComponent()
+    if trial.total_missed and is_self_paced(phase.steps[0].params):
+        return LimitingComponent(("the API",))
+    stages = [outcome.component for outcome in list_step_outcomes(phase, trial.step) if outcome.component]
+    return LimitingComponent(tuple(stages[:1]))
+
+
+def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
+    capacity = result.capacity
+    if capacity is None or capacity.search is None or capacity.carried is None:
+        return result
+    confirmations = list_confirmations(phase)
+    starts = sum(outcome.pods for trial in confirmations for outcome in list_step_outcomes(phase, trial.step))
+    summary = replace(capacity.search, pod_starts=starts)
+    limit_s = start_rate.get_start_limit_s(phase.steps[0].params)
+    if not is_self_paced(phase.steps[0].params):
+        # Up to release 0.3, a search rose until one pod was late.
+        scope = f"{capacity.scope}, each within {limit_s:g} s"
+        return replace(result, capacity=replace(capacity, scope=scope, search=summary))
+
+    # The slowest fill is the answer.
+    trial = min(confirmations, key=lambda confirmation: confirmation.achieved or 0.0)
+    outcomes = list_step_outcomes(phase, trial.step)
+    if not outcomes or not outcomes[0].metrics.keys() >= _NEEDED_METRICS:
+        return withdraw_answer(result, f"the journal lacks the start times of step {trial.step}")
+    metrics = outcomes[0].metrics
+    capacity = replace(capacity, search=replace(summary, start_times=_build_start_times(metrics, limit_s)))
+    limit = find_limit_trial(phase)
+    if limit is None:
+        capacity = _add_limit_of_fill(capacity, trial, metrics)
+    elif capacity.exceeded is not None and limit.achieved:
+        # The level of that fill was only its cap.
+        capacity = replace(capacity, exceeded=max(limit.achieved, capacity.carried or 0.0))
+    findings = list(result.findings)
+    for outcome in outcomes:
+        if outcome.reason:
+            text = f"a pod on {outcome.node} did not start: {outcome.reason}"
+            findings.append(Finding(Verdict.PASS, text, "check it with `kubectl describe node`", code="fill-limited"))
+    measured = f"{starts} pods started, {capacity.carried:g} a second"
+    return replace(result, measured=measured, capacity=capacity, findings=tuple(findings))
+
+
+def _build_start_times(metrics: Mapping[str, float], limit_s: float) -> StartTimes:
+    stuck = int(metrics[start_rate.STUCK_METRIC])
+    return StartTimes(
+        pods=int(metrics[start_rate.STARTED_METRIC]) + stuck,
+        timely_pods=int(metrics[start_rate.TIMELY_METRIC]),
+        limit_s=limit_s,
+        median_s=metrics[MEDIAN_METRIC],
+        slowest_s=None if stuck else metrics[SLOWEST_METRIC],
+    )
+
+
+def _add_limit_of_fill(capacity: Capacity, trial: SearchTrial, metrics: Mapping[str, float]) -> Capacity:
+    """Say what set the pace of a fill that met the objective. Only a queue shows that it was the node (I12)."""
+    assert capacity.search is not None
+    assert capacity.carried is not None
+    together_s, alone_s = metrics[MEDIAN_METRIC], metrics[start_rate.LONE_METRIC]
+    creation_s = metrics[start_rate.CREATION_METRIC]
+    if capacity.carried >= NEAR_RATE_LIMIT * trial.value:
+        return capacity  # The search's own ceiling set the pace.
+    took = format_duration(together_s)
+    scheduling_s = metrics.get(start_rate.SCHEDULING_METRIC)
+    if scheduling_s is not None:
+        took += f" (scheduler: {format_duration(scheduling_s)})"
+    waits_for_scheduler = scheduling_s is not None and scheduling_s > together_s / 2
+    if together_s >= QUEUED_RATIO * alone_s and not waits_for_scheduler:
+        cause = f"a start took {took} among others, and {format_duration(alone_s)} alone"
+        summary = replace(capacity.search, ended_by=SearchLimit.SATURATED, component=NODE_COMPONENT)
+        return replace(capacity, exceeded=capacity.carried, limited_by=cause, search=summary)
+    if waits_for_scheduler:
+        cause, component = f"a start took {took}", SCHEDULER
+    elif creation_s > MAX_CREATION_S:
+        cause = f"it took {format_duration(creation_s)} to create a pod; see kube-controller-manager's --kube-api-qps"
+        component = "the Job controller"
+    elif metrics[start_rate.STUCK_METRIC] > 1:
+        cause = f"pods were not ready within {pod_fill.STUCK_AFTER_S:g} s, which ended the fill"
+        component = "pods that did not start"
+    else:
+        cause = f"no queue formed with up to {pod_fill.MAX_PODS_IN_PROGRESS} of them; a slow node gets fewer"
+        component = "the pods in flight"
+    summary = replace(capacity.search, ended_by=SearchLimit.GENERATOR, component=component)
+    return replace(capacity, limited_by=cause, search=summary)

@@ -1,0 +1,75 @@
+"""The definition of the `pod_rate` workload."""
+
+from dataclasses import replace
+
+from stressor.base.stats.changepoint import WorseDirection
+from stressor.engine.controller.traits import KindTraits, LoadOrigin
+from stressor.measure.workloads.base import paced_pods, pod_fill
+from stressor.measure.workloads.base.search_spec import SearchSpec
+from stressor.measure.workloads.base.spec import Params
+from stressor.measure.workloads.base.workload import Workload
+from stressor.measure.workloads.pod_rate import (
+    analysis,
+    fill,
+    fill_timings,
+    rules,
+    spec,
+    start_rate,
+    start_rate_analysis,
+)
+
+
+def _choose_fill_pacing(params: Params) -> paced_pods.PodPacing | None:
+    if paced_pods.is_self_paced(params):
+        return start_rate.PACING
+    return fill_timings.PACING if fill.is_fill(params) else None
+
+
+WORKLOAD = Workload(
+    kind=spec.KIND,
+    defaults=spec.DEFAULTS,
+    validate_params=spec.validate_params,
+    get_requirements=spec.get_requirements,
+    build_command=spec.build_command,
+    parse_result=paced_pods.parse_sleep_result,
+    pacing=rules.PACING,
+    choose_fill_pacing=_choose_fill_pacing,
+    traits=KindTraits(origin=LoadOrigin.PODS, schedule_pods=spec.build_schedule),
+    touches_storage=False,
+    # Every start writes a Job, a pod and their events, many times a second.
+    writes_to_etcd=True,
+    has_few_writes=fill.has_few_writes,
+    reduce_writes=fill.reduce_writes,
+    judges_written_objective=fill.is_fill,
+    planned_params=(fill.MAX_PODS_PARAM, fill.LIMIT_PARAM, paced_pods.SELF_PACED_PARAM),
+    startup_allowance_s=paced_pods.STARTUP_ALLOWANCE_S,
+    scale=spec.SCALE,
+    fill_scale=fill.SCALE,
+    search=SearchSpec(
+        resource="Pod starts",
+        measurement="capacity_pod_starts_per_s",
+        start=None,
+        ceiling=pod_fill.MAX_JOBS_PER_S,
+        is_self_paced=True,
+        scale=replace(spec.SCALE, maximum=pod_fill.MAX_JOBS_PER_S),
+        fit_params=lambda params, nodes: {paced_pods.SELF_PACED_PARAM: True},
+        achieved_metric=fill_timings.RATE_METRIC,
+        find_component=start_rate_analysis.find_component,
+        complete_result=start_rate_analysis.complete_result,
+    ),
+    fit_to_etcd_space=spec.fit_to_etcd_space,
+    validate_plan=spec.validate_plan,
+    describe_step=spec.describe_step,
+    evaluate=analysis.evaluate_pod_rate_phase,
+    plan_costs=fill.plan_costs,
+    deciding_measurements=(
+        "fill_reached_ratio",
+        "pod_starts_per_s",
+        "startup_mean_s",
+        "(kubelet|runtime)_cpu_per_start_s",
+        "(kubelet|runtime)_memory_bytes",
+        "kubelet_(allocated_per_start_bytes|api_requests_per_start_count)",
+        "(startup|kubelet)_to_runtime_cpu_ratio",
+    ),
+    worse_directions={"_bytes": WorseDirection.HIGHER, "fill_reached_ratio": WorseDirection.LOWER},
+)

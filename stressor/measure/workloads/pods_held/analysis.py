@@ -1,0 +1,89 @@
+"""Evaluate a `pods_held` phase.
+
+Too few Ready pods are a limit of the cluster only where Kubernetes gave a reason. Otherwise the node may just be slow
+to start them, and could hold more.
+"""
+
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import cast
+
+from stressor.access.kube.job import MIB
+from stressor.base.common.results import Capacity, Finding, PhaseResult
+from stressor.base.common.search_results import SearchLimit
+from stressor.base.common.text import format_name_list
+from stressor.base.model import Verdict
+from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence, find_invalid_reasons
+from stressor.measure.workloads.base.paced_pods import (
+    NodeOutcome,
+    evaluate_fixed_levels,
+    list_outcomes,
+    list_step_outcomes,
+    size_idle_pod,
+)
+from stressor.measure.workloads.base.search_result import find_limit_trial, list_confirmations
+from stressor.measure.workloads.base.spec import Params
+from stressor.measure.workloads.pod_rate.fill import LIMIT_PARAM
+
+
+def evaluate_pods_held_phase(phase: PhaseEvidence) -> PhaseResult:
+    result = evaluate_fixed_levels(phase, "pods-not-held", _judge_shortfall)
+    counts = []
+    for step in phase.steps:
+        pods_by_node = {outcome.node: outcome.pods for outcome in list_outcomes(step)}
+        if pods_by_node and pods_by_node.keys() == set(step.nodes) and not find_invalid_reasons(phase, step):
+            counts.append((min(pods_by_node.values()), sum(pods_by_node.values()), step.nodes))
+    if not counts:
+        return result
+    pods, total, nodes = max(counts)
+    noun = "pod" if pods == 1 else "pods"
+    measured = f"{pods} Ready {noun} held per worker ({format_name_list(nodes)})"
+    return replace(result, measured=f"{measured}, {total} in total" if len(nodes) > 1 else measured)
+
+
+def _judge_shortfall(step: StepEvidence) -> Iterator[Finding]:
+    for outcome in list_outcomes(step):
+        if outcome.shortfall:
+            severity = Verdict.FAIL if outcome.reason else Verdict.UNKNOWN
+            advice = "check the node with `kubectl describe node`, or lower `held_pods`"
+            yield Finding(severity, _describe_shortfall(outcome), advice, code="pods-not-started")
+
+
+def _describe_shortfall(outcome: NodeOutcome) -> str:
+    if outcome.reason:
+        return f"{outcome.node} could start no more than {outcome.pods} pods: {outcome.reason}"
+    return f"{outcome.node} got only {outcome.pods} pods: {outcome.shortfall}"
+
+
+def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
+    """Add the scope, and what kept a node from holding more."""
+    assert result.capacity is not None
+    capacity = replace(result.capacity, scope=_describe_scope(phase.steps[0], result.capacity.available))
+    trial = find_limit_trial(phase)
+    if trial is None or not trial.shortfall or capacity.carried is None:
+        return replace(result, capacity=capacity)
+    outcomes = list_step_outcomes(phase, trial.step)
+    # The answer is the lowest count of any node, so only such a node explains it.
+    limiting = [outcome for outcome in outcomes if outcome.shortfall and outcome.pods == capacity.carried]
+    # A shortfall that the confirmation did not repeat was no limit.
+    if limiting and trial in list_confirmations(phase):
+        capacity = _add_limit(capacity, max(limiting, key=lambda outcome: bool(outcome.reason)))
+    return replace(result, capacity=capacity, measured=f"confirmed {capacity.carried:g} Ready pods per worker")
+
+
+def _describe_scope(step: StepEvidence, fitting_pods: float | None) -> str:
+    pod = size_idle_pod(cast(Params, step.params))
+    size = f"{pod.cpu_request_cores * 1000:g}m CPU and {pod.memory_request_bytes / MIB:g} MiB"
+    scope = f"of {size} on {'each of ' if len(step.nodes) > 1 else ''}{format_name_list(step.nodes)}"
+    if LIMIT_PARAM in step.params and fitting_pods:
+        return f"{scope}, where {fitting_pods:g} fit because of {step.params[LIMIT_PARAM]}"
+    return scope
+
+
+def _add_limit(capacity: Capacity, outcome: NodeOutcome) -> Capacity:
+    capacity = replace(capacity, limited_by=_describe_shortfall(outcome))
+    if not outcome.reason:
+        return capacity
+    assert capacity.search is not None
+    summary = replace(capacity.search, ended_by=SearchLimit.OBJECTIVE, component=outcome.component)
+    return replace(capacity, exceeded=float(outcome.pods + 1), search=summary)

@@ -1,0 +1,32 @@
+"""The definition of the `soak` workload."""
+
+from stressor.base.stats.changepoint import WorseDirection
+from stressor.engine.controller.traits import KindTraits, LoadOrigin
+from stressor.measure.workloads.base.workload import Workload
+from stressor.measure.workloads.soak import analysis, parts, planning, spec, stage_parts, stages
+
+WORKLOAD = Workload(
+    kind=spec.KIND,
+    tools=("fio", "iperf3", "stress-ng"),
+    defaults=spec.DEFAULTS,
+    validate_params=spec.validate_params,
+    get_requirements=spec.get_requirements,
+    build_command=spec.build_command,
+    parse_result=spec.parse_result,
+    traits=KindTraits(origin=LoadOrigin.PODS, is_soak=True),
+    touches_storage=False,
+    writes_to_etcd=False,
+    needs_node_memory=True,
+    planned_params=stages.PLANNED_PARAMS,
+    needs_addresses=lambda phase: stages.get_highest_api_rate(phase) > 0,
+    choose_addresses=stage_parts.choose_api_addresses,
+    plan_parts=parts.plan_parts,
+    validate_plan=parts.validate_parts,
+    find_evidence_gaps=planning.find_evidence_gaps,
+    evaluate=analysis.evaluate_soak_phase,
+    gains_from_time=True,
+    param_advice={"soak-requests-failed": ("requests_per_s", 0.5), "soak-throughput-low": ("network_mbps", 0.5)},
+    evaluates_api_recovery=lambda phase: True,
+    worse_directions={"resident_bytes": WorseDirection.HIGHER},
+    deciding_measurements=(r"last third: \w+_s", r"\w+_drift_ratio", "(etcd|apiserver)_resident_bytes"),
+)

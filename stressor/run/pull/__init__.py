@@ -1,1 +1,0 @@
-"""The `stressor pull` command. Its logic is in `stressor.image.pull`, which preflight uses too."""

@@ -1,0 +1,299 @@
+"""Runs both abort mechanisms together: the run's guards, via its control socket, and new SSH connections.
+
+The guards get a head start of HEAD_START_S, or less if all hosts acknowledge or no run is listening. Then every host
+gets a kill over a new connection, unacknowledged hosts first: an acknowledgement is not proof, and the run may be
+frozen or wrong. The direct result takes precedence. A proof relayed by the run is used, and labelled, only if the host
+sent no direct result (for example, sshd is starved but the guard answers). Survivors from either source count until a
+later scan is clean.
+
+The configured inventory is read beside the kill, never before it. Hosts that only it lists are then killed too.
+"""
+
+import queue
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import assert_never
+
+from stressor.access.ssh.dialer import try_start_thread
+from stressor.base.model import PROVEN, Host, HostProof, HostState
+from stressor.engine.controller.proof_order import ScanTime, has_survivors
+from stressor.safety.abort.control_client import (
+    HEAD_START_S,
+    ControlCallback,
+    ControlClosed,
+    ControlMessage,
+    KillAcknowledged,
+    RelayedProof,
+    RequestAccepted,
+)
+from stressor.safety.abort.kill import KillProgress
+from stressor.safety.abort.scope import InventoryCheck
+from stressor.safety.abort.target import has_route
+
+RELAYED_DETAIL = "reported by its guard; new SSH login failed"
+RELAYED_RUN_DETAIL = "its guard stopped the open run; other runs not checked"
+BUDGET_SLACK_S = 0.5
+"""Backstop in case the cluster-wide kill does not end at the budget."""
+
+
+@dataclass(frozen=True, slots=True)
+class SshKillStarted:
+    """The kills over new SSH connections are starting. Counts the hosts with and without an acknowledgement."""
+
+    acknowledged: int
+    others: int
+
+
+class AbortInterrupted(Exception):
+    """The operator interrupted the abort and wants the verdict now."""
+
+
+@dataclass(frozen=True, slots=True)
+class _ClusterKillFinished:
+    """The cluster-wide kill has finished."""
+
+
+AbortEvent = KillProgress | ControlMessage | SshKillStarted | InventoryCheck
+_QueueItem = KillProgress | ControlMessage | InventoryCheck | _ClusterKillFinished | AbortInterrupted
+AbortRequester = Callable[[ControlCallback], None]
+ClusterKill = Callable[[tuple[Host, ...]], Iterable[KillProgress]]
+
+
+@dataclass(slots=True)
+class AbortRace:
+    """The state of one abort.
+
+    Each of `requests` contacts one run. `trust_relayed` means that relayed proofs cover all of the targeted load.
+    `late_until_s` holds the time until which each host keeps killing load that starts late. `guarded_hosts`
+    can acknowledge a request (None: all hosts). `inventory` is the result of `check_inventory`, which may block.
+    """
+
+    kill_hosts: ClusterKill
+    requests: tuple[AbortRequester, ...]
+    now_s: Callable[[], float]
+    budget_s: float
+    trust_relayed: bool = True
+    guarded_hosts: frozenset[str] | None = None
+    check_inventory: Callable[[], InventoryCheck] | None = None
+    other_hosts_budget_s: float | None = None
+    """Replaces `budget_s` while only unreachable hosts outside `guarded_hosts` are left."""
+    inventory: InventoryCheck = field(default_factory=InventoryCheck, init=False)
+    direct_proofs: dict[str, HostProof] = field(default_factory=dict, init=False)
+    relayed_proofs: dict[str, HostProof] = field(default_factory=dict, init=False)
+    late_until_s: dict[str, float] = field(default_factory=dict, init=False)
+    acknowledged: set[str] = field(default_factory=set, init=False)
+    accepted: bool = field(default=False, init=False)
+    interrupted: bool = field(default=False, init=False)
+    _queue: queue.SimpleQueue[_QueueItem] = field(default_factory=queue.SimpleQueue, init=False)
+    _finished_hosts: set[str] = field(default_factory=set, init=False)
+    _clean_scans: dict[str, list[ScanTime]] = field(default_factory=dict, init=False)
+    _survivors: dict[str, list[tuple[ScanTime, HostProof]]] = field(default_factory=dict, init=False)
+    _running_kills: int = field(default=0, init=False)
+    _is_inventory_pending: bool = field(default=False, init=False)
+    _closed_requests: int = field(default=0, init=False)
+
+    def run(self, hosts: tuple[Host, ...]) -> Iterator[AbortEvent]:
+        """Kill on all hosts and yield events until every host is done, the budget expires or `interrupt` is called."""
+        if self.check_inventory is not None:
+            self.inventory = InventoryCheck(problem="the abort ended before it was read")
+        for request in self.requests:
+            # If no thread can be started, the request is skipped. The kill over SSH still runs.
+            try_start_thread(partial(request, self._queue.put), "abort-request")
+        try:
+            yield from self._wait_for_guards(hosts)
+            first = [host for host in hosts if host.name not in self.acknowledged]
+            later = [host for host in hosts if host.name in self.acknowledged]
+            yield SshKillStarted(len(later), len(first))
+            self._start_ssh_kill(tuple(first + later))
+            self._start_inventory_check()
+            yield from self._wait_for_hosts(hosts)
+        except AbortInterrupted:
+            return
+
+    def interrupt(self) -> None:
+        """End the abort with the results so far. Safe to call from a signal handler."""
+        self.interrupted = True  # Also after the kills, so that Ctrl-C prevents fencing.
+        self._queue.put(AbortInterrupted())
+
+    def has_finished_attempt(self, host: str) -> bool:
+        """Return whether an attempt on `host` has finished. Always False after an interrupt: a kill may be running."""
+        return not self.interrupted and host in self.direct_proofs
+
+    def collect_proofs(self, defaults: Mapping[str, HostProof]) -> dict[str, HostProof]:
+        """Return the best proof for each host in `defaults`, or its default if there is none."""
+        return {host: self._select_proof(host) or default for host, default in defaults.items()}
+
+    def _select_proof(self, host: str) -> HostProof | None:
+        proof = merge_proofs(self.direct_proofs.get(host), self.relayed_proofs.get(host), self.trust_relayed)
+        if proof is None or proof.state in PROVEN:
+            return self._find_survivors(host) or proof
+        return proof
+
+    def _find_survivors(self, host: str) -> HostProof | None:
+        """Return the last report of survivors that no later clean scan has replaced (I11)."""
+        clean_scans = self._clean_scans.get(host, ())
+        for scan, proof in reversed(self._survivors.get(host, ())):
+            if not any(clean.is_after(scan) for clean in clean_scans):
+                return proof
+        return None
+
+    def _record_scan(self, proof: HostProof, requested_s: float, received_s: float) -> None:
+        scan = ScanTime(requested_s, received_s, proof.uptime_s)
+        if has_survivors(proof):
+            self._survivors.setdefault(proof.host, []).append((scan, proof))
+        elif proof.state in PROVEN:
+            self._clean_scans.setdefault(proof.host, []).append(scan)
+
+    def _wait_for_guards(self, hosts: tuple[Host, ...]) -> Iterator[AbortEvent]:
+        names = {host.name for host in hosts}
+        if self.guarded_hosts is not None:
+            names &= self.guarded_hosts
+        end_s = self.now_s() + HEAD_START_S
+        while self._closed_requests < len(self.requests) and not names <= self.acknowledged:
+            item = self._next_item(end_s)
+            if item is None:
+                return
+            yield from self._record_event(item)
+
+    def _start_ssh_kill(self, hosts: tuple[Host, ...]) -> None:
+        self._running_kills += 1
+        if not try_start_thread(partial(self._run_ssh_kill, hosts), "cluster-kill"):
+            self._run_ssh_kill(hosts)
+
+    def _run_ssh_kill(self, hosts: tuple[Host, ...]) -> None:
+        try:
+            for progress in self.kill_hosts(hosts):
+                self._queue.put(progress)
+        finally:
+            self._queue.put(_ClusterKillFinished())
+
+    def _start_inventory_check(self) -> None:
+        check = self.check_inventory
+        if check is not None:
+            self._is_inventory_pending = True
+            if not try_start_thread(lambda: self._queue.put(check()), "inventory"):
+                self._queue.put(check())
+
+    def _wait_for_hosts(self, hosts: tuple[Host, ...]) -> Iterator[AbortEvent]:
+        names = {host.name for host in hosts}
+        while self._is_inventory_pending or (self._running_kills and not names <= self._finished_hosts):
+            item = self._next_item(self._choose_budget_s(names) + BUDGET_SLACK_S)
+            if item is None:
+                return
+            yield from self._record_event(item)
+            if isinstance(item, InventoryCheck) and item.missing_hosts:
+                added = tuple(filter(has_route, item.missing_hosts))
+                names.update(host.name for host in added)
+                self._start_ssh_kill(added)
+            self._finished_hosts |= {name for name in names if self._is_proven_by_guard_only(name)}
+
+    def _choose_budget_s(self, names: set[str]) -> float:
+        if self.other_hosts_budget_s is None or self.guarded_hosts is None or self._is_inventory_pending:
+            return self.budget_s
+        for name in names - self._finished_hosts:
+            # A host without a result may be slow to log in or to scan, so its first attempt is never cut short.
+            proof = self.direct_proofs.get(name)
+            is_unreachable = proof is not None and proof.state is HostState.UNREACHABLE
+            if not is_unreachable or name in self.guarded_hosts or name in self._survivors:
+                return self.budget_s
+        return min(self.budget_s, self.other_hosts_budget_s)
+
+    def _is_proven_by_guard_only(self, host: str) -> bool:
+        """Return whether the guard proved the host clean and a direct attempt got no response."""
+        direct, relayed = self.direct_proofs.get(host), self.relayed_proofs.get(host)
+        if direct is None or relayed is None or not self.trust_relayed:
+            return False
+        return is_unanswered(direct) and relayed.state in PROVEN and not self._find_survivors(host)
+
+    def _next_item(self, end_s: float) -> _QueueItem | None:
+        try:
+            return self._queue.get(timeout=max(0.0, end_s - self.now_s()))
+        except queue.Empty:
+            return None
+
+    def _record_event(self, item: _QueueItem) -> Iterator[AbortEvent]:
+        match item:
+            case AbortInterrupted():
+                raise item
+            case _ClusterKillFinished():
+                self._running_kills -= 1
+                return
+            case InventoryCheck():
+                self.inventory, self._is_inventory_pending = item, False
+            case KillProgress():
+                self.direct_proofs[item.proof.host] = item.proof
+                self._record_scan(item.proof, item.started_s, item.at_s)
+                if item.proof.late_s is not None:
+                    self.late_until_s[item.proof.host] = item.at_s + item.proof.late_s
+                if item.last:
+                    self._finished_hosts.add(item.proof.host)
+            case RequestAccepted():
+                self.accepted = True
+            case KillAcknowledged():
+                self.acknowledged.add(item.host)
+            case RelayedProof():
+                self._record_relayed_proof(item.proof)
+            case ControlClosed():
+                self._closed_requests += 1
+            case _:
+                assert_never(item)
+        yield item
+
+    def _record_relayed_proof(self, proof: HostProof) -> None:
+        """Record a relayed proof, dated to the start of the abort because the run may have been paused.
+
+        Survivors count even without `trust_relayed`.
+        """
+        self.relayed_proofs[proof.host] = proof
+        if self.trust_relayed or has_survivors(proof):
+            now_s = self.now_s()
+            self._record_scan(proof, min(0.0, now_s - (proof.took_s or 0.0)), now_s)
+
+
+def merge_proofs(direct: HostProof | None, relayed: HostProof | None, trust_relayed: bool = True) -> HostProof | None:
+    """Prefer the direct proof, with the guard's higher kill count. Use the relayed one if the host did not respond."""
+    if relayed is None:
+        return direct
+    if direct is None or is_unanswered(direct):
+        if trust_relayed or relayed.state not in PROVEN:
+            return replace(relayed, detail=RELAYED_DETAIL)
+        # A guard scans only for its own run, so it cannot prove that the host has no other load (I12).
+        return None if direct is None else replace(direct, detail=f"{RELAYED_RUN_DETAIL}; {direct.detail}")
+    if direct.state in PROVEN and relayed.stopped > direct.stopped:
+        return replace(direct, state=HostState.STOPPED, stopped=relayed.stopped)
+    return direct
+
+
+def is_unanswered(proof: HostProof) -> bool:
+    """Return whether the host sent nothing. A changed host key is excluded, because it must be reported."""
+    return proof.took_s is None and proof.state is not HostState.KEY_CHANGED
+
+
+@dataclass(slots=True)
+class AfterKillTrigger:
+    """Calls `action` once: when every host has a direct result, or at the first event `limit_s` into the kills."""
+
+    action: Callable[[], None]
+    hosts: frozenset[str]
+    now_s: Callable[[], float]
+    limit_s: float
+    done: bool = field(default=False, init=False)
+    _kill_started_s: float | None = field(default=None, init=False)
+    _reported_hosts: set[str] = field(default_factory=set, init=False)
+
+    def observe_event(self, event: AbortEvent) -> None:
+        if isinstance(event, SshKillStarted):
+            self._kill_started_s = self.now_s()
+        if isinstance(event, KillProgress):
+            self._reported_hosts.add(event.proof.host)
+        if self._kill_started_s is None:
+            return
+        if self._reported_hosts >= self.hosts or self.now_s() - self._kill_started_s > self.limit_s:
+            self.fire_once()
+
+    def fire_once(self) -> None:
+        """Call `action` unless it has been called."""
+        if not self.done:
+            self.done = True
+            self.action()

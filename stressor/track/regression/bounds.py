@@ -1,0 +1,104 @@
+"""The bounds of one value: what its baseline's variation predicts, and at least its metric's smallest step."""
+
+import math
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from stressor.base.stats.changepoint import WorseDirection
+from stressor.base.stats.edivisive import build_segment, compute_p_value
+from stressor.base.stats.prediction import MIN_DEGREES_OF_FREEDOM, Prediction, predict_next_value
+from stressor.track.regression.metrics import Metric
+
+MAX_ASSUMED_CHANGE = 0.25
+"""The largest change that passes while the variation is only assumed, unless the metric's smallest step is larger."""
+_MAX_LOGARITHM = 700.0
+"""Beyond this, the exponential overflows."""
+
+
+class Interval(NamedTuple):
+    low: float
+    high: float
+
+    def is_exceeded(self, value: float, direction: WorseDirection) -> bool:
+        """Return whether `value` lies outside, on the side of `direction`."""
+        is_above, is_below = value > self.high, value < self.low
+        if direction is WorseDirection.EITHER:
+            return is_above or is_below
+        return is_above if direction is WorseDirection.HIGHER else is_below
+
+
+class Bounds(NamedTuple):
+    """A value outside `usual` has changed. Only one inside `passing` is shown not to have; that is never wider.
+
+    `steady` is like `usual`, with half of the smallest step. A lasting change beyond it is no variation.
+    `reference` is what `passing` is measured from: the level, or the run that narrows it most.
+    """
+
+    level: float
+    steady: Interval
+    usual: Interval
+    passing: Interval
+    prediction: Prediction
+    is_logarithmic: bool
+    reference: float
+
+    def compute_p_value(self, value: float) -> float:
+        if not self.is_logarithmic:
+            return self.prediction.compute_p_value(value)
+        return self.prediction.compute_p_value(math.log(value)) if value > 0 else 0.0
+
+
+def compute_bounds(levels: Sequence[Sequence[float]], metric: Metric, max_p: float) -> Bounds:
+    """`levels` are the baseline's values, with the current level last. None may be empty."""
+    first, last = levels[-1][0], levels[-1][-1]
+    levels = _set_early_loss_apart(levels, metric, max_p)
+    # Noise multiplies a time. A series that reaches zero has no logarithm.
+    is_logarithmic = min(map(min, levels)) > 0
+    if is_logarithmic:
+        prediction = predict_next_value([list(map(math.log, values)) for values in levels], metric.assumed_variation)
+    else:
+        prediction = predict_next_value(levels, metric.assumed_variation * max(map(abs, levels[-1])))
+    margin = prediction.compute_margin(max_p)
+    low, level, high = prediction.center - margin, prediction.center, prediction.center + margin
+    if is_logarithmic:
+        low, level, high = math.exp(low), math.exp(level), math.exp(min(high, _MAX_LOGARITHM))
+    step = _widen(level, metric.step, metric.precision)
+    half_step = _widen(level, metric.step / 2, metric.precision / 2)
+    steady = Interval(min(low, half_step.low), max(high, half_step.high))
+    passing = usual = Interval(min(low, step.low), max(high, step.high))
+    reference = level
+    for value in (first, last) if prediction.is_assumed else ():
+        allowed = _get_assumed_interval(value, metric)
+        is_narrower = allowed.low > passing.low if metric.worse is WorseDirection.LOWER else allowed.high < passing.high
+        reference = value if is_narrower else reference
+        passing = Interval(max(passing.low, allowed.low), min(passing.high, allowed.high))
+    return Bounds(level, steady, usual, passing, prediction, is_logarithmic, reference)
+
+
+def _set_early_loss_apart(levels: Sequence[Sequence[float]], metric: Metric, max_p: float) -> Sequence[Sequence[float]]:
+    """Make the last values a level of their own, if they are a proven loss from before the variation was known.
+
+    Its runs could not be told. As part of the level, they would move it and widen the bound until they passed (I11).
+    """
+    values = levels[-1]
+    # As two levels, this many values show the variation. A loss that was inside that bound too is part of it.
+    if len(values) > MIN_DEGREES_OF_FREEDOM + 2:
+        return levels
+    allowed, start = _get_assumed_interval(values[0], metric), len(values)
+    while allowed.is_exceeded(values[start - 1], metric.worse):
+        start -= 1
+    if start == len(values):
+        return levels
+    p = compute_p_value(build_segment(values, 0, start), build_segment(values, start, len(values)))
+    return (*levels[:-1], values[start:], values[:start]) if p < max_p else levels
+
+
+def _get_assumed_interval(reference: float, metric: Metric) -> Interval:
+    return _widen(reference, max(metric.step, MAX_ASSUMED_CHANGE), metric.precision)
+
+
+def _widen(level: float, share: float, precision: float) -> Interval:
+    """A rate that falls by a fifth is a time that rises by a quarter."""
+    # The logarithm and the mean leave a rounding error, which must not make an equal value differ.
+    rise = max(share, 1e-9) * abs(level)
+    return Interval(level - max(rise / (1 + share), precision), level + max(rise, precision))

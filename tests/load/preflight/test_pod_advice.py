@@ -1,0 +1,33 @@
+"""When a built-in suite's pods do not fit, preflight prints a command that the suite accepts."""
+
+from dataclasses import replace
+
+from stressor.load.plan.service import PlanOptions, load_plan_source
+from stressor.load.plan.suites import resolve_phase_file
+from stressor.load.preflight.checks.capacity import check_node_capacity, list_step_demands
+from stressor.load.preflight.next_step import Invocation, suggest_next_step
+from stressor.load.preflight.summary import group_problems
+from tests.load.plan.test_cli import make_inventory_without_bystanders
+from tests.load.preflight.checks.test_quotas import FREE, GIB, FreeResources
+
+
+def find_problems(folder, suite, override):
+    """Check the suite against two nodes, with room for 20 and for 10 pods."""
+    inventory = folder / "inventory.yaml"
+    inventory.write_text(make_inventory_without_bystanders())
+    options = PlanOptions(inventory=str(inventory), overrides=(override,))
+    plan = load_plan_source(resolve_phase_file(suite), options, {}).plan
+    demands = [replace(demand, nodes=("a", "b")) for demand in list_step_demands(plan)]
+    nodes = [
+        replace(FREE, host=host, free=FreeResources(3.0, 7.0 * GIB, pods)) for host, pods in (("a", 20), ("b", 10))
+    ]
+    return group_problems(check_node_capacity(demands, nodes), {})
+
+
+def test_command_lowers_a_soaks_idle_pods_to_what_every_node_fits(tmp_path):
+    given, advised = "soak.params.idle_pods=50", "soak.params.idle_pods=8"
+    problems = find_problems(tmp_path, "soak-full", given)
+    command = suggest_next_step(problems, Invocation("soak-full", ("--set", given), accepts_overrides=True)).command
+    assert command == f"stressor preflight soak-full --set {advised}"
+    assert not find_problems(tmp_path, "soak-full", advised)
+    assert suggest_next_step(problems, Invocation("plan.json")).command == "stressor preflight plan.json"

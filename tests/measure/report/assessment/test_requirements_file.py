@@ -1,0 +1,69 @@
+"""The requirements file."""
+
+import re
+
+import pytest
+
+from stressor.base import shipped
+from stressor.base.errors import ConfigError
+from stressor.measure.report.assessment.model import PodRequirement, Requirements
+from stressor.measure.report.assessment.requirements_file import load_requirements
+
+EXAMPLE = shipped.get_data_dir("phases") / "requirements/example.yaml"
+
+
+def load(tmp_path, text):
+    path = tmp_path / "needs.yaml"
+    path.write_text(text)
+    return load_requirements(path)
+
+
+def test_example_has_every_key(tmp_path):
+    pods = (PodRequirement(6, 250, 256 * 2**20, True),)
+    assert load_requirements(EXAMPLE) == Requirements(pods, 100, 0.5, None, 1)
+    uncommented = re.sub(r"(?m)^# (\w+: )", r"\1", EXAMPLE.read_text())
+    assert load(tmp_path, uncommented) == Requirements(pods, 100, 0.5, 40, 1, 100, ("shop",), True)
+
+
+@pytest.mark.parametrize(
+    ("requests", "millicores", "memory_bytes"),
+    [("cpu: 2", 2000, 0), ("cpu: 0.1, memory: 1GiB", 100, 2**30), ("cpu: '1.1', memory: 500M", 1100, 500_000_000)],
+)
+def test_requests_are_read_as_kubernetes_reads_them(tmp_path, requests, millicores, memory_bytes):
+    assert load(tmp_path, f"pods: [{{count: 3, {requests}}}]").pods == (PodRequirement(3, millicores, memory_bytes),)
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("# nothing", ":1: the file is empty"),
+        ("- 1", ":1: expected a mapping with the keys pods, "),
+        ("disk_iops: 1\nburst_pod: 5", ":2: unknown key `burst_pod` (did you mean `burst_pods`?)"),
+        ("burst_pods: 5\nburst_pods: 6", ":2: duplicate key"),
+        ("burst_pods:", "has no value"),
+        ("burst_pods: 1.5", "not a whole number"),
+        ("burst_pods: true", "not a number"),
+        ("api_requests_per_s: 0", "above 0 and up to 1000000"),
+        ("api_requests_per_s: .nan", "not a finite number"),
+        ("network_gbit_per_s: 10Gbit", "not a number without a unit"),
+        ("health_checks: shop", "must be a list of 1 to 20"),
+        ("health_checks: [1]", "must be text"),
+        ("pods: {count: 6, cpu: 250m}", "must be a list"),
+        ("pods: [60]", "expected a mapping with the keys count, cpu"),
+        ("pods:\n  - count: 6", ":2: pods need `count` and `cpu`"),
+        ("pods:\n  - count: 6\n    cpu: 250", ":3: `cpu`: `250` is not a CPU request"),
+        ("pods: [{count: 6, cpu: 0}]", "not a CPU request"),
+        ("pods: [{count: 6, cpu: 1, memory: 256m}]", "not a memory request"),
+        ("pods: [{count: 6, cpu: 1, memory: 256}]", "not a memory request"),
+        ("pods: [{count: 6, cpu: 1, with_one_worker_lost: 2}]", "must be true or false"),
+    ],
+)
+def test_bad_entry_gets_a_clear_error(tmp_path, text, message):
+    with pytest.raises(ConfigError, match=re.escape(message)):
+        load(tmp_path, text)
+
+
+def test_every_bad_entry_is_reported(tmp_path):
+    with pytest.raises(ConfigError) as error:
+        load(tmp_path, "burst_pods: -1\npods: [{count: x, cpu: y}]")
+    assert len(error.value.problems) == 3

@@ -1,0 +1,244 @@
+"""The race between the run's guards and new SSH connections: ordering, and which proof wins."""
+
+import threading
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+
+import pytest
+
+from stressor.base.model import Host, HostProof, HostState, Survivor
+from stressor.safety.abort.control_client import (
+    HEAD_START_S,
+    ControlCallback,
+    ControlClosed,
+    KillAcknowledged,
+    RelayedProof,
+    RequestAccepted,
+)
+from stressor.safety.abort.kill import KillProgress
+from stressor.safety.abort.race import (
+    RELAYED_DETAIL,
+    AbortEvent,
+    AbortRace,
+    AbortRequester,
+    SshKillStarted,
+    merge_proofs,
+)
+from tests.support.thread_limits import exhaust_threads
+
+WAIT_S = 20.0
+HOSTS = (Host("a", ()), Host("b", ()), Host("c", ()))
+DEFAULTS = {host.name: HostProof(host.name, HostState.UNREACHABLE, detail="silent") for host in HOSTS}
+
+
+def make_clean_proof(host: str) -> HostProof:
+    return HostProof(host, HostState.CLEAN, 0, (), 0.6)
+
+
+def make_stopped_proof(host: str, count: int = 5) -> HostProof:
+    return HostProof(host, HostState.STOPPED, count, (), 0.4)
+
+
+@dataclass
+class FakeClusterKill:
+    """Yields `lines` and records the order of the hosts in `orders`."""
+
+    lines: tuple[KillProgress, ...] = ()
+    hold: threading.Event | None = None
+    orders: list[str] = field(default_factory=list)
+    expired: bool = False
+
+    def __call__(self, hosts: tuple[Host, ...]) -> Iterator[KillProgress]:
+        self.orders += [host.name for host in hosts]
+        yield from self.lines
+        if self.hold is not None:
+            self.expired = not self.hold.wait(WAIT_S)
+
+
+def final_result(proof: HostProof) -> KillProgress:
+    return KillProgress(1.0, proof, 1, last=True)
+
+
+def retried_result(proof: HostProof) -> KillProgress:
+    return KillProgress(1.0, proof, 1, last=False)
+
+
+class JumpingClock:
+    """Jumps past every deadline after `reads` calls, so that tests never wait."""
+
+    def __init__(self, reads: int) -> None:
+        self.reads = reads
+
+    def __call__(self) -> float:
+        self.reads -= 1
+        return 0.0 if self.reads >= 0 else 1e6
+
+
+def make_requester(*messages: object) -> AbortRequester:
+    def ask(on_message: ControlCallback) -> None:
+        for message in messages:
+            on_message(message)  # type: ignore[arg-type]
+
+    return ask
+
+
+def zero_clock() -> float:
+    return 0.0
+
+
+def make_race(
+    kill_hosts: FakeClusterKill, *requests: AbortRequester, counts: bool = True, budget_s: float = WAIT_S
+) -> AbortRace:
+    return AbortRace(kill_hosts, requests, zero_clock, budget_s, trust_relayed=counts)
+
+
+def collect_events(abort_race: AbortRace) -> list[AbortEvent]:
+    return list(abort_race.run(HOSTS))
+
+
+ALL_CLEAN = tuple(final_result(make_clean_proof(host.name)) for host in HOSTS)
+
+
+def test_ssh_kill_starts_at_once_without_a_run() -> None:
+    ssh_kill = FakeClusterKill(ALL_CLEAN)
+    assert collect_events(make_race(ssh_kill)) == [SshKillStarted(0, 3), *ALL_CLEAN]
+    assert ssh_kill.orders == ["a", "b", "c"]
+
+
+def test_dead_run_gets_no_head_start() -> None:
+    ssh_kill = FakeClusterKill(ALL_CLEAN)
+    events = collect_events(make_race(ssh_kill, make_requester(ControlClosed("Connection refused"))))
+    assert events[:2] == [ControlClosed("Connection refused"), SshKillStarted(0, 3)]
+
+
+def test_unacknowledged_hosts_are_killed_first() -> None:
+    ssh_kill = FakeClusterKill(ALL_CLEAN)
+    requester = make_requester(RequestAccepted(), KillAcknowledged("a"), KillAcknowledged("c"), ControlClosed("ended"))
+    collect_events(make_race(ssh_kill, requester))
+    assert ssh_kill.orders == ["b", "a", "c"]
+
+
+def test_acknowledgements_without_proof_skip_no_host() -> None:
+    ssh_kill, stay = FakeClusterKill(ALL_CLEAN), threading.Event()
+
+    def lie(on_message: ControlCallback) -> None:
+        for host in HOSTS:
+            on_message(KillAcknowledged(host.name))
+        stay.wait(WAIT_S)
+
+    abort_race = make_race(ssh_kill, lie)
+    events = collect_events(abort_race)
+    stay.set()
+    assert SshKillStarted(3, 0) in events
+    assert sorted(ssh_kill.orders) == ["a", "b", "c"]
+    assert abort_race.collect_proofs(DEFAULTS) == {host.name: make_clean_proof(host.name) for host in HOSTS}
+
+
+def test_frozen_run_delays_only_by_head_start() -> None:
+    """The run accepts the request and never replies."""
+    stay = threading.Event()
+    at_s = iter([0.0, 0.1, HEAD_START_S + 0.001])
+    ssh_kill = FakeClusterKill(ALL_CLEAN)
+
+    def freeze(_hear: ControlCallback) -> None:
+        stay.wait(WAIT_S)
+
+    abort_race = AbortRace(ssh_kill, (freeze,), lambda: next(at_s, 1.0), WAIT_S)
+    events = collect_events(abort_race)
+    stay.set()
+    assert events == [SshKillStarted(0, 3), *ALL_CLEAN]
+
+
+def test_hung_ssh_kill_is_abandoned_at_budget() -> None:
+    hold = threading.Event()
+    abort_race = AbortRace(
+        FakeClusterKill((final_result(make_clean_proof("a")),), hold=hold), (), JumpingClock(2), 60.0
+    )
+    list(abort_race.run(HOSTS))
+    hold.set()
+    assert abort_race.collect_proofs(DEFAULTS)["b"] == DEFAULTS["b"]
+
+
+def test_hosts_without_result_stay_unreachable() -> None:
+    abort_race = make_race(FakeClusterKill((final_result(make_clean_proof("a")),)))
+    list(abort_race.run(HOSTS))
+    assert [abort_race.collect_proofs(DEFAULTS)[name].state for name in "abc"] == [
+        HostState.CLEAN,
+        HostState.UNREACHABLE,
+        HostState.UNREACHABLE,
+    ]
+
+
+def test_interrupt_returns_results_so_far() -> None:
+    hold = threading.Event()
+    abort_race = make_race(FakeClusterKill((final_result(make_clean_proof("a")),), hold=hold))
+    for event in abort_race.run(HOSTS):
+        if event == final_result(make_clean_proof("a")):
+            abort_race.interrupt()
+    hold.set()
+    assert abort_race.collect_proofs(DEFAULTS) == {**DEFAULTS, "a": make_clean_proof("a")}
+
+
+def test_host_proven_by_guard_is_not_retried() -> None:
+    hold = threading.Event()
+    silent = HostProof("a", HostState.UNREACHABLE, detail="no banner")
+    ssh_kill = FakeClusterKill(
+        (retried_result(silent), final_result(make_clean_proof("b")), final_result(make_clean_proof("c"))), hold=hold
+    )
+    abort_race = make_race(
+        ssh_kill, make_requester(RequestAccepted(), RelayedProof(make_stopped_proof("a")), ControlClosed("ended"))
+    )
+    events = collect_events(abort_race)
+    hold.set()
+    assert events[-1] == final_result(make_clean_proof("c"))
+    assert not ssh_kill.expired, "it was waited for until the sweep gave up"
+    assert abort_race.collect_proofs(DEFAULTS)["a"].state is HostState.STOPPED
+    assert abort_race.collect_proofs(DEFAULTS)["a"].detail == RELAYED_DETAIL
+
+
+def test_i5_relayed_proofs_do_not_cover_several_runs() -> None:
+    silent = tuple(final_result(HostProof(h.name, HostState.UNREACHABLE)) for h in HOSTS)
+    messages = (RelayedProof(make_stopped_proof(h.name)) for h in HOSTS)
+    abort_race = make_race(FakeClusterKill(silent), make_requester(*messages, ControlClosed("ended")), counts=False)
+    collect_events(abort_race)
+    assert {p.state for p in abort_race.collect_proofs(DEFAULTS).values()} == {HostState.UNREACHABLE}
+
+
+STUCK = HostProof("a", HostState.SURVIVORS, 1, (Survivor(7, "fio", "D", "w", 3.0),), 5.0)
+CHANGED = HostProof("a", HostState.KEY_CHANGED, detail="a shows another key")
+SILENT = HostProof("a", HostState.UNVERIFIED, detail="no answer for 8 s")
+DOUBTFUL = HostProof("a", HostState.UNVERIFIED, 0, (), 2.0, "proc")
+
+
+@pytest.mark.parametrize("direct", [STUCK, CHANGED, DOUBTFUL])
+def test_i5_direct_failure_outranks_relayed_success(direct: HostProof) -> None:
+    assert merge_proofs(direct, make_stopped_proof("a")) == direct
+
+
+@pytest.mark.parametrize("direct", [SILENT, None])
+def test_relayed_proof_is_used_and_labelled_without_direct_reply(direct: HostProof | None) -> None:
+    result = merge_proofs(direct, make_stopped_proof("a"))
+    assert result is not None
+    assert (result.state, result.stopped, result.detail) == (HostState.STOPPED, 5, RELAYED_DETAIL)
+    worse = merge_proofs(direct, STUCK)
+    assert worse is not None
+    assert worse.state is HostState.SURVIVORS
+
+
+def test_guard_kill_count_is_kept() -> None:
+    result = merge_proofs(make_clean_proof("a"), make_stopped_proof("a"))
+    assert result is not None
+    assert (result.state, result.stopped, result.detail) == (HostState.STOPPED, 5, "")
+    assert merge_proofs(make_stopped_proof("a", 9), make_stopped_proof("a")) == make_stopped_proof("a", 9)
+    thawed = merge_proofs(make_clean_proof("a"), STUCK)
+    assert thawed is not None
+    assert thawed.state is HostState.STOPPED
+    assert merge_proofs(None, None) is None
+
+
+def test_ssh_kill_runs_when_no_thread_is_available() -> None:
+    sweep = FakeClusterKill(tuple(final_result(make_clean_proof(host.name)) for host in HOSTS))
+    race = AbortRace(sweep, (lambda _hear: pytest.fail("the run was contacted"),), lambda: 0.0, 60.0)
+    with exhaust_threads():
+        events = list(race.run(HOSTS))
+    assert [line for line in events if isinstance(line, KillProgress)] == list(sweep.lines)
