@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from bench.commands.cases import MAX_USUAL_CPU_S
-from stressor.measure.report.markdown import render_markdown_table
+from stressor.measure.report.formats.markdown import render_markdown_table
 
 SIZE_FACTOR = 10
 _COSTS = {"cpu_s": "CPU time", "memory_mib": "memory"}

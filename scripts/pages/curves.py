@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from html import escape
 
-from stressor.measure.report.html.charts import round_up_axis
+from stressor.measure.report.formats.html.charts import round_up_axis
 
 PANEL, HEIGHT = 260, 200
 LEFT, TOP, WIDE, HIGH = 48, 30, 190, 130

@@ -26,9 +26,9 @@ from stressor.engine.journal.records import JournalRecord
 from stressor.engine.journal.writer import JournalWriter
 from stressor.lab.simulation.capacity import create_capacity_search
 from stressor.lab.simulation.incident import NEIGHBOUR, create_incident, to_journal_records
-from stressor.measure.report.capacity import build_capacity_line
-from stressor.measure.report.html.render import render_html_report
-from stressor.measure.report.phases import evaluate_phases
+from stressor.measure.report.formats.html.render import render_html_report
+from stressor.measure.report.results.capacity import build_capacity_line
+from stressor.measure.report.results.phases import evaluate_phases
 
 SIMULATION_NOTICE = "SIMULATED: the controller is real; hosts and measurements are not."
 CAPACITY_STORY = (

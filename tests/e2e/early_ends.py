@@ -21,7 +21,7 @@ from stressor.base.model import (
 from stressor.base.objective.misses import count_misses, group_into_batches
 from stressor.engine.controller.capacity.request_log import SLOW_SECONDS, SLOW_SHARE
 from stressor.engine.controller.capacity.trial_limits import compute_trial_s, count_allowed_misses
-from stressor.measure.report.probe_windows import read_probe_windows
+from stressor.measure.report.replay.probe_windows import read_probe_windows
 
 KINDS = (
     *("effect.StartLoad", "effect.EndStep"),

@@ -17,7 +17,7 @@ from stressor.lab.access.etcd_tls import METRICS_PORT
 from stressor.lab.components import Component, LabNode
 from stressor.lab.fault_names import LabFault
 from stressor.lab.launch import signal_process
-from stressor.measure.report.probe_windows import read_probe_windows
+from stressor.measure.report.replay.probe_windows import read_probe_windows
 from tests.e2e.access import CONTROL_PLANE, WORKERS, Operator, abort_with_the_api_down, start_profile
 from tests.e2e.harness import wait_for
 from tests.support.wheel import install_wheel

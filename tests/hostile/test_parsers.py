@@ -20,13 +20,13 @@ from stressor.engine.journal.reader import parse_journal
 from stressor.engine.journal.writer import encode_value
 from stressor.engine.signals import apiserver_metrics, etcd
 from stressor.load.plan.phase_file import load_suite
-from stressor.measure.report import json as as_json
-from stressor.measure.report import markdown, text
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.html.render import render_html_report
-from stressor.measure.report.screen import render_screen_report
-from stressor.measure.report.tui.render import Viewport, render_frame, render_progress_line
-from stressor.measure.report.tui.state import DashboardState
+from stressor.measure.report.formats import json as as_json
+from stressor.measure.report.formats import markdown, text
+from stressor.measure.report.formats.html.render import render_html_report
+from stressor.measure.report.formats.screen import render_screen_report
+from stressor.measure.report.live.tui.render import Viewport, render_frame, render_progress_line
+from stressor.measure.report.live.tui.state import DashboardState
 from stressor.measure.workloads.api import parse as api_parse
 from stressor.measure.workloads.control_plane import parse as control_plane_parse
 from stressor.measure.workloads.network import parse as network_parse

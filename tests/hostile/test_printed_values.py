@@ -10,7 +10,7 @@ import pytest
 from stressor.base.model import Route
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.model import NextAction
-from stressor.measure.report.next_step import format_next_command
+from stressor.measure.report.results.next_step import format_next_command
 from stressor.safety.abort.console import BackgroundWriter
 from stressor.safety.abort.manual_commands import build_ssh_command
 from tests.support.child_process import run_isolated

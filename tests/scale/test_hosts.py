@@ -29,7 +29,7 @@ from stressor.engine.journal.reader import Journal, read_journal
 from stressor.load.plan.service import make_plan
 from stressor.load.preflight.checks.capacity import estimate_journal_bytes
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.records import get_mapping
+from stressor.measure.report.replay.records import get_mapping
 from stressor.safety.cluster.lifeline_update import publish_lifeline
 from tests.e2e.harness import wait_for
 from tests.scale.control_plane import LocalControlPlane, run_control_plane

@@ -11,8 +11,8 @@ from stressor.engine.controller import effects as fx
 from stressor.engine.journal.reader import Journal
 from stressor.lab.simulation.incident import to_journal_records
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.headline import build_headline
-from stressor.measure.report.headline_text import render_headline
+from stressor.measure.report.formats.headline_text import render_headline
+from stressor.measure.report.results.headline import build_headline
 from tests.support.journals import HEADER
 from tests.support.silent_soak import LinkCut, make_soak_plan
 from tests.support.simulated_services import ChurningSoak, add_churn, add_health_check, create_service_search

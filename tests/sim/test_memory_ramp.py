@@ -9,7 +9,7 @@ from stressor.base.errors import ExitCode
 from stressor.engine.controller import effects as fx
 from stressor.lab.simulation.memory_ramp import VICTIM
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.phases import collect_evidence
+from stressor.measure.report.results.phases import collect_evidence
 from tests.support.seeded_clusters import create_seeded_memory_search, to_journal
 
 

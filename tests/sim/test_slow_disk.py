@@ -6,8 +6,8 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.errors import ExitCode
-from stressor.measure.report.headline import build_headline
-from stressor.measure.report.screen import render_screen_report
+from stressor.measure.report.formats.screen import render_screen_report
+from stressor.measure.report.results.headline import build_headline
 from tests.support.suite_clusters import STORAGE_BOUND, plan_command
 from tests.support.suite_run import simulate_command
 

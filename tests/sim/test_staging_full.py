@@ -6,9 +6,9 @@ import pytest
 
 from stressor.base.errors import ExitCode
 from stressor.base.model import Verdict
-from stressor.measure.report.phase_progress import is_phase_pending
-from stressor.measure.report.scorecard import list_all_phases
-from stressor.measure.report.search.headline import list_unmeasured
+from stressor.measure.report.formats.scorecard import list_all_phases
+from stressor.measure.report.replay.phase_progress import is_phase_pending
+from stressor.measure.report.results.search.headline import list_unmeasured
 from tests.support.staging_run import NO_FAULTS, Faults, simulate_suite
 from tests.support.suite_clusters import LARGE, fit_command
 

@@ -12,7 +12,7 @@ from stressor.lab.simulation.api_models import ApiModel, Curve
 from stressor.lab.simulation.capacity_cluster import CapacityCluster, Interruption
 from stressor.lab.simulation.capacity_runs import GIB, make_capacity_plan, make_memory_search
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.search.headline import build_resource_line, describe_limit
+from stressor.measure.report.results.search.headline import build_resource_line, describe_limit
 from tests.support import suite_run
 from tests.support.seeded_clusters import to_journal
 from tests.support.suite_clusters import LARGE

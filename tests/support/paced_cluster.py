@@ -33,7 +33,7 @@ from stressor.load.run.job_watcher import JobWatcher
 from stressor.load.run.launcher import LoadLauncher
 from stressor.load.run.pacing.paced_step import PacerContext
 from stressor.load.run.pacing.pod_pacer import PodPacer
-from stressor.measure.report.phases import evaluate_phases
+from stressor.measure.report.results.phases import evaluate_phases
 from stressor.measure.workloads.base.scaling import UsableResources
 from stressor.measure.workloads.pod_startup import PodStartupRecorder
 from stressor.measure.workloads.registry import TRAITS_BY_KIND

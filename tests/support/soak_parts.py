@@ -20,7 +20,7 @@ from stressor.load.plan.service import PlanOptions, apply_usable_resources, load
 from stressor.load.plan.soak_runs import inherit_options
 from stressor.load.run.soak_resume import build_soak_inputs, find_stopped_soak
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.verdict import RULES_VERSION
+from stressor.measure.report.replay.verdict import RULES_VERSION
 from stressor.measure.workloads.base.scaling import UsableResources
 from stressor.measure.workloads.registry import SOAK_KINDS
 from stressor.measure.workloads.soak.events_model import API_POLL_TOPIC, HOST_POLL_TOPIC, HOSTS_TOPIC, Poll

@@ -14,7 +14,7 @@ from stressor.engine.controller.parts import format_result_source, list_part_ste
 from stressor.engine.journal.records import RecordKind
 from stressor.load.run.follow_up import is_follow_up_due
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.phases import evaluate_latest_stage
+from stressor.measure.report.results.phases import evaluate_latest_stage
 from stressor.measure.workloads.api_distributed.parse import OFFERED
 from stressor.measure.workloads.base.fill_rules import READY_METRIC
 from stressor.measure.workloads.soak.events_model import API_POLL_TOPIC, HOST_POLL_TOPIC, HOSTS_TOPIC, Poll

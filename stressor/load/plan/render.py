@@ -46,7 +46,7 @@ from stressor.load.plan.part_rows import render_parts
 from stressor.load.plan.silence import render_tolerated_silence
 from stressor.load.plan.verdict_warnings import list_verdict_warnings
 from stressor.load.plan.workers_only import ACCEPT_OPTION, describe_workers_only_plan, list_phases_needing_reason
-from stressor.measure.report.recovery import describe_recovery_policy
+from stressor.measure.report.results.recovery import describe_recovery_policy
 from stressor.measure.workloads.registry import (
     count_step_jobs,
     count_step_pods,

@@ -22,12 +22,12 @@ from stressor.load.plan.service import PlanSource, build_plan_args, restrict_to_
 from stressor.load.plan.soak_remainder import plan_remainder
 from stressor.load.plan.soak_runs import SoakRun
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.excluded_nodes import list_excluded_nodes
+from stressor.measure.report.formats.scorecard import list_all_phases
 from stressor.measure.report.model import RunReport
-from stressor.measure.report.phases import collect_evidence, list_sustained_loads
-from stressor.measure.report.scorecard import list_all_phases
-from stressor.measure.report.search.headline import list_unmeasured
-from stressor.measure.report.soak.parts import list_soak_parts
+from stressor.measure.report.results.excluded_nodes import list_excluded_nodes
+from stressor.measure.report.results.phases import collect_evidence, list_sustained_loads
+from stressor.measure.report.results.search.headline import list_unmeasured
+from stressor.measure.report.results.soak.parts import list_soak_parts
 from stressor.measure.workloads.registry import SOAK_KINDS
 from stressor.measure.workloads.soak.inherited_levels import apply_sustained_levels
 

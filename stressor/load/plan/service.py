@@ -73,9 +73,9 @@ from stressor.load.plan.stages import allow_stage_time, leave_out_unwatched_writ
 from stressor.load.plan.suites import format_phase_file_argument, format_saved_phase_file
 from stressor.measure.probe.planning import add_probe, share_probe_budget
 from stressor.measure.report.builder import build_report
+from stressor.measure.report.formats.scorecard import list_all_phases
 from stressor.measure.report.model import RunReport
-from stressor.measure.report.phases import list_sustained_loads
-from stressor.measure.report.scorecard import list_all_phases
+from stressor.measure.report.results.phases import list_sustained_loads
 from stressor.measure.workloads.base.spec import build_safety_gates
 from stressor.measure.workloads.registry import (
     SOAK_KINDS,

@@ -8,7 +8,7 @@ from stressor.base.common.units import format_duration_literal, parse_duration
 from stressor.base.errors import ConfigError, Refused
 from stressor.base.model import Plan, Suite
 from stressor.engine.controller.parts import expand_parts
-from stressor.measure.report.soak.text import describe_tolerated_silence
+from stressor.measure.report.results.soak.text import describe_tolerated_silence
 from stressor.measure.workloads.registry import get_workload
 
 SILENCE_MIN_S, SILENCE_MAX_S = 3.0, 20.0

@@ -13,7 +13,7 @@ from stressor.base.model import Phase, Verdict
 from stressor.load.plan.drift import detect_suite_drift
 from stressor.load.plan.service import PlanSource, restrict_to_phases
 from stressor.load.plan.soak_runs import SoakInputs
-from stressor.measure.report.soak.text import format_loaded_time
+from stressor.measure.report.results.soak.text import format_loaded_time
 from stressor.measure.workloads.soak.stages import has_stages
 
 MIN_HOLD_S = 60.0

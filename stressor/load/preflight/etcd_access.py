@@ -18,7 +18,7 @@ from stressor.engine.journal.reader import open_journal, parse_journal
 from stressor.engine.journal.records import RecordKind
 from stressor.engine.journal.sections import iterate_lines, read_line
 from stressor.load.plan.advised_options import FixableRefusal
-from stressor.measure.report.phases import collect_evidence
+from stressor.measure.report.results.phases import collect_evidence
 from stressor.measure.workloads.control_plane import gateway_driver
 from stressor.measure.workloads.control_plane import spec as control_plane_spec
 from stressor.measure.workloads.control_plane.analysis import count_leftover_keys

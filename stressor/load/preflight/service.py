@@ -88,7 +88,7 @@ from stressor.load.preflight.refused_phases import list_refused_phases
 from stressor.load.preflight.render import PreflightResult, format_host_line, render_refusal, render_run_notice
 from stressor.load.preflight.summary import Topic
 from stressor.load.preflight.unused_workers import downgrade_failures
-from stressor.measure.report.recovery import describe_recovery_policy
+from stressor.measure.report.results.recovery import describe_recovery_policy
 from stressor.measure.workloads.registry import WORKLOADS
 from stressor.safety.abort.manual_commands import list_manual_abort_commands
 from stressor.safety.cluster import api_checks, checks, config_snapshot, stored_routes

@@ -16,7 +16,7 @@ from stressor.base.common.fs import create_memory_file
 from stressor.base.common.lenient_json import parse_json_object
 from stressor.base.common.process import handle_signals, print_stderr
 from stressor.base.errors import COMPLETED_CODES, SIGNAL_EXIT_BASE
-from stressor.measure.report import records
+from stressor.measure.report.replay import records
 
 FORWARDED_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGQUIT)
 _POLL_S = 0.2

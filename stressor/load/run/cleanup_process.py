@@ -6,7 +6,7 @@ import sys
 
 from stressor.base.common.lenient_json import parse_json_object
 from stressor.base.common.text import escape_unprintable
-from stressor.measure.report import records
+from stressor.measure.report.replay import records
 
 CLEANUP_TIMEOUT_S = 30.0
 

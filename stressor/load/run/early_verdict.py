@@ -25,7 +25,7 @@ from stressor.engine.controller.stop import decide_outcome, is_stopped_by_operat
 from stressor.engine.journal.reader import Journal, read_journal
 from stressor.engine.journal.records import JournalRecord, RecordKind
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.headline import build_headline
+from stressor.measure.report.results.headline import build_headline
 from stressor.measure.workloads.base.collector_threads import wait_for_collectors
 
 SYNC_LIMIT_S, COLLECTORS_LIMIT_S = 2.0, 10.0

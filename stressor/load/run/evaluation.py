@@ -20,9 +20,9 @@ from stressor.engine.controller.effects import Finish
 from stressor.engine.journal.records import RecordKind
 from stressor.engine.journal.writer import encode_value
 from stressor.load.run.subcommand import SubcommandRunner, run_subcommand
-from stressor.measure.report import records
 from stressor.measure.report.model import Headline
-from stressor.measure.report.verdict import RunVerdict
+from stressor.measure.report.replay import records
+from stressor.measure.report.replay.verdict import RunVerdict
 
 RECORD_LIMIT_S = 5.0
 REPORT_ERRORS = (StressorError, DeadlineExceeded, OSError, RuntimeError, ValueError, LookupError, TypeError)

@@ -34,7 +34,7 @@ from stressor.load.run.recorder import RunRecorder
 from stressor.load.run.soak_resume import build_soak_resume_command
 from stressor.load.run.step_profiler import StepProfiler
 from stressor.measure.report.model import RecoveryFact
-from stressor.measure.report.verdict import RULES_VERSION, RunVerdict
+from stressor.measure.report.replay.verdict import RULES_VERSION, RunVerdict
 from stressor.measure.workloads.registry import TRAITS_BY_KIND
 from stressor.safety.abort.control_client import get_socket_path
 from stressor.safety.abort.factory import describe_origin

@@ -48,9 +48,9 @@ from stressor.load.run.stage_judge import StageJudge
 from stressor.load.run.step_profiler import StepProfiler
 from stressor.load.run.subcommand import SubcommandResult, run_subcommand
 from stressor.load.run.work_reader import build_work_reader
-from stressor.measure.report.assessment.model import Requirements
 from stressor.measure.report.cluster_facts import ClusterFacts
-from stressor.measure.report.request_lines import MISSES_TOPIC
+from stressor.measure.report.results.assessment.model import Requirements
+from stressor.measure.report.results.request_lines import MISSES_TOPIC
 from stressor.measure.workloads.api.driver import ApiLoadDriver, build_api_driver
 from stressor.measure.workloads.base.driver import FactRecorder, RunObserver
 from stressor.measure.workloads.control_plane.etcdctl_driver import Etcdctl, EtcdctlLoadDriver

@@ -22,16 +22,16 @@ from stressor.engine.journal.reader import Journal
 from stressor.engine.journal.writer import encode_value
 from stressor.load.run.evaluation import REPORT_ERRORS, RunEvaluation, compute_report_limit_s
 from stressor.load.run.subcommand import SubcommandRunner, run_subcommand
-from stressor.measure.report import records
-from stressor.measure.report.formats import render_runs
-from stressor.measure.report.headline import build_brief_headline
-from stressor.measure.report.headline_requests import describe_phase_misses
+from stressor.measure.report.formats.render import render_runs
+from stressor.measure.report.formats.screen import render_brief_report
 from stressor.measure.report.model import RecoveryFact
-from stressor.measure.report.next_step import add_next_step
-from stressor.measure.report.operator_stop import classify_operator_stop
+from stressor.measure.report.replay import records
+from stressor.measure.report.replay.summary import summarize_run
+from stressor.measure.report.results.headline import build_brief_headline
+from stressor.measure.report.results.headline_requests import describe_phase_misses
+from stressor.measure.report.results.next_step import add_next_step
+from stressor.measure.report.results.operator_stop import classify_operator_stop
 from stressor.measure.report.runs import ReportedRuns, load_reported_runs
-from stressor.measure.report.screen import render_brief_report
-from stressor.measure.report.summary import summarize_run
 
 STOPPED_LIMIT_S = 10.0
 UNPROVEN_LIMIT_S = 2.9

@@ -17,7 +17,7 @@ from stressor.base.errors import COMPLETED_CODES, ExitCode, Refused
 from stressor.base.model import Plan
 from stressor.engine.controller.schedule import validate_plan_duration
 from stressor.load.plan.service import PlanSource, restrict_to_phases
-from stressor.measure.report.phase_progress import is_phase_pending
+from stressor.measure.report.replay.phase_progress import is_phase_pending
 from stressor.measure.report.runs import list_follow_ups, load_run
 from stressor.safety.cluster.reservation import Reservation
 

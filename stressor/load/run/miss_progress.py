@@ -7,7 +7,7 @@ from stressor.base.objective.misses import select_outages
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.state import RunState
-from stressor.measure.report.live_requests import LiveRequests
+from stressor.measure.report.live.requests import LiveRequests
 
 MIN_INTERVAL_S, MAX_INTERVAL_S = 15.0, 600.0
 OUTAGE_INTERVAL_S = 60.0

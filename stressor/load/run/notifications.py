@@ -9,8 +9,8 @@ from stressor.base.model import Verdict
 from stressor.engine.controller.effects import Finish
 from stressor.measure.notify.messages import Notification, NotificationEvent
 from stressor.measure.report.model import RecoveryFact
-from stressor.measure.report.request_lines import describe_phase_misses, has_failed_with_misses
-from stressor.measure.report.search.headline import find_first_cause
+from stressor.measure.report.results.request_lines import describe_phase_misses, has_failed_with_misses
+from stressor.measure.report.results.search.headline import find_first_cause
 
 MAX_SUMMARY_LINES = 8
 

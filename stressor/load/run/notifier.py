@@ -42,7 +42,7 @@ from stressor.measure.notify.config import NotifyConfig, load_notify_config
 from stressor.measure.notify.delivery import deliver_messages, render_messages
 from stressor.measure.notify.messages import Notification, NotificationSource
 from stressor.measure.notify.resend import RESEND_BUDGET_S, start_resender
-from stressor.measure.report.live_requests import LiveRequests
+from stressor.measure.report.live.requests import LiveRequests
 from stressor.measure.report.model import RecoveryFact
 
 HANDOVER_S = 1.0

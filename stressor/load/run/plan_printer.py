@@ -15,7 +15,7 @@ from stressor.load.plan.service import (
 )
 from stressor.load.plan.verdict_warnings import list_verdict_warnings, list_warning_changes
 from stressor.load.preflight.next_step import Invocation
-from stressor.measure.report.recovery import describe_recovery_policy
+from stressor.measure.report.results.recovery import describe_recovery_policy
 
 
 def print_plan(plan: Plan, source: PlanSource, resumed_from: ResumedRun | None, invocation: Invocation) -> None:

@@ -26,8 +26,8 @@ from stressor.engine.controller.quorum import (
 from stressor.engine.controller.state import RunState
 from stressor.engine.journal.records import RecordKind
 from stressor.load.run.subcommand import SubcommandResult, SubcommandRunner, run_subcommand
-from stressor.measure.report import records
 from stressor.measure.report.model import RecoveryFact
+from stressor.measure.report.replay import records
 from stressor.measure.workloads.base.driver import FactRecorder
 from stressor.measure.workloads.control_plane.analysis import DB_RECLAIMED_TOPIC
 from stressor.measure.workloads.control_plane.planning import list_etcd_write_steps

@@ -8,7 +8,7 @@ from stressor.base.common.log import Logger
 from stressor.engine.journal.records import RecordKind
 from stressor.engine.journal.writer import JournalWriter
 from stressor.load.run.progress import ProgressPrinter
-from stressor.measure.report.request_lines import MISSES_TOPIC
+from stressor.measure.report.results.request_lines import MISSES_TOPIC
 
 
 @dataclass(frozen=True, slots=True)

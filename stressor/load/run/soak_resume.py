@@ -19,10 +19,10 @@ from stressor.engine.journal.reader import JournalHeader, read_journal
 from stressor.load.plan.service import PlanSource
 from stressor.load.plan.soak_runs import SoakInputs, SoakRun, collect_soak_inputs, list_soak_runs, select_latest_part
 from stressor.load.run.cleanup.service import clean_up_run
+from stressor.measure.report.live.status import JOURNAL_SILENCE_S
 from stressor.measure.report.model import RunReport
-from stressor.measure.report.resume_command import build_resume_command
-from stressor.measure.report.status import JOURNAL_SILENCE_S
-from stressor.measure.report.summary import summarize_run
+from stressor.measure.report.replay.summary import summarize_run
+from stressor.measure.report.results.resume_command import build_resume_command
 from stressor.measure.workloads.registry import SOAK_KINDS
 from stressor.safety.cluster.connect import API_DEADLINE_S, load_inventory_kubeconfig
 

@@ -21,7 +21,7 @@ from stressor.base.model import Verdict
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.journal.reader import read_journal
-from stressor.measure.report.phases import evaluate_latest_stage
+from stressor.measure.report.results.phases import evaluate_latest_stage
 from stressor.measure.workloads.base.collector_threads import wait_for_collectors
 
 COLLECTORS_LIMIT_S = 60.0

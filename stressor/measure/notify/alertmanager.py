@@ -19,7 +19,7 @@ from stressor.engine.journal.reader import JournalHeader, read_journal
 from stressor.engine.journal.records import RecordKind
 from stressor.measure.notify import silence_rules
 from stressor.measure.notify.silence_rules import AlertMatcher
-from stressor.measure.report import records
+from stressor.measure.report.replay import records
 
 POLL_INTERVAL_S = 0.5
 REQUEST_TIMEOUT_S = 5.0

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from stressor.base.model import Verdict
 from stressor.engine.journal.reader import Journal
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.phases import list_load_spans
+from stressor.measure.report.results.phases import list_load_spans
 
 ANNOTATION_TAG = "stressor"
 """The tag that dashboards filter on."""

@@ -8,17 +8,17 @@ from dataclasses import replace
 
 from stressor.engine.journal.reader import Journal
 from stressor.engine.journal.records import RecordKind
-from stressor.measure.report.advice import add_advice_commands
-from stressor.measure.report.health_checks import summarize_health_checks
 from stressor.measure.report.model import (
     RunReport,
 )
-from stressor.measure.report.phases import evaluate_phases
-from stressor.measure.report.records import parse_cluster_facts
-from stressor.measure.report.search.advice import add_search_advice
-from stressor.measure.report.search.bottleneck import measure_idle_fsyncs
-from stressor.measure.report.stop_evidence import add_stop_evidence
-from stressor.measure.report.summary import summarize_run
+from stressor.measure.report.replay.health_checks import summarize_health_checks
+from stressor.measure.report.replay.records import parse_cluster_facts
+from stressor.measure.report.replay.stop_evidence import add_stop_evidence
+from stressor.measure.report.replay.summary import summarize_run
+from stressor.measure.report.results.advice import add_advice_commands
+from stressor.measure.report.results.phases import evaluate_phases
+from stressor.measure.report.results.search.advice import add_search_advice
+from stressor.measure.report.results.search.bottleneck import measure_idle_fsyncs
 
 
 def build_report(journal: Journal) -> RunReport:

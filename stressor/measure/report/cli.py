@@ -37,8 +37,8 @@ def report_command(
       stressor report -o html > report.html
     """
     from stressor.access.state.lookup import find_journal, format_run_argument
-    from stressor.measure.report.assessment.requirements_file import load_requirements
-    from stressor.measure.report.formats import render_runs
+    from stressor.measure.report.formats.render import render_runs
+    from stressor.measure.report.results.assessment.requirements_file import load_requirements
     from stressor.measure.report.runs import load_reported_runs
 
     paths = [find_journal(run) for run in runs or (None,)]
@@ -64,8 +64,8 @@ def status_command(run: str | None, output: str) -> None:
       stressor status r4f09c2
     """
     from stressor.access.state.lookup import find_journal
-    from stressor.measure.report.status import render_status_json, render_status_text
-    from stressor.measure.report.status_reader import read_status
+    from stressor.measure.report.live.status import render_status_json, render_status_text
+    from stressor.measure.report.live.status_reader import read_status
 
     header, report, misses = read_status(find_journal(run))
     now_s = time.clock_gettime(time.CLOCK_BOOTTIME) - (header.anchor_boot_s if header else 0.0)

@@ -105,7 +105,7 @@ def load_phase_spans(run: str | None) -> tuple[str, tuple[TimeSpan, ...]]:
     """Return the ID of `run` (default: the latest) and its phases' load times. Raises ConfigError."""
     from stressor.access.state.lookup import find_journal
     from stressor.engine.journal.reader import read_journal
-    from stressor.measure.report.phases import get_phase_spans
+    from stressor.measure.report.results.phases import get_phase_spans
 
     path = find_journal(run)
     phase_spans = get_phase_spans(read_journal(path))

@@ -10,10 +10,10 @@ from pathlib import Path
 from stressor.base.errors import NOT_STARTED_CODES, JournalError
 from stressor.engine.journal.reader import Journal, read_journal
 from stressor.engine.journal.records import RecordKind
-from stressor.measure.report.assessment.judge import assess_runs
-from stressor.measure.report.assessment.model import Assessment, Requirements
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.model import RunReport
+from stressor.measure.report.results.assessment.judge import assess_runs
+from stressor.measure.report.results.assessment.model import Assessment, Requirements
 from stressor.measure.workloads.base.analysis import decode_record
 from stressor.safety.cluster.reservation import derive_follow_up_name
 

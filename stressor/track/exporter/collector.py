@@ -14,9 +14,9 @@ from stressor.access.state.lookup import find_journal, read_all_lifelines
 from stressor.base.errors import ConfigError, JournalError
 from stressor.engine.journal.reader import JournalHeader, parse_journal
 from stressor.engine.journal.sections import read_line
-from stressor.measure.report.live import LiveRunStatus, add_live_metrics
-from stressor.measure.report.prometheus import MetricFamilies, is_load_unproven
-from stressor.measure.report.tail import RunStatusTail
+from stressor.measure.report.formats.prometheus import MetricFamilies, is_load_unproven
+from stressor.measure.report.live.state import LiveRunStatus, add_live_metrics
+from stressor.measure.report.live.tail import RunStatusTail
 
 
 class LiveRunCollector:

@@ -16,13 +16,13 @@ from stressor.base.errors import COMPLETED_CODES, JournalError
 from stressor.base.model import Verdict
 from stressor.engine.journal.reader import Journal
 from stressor.engine.journal.records import RecordKind
-from stressor.measure.report import records
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.capacity import was_stopped
 from stressor.measure.report.model import RecordData, RunReport
-from stressor.measure.report.operator_stop import classify_operator_stop
-from stressor.measure.report.ramp_records import parse_ramps
-from stressor.measure.report.search.text import get_search
+from stressor.measure.report.replay import records
+from stressor.measure.report.replay.ramp_records import parse_ramps
+from stressor.measure.report.results.capacity import was_stopped
+from stressor.measure.report.results.operator_stop import classify_operator_stop
+from stressor.measure.report.results.search.text import get_search
 from stressor.safety.cluster.config_snapshot import ConfigSnapshot, ConfigTopic, deserialize_snapshot
 from stressor.track.history.measurements import (
     has_sound_measurements,

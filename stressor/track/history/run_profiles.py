@@ -23,8 +23,8 @@ from stressor.measure.profiling.store import (
     read_profiles,
     read_raw_profile,
 )
-from stressor.measure.report import records
 from stressor.measure.report.model import RecordData
+from stressor.measure.report.replay import records
 from stressor.measure.workloads.base.process_costs import PROFILE_PARAM, ReadingPoint
 from stressor.measure.workloads.registry import WORKLOADS_BY_KIND
 from stressor.track.history.model import ALLOCATIONS_SUFFIX, StoredPhase, StoredProfile, StoredRun

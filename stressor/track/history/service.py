@@ -20,8 +20,8 @@ from stressor.engine.journal.reader import read_journal
 from stressor.engine.journal.records import RecordKind
 from stressor.engine.journal.unpacking import DAMAGE_ERRORS
 from stressor.engine.journal.writer import encode_value
-from stressor.measure.report import records
 from stressor.measure.report.model import RecordData
+from stressor.measure.report.replay import records
 from stressor.safety.cluster.reservation import derive_follow_up_name
 from stressor.track.history.ingest import build_stored_run, list_profiled_phases
 from stressor.track.history.merging import join_runs

@@ -31,7 +31,7 @@ from stressor.base.common.ci import CiJob
 from stressor.base.common.results import Measurement
 from stressor.base.model import Verdict
 from stressor.measure.profiling.shares import ProfileShares
-from stressor.measure.report.records import parse_operator_stop
+from stressor.measure.report.replay.records import parse_operator_stop
 from stressor.safety.cluster.config_snapshot import ConfigSnapshot, deserialize_snapshot, serialize_snapshot
 from stressor.track.history.db import (
     EVALUATION_CACHE,

@@ -14,7 +14,7 @@ from stressor.base.errors import COMPLETED_CODES, StressorError
 from stressor.engine.journal.reader import read_journal
 from stressor.load.run.child_process import ChildRunResult
 from stressor.measure.report.metrics_cli import parse_assignments
-from stressor.measure.report.phases import get_phase_spans
+from stressor.measure.report.results.phases import get_phase_spans
 from stressor.track.history import service as history_service
 from stressor.track.history.model import PhaseQueryResult, get_query_problems, summarize_query
 

@@ -8,8 +8,8 @@ from stressor.base.common.text import escape_unprintable, format_timestamp, qual
 from stressor.base.errors import ExitCode
 from stressor.base.stats.changepoint import ChangeStatus
 from stressor.measure.notify.messages import SAFE_URL
-from stressor.measure.report.junit import count_cases, render_test_suite
-from stressor.measure.report.markdown import escape_markdown, render_markdown_table
+from stressor.measure.report.formats.junit import count_cases, render_test_suite
+from stressor.measure.report.formats.markdown import escape_markdown, render_markdown_table
 from stressor.track.nightly.result import (
     NightlyResult,
     RerunOutcome,

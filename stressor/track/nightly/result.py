@@ -22,7 +22,7 @@ from stressor.base.errors import COMPLETED_CODES, NOT_STARTED_CODES, SIGNAL_EXIT
 from stressor.base.model import Verdict
 from stressor.base.stats.changepoint import ChangeStatus
 from stressor.load.plan.advised_options import render_advised_command, render_other_phases_command
-from stressor.measure.report.request_lines import describe_phase_misses
+from stressor.measure.report.results.request_lines import describe_phase_misses
 from stressor.track.history.model import StoredRun
 from stressor.track.history.render import count_valid_measurements
 from stressor.track.nightly import run_details

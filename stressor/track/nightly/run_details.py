@@ -9,9 +9,9 @@ from stressor.base.common.text import format_name_list
 from stressor.base.errors import ExitCode
 from stressor.base.model import PROVEN, ExcludedNode, OperatorStop, StopReason, Verdict
 from stressor.engine.controller.quorum import QuorumStatus
-from stressor.measure.report import records
 from stressor.measure.report.model import Fix
-from stressor.measure.report.rerun_command import add_change, replace_option
+from stressor.measure.report.replay import records
+from stressor.measure.report.results.rerun_command import add_change, replace_option
 
 MAX_REFUSAL_LINES = 6
 

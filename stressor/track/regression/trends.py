@@ -14,7 +14,7 @@ from stressor.base.stats.changepoint import (
     MetricEvaluation,
     is_open_regression,
 )
-from stressor.measure.report.html.plots import Axis, LineChart, Marker, Point, build_axis
+from stressor.measure.report.formats.html.plots import Axis, LineChart, Marker, Point, build_axis
 from stressor.track.regression import render
 from stressor.track.regression.model import MetricSeries, RunHistory, find_changed_labels
 from stressor.track.regression.render import Evaluations, RegressionContext

@@ -2,7 +2,7 @@
 
 from importlib.resources import files
 
-from stressor.measure.report.html.render import hash_for_csp, load_environment, read_asset
+from stressor.measure.report.formats.html.render import hash_for_csp, load_environment, read_asset
 from stressor.track.regression import render
 from stressor.track.regression.model import RunHistory
 from stressor.track.regression.render import Evaluations, RegressionContext

@@ -16,7 +16,7 @@ from stressor.base.stats.changepoint import ChangeStatus
 from stressor.base.stats.prediction import MIN_DEGREES_OF_FREEDOM
 from stressor.measure.profiling.pprof import shorten_function_name
 from stressor.measure.profiling.shares import format_growth
-from stressor.measure.report.capacity import format_amount
+from stressor.measure.report.results.capacity import format_amount
 from stressor.track.history.model import StoredRun
 from stressor.track.history.search_answers import is_lower_bound, is_search_answer
 from stressor.track.regression import render

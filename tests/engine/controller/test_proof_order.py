@@ -9,7 +9,7 @@ from stressor.base.model import Host, HostProof, HostState, Survivor
 from stressor.engine.controller import events as ev
 from stressor.engine.journal.records import JournalRecord
 from stressor.engine.journal.writer import encode_value
-from stressor.measure.report.proofs import ProofTracker
+from stressor.measure.report.replay.proofs import ProofTracker
 from stressor.safety.abort.control_client import ControlClosed, RelayedProof
 from stressor.safety.abort.kill import KillProgress
 from stressor.safety.abort.race import AbortRace

@@ -10,7 +10,7 @@ from stressor.engine.journal import packing
 from stressor.engine.journal.reader import PACKED_SCHEMA, read_journal
 from stressor.engine.journal.records import RecordKind
 from stressor.engine.journal.writer import JournalWriter
-from stressor.measure.report.probe_windows import read_probe_windows
+from stressor.measure.report.replay.probe_windows import read_probe_windows
 from tests.support.journals import HEADER
 
 

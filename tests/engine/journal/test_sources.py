@@ -12,7 +12,7 @@ from stressor.base.errors import JournalError
 from stressor.engine.journal import reader, sections, writer
 from stressor.engine.journal.reader import read_journal
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.status_reader import read_status
+from stressor.measure.report.live.status_reader import read_status
 from tests.scale.controller_cost import measure_cost
 from tests.support.journals import build_passed_run, encode_journal
 

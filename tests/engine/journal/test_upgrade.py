@@ -6,7 +6,7 @@ from stressor import __version__
 from stressor.engine.journal.reader import parse_journal
 from stressor.engine.journal.records import JournalRecord, RecordKind
 from stressor.engine.journal.upgrade import upgrade_record
-from stressor.measure.report.phases import collect_evidence
+from stressor.measure.report.results.phases import collect_evidence
 from stressor.track.history.ingest import build_stored_run
 from tests.support.journals import build_passed_run, encode_journal
 

@@ -13,10 +13,10 @@ from stressor.engine.journal.writer import encode_value
 from stressor.load.plan.resume import resume_from_report
 from stressor.load.plan.service import PlanOptions, PlanSource, load_plan_source
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.junit import render_junit_report
+from stressor.measure.report.formats.junit import render_junit_report
 from stressor.measure.report.model import RunReport, StepFact, UnmeasuredFact
-from stressor.measure.report.records import parse_resumed_run
-from stressor.measure.report.search.headline import list_unmeasured
+from stressor.measure.report.replay.records import parse_resumed_run
+from stressor.measure.report.results.search.headline import list_unmeasured
 from tests.load.plan.test_cli import make_inventory_without_bystanders
 from tests.load.plan.test_overview import INVENTORY
 from tests.support.child_process import run_isolated

@@ -21,8 +21,8 @@ from stressor.load.plan.service import (
     restrict_to_phases,
 )
 from stressor.measure.report.builder import build_report
+from stressor.measure.report.formats.screen import render_screen_report
 from stressor.measure.report.model import RunReport, StepFact
-from stressor.measure.report.screen import render_screen_report
 from stressor.measure.workloads.registry import evaluate_phase
 from stressor.measure.workloads.soak.inherited_levels import apply_sustained_levels
 from tests.load.plan.test_cli import make_inventory_without_bystanders

@@ -17,8 +17,8 @@ from stressor.load.plan.soak_runs import collect_soak_inputs
 from stressor.load.plan.suites import resolve_phase_file
 from stressor.load.preflight import fit_service
 from stressor.load.preflight.checks.capacity import build_memory_check
-from stressor.measure.report.phases import collect_evidence
-from stressor.measure.report.soak.parts import list_soak_parts
+from stressor.measure.report.results.phases import collect_evidence
+from stressor.measure.report.results.soak.parts import list_soak_parts
 from stressor.measure.workloads.base.analysis import StepEvidence
 from stressor.measure.workloads.registry import list_unmet_requirements
 from stressor.measure.workloads.soak import part_results

@@ -13,7 +13,7 @@ from stressor.load.preflight.render import (
     render_preflight_junit,
     render_preflight_text,
 )
-from stressor.measure.report.recovery import describe_recovery_policy
+from stressor.measure.report.results.recovery import describe_recovery_policy
 
 FINDINGS = (
     CheckFinding("psi", "n2", CheckLevel.PASS, "cpu, io and memory read"),

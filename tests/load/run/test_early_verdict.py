@@ -12,7 +12,7 @@ from stressor.engine.journal.reader import read_journal
 from stressor.lab.simulation.scenarios import make_plan
 from stressor.load.run.early_verdict import EarlyVerdict, evaluate_unfinished, open_early_verdict
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.headline import build_headline
+from stressor.measure.report.results.headline import build_headline
 from stressor.measure.workloads.base.collector_threads import start_collector
 from tests.support.controller_scenario import ControllerScenario
 from tests.support.journals import build_journal, build_passed_run, encode_journal

@@ -28,8 +28,8 @@ from stressor.load.run.options import RunOptions
 from stressor.load.run.subcommand import SubcommandResult
 from stressor.load.run.watch.follow_up import wait_for_follow_up
 from stressor.load.run.watch.terminal import RunFollower
-from stressor.measure.report.phase_progress import NOT_RUN
-from stressor.measure.report.phases import evaluate_phases
+from stressor.measure.report.replay.phase_progress import NOT_RUN
+from stressor.measure.report.results.phases import evaluate_phases
 from stressor.safety.cluster.reservation import Reservation, derive_follow_up_name
 from tests.support import journals
 from tests.support.journals import build_passed_run, encode_journal

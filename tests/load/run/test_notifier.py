@@ -20,7 +20,7 @@ from stressor.load.run.detach import rebuild_arguments
 from stressor.load.run.notifier import RunNotifier
 from stressor.measure.notify import resend, sender
 from stressor.measure.report.model import RecoveryFact
-from stressor.measure.report.resume_command import build_resume_command
+from stressor.measure.report.results.resume_command import build_resume_command
 from stressor.track.nightly.cli import nightly_command
 from tests.support.controller_scenario import ControllerScenario
 from tests.support.fake_alertmanager import FakeAlertmanager

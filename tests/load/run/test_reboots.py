@@ -11,9 +11,9 @@ from stressor.engine.journal.reader import read_journal
 from stressor.engine.journal.records import RecordKind
 from stressor.load.run.cleanup.reboots import record_uptimes, record_verified_hosts
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.html.render import render_html_report
-from stressor.measure.report.screen import render_screen_report
-from stressor.measure.report.text import render_text_report
+from stressor.measure.report.formats.html.render import render_html_report
+from stressor.measure.report.formats.screen import render_screen_report
+from stressor.measure.report.formats.text import render_text_report
 from tests.support import journals
 
 STARTED_UNIX_S = journals.HEADER.anchor_unix_s

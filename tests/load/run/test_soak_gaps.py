@@ -9,8 +9,8 @@ from stressor.base.objective.windows import list_pauses_s
 from stressor.base.stats.latency import count_by_bucket
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
-from stressor.measure.report.headline import build_headline
-from stressor.measure.report.headline_text import render_headline
+from stressor.measure.report.formats.headline_text import render_headline
+from stressor.measure.report.results.headline import build_headline
 from stressor.measure.workloads.base.analysis import PhaseEvidence, Silence
 from tests.support.journals import build_effect_item, build_event_item
 from tests.support.soak_parts import START_S, ImitatedSoak

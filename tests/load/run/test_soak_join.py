@@ -10,8 +10,8 @@ from stressor.base.model import HEALTH_GATE, Breach, StopReason, Verdict
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.journal.reader import read_journal
-from stressor.measure.report.phases import collect_evidence
-from stressor.measure.report.soak.parts import list_soak_parts
+from stressor.measure.report.results.phases import collect_evidence
+from stressor.measure.report.results.soak.parts import list_soak_parts
 from stressor.measure.workloads.soak.events import MAX_TIMELINE_EVENTS
 from stressor.measure.workloads.soak.join import join_parts
 from tests.support.journals import build_event_item

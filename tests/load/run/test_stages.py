@@ -12,7 +12,7 @@ from stressor.engine.controller import events as ev
 from stressor.engine.controller.state import Stage
 from stressor.load.plan.overview import _estimate_typical_s
 from stressor.load.run.stage_judge import StageJudge
-from stressor.measure.report.phases import collect_evidence
+from stressor.measure.report.results.phases import collect_evidence
 from stressor.measure.workloads.registry import WORKLOADS_BY_KIND
 from tests.support.fake_clock import ManualClock
 from tests.support.journals import build_journal

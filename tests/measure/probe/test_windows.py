@@ -13,7 +13,7 @@ from stressor.engine.journal.records import JournalRecord
 from stressor.engine.journal.writer import encode_value
 from stressor.measure.probe.error_text import describe_http_error
 from stressor.measure.probe.windows import RequestResult, TimedRequest, WindowRecorder
-from stressor.measure.report.probe_windows import add_probe_evidence, read_probe_windows
+from stressor.measure.report.replay.probe_windows import add_probe_evidence, read_probe_windows
 from stressor.measure.workloads.base.analysis import PhaseEvidence, TimeWindow
 from tests.support.journals import HEADER
 

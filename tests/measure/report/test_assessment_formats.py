@@ -14,7 +14,7 @@ from stressor.engine.controller.dependencies import ResumedRun
 from stressor.engine.journal.records import RecordKind
 from stressor.main import stressor
 from stressor.measure.report import runs
-from stressor.measure.report.assessment.model import (
+from stressor.measure.report.results.assessment.model import (
     Assessment,
     ClusterFix,
     Readiness,

@@ -11,15 +11,15 @@ from stressor.base.model import RampStop, RampStopReason, Verdict
 from stressor.engine.journal.records import JournalRecord, RecordKind
 from stressor.engine.signals.etcd import DB_SIZE_SIGNAL
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.capacity import find_first_bottleneck
-from stressor.measure.report.headline import build_headline
-from stressor.measure.report.html import render as html
-from stressor.measure.report.json import render_json_report
-from stressor.measure.report.markdown import render_markdown_report
+from stressor.measure.report.formats.html import render as html
+from stressor.measure.report.formats.json import render_json_report
+from stressor.measure.report.formats.markdown import render_markdown_report
+from stressor.measure.report.formats.screen import render_screen_report
+from stressor.measure.report.formats.text import render_text_report
 from stressor.measure.report.model import IdleFsyncFact
-from stressor.measure.report.screen import render_screen_report
-from stressor.measure.report.search.bottleneck import find_cluster_limit, measure_idle_fsyncs
-from stressor.measure.report.text import render_text_report
+from stressor.measure.report.results.capacity import find_first_bottleneck
+from stressor.measure.report.results.headline import build_headline
+from stressor.measure.report.results.search.bottleneck import find_cluster_limit, measure_idle_fsyncs
 from stressor.measure.workloads.registry import evaluate_phase
 from tests.measure.report.test_search_report import flatten
 from tests.support.journals import build_journal

@@ -7,7 +7,7 @@ import pytest
 from stressor.base import wire
 from stressor.base.common.results import PhaseResult
 from stressor.base.model import Verdict
-from stressor.measure.report import records
+from stressor.measure.report.replay import records
 
 PHASE = {
     "phase": "cpu",

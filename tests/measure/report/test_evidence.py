@@ -7,7 +7,7 @@ import pytest
 from stressor.base.model import DEFAULT_OBJECTIVE, LoadResult, Verdict
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
-from stressor.measure.report.phases import collect_evidence
+from stressor.measure.report.results.phases import collect_evidence
 from stressor.measure.workloads.base.analysis import StepFact, TimeWindow
 from stressor.measure.workloads.registry import evaluate_phase
 from tests.support.journals import (

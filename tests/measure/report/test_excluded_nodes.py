@@ -10,8 +10,8 @@ from stressor.engine.controller.dependencies import ResumedRun
 from stressor.engine.controller.effects import Finish
 from stressor.engine.journal.records import RecordKind
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.json import render_json_report
-from stressor.measure.report.verdict import RULES_VERSION
+from stressor.measure.report.formats.json import render_json_report
+from stressor.measure.report.replay.verdict import RULES_VERSION
 from stressor.track.history.ingest import build_stored_run
 from stressor.track.nightly.result import NightlyResult, render_nightly_json, render_nightly_text
 from tests.measure.report.test_workers_only import VIEWS

@@ -14,7 +14,11 @@ from stressor.engine.controller.trip_reasons import describe_trip_reason
 from stressor.load.run.evaluation import evaluate_run
 from stressor.load.run.subcommand import SubcommandResult
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.capacity import (
+from stressor.measure.report.formats.json import render_json_report
+from stressor.measure.report.formats.markdown import render_markdown_report
+from stressor.measure.report.formats.text import render_text_report
+from stressor.measure.report.model import Headline, LeaderOutcome, Outcome
+from stressor.measure.report.results.capacity import (
     build_capacity_line,
     build_capacity_lines,
     describe_capacity,
@@ -22,11 +26,7 @@ from stressor.measure.report.capacity import (
     rank_fixes,
     select_fixes,
 )
-from stressor.measure.report.headline import build_headline
-from stressor.measure.report.json import render_json_report
-from stressor.measure.report.markdown import render_markdown_report
-from stressor.measure.report.model import Headline, LeaderOutcome, Outcome
-from stressor.measure.report.text import render_text_report
+from stressor.measure.report.results.headline import build_headline
 from tests.support import journals
 
 PASS, FAIL, UNKNOWN = Verdict.PASS, Verdict.FAIL, Verdict.UNKNOWN

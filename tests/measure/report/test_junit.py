@@ -8,7 +8,7 @@ import pytest
 from stressor.base.model import Verdict
 from stressor.engine.journal.reader import Journal
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.junit import render_junit_report
+from stressor.measure.report.formats.junit import render_junit_report
 from tests.support import journals
 
 

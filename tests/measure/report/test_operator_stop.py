@@ -12,15 +12,15 @@ from stressor.engine.controller import events as ev
 from stressor.engine.controller.dependencies import ResumedRun
 from stressor.lab.simulation.scenarios import make_plan
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.html.render import render_html_report
-from stressor.measure.report.json import render_json_report
-from stressor.measure.report.junit import render_junit_report
-from stressor.measure.report.markdown import render_markdown_report
-from stressor.measure.report.screen import render_screen_report
-from stressor.measure.report.status import render_status_text
-from stressor.measure.report.text import render_text_report
-from stressor.measure.report.tui.render import Viewport, render_frame
-from stressor.measure.report.tui.state import DashboardState
+from stressor.measure.report.formats.html.render import render_html_report
+from stressor.measure.report.formats.json import render_json_report
+from stressor.measure.report.formats.junit import render_junit_report
+from stressor.measure.report.formats.markdown import render_markdown_report
+from stressor.measure.report.formats.screen import render_screen_report
+from stressor.measure.report.formats.text import render_text_report
+from stressor.measure.report.live.status import render_status_text
+from stressor.measure.report.live.tui.render import Viewport, render_frame
+from stressor.measure.report.live.tui.state import DashboardState
 from stressor.safety.etcd.recover.target import EtcdTarget
 from stressor.safety.guard.pool import GuardTranslator
 from stressor.safety.guard.protocol import parse_guard_line

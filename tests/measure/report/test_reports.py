@@ -11,9 +11,10 @@ from stressor.base.model import HostProof, HostState, LoadResult, StopReason, Ve
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.journal.reader import Journal, parse_journal
-from stressor.measure.report import json, status, text
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.screen import render_screen_report
+from stressor.measure.report.formats import json, text
+from stressor.measure.report.formats.screen import render_screen_report
+from stressor.measure.report.live import status
 from tests.support.journals import (
     HOSTS,
     STEP,

@@ -25,9 +25,9 @@ from stressor.load.run.final_summary import render_final_summary
 from stressor.load.run.subcommand import SubcommandResult, run_subcommand
 from stressor.main import stressor
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.headline import build_headline
+from stressor.measure.report.formats.screen import render_screen_report
 from stressor.measure.report.model import RecoveryFact, UnmeasuredFact
-from stressor.measure.report.screen import render_screen_report
+from stressor.measure.report.results.headline import build_headline
 from tests.support import journals
 from tests.support.paths import ROOT
 from tests.support.summaries import build_ended_run, encode_report, render_without_journal

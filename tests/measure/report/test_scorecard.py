@@ -12,13 +12,18 @@ from stressor.base.model import AcceptedFailure, Inventory, StopReason, Verdict
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller.dependencies import ResumedRun
 from stressor.engine.controller.effects import SkipPhase
-from stressor.measure.report import json, markdown, text
 from stressor.measure.report.builder import build_report
+from stressor.measure.report.formats import json, markdown, text
+from stressor.measure.report.formats.scorecard import (
+    list_overrides,
+    rank_findings,
+    render_scorecard,
+    summarize_overrides,
+)
+from stressor.measure.report.formats.screen import render_screen_report
 from stressor.measure.report.model import RunReport
-from stressor.measure.report.phase_progress import is_phase_pending
-from stressor.measure.report.records import parse_phase_result
-from stressor.measure.report.scorecard import list_overrides, rank_findings, render_scorecard, summarize_overrides
-from stressor.measure.report.screen import render_screen_report
+from stressor.measure.report.replay.phase_progress import is_phase_pending
+from stressor.measure.report.replay.records import parse_phase_result
 from stressor.safety.storage.isolation import Isolation, IsolationFinding, decide_storage_load
 from tests.support.journals import (
     PLAN,

@@ -11,13 +11,13 @@ from stressor.base.common.soak_results import EventKind, SoakSegment, SoakSummar
 from stressor.base.model import AcceptedFailure, HostState, Objective, Verdict
 from stressor.main import stressor
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.junit import render_junit_report
-from stressor.measure.report.markdown import render_markdown_report
+from stressor.measure.report.formats.junit import render_junit_report
+from stressor.measure.report.formats.markdown import render_markdown_report
+from stressor.measure.report.formats.scorecard import get_resume_hint
+from stressor.measure.report.formats.screen import render_screen_report
+from stressor.measure.report.formats.text import render_text_report
 from stressor.measure.report.model import BreachFact, ProofFact
-from stressor.measure.report.phase_progress import NOT_RUN
-from stressor.measure.report.scorecard import get_resume_hint
-from stressor.measure.report.screen import render_screen_report
-from stressor.measure.report.text import render_text_report
+from stressor.measure.report.replay.phase_progress import NOT_RUN
 from tests.support import journals
 from tests.support.summaries import render_run_end
 

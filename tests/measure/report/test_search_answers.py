@@ -10,12 +10,12 @@ from stressor.base.common.search_results import SearchLimit, SearchSummary, Sear
 from stressor.base.model import Verdict
 from stressor.engine.journal.records import JournalRecord, RecordKind
 from stressor.engine.journal.writer import encode_value
-from stressor.measure.report.headline_text import render_resource
-from stressor.measure.report.markdown import render_markdown_report
-from stressor.measure.report.screen import render_screen_report
-from stressor.measure.report.search.advice import add_search_advice
-from stressor.measure.report.search.headline import build_resource_line
-from stressor.measure.report.search.text import describe_trial
+from stressor.measure.report.formats.headline_text import render_resource
+from stressor.measure.report.formats.markdown import render_markdown_report
+from stressor.measure.report.formats.screen import render_screen_report
+from stressor.measure.report.results.search.advice import add_search_advice
+from stressor.measure.report.results.search.headline import build_resource_line
+from stressor.measure.report.results.search.text import describe_trial
 from stressor.measure.workloads.base.pod_fill import MAX_JOBS_PER_S
 from stressor.safety.cluster.config_snapshot import ConfigTopic, SettingsGroup
 from stressor.safety.cluster.node_hardware import count_like_nodes

@@ -14,13 +14,13 @@ from stressor.engine.journal.writer import encode_value
 from stressor.load.run.miss_progress import MissReporter
 from stressor.load.run.progress import ProgressPrinter
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.live_requests import LiveRequests
-from stressor.measure.report.prometheus import MetricFamilies
-from stressor.measure.report.request_metrics import add_live_request_metrics, add_phase_request_metrics
-from stressor.measure.report.search.progress import SearchTracker
-from stressor.measure.report.status import render_status_text
-from stressor.measure.report.tui.render import Viewport, render_frame
-from stressor.measure.report.tui.state import DashboardState
+from stressor.measure.report.formats.prometheus import MetricFamilies
+from stressor.measure.report.formats.request_metrics import add_live_request_metrics, add_phase_request_metrics
+from stressor.measure.report.live.requests import LiveRequests
+from stressor.measure.report.live.status import render_status_text
+from stressor.measure.report.live.tui.render import Viewport, render_frame
+from stressor.measure.report.live.tui.state import DashboardState
+from stressor.measure.report.results.search.progress import SearchTracker
 from stressor.measure.workloads.registry import TRAITS_BY_KIND
 from tests.support.fitting_cluster import FittingCluster
 from tests.support.journals import HEADER

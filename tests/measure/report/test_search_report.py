@@ -14,19 +14,19 @@ from stressor.engine.controller.dependencies import ResumedRun
 from stressor.engine.controller.effects import Finish
 from stressor.engine.journal.writer import encode_value
 from stressor.load.run.notifications import build_end_notification
-from stressor.measure.report import records
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.capacity import STOP_FINDING
-from stressor.measure.report.headline import build_headline
-from stressor.measure.report.html.figures import build_phase_charts
-from stressor.measure.report.html.render import render_html_report
-from stressor.measure.report.json import render_json_report
-from stressor.measure.report.junit import render_junit_report
-from stressor.measure.report.markdown import render_markdown_report
-from stressor.measure.report.screen import MAX_LINES, render_screen_report
-from stressor.measure.report.search.advice import add_search_advice
-from stressor.measure.report.search.text import describe_confirmation
-from stressor.measure.report.text import render_text_report
+from stressor.measure.report.formats.html.figures import build_phase_charts
+from stressor.measure.report.formats.html.render import render_html_report
+from stressor.measure.report.formats.json import render_json_report
+from stressor.measure.report.formats.junit import render_junit_report
+from stressor.measure.report.formats.markdown import render_markdown_report
+from stressor.measure.report.formats.screen import MAX_LINES, render_screen_report
+from stressor.measure.report.formats.text import render_text_report
+from stressor.measure.report.replay import records
+from stressor.measure.report.results.capacity import STOP_FINDING
+from stressor.measure.report.results.headline import build_headline
+from stressor.measure.report.results.search.advice import add_search_advice
+from stressor.measure.report.results.search.text import describe_confirmation
 from tests.support.search_runs import NO_DISK, build_search_journal, build_search_report, list_records, replace_search
 
 

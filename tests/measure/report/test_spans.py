@@ -2,7 +2,7 @@
 
 from stressor.access.prometheus.query import TimeSpan
 from stressor.engine.journal.reader import Journal
-from stressor.measure.report.phases import get_phase_spans
+from stressor.measure.report.results.phases import get_phase_spans
 from tests.support.journals import (
     HEADER,
     build_aborted_run,

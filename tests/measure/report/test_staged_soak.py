@@ -11,16 +11,16 @@ from stressor.base.common.soak_results import LoadAmounts, SoakLoad, SoakSegment
 from stressor.base.model import HEALTH_GATE, Breach, LoadResult, StepPart, StopReason, Verdict
 from stressor.engine.controller import effects as fx
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.headline import build_headline
-from stressor.measure.report.html.render import render_html_report
-from stressor.measure.report.json import render_json_report
-from stressor.measure.report.junit import render_junit_report
-from stressor.measure.report.markdown import render_markdown_report
-from stressor.measure.report.phases import collect_evidence, evaluate_latest_stage
-from stressor.measure.report.records import parse_headline, parse_stored_results
-from stressor.measure.report.screen import render_screen_report
-from stressor.measure.report.soak.loads import describe_soak_load
-from stressor.measure.report.soak.parts import list_soak_parts
+from stressor.measure.report.formats.html.render import render_html_report
+from stressor.measure.report.formats.json import render_json_report
+from stressor.measure.report.formats.junit import render_junit_report
+from stressor.measure.report.formats.markdown import render_markdown_report
+from stressor.measure.report.formats.screen import render_screen_report
+from stressor.measure.report.replay.records import parse_headline, parse_stored_results
+from stressor.measure.report.results.headline import build_headline
+from stressor.measure.report.results.phases import collect_evidence, evaluate_latest_stage
+from stressor.measure.report.results.soak.loads import describe_soak_load
+from stressor.measure.report.results.soak.parts import list_soak_parts
 from stressor.measure.workloads.base.analysis import StepEvidence
 from stressor.measure.workloads.soak.join import join_parts
 from stressor.measure.workloads.soak.stage_results import measure_load

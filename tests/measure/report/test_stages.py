@@ -10,10 +10,10 @@ from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.journal.reader import parse_journal
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.live import CompactedJournal
-from stressor.measure.report.stages import StageTracker
-from stressor.measure.report.status import render_status_text
-from stressor.measure.report.tui.state import DashboardState
+from stressor.measure.report.live.state import CompactedJournal
+from stressor.measure.report.live.status import render_status_text
+from stressor.measure.report.live.tui.state import DashboardState
+from stressor.measure.report.replay.stages import StageTracker
 from tests.measure.report.test_live import scrape_live
 from tests.support.exposition import get_value
 from tests.support.journals import (

@@ -11,7 +11,7 @@ import pytest
 from stressor.access.state.lifeline import get_journal_path
 from stressor.engine.journal.reader import Journal
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.status import render_status_json
+from stressor.measure.report.live.status import render_status_json
 from tests.support.child_process import run_isolated
 from tests.support.journals import (
     build_aborted_run,

@@ -10,8 +10,8 @@ from stressor.lab.simulation.api_models import ApiModel, Curve
 from stressor.lab.simulation.capacity_cluster import CapacityCluster
 from stressor.lab.simulation.capacity_runs import make_cpu_search
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.capacity import was_stopped
-from stressor.measure.report.screen import render_screen_report
+from stressor.measure.report.formats.screen import render_screen_report
+from stressor.measure.report.results.capacity import was_stopped
 from tests.support.capacity_plans import make_short_plan
 from tests.support.seeded_clusters import to_journal
 

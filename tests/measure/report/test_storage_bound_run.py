@@ -14,12 +14,12 @@ from stressor.engine.journal.reader import parse_journal
 from stressor.engine.signals.etcd import DB_SIZE_SIGNAL
 from stressor.main import stressor
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.headline import build_headline
-from stressor.measure.report.html.render import render_html_report
-from stressor.measure.report.json import render_json_report
-from stressor.measure.report.markdown import render_markdown_report
-from stressor.measure.report.screen import render_screen_report
-from stressor.measure.report.text import render_text_report
+from stressor.measure.report.formats.html.render import render_html_report
+from stressor.measure.report.formats.json import render_json_report
+from stressor.measure.report.formats.markdown import render_markdown_report
+from stressor.measure.report.formats.screen import render_screen_report
+from stressor.measure.report.formats.text import render_text_report
+from stressor.measure.report.results.headline import build_headline
 from tests.support.journals import build_aborted_run, build_journal
 from tests.support.paths import ROOT
 

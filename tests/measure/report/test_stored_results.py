@@ -13,9 +13,9 @@ from stressor.engine.controller.effects import Finish
 from stressor.engine.journal.reader import read_journal
 from stressor.load.run import evaluation
 from stressor.load.run.evaluation import evaluate_run, record_results
-from stressor.measure.report import phases
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.json import render_json_report
+from stressor.measure.report.formats.json import render_json_report
+from stressor.measure.report.results import phases
 from stressor.measure.workloads import registry
 
 COMPAT = Path(__file__).parents[2] / "compat"

@@ -21,8 +21,8 @@ from stressor.load.run.watch.cli import watch
 from stressor.load.run.watch.terminal import RunFollower
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.cli import report_command, status_command
-from stressor.measure.report.status import render_status_json
-from stressor.measure.report.tui.render import Viewport
+from stressor.measure.report.live.status import render_status_json
+from stressor.measure.report.live.tui.render import Viewport
 from stressor.track.history.cli import history
 from tests.e2e.kill_points import LOAD_SEEN, RECORD_KINDS, await_record, classify_record, list_kill_points
 from tests.support.paths import FIXTURE_DIR

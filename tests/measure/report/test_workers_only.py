@@ -8,15 +8,15 @@ from click.testing import CliRunner
 
 from stressor.engine.controller.effects import Finish
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.html.render import render_html_report
-from stressor.measure.report.json import render_json_report
-from stressor.measure.report.junit import render_junit_report
-from stressor.measure.report.markdown import render_markdown_report
-from stressor.measure.report.phases import collect_evidence
-from stressor.measure.report.screen import render_screen_report
-from stressor.measure.report.text import render_text_report
-from stressor.measure.report.tui.render import Viewport, render_frame
-from stressor.measure.report.tui.state import DashboardState
+from stressor.measure.report.formats.html.render import render_html_report
+from stressor.measure.report.formats.json import render_json_report
+from stressor.measure.report.formats.junit import render_junit_report
+from stressor.measure.report.formats.markdown import render_markdown_report
+from stressor.measure.report.formats.screen import render_screen_report
+from stressor.measure.report.formats.text import render_text_report
+from stressor.measure.report.live.tui.render import Viewport, render_frame
+from stressor.measure.report.live.tui.state import DashboardState
+from stressor.measure.report.results.phases import collect_evidence
 from stressor.track.history.cli import show_metrics
 from stressor.track.history.render import render_run_list
 from stressor.track.history.store import open_store

@@ -16,7 +16,7 @@ from stressor.engine.journal.writer import encode_value
 from stressor.load.plan.service import make_plan
 from stressor.load.preflight.checks.etcd_limits import check_etcd_limits
 from stressor.load.run import monitors
-from stressor.measure.report.records import parse_plan
+from stressor.measure.report.replay.records import parse_plan
 from stressor.safety.discovery.render import describe_member_limits
 from stressor.safety.guard.protocol import format_etcd_source, format_limit_args
 

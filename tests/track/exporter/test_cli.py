@@ -27,8 +27,8 @@ from stressor.base.model import Host, Route
 from stressor.engine.controller import effects as fx
 from stressor.engine.journal.writer import encode_value
 from stressor.load.run.child_process import ChildRunResult
-from stressor.measure.report.prometheus import MetricFamilies
-from stressor.measure.report.tail import READ_CHUNK_BYTES, RunStatusTail
+from stressor.measure.report.formats.prometheus import MetricFamilies
+from stressor.measure.report.live.tail import READ_CHUNK_BYTES, RunStatusTail
 from stressor.track.exporter.cli import exporter
 from stressor.track.exporter.collector import LiveRunCollector
 from stressor.track.exporter.textfile import write_textfile

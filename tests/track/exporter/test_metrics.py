@@ -7,7 +7,7 @@ import pytest
 
 from stressor.base.errors import ExitCode
 from stressor.engine.signals.registry import SIGNALS
-from stressor.measure.report.prometheus import (
+from stressor.measure.report.formats.prometheus import (
     MEASUREMENT_PREFIX,
     SIGNAL_PREFIX,
     MetricFamilies,

@@ -15,8 +15,8 @@ from stressor.base.errors import JournalError
 from stressor.base.model import AcceptedFailure, LoadResult, Verdict
 from stressor.engine.controller import events as ev
 from stressor.engine.journal.reader import Journal, parse_journal
-from stressor.measure.report import records
 from stressor.measure.report.builder import build_report
+from stressor.measure.report.replay import records
 from stressor.track.history.ingest import build_stored_phase, build_stored_run
 from stressor.track.history.measurements import CAPACITY_SOURCE
 from stressor.track.history.model import ComponentVersion

@@ -11,9 +11,9 @@ from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import Finding, PhaseResult
 from stressor.base.model import Verdict
 from stressor.measure.notify.messages import render_json_notification, render_slack_messages
-from stressor.measure.report.advice import add_advice_commands
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.json import render_json_report
+from stressor.measure.report.formats.json import render_json_report
+from stressor.measure.report.results.advice import add_advice_commands
 from stressor.track.nightly.cli import nightly_command
 from stressor.track.nightly.notifications import build_notifications
 from stressor.track.nightly.notifier import build_source

@@ -15,13 +15,13 @@ from pathlib import Path
 from stressor.access.net.server import CLIENT_TIMEOUT_S, BoundedServer
 from stressor.base.errors import ConfigError, JournalError
 from stressor.engine.journal.records import JournalRecord
-from stressor.measure.report.formats import render_runs
-from stressor.measure.report.html.charts import Timeline
-from stressor.measure.report.html.render import render_live_page
-from stressor.measure.report.live import CompactedJournal
+from stressor.measure.report.formats.html.charts import Timeline
+from stressor.measure.report.formats.html.render import render_live_page
+from stressor.measure.report.formats.render import render_runs
+from stressor.measure.report.live.state import CompactedJournal
+from stressor.measure.report.live.tail import JournalTail
+from stressor.measure.report.live.tui.state import DashboardState
 from stressor.measure.report.runs import load_reported_runs
-from stressor.measure.report.tail import JournalTail
-from stressor.measure.report.tui.state import DashboardState
 
 
 class LivePage:

@@ -28,8 +28,8 @@ from stressor.load.run.watch.terminal import (
     is_interactive_terminal,
     use_alternate_screen,
 )
-from stressor.measure.report.tui.render import format_time_of_day, render_progress_line
-from stressor.measure.report.tui.state import DashboardEvent
+from stressor.measure.report.live.tui.render import format_time_of_day, render_progress_line
+from stressor.measure.report.live.tui.state import DashboardEvent
 
 KEY_HINTS = "to stop load: stressor abort     Ctrl-C: exit, the run continues"
 SERVE_LINGER_S = 3.0

@@ -20,9 +20,9 @@ from rich.segment import ControlType
 from rich.text import Text
 
 from stressor.engine.journal.reader import JournalHeader
-from stressor.measure.report.tail import JournalTail
-from stressor.measure.report.tui.render import LineStyle, ScreenLine, Viewport, render_frame
-from stressor.measure.report.tui.state import DashboardState
+from stressor.measure.report.live.tail import JournalTail
+from stressor.measure.report.live.tui.render import LineStyle, ScreenLine, Viewport, render_frame
+from stressor.measure.report.live.tui.state import DashboardState
 
 FRAME_S = 1.0
 ENTER_ALT_SCREEN, LEAVE_ALT_SCREEN = str(Control.alt_screen(True)), str(Control.alt_screen(False))

@@ -18,8 +18,8 @@ from stressor.base.common.text import format_row, format_timestamp
 from stressor.base.errors import ConfigError, ExitCode, Refused
 from stressor.load.plan.phase_file import load_suite
 from stressor.load.run.child_process import ChildRunResult, build_run_command, supervise_run
-from stressor.measure.report import records
 from stressor.measure.report.metrics_cli import load_phase_spans, parse_assignments
+from stressor.measure.report.replay import records
 from stressor.track.psi.experiment import analysis
 from stressor.track.psi.experiment.render import summarize_before_after
 from stressor.track.psi.options import ExperimentOptions, MetricsSourceOptions, RebootOptions

@@ -20,7 +20,7 @@ from stressor.engine.controller import events as ev
 from stressor.load.run import tui
 from stressor.load.run.watch import service as watch_service
 from stressor.load.run.watch.terminal import RunFollower
-from stressor.measure.report.tui.render import Viewport
+from stressor.measure.report.live.tui.render import Viewport
 from tests.load.run.watch.test_commands import FAKE_RUN, STRESSOR, append_records, write_journal
 from tests.measure.report.html.test_browser import BROWSER
 from tests.support import journals

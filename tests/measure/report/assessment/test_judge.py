@@ -11,12 +11,12 @@ from stressor.base.common.results import Finding, PhaseResult
 from stressor.base.errors import ConfigError
 from stressor.base.model import Objective
 from stressor.engine.journal.reader import parse_journal
-from stressor.measure.report.assessment.judge import assess_runs
-from stressor.measure.report.assessment.model import PodRequirement, Readiness, Requirements, Status
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.cluster_facts import ClusterFinding, ClusterTopic, FindingState
 from stressor.measure.report.model import BreachFact, HealthFact, HealthFailure, ResultFact, StepFact, StopFact
-from stressor.measure.report.search.bottleneck import _find_p99_s
+from stressor.measure.report.results.assessment.judge import assess_runs
+from stressor.measure.report.results.assessment.model import PodRequirement, Readiness, Requirements, Status
+from stressor.measure.report.results.search.bottleneck import _find_p99_s
 from tests.support.assessed_runs import (
     FAIL,
     GIB,

@@ -13,10 +13,10 @@ from stressor.engine.controller import events as ev
 from stressor.engine.controller.dependencies import ResumedRun
 from stressor.engine.journal.reader import Journal, parse_journal
 from stressor.engine.signals.registry import SIGNALS
-from stressor.measure.report import json as as_json
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.html.charts import MAX_BUCKETS, SignalChart, Timeline, build_signal_charts
-from stressor.measure.report.html.render import render_html_report
+from stressor.measure.report.formats import json as as_json
+from stressor.measure.report.formats.html.charts import MAX_BUCKETS, SignalChart, Timeline, build_signal_charts
+from stressor.measure.report.formats.html.render import render_html_report
 from tests.measure.report.tui.test_render import load_incident_records
 from tests.support import journals
 from tests.support.capacity_results import build_suite_journal

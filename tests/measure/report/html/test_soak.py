@@ -22,9 +22,9 @@ from stressor.engine.controller.dependencies import ResumedRun
 from stressor.engine.controller.events import ProbeMeasured
 from stressor.engine.journal.reader import Journal
 from stressor.load.run.watch.server import LivePage
-from stressor.measure.report.html.charts import Timeline, build_signal_charts
-from stressor.measure.report.html.render import render_html_report
-from stressor.measure.report.html.soak import build_soak_timeline
+from stressor.measure.report.formats.html.charts import Timeline, build_signal_charts
+from stressor.measure.report.formats.html.render import render_html_report
+from stressor.measure.report.formats.html.soak import build_soak_timeline
 from stressor.measure.workloads.registry import evaluate_phase
 from tests.load.run.watch.test_commands import write_journal
 from tests.measure.report.html.test_figures import get_line_chart

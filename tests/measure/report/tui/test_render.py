@@ -13,8 +13,8 @@ from stressor.engine.journal.records import JournalRecord
 from stressor.lab.simulation.incident import create_incident, to_journal_records
 from stressor.load.run.watch.terminal import encode_frame
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.tui.render import LineStyle, ScreenLine, Viewport, render_frame, render_progress_line
-from stressor.measure.report.tui.state import DashboardState
+from stressor.measure.report.live.tui.render import LineStyle, ScreenLine, Viewport, render_frame, render_progress_line
+from stressor.measure.report.live.tui.state import DashboardState
 from tests.support import journals
 from tests.support.paths import ROOT
 

@@ -6,7 +6,7 @@ import pytest
 
 from stressor.base import wire
 from stressor.base.model import Verdict
-from stressor.measure.report.headline_requests import describe_objectives
+from stressor.measure.report.results.headline_requests import describe_objectives
 from stressor.measure.workloads.base.analysis import StepFact
 from stressor.measure.workloads.base.process_costs import COUNTERS_TOPIC, CounterReading, ReadingPoint
 from stressor.measure.workloads.base.process_counters import HostCounters, ProcessCounters

@@ -31,7 +31,7 @@ from stressor.engine.controller.persistent import PersistentMap
 from stressor.load.plan.overview import render_risks
 from stressor.load.plan.phase_file import load_suite
 from stressor.load.plan.service import make_plan
-from stressor.measure.report.search.text import describe_confirmation, describe_search_end
+from stressor.measure.report.results.search.text import describe_confirmation, describe_search_end
 from stressor.measure.workloads.api import search as api_search
 from stressor.measure.workloads.api.client import ApiReply, ClientStats
 from stressor.measure.workloads.api.driver import build_api_result

@@ -11,12 +11,12 @@ from stressor.base.model import Objective, ProbeVerb, ProbeWindow, Verdict
 from stressor.base.stats.latency import count_by_bucket
 from stressor.engine.journal.writer import encode_value
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.capacity import build_capacity_line, find_first_bottleneck, select_fixes
-from stressor.measure.report.junit import render_junit_report
-from stressor.measure.report.markdown import render_markdown_report
-from stressor.measure.report.records import parse_phase_result
-from stressor.measure.report.screen import MAX_LINES, render_screen_report
-from stressor.measure.report.text import render_text_report
+from stressor.measure.report.formats.junit import render_junit_report
+from stressor.measure.report.formats.markdown import render_markdown_report
+from stressor.measure.report.formats.screen import MAX_LINES, render_screen_report
+from stressor.measure.report.formats.text import render_text_report
+from stressor.measure.report.replay.records import parse_phase_result
+from stressor.measure.report.results.capacity import build_capacity_line, find_first_bottleneck, select_fixes
 from stressor.measure.workloads.api.parse import PriorityLevelStats
 from stressor.measure.workloads.base.analysis import PhaseEvidence
 from stressor.measure.workloads.base.slowdown import SLOWDOWN_CODES

@@ -17,7 +17,7 @@ from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.schedule import START_MARGIN_S
 from stressor.lab.simulation.scenarios import make_plan, make_step
-from stressor.measure.report.phases import collect_evidence
+from stressor.measure.report.results.phases import collect_evidence
 from stressor.measure.workloads.control_plane.etcdctl_driver import (
     Etcdctl,
     EtcdctlLoadDriver,

@@ -6,7 +6,7 @@ import pytest
 
 from stressor.base.common.results import BurstStage, BurstStartup
 from stressor.base.model import Ramp, Verdict
-from stressor.measure.report.capacity import build_capacity_line, find_first_bottleneck
+from stressor.measure.report.results.capacity import build_capacity_line, find_first_bottleneck
 from stressor.measure.workloads.base.analysis import StepFact
 from stressor.measure.workloads.density.timeline import PodTiming
 from stressor.measure.workloads.registry import evaluate_phase

@@ -18,7 +18,7 @@ from stressor.base.model import (
 )
 from stressor.engine.controller.capacity.rule import NextTrial, choose_next_trial
 from stressor.engine.controller.gate_margin import build_margin_monitors, check_margins
-from stressor.measure.report.search.headline import build_resource_line
+from stressor.measure.report.results.search.headline import build_resource_line
 from stressor.measure.workloads.base.search_result import find_limit_trial
 from stressor.measure.workloads.disk import fio, search, spec
 from stressor.measure.workloads.registry import evaluate_phase

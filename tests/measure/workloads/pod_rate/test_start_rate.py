@@ -9,8 +9,8 @@ import pytest
 from stressor.base.common.search_results import SearchLimit, TrialOutcome
 from stressor.base.model import RampRange, Verdict
 from stressor.engine.controller.schedule import validate_plan
-from stressor.measure.report.search.headline import build_resource_line, describe_limit
-from stressor.measure.report.search.progress import SearchTracker
+from stressor.measure.report.results.search.headline import build_resource_line, describe_limit
+from stressor.measure.report.results.search.progress import SearchTracker
 from stressor.measure.workloads.registry import TRAITS_BY_KIND
 from tests.support.journals import build_journal
 from tests.support.paced_cluster import ClusterModel, PacedRun, plan_paced_phase

@@ -16,9 +16,9 @@ from stressor.engine.controller.capacity.duration import estimate_trial_s
 from stressor.engine.controller.machine import start_run
 from stressor.load.plan.cli import plan as plan_command
 from stressor.load.run.progress import ProgressPrinter
-from stressor.measure.report.phases import collect_evidence
-from stressor.measure.report.search.progress import SearchTracker
-from stressor.measure.report.search.text import describe_search_end
+from stressor.measure.report.results.phases import collect_evidence
+from stressor.measure.report.results.search.progress import SearchTracker
+from stressor.measure.report.results.search.text import describe_search_end
 from stressor.measure.workloads.base import pod_fill
 from stressor.measure.workloads.base.pod_fill import MAX_PODS_IN_PROGRESS
 from stressor.measure.workloads.pods_held import spec

@@ -6,7 +6,7 @@ import pytest
 
 from stressor.base.common.soak_results import EventKind
 from stressor.base.model import DEFAULT_OBJECTIVE, Verdict
-from stressor.measure.report.capacity import select_fixes
+from stressor.measure.report.results.capacity import select_fixes
 from stressor.measure.workloads.base.analysis import Silence, find_invalid_reasons
 from stressor.measure.workloads.registry import evaluate_phase
 from tests.measure.workloads.soak.test_analysis import build_drift, build_noisy_series, build_ready_series, build_soak

@@ -6,7 +6,7 @@ import pytest
 
 from stressor.base.model import Objective, ProbeVerb, Verdict
 from stressor.base.objective.render import describe_misses, describe_windows
-from stressor.measure.report.html.misses import COLUMNS, MissKind, build_miss_marks
+from stressor.measure.report.formats.html.misses import COLUMNS, MissKind, build_miss_marks
 from stressor.measure.workloads.base.analysis import TimeWindow
 from stressor.measure.workloads.registry import evaluate_phase
 from tests.base.objective.requests import ERROR, SILENT, SKIPPED, TIMEOUT, plant, record_requests

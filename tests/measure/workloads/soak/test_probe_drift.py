@@ -6,8 +6,8 @@ from random import Random
 import pytest
 
 from stressor.base.model import Objective, ProbeVerb, Verdict
-from stressor.measure.report.capacity import select_fixes
-from stressor.measure.report.headline_requests import describe_soaks
+from stressor.measure.report.results.capacity import select_fixes
+from stressor.measure.report.results.headline_requests import describe_soaks
 from stressor.measure.workloads.registry import evaluate_phase
 from tests.measure.workloads.soak.test_analysis import END_S, HELD, NODES, build_drift, build_noisy_series, build_soak
 from tests.support.probe_windows import IDLE_S, draw_windows

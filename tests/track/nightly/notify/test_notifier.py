@@ -17,7 +17,7 @@ from click.testing import CliRunner, Result
 from stressor.access.state.lifeline import get_journal_path
 from stressor.base.stats.changepoint import detect_changes
 from stressor.measure.notify import sender
-from stressor.measure.report.phases import evaluate_phases
+from stressor.measure.report.results.phases import evaluate_phases
 from stressor.track.history.service import load_run_from_journal
 from stressor.track.nightly.cli import nightly_command
 from stressor.track.nightly.notifier import Notifier

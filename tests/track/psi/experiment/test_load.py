@@ -13,7 +13,7 @@ from stressor.load.plan.phase_file import load_suite
 from stressor.load.plan.service import make_plan
 from stressor.load.plan.suites import resolve_phase_file
 from stressor.load.run.child_process import ChildRunResult
-from stressor.measure.report.phases import get_phase_spans
+from stressor.measure.report.results.phases import get_phase_spans
 from stressor.measure.workloads.base.scaling import UsableResources
 from stressor.measure.workloads.pods_held import spec
 from stressor.track.psi.experiment import service

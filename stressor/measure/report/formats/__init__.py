@@ -1,0 +1,1 @@
+"""Render a report: as text, JSON, HTML, JUnit, Markdown or Prometheus metrics."""

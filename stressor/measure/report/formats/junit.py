@@ -1,0 +1,129 @@
+"""JUnit. A breached limit is a failure; an unknown result is an error, never a pass."""
+
+from collections.abc import Sequence
+from xml.etree import ElementTree
+
+from stressor.base.common.results import PhaseResult
+from stressor.base.common.soak_results import SoakStage
+from stressor.base.common.text import escape_unprintable
+from stressor.base.common.verdict import exit_code_to_verdict, format_verdict
+from stressor.base.common.workers_only import ETCD_NOT_WATCHED
+from stressor.base.errors import ExitCode
+from stressor.base.model import Verdict
+from stressor.measure.report.formats.assessment_text import describe_requirement, list_run_notes
+from stressor.measure.report.formats.headline_text import format_capacity
+from stressor.measure.report.formats.scorecard import list_all_phases
+from stressor.measure.report.model import RunReport
+from stressor.measure.report.results.assessment.model import Assessment, Status
+from stressor.measure.report.results.excluded_nodes import describe_exclusions
+from stressor.measure.report.results.headline_requests import describe_objectives, describe_phase_misses, describe_soaks
+from stressor.measure.report.results.next_step import find_most_urgent_run
+from stressor.measure.report.results.operator_stop import classify_operator_stop
+from stressor.measure.report.results.search.headline import (
+    NOT_MEASURED,
+    build_resource_line,
+    describe_limit,
+    list_unmeasured,
+)
+from stressor.measure.report.results.search.text import get_search
+from stressor.measure.report.results.soak.loads import NOT_STARTED, describe_stage
+
+_JUNIT_ELEMENTS = {Verdict.FAIL: "failure", Verdict.UNKNOWN: "error"}
+_STATUS_VERDICTS = {Status.MET: Verdict.PASS, Status.NOT_MET: Verdict.FAIL, Status.NOT_MEASURED: Verdict.UNKNOWN}
+_COUNTERS = {"failure": "failures", "error": "errors"}
+
+
+def render_junit_report(report: RunReport) -> str:
+    """Render one test suite, with a case for the run, for each phase and for each stage of a soak."""
+    cases = [_build_run_case(report)]
+    for phase in list_all_phases(report):
+        cases += [_build_phase_case(phase), *map(_build_stage_case, phase.stages)]
+    for entry in list_unmeasured(report):
+        cases.append(_build_skipped_case(f"phase {entry.name}", f"{NOT_MEASURED}: {entry.reason}", entry.command))
+    skipped = count_cases(cases, "skipped")
+    counts = {} if skipped == "0" else {"skipped": skipped}
+    name = f"{report.cluster or '?'}.{report.suite or '?'}"
+    return render_test_suite("stressor run", name, cases, **counts)
+
+
+def render_junit_assessment(assessment: Assessment, reports: Sequence[RunReport]) -> str:
+    """Render a case for the verdict and one for each requirement. A fix that is no requirement fails no case."""
+    message = f"{assessment.verdict}: {assessment.sentence}"
+    details = [message, assessment.scope, *assessment.changes]
+    for number, fix in enumerate(assessment.fixes, 1):
+        details += [f"fix {number}: {fix.problem}", fix.evidence, fix.remedy]
+    details += [*list_run_notes(reports), f"next: {find_most_urgent_run(reports).next_command}"]
+    cases = [_build_case("run", exit_code_to_verdict(assessment.exit_code), message, "; ".join(filter(None, details)))]
+    for row in assessment.requirements:
+        message = f"{row.status}; {describe_requirement(row)}"
+        text = "; ".join(filter(None, (message, row.command)))
+        cases.append(_build_case(f"requirement {row.title}", _STATUS_VERDICTS[row.status], message, text))
+    return render_test_suite("stressor run", f"{assessment.cluster or '?'}.assessment", cases)
+
+
+def render_test_suite(title: str, name: str, cases: Sequence[ElementTree.Element], **attributes: str) -> str:
+    """Render a JUnit document with one suite, which has `attributes` after its counts."""
+    root = ElementTree.Element("testsuites", name=title)
+    suite = ElementTree.SubElement(root, "testsuite", name=escape_unprintable(name), tests=str(len(cases)))
+    suite.attrib |= {counter: count_cases(cases, kind) for kind, counter in _COUNTERS.items()} | attributes
+    for case in cases:
+        case.set("classname", escape_unprintable(name))
+        suite.append(case)
+    return ElementTree.tostring(root, encoding="unicode") + "\n"
+
+
+def count_cases(cases: Sequence[ElementTree.Element], kind: str) -> str:
+    """Count the cases that have an element of this kind, as an attribute value."""
+    return str(sum(case.find(kind) is not None for case in cases))
+
+
+def _build_run_case(report: RunReport) -> ElementTree.Element:
+    """Load that may be alive is an error, not a test failure."""
+    is_unproven = report.exit_code in (None, ExitCode.NOT_PROVEN_DEAD)
+    operator_stop = classify_operator_stop(report)
+    verdict = Verdict.UNKNOWN if is_unproven else report.verdict
+    message = report.summary
+    if operator_stop is not None:
+        message = f"{format_verdict(verdict, operator_stop)}; {message}"
+    note = f"{ETCD_NOT_WATCHED}; " if report.plan is not None and report.plan.workers_only else ""
+    if exclusions := describe_exclusions(report):
+        note += f"{exclusions}; "
+    return _build_case("run", verdict, message, f"run {report.run}; {note}next: {report.next_command}")
+
+
+def _build_phase_case(phase: PhaseResult) -> ElementTree.Element:
+    """Many CI systems show only the message, so it has the misses too."""
+    message = "; ".join((*_describe_answer(phase), *describe_phase_misses([phase])))
+    details = [message, *describe_soaks([phase])]
+    if objective := describe_objectives([phase]):
+        details.append(f"objective: {objective}")
+    details += [*phase.reasons, *(finding.text for finding in phase.findings)]
+    return _build_case(f"phase {phase.phase}", phase.verdict, message, "; ".join(details))
+
+
+def _describe_answer(phase: PhaseResult) -> list[str]:
+    if get_search(phase) is None:
+        return [phase.measured]
+    line = build_resource_line(phase)
+    return list(filter(None, (format_capacity(line), line.evidence, describe_limit(phase))))
+
+
+def _build_stage_case(stage: SoakStage) -> ElementTree.Element:
+    name = f"phase {stage.phase}, stage {stage.share}"
+    if stage.verdict is None:
+        return _build_skipped_case(name, NOT_STARTED, "")
+    return _build_case(name, stage.verdict, stage.cause, describe_stage(stage))
+
+
+def _build_skipped_case(name: str, message: str, text: str) -> ElementTree.Element:
+    case = ElementTree.Element("testcase", name=escape_unprintable(name))
+    ElementTree.SubElement(case, "skipped", message=escape_unprintable(message)).text = escape_unprintable(text)
+    return case
+
+
+def _build_case(name: str, verdict: Verdict, message: str, text: str) -> ElementTree.Element:
+    case = ElementTree.Element("testcase", name=escape_unprintable(name))
+    kind = _JUNIT_ELEMENTS.get(verdict)
+    attributes = {} if kind is None else {"type": kind, "message": escape_unprintable(message)}
+    ElementTree.SubElement(case, kind or "system-out", attributes).text = escape_unprintable(text)
+    return case

@@ -1,0 +1,208 @@
+"""Markdown. The scorecard omits the user and machine that ran it, so that it can be committed."""
+
+import re
+from collections.abc import Callable, Iterator, Sequence
+
+from stressor.base.common.results import Measurement, PhaseResult
+from stressor.base.common.text import escape_unprintable, format_compact, format_sample_count, format_timestamp
+from stressor.base.common.workers_only import describe_unwatched_etcd
+from stressor.base.model import Verdict
+from stressor.measure.report.formats.assessment_text import list_run_notes
+from stressor.measure.report.formats.cluster_text import list_cluster_lines
+from stressor.measure.report.formats.scorecard import (
+    SCORECARD_COLUMNS,
+    SEVERITY_LABELS,
+    build_scorecard_row,
+    list_all_phases,
+    list_overrides,
+    rank_findings,
+)
+from stressor.measure.report.model import CapacityLine, Headline, RunReport
+from stressor.measure.report.results.assessment.model import Assessment
+from stressor.measure.report.results.excluded_nodes import describe_exclusions
+from stressor.measure.report.results.headline import build_headline
+from stressor.measure.report.results.next_step import find_most_urgent_run
+from stressor.measure.report.results.operator_stop import format_run_verdict
+from stressor.measure.report.results.soak.loads import STAGE_TABLE_CAPTION, build_stage_table
+
+_MARKUP_CHARS = re.compile(r"([\\`*\[\]<>|~&]|(?<!\w)_|_(?!\w))")
+"""Characters that Markdown or inline HTML would interpret."""
+_CODE_SPAN_TOKEN = re.compile(r"""([^\s\\`|<>()\[\]"]*[^\s\\`|<>()\[\]".,;])""")
+"""Text that is safe in a code span, also in a table, without trailing punctuation."""
+_AUTOLINK = re.compile(r"://|www\.|@\w|[#!]\d|\bgh-\d|\$|(?<![\w:]):[a-z0-9_+-]+:(?!\w)", re.IGNORECASE)
+"""What GitHub or GitLab turn into a link, mention, reference, formula or emoji. A backslash does
+not prevent that; a code span does."""
+_BLOCK_MARKER = re.compile(r"^( *(?:\d+(?=[.)](?: |$))|(?=(?:#+|\+|-+)(?: |$))))")
+"""Matches up to the character that would start a heading, list or rule."""
+
+
+def render_markdown_report(report: RunReport) -> str:
+    return "\n".join(_render_markdown_lines(report)) + "\n"
+
+
+def render_markdown_assessment(assessment: Assessment, reports: Sequence[RunReport], *, verbose: bool) -> str:
+    lines = [f"# {assessment.verdict}: {escape_markdown(assessment.cluster or '?')}"]
+    for text in filter(None, (assessment.sentence, assessment.scope, *assessment.changes)):
+        lines += ["", escape_markdown(text)]
+    rows = [(row.title, row.needed, row.found, row.status, row.source) for row in assessment.requirements]
+    lines += ["", "## Requirements", ""]
+    lines += render_markdown_table(("Requirement", "Needed", "Found", "State", "Source"), rows)
+    for row in assessment.requirements:
+        if row.command:
+            lines += ["", f"{escape_markdown(row.title)}: measure it with {_format_command(row.command)}"]
+    lines += ["", "## What to fix", ""] if assessment.fixes else []
+    for number, fix in enumerate(assessment.fixes, 1):
+        lines.append(f"{number}. {escape_markdown(fix.problem)}")
+        lines += [f"    - {escape_markdown(text)}" for text in (fix.evidence, fix.remedy) if text]
+    lines += _render_list("Remarks on the measurement", assessment.remarks if verbose else ())
+    lines += _render_list("Runs", list_run_notes(reports))
+    next_command = _format_command(find_most_urgent_run(reports).next_command)
+    lines += ["", f"Exit code {assessment.exit_code}. Next: {next_command}"]
+    return "\n".join(lines) + "\n"
+
+
+def escape_markdown(text: str) -> str:
+    """Escape text from users, hosts and tools so that it renders as it is and links nowhere."""
+    parts = _CODE_SPAN_TOKEN.split(escape_unprintable(text))
+    escaped = "".join(
+        f"`{part}`" if index % 2 and _AUTOLINK.search(part) else _MARKUP_CHARS.sub(r"\\\1", part)
+        for index, part in enumerate(parts)
+    )
+    return _BLOCK_MARKER.sub(r"\1\\", escaped)
+
+
+def _render_markdown_lines(report: RunReport) -> Iterator[str]:
+    phases = list_all_phases(report)
+    yield from _render_headline(build_headline(report))
+    yield ""
+    yield f"## Scorecard: {escape_markdown(report.suite or '?')} on {escape_markdown(report.cluster or '?')}"
+    yield ""
+    code = "no exit code" if report.exit_code is None else f"exit code {report.exit_code}"
+    yield f"**{format_run_verdict(report)}** ({code}): {escape_markdown(report.summary)}"
+    yield ""
+    yield f"Run {escape_markdown(report.run or '?')}, started {format_timestamp(report.started_unix_s)}."
+    if report.continued is not None:
+        yield f"Resumed from run {escape_markdown(report.continued.run)}."
+    if report.plan is not None and report.plan.workers_only:
+        yield from ("", f"{escape_markdown(describe_unwatched_etcd(report.plan.omitted_gates))}.")
+    if exclusions := describe_exclusions(report):
+        yield from ("", f"Excluded: {escape_markdown(exclusions)}.")
+    yield ""
+    yield from render_markdown_table(
+        [name.capitalize() for name in SCORECARD_COLUMNS], [build_scorecard_row(phase) for phase in phases]
+    )
+    yield from _render_list("Cluster", list_cluster_lines(report.cluster_facts))
+    yield from _render_findings(phases)
+    yield from _render_overrides(report)
+    yield from _render_measurements(phases)
+
+
+def _render_headline(headline: Headline) -> Iterator[str]:
+    yield f"# {headline.heading}"
+    if headline.first_limit:
+        yield from ("", escape_markdown(headline.first_limit))
+    if headline.sentences:
+        yield from ("", " ".join(map(escape_markdown, headline.sentences)))
+    yield from _render_list("Failed and slow requests", headline.misses)
+    if headline.objective:
+        yield from ("", f"**Objective:** {escape_markdown(headline.objective)}")
+    yield from ("",) if headline.capacities else ()
+    for line in headline.capacities:
+        yield from _render_resource(line)
+    if headline.stages:
+        head, *stage_rows = build_stage_table(headline.stages)
+        yield from ("", f"**Stages:** {STAGE_TABLE_CAPTION}", "", *render_markdown_table(head, stage_rows))
+    yield from _render_list("Limits", headline.limits)
+    rows = {"Search": headline.expected_misses, "Health": headline.health, "Idle": headline.idle}
+    for label, text in (*rows.items(), ("Safety", headline.safety), ("Note", headline.etcd_growth)):
+        if text:
+            yield from ("", f"**{label}:** {escape_markdown(text)}")
+    yield from _render_list("Soak", headline.soak)
+    if headline.bottleneck and not headline.is_soak and not headline.is_capacity:
+        yield from ("", f"**First bottleneck:** {escape_markdown(headline.bottleneck)}")
+    yield from ("", "**What to fix:**", "") if headline.fixes else ()
+    for number, fix in enumerate(headline.fixes, 1):
+        yield f"{number}. {escape_markdown(fix.phase)}: {escape_markdown(fix.problem or fix.action)}"
+        if fix.problem and fix.action:
+            yield f"   - {escape_markdown(fix.action)}"
+        if fix.command:
+            yield f"   - {_format_command(fix.command)}"
+
+
+def _render_resource(line: CapacityLine) -> Iterator[str]:
+    failed = "**FAIL**, " if line.verdict is Verdict.FAIL else ""
+    detail = f" ({escape_markdown(line.detail)})" if line.detail else ""
+    yield f"- **{escape_markdown(line.resource.strip() or '?')}**: {failed}{escape_markdown(line.amount)}{detail}"
+    for text in filter(None, (line.evidence, line.note)):
+        yield f"  - {escape_markdown(text)}"
+    if line.command:
+        label = "go higher: " if line.verdict is Verdict.PASS else ""
+        yield f"  - {label}{_format_command(line.command)}"
+
+
+def _render_list(title: str, items: Sequence[str]) -> Iterator[str]:
+    if items:
+        yield from ("", f"**{title}:**", "")
+    for item in items:
+        yield f"- {escape_markdown(item)}"
+
+
+def _format_command(command: str) -> str:
+    """A path could name the operator, and a backtick would end the code span."""
+    if "/" in command or "`" in command:
+        return "`stressor report --verbose` prints the command"
+    return f"`{escape_unprintable(command)}`"
+
+
+def _render_findings(phases: Sequence[PhaseResult]) -> Iterator[str]:
+    findings = rank_findings(phases)
+    if findings:
+        yield from ("", "## Findings", "")
+    for phase, finding in findings:
+        yield f"- **{SEVERITY_LABELS[finding.severity]}** {escape_markdown(phase)}: {escape_markdown(finding.text)}"
+        if finding.advice:
+            yield f"  - {escape_markdown(finding.advice)}"
+        if finding.command:
+            yield f"  - {_format_command(finding.command)}"
+
+
+def _render_overrides(report: RunReport) -> Iterator[str]:
+    rules = list_overrides(report)
+    if rules:
+        yield from ("", "## Rules broken or overridden", "")
+    yield from (f"- {escape_markdown(rule)}" for rule in rules)
+
+
+def _render_measurements(phases: Sequence[PhaseResult]) -> Iterator[str]:
+    with_details = [phase for phase in phases if phase.measurements or phase.reasons]
+    if with_details:
+        yield from ("", "## Measurements")
+    for phase in with_details:
+        yield from ("", f"### {escape_markdown(phase.phase)} ({escape_markdown(phase.kind)})", "")
+        yield from (f"- {_get_reason_label(phase)}: {escape_markdown(reason)}" for reason in phase.reasons)
+        if phase.measurements:
+            yield from ("",) if phase.reasons else ()
+            head = ("Measurement", "Value", "Interval", "Observations", "Source")
+            yield from render_markdown_table(
+                head, [_build_measurement_row(measurement) for measurement in phase.measurements]
+            )
+
+
+def _get_reason_label(phase: PhaseResult) -> str:
+    return "Invalid" if phase.verdict is Verdict.UNKNOWN else "Excluded"
+
+
+def _build_measurement_row(measurement: Measurement) -> tuple[str, ...]:
+    has_interval = measurement.low is not None or measurement.high is not None
+    interval = f"{format_compact(measurement.low)} to {format_compact(measurement.high)}" if has_interval else ""
+    count = format_sample_count(measurement.n, measurement.expected)
+    return (measurement.name, format_compact(measurement.value), interval, count, measurement.source)
+
+
+def render_markdown_table(
+    head: Sequence[str], rows: Sequence[Sequence[str]], format_cell: Callable[[str], str] = escape_markdown
+) -> Iterator[str]:
+    yield f"| {' | '.join(head)} |"
+    yield f"|{'---|' * len(head)}"
+    for row in rows:
+        yield f"| {' | '.join(format_cell(cell) for cell in row)} |"

@@ -1,0 +1,51 @@
+"""Read what `stressor status` shows. For a long run it starts at a checkpoint and analyses no phase."""
+
+from pathlib import Path
+
+from stressor.base.common.results import PhaseResult
+from stressor.base.model import Verdict
+from stressor.engine.journal.checkpoint import RecentJournal, read_since_checkpoint
+from stressor.engine.journal.reader import Journal, JournalHeader, read_journal
+from stressor.engine.journal.records import RecordKind
+from stressor.measure.report.model import RunReport
+from stressor.measure.report.replay.phase_progress import list_phase_results
+from stressor.measure.report.replay.records import get_mapping, get_text
+from stressor.measure.report.replay.summary import summarize_run
+from stressor.measure.report.results.request_lines import MISSES_TOPIC, describe_phase_misses
+
+MAX_MISS_NOTES = 3
+
+
+def read_status(path: Path) -> tuple[JournalHeader | None, RunReport, list[str]]:
+    """Return a report whose phases and stop may lack their analysis, and lines about failed and slow requests.
+
+    Raises JournalError.
+    """
+    recent = read_since_checkpoint(path)
+    if recent is not None and (report := _summarize_without_analysis(recent)) is not None:
+        return recent.journal.header, report, _list_miss_notes(recent.journal)
+    # Not at the top: the workloads take half of the import time.
+    from stressor.measure.report.builder import build_report
+
+    journal = read_journal(path)
+    report = build_report(journal)
+    misses = [] if report.exit_code is None else describe_phase_misses(report.phases)
+    return journal.header, report, misses or _list_miss_notes(journal)
+
+
+def _list_miss_notes(journal: Journal) -> list[str]:
+    """Return the run's last progress lines about misses. They include its totals, so no probe data is read."""
+    notes = [record.data for record in journal.filter_records((RecordKind.TEXT,))]
+    texts = [get_text(note, "text") for note in notes if get_text(note, "topic") == MISSES_TOPIC]
+    return texts[-MAX_MISS_NOTES:]
+
+
+def _summarize_without_analysis(recent: RecentJournal) -> RunReport | None:
+    """Return None if the analysis of a phase could change the verdict: load has ended, and no verdict is recorded."""
+    journal = recent.journal
+    kinds = {record.kind for record in journal.records}
+    if RecordKind.VERDICT not in kinds and not kinds.isdisjoint((RecordKind.LOAD_FINISHED, RecordKind.STOP_LOAD)):
+        return None
+    steps = (get_mapping(record.data, "step") for record in journal.filter_records((RecordKind.START_LOAD,)))
+    started = (PhaseResult(get_text(step, "phase"), get_text(step, "kind"), Verdict.UNKNOWN, "") for step in steps)
+    return summarize_run(journal, list_phase_results(journal, started), recent.totals, is_analysed=False)

@@ -1,0 +1,296 @@
+"""The state of the live screen, built from a journal in constant memory.
+
+It makes no decisions. Gates are evaluated with the controller's functions, on the controller's samples.
+"""
+
+from collections import deque
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field, replace
+from functools import partial
+
+from stressor.base.common.verdict import is_operator_request
+from stressor.base.errors import ExitCode
+from stressor.base.model import PROVEN, Gate, Plan, Sample, Step
+from stressor.engine.controller.effects import Finish
+from stressor.engine.controller.election_timeout import adjust_gate
+from stressor.engine.controller.machine import ARMING_LIMIT_S
+from stressor.engine.controller.state import LOAD_STAGES, RemainingTime, RunState, Stage
+from stressor.engine.controller.thresholds import GateMonitor, apply_sample, build_monitors
+from stressor.engine.journal.records import JournalRecord, RecordKind
+from stressor.measure.report.live.record_text import describe_record
+from stressor.measure.report.live.requests import LiveRequests
+from stressor.measure.report.live.status import JOURNAL_SILENCE_S
+from stressor.measure.report.model import BreachFact, ProofFact
+from stressor.measure.report.replay.records import (
+    get_int,
+    get_mapping,
+    get_number,
+    get_text,
+    parse_breach,
+    parse_plan,
+    parse_step,
+)
+from stressor.measure.report.replay.stages import StageTracker
+from stressor.measure.report.results.search.progress import SearchTracker
+from stressor.measure.workloads.registry import TRAITS_BY_KIND
+
+_GUARD_PROBLEM_LABELS: dict[str, str] = {
+    RecordKind.GUARD_REFUSED: "REFUSED",
+    RecordKind.GUARD_LOST: "LOST",
+    RecordKind.GUARD_TRIPPED: "TRIPPED",
+}
+
+
+@dataclass(slots=True)
+class StepTimings:
+    """How long steps really took. `took_s` sums each phase's finished steps, from one start to the next."""
+
+    took_s: dict[str, float] = field(default_factory=dict)
+    _last: tuple[Step, float] | None = None
+    _finished_steps: int = 0
+    _total_overhead_s: float = 0.0
+
+    def record_start(self, step: Step, at_s: float) -> None:
+        """Start timing `step`, which ends the previous one."""
+        if self._last is not None:
+            last, since_s = self._last
+            planned_s = last.warm_up_s + last.hold_s + last.cool_down_s
+            self.took_s[last.phase] = self.took_s.get(last.phase, 0.0) + at_s - since_s
+            self._total_overhead_s += max(0.0, at_s - since_s - planned_s)
+            self._finished_steps += 1
+        self._last = (step, at_s)
+
+    @property
+    def mean_overhead_s(self) -> float:
+        """The mean time per step beyond its plan, for pod startup and proofs. About 10 s in the lab."""
+        return self._total_overhead_s / self._finished_steps if self._finished_steps else 0.0
+
+
+def format_step_params(plan: Plan, step: Step, *, only_varying: bool = False) -> str:
+    """Format the step's parameters, starting with those that vary within its phase."""
+    others = [other.params for other in plan.steps if other.phase == step.phase]
+    varying = [name for name, value in step.params.items() if any(o.get(name) != value for o in others)]
+    names = varying if only_varying else dict.fromkeys((*varying, *step.params))
+    # fio's `jobs` would be read as the number of Kubernetes Jobs.
+    return " ".join(f"{'fio_jobs' if name == 'jobs' else name}={step.params[name]}" for name in names)
+
+
+SPARKLINE_WINDOW_S = 60.0
+MAX_EVENTS = 200
+
+
+@dataclass(frozen=True, slots=True)
+class DashboardEvent:
+    """A line of the event list. `kind` is that of the record that it describes."""
+
+    at_s: float
+    text: str
+    kind: str
+
+
+@dataclass(slots=True)
+class DashboardState:
+    """Times are seconds since the run's anchor. `step` is the latest started step; `cause` stopped the run.
+
+    `watched` and `recent_values` are keyed by signal and source. By host, `guard_responses` has the time and round trip
+    of the last response, and `load` the step's state. `event_count` includes events that were dropped from `events`.
+    """
+
+    plan: Plan = field(default_factory=lambda: parse_plan({}))
+    stages: StageTracker = field(default_factory=StageTracker)
+    last_s: float | None = None
+    step: Step | None = None
+    finish: Finish | None = None
+    cause: BreachFact | None = None
+    is_operator_stop: bool = False
+    watched: dict[tuple[str, str], list[GateMonitor]] = field(default_factory=dict)
+    recent_values: dict[tuple[str, str], deque[tuple[float, float]]] = field(default_factory=dict)
+    guard_responses: dict[str, tuple[float, float | None]] = field(default_factory=dict)
+    guard_problems: dict[str, str] = field(default_factory=dict)
+    load: dict[str, str] = field(default_factory=dict)
+    skipped: set[str] = field(default_factory=set)
+    timings: StepTimings = field(default_factory=StepTimings)
+    events: deque[DashboardEvent] = field(default_factory=lambda: deque(maxlen=MAX_EVENTS))
+    event_count: int = 0
+    requests: LiveRequests = field(default_factory=LiveRequests)
+    searches: SearchTracker = field(default_factory=SearchTracker)
+
+    @property
+    def stage(self) -> Stage:
+        return self.stages.stage
+
+    @property
+    def since_s(self) -> float:
+        return self.stages.since_s
+
+    def apply_records(self, records: Iterable[JournalRecord]) -> None:
+        for record in records:
+            self.last_s = record.t
+            self.requests.apply_record(record)
+            self.searches.apply_record(record)
+            self._follow_stage(record)
+            if handler := _HANDLERS.get(record.kind):
+                handler(self, record)
+            if self.finish is None and (text := self._describe_event(record)) and self._is_new_event(text):
+                self.events.append(DashboardEvent(record.t, text, record.kind))
+                self.event_count += 1
+
+    def is_silent(self, now_s: float) -> bool:
+        """Return whether an unfinished run has stopped writing.
+
+        A record from the future is from an earlier boot. Until a host responds, there may be nothing to write.
+        """
+        limit_s = JOURNAL_SILENCE_S + (0.0 if self.guard_responses else ARMING_LIMIT_S)
+        return self.finish is None and not -JOURNAL_SILENCE_S <= now_s - (self.last_s or 0.0) <= limit_s
+
+    @property
+    def ended_unproven(self) -> bool:
+        """Whether the run ended with load that may be alive."""
+        return self.finish is not None and self.finish.exit_code == ExitCode.NOT_PROVEN_DEAD
+
+    def list_proofs(self) -> tuple[ProofFact, ...]:
+        """Return the current proof of each guarded host."""
+        accepted = self.finish is not None and not self.ended_unproven
+        return self.stages.proofs.get_final_proofs(self.plan.guarded, accepted=accepted)
+
+    @property
+    def upcoming(self) -> tuple[Step, ...]:
+        """The steps that have not started."""
+        after = -1 if self.step is None else self.step.index
+        return tuple(s for s in self.plan.steps if s.index > after and s.phase not in self.skipped)
+
+    def estimate_remaining(self, now_s: float) -> RemainingTime | None:
+        """Return the planned remaining time, plus the average overhead so far for each upcoming step."""
+        steps = (*(() if self.step is None else (self.step,)), *self.upcoming)
+        state = RunState(replace(self.plan, steps=steps), self.stage, self.since_s, TRAITS_BY_KIND)
+        planned = self.searches.estimate_remaining(state, now_s) if steps else None
+        if planned is None:
+            return None
+        fixed_steps = [step for step in steps[1:] if step.phase not in self.searches.searches]
+        more_s = [(step.phase, self.timings.mean_overhead_s) for step in fixed_steps]
+        same_s = sum(span_s for phase, span_s in more_s if phase == steps[0].phase)
+        return RemainingTime(planned.phase_s + same_s, planned.run_s + sum(s for _, s in more_s))
+
+    def _describe_event(self, record: JournalRecord) -> str | None:
+        """During cleanup a guard may stop responding; that does not revoke its proof."""
+        text = describe_record(record)
+        if self._is_routine_trial_record(record):
+            return None
+        if record.kind == RecordKind.RECORD_DECISION:
+            search = self.searches.searches.get(get_text(record.data, "phase"))
+            if search is not None and search.is_over and search.build_answer() is not None:
+                return f"ANSWER {search.step.phase}: {search.describe_answer()}"
+        if record.kind == RecordKind.HOST_PROVEN and self.stage is Stage.CLEANING:
+            proof = self.stages.proofs.by_host[get_text(get_mapping(record.data, "proof"), "host")]
+            return text if proof.at_s == record.t else None
+        if record.kind == RecordKind.START_LOAD and self.step is not None:
+            return f"{text}  {format_step_params(self.plan, self.step, only_varying=True)}".rstrip()
+        return text
+
+    def _is_routine_trial_record(self, record: JournalRecord) -> bool:
+        """In a capacity search, the decision after each trial says what these records would."""
+        if self.searches.current is None:
+            return False
+        if record.kind == RecordKind.HOST_PROVEN:
+            return get_text(get_mapping(record.data, "proof"), "state") in PROVEN
+        return record.kind in (RecordKind.START_LOAD, RecordKind.LOAD_FINISHED)
+
+    def _is_new_event(self, text: str) -> bool:
+        return not self.events or self.events[-1].text != text
+
+    def _follow_stage(self, record: JournalRecord) -> None:
+        """Like the controller, watch the next step's gates while the cluster is idle."""
+        previous = self.stage
+        self.stages.apply_record(record)
+        if self.stage is not previous and self.stage in (Stage.BASELINE, Stage.COOLING):
+            finished = () if self.step is None else (self.step,)
+            self._watch_gates((*finished, *self.upcoming[:1]), record.t)
+
+    def _watch_gates(self, steps: Iterable[Step], at_s: float) -> None:
+        gates: dict[Gate, None] = dict.fromkeys(gate for step in steps for gate in step.gates)
+        existing = tuple(watch for group in self.watched.values() for watch in group)
+        self.watched = {}
+        sources, periods_s = dict(self.plan.sources), dict(self.plan.periods_s)
+        for gate_watch in build_monitors(gates, sources, periods_s, at_s, existing, partial(adjust_gate, self.plan)):
+            self.watched.setdefault((gate_watch.gate.signal, gate_watch.source), []).append(gate_watch)
+
+    def on_plan(self, record: JournalRecord) -> None:
+        self.plan = parse_plan(record.data)
+
+    def on_guard_response(self, record: JournalRecord) -> None:
+        took_s = get_number(record.data, "round_trip_s")
+        self.guard_responses[get_text(record.data, "host")] = (record.t, took_s)
+
+    def on_guard_problem(self, record: JournalRecord) -> None:
+        """Ignore problems during cleanup, which trips every guard."""
+        if self.stage not in (Stage.CLEANING, Stage.ENDED):
+            self.guard_problems[get_text(record.data, "host")] = _GUARD_PROBLEM_LABELS[record.kind]
+
+    def on_sample(self, record: JournalRecord) -> None:
+        data = get_mapping(record.data, "sample")
+        key, value = (get_text(data, "signal"), get_text(data, "source")), get_number(data, "value")
+        if key not in self.watched or value is None:
+            return
+        sample = Sample(get_number(data, "at_s") or record.t, *key, value)
+        self.watched[key] = [apply_sample(watch, sample) for watch in self.watched[key]]
+        recent = self.recent_values.setdefault(key, deque())
+        recent.append((record.t, value))
+        while record.t - recent[0][0] > SPARKLINE_WINDOW_S:
+            recent.popleft()
+
+    def on_start(self, record: JournalRecord) -> None:
+        self.step, self.load = parse_step(get_mapping(record.data, "step")), {}
+        self.timings.record_start(self.step, record.t)
+        self._watch_gates((self.step,), record.t)
+
+    def on_seen(self, record: JournalRecord) -> None:
+        host, count = get_text(record.data, "host"), get_int(record.data, "processes")
+        if self.stage in LOAD_STAGES and (count or host in self.load):
+            self.load[host] = f"{count} running"
+
+    def on_granted(self, record: JournalRecord) -> None:
+        if record.data.get("is_churn") is not True:
+            self.load |= dict.fromkeys(self.step.nodes if self.step else (), "sending")
+
+    def on_finished(self, record: JournalRecord) -> None:
+        self.load[get_text(get_mapping(record.data, "result"), "node")] = "ended"
+
+    def on_skip(self, record: JournalRecord) -> None:
+        self.skipped.add(get_text(record.data, "phase"))
+
+    def on_decision(self, record: JournalRecord) -> None:
+        """Remove the steps that a search does not need. The current step takes over the last one's cool-down."""
+        if self.step is None or not (dropped := self.upcoming[: get_int(record.data, "dropped_steps") or 0]):
+            return
+        self.plan = replace(self.plan, steps=tuple(step for step in self.plan.steps if step not in dropped))
+        self.step = replace(self.step, cool_down_s=dropped[-1].cool_down_s)
+        self._watch_gates((self.step, *self.upcoming[:1]), record.t)
+
+    def on_stop(self, record: JournalRecord) -> None:
+        self.cause = parse_breach(get_mapping(record.data, "breach"))
+        is_automatic = record.data.get("is_automatic") is True
+        self.is_operator_stop = is_operator_request(get_text(record.data, "reason"), is_automatic=is_automatic)
+
+    def on_end(self, record: JournalRecord) -> None:
+        if (code := get_int(record.data, "exit_code")) is not None and not self.ended_unproven:
+            self.finish = Finish(code, get_text(record.data, "summary"), record.data.get("by_operator") is True)
+
+
+_HANDLERS: Mapping[str, Callable[[DashboardState, JournalRecord], None]] = {
+    RecordKind.PLAN: DashboardState.on_plan,
+    RecordKind.GUARD_ARMED: DashboardState.on_guard_response,
+    RecordKind.GUARD_ACKNOWLEDGED: DashboardState.on_guard_response,
+    RecordKind.GUARD_REFUSED: DashboardState.on_guard_problem,
+    RecordKind.GUARD_LOST: DashboardState.on_guard_problem,
+    RecordKind.GUARD_TRIPPED: DashboardState.on_guard_problem,
+    RecordKind.SAMPLE_TAKEN: DashboardState.on_sample,
+    RecordKind.LOAD_SEEN: DashboardState.on_seen,
+    RecordKind.LOAD_FINISHED: DashboardState.on_finished,
+    RecordKind.START_LOAD: DashboardState.on_start,
+    RecordKind.GRANT_REQUESTS: DashboardState.on_granted,
+    RecordKind.SKIP_PHASE: DashboardState.on_skip,
+    RecordKind.RECORD_DECISION: DashboardState.on_decision,
+    RecordKind.STOP_LOAD: DashboardState.on_stop,
+    RecordKind.FINISH: DashboardState.on_end,
+    RecordKind.VERDICT: DashboardState.on_end,
+}

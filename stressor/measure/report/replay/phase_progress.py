@@ -1,0 +1,182 @@
+"""How far each planned phase got: complete, partly run, stopped, skipped or deferred. Needs no workload."""
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field, replace
+
+from stressor.base.common.results import Finding, PhaseResult
+from stressor.base.common.search_results import IDLE_LEVEL, TrialPurpose
+from stressor.base.common.verdict import merge_verdicts
+from stressor.base.model import DeferredPhase, Verdict
+from stressor.engine.controller.dependencies import ResumedRun, select_runnable_phases
+from stressor.engine.controller.effects import SkipPhase
+from stressor.engine.journal.reader import Journal
+from stressor.engine.journal.records import RecordKind
+from stressor.measure.report.model import RecordData
+from stressor.measure.report.replay import records
+from stressor.measure.report.replay.ramp_records import parse_decision
+
+NOT_RUN = "not run"
+"""`PhaseResult.measured` of a pending phase. This is a format, not a message: released journals and JSON reports have
+no other mark for such a phase, so it must not be reworded."""
+_SKIPPED_PREFIX = "skipped: "
+
+
+def is_phase_pending(phase: PhaseResult) -> bool:
+    """Return whether the phase has neither started nor been skipped, so that a later run may still run it."""
+    return phase.measured == NOT_RUN
+
+
+def list_phase_results(journal: Journal, results: Iterable[PhaseResult]) -> tuple[PhaseResult, ...]:
+    """Return the planned phases in order, then those skipped after an earlier run, then those deferred.
+
+    `results` are the analyses of those that started. A phase that started only some of its steps is at best UNKNOWN.
+    One that breached a limit is FAIL.
+    """
+    progress = _read_progress(journal)
+    evaluated = {result.phase: result for result in results}
+    names = dict.fromkeys((*progress.steps, *evaluated, *progress.skipped))
+    own_results = tuple(
+        _add_level_notes(_complete_result(name, evaluated.get(name), progress), progress.levels) for name in names
+    )
+    return (*own_results, *_list_deferred_phases(progress, own_results))
+
+
+def list_inherited_phases(
+    continued: ResumedRun | None, own_results: tuple[PhaseResult, ...]
+) -> tuple[PhaseResult, ...]:
+    """Return the phases of resumed runs that this run did not repeat."""
+    names = {phase.phase for phase in own_results}
+    return tuple(result for result in (continued.phases if continued else ()) if result.phase not in names)
+
+
+@dataclass(slots=True)
+class _PlanProgress:
+    """How far each phase got.
+
+    `steps` and `begun` count planned and started steps. `skipped` has the reason for skipping all or part of a phase.
+    `last` is the phase that started last, until it is known to be over, and `stopped` what ended its load.
+    `is_next_checking_idle`: the next phase has begun its idle check. `inherited` has the verdicts of resumed runs.
+    """
+
+    steps: dict[str, int] = field(default_factory=dict)
+    kinds: dict[str, str] = field(default_factory=dict)
+    begun: dict[str, int] = field(default_factory=dict)
+    skipped: dict[str, str] = field(default_factory=dict)
+    failed_at_idle: set[str] = field(default_factory=set)
+    last: str = ""
+    is_next_checking_idle: bool = False
+    stopped: Finding | None = None
+    deferred: tuple[DeferredPhase, ...] = ()
+    levels: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    inherited: dict[str, Verdict] = field(default_factory=dict)
+    has_ended: bool = False
+
+    def on_end(self, _: RecordData) -> None:
+        self.has_ended = True
+
+    def on_plan(self, data: RecordData) -> None:
+        self.deferred = records.decode_list(DeferredPhase, data, "later")
+        levels = records.get_mapping(data, "levels")
+        self.levels = {phase: records.get_texts(levels, phase) for phase in levels}
+        for step in records.get_mappings(data, "steps"):
+            phase = records.get_text(step, "phase")
+            self.steps[phase] = self.steps.get(phase, 0) + 1
+            self.kinds[phase] = records.get_text(step, "kind")
+
+    def on_start(self, data: RecordData) -> None:
+        phase = records.get_text(records.get_mapping(data, "step"), "phase")
+        self.begun[phase] = self.begun.get(phase, 0) + 1
+        self.last, self.is_next_checking_idle = phase, False
+
+    def on_stop(self, data: RecordData) -> None:
+        """A breached limit is FAIL; a stale signal or a manual stop is UNKNOWN."""
+        breach = records.parse_breach(records.get_mapping(data, "breach"))
+        is_breach = breach is not None and not breach.stale
+        # Until the idle cluster has passed a check, a breach may still come from the last load (I12).
+        if self.is_next_checking_idle and not is_breach:
+            self.last = ""
+        severity = Verdict.FAIL if is_breach else Verdict.UNKNOWN
+        self.stopped = Finding(severity, f"load was stopped: {records.get_text(data, 'detail')}", code="load-stopped")
+
+    def on_decision(self, data: RecordData) -> None:
+        """Spare steps that were not needed are not missing. A good idle check ends the phase before it."""
+        decision = parse_decision(data)
+        if decision.phase in self.steps:
+            self.steps[decision.phase] -= decision.dropped_steps
+        if decision.next_purpose is TrialPurpose.IDLE_BEFORE:
+            self.is_next_checking_idle = True
+        if decision.trial is not None and decision.trial.level == IDLE_LEVEL and decision.trial.is_good:
+            self.last = ""
+
+    def on_skip(self, data: RecordData) -> None:
+        skip = records.decode_fields(SkipPhase, data)
+        self.skipped[skip.phase], self.kinds[skip.phase] = skip.reason, skip.kind
+        self.deferred = tuple(phase for phase in self.deferred if phase.name != skip.phase)
+        if skip.has_failed:
+            self.failed_at_idle.add(skip.phase)
+
+    def on_continued(self, data: RecordData) -> None:
+        self.inherited = {entry.phase: entry.verdict for entry in records.parse_resumed_run(data).phases}
+        for entry in records.get_mappings(data, "skipped"):
+            self.on_skip(entry)
+
+
+_PROGRESS_HANDLERS: dict[str, Callable[[_PlanProgress, RecordData], None]] = {
+    RecordKind.PLAN: _PlanProgress.on_plan,
+    RecordKind.CONTINUED: _PlanProgress.on_continued,
+    RecordKind.START_LOAD: _PlanProgress.on_start,
+    RecordKind.RECORD_DECISION: _PlanProgress.on_decision,
+    RecordKind.SKIP_PHASE: _PlanProgress.on_skip,
+    RecordKind.STOP_LOAD: _PlanProgress.on_stop,
+    RecordKind.FINISH: _PlanProgress.on_end,
+}
+
+
+def _read_progress(journal: Journal) -> _PlanProgress:
+    progress = _PlanProgress()
+    for record in journal.filter_records(_PROGRESS_HANDLERS):
+        _PROGRESS_HANDLERS[record.kind](progress, record.data)
+    return progress
+
+
+def _add_level_notes(phase: PhaseResult, levels: Mapping[str, tuple[str, ...]]) -> PhaseResult:
+    notes = (Finding(Verdict.PASS, text, code="soak-level-derived") for text in levels.get(phase.phase, ()))
+    return replace(phase, findings=(*phase.findings, *notes))
+
+
+def _list_deferred_phases(progress: _PlanProgress, own_results: tuple[PhaseResult, ...]) -> Iterator[PhaseResult]:
+    """Yield the deferred phases, as skipped if the finished run already rules them out."""
+    verdicts = {
+        entry.phase: entry.verdict for entry in own_results if progress.has_ended and not is_phase_pending(entry)
+    }
+    skip_reasons = {
+        entry.phase: entry.reason
+        for entry in select_runnable_phases(progress.deferred, {**progress.inherited, **verdicts})[1]
+    }
+    for entry in progress.deferred:
+        summary = f"{_SKIPPED_PREFIX}{skip_reasons[entry.name]}" if entry.name in skip_reasons else NOT_RUN
+        yield PhaseResult(entry.name, entry.kind, Verdict.UNKNOWN, summary)
+
+
+def _complete_result(name: str, result: PhaseResult | None, progress: _PlanProgress) -> PhaseResult:
+    if result is None and name in progress.failed_at_idle:
+        advice = "run `stressor diagnose`, and check admission webhooks and the API servers' logs"
+        finding = Finding(Verdict.FAIL, progress.skipped[name], advice, code="idle-objective-missed")
+        summary = f"{_SKIPPED_PREFIX}{progress.skipped[name]}"
+        return PhaseResult(name, progress.kinds[name], Verdict.FAIL, summary, findings=(finding,))
+    if result is None:
+        reason = progress.skipped.get(name)
+        summary = NOT_RUN if reason is None else f"{_SKIPPED_PREFIX}{reason}"
+        return PhaseResult(name, progress.kinds[name], Verdict.UNKNOWN, summary)
+    begun, steps = progress.begun.get(name, 0), progress.steps.get(name, 0)
+    if begun < steps:
+        detail = f": {progress.skipped[name]}" if name in progress.skipped else ""
+        reason = f"only {begun} of {steps} steps started{detail}"
+        verdict = merge_verdicts((result.verdict, Verdict.UNKNOWN))
+        result = replace(result, verdict=verdict, reasons=(*result.reasons, reason))
+    if progress.stopped is None or name != progress.last:
+        return result
+    verdict = merge_verdicts((result.verdict, progress.stopped.severity))
+    if any(finding.code == progress.stopped.code for finding in result.findings):
+        return replace(result, verdict=verdict)  # A part of a soak reports its own breach.
+    return replace(result, verdict=verdict, findings=(progress.stopped, *result.findings))

@@ -1,0 +1,174 @@
+"""Give advice that changes a phase the command that carries it out, because a built-in suite cannot be edited.
+
+A finding's code selects the change, and the recorded plan has the values to start from.
+"""
+
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from stressor.base.common.phase_change import PhaseChange
+from stressor.base.common.results import Finding, PhaseResult
+from stressor.base.common.text import format_name_list
+from stressor.base.common.units import format_duration_literal
+from stressor.base.model import Step, Verdict
+from stressor.engine.journal.reader import Journal
+from stressor.engine.journal.records import RecordKind
+from stressor.measure.report.model import RunReport
+from stressor.measure.report.replay import records
+from stressor.measure.report.results.rerun_command import add_inherited_options, build_rerun_command, get_run_args
+from stressor.measure.report.results.search.text import get_search
+from stressor.measure.workloads.base.spec import Params
+from stressor.measure.workloads.disk.fio import is_out_of_space
+from stressor.measure.workloads.registry import SOAK_KINDS, WORKLOADS, get_workload
+from stressor.measure.workloads.soak.parts import list_node_changes
+from stressor.measure.workloads.soak.trends import MIN_LEAK_HOLD_S
+
+_MEASURE_LONGER = Finding(
+    Verdict.UNKNOWN,
+    "the load ran, but its measurements gave no answer",
+    "if they were too few or too noisy, measure for longer",
+    code="measurement-inconclusive",
+)
+_KINDS_THAT_GAIN_FROM_TIME = frozenset(workload.kind for workload in WORKLOADS if workload.gains_from_time)
+"""These compare latencies, whose intervals narrow with more samples."""
+_LONGER_HOLD_CODES = frozenset(
+    {
+        _MEASURE_LONGER.code,
+        "latency-drift-minor",
+        "latency-drift-undecided",
+        "memory-growth-minor",
+        "memory-growth-undecided",
+        "pressure-rise-unconfirmed",
+        "ramp-level-undecided",
+        "soak-drift-resolution",
+        "soak-leak-resolution",
+        "soak-too-short",
+    }
+)
+_LOST_CONTACT_CODES = ("soak-host-rebooted", "soak-boot-id-unknown", "soak-part-stopped", "soak-gaps-too-long")
+_SOAK_LENGTHS_S = (3600.0, 8 * 3600.0, 23 * 3600.0)
+"""The last leaves time to start and end the load within the 24h deadline."""
+_HOLD_LENGTHS_S = (60.0, 120.0, 300.0)
+_PARAM_FACTORS = {
+    (workload.kind, code): change for workload in WORKLOADS for code, change in workload.param_advice.items()
+}
+"""By kind and finding code: a parameter, and the factor to change it by."""
+_DEFAULT_PARAMS: Mapping[str, Params] = {workload.kind: workload.defaults for workload in WORKLOADS}
+
+
+def add_advice_commands(report: RunReport, journal: Journal) -> RunReport:
+    """Return the report with a command on each finding that advises a change to its phase."""
+    # More load is never suggested while this run's may be alive, or before the cause of a stop is known.
+    has_completed = report.exit_code is not None and report.stop is None
+    if journal.header is None or not has_completed or not all(proof.proven for proof in report.proofs):
+        return report
+    run_args = get_run_args(journal.header)
+    if run_args:
+        for record in journal.filter_records({RecordKind.SOAK}):
+            run_args = add_inherited_options(run_args, record.data)
+    steps: list[Step] = []
+    for record in journal.filter_records({RecordKind.PLAN}):
+        steps = [records.parse_step(step) for step in records.get_mappings(record.data, "steps")]
+    phases = []
+    for phase in report.phases:
+        own_steps = [step for step in steps if step.phase == phase.phase]
+        findings = [*_report_full_storage(phase, report), *phase.findings]
+        if _needs_more_time(phase, report):
+            findings.insert(0, _MEASURE_LONGER)
+        for index, finding in enumerate(findings):
+            if run_args and (change := choose_change(finding, phase, own_steps)):
+                findings[index] = replace(finding, command=build_rerun_command(run_args, change), change=change)
+        phases.append(replace(phase, findings=tuple(findings)))
+    return replace(report, phases=tuple(phases))
+
+
+def _report_full_storage(phase: PhaseResult, report: RunReport) -> list[Finding]:
+    """Advise smaller files if fio's did not fit. Only the operator knows how much room there is."""
+    nodes: set[str] = set()
+    for step in report.steps:
+        if step.phase == phase.phase:
+            nodes.update(result.node for result in step.results if is_out_of_space(result.metrics))
+    if not nodes or "size" not in _DEFAULT_PARAMS.get(phase.kind, {}):
+        return []
+    text = f"fio had no room for its files on {format_name_list(sorted(nodes))}"
+    advice = "free space, or replace SIZE with a smaller file size, like 4MiB"
+    return [Finding(phase.verdict, text, advice, code="fio-out-of-space", settings=("params.size=SIZE",))]
+
+
+def _needs_more_time(phase: PhaseResult, report: RunReport) -> bool:
+    """More time does not help a phase whose load did not run as planned, or that had no latency probe."""
+    if get_search(phase) is not None:
+        return False
+    step_verdicts = {step.verdict for step in report.steps if step.phase == phase.phase}
+    is_inconclusive = phase.verdict is Verdict.UNKNOWN and step_verdicts == {Verdict.PASS}
+    if any(finding.code in (*_LOST_CONTACT_CODES, "latency-not-judged") for finding in phase.findings):
+        return False
+    return is_inconclusive and phase.kind in _KINDS_THAT_GAIN_FROM_TIME
+
+
+def choose_change(finding: Finding, phase: PhaseResult, steps: Sequence[Step]) -> PhaseChange | None:
+    """Return the change that a finding advises; None if it advises none, or if the value is at its limit."""
+    if not steps:
+        return None
+    if phase.stages and finding.code not in _LONGER_HOLD_CODES:
+        return None  # The shares set its levels, so --set cannot change them.
+    if finding.code == "soak-too-short":
+        # Leaks are looked for under one load, so each step needs that time.
+        return PhaseChange(phase.phase, soak_for_s=MIN_LEAK_HOLD_S * len(phase.stages or steps))
+    if finding.settings:
+        return PhaseChange(phase.phase, finding.settings)
+    if finding.code in _LONGER_HOLD_CODES:
+        return _lengthen_soak(phase, steps) if phase.kind in SOAK_KINDS else _lengthen_hold(steps[-1])
+    if finding.code == "api-recovery-unconfirmed":
+        return _lengthen_cool_down(steps[-1])
+    if finding.code == "soak-part-left-out":
+        return next(list_node_changes(steps), None)
+    if finding.code == "overlay-share-uncertain":
+        return _repeat_steps(steps)
+    if (phase.kind, finding.code) in _PARAM_FACTORS:
+        return _scale_param(steps[-1], *_PARAM_FACTORS[phase.kind, finding.code])
+    return None
+
+
+def _repeat_steps(steps: Sequence[Step]) -> PhaseChange:
+    """Run the steps twice. Each keeps all its parameters, because the plan does not say which the phase had set."""
+    items = []
+    for step in steps:
+        if not step.is_spare:
+            params = ", ".join(f"{name}: {value}" for name, value in step.params.items())
+            items.append(f"{{{params}}}")
+    return PhaseChange(steps[0].phase, (f"steps=[{', '.join(items * 2)}]",))
+
+
+def _choose_longer(current_s: float, lengths_s: Sequence[float]) -> float | None:
+    return next((length_s for length_s in lengths_s if length_s >= 1.5 * current_s), None)
+
+
+def _lengthen_soak(phase: PhaseResult, steps: Sequence[Step]) -> PhaseChange | None:
+    # The plan of a resumed soak has only the remaining time.
+    current_s = phase.soak.required_s if phase.soak else sum(step.hold_s for step in steps)
+    length_s = _choose_longer(current_s, _SOAK_LENGTHS_S)
+    return None if length_s is None else PhaseChange(phase.phase, soak_for_s=length_s)
+
+
+def _lengthen_hold(step: Step) -> PhaseChange | None:
+    hold_s = _choose_longer(step.hold_s, _HOLD_LENGTHS_S)
+    return None if hold_s is None else PhaseChange(step.phase, (f"hold={format_duration_literal(hold_s)}",))
+
+
+def _lengthen_cool_down(step: Step) -> PhaseChange | None:
+    length_s = _choose_longer(step.cool_down_s, _HOLD_LENGTHS_S)
+    return None if length_s is None else PhaseChange(step.phase, (f"cool_down={format_duration_literal(length_s)}",))
+
+
+def _scale_param(step: Step, name: str, factor: float) -> PhaseChange | None:
+    current = records.get_number({**_DEFAULT_PARAMS.get(step.kind, {}), **step.params}, name)
+    if current is None or not math.isfinite(current * factor):
+        return None
+    value = math.ceil(current * factor)
+    workload = get_workload(step.kind)
+    written = {key: param for key, param in step.params.items() if key not in workload.planned_params}
+    if value == current or workload.validate_params({**written, name: value}):
+        return None
+    return PhaseChange(step.phase, (f"params.{name}={value}",))

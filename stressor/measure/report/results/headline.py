@@ -1,0 +1,264 @@
+"""The answer that every report format starts with: the cluster's capacity, or how the run was stopped."""
+
+import shlex
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from stressor.base.common.results import PhaseResult
+from stressor.base.common.text import format_name_list
+from stressor.base.common.verdict import exit_code_to_verdict
+from stressor.base.errors import COMPLETED_CODES, NOT_STARTED_CODES, ExitCode
+from stressor.base.model import HEALTH_SIGNAL, OperatorStop, StopReason, Verdict
+from stressor.engine.controller.effects import Finish
+from stressor.engine.signals.etcd import DB_SIZE_SIGNAL
+from stressor.measure.report.model import Fix, Headline, LeaderOutcome, Outcome, RunReport, StopFact
+from stressor.measure.report.replay.health_checks import describe_health_checks
+from stressor.measure.report.replay.phase_progress import list_inherited_phases
+from stressor.measure.report.replay.stop_evidence import get_breach
+from stressor.measure.report.results.capacity import (
+    build_capacity_lines,
+    find_first_bottleneck,
+    format_amount,
+    select_fixes,
+    was_stopped,
+)
+from stressor.measure.report.results.headline_requests import (
+    describe_objectives,
+    describe_phase_misses,
+    describe_request_limits,
+    describe_soaks,
+    has_light_load,
+)
+from stressor.measure.report.results.operator_stop import classify_operator_stop, describe_earlier_problems
+from stressor.measure.report.results.safety import describe_later_proof, describe_proof_delay
+from stressor.measure.report.results.search.bottleneck import add_cluster_limit
+from stressor.measure.report.results.search.headline import add_search_answers, is_capacity_run
+from stressor.measure.report.results.signal_text import describe_breach, describe_breached_component
+from stressor.measure.workloads.base.process_costs import has_unchecked_functions
+from stressor.measure.workloads.registry import SOAK_KINDS
+from stressor.measure.workloads.soak.stage_results import describe_stage_answer
+
+_MAX_DB_GROWTH = 10
+_TITLES = {
+    Outcome.STOPPED_SAFELY: "Stopped safely",
+    Outcome.ABORTED: "Aborted on request",
+    Outcome.ERROR: "Stopped by an error",
+    Outcome.NOT_PROVEN_DEAD: "Load may still be running",
+    Outcome.UNFINISHED: "The run has not finished",
+    Outcome.NO_LOAD: "No load was started",
+}
+_OPERATOR_TITLE = "Stopped by the operator"
+_VERIFIED_TITLE = "The run ended without proof that its load was dead"
+_OUTCOMES_BY_REASON: dict[str, Outcome] = {
+    **dict.fromkeys((StopReason.OPERATOR, StopReason.TERMINATED, StopReason.ABORTED_ELSEWHERE), Outcome.ABORTED),
+    **dict.fromkeys((StopReason.START_FAILED, StopReason.LEFTOVERS, StopReason.INTERNAL), Outcome.ERROR),
+}
+_LEADER_SENTENCES = {
+    LeaderOutcome.KEPT: "etcd kept its leader.",
+    LeaderOutcome.KEPT_UNTIL_STOP: "etcd kept its leader up to the stop; later samples are missing.",
+    LeaderOutcome.CHANGED: "etcd did not keep its leader: there was an election.",
+    LeaderOutcome.LOST: "etcd did not keep its leader: a member reported that it had none.",
+    LeaderOutcome.UNKNOWN: "Whether etcd kept its leader is unknown.",
+}
+
+
+def build_headline(report: RunReport, *, is_provisional: bool = False) -> Headline:
+    """Build the headline of a run, including the phases of the runs that it resumes.
+
+    `is_provisional`: the run is cleaning up, and has not stored its profiles yet.
+    """
+    phases = (*list_inherited_phases(report.continued, report.phases), *report.phases)
+    headline = replace(
+        _build_answers(report, phases),
+        objective=describe_objectives(phases),
+        request_limit=describe_request_limits(phases),
+        misses=describe_phase_misses(phases),
+        soak=describe_soaks(phases),
+        stages=tuple(stage for phase in phases for stage in phase.stages),
+        is_soak=_is_soak(phases),
+        health=describe_health_checks(report.health_checks),
+        etcd_growth=_describe_etcd_growth(report),
+    )
+    if is_capacity_run(report, phases):
+        headline = add_search_answers(headline, report, phases)
+    headline = add_cluster_limit(headline, report, phases)
+    unchecked = [phase.phase for phase in phases if has_unchecked_functions(phase)]
+    if unchecked and headline.outcome is Outcome.COMPLETED and not is_provisional:
+        return replace(headline, title=f"{headline.title}; functions were not checked in {format_name_list(unchecked)}")
+    return headline
+
+
+def _describe_etcd_growth(report: RunReport) -> str:
+    """Say how to shrink the database of a member on which it grew more than tenfold, or return ""."""
+    # A defragmentation pauses each member, so it is not suggested while load may be alive.
+    if report.has_unproven_load or any(map(_has_defragmented, report.phases)):
+        return ""
+    members = {fsync.member for fsync in report.idle_fsyncs}
+    for size in report.signals:
+        is_member_size = size.signal == DB_SIZE_SIGNAL and size.source in members
+        if is_member_size and size.low and size.last and size.last > _MAX_DB_GROWTH * size.low:
+            cluster = shlex.quote(report.cluster)
+            options = f"--cluster {cluster} --confirm {cluster}"
+            # Whatever stopped the run may have cost etcd a member, and pausing another would lose the quorum.
+            check = f"check etcd with `stressor diagnose --cluster {cluster}` first, " if report.stop else ""
+            return (
+                f"etcd's database grew from {format_amount(size.low, 'bytes')} to {format_amount(size.last, 'bytes')}."
+                f" To get the space back, {check}run `stressor etcd compact {options}`,"
+                f" then `stressor etcd defrag {options}`"
+            )
+    return ""
+
+
+def _has_defragmented(phase: PhaseResult) -> bool:
+    return any(metric.name == "etcd_db_given_back_bytes" and metric.value is not None for metric in phase.measurements)
+
+
+def _is_soak(phases: Sequence[PhaseResult]) -> bool:
+    return bool(phases) and all(phase.kind in SOAK_KINDS for phase in phases)
+
+
+def _build_answers(report: RunReport, phases: Sequence[PhaseResult]) -> Headline:
+    outcome = _classify_run(report)
+    if outcome is Outcome.COMPLETED:
+        title = _describe_phases(phases, report.verdict)
+        lines = build_capacity_lines(phases)
+        return Headline(outcome, title, (), lines, find_first_bottleneck(phases), select_fixes(phases))
+    measured = [phase for phase in phases if _has_result(phase)]
+    bottleneck, fixes = _explain_breach(report)
+    operator_stop = classify_operator_stop(report)
+    stages = [phase.stages for phase in phases if phase.stages]
+    stage_answers = [f"The cluster {describe_stage_answer(entry, with_cause=False)}." for entry in stages]
+    title = _TITLES[outcome] if report.verified_unix_s is None else _VERIFIED_TITLE
+    return Headline(
+        outcome,
+        title if operator_stop is None else _OPERATOR_TITLE,
+        (*_describe_end(report, outcome), *stage_answers),
+        build_capacity_lines(measured),
+        bottleneck or (find_first_bottleneck(measured) if measured else ""),
+        select_fixes(measured, fixes),
+        operator_stop,
+    )
+
+
+def build_brief_headline(finish: Finish) -> Headline:
+    """Say what the run's end alone proves, for when the journal is not read."""
+    outcomes: dict[int, Outcome] = {
+        **dict.fromkeys(COMPLETED_CODES, Outcome.COMPLETED),
+        **dict.fromkeys(NOT_STARTED_CODES, Outcome.NO_LOAD),
+        ExitCode.NOT_PROVEN_DEAD: Outcome.NOT_PROVEN_DEAD,
+        ExitCode.BREACH: Outcome.STOPPED_SAFELY,
+        ExitCode.INTERRUPTED: Outcome.ABORTED,
+        ExitCode.TERMINATED: Outcome.ABORTED,
+    }
+    outcome = outcomes.get(finish.exit_code, Outcome.ERROR)
+    caveat = (
+        "The phases were not evaluated here. The report shows whether one failed, and whether etcd kept its leader."
+    )
+    if finish.by_operator and outcome is not Outcome.NOT_PROVEN_DEAD:
+        return Headline(Outcome.ABORTED, _OPERATOR_TITLE, (caveat,), operator_stop=OperatorStop.STOPPED)
+    return Headline(outcome, _TITLES.get(outcome, ""), () if outcome is Outcome.NO_LOAD else (caveat,))
+
+
+def get_headline_tone(headline: Headline, exit_code: int | None) -> Verdict:
+    """Return the verdict whose colour the title gets. A safe stop is a warning: red is for what needs action now."""
+    if headline.outcome is Outcome.COMPLETED and exit_code is not None:
+        return exit_code_to_verdict(exit_code)
+    return Verdict.FAIL if headline.outcome in (Outcome.NOT_PROVEN_DEAD, Outcome.ERROR) else Verdict.UNKNOWN
+
+
+def _classify_run(report: RunReport) -> Outcome:
+    has_started = report.has_started_load
+    if report.has_unproven_load:
+        return Outcome.NOT_PROVEN_DEAD
+    if report.stop is not None and has_started:
+        if report.stop.is_automatic:
+            return Outcome.STOPPED_SAFELY
+        return _OUTCOMES_BY_REASON.get(report.stop.reason, Outcome.STOPPED_SAFELY)
+    if report.exit_code is None:
+        return Outcome.UNFINISHED
+    if report.exit_code in COMPLETED_CODES and report.stop is None and (has_started or report.continued):
+        return Outcome.COMPLETED
+    return Outcome.ERROR if has_started else Outcome.NO_LOAD
+
+
+def _describe_phases(phases: Sequence[PhaseResult], verdict: Verdict) -> str:
+    state = {Verdict.PASS: "passed", Verdict.FAIL: "failed", Verdict.UNKNOWN: "gave no answer"}[verdict]
+    if _is_soak(phases):
+        load = " under light load" if any(map(has_light_load, phases)) else ""
+        # The run may be inconclusive for another reason than its stages, such as a host without proof.
+        if len(phases) == 1 and phases[0].stages and phases[0].verdict is verdict:
+            answer = f"The cluster {describe_stage_answer(phases[0].stages, with_cause=False)}"
+            return f"{answer}; the load was light" if load else answer
+        return f"The soak {'was inconclusive' if verdict is Verdict.UNKNOWN else state}{load}"
+    count = sum(phase.verdict is verdict for phase in phases)
+    if not count or len(phases) == 1:
+        return f"The test {state}"
+    return f"All {count} phases {state}" if count == len(phases) else f"{count} of {len(phases)} phases {state}"
+
+
+def _has_result(phase: PhaseResult) -> bool:
+    """The phase that was stopped has a result only if it carried a lower level first. A staged soak always has one."""
+    if phase.stages:
+        return True
+    if phase.verdict is Verdict.UNKNOWN:
+        return False
+    return not was_stopped(phase) or (phase.capacity is not None and bool(phase.capacity.carried))
+
+
+def _explain_breach(report: RunReport) -> tuple[str, tuple[Fix, ...]]:
+    """Return the bottleneck and the fix that a breach shows. A stale signal shows neither, unless a service hangs."""
+    breach = get_breach(report.stop)
+    if breach is None or (breach.stale and breach.signal != HEALTH_SIGNAL) or not report.steps:
+        return "", ()
+    phase, (component, advice) = report.steps[-1].phase, describe_breached_component(breach)
+    has_finished = any(other.phase == phase and not was_stopped(other) for other in report.phases)
+    when = f"after phase {phase}" if has_finished else f"phase {phase}"
+    return f"{component} ({when})", (Fix(phase, "", advice),) if advice else ()
+
+
+def _describe_end(report: RunReport, outcome: Outcome) -> Iterator[str]:
+    stop = report.stop
+    if report.verified_unix_s is not None:
+        yield f"{describe_later_proof(report)}."
+    elif outcome is Outcome.NOT_PROVEN_DEAD:
+        hosts = format_name_list(proof.host for proof in report.proofs if not proof.proven) or "every host"
+        yield f"There is no proof that the load is dead on {hosts}."
+    if stop is None:
+        if report.exit_code is None:
+            yield "The run's process was killed or is still running."
+        elif report.summary:
+            yield describe_cause(report)
+        return
+    yield describe_cause(report)
+    if outcome is Outcome.ABORTED:
+        yield from describe_earlier_problems(report)
+    if outcome not in (Outcome.NOT_PROVEN_DEAD, Outcome.NO_LOAD, Outcome.UNFINISHED):
+        yield _describe_proof(stop, len(report.proofs))
+    if report.recovery is not None:
+        result = f" Recovery: {report.recovery.verdict}." if report.recovery.verdict else ""
+        yield f"etcd's quorum at the end of the run: {report.recovery.quorum or 'unknown'}.{result}"
+    yield from describe_leader(report, stop)
+
+
+def describe_cause(report: RunReport) -> str:
+    """Say in a sentence why a run ended early."""
+    stop, breach = report.stop, get_breach(report.stop)
+    if stop is None:
+        return _to_sentence(report.summary)
+    return _to_sentence(describe_breach(breach, stop.slow_fsync) if breach else stop.detail or stop.reason)
+
+
+def describe_leader(report: RunReport, stop: StopFact) -> Iterator[str]:
+    if report.recovery is None or stop.leader in (LeaderOutcome.LOST, LeaderOutcome.CHANGED):
+        yield _LEADER_SENTENCES[stop.leader]
+
+
+def _describe_proof(stop: StopFact, host_count: int) -> str:
+    hosts = "its host" if host_count == 1 else f"the run's {host_count} hosts"
+    return f"The load was proven dead on {hosts}{describe_proof_delay(stop)}."
+
+
+def _to_sentence(text: str) -> str:
+    """Any other first word may be a name, such as etcd or a host."""
+    capitalised = text[0].upper() + text[1:] if text.startswith(("the ", "lost ", "no ", "nothing ")) else text
+    return f"{capitalised.rstrip('.')}."

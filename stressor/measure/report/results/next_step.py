@@ -1,0 +1,115 @@
+"""Choose the one thing to do after a run, and format its command."""
+
+import shlex
+from collections.abc import Sequence
+from dataclasses import replace
+
+from stressor.base.common.phase_change import PhaseChange
+from stressor.base.common.results import PhaseResult
+from stressor.base.errors import ExitCode
+from stressor.base.model import Verdict
+from stressor.engine.journal.reader import JournalHeader
+from stressor.measure.report.model import NextAction, RunReport
+from stressor.measure.report.replay.phase_progress import is_phase_pending
+from stressor.measure.report.results.rerun_command import (
+    build_rerun_command,
+    get_run_args,
+    replace_option,
+    select_phases,
+)
+from stressor.measure.report.results.resume_command import build_resume_command
+
+
+def add_next_step(report: RunReport, header: JournalHeader | None, *, needs_cleanup: bool) -> RunReport:
+    """Set `next_action` and `next_command`. `needs_cleanup`: the run may have left Kubernetes objects."""
+    action = choose_next_action(report, header, needs_cleanup=needs_cleanup)
+    return replace(report, next_action=action, next_command=format_next_command(action, report, header))
+
+
+def choose_next_action(report: RunReport, header: JournalHeader | None, *, needs_cleanup: bool) -> NextAction:
+    if header is not None and header.is_simulated:
+        return NextAction.REPORT  # Any other command would act on a real cluster.
+    # Load that may be alive comes first: a recovery under load can fail, and a new run would add to it.
+    if not report.run or (report.has_unproven_load and report.verified_unix_s is None):
+        return NextAction.ABORT
+    if report.recovery is not None and report.recovery.next_command:
+        return NextAction.RECOVER
+    # Resuming is optional, so the cleanup must not depend on it.
+    if needs_cleanup:
+        return NextAction.CLEAN_UP
+    if any(phase.soak is not None and phase.soak.is_resumable for phase in report.phases):
+        return NextAction.RESUME
+    has_completed = report.stop is None and report.exit_code is not None and not report.has_unproven_load
+    return _choose_after_completion(report, header) if has_completed and header is not None else NextAction.REPORT
+
+
+def _choose_after_completion(report: RunReport, header: JournalHeader) -> NextAction:
+    if report.has_started_load and any(map(is_phase_pending, report.phases)):
+        # A saved plan has no steps for the phases that it deferred, so it cannot resume into them.
+        return NextAction.PLAN_DEFERRED if header.saved_plan_args else NextAction.RESUME
+    if is_refused_before_trials(report):
+        return NextAction.REPORT
+    if list_searches(report, Verdict.FAIL):
+        return NextAction.DIAGNOSE
+    if list_searches(report, Verdict.UNKNOWN) and get_run_args(header):
+        return NextAction.REPEAT_SEARCH
+    return NextAction.REPORT
+
+
+def find_most_urgent_run(reports: Sequence[RunReport]) -> RunReport:
+    """Return the run whose next step counts: the last, unless the load of an earlier one may be alive (I5)."""
+    for report in reversed(reports):
+        if report.next_action is NextAction.ABORT:
+            return report
+    return reports[-1]
+
+
+def format_next_command(action: NextAction, report: RunReport, header: JournalHeader | None) -> str:
+    run = shlex.quote(report.run)
+    match action:
+        case NextAction.ABORT:
+            # Without --run, the abort would also stop a colleague's run.
+            command = f"stressor abort --run {run}" if report.run else "stressor abort"
+        case NextAction.RECOVER:
+            assert report.recovery is not None
+            command = report.recovery.next_command
+            if not report.recovery.verdict:
+                # The run's own recovery may still be at work, and a second one must not start beside it.
+                command = shlex.join(("stressor", "diagnose", "--cluster", report.cluster))
+        case NextAction.RESUME:
+            command = build_resume_command(report.run, report.suite, report.argv)
+        case NextAction.CLEAN_UP:
+            command = f"stressor cleanup --run {run}"
+        case NextAction.PLAN_DEFERRED:
+            assert header is not None
+            deferred = [phase.phase for phase in report.phases if is_phase_pending(phase)]
+            args = replace_option(select_phases(header.saved_plan_args, deferred), "--levels-from", report.run)
+            command = shlex.join(("stressor", "plan", *args))
+        case NextAction.DIAGNOSE:
+            command = "stressor diagnose"
+        case NextAction.REPEAT_SEARCH:
+            assert header is not None
+            command = build_repeat_command(report, get_run_args(header))
+        case NextAction.REPORT:
+            command = f"stressor report {run}"
+    return command
+
+
+def build_repeat_command(report: RunReport, run_args: tuple[str, ...]) -> str:
+    """Return the command that repeats the searches without an answer, or ""."""
+    names = [phase.phase for phase in list_searches(report, Verdict.UNKNOWN)]
+    if not names or not run_args:
+        return ""
+    return build_rerun_command(select_phases(run_args, names), PhaseChange(names[0]))
+
+
+def list_searches(report: RunReport, verdict: Verdict) -> list[PhaseResult]:
+    return [phase for phase in report.phases if phase.verdict is verdict and phase.capacity and phase.capacity.search]
+
+
+def is_refused_before_trials(report: RunReport) -> bool:
+    """Such a run needs no advice on its searches: the refusal says what to do."""
+    for phase in report.phases:
+        if phase.capacity and phase.capacity.search and phase.capacity.search.trials:
+            return False
+    return report.exit_code == ExitCode.REFUSED

@@ -1,0 +1,524 @@
+"""Derive each phase's result, evidence, load times and sustained load from a journal."""
+
+import math
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import NamedTuple
+
+from stressor.access.prometheus.query import TimeSpan
+from stressor.base.common.results import PhaseResult
+from stressor.base.common.search_results import SearchTrial
+from stressor.base.common.soak_results import SoakStage
+from stressor.base.common.units import format_number, try_parse_size
+from stressor.base.model import DEFAULT_OBJECTIVE, LoadResult, Objective, Ramp, RampStop, Verdict
+from stressor.engine.controller.dependencies import SustainedLoad
+from stressor.engine.controller.parts import format_result_source, is_part_source
+from stressor.engine.journal.reader import Journal
+from stressor.engine.journal.records import JournalRecord, RecordKind
+from stressor.measure.report.model import RunReport, StepFact
+from stressor.measure.report.replay import records
+from stressor.measure.report.replay.phase_progress import list_phase_results
+from stressor.measure.report.replay.probe_windows import add_probe_evidence
+from stressor.measure.report.replay.ramp_records import parse_ramp_stop, parse_ramps, parse_trial
+from stressor.measure.report.results.search.phases import complete_search_results
+from stressor.measure.report.results.search.text import get_search
+from stressor.measure.report.results.soak.end import find_early_end
+from stressor.measure.report.results.soak.parts import evaluate_in_parts, evaluate_started_phases
+from stressor.measure.report.results.soak.text import describe_tolerated_silence
+from stressor.measure.workloads.base import analysis
+from stressor.measure.workloads.base.analysis import PhaseEvidence, SignalSeries, Silence, StepEvidence, TimeWindow
+from stressor.measure.workloads.base.paced_pods import is_self_paced
+from stressor.measure.workloads.cpu import analysis as cpu_analysis
+from stressor.measure.workloads.memory import spec as memory_spec
+from stressor.measure.workloads.registry import SOAK_KINDS, WORKLOADS_BY_KIND
+from stressor.measure.workloads.soak.inherited_levels import CPU, CPU_SHARE, MEMORY
+from stressor.measure.workloads.soak.levels import derive_capacity_share, derive_search_load
+from stressor.measure.workloads.soak.stage_results import get_share
+
+
+def collect_evidence(journal: Journal) -> tuple[PhaseEvidence, ...]:
+    """Return the evidence of each phase that started, in order."""
+    builder = _EvidenceBuilder(anchor_unix_s=journal.header.anchor_unix_s if journal.header else 0.0)
+    for record in journal.digest.records:
+        if record.kind in _EVIDENCE_HANDLERS:
+            _EVIDENCE_HANDLERS[record.kind](builder, record)
+    if builder.is_soaking and (early_end := find_early_end(journal)):
+        builder.end_soak_early(early_end.measured_until_s)
+    end_s = journal.digest.end_s
+    series = {
+        (signal, source): SignalSeries(signal, source, builder.periods_s.get(signal, 1.0), readings.at_s, readings)
+        for (signal, source), readings in journal.digest.series.items()
+    }
+    phases = dict.fromkeys((info.phase, info.kind) for info in builder.step_info.values())
+    evidence = []
+    for phase in phases:
+        evidence.append(_build_phase_evidence(builder, *phase, series, end_s))
+        evidence += _build_shared_fill_evidence(builder, evidence[-1])
+    return add_probe_evidence(journal, evidence)
+
+
+class _StepInfo(NamedTuple):
+    phase: str
+    kind: str
+    warm_up_s: float
+    hold_s: float
+
+
+@dataclass(slots=True)
+class _EvidenceBuilder:
+    """The evidence so far. `until_s`: when each step's earliest load is due to end.
+
+    `clean_s`: when the hosts were last proven clean or armed. `leader_moved_s`: when the last requested leader took
+    over. `cleaning_s`: when the last cool-down ended. `baseline_from_s`: by phase, a later start of its baseline.
+    """
+
+    periods_s: dict[str, float] = field(default_factory=dict)
+    kinds: dict[str, str] = field(default_factory=dict)
+    storage_isolation: dict[str, str] = field(default_factory=dict)
+    workers_only: bool = False
+    steps: dict[int, StepEvidence] = field(default_factory=dict)
+    step_info: dict[int, _StepInfo] = field(default_factory=dict)
+    until_s: dict[int, float] = field(default_factory=dict)
+    idle_before: dict[int, TimeWindow] = field(default_factory=dict)
+    current_step: int | None = None
+    is_filling: bool = False
+    """The current step has only the idle pods of a stage so far, so its hold has not begun."""
+    clean_s: float | None = None
+    stopped_s: float | None = None
+    leader_moved_s: float | None = None
+    cleaning_s: float = math.inf
+    ramps: dict[str, Ramp] = field(default_factory=dict)
+    ramp_stops: dict[str, RampStop] = field(default_factory=dict)
+    trials: dict[str, list[SearchTrial]] = field(default_factory=dict)
+    probe_write_phases: tuple[str, ...] = ()
+    baseline_from_s: dict[str, float] = field(default_factory=dict)
+    objectives: Mapping[str, Objective] = field(default_factory=dict)
+    shared_probe_phases: tuple[str, ...] = ()
+    is_probe_planned: bool = False
+    has_readyz_figures: bool = False
+    etcd_members: tuple[str, ...] = ()
+    etcd_sources: tuple[str, ...] = ()
+    silences: list[Silence] = field(default_factory=list)
+    silence_note: str = ""
+    anchor_unix_s: float = 0.0
+
+    def on_plan(self, record: JournalRecord) -> None:
+        periods_s = records.get_mapping(record.data, "periods_s")
+        periods = {name: records.get_number(periods_s, name) for name in periods_s}
+        self.periods_s = {name: value for name, value in periods.items() if value}
+        isolation = records.get_mapping(record.data, "storage_apart")
+        self.storage_isolation = {host: records.get_text(isolation, host) for host in isolation}
+        self.workers_only = record.data.get("workers_only") is True
+        self.etcd_members = records.parse_etcd_members(record.data)
+        self.etcd_sources = records.get_texts(records.get_mapping(record.data, "sources"), analysis.FSYNC_MEAN_SIGNAL)
+        self.ramps = parse_ramps(record.data)
+        for step in records.get_mappings(record.data, "steps"):
+            self.kinds[records.get_text(step, "phase")] = records.get_text(step, "kind")
+        self.objectives = records.parse_objectives(record.data)
+        self.shared_probe_phases = records.get_texts(record.data, "shared_probe_phases")
+        self.is_probe_planned = bool(records.get_number(record.data, "probe_rate_per_s"))
+        self.has_readyz_figures = record.data.get("has_readyz_figures") is True
+        self.probe_write_phases = records.get_texts(record.data, "probe_write_phases")
+        tolerated_s = records.get_number(record.data, "tolerate_silence_s")
+        if tolerated_s and (timeout_s := records.get_number(record.data, "beat_timeout_s")):
+            self.silence_note = describe_tolerated_silence(tolerated_s, timeout_s)
+
+    def on_silence(self, record: JournalRecord) -> None:
+        from_s, to_s = records.get_number(record.data, "from_s"), records.get_number(record.data, "to_s")
+        if from_s is not None and to_s is not None and from_s < to_s:
+            self.silences.append(Silence(records.get_text(record.data, "host"), from_s, to_s))
+
+    def on_decision(self, record: JournalRecord) -> None:
+        phase = records.get_text(record.data, "phase")
+        if (stop := parse_ramp_stop(record.data)) is not None:
+            self.ramp_stops[phase] = stop
+        if (trial := parse_trial(record.data)) is not None:
+            self.trials.setdefault(phase, []).append(trial)
+
+    def on_baseline(self, record: JournalRecord) -> None:
+        self.baseline_from_s[records.get_text(record.data, "phase")] = records.get_number(record.data, "from_s") or 0.0
+
+    def on_armed(self, record: JournalRecord) -> None:
+        if self.current_step is None:
+            self.clean_s = record.t
+
+    def on_start(self, record: JournalRecord) -> None:
+        step = records.get_mapping(record.data, "step")
+        index = records.get_int(step, "index")
+        if index is None:
+            return
+        if self.clean_s is not None:
+            self.idle_before[index] = TimeWindow(self.clean_s, record.t)
+        self.current_step, self.clean_s = index, None
+        warm_up_s, hold_s = records.get_number(step, "warm_up_s"), records.get_number(step, "hold_s")
+        spans_s = (warm_up_s or 0.0, math.inf if hold_s is None else hold_s)
+        self.step_info[index] = _StepInfo(records.get_text(step, "phase"), records.get_text(step, "kind"), *spans_s)
+        nodes, params = records.get_texts(step, "nodes"), records.get_mapping(step, "params")
+        leader = records.get_text(step, "leader")
+        parts = tuple(map(records.parse_step_part, records.get_mappings(step, "parts")))
+        self.is_filling = any(part.fill_s for part in parts)
+        baseline = TimeWindow(self.leader_moved_s, record.t) if leader and self.leader_moved_s is not None else None
+        self.steps[index] = StepEvidence(
+            index,
+            nodes,
+            params,
+            record.t,
+            None,
+            leader=leader,
+            idle=baseline,
+            parts=parts,
+            is_repeat=step.get("spare") is True,
+            before=self.idle_before.get(index),
+        )
+
+    def on_load_added(self, _: JournalRecord) -> None:
+        self.is_filling = False
+
+    def on_leader_moved(self, record: JournalRecord) -> None:
+        self.leader_moved_s = None if records.get_text(record.data, "problem") else record.t
+
+    def on_seen(self, record: JournalRecord) -> None:
+        """The measured window starts when the last node shows its load."""
+        count = records.get_int(record.data, "processes")
+        if self.current_step is None or not count or self.is_filling:
+            return
+        step, host = self.steps[self.current_step], records.get_text(record.data, "host")
+        seen = {**step.seen, host: max(count, step.seen.get(host, 0))}
+        held, (_, kind, warm_up_s, hold_s) = step.held, self.step_info[self.current_step]
+        self.until_s.setdefault(self.current_step, record.t + warm_up_s + hold_s)
+        if held is None and not set(step.nodes) - set(seen):
+            from_s = record.t + warm_up_s
+            held = TimeWindow(from_s, from_s)
+            workload = WORKLOADS_BY_KIND.get(kind)
+            if workload and workload.traits.is_client_server:
+                # The server starts first, waits for its client and ends with it.
+                self.until_s[self.current_step] = from_s + hold_s
+        self.steps[self.current_step] = replace(step, seen=seen, held=held)
+
+    def on_granted(self, record: JournalRecord) -> None:
+        """API load starts with its first request; guards cannot see it."""
+        index = records.get_int(record.data, "step")
+        step = None if index is None else self.steps.get(index)
+        if index is None or step is None or step.held is not None or record.data.get("is_churn") is True:
+            return
+        if any(part.fill_s for part in step.parts):
+            return  # The grant is for a stage's idle pods.
+        info = self.step_info[index]
+        workload = WORKLOADS_BY_KIND.get(info.kind)
+        # Paced pods are granted too, from the start of their warm-up.
+        from_s = record.t + (info.warm_up_s if workload and workload.pacing else 0.0)
+        self.until_s[index] = from_s + info.hold_s
+        self.steps[index] = replace(step, held=TimeWindow(from_s, from_s))
+
+    def on_filled(self, record: JournalRecord) -> None:
+        """The hold of a fill begins when its pods are Ready. The warm-up is only the limit for that."""
+        index = records.get_int(record.data, "step")
+        if index is None or index not in self.steps or self.steps[index].stopped or self.steps[index].is_cut_short:
+            return
+        if self.is_filling:
+            return
+        workload = WORKLOADS_BY_KIND.get(self.step_info[index].kind)
+        if is_self_paced(self.steps[index].params) and workload and workload.search and workload.search.is_self_paced:
+            self.until_s[index] = record.t  # The fill itself is measured, from its first grant on.
+            return
+        self.until_s[index] = record.t + self.step_info[index].hold_s
+        self.steps[index] = replace(self.steps[index], held=TimeWindow(record.t, record.t))
+
+    def on_finished(self, record: JournalRecord) -> None:
+        index = records.get_int(record.data, "step")
+        if index is None or index not in self.steps:
+            return
+        data = records.get_mapping(record.data, "result")
+        fact = records.parse_load_result(data)
+        result = LoadResult(fact.node, fact.verdict, fact.metrics, fact.problems, records.parse_termination(data))
+        if not is_part_source(result.node):
+            self._end_step(index, record.t)
+        step = self.steps[index]
+        self.steps[index] = replace(step, results=(*step.results, result))
+
+    def on_missed(self, record: JournalRecord) -> None:
+        """A stage fails as soon as its idle pods do. Their own results follow the drain, which a stop can cut short."""
+        index = records.get_int(record.data, "step")
+        if index is None or index not in self.steps or self.steps[index].stopped or self.steps[index].is_cut_short:
+            return
+        step, problems = self.steps[index], (records.get_text(record.data, "detail"),)
+        sources = [format_result_source(node, part.kind) for part in step.parts if part.fill_s for node in part.nodes]
+        if sources:
+            failures = (LoadResult(source, Verdict.FAIL, {}, problems) for source in sources)
+            self.steps[index] = replace(step, results=(*step.results, *failures))
+            self.until_s[index] = min(record.t, self.until_s.get(index, math.inf))
+
+    def _end_step(self, index: int, at_s: float) -> None:
+        """Close the step's window at its first end. Load that ends in its warm-up has no window.
+
+        A result arrives a second or two after its load ends.
+        """
+        step = self.steps[index]
+        has_ended = step.stopped or step.is_cut_short or not all(is_part_source(result.node) for result in step.results)
+        if step.held is not None and not has_ended:
+            from_s = step.held.from_s
+            to_s = min(at_s, self.until_s[index])
+            held = TimeWindow(from_s, to_s) if to_s > from_s else None
+            self.steps[index] = replace(step, held=held)
+
+    def on_step_ended(self, record: JournalRecord) -> None:
+        index = records.get_int(record.data, "step")
+        if index is not None and index in self.steps:
+            self._end_step(index, record.t)
+            self.steps[index] = replace(self.steps[index], is_cut_short=True)
+
+    def on_stop(self, record: JournalRecord) -> None:
+        self._stop_step(record.t)
+
+    def _stop_step(self, at_s: float) -> None:
+        self.stopped_s = at_s
+        if self.current_step is not None and self.clean_s is None:
+            self._end_step(self.current_step, at_s)
+            step = self.steps[self.current_step]
+            self.steps[self.current_step] = replace(step, stopped=True, results_before_stop=step.results)
+
+    @property
+    def is_soaking(self) -> bool:
+        """Whether the last step is a soak."""
+        return self.current_step is not None and self.step_info[self.current_step].kind in SOAK_KINDS
+
+    def end_soak_early(self, until_s: float) -> None:
+        """End the measurement at the last contact. Later timeouts may be those of the operator's own network."""
+        assert self.current_step is not None
+        if self.stopped_s is None:
+            self._stop_step(until_s)
+        assert self.stopped_s is not None
+        step = self.steps[self.current_step]
+        held = step.held
+        if held is not None and until_s < held.to_s:
+            held = TimeWindow(held.from_s, until_s) if until_s > held.from_s else None
+        self.steps[self.current_step] = replace(step, held=held, measured_until_s=min(until_s, self.stopped_s))
+        if self.clean_s is not None:
+            self.cleaning_s = min(self.cleaning_s, max(self.clean_s, until_s))
+
+    def on_proven(self, record: JournalRecord) -> None:
+        """Ignore proofs from the cleanup: they belong to no step."""
+        is_running = self.stopped_s is None and record.t <= self.cleaning_s
+        step = None if self.current_step is None else self.steps[self.current_step]
+        if step is not None and (step.results or step.is_cut_short) and is_running:
+            self.clean_s = record.t
+
+    def on_cleaning(self, record: JournalRecord) -> None:
+        self.cleaning_s = min(self.cleaning_s, record.t)
+
+    def on_fact(self, record: JournalRecord) -> None:
+        index = records.get_int(record.data, "step")
+        if index in self.steps:
+            topic, data = records.get_text(record.data, "topic"), records.get_mapping(record.data, "data")
+            step = self.steps[index]
+            self.steps[index] = replace(step, facts=(*step.facts, analysis.StepFact(record.t, topic, data)))
+
+
+_EVIDENCE_HANDLERS: Mapping[str, Callable[[_EvidenceBuilder, JournalRecord], None]] = {
+    RecordKind.PLAN: _EvidenceBuilder.on_plan,
+    RecordKind.FACT: _EvidenceBuilder.on_fact,
+    RecordKind.GUARD_ARMED: _EvidenceBuilder.on_armed,
+    RecordKind.LEADER_MOVED: _EvidenceBuilder.on_leader_moved,
+    RecordKind.LOAD_SEEN: _EvidenceBuilder.on_seen,
+    RecordKind.PODS_FILLED: _EvidenceBuilder.on_filled,
+    RecordKind.GRANT_REQUESTS: _EvidenceBuilder.on_granted,
+    RecordKind.LOAD_FINISHED: _EvidenceBuilder.on_finished,
+    RecordKind.LOAD_MISSED: _EvidenceBuilder.on_missed,
+    RecordKind.HOST_PROVEN: _EvidenceBuilder.on_proven,
+    RecordKind.START_LOAD: _EvidenceBuilder.on_start,
+    RecordKind.ADD_LOAD: _EvidenceBuilder.on_load_added,
+    RecordKind.RECORD_DECISION: _EvidenceBuilder.on_decision,
+    RecordKind.RECORD_SILENCE: _EvidenceBuilder.on_silence,
+    RecordKind.SET_BASELINE: _EvidenceBuilder.on_baseline,
+    RecordKind.END_STEP: _EvidenceBuilder.on_step_ended,
+    RecordKind.STOP_LOAD: _EvidenceBuilder.on_stop,
+    RecordKind.CLEAN_UP: _EvidenceBuilder.on_cleaning,
+}
+
+
+def _build_phase_evidence(
+    builder: _EvidenceBuilder, name: str, kind: str, series: Mapping[tuple[str, str], SignalSeries], end_s: float
+) -> PhaseEvidence:
+    steps = tuple(
+        _drop_open_window(step) for index, step in builder.steps.items() if builder.step_info[index][:2] == (name, kind)
+    )
+    first, last = steps[0].index, steps[-1].index
+    # Steps that were dropped or skipped leave gaps in the indexes.
+    after = builder.idle_before.get(min((index for index in builder.steps if index > last), default=-1))
+    if last == max(builder.steps) and builder.clean_s is not None:
+        after = TimeWindow(builder.clean_s, min(end_s, builder.cleaning_s))
+    before = builder.idle_before.get(first)
+    if before is not None:
+        before = replace(before, from_s=max(before.from_s, builder.baseline_from_s.get(name, 0.0)))
+    from_s = steps[0].ordered_s if before is None else before.from_s
+    to_s = math.inf if after is None else after.to_s
+    last_start_s = steps[-1].ordered_s
+    later_trials = [trial for other, trials in builder.trials.items() if other != name for trial in trials]
+    evidence = PhaseEvidence(name, kind, steps, series, before, after, builder.storage_isolation, builder.workers_only)
+    return replace(
+        evidence,
+        ramp=builder.ramps.get(name),
+        ramp_stop=builder.ramp_stops.get(name),
+        objective=builder.objectives.get(name, DEFAULT_OBJECTIVE),
+        is_objective_written=name in builder.objectives,
+        is_probe_shared=name in builder.shared_probe_phases,
+        context_hosts=_find_context_hosts(builder, kind, steps),
+        anchor_unix_s=builder.anchor_unix_s,
+        is_probe_planned=builder.is_probe_planned,
+        has_readyz_figures=builder.has_readyz_figures,
+        trials=tuple(builder.trials.get(name, ())),
+        has_later_good_trial=any(trial.is_good and trial.from_s > last_start_s for trial in later_trials),
+        etcd_members=builder.etcd_members,
+        has_probe_writes=name in builder.probe_write_phases,
+        silences=tuple(silence for silence in builder.silences if silence.to_s > from_s and silence.from_s < to_s),
+        silence_note=builder.silence_note,
+    )
+
+
+def _build_shared_fill_evidence(builder: _EvidenceBuilder, held: PhaseEvidence) -> list[PhaseEvidence]:
+    """Return the evidence of a search that has no step of its own, because the fill of `held` answered it."""
+    step = held.steps[0]
+    for name, trials in builder.trials.items():
+        has_own_step = any(info.phase == name for info in builder.step_info.values())
+        if not has_own_step and name in builder.kinds and trials[0].step == step.index:
+            filled = replace(step, held=TimeWindow(trials[0].from_s, trials[0].to_s))
+            # The idle checks around that step count for both answers.
+            around = [trial for trial in held.trials if trial.step in (None, step.index)]
+            shared = tuple(trials[0] if trial.step == step.index else trial for trial in around)
+            # What missed after the fill belongs to the hold, or to a later phase.
+            after = TimeWindow(trials[0].to_s, trials[0].to_s)
+            evidence = replace(held, phase=name, kind=builder.kinds[name], steps=(filled,), before=None, after=after)
+            return [
+                replace(evidence, ramp=builder.ramps.get(name), ramp_stop=builder.ramp_stops.get(name), trials=shared)
+            ]
+    return []
+
+
+def _find_context_hosts(builder: _EvidenceBuilder, kind: str, steps: Sequence[StepEvidence]) -> frozenset[str]:
+    """Return the bystanders that have an etcd. Under disk load they count, because they may share the storage."""
+    workload = WORKLOADS_BY_KIND.get(kind)
+    if workload is None or workload.touches_storage:
+        return frozenset()
+    if not builder.etcd_members and not builder.workers_only:
+        return frozenset()  # An old inventory may list the cluster's external etcd as bystanders.
+    hosts = set(builder.etcd_sources) - set(builder.etcd_members)
+    for step in steps:
+        hosts.difference_update(step.nodes, *(part.nodes for part in step.parts))
+    return frozenset(hosts)
+
+
+def _drop_open_window(step: StepEvidence) -> StepEvidence:
+    """If the journal lacks the end of the load, its duration is unknown."""
+    return replace(step, held=None) if step.held and not step.held.length_s else step
+
+
+def evaluate_phases(journal: Journal) -> tuple[PhaseResult, ...]:
+    """Return a result for every phase of the suite: the one that the run stored, or else its analysis."""
+    note = next(journal.filter_records((RecordKind.RESULTS,)), None)
+    stored, is_whole = records.parse_stored_results(note.data if note else {})
+    if is_whole:
+        return tuple(stored.values())
+    results = list_phase_results(journal, evaluate_started_phases(journal, collect_evidence(journal)))
+    return tuple(stored.get(result.phase, result) for result in complete_search_results(journal, results))
+
+
+def evaluate_latest_stage(journal: Journal) -> SoakStage:
+    """Evaluate the stage that a run has just held, as its report will. The hosts must be proven clean by now."""
+    phase = collect_evidence(journal)[-1]
+    share = get_share(phase.steps[-1].params)
+    unknown = SoakStage(phase.phase, share, Verdict.UNKNOWN, "the journal's record of an earlier part is damaged")
+    return next((stage for stage in evaluate_in_parts(journal, phase, None).stages if stage.share == share), unknown)
+
+
+# Wall-clock load times of phases, for Prometheus queries.
+
+
+def get_phase_spans(journal: Journal) -> tuple[TimeSpan, ...]:
+    """Return a span for each planned phase, from its first step's hold to the end of its last.
+
+    A phase without load has a `problem` instead.
+    """
+    started = {span.name: span for span in list_load_spans(journal)}
+    return tuple(
+        started.get(result.phase) or TimeSpan(result.phase, 0.0, 0.0, result.measured)
+        for result in evaluate_phases(journal)
+    )
+
+
+def list_load_spans(journal: Journal) -> list[TimeSpan]:
+    """Return the spans of the phases that started, without evaluating them."""
+    anchor_unix_s = journal.header.anchor_unix_s if journal.header else 0.0
+    return [_get_load_span(phase, anchor_unix_s) for phase in collect_evidence(journal)]
+
+
+def _get_load_span(phase: PhaseEvidence, anchor_unix_s: float) -> TimeSpan:
+    held = [step.held for step in phase.steps if step.held is not None]
+    if not held:
+        return TimeSpan(phase.phase, 0.0, 0.0, "the load never reached its hold, or the journal ends during it")
+    return TimeSpan(phase.phase, anchor_unix_s + held[0].from_s, anchor_unix_s + held[-1].to_s)
+
+
+# The load that phases sustained, from which soak levels are derived.
+
+_AmountAndReason = tuple[float | None, str]
+
+
+def list_sustained_loads(report: RunReport) -> tuple[SustainedLoad, ...]:
+    """Return the sustained loads of this run and of the runs that it resumes.
+
+    Only a passed phase gives an amount. An inconclusive ramp with a knee appears twice: without an amount, and with the
+    knee.
+    """
+    return (*(report.continued.sustained if report.continued else ()), *_iter_sustained_loads(report))
+
+
+def _iter_sustained_loads(report: RunReport) -> Iterator[SustainedLoad]:
+    for phase in report.phases:
+        steps = [step for step in report.steps if step.phase == phase.phase]
+        if get_search(phase) is not None:
+            nodes, params = (steps[0].nodes, steps[0].params) if steps else ((), {})
+            if load := derive_search_load(report.run, phase, nodes, params):
+                yield load
+            continue
+        if not steps or (phase.kind == CPU and not phase.is_cpu_ramp):
+            continue
+        identity = (report.run, phase.phase, phase.kind, steps[0].nodes)
+        if share := derive_capacity_share(phase):
+            yield SustainedLoad(*identity, share.amount, share.reason, share.fraction)
+        elif phase.kind in (CPU, MEMORY):
+            yield from (SustainedLoad(*identity, *entry) for entry in _iter_amounts(phase, steps))
+
+
+def _iter_amounts(phase: PhaseResult, steps: Sequence[StepFact]) -> Iterator[_AmountAndReason]:
+    has_only_upper_bound = phase.capacity is not None and phase.capacity.carried is None
+    if phase.verdict is Verdict.PASS and phase.kind == MEMORY and has_only_upper_bound:
+        yield None, "it sustained none of its levels"
+        return
+    if phase.verdict is Verdict.PASS:
+        yield _get_sustained_cores(phase) if phase.kind == CPU else _get_sustained_bytes(steps)
+        return
+    yield None, "it failed" if phase.verdict is Verdict.FAIL else "it was inconclusive"
+    if any(measurement.name == cpu_analysis.KNEE_CORES and measurement.value for measurement in phase.measurements):
+        yield _get_sustained_cores(phase)
+
+
+def _get_sustained_cores(phase: PhaseResult) -> _AmountAndReason:
+    knee = next(
+        (measurement for measurement in phase.measurements if measurement.name == cpu_analysis.KNEE_CORES), None
+    )
+    if knee is None or knee.value is None:
+        top = phase.no_knee_up_to_cores
+        if top is None:
+            return None, "its highest load is unknown"
+        return (CPU_SHARE * top, f"{CPU_SHARE:.0%} of {format_number(top, 2)} busy cores per node, with no knee")
+    description = f"the knee at {format_number(knee.value, 2)} busy cores per node"
+    if knee.low and knee.low < CPU_SHARE * knee.value:
+        return knee.low, f"the highest step below {description}"
+    return CPU_SHARE * knee.value, f"{CPU_SHARE:.0%} of {description}"
+
+
+def _get_sustained_bytes(steps: Sequence[StepFact]) -> _AmountAndReason:
+    """Every step of a passed phase is valid."""
+    sizes = [try_parse_size({**memory_spec.DEFAULTS, **step.params}["bytes"]) for step in steps]
+    largest = max((size for size in sizes if size), default=None)
+    return largest, "the largest allocation that it sustained" if largest else "its allocation size is unknown"

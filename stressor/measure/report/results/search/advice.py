@@ -1,0 +1,227 @@
+"""What to do after a capacity search without an answer or at its ceiling, and the command that does it."""
+
+import math
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from stressor.base.common.phase_change import PhaseChange
+from stressor.base.common.results import Finding, PhaseResult
+from stressor.base.common.search_results import ApiLimit, SearchLimit, SearchSummary, TrialPurpose
+from stressor.base.common.units import format_number
+from stressor.base.model import Ramp, RampStopReason, Verdict
+from stressor.engine.journal.reader import Journal
+from stressor.engine.journal.records import RecordKind
+from stressor.measure.report.model import RecordData, RunReport
+from stressor.measure.report.replay import records
+from stressor.measure.report.replay.probe_windows import read_probe_windows
+from stressor.measure.report.replay.ramp_records import parse_ramps
+from stressor.measure.report.replay.stop_evidence import get_breach
+from stressor.measure.report.results.capacity import format_amount, was_stopped
+from stressor.measure.report.results.next_step import build_repeat_command, is_refused_before_trials, list_searches
+from stressor.measure.report.results.rerun_command import build_rerun_command, get_run_args, select_phases
+from stressor.measure.report.results.search.api_advice import (
+    MIN_GAIN_FACTOR,
+    advise_higher_rate,
+    describe_etcd_space,
+    find_planned_step,
+    read_etcd_space,
+)
+from stressor.measure.report.results.search.text import describe_search_end, get_search
+from stressor.measure.workloads.base.scaling import LoadScale
+from stressor.measure.workloads.registry import WORKLOADS_BY_KIND
+
+LOWER_CEILING_CODE, NO_ANSWER_CODE = "capacity-lower-ceiling", "capacity-no-answer"
+AT_CEILING_CODE = "capacity-at-ceiling"
+AT_GENERATOR_LIMIT_CODE, OBSTACLE_CODE = "capacity-at-generator-limit", "capacity-higher-rate-blocked"
+GO_HIGHER_CODES = (AT_CEILING_CODE, AT_GENERATOR_LIMIT_CODE)
+_CEILING_FACTOR = 2.0
+_MAX_FILL_PERCENT = 90
+"""Of spare memory or free pod slots. Unlike CPU, the load does not give these up when another pod needs them."""
+_RETRY = "measure again while nothing else loads the cluster"
+_ADVICE_BY_STOP_REASON = {
+    RampStopReason.STEP_LIMIT: _RETRY,
+    RampStopReason.UNCONFIRMED: _RETRY,
+    RampStopReason.SATURATED: _RETRY,
+    RampStopReason.ETCD_SPACE: "run `stressor etcd compact` and `stressor etcd defrag` before you measure again",
+    RampStopReason.NOT_RECOVERED: "wait until `stressor diagnose` finds the cluster healthy, then measure again",
+}
+_OTHER_ADVICE = "find the cause in the trials of `stressor report --verbose`, remove it, and measure again"
+
+
+def add_search_advice(report: RunReport, journal: Journal) -> RunReport:
+    """Return the report with advice on each search that a gate stopped, was inconclusive or reached its ceiling."""
+    # More load is never suggested while this run's may be alive.
+    is_over = report.exit_code is not None and all(proof.proven for proof in report.proofs)
+    if journal.header is None or not is_over or not any(map(get_search, report.phases)):
+        return report
+    run_args = get_run_args(journal.header)
+    plan: RecordData = {}
+    for record in journal.filter_records((RecordKind.PLAN,)):
+        plan = record.data
+    ramps = parse_ramps(plan)
+    if report.stop is None:
+        return _advise_after_completion(_advise_higher_ceilings(report, journal, plan, run_args), journal, run_args)
+    breach = get_breach(report.stop)
+    if breach is None or breach.stale or not report.steps:
+        return report  # The load is not known to have caused this stop.
+    phases = []
+    for phase in report.phases:
+        is_stopped_search = was_stopped(phase) and phase.phase in ramps
+        phases.append(_advise_lower_ceiling(phase, ramps[phase.phase], run_args) if is_stopped_search else phase)
+    return replace(report, phases=tuple(phases))
+
+
+def _advise_after_completion(report: RunReport, journal: Journal, run_args: tuple[str, ...]) -> RunReport:
+    if is_refused_before_trials(report):
+        return report
+    unanswered, command = list_searches(report, Verdict.UNKNOWN), build_repeat_command(report, run_args)
+    other = _advise_on_failed_probe(journal) or _OTHER_ADVICE
+    phases = tuple(_advise_retry(phase, other, command) if phase in unanswered else phase for phase in report.phases)
+    return replace(report, phases=phases)
+
+
+def _advise_on_failed_probe(journal: Journal) -> str:
+    """Return the problem of a latency probe that never measured, which no trial shows. Otherwise it is empty."""
+    if read_probe_windows(journal):
+        return ""
+    for note in reversed(list(journal.filter_records((RecordKind.TEXT,)))):
+        if records.get_text(note.data, "topic") == "probe":
+            return f"first solve the latency probe's problem: {records.get_text(note.data, 'text')}"
+    return ""
+
+
+def _advise_higher_ceilings(
+    report: RunReport, journal: Journal, plan: RecordData, run_args: Sequence[str]
+) -> RunReport:
+    if report.verdict is Verdict.FAIL:
+        return report  # More load is not suggested for a cluster that has just failed.
+    phases = []
+    for phase in report.phases:
+        workload = WORKLOADS_BY_KIND.get(phase.kind)
+        if workload and workload.has_generator_pods:
+            findings = _advise_on_api_rate(phase, journal, plan, run_args)
+            phases.append(replace(phase, findings=(*phase.findings, *findings)))
+        else:
+            phases.append(_advise_higher_ceiling(phase, plan, run_args))
+    return replace(report, phases=tuple(phases))
+
+
+def _advise_on_api_rate(
+    phase: PhaseResult, journal: Journal, plan: RecordData, run_args: Sequence[str]
+) -> Iterator[Finding]:
+    search, ramp = get_search(phase), parse_ramps(plan).get(phase.phase)
+    if phase.capacity is None or search is None or ramp is None:
+        return
+    limit, held_per_s = search.api_limit, phase.capacity.carried
+    step = find_planned_step(plan, phase.phase)
+    if step is None or limit is None or limit is ApiLimit.SERVER:
+        return
+    if phase.verdict is not Verdict.PASS or not held_per_s:
+        if search.ended_by is None and (space := read_etcd_space(ramp, step, journal)):
+            remedy = describe_etcd_space(space, step, ramp.levels[-1].value)
+            yield Finding(Verdict.UNKNOWN, "etcd's quota ended the search", remedy, NO_ANSWER_CODE)
+        return
+    advice = advise_higher_rate(limit, held_per_s, ramp, step, journal)
+    text = f"the search ended: {describe_search_end(phase.capacity, search)}"
+    if advice.settings:
+        code = AT_GENERATOR_LIMIT_CODE if limit is ApiLimit.GENERATOR else AT_CEILING_CODE
+        yield _build_higher_finding(phase.phase, text, code, advice.settings, run_args)
+    if advice.obstacle:
+        yield Finding(Verdict.PASS, text, advice.obstacle, OBSTACLE_CODE)
+
+
+def _build_higher_finding(
+    phase: str, text: str, code: str, settings: tuple[str, ...], run_args: Sequence[str]
+) -> Finding:
+    change = PhaseChange(phase, settings) if run_args else None
+    command = "" if change is None else build_rerun_command(select_phases(run_args, [phase]), change)
+    clauses = []
+    for setting in settings:
+        key, _, value = setting.partition("=")
+        clauses.append(f"`{key}` to {value}")
+    return Finding(Verdict.PASS, text, f"to search higher, set {', '.join(clauses)}", code, settings, command, change)
+
+
+def _advise_higher_ceiling(phase: PhaseResult, plan: RecordData, run_args: Sequence[str]) -> PhaseResult:
+    search, workload = get_search(phase), WORKLOADS_BY_KIND.get(phase.kind)
+    if phase.verdict is not Verdict.PASS or search is None or search.ended_by is not SearchLimit.CEILING:
+        return phase
+    ramp = parse_ramps(plan).get(phase.phase)
+    if ramp is None or workload is None or workload.search is None or workload.scale is None:
+        return phase
+    is_storage_separate = records.get_mapping(plan, "storage_apart") and not plan.get("storage_overrides")
+    if workload.touches_storage and not is_storage_separate:
+        return phase  # etcd may be on that disk, so only the operator chooses its ceiling.
+    ceiling = _choose_higher_ceiling(ramp, workload.search.scale or workload.scale)
+    if not ceiling:
+        return phase
+    text = f"the objective held at the ceiling of {format_amount(ramp.levels[-1].value, ramp.unit)}"
+    finding = _build_higher_finding(phase.phase, text, AT_CEILING_CODE, (f"ramp.to={ceiling}",), run_args)
+    return replace(phase, findings=(*phase.findings, finding))
+
+
+def _choose_higher_ceiling(ramp: Ramp, scale: LoadScale) -> str:
+    """Return a value for `ramp.to`, or "" if the node or the generator allows no higher one."""
+    current = ramp.levels[-1].value
+    higher = min(_CEILING_FACTOR * current, scale.maximum)
+    if scale.get_usable is not None:
+        if not ramp.available:
+            return ""
+        max_percent = 100 if ramp.unit == "cores" else _MAX_FILL_PERCENT
+        percent = math.floor(min(max_percent, 100 * higher / ramp.available))
+        return f"{percent}%" if percent / 100 * ramp.available >= MIN_GAIN_FACTOR * current else ""
+    return _format_setting(higher, ramp.unit) if higher >= MIN_GAIN_FACTOR * current else ""
+
+
+def _advise_retry(phase: PhaseResult, other_advice: str, command: str) -> PhaseResult:
+    search = get_search(phase)
+    assert search is not None
+    if any(finding.settings or finding.code == NO_ANSWER_CODE for finding in phase.findings):
+        return phase  # The same search would end in the same way.
+    advice = other_advice
+    if _has_bad_idle_check_after(search):
+        advice = _ADVICE_BY_STOP_REASON[RampStopReason.NOT_RECOVERED]
+    elif search.stop_reason is not None:
+        advice = _ADVICE_BY_STOP_REASON.get(search.stop_reason, other_advice)
+    finding = Finding(Verdict.UNKNOWN, "the search gave no answer", advice, NO_ANSWER_CODE, command=command)
+    return replace(phase, findings=(*phase.findings, finding))
+
+
+def _has_bad_idle_check_after(search: SearchSummary) -> bool:
+    checks = [trial for trial in search.trials if trial.purpose is TrialPurpose.IDLE_AFTER]
+    return bool(checks) and not checks[-1].is_good
+
+
+def _advise_lower_ceiling(phase: PhaseResult, ramp: Ramp, run_args: Sequence[str]) -> PhaseResult:
+    """Advise the highest good level below the one that was stopped, or else half of that one."""
+    search, workload = get_search(phase), WORKLOADS_BY_KIND.get(phase.kind)
+    if search is None or search.last_load is None or ramp.rules is None or not workload or not workload.scale:
+        return phase
+    if search.ended_by is not None:
+        return phase  # The gate fired after the search, while the cluster was idle.
+    scale, stopped_at = workload.scale, search.last_load
+
+    def halve_load(amount: float) -> float:
+        return scale.measure_params(scale.build_params(max(scale.minimum, amount / 2)))
+
+    served = [trial for trial in search.trials if trial.is_good and not trial.is_saturated]
+    good = [trial.value for trial in served if 0 < trial.value <= (search.unconfirmed or 0.0)]
+    ceiling = max((amount for amount in good if amount < stopped_at), default=halve_load(stopped_at))
+    if ceiling >= stopped_at:
+        return phase
+    settings = [f"ramp.to={_format_setting(ceiling, ramp.unit)}"]
+    first_level = min(ramp.rules.first_level, len(ramp.levels) - 1)
+    has_start = workload.search is not None and workload.search.start is not None
+    if has_start and first_level > 0 and ceiling < ramp.levels[first_level].value:
+        # The phase may set its own start, which must not be above the ceiling.
+        settings.append(f"ramp.from={_format_setting(halve_load(ceiling), ramp.unit)}")
+    change = PhaseChange(phase.phase, tuple(settings)) if run_args else None
+    command = "" if change is None else build_rerun_command(run_args, change)
+    advice = f"when the cluster is healthy again, search up to {format_amount(ceiling, ramp.unit)} in a new run"
+    text = f"a gate stopped the search at {format_amount(stopped_at, ramp.unit)}"
+    finding = Finding(Verdict.FAIL, text, advice, LOWER_CEILING_CODE, tuple(settings), command, change)
+    return replace(phase, findings=(*phase.findings, finding))
+
+
+def _format_setting(amount: float, unit: str) -> str:
+    return f"{max(1, int(amount) >> 20)}MiB" if unit == "bytes" else format_number(amount)

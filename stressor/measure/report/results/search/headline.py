@@ -1,0 +1,312 @@
+"""The headline of a capacity run: a line per resource, what limited each, and the idle checks."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from stressor.base.common.request_results import RequestType
+from stressor.base.common.results import Capacity, Finding, PhaseResult
+from stressor.base.common.search_results import SearchSummary, TrialOutcome, TrialPurpose
+from stressor.base.common.text import format_name_list
+from stressor.base.common.units import format_duration, format_number
+from stressor.base.model import Verdict
+from stressor.base.objective.render import format_objective
+from stressor.measure.report.model import CapacityLine, Fix, Headline, Outcome, RunReport, UnmeasuredFact
+from stressor.measure.report.replay.phase_progress import NOT_RUN, is_phase_pending
+from stressor.measure.report.replay.stop_evidence import get_breach
+from stressor.measure.report.results.capacity import (
+    STOP_FINDING,
+    build_capacity_line,
+    format_amount,
+    name_shared_resources,
+    select_fixes,
+    was_stopped,
+)
+from stressor.measure.report.results.safety import describe_safety
+from stressor.measure.report.results.search.advice import (
+    GO_HIGHER_CODES,
+    LOWER_CEILING_CODE,
+    NO_ANSWER_CODE,
+    OBSTACLE_CODE,
+)
+from stressor.measure.report.results.search.bottleneck import FSYNC_GUIDELINE, describe_idle_fsyncs
+from stressor.measure.report.results.search.phases import get_resource_name
+from stressor.measure.report.results.search.text import (
+    describe_confirmation,
+    describe_scope,
+    describe_search_end,
+    describe_start_times,
+    describe_unconfirmed,
+    format_answer,
+    get_search,
+    is_ended_by_disturbance,
+)
+from stressor.measure.report.results.signal_text import describe_breach
+from stressor.measure.workloads.base.search_result import FEW_REQUESTS
+from stressor.measure.workloads.disk import spec as disk_spec
+from stressor.measure.workloads.disk.search import SYNC_MEAN, SYNC_P99
+from stressor.measure.workloads.registry import SOAK_KINDS, WORKLOADS_BY_KIND
+
+NOT_MEASURED = "not measured"
+_THROUGHPUT_UNIT = "Gbit/s"
+
+
+def is_capacity_run(report: RunReport, phases: Sequence[PhaseResult]) -> bool:
+    return any(map(get_search, phases)) or bool(list_unmeasured(report))
+
+
+def list_unmeasured(report: RunReport) -> tuple[UnmeasuredFact, ...]:
+    """List what this run left out, and what the runs that it resumes did (I12)."""
+    earlier = () if report.continued is None else report.continued.unmeasured
+    inherited = tuple(UnmeasuredFact(phase.name, phase.kind, phase.reason, phase.command) for phase in earlier)
+    return inherited if report.plan is None else (*inherited, *report.plan.unmeasured)
+
+
+def add_search_answers(headline: Headline, report: RunReport, phases: Sequence[PhaseResult]) -> Headline:
+    """Return the headline with every resource listed, also those without an answer (I12)."""
+    unmeasured = list_unmeasured(report)
+    lines = [*map(build_resource_line, phases), *map(_build_unmeasured_line, unmeasured)]
+    kinds = [phase.kind for phase in phases] + [entry.kind for entry in unmeasured]
+    for index, kind in enumerate(kinds):
+        workload = WORKLOADS_BY_KIND.get(kind)
+        if workload and workload.touches_storage and workload.search:
+            lines[index] = replace(lines[index], note=describe_idle_fsyncs(report.idle_fsyncs))
+    headline = replace(
+        headline,
+        is_capacity=True,
+        bottleneck="",
+        objective=_describe_objective(phases) or headline.objective,
+        request_limit=_describe_objective(phases) or headline.request_limit,
+        capacities=name_shared_resources(lines),
+        limits=tuple(filter(None, map(describe_limit, phases))),
+        expected_misses=_describe_expected_misses(phases),
+        idle=_describe_idle_checks(phases),
+        safety=describe_safety(report) if report.proofs else "no load was started",
+        fixes=_select_fixes(headline, phases),
+        next_command=report.next_command,
+    )
+    if headline.outcome is Outcome.COMPLETED:
+        return replace(headline, title=_describe_scope(phases, len(unmeasured)))
+    return replace(headline, sentences=_add_stopped_level(headline, report))
+
+
+def build_resource_line(phase: PhaseResult) -> CapacityLine:
+    """Only a search that passed shows a number as its answer."""
+    capacity, search = phase.capacity, get_search(phase)
+    if is_phase_pending(phase):
+        return CapacityLine(phase.phase, get_resource_name(phase.kind), phase.verdict, NOT_RUN, "")
+    if capacity is None or search is None:
+        return _build_line_without_search(phase)
+    if phase.verdict is Verdict.PASS:
+        clauses = (
+            describe_scope(capacity, search),
+            describe_search_end(capacity, search),
+            describe_start_times(search),
+        )
+        detail = "; ".join(filter(None, clauses))
+        amount = format_answer(capacity)
+        evidence = "; ".join((describe_confirmation(capacity, search), *list_finding_caveats(phase)))
+        command = next((finding.command for finding in phase.findings if finding.code in GO_HIGHER_CODES), "")
+        return CapacityLine(phase.phase, capacity.resource, phase.verdict, amount, detail, evidence, command)
+    unconfirmed = describe_unconfirmed(capacity, search)
+    if capacity.carried is not None:
+        unconfirmed = f"{format_amount(capacity.carried, capacity.unit)} held {search.confirmed_s:.0f} s"
+    detail = "; ".join(filter(None, (_describe_syncs(phase), unconfirmed)))
+    return CapacityLine(phase.phase, capacity.resource, phase.verdict, "no answer", detail, find_first_cause(phase))
+
+
+def list_finding_caveats(phase: PhaseResult) -> list[str]:
+    """Notes appear only with --verbose, but these weaken the answer itself."""
+    codes = {finding.code for finding in phase.findings}
+    search = get_search(phase)
+    # A fast node is full within a minute. That weakens nothing but the claim about the API.
+    is_fill = search is not None and search.start_times is not None
+    few_requests = "too short to prove the API's objective" if is_fill else "too few requests"
+    caveats = [few_requests] if FEW_REQUESTS in codes else []
+    return caveats + [finding.advice for finding in phase.findings if finding.code == OBSTACLE_CODE]
+
+
+def _describe_syncs(phase: PhaseResult) -> str:
+    """Give what a disk search without an answer did measure. fio is paced, so the rate follows from the latency."""
+    values = {measurement.name: measurement.value for measurement in phase.measurements}
+    mean_s, p99_s = values.get(SYNC_MEAN), values.get(SYNC_P99)
+    if not mean_s or p99_s is None:
+        return ""
+    rate = format_number(disk_spec.estimate_commits_per_s(mean_s), 3)
+    return (
+        f"a mean sync takes {format_duration(mean_s)}, which allows one writer {rate} syncs/s; "
+        f"p99 {format_duration(p99_s)} (etcd's {FSYNC_GUIDELINE})"
+    )
+
+
+def _build_line_without_search(phase: PhaseResult) -> CapacityLine:
+    line, capacity = build_capacity_line(phase), phase.capacity
+    if capacity is None:
+        return replace(line, detail="") if phase.verdict is Verdict.PASS else line
+    if throughput := _get_throughput(phase):
+        # The load took all the throughput that it could get, so this is no lower bound.
+        return replace(line, amount=format_amount(throughput, capacity.unit), detail=capacity.scope)
+    return line
+
+
+def _get_throughput(phase: PhaseResult) -> float | None:
+    """A slow overlay fails its phase, but its throughput is an answer."""
+    if phase.verdict is Verdict.UNKNOWN or phase.capacity is None or phase.capacity.unit != _THROUGHPUT_UNIT:
+        return None
+    return phase.capacity.carried
+
+
+def _find_first_failure(phase: PhaseResult) -> Finding | None:
+    return next((finding for finding in phase.findings if finding.severity is Verdict.FAIL), None)
+
+
+def find_first_cause(phase: PhaseResult) -> str:
+    """Return why the phase did not pass, for the summary and for notifications."""
+    if failure := _find_first_failure(phase):
+        return failure.text
+    return next(iter(phase.reasons), phase.measured)
+
+
+def is_explained_by_stop(phase: PhaseResult) -> bool:
+    """Return whether the reason in the phase's line is the run's stop."""
+    failure = _find_first_failure(phase)
+    return failure is not None and failure.code == STOP_FINDING
+
+
+def _build_unmeasured_line(entry: UnmeasuredFact) -> CapacityLine:
+    resource = get_resource_name(entry.kind)
+    return CapacityLine(entry.name, resource, Verdict.UNKNOWN, NOT_MEASURED, entry.reason, command=entry.command)
+
+
+def describe_limit(phase: PhaseResult, *, with_level: bool = True) -> str:
+    """Say what happened at the level that ended a search with an answer; "" if that was its ceiling."""
+    capacity, search = phase.capacity, get_search(phase)
+    if capacity is None or search is None or phase.verdict is not Verdict.PASS or not capacity.limited_by:
+        return ""
+    if is_ended_by_disturbance(capacity, search):
+        return ""  # It is no limit of this resource (I12).
+    subject = capacity.resource
+    if with_level and capacity.exceeded is not None:
+        subject += f" at {format_amount(capacity.exceeded, capacity.unit)}"
+    if search.component:
+        subject += f", limited by {search.component}"
+    return f"{subject}: {capacity.limited_by}"
+
+
+def _list_searches(phases: Sequence[PhaseResult]) -> list[tuple[Capacity, SearchSummary]]:
+    return [(phase.capacity, phase.capacity.search) for phase in phases if phase.capacity and phase.capacity.search]
+
+
+def _describe_objective(phases: Sequence[PhaseResult]) -> str:
+    """Name the objective of most searches, and then the resources that have another."""
+    resources_by_objective: dict[str, list[str]] = {}
+    for capacity, search in _list_searches(phases):
+        objective = format_objective(search.objective, search.judged)
+        resources_by_objective.setdefault(objective, []).append(capacity.resource)
+    clauses: list[str] = []
+    for objective, resources in sorted(resources_by_objective.items(), key=lambda entry: -len(entry[1])):
+        clauses.append(f"{format_name_list(resources)}: {objective}" if clauses else objective)
+    return "; ".join(clauses)
+
+
+def _describe_scope(phases: Sequence[PhaseResult], unmeasured_count: int) -> str:
+    resources = [phase for phase in phases if phase.kind not in SOAK_KINDS]
+    measured = sum(phase.verdict is Verdict.PASS or bool(_get_throughput(phase)) for phase in resources)
+    total = len(resources) + unmeasured_count
+    title = f"{measured} of {total} {'resource' if total == 1 else 'resources'} measured"
+    for verdict, state in ((Verdict.FAIL, "failed"), (Verdict.UNKNOWN, "gave no answer")):
+        if count := sum(phase.verdict is verdict for phase in phases):
+            title += f"; {count} {'phase' if count == 1 else 'phases'} {state}"
+    return title
+
+
+def _describe_expected_misses(phases: Sequence[PhaseResult]) -> str:
+    missed = 0
+    for phase in phases:
+        if phase.requests is not None:
+            missed += sum(period.missed for period in phase.requests.expected_periods)
+    if not missed:
+        return ""
+    return f"{missed:,} {'request' if missed == 1 else 'requests'} missed under the trials' load, as a search expects"
+
+
+def _describe_idle_checks(phases: Sequence[PhaseResult]) -> str:
+    """Claim a healthy idle cluster only where it was checked (I12)."""
+    resources_by_problem: dict[str, list[str]] = {}
+    searches = [(capacity, search) for capacity, search in _list_searches(phases) if search.trials]
+    for capacity, search in searches:
+        if problem := _find_idle_problem(search):
+            resources_by_problem.setdefault(problem, []).append(capacity.resource)
+    if not resources_by_problem:
+        return "met the objective at every check" if searches else ""
+    clauses = [f"{problem} {format_name_list(resources)}" for problem, resources in resources_by_problem.items()]
+    if sum(map(len, resources_by_problem.values())) < len(searches):
+        clauses.append("met the objective at the other checks")
+    return "; ".join(clauses)
+
+
+def has_idle_problem(phases: Sequence[PhaseResult]) -> bool:
+    return any(_find_idle_problem(search) for _, search in _list_searches(phases) if search.trials)
+
+
+def _find_idle_problem(search: SearchSummary) -> str:
+    for purpose, when in ((TrialPurpose.IDLE_BEFORE, "before"), (TrialPurpose.IDLE_AFTER, "after")):
+        checks = [trial for trial in search.trials if trial.purpose is purpose]
+        if not checks:
+            # An answer stands without a check after it only if the search had no miss.
+            return "" if purpose is TrialPurpose.IDLE_AFTER and search.ended_by else f"not checked {when}"
+        if checks[-1].outcome is TrialOutcome.MISSED:
+            return f"MISSED the objective {when}"
+        if not checks[-1].is_good:
+            return f"could not be judged {when}"
+    return ""
+
+
+def _select_fixes(headline: Headline, phases: Sequence[PhaseResult]) -> tuple[Fix, ...]:
+    """Keep the advice about a breach first. A resource's line already says what its problem is."""
+    breach_fixes = [fix for fix in headline.fixes if not fix.problem]
+    advisable = list_advisable_phases(phases)
+    shown_problems = set()
+    for phase in advisable:
+        if phase.verdict is not Verdict.PASS and not _get_throughput(phase):
+            shown_problems.add(find_first_cause(phase))
+        shown_problems.update(f.text for f in phase.findings if f.code in (LOWER_CEILING_CODE, NO_ANSWER_CODE))
+    fixes = []
+    for fix in select_fixes(advisable, breach_fixes):
+        fixes.append(replace(fix, problem="") if fix.action and fix.problem in shown_problems else fix)
+    return tuple(fixes)
+
+
+def list_advisable_phases(phases: Sequence[PhaseResult]) -> list[PhaseResult]:
+    """Leave out the answers that were judged on reads: they say nothing about what writes need."""
+    advisable = []
+    for phase in phases:
+        search = get_search(phase)
+        if search is None or search.judged is RequestType.WRITES or phase.verdict is not Verdict.PASS:
+            advisable.append(phase)
+    return advisable
+
+
+def _add_stopped_level(headline: Headline, report: RunReport) -> tuple[str, ...]:
+    """Replace the sentence about a breach by one that also has the load at which it happened."""
+    sentences, stopped = headline.sentences, describe_stopped_level(report)
+    if not stopped:
+        return sentences
+    # Where load may be alive, the sentence that says so stays first.
+    position = 1 if headline.outcome is Outcome.NOT_PROVEN_DEAD else 0
+    return (*sentences[:position], stopped, *sentences[position + 1 :])
+
+
+def describe_stopped_level(report: RunReport, *, with_unconfirmed: bool = True) -> str:
+    """Describe a breach during a search, with the load at which it happened; "" for any other end."""
+    breach = get_breach(report.stop)
+    if report.stop is None or breach is None or not report.steps:
+        return ""
+    for capacity, search in _list_searches([phase for phase in report.phases if was_stopped(phase)]):
+        if search.last_load is None or search.ended_by is not None:
+            continue
+        cause = describe_breach(breach, report.stop.slow_fsync)
+        stopped = f"STOPPED at {format_amount(search.last_load, capacity.unit)}: {cause}."
+        if with_unconfirmed and (unconfirmed := describe_unconfirmed(capacity, search)):
+            stopped += f" {unconfirmed}."
+        return stopped
+    return ""

@@ -1,0 +1,162 @@
+"""Evaluate this run's part of a soak, and join it with the parts that its journal carries (I8)."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from stressor.base.common.results import Finding, PhaseResult, SoakPart
+from stressor.base.common.soak_results import SoakSegment, SoakStage, SoakSummary
+from stressor.base.common.verdict import merge_verdicts
+from stressor.base.model import Verdict
+from stressor.base.objective.windows import WINDOW_S
+from stressor.engine.journal.reader import Journal
+from stressor.engine.journal.records import RecordKind
+from stressor.measure.report.model import RecordData
+from stressor.measure.report.replay import records
+from stressor.measure.report.results.soak.end import EarlyEnd, add_late_misses, find_early_end, has_unexplained_misses
+from stressor.measure.report.results.soak.reboots import find_lost_boot_ids, read_boot_ids, report_reboots
+from stressor.measure.workloads.base.analysis import PhaseEvidence
+from stressor.measure.workloads.registry import SOAK_KINDS, evaluate_phase
+from stressor.measure.workloads.soak.join import join_parts
+from stressor.measure.workloads.soak.joined_drift import map_harmless_latencies_s, sample_latencies
+from stressor.measure.workloads.soak.stage_results import get_share, measure_load, measure_stage, split_into_stages
+
+MIN_MEASURED_S = 10.0
+"""An interrupted part that is shorter has too few readings to judge. Its time is repeated, and its failures stay."""
+
+
+def evaluate_started_phases(journal: Journal, phases: Sequence[PhaseEvidence]) -> list[PhaseResult]:
+    """Return the result of each phase that started in this run or, for a soak, in a run that it resumes."""
+    has_duration = _get_duration_s(journal) is not None
+    earlier_parts = _read_earlier_parts(journal)
+    results = []
+    for phase in phases:
+        if phase.kind not in SOAK_KINDS:
+            results.append(evaluate_phase(phase))
+            continue
+        end = find_early_end(journal) if phase is phases[-1] else None
+        if has_duration or get_share(phase.steps[0].params):
+            results.append(evaluate_in_parts(journal, phase, end))
+        else:
+            summary = SoakSummary(_get_required_s(journal, phase.phase), _list_segments(journal, phase, end))
+            results.append(replace(evaluate_phase(phase), soak=summary))
+    if earlier_parts and not phases:
+        results.append(join_parts(earlier_parts))
+    return results
+
+
+def evaluate_in_parts(journal: Journal, phase: PhaseEvidence, end: EarlyEnd | None) -> PhaseResult:
+    """Evaluate a soak that has stages or was started with --for. Only the latter can be resumed."""
+    result = join_parts(_list_parts(journal, phase, end))
+    if result.soak is not None and _get_duration_s(journal) is None:
+        return replace(result, soak=replace(result.soak, is_resumable=False))
+    return result
+
+
+def list_soak_parts(journal: Journal, phases: Sequence[PhaseEvidence]) -> tuple[SoakPart, ...]:
+    """Return the parts of the soak in which the run stopped, for the journal of the run that resumes it."""
+    if not phases:
+        return _read_earlier_parts(journal)
+    phase, end = phases[-1], find_early_end(journal)
+    if phase.kind not in SOAK_KINDS or end is None:
+        return ()
+    return _list_parts(journal, phase, end)
+
+
+def _list_parts(journal: Journal, phase: PhaseEvidence, end: EarlyEnd | None) -> tuple[SoakPart, ...]:
+    """Return the parts of earlier runs, then this run's: one, or one for each stage that it started."""
+    earlier_parts = [part for part in _read_earlier_parts(journal) if part.result.phase == phase.phase]
+    steps = _list_planned_steps(journal, phase.phase)
+    required_s = _get_required_s(journal, phase.phase)
+    # A resumed run has planned only the steps that remained.
+    step_s = required_s / max(1, earlier_parts[0].planned_steps if earlier_parts else len(steps))
+    # In a soak of under five minutes, a part must not allow more misses than the whole would have.
+    phase = replace(phase, is_resumable=True, full_window_s=min(WINDOW_S, step_s))
+    if not get_share(phase.steps[0].params):
+        if end is None and not earlier_parts:
+            phase = replace(phase, full_window_s=0.0)
+        return (*earlier_parts, _evaluate_part(journal, phase, end, required_s, len(steps)))
+    planned = [SoakStage(phase.phase, get_share(records.get_mapping(step, "params"))) for step in steps]
+    parts = []
+    for index, stage in enumerate(split_into_stages(phase)):
+        is_last = stage.steps[0] is phase.steps[-1]
+        part = _evaluate_part(journal, stage, end if is_last else None, step_s, len(steps) - index)
+        summary = replace(part.summary, stages=(measure_stage(stage), *planned[index + 1 :]))
+        parts.append(replace(part, result=replace(part.result, soak=summary)))
+    return (*earlier_parts, *parts)
+
+
+def _read_earlier_parts(journal: Journal) -> tuple[SoakPart, ...]:
+    parts = records.parse_soak_parts(_get_note(journal, RecordKind.CONTINUED))
+    boot_ids = read_boot_ids(journal)
+    return tuple(report_reboots(part, boot_ids) for part in parts)
+
+
+def _get_note(journal: Journal, kind: str) -> RecordData:
+    return next((record.data for record in journal.filter_records((kind,))), {})
+
+
+def _get_duration_s(journal: Journal) -> float | None:
+    return records.get_number(_get_note(journal, RecordKind.PLAN), "soak_for_s")
+
+
+def _list_planned_steps(journal: Journal, phase: str) -> list[RecordData]:
+    steps = records.get_mappings(_get_note(journal, RecordKind.PLAN), "steps")
+    return [step for step in steps if records.get_text(step, "phase") == phase and step.get("spare") is not True]
+
+
+def _get_required_s(journal: Journal, phase: str) -> float:
+    holds_s = [records.get_number(step, "hold_s") or 0.0 for step in _list_planned_steps(journal, phase)]
+    return _get_duration_s(journal) or sum(holds_s)
+
+
+def _evaluate_part(
+    journal: Journal, phase: PhaseEvidence, end: EarlyEnd | None, required_s: float, planned_steps: int
+) -> SoakPart:
+    """The part's verdict leaves out the interruption itself, which `join_parts` judges by the loaded time."""
+    result = evaluate_phase(phase)
+    if end is not None and result.requests is not None:
+        end = add_late_misses(end, result.requests.periods, phase.anchor_unix_s)
+    summary = SoakSummary(required_s, _list_segments(journal, phase, end), is_resumable=end is not None)
+    if phase.steps[-1].stopped:
+        text = (
+            "the load tools report only when they finish, so the level that they reached before the stop is unchecked"
+        )
+        result = replace(result, findings=(*result.findings, Finding(Verdict.PASS, text, code="soak-level-unchecked")))
+    if end is not None and summary.loaded_s < MIN_MEASURED_S and result.verdict is not Verdict.FAIL:
+        segments = tuple(replace(segment, to_unix_s=segment.from_unix_s) for segment in summary.segments)
+        summary = replace(summary, segments=segments)
+        requests = result.requests and replace(result.requests, windows=(), latency=())
+        result = PhaseResult(phase.phase, phase.kind, Verdict.PASS, "", requests=requests, events=result.events)
+    is_clearable = end is not None and _is_doubt_clearable(phase, result, end)
+    if end is not None and end.finding is not None:
+        verdict = merge_verdicts((result.verdict, end.finding.severity))
+        reasons = (end.finding.text,) if end.finding.severity is Verdict.UNKNOWN else ()
+        findings = (end.finding, *result.findings)
+        result = replace(result, verdict=verdict, findings=findings, reasons=(*reasons, *result.reasons))
+    latencies = sample_latencies(phase, result.requests, summary.required_s)
+    lost_boot_ids = {} if end is None else find_lost_boot_ids(journal, phase.phase, end)
+    harmless_s = map_harmless_latencies_s(phase)
+    return SoakPart(replace(result, soak=summary), planned_steps, latencies, lost_boot_ids, is_clearable, harmless_s)
+
+
+def _is_doubt_clearable(phase: PhaseEvidence, result: PhaseResult, end: EarlyEnd) -> bool:
+    if not end.is_crash_suspected or result.verdict is not Verdict.PASS:
+        return False
+    # An overloaded host falls silent without a reboot too. Only the probe can tell that from a cut (I11).
+    return result.requests is not None and not has_unexplained_misses(end, result.requests, phase.anchor_unix_s)
+
+
+def _list_segments(journal: Journal, phase: PhaseEvidence, end: EarlyEnd | None) -> tuple[SoakSegment, ...]:
+    run = journal.header.run if journal.header else ""
+    segments = []
+    for step in phase.steps:
+        span_s = (step.ordered_s, step.ordered_s) if step.held is None else (step.held.from_s, step.held.to_s)
+        from_unix_s, to_unix_s = (round(phase.anchor_unix_s + at_s, 3) for at_s in span_s)
+        if end is not None and step is phase.steps[-1]:
+            end_text = end.text
+        elif all(result.verdict is Verdict.PASS for result in step.results):
+            end_text = "completed"
+        else:
+            end_text = "the load did not run as planned"
+        segments.append(SoakSegment(run, from_unix_s, to_unix_s, end_text, get_share(step.params), measure_load(step)))
+    return tuple(segments)
