@@ -12,7 +12,7 @@ from hypothesis import settings
 from stressor.access.ssh.refusals import REFUSALS
 from stressor.access.state import lifeline
 from stressor.access.state.lifeline import Lifeline
-from stressor.base.model import Host, Role, Route
+from stressor.base.model.hosts import Host, Role, Route
 from tests.e2e.harness import LabHarness
 from tests.support.tiers import DEFAULT_PROFILE, check_ci_files, is_ci_file, mark_compat_tests, rank_by_lab_profile
 

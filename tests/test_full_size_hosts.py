@@ -4,7 +4,7 @@ import pytest
 
 from stressor.access.ssh.command import OUTPUT_LIMIT_BYTES
 from stressor.base.common.framing import build_script_argv
-from stressor.base.model import Host, Route
+from stressor.base.model.hosts import Host, Route
 from stressor.lab.crowd import CrowdSize
 from stressor.load.preflight.checks.registry import HOST_CHECKS
 from stressor.safety.drill import backstops

@@ -8,7 +8,7 @@ from stressor.access.kube.job import LoadRequirements, build_job_manifest
 from stressor.access.kube.parse import parse_job, parse_pod
 from stressor.access.kube.restart_rules import list_unknown_fields, list_unsafe_job_fields, list_unsafe_pod_fields
 from stressor.base.common.host_scripts import load_scripts
-from stressor.base.model import Step
+from stressor.base.model.plans import Step
 from stressor.engine.signals.etcd import parse_etcd_metrics
 from stressor.safety.etcd.probes.api import parse_alarms, parse_status
 from stressor.safety.kubelet.parse import parse_configz

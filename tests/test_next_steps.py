@@ -4,7 +4,7 @@ import pytest
 
 from stressor.base.common.text import NextStep
 from stressor.base.errors import ExitCode
-from stressor.base.model import Inventory
+from stressor.base.model.hosts import Inventory
 from stressor.load.run.pull.cli import suggest_step_after_pull
 from stressor.safety.drill.model import KillMethod, KillResult
 from stressor.safety.drill.render import format_drill_summary

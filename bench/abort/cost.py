@@ -13,7 +13,7 @@ from bench.abort.hosts import BenchCluster, BenchHost, kill_leftovers
 from bench.abort.processes import list_descendants, read_cpu_s, read_pss_mib
 from bench.abort.trees import choose_tree_size, run_trees
 from bench.abort.trial import make_run_id
-from stressor.base.model import Transport
+from stressor.base.model.hosts import Transport
 from stressor.safety.guard.script import GuardShell
 
 BEAT_S = 200.0

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from bench.abort.processes import ProcessHandle, ResourceLog, list_descendants, poll_until
-from stressor.base.model import Host, Route, Transport
+from stressor.base.model.hosts import Host, Route, Transport
 
 UNIFIED = Path("/sys/fs/cgroup/unified")
 PORT = 4022

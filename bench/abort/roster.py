@@ -4,7 +4,7 @@ from functools import partial
 
 from bench.abort.clients import ansible, armed, asyncssh_client, clush, cold, floor, pdsh, pssh_client, ssh
 from bench.abort.clients.base import BenchClient, ClientKind
-from stressor.base.model import Transport
+from stressor.base.model.hosts import Transport
 
 _FAST = "curve25519-sha256, ed25519 keys, no DNS, all hosts at once"
 

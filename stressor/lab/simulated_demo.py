@@ -19,7 +19,7 @@ from stressor.base.common.clock import BootClock
 from stressor.base.common.supervisor import build_supervised_argv
 from stressor.base.common.text import WIDTH, format_row
 from stressor.base.errors import StressorError
-from stressor.base.model import Plan
+from stressor.base.model.plans import Plan
 from stressor.engine.controller.effects import RecordDecision
 from stressor.engine.journal.reader import SIMULATED_ARGV, JournalHeader, read_journal
 from stressor.engine.journal.records import JournalRecord

@@ -11,7 +11,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.base.model import Host, Inventory
+from stressor.base.model.hosts import Host, Inventory
 from stressor.safety.storage.collector import query_storage
 from stressor.safety.storage.isolation import Isolation, Mount, StorageLocation, compare_storage, decide_storage_load
 from stressor.safety.storage.parse import CsiVolume, PoolChoice

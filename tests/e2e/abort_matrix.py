@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from types import MappingProxyType
 
-from stressor.base.model import StopReason
+from stressor.base.model.outcomes import StopReason
 from stressor.lab import host as hosting
 from stressor.lab import paths
 from stressor.lab.components import Component

@@ -9,15 +9,9 @@ from collections import Counter
 from dataclasses import dataclass
 
 from stressor.base.common.search_results import TrialOutcome
-from stressor.base.model import (
-    DEFAULT_OBJECTIVE,
-    PROBE_WRITE_SHARE,
-    PROVEN,
-    SEARCH_PROBE_PER_S,
-    HostState,
-    Objective,
-    ProbeVerb,
-)
+from stressor.base.model.outcomes import PROVEN, HostState
+from stressor.base.model.plans import DEFAULT_OBJECTIVE, PROBE_WRITE_SHARE, SEARCH_PROBE_PER_S, Objective
+from stressor.base.model.signals import ProbeVerb
 from stressor.base.objective.misses import count_misses, group_into_batches
 from stressor.engine.controller.capacity.request_log import SLOW_SECONDS, SLOW_SHARE
 from stressor.engine.controller.capacity.trial_limits import compute_trial_s, count_allowed_misses

@@ -16,7 +16,7 @@ from pathlib import Path
 from stressor.access.ssh.base import Completed
 from stressor.access.ssh.connect import connect
 from stressor.access.state.lifeline import get_journal_path, get_state_dir
-from stressor.base.model import Inventory, Role
+from stressor.base.model.hosts import Inventory, Role
 from stressor.engine.journal.reader import read_journal
 from stressor.lab import golang
 from stressor.lab.paths import IMAGE_REPOSITORY, PAUSE_TAG, resolve_lab_paths

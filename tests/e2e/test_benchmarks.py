@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 from stressor.access.ssh.connect import connect_with_fallback
-from stressor.base.model import Host, StopReason
+from stressor.base.model.hosts import Host
+from stressor.base.model.outcomes import StopReason
 from stressor.engine.controller import events as ev
 from stressor.safety.abort.factory import create_ssh_killer
 from stressor.safety.cluster.connect import open_cluster

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.base.model import PROVEN
+from stressor.base.model.outcomes import PROVEN
 from tests.e2e.access import start_profile
 from tests.e2e.conftest import render_cpu_phases
 from tests.e2e.harness import LabHarness

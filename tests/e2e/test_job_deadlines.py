@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from stressor.access.kube.job import MARK_MOUNT, LoadRequirements, build_job_manifest, build_namespace_manifests
-from stressor.base.model import Step
+from stressor.base.model.plans import Step
 from tests.e2e.harness import LabHarness, wait_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]

@@ -7,7 +7,8 @@ import pytest
 
 from scripts.pages import results
 from stressor.base.common.search_results import SearchTrial, TrialOutcome, TrialPurpose
-from stressor.base.model import HostState, ProbeVerb, ProbeWindow, Sample
+from stressor.base.model.outcomes import HostState
+from stressor.base.model.signals import ProbeVerb, ProbeWindow, Sample
 from stressor.base.stats.latency import count_by_bucket
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from stressor.access.state.lifeline import get_journal_path, get_state_dir
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.engine.journal.reader import read_journal
 from stressor.measure.report.builder import build_report
 from tests.e2e.access import WORKERS, start_stock_lab

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.base.model import Route
+from stressor.base.model.hosts import Route
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.model import NextAction
 from stressor.measure.report.results.next_step import format_next_command

@@ -13,7 +13,7 @@ import pytest
 
 from stressor.access.kube.kubeconfig import parse_certificate_expiry
 from stressor.base.errors import ConfigError
-from stressor.base.model import HostProof, HostState, Survivor
+from stressor.base.model.outcomes import HostProof, HostState, Survivor
 from stressor.safety.abort import control_client
 from stressor.safety.abort.render import format_survivor
 from stressor.safety.etcd.probes.host import parse_certificates

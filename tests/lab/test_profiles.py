@@ -18,7 +18,7 @@ from stressor.lab.faults import RunningLab
 from stressor.lab.presets import PROFILES, Flavour, ProfileName, get_layout, get_profile
 from stressor.lab.state import LabRecord, LabState, decode_record, encode_record
 from stressor.lab.up import LabSpec
-from stressor.safety.etcd.model import Distro
+from stressor.safety.etcd.model.readings import Distro
 from stressor.safety.kubelet.audit import DISTRO_EVICTION_HARD
 from tests.support.inventories import load_inventory
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from stressor.base.model import Role
+from stressor.base.model.hosts import Role
 from stressor.lab import cgroups, faults, host_files, inventory, kubeadm
 from stressor.lab import host as lab_host
 from stressor.lab import paths as lab_paths

@@ -8,7 +8,7 @@ import pytest
 from stressor.access.config.values import CLUSTER_VARIABLES
 from stressor.access.inventory.routes import ALL_HOST_VARIABLES
 from stressor.base.errors import ConfigError
-from stressor.base.model import Host, Inventory, Role, Route
+from stressor.base.model.hosts import Host, Inventory, Role, Route
 from stressor.engine.controller import schedule
 from stressor.load.plan.levels import resolve_levels
 from stressor.load.plan.phase_file import load_suite

@@ -11,19 +11,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass, fields, replace
 from pathlib import Path
 
-from stressor.base.model import (
-    Host,
-    Inventory,
-    LoadResult,
-    Phase,
-    Plan,
-    ProbeVerb,
-    ProbeWindow,
-    Role,
-    Sample,
-    Suite,
-    Verdict,
-)
+from stressor.base.model.hosts import Host, Inventory, Role
+from stressor.base.model.outcomes import LoadResult, Verdict
+from stressor.base.model.plans import Phase, Plan, Suite
+from stressor.base.model.signals import ProbeVerb, ProbeWindow, Sample
 from stressor.base.stats.latency import count_by_bucket
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.effects import SendHeartbeat

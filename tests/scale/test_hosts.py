@@ -24,7 +24,9 @@ from bench.abort.hosts import BenchCluster, run_hosts
 from bench.abort.processes import clean_up, prioritize_client, read_cpu_s
 from bench.abort.trees import count_processes, run_trees
 from stressor.access.state.lifeline import get_journal_path
-from stressor.base.model import Inventory, Phase, Plan, Role, StopReason, Suite, Transport
+from stressor.base.model.hosts import Inventory, Role, Transport
+from stressor.base.model.outcomes import StopReason
+from stressor.base.model.plans import Phase, Plan, Suite
 from stressor.engine.journal.reader import Journal, read_journal
 from stressor.load.plan.service import make_plan
 from stressor.load.preflight.checks.capacity import estimate_journal_bytes

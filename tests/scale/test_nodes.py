@@ -18,7 +18,7 @@ import pytest
 
 from stressor.access.kube.model import Kube
 from stressor.base.common.clock import BootClock
-from stressor.base.model import Plan
+from stressor.base.model.plans import Plan
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.load.plan.phase_file import load_suite

@@ -19,7 +19,7 @@ from pathlib import Path
 import pytest
 
 from scripts.pages.recovery import evaluate_copy_memory, evaluate_copy_time
-from stressor.base.model import Transport
+from stressor.base.model.hosts import Transport
 from stressor.safety.etcd.recover.restore_steps.model import FileLocation
 from tests.support.etcd_cluster import running_etcds
 from tests.support.faulty_disks import mount_tmpfs

@@ -17,7 +17,7 @@ from scripts.pages.simulated_searches import (
 )
 from stressor.base.common.search_results import TrialOutcome
 from stressor.base.errors import ExitCode
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import step_end
 from stressor.engine.controller.capacity import rule as capacity_rule

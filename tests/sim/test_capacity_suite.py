@@ -10,7 +10,7 @@ import pytest
 
 from stressor.base.common.search_results import ApiLimit, SearchLimit
 from stressor.base.errors import ExitCode
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.report.formats.text import render_text_report
 from stressor.measure.report.results.headline import build_headline
 from tests.support.suite_clusters import CONTROL_PLANE, LARGE, STORAGE_BOUND

@@ -6,7 +6,7 @@ import random
 import pytest
 
 from stressor.base.errors import ExitCode
-from stressor.base.model import StopReason
+from stressor.base.model.outcomes import StopReason
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import silence
 from stressor.lab.simulation.cluster import InvariantViolation, SimFault

@@ -9,7 +9,10 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.errors import ExitCode
-from stressor.base.model import BlockDesign, Host, Inventory, Phase, Role, SignalSpec, SignalSubject, Suite, Verdict
+from stressor.base.model.hosts import Host, Inventory, Role
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import BlockDesign, Phase, Suite
+from stressor.base.model.signals import SignalSpec, SignalSubject
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller import schedule

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import soak_stages
 from stressor.lab.simulation.cluster import InvariantViolation, SimFault

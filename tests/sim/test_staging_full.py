@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.errors import ExitCode
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.report.formats.scorecard import list_all_phases
 from stressor.measure.report.replay.phase_progress import is_phase_pending
 from stressor.measure.report.results.search.headline import list_unmeasured

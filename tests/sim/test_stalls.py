@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.lab.simulation.api_models import ApiModel, Curve

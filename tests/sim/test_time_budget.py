@@ -7,7 +7,8 @@ import pytest
 
 from stressor.base.common.search_results import SearchTrial, TrialOutcome, TrialPurpose
 from stressor.base.errors import ExitCode
-from stressor.base.model import DEFAULT_OBJECTIVE, RampStopReason, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import DEFAULT_OBJECTIVE, RampStopReason
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller.capacity import search as capacity_search
 from stressor.engine.controller.capacity.rule import choose_next_trial

@@ -7,7 +7,8 @@ from stressor.base.common.request_results import RequestSummary, RequestType
 from stressor.base.common.results import BurstStage, BurstStartup, Capacity, Finding, PhaseResult
 from stressor.base.common.search_results import SearchLimit, SearchSummary, StartTimes
 from stressor.base.common.soak_results import SoakStage, SoakSummary
-from stressor.base.model import DEFAULT_OBJECTIVE, HostState, Verdict
+from stressor.base.model.outcomes import HostState, Verdict
+from stressor.base.model.plans import DEFAULT_OBJECTIVE
 from stressor.engine.controller.dependencies import ResumedRun
 from stressor.measure.report.cluster_facts import (
     ClusterFacts,

@@ -10,7 +10,7 @@ from statistics import median
 
 from scripts.pages.simulated_searches import MAX_ANSWER_CHANGE, MAX_DURATION_RATIO
 from stressor.base.errors import ExitCode
-from stressor.base.model import Sample
+from stressor.base.model.signals import Sample
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller.gate_margin import READY_SIGNAL
 from stressor.engine.signals.etcd import FSYNC_SIGNALS

@@ -4,11 +4,7 @@ import random
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 
-from stressor.base.model import (
-    Phase,
-    Plan,
-    RampRange,
-)
+from stressor.base.model.plans import Phase, Plan, RampRange
 from stressor.engine.controller.gate_margin import READY_SIGNAL
 from stressor.lab.simulation.api_models import DRIFT_PERIOD_S, ApiModel
 from stressor.lab.simulation.capacity_cluster import CapacityCluster

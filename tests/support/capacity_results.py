@@ -1,7 +1,7 @@
 """Invented results of a whole suite, one phase for each kind of chart."""
 
 from stressor.base.common.results import Capacity, CurvePoint, Finding, Measurement, PhaseResult
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.engine.controller.dependencies import ResumedRun
 from stressor.engine.journal.reader import Journal
 from tests.support import journals

@@ -2,7 +2,8 @@
 
 from dataclasses import dataclass, replace
 
-from stressor.base.model import ProbeVerb, ProbeWindow, Sample, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.signals import ProbeVerb, ProbeWindow, Sample
 from stressor.base.stats.latency import count_by_bucket
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev

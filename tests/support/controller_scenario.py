@@ -3,18 +3,9 @@
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from stressor.base.model import (
-    Comparison,
-    Gate,
-    GateAction,
-    HostProof,
-    HostState,
-    LoadResult,
-    Plan,
-    Sample,
-    StopReason,
-    Verdict,
-)
+from stressor.base.model.outcomes import HostProof, HostState, LoadResult, StopReason, Verdict
+from stressor.base.model.plans import Plan
+from stressor.base.model.signals import Comparison, Gate, GateAction, Sample
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.machine import handle_event, start_run

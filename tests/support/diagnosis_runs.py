@@ -18,8 +18,8 @@ from typing import Any
 
 from stressor.access.state import lifeline
 from stressor.access.state.lifeline import Lifeline
-from stressor.base.model import Host, Role
-from stressor.safety.etcd.model import MemberState
+from stressor.base.model.hosts import Host, Role
+from stressor.safety.etcd.model.diagnosis import MemberState
 from tests.support.child_process import run_isolated
 from tests.support.etcd_cluster import EtcdCluster
 from tests.support.etcd_loads import EtcdLoad, EtcdTestbed, apply_loads, draw_loads, transfer_leadership

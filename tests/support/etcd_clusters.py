@@ -4,13 +4,13 @@ from dataclasses import replace
 from typing import Any
 
 from stressor.safety.etcd.diagnose.diagnosis import diagnose_cluster
-from stressor.safety.etcd.model import (
+from stressor.safety.etcd.model.diagnosis import Diagnosis
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import (
     ClientFiles,
-    Diagnosis,
     Distro,
     FilesystemSpace,
     Listener,
-    MemberFacts,
     ProcessInfo,
     RequestResult,
     RuntimeSocket,

@@ -4,13 +4,13 @@ from dataclasses import replace
 from typing import Any
 
 from stressor.safety.etcd.diagnose.member_data import classify_members
-from stressor.safety.etcd.model import (
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import (
     DeviceCounters,
     Gateway,
     ListedMember,
     Listener,
     MemberCounters,
-    MemberFacts,
     MemberStatus,
     ProcessInfo,
     RequestResult,

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 
 from stressor.access.ssh.base import Channel, CommandOutcome, Completed, Remote, TimedOut, Unreachable
-from stressor.base.model import Host, Role, Route
+from stressor.base.model.hosts import Host, Role, Route
 from stressor.safety.abort.kill import SshKiller
 from stressor.safety.drill.workers import DrillWorkers
 from tests.support.fake_ssh import CommandHandler, FakeHost, FakeRemote

@@ -8,8 +8,8 @@ from dataclasses import dataclass, field, replace
 
 from stressor.access.ssh.base import CommandOutcome, Completed, Unreachable, UnreachableReason
 from stressor.base.errors import ExitCode, KubeError
-from stressor.base.model import Host, Role, Route
-from stressor.safety.etcd.model import ClusterState, Diagnosis, PauseCheck
+from stressor.base.model.hosts import Host, Role, Route
+from stressor.safety.etcd.model.diagnosis import ClusterState, Diagnosis, PauseCheck
 from stressor.track.psi.reboot.policy import (
     BootLoader,
     BootState,

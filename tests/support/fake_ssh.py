@@ -18,7 +18,7 @@ from stressor.access.ssh.base import (
 )
 from stressor.base.common.concurrency import SelectableEvent
 from stressor.base.errors import ChannelClosed
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 
 CommandHandler = Callable[[tuple[str, ...], bytes], CommandOutcome]
 LineHandler = Callable[[str], Sequence[str]]

@@ -3,21 +3,9 @@
 import json
 from collections.abc import Iterable
 
-from stressor.base.model import (
-    Breach,
-    Comparison,
-    Gate,
-    GateAction,
-    HostProof,
-    HostState,
-    LoadResult,
-    Plan,
-    Sample,
-    Step,
-    StopReason,
-    Survivor,
-    Verdict,
-)
+from stressor.base.model.outcomes import HostProof, HostState, LoadResult, StopReason, Survivor, Verdict
+from stressor.base.model.plans import Plan, Step
+from stressor.base.model.signals import Breach, Comparison, Gate, GateAction, Sample
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.journal.reader import Journal, JournalHeader, parse_journal

@@ -5,7 +5,8 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from stressor.safety.etcd.diagnose import member_data
-from stressor.safety.etcd.model import DataKind, Distro, FilesystemSpace, ListedMember, MemberData, MemberFacts
+from stressor.safety.etcd.model.facts import DataKind, MemberData, MemberFacts
+from stressor.safety.etcd.model.readings import Distro, FilesystemSpace, ListedMember
 from tests.support import etcd_clusters
 from tests.support.etcd_members import make_status
 

@@ -8,20 +8,10 @@ from dataclasses import dataclass, replace
 
 from stressor.access.kube.capacity import FreeResources
 from stressor.access.kube.parse import parse_pod
-from stressor.base.model import (
-    Host,
-    HostProof,
-    HostState,
-    Inventory,
-    Phase,
-    ProbeVerb,
-    ProbeWindow,
-    Role,
-    Sample,
-    SignalSpec,
-    SignalSubject,
-    Suite,
-)
+from stressor.base.model.hosts import Host, Inventory, Role
+from stressor.base.model.outcomes import HostProof, HostState
+from stressor.base.model.plans import Phase, Suite
+from stressor.base.model.signals import ProbeVerb, ProbeWindow, Sample, SignalSpec, SignalSubject
 from stressor.base.stats.latency import count_by_bucket
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev

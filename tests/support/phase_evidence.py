@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 
-from stressor.base.model import LoadResult, Verdict
+from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.measure.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence, TimeWindow
 
 HOLD_S, GAP_S = 20.0, 10.0

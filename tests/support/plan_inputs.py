@@ -5,19 +5,9 @@ from dataclasses import fields, is_dataclass, replace
 from enum import Enum
 from typing import Any
 
-from stressor.base.model import (
-    Comparison,
-    Gate,
-    GateAction,
-    Host,
-    Inventory,
-    Phase,
-    Role,
-    Route,
-    Step,
-    Suite,
-    Transport,
-)
+from stressor.base.model.hosts import Host, Inventory, Role, Route, Transport
+from stressor.base.model.plans import Phase, Step, Suite
+from stressor.base.model.signals import Comparison, Gate, GateAction
 from stressor.load.plan.drift import PlanInputs, PlannedCluster, PlannedNode
 
 GATE = Gate("psi_io_full_ratio", Comparison.ABOVE, 0.4, 20.0, 60.0, GateAction.WARN)

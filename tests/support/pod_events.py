@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from stressor.base import wire
-from stressor.base.model import LoadResult, Verdict
+from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.measure.workloads.base.analysis import StepEvidence, StepFact
 from stressor.measure.workloads.density.timeline import WATCH_STATUS_TOPIC, WATCH_TOPIC, PodTiming
 from tests.support.phase_evidence import build_step

@@ -3,7 +3,7 @@
 import threading
 from collections.abc import Sequence
 
-from stressor.base.model import ProbeWindow
+from stressor.base.model.signals import ProbeWindow
 from stressor.measure.probe.engine import ProbeEngine, ProbeServer, ProbeSettings, read_boot_time_s
 from stressor.measure.probe.messages import Grant
 

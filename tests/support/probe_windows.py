@@ -5,7 +5,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from random import Random
 
-from stressor.base.model import ProbeVerb, ProbeWindow
+from stressor.base.model.signals import ProbeVerb, ProbeWindow
 from stressor.base.stats.latency import count_by_bucket
 from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence, TimeWindow
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from stressor.base.common.polling import poll_while
-from stressor.base.model import Host, Route
+from stressor.base.model.hosts import Host, Route
 from stressor.lab import host, host_files
 from stressor.lab.errors import LabError, LabRefused
 from stressor.lab.host import has_ssh_banner

@@ -7,10 +7,11 @@ from dataclasses import replace
 from pathlib import Path
 
 from stressor.access.ssh.connect import connect
-from stressor.base.model import Host, Route, Transport
+from stressor.base.model.hosts import Host, Route, Transport
 from stressor.engine.journal.reader import JournalHeader
 from stressor.safety.etcd.diagnose.collector import BUDGET_S, EtcdDiagnoser
-from stressor.safety.etcd.model import Distro, MemberFacts
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import Distro
 from stressor.safety.etcd.recover.checkpoint import open_recovery_journal
 from stressor.safety.etcd.recover.executor import RecoveryExecutor, RecoveryResult
 from stressor.safety.etcd.recover.model import SCRIPT_PATH, AttemptedLevels, RecoveryOptions

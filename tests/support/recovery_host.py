@@ -18,8 +18,9 @@ from typing import Any
 
 from stressor.access.ssh.base import CommandOutcome
 from stressor.access.ssh.local import LocalRemote
-from stressor.base.model import Host, Transport
-from stressor.safety.etcd.model import Distro, Listener, MemberFacts, ProcessInfo
+from stressor.base.model.hosts import Host, Transport
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import Distro, Listener, ProcessInfo
 from stressor.safety.etcd.recover.model import SCRIPT_PATH
 from tests.support import etcd_clusters
 from tests.support.sshd import free_port

@@ -2,7 +2,8 @@
 
 from collections.abc import Sequence
 
-from stressor.safety.etcd.model import MemberFacts, MemberFinding, MemberState, WedgeEvidence
+from stressor.safety.etcd.model.diagnosis import MemberFinding, MemberState, WedgeEvidence
+from stressor.safety.etcd.model.facts import MemberFacts
 from stressor.safety.etcd.recover.model import (
     RecoveryDecision,
     RecoveryLevel,

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 from stressor.base.common.ci import CiJob
 from stressor.base.common.results import Measurement
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.track.history.model import ComponentVersion, StoredMeasurement, StoredPhase, StoredRun
 from tests.support.stored_runs import build_run
 

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from stressor.access.ssh.base import Completed
-from stressor.safety.etcd.model import Distro, ListedMember
+from stressor.safety.etcd.model.readings import Distro, ListedMember
 from stressor.safety.etcd.probes.api import parse_member_list
 from stressor.safety.etcd.probes.host import DataDirInfo, parse_data_dir_info
 from stressor.safety.etcd.probes.scripts import build_data_dir_command

@@ -11,7 +11,7 @@ import pytest
 
 from stressor.lab import binaries, golang
 from stressor.lab.paths import resolve_lab_paths
-from stressor.safety.etcd.model import ClientFiles, Distro
+from stressor.safety.etcd.model.readings import ClientFiles, Distro
 from stressor.safety.etcd.recover.model import RecoveryOptions
 from stressor.safety.etcd.recover.restore_steps.model import REVISION_BUMP
 from stressor.safety.etcd.recover.target import EtcdTarget

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 
 from stressor.access.ssh.base import Unreachable, UnreachableReason
 from stressor.access.ssh.local import LocalRemote
-from stressor.safety.etcd.model import Distro
+from stressor.safety.etcd.model.readings import Distro
 
 MANIFESTS = ("etcd.yaml", "kube-apiserver.yaml", "kube-controller-manager.yaml", "kube-scheduler.yaml")
 CONTROL_PLANE_UNITS = ("kube-apiserver.service", "kube-controller-manager.service", "kube-scheduler.service")

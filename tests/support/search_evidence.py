@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from stressor.base.common.search_results import IDLE_LEVEL, SearchTrial, TrialOutcome, TrialPurpose
-from stressor.base.model import Ramp, RampLevel, RampStop, RampStopReason, SearchRules
+from stressor.base.model.plans import Ramp, RampLevel, RampStop, RampStopReason, SearchRules
 from tests.support.phase_evidence import build_phase, build_series, build_step
 from tests.support.probe_windows import add_probe
 

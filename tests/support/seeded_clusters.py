@@ -4,7 +4,7 @@ import math
 import random
 from dataclasses import replace
 
-from stressor.base.model import Phase
+from stressor.base.model.plans import Phase
 from stressor.engine.journal.reader import Journal
 from stressor.lab.simulation.api_models import API_MODELS
 from stressor.lab.simulation.capacity_cluster import CapacityCluster

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import partial
 
-from stressor.base.model import Plan
+from stressor.base.model.plans import Plan
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.signals.etcd import DB_SIZE_SIGNAL

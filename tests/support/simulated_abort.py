@@ -5,7 +5,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
 from stressor.access.ssh import base as ssh_base
-from stressor.base.model import PROVEN, Host, HostProof, Route
+from stressor.base.model.hosts import Host, Route
+from stressor.base.model.outcomes import PROVEN, HostProof
 from stressor.lab.simulation.cluster import SimFault, SimHost
 from stressor.safety.abort.kill import ClusterKiller, SshKiller
 from stressor.safety.abort.render import AbortSummary

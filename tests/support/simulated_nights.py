@@ -10,7 +10,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from stressor.base.common.results import Measurement
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.track.history.model import RunConditions, StoredMeasurement, StoredPhase, StoredRun
 from stressor.track.history.store import HistoryStore
 from stressor.track.nightly.result import NightlyResult

@@ -6,7 +6,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from stressor.base.model import HEALTH_GATE, HEALTH_SIGNAL, Host, Inventory, LoadResult, Plan, Role, Verdict
+from stressor.base.model.hosts import Host, Inventory, Role
+from stressor.base.model.outcomes import LoadResult, Verdict
+from stressor.base.model.plans import Plan
+from stressor.base.model.signals import HEALTH_GATE, HEALTH_SIGNAL
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.parts import format_result_source

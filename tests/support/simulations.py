@@ -3,7 +3,7 @@
 import random
 
 from stressor.base.errors import ExitCode
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.machine import handle_event, start_run

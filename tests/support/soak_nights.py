@@ -11,7 +11,8 @@ from random import Random
 from tempfile import TemporaryDirectory
 
 from scripts.pages.results import load_results
-from stressor.base.model import LoadResult, ProbeVerb, ProbeWindow, Sample, Verdict
+from stressor.base.model.outcomes import LoadResult, Verdict
+from stressor.base.model.signals import ProbeVerb, ProbeWindow, Sample
 from stressor.base.stats.latency import count_by_bucket
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev

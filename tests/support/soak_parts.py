@@ -6,7 +6,8 @@ from pathlib import Path
 from types import SimpleNamespace
 
 from stressor.access.state.lifeline import get_journal_path
-from stressor.base.model import HostState, LoadResult, ProbeVerb, ProbeWindow, Sample, StopReason, Verdict
+from stressor.base.model.outcomes import HostState, LoadResult, StopReason, Verdict
+from stressor.base.model.signals import ProbeVerb, ProbeWindow, Sample
 from stressor.base.stats.latency import count_by_bucket
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from stressor.base.model import Host, Route, Transport
+from stressor.base.model.hosts import Host, Route, Transport
 
 _START_S = 10.0
 _WORKER = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))

@@ -2,7 +2,9 @@
 
 from dataclasses import replace
 
-from stressor.base.model import HEALTH_SIGNAL, LoadResult, Sample, StepPart, Verdict
+from stressor.base.model.outcomes import LoadResult, Verdict
+from stressor.base.model.plans import StepPart
+from stressor.base.model.signals import HEALTH_SIGNAL, Sample
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.dependencies import ResumedRun

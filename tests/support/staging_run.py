@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
-from stressor.base.model import LoadResult, StopReason, Verdict
+from stressor.base.model.outcomes import LoadResult, StopReason, Verdict
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.parts import format_result_source, list_part_steps

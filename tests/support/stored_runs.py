@@ -1,7 +1,7 @@
 """Builders for stored runs."""
 
 from stressor.base.common.results import Measurement
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.track.history.model import StoredMeasurement, StoredPhase, StoredRun
 
 DAY_S = 86_400.0

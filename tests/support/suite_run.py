@@ -8,18 +8,9 @@ import random
 import shlex
 from dataclasses import dataclass, replace
 
-from stressor.base.model import (
-    API_ENDPOINT_SOURCE,
-    DEFAULT_OBJECTIVE,
-    HostProof,
-    HostState,
-    LoadResult,
-    ProbeVerb,
-    ProbeWindow,
-    Sample,
-    Step,
-    Verdict,
-)
+from stressor.base.model.outcomes import HostProof, HostState, LoadResult, Verdict
+from stressor.base.model.plans import DEFAULT_OBJECTIVE, Step
+from stressor.base.model.signals import API_ENDPOINT_SOURCE, ProbeVerb, ProbeWindow, Sample
 from stressor.base.stats.latency import count_by_bucket
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev

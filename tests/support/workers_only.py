@@ -3,7 +3,8 @@
 from dataclasses import replace
 from pathlib import Path
 
-from stressor.base.model import Host, Inventory, Plan, Role, Route, Suite
+from stressor.base.model.hosts import Host, Inventory, Role, Route
+from stressor.base.model.plans import Plan, Suite
 from stressor.load.plan.phase_file import load_suite
 from stressor.load.plan.service import make_plan
 from stressor.load.plan.suites import resolve_phase_file

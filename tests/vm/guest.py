@@ -8,7 +8,8 @@ from dataclasses import dataclass
 
 from stressor.access.ssh.base import Channel, Completed, Remote, TimedOut, Unreachable
 from stressor.access.ssh.connect import connect
-from stressor.base.model import PROVEN, Host
+from stressor.base.model.hosts import Host
+from stressor.base.model.outcomes import PROVEN
 from stressor.safety.guard.protocol import ProofLine, parse_guard_line
 from stressor.safety.guard.script import GuardShell, build_guard_command
 from tests.safety.guard.trees import new_run_id

@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 import pytest
 
-from stressor.base.model import HostState
+from stressor.base.model.outcomes import HostState
 from stressor.safety.guard.protocol import ProofLine, parse_kill_output
 from stressor.safety.guard.script import GuardShell, build_guard_command, build_kill_command
 from tests.safety.guard.trees import new_run_id

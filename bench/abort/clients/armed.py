@@ -25,7 +25,9 @@ from bench.abort.hosts import PORT
 from bench.abort.processes import list_descendants, read_pss_mib
 from bench.abort.processes import read_cpu_s as process_cpu_s
 from stressor.access.ssh.connect import connect, preload_abort_modules
-from stressor.base.model import PROVEN, TRIP_LIMITS, Host, Route, Transport
+from stressor.base.model.hosts import Host, Route, Transport
+from stressor.base.model.outcomes import PROVEN
+from stressor.base.model.signals import TRIP_LIMITS
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.events import EventQueue
 from stressor.engine.controller.schedule import resolve_trip_limits

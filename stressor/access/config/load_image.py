@@ -7,7 +7,7 @@ from functools import cache
 from pathlib import Path
 
 from stressor.base import shipped
-from stressor.base.model import Inventory
+from stressor.base.model.hosts import Inventory
 
 DEFAULT_REPOSITORY = "localhost/stressor-load"
 """podman and buildah use localhost/ for images that come from no registry."""

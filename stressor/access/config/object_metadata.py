@@ -6,7 +6,7 @@ The syntax is that of k8s.io/apimachinery/pkg/util/validation.
 import re
 from collections.abc import Mapping
 
-from stressor.base.model import MetadataEntry
+from stressor.base.model.hosts import MetadataEntry
 
 LABELS, ANNOTATIONS = "labels", "annotations"
 METADATA_VARIABLES: Mapping[str, tuple[str, str]] = {

@@ -12,16 +12,8 @@ from pydantic_core import ErrorDetails
 
 from stressor.access.config.yaml_loader import YamlPath, did_you_mean, mask_key
 from stressor.base.common.units import format_duration, parse_duration, parse_percent
-from stressor.base.model import (
-    DEFAULT_OBJECTIVE,
-    TRIP_LIMITS,
-    GateAction,
-    GuardRules,
-    ParamValue,
-    RampRange,
-    Trip,
-    TripLimit,
-)
+from stressor.base.model.plans import DEFAULT_OBJECTIVE, ParamValue, RampRange
+from stressor.base.model.signals import TRIP_LIMITS, GateAction, GuardRules, Trip, TripLimit
 
 # The `guard` section.
 

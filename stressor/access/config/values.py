@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 from stressor.access.config.object_metadata import LABELS, METADATA_VARIABLES, validate_key, validate_label_value
 from stressor.access.config.yaml_loader import TaggedValue, mask_key
 from stressor.base.common.units import parse_duration
-from stressor.base.model import Transport
+from stressor.base.model.hosts import Transport
 
 ValueParser = Callable[[object], object]
 _CLUSTER = re.compile(r"[a-z0-9]([-a-z0-9.]{0,61}[a-z0-9])?")

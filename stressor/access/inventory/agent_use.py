@@ -14,7 +14,7 @@ from stressor.access.ssh.connect import connect
 from stressor.access.ssh.identities import read_key_file
 from stressor.access.state.lifeline import mask_agent_socket
 from stressor.base.common.concurrency import Deadline
-from stressor.base.model import Host, Route, Transport
+from stressor.base.model.hosts import Host, Route, Transport
 
 LOGIN_TIMEOUT_S = 8.0
 TOTAL_TIMEOUT_S = 30.0

@@ -8,7 +8,7 @@ from stressor.access.state.discovered_members import StoredMember
 from stressor.base.common.discovered import strip_discovered
 from stressor.base.common.framing import format_host_port
 from stressor.base.common.metrics_url import is_tls_url
-from stressor.base.model import Host, Inventory, Role
+from stressor.base.model.hosts import Host, Inventory, Role
 
 _WATCHED_ROLES = frozenset({Role.CONTROL_PLANE, Role.ETCD, Role.BYSTANDER})
 

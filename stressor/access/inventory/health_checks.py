@@ -11,7 +11,8 @@ from stressor.access.config.yaml_loader import did_you_mean, mask_key
 from stressor.access.inventory.ansible_features import is_unresolved
 from stressor.access.net.client import parse_server_url
 from stressor.base.common.units import parse_duration
-from stressor.base.model import API_ENDPOINT_SOURCE, HealthCheck
+from stressor.base.model.hosts import HealthCheck
+from stressor.base.model.signals import API_ENDPOINT_SOURCE
 
 MAX_HEALTH_CHECKS = 10
 DEFAULT_TIMEOUT_S, MIN_TIMEOUT_S, MAX_TIMEOUT_S = 2.0, 0.01, 5.0

@@ -34,7 +34,7 @@ from stressor.access.state.discovered_members import read_members
 from stressor.access.state.lifeline import get_state_dir
 from stressor.base.common.process import print_stderr
 from stressor.base.errors import ConfigError
-from stressor.base.model import Inventory
+from stressor.base.model.hosts import Inventory
 
 AnsibleRunner = Callable[[str, tuple[str, ...], float], ProgramOutput]
 """Runs an ansible-core program with arguments and a timeout in seconds."""

@@ -19,7 +19,7 @@ from stressor.access.state.lifeline import get_lifeline_path, get_state_dir, rea
 from stressor.base.common import userfile
 from stressor.base.common.addresses import is_ip_address
 from stressor.base.errors import ConfigError
-from stressor.base.model import Host, Inventory, Route, Transport
+from stressor.base.model.hosts import Host, Inventory, Route, Transport
 
 MAX_PARALLEL_HOSTS = 64
 USE_INVENTORY_SETTING = "inventory"

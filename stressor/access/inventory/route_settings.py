@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from stressor.base.common.addresses import is_ip_address
-from stressor.base.model import Route
+from stressor.base.model.hosts import Route
 
 DEFAULT_SSH_CONFIG = "default"
 """Selects the user's own ssh_config and the system's, as `ssh` without `-F` does."""

@@ -32,7 +32,7 @@ from stressor.access.inventory.routes import ALL_HOST_VARIABLES, CephPools
 from stressor.access.inventory.variables import KNOWN_VARIABLES, describe_misspelling
 from stressor.access.inventory.workers_only import WORKERS_ONLY, validate_cluster_roles
 from stressor.base.common import userfile
-from stressor.base.model import HealthCheck, Host, Inventory, Role, Transport
+from stressor.base.model.hosts import HealthCheck, Host, Inventory, Role, Transport
 
 ROLES: Mapping[str, Role] = {
     "control_plane": Role.CONTROL_PLANE,

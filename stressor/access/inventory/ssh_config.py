@@ -31,7 +31,7 @@ from stressor.access.ssh.host_keys import parse_known_hosts
 from stressor.access.ssh.identities import KeyFile
 from stressor.base.common.addresses import is_ip_address
 from stressor.base.common.concurrency import Deadline
-from stressor.base.model import Route
+from stressor.base.model.hosts import Route
 
 RESOLUTION_TIMEOUT_S = 30.0
 """Total time for all hosts of one resolver."""

@@ -4,7 +4,8 @@ from collections.abc import Iterator, Sequence
 
 from stressor.access.config.yaml_loader import FileError
 from stressor.access.inventory.parse import InventoryGroups
-from stressor.base.model import API_ENDPOINT_SOURCE, Host, Role
+from stressor.base.model.hosts import Host, Role
+from stressor.base.model.signals import API_ENDPOINT_SOURCE
 
 WORKERS_ONLY = "stressor_workers_only"
 

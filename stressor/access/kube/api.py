@@ -79,7 +79,7 @@ from stressor.access.kube.transport import (
     raise_for_status,
 )
 from stressor.base.errors import KubeError, LockHeld
-from stressor.base.model import MetadataEntry
+from stressor.base.model.hosts import MetadataEntry
 
 MAX_CONCURRENT_REVIEWS = 4
 """Concurrent access reviews. Kept low because the cluster may be in use."""

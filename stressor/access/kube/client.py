@@ -33,7 +33,7 @@ from stressor.access.net.tls import create_verifying_context
 from stressor.base.common.concurrency import Deadline
 from stressor.base.common.units import format_number
 from stressor.base.errors import KubeError
-from stressor.base.model import MetadataEntry
+from stressor.base.model.hosts import MetadataEntry
 
 _WARNING = re.compile(r'299 \S+ "((?:[^"\\]|\\.)*)"')
 _CLIENT_LOCK = threading.Lock()

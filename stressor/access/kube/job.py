@@ -15,7 +15,8 @@ from typing import Any
 from stressor.access.kube import restart_rules
 from stressor.access.kube.images import select_pull_policy
 from stressor.base import wire
-from stressor.base.model import Step, Toleration
+from stressor.base.model.plans import Step
+from stressor.base.model.signals import Toleration
 
 MIB = 1024 * 1024
 PEER = "PEER"

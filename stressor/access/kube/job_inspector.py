@@ -6,9 +6,9 @@ from http import HTTPStatus
 
 from stressor.access.kube import pod_causes
 from stressor.access.kube.model import EventFacts, JobFacts, Kube, KubeRefused, PodFacts
-from stressor.base import model
 from stressor.base.common.clock import Clock
 from stressor.base.errors import KubeError
+from stressor.base.model.outcomes import PendingPod
 
 DEADLINE_S = 2.0
 LOOKUP_PERIOD_S = 1.9
@@ -28,10 +28,10 @@ class JobInspector:
     _events_forbidden: bool = field(default=False, init=False)
     _had_pods: set[str] = field(default_factory=set, init=False)
     _podless: set[str] = field(default_factory=set, init=False)
-    _looked_up: dict[str, model.PendingPod] = field(default_factory=dict, init=False)
-    _final: dict[str, model.PendingPod] = field(default_factory=dict, init=False)
+    _looked_up: dict[str, PendingPod] = field(default_factory=dict, init=False)
+    _final: dict[str, PendingPod] = field(default_factory=dict, init=False)
 
-    def diagnose_jobs(self, nodes: Mapping[str, str], pods: Sequence[PodFacts]) -> dict[str, model.PendingPod]:
+    def diagnose_jobs(self, nodes: Mapping[str, str], pods: Sequence[PodFacts]) -> dict[str, PendingPod]:
         """The cause for each Job in `nodes` (Job name to node) that has no started pod. A Job with
         several pods is blocked only if all of them are."""
         by_job: dict[str, list[PodFacts]] = {}
@@ -48,17 +48,17 @@ class JobInspector:
                 causes[job] = cause
         return {job: causes[job] for job in nodes if job in causes}
 
-    def diagnose_now(self, job: str, node: str, pods: Sequence[PodFacts]) -> model.PendingPod | None:
+    def diagnose_now(self, job: str, node: str, pods: Sequence[PodFacts]) -> PendingPod | None:
         """The cause for one Job that has had its time to create a pod, for callers that do not
         poll."""
         self._podless, self._lookup_s = {job}, None
         return self.diagnose_jobs({job: node}, pods).get(job)
 
-    def get_final_cause(self, job: str) -> model.PendingPod | None:
+    def get_final_cause(self, job: str) -> PendingPod | None:
         """Why Kubernetes ended the Job's pods before they ran; None if it did not."""
         return self._final.get(job)
 
-    def _diagnose_pods(self, job: str, node: str, pods: Sequence[PodFacts]) -> model.PendingPod | None:
+    def _diagnose_pods(self, job: str, node: str, pods: Sequence[PodFacts]) -> PendingPod | None:
         causes = [cause for pod in pods if (cause := pod_causes.diagnose_pod(node, pod))]
         if len(causes) < len(pods):
             return None
@@ -81,7 +81,7 @@ class JobInspector:
         except KubeError:
             self._looked_up = {}
 
-    def _look_up(self, podless: Mapping[str, str]) -> dict[str, model.PendingPod]:
+    def _look_up(self, podless: Mapping[str, str]) -> dict[str, PendingPod]:
         listed = self.kube.list_jobs(self.run, self.namespace, deadline_s=DEADLINE_S)
         jobs = [job for job in listed if job.name in podless]
         self.jobs_with_pods.update(job.name for job in jobs if job.has_pods)

@@ -4,7 +4,7 @@ import copy
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from stressor.base.model import MetadataEntry
+from stressor.base.model.hosts import MetadataEntry
 
 DEFAULT_ENTRIES = (
     MetadataEntry("Pod", "annotations", "cluster-autoscaler.kubernetes.io/safe-to-evict", "false"),

@@ -13,7 +13,7 @@ from typing import Any, Protocol
 
 from stressor.base import wire
 from stressor.base.errors import KubeError
-from stressor.base.model import Taint
+from stressor.base.model.hosts import Taint
 
 LOCK_NAMESPACE = "kube-system"
 OPENSHIFT_QUOTA_GROUP = "quota.openshift.io"

@@ -2,7 +2,7 @@
 
 from stressor.access.kube.model import Kube
 from stressor.access.kube.taints import build_tolerations
-from stressor.base.model import Toleration
+from stressor.base.model.signals import Toleration
 
 # The Jobs of `pull` and `drill` only sleep, but must reach every node that a phase might use. Each tolerates its
 # node's taints, except those for node conditions.

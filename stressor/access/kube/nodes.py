@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from typing import Protocol
 
 from stressor.access.kube.model import NodeFacts
-from stressor.base.model import Host, Role
+from stressor.base.model.hosts import Host, Role
 
 _PROVIDER_BY_MARKER = {
     "eks.amazonaws.com/": "EKS",

@@ -34,7 +34,7 @@ from stressor.access.kube.model import (
 from stressor.access.kube.pod_requests import sum_pod_requests
 from stressor.access.kube.restart_rules import list_restart_fields
 from stressor.base.common.units import parse_quantity
-from stressor.base.model import Taint
+from stressor.base.model.hosts import Taint
 
 ApiObject = Mapping[str, Any]
 

@@ -8,7 +8,7 @@ import re
 from collections.abc import Sequence
 
 from stressor.access.kube.model import JobFacts, PodFacts
-from stressor.base.model import PendingPod
+from stressor.base.model.outcomes import PendingPod
 
 FAILED_CREATE, TAINT_EVICTION = "FailedCreate", "TaintManagerEviction"
 """Reasons of events: on a Job whose pod was refused, and on a pod evicted by a NoExecute taint."""

@@ -11,7 +11,8 @@ from stressor.access.kube import taints
 from stressor.access.kube.model import NodeFacts
 from stressor.base.common.checks import Check, CheckFinding
 from stressor.base.common.phase_change import format_set_options
-from stressor.base.model import Host, Role, Step, Taint
+from stressor.base.model.hosts import Host, Role, Taint
+from stressor.base.model.plans import Step
 
 SCHEDULING_CHECK = "placement"
 _SCHEDULING = Check(SCHEDULING_CHECK)

@@ -2,7 +2,9 @@
 
 from collections.abc import Iterable, Sequence
 
-from stressor.base.model import Step, Taint, Toleration
+from stressor.base.model.hosts import Taint
+from stressor.base.model.plans import Step
+from stressor.base.model.signals import Toleration
 
 EFFECTS = ("NoSchedule", "PreferNoSchedule", "NoExecute")
 BLOCKING_EFFECTS = ("NoSchedule", "NoExecute")

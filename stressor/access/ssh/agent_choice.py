@@ -7,7 +7,7 @@ from stressor.access.ssh.base import SshError, UnreachableReason
 from stressor.access.ssh.identities import read_key_file
 from stressor.access.ssh.openssh_config import list_key_paths
 from stressor.base.common.concurrency import Deadline
-from stressor.base.model import Route
+from stressor.base.model.hosts import Route
 
 _ACCEPTED_SOCKETS: dict[Route, str] = {}
 """The agent that each hop accepted after rejecting the other. It is used first from then on, because sshd penalises

@@ -3,7 +3,7 @@
 import os
 
 from stressor.access.ssh.base import SshError, UnreachableReason, list_hops
-from stressor.base.model import Route, Transport
+from stressor.base.model.hosts import Route, Transport
 
 FALLBACK_REASONS = frozenset({UnreachableReason.AUTH, UnreachableReason.PROTOCOL, UnreachableReason.LOST})
 """Failures that OpenSSH may avoid: hardware keys, ciphers or key exchanges that paramiko lacks, and banner errors

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from stressor.base.common.addresses import is_ip_address
 from stressor.base.errors import ChannelClosed, RemoteError
-from stressor.base.model import Host, Route
+from stressor.base.model.hosts import Host, Route
 
 if TYPE_CHECKING:
     import socket

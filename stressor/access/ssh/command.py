@@ -13,7 +13,7 @@ from typing import Protocol, runtime_checkable
 from stressor.access.ssh.base import CommandOutcome, Completed, SshError, TimedOut, UnreachableReason
 from stressor.base.common.concurrency import Deadline
 from stressor.base.errors import ChannelClosed
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 
 OUTPUT_LIMIT_BYTES = 8 * 1024 * 1024
 """Limit per output stream. Further output is read and discarded so that the command can finish."""

@@ -28,7 +28,7 @@ from stressor.access.ssh.dialer import HandshakeLimiter
 from stressor.access.ssh.handshake_limit import HandshakeLimited, grant_slot_immediately
 from stressor.access.ssh.refusals import REFUSALS
 from stressor.base.common.concurrency import Deadline
-from stressor.base.model import Host, Route, Transport
+from stressor.base.model.hosts import Host, Route, Transport
 
 # Kills and guards choose and record their transport in `ssh.routing`. All other callers use this fallback, so that one
 # unsupported cipher does not end a test.

@@ -14,7 +14,7 @@ from stressor.access.ssh.base import SshError, UnreachableReason, list_hops
 from stressor.access.ssh.key_lifetime import parse_certificate_validity, parse_private_key_type
 from stressor.access.ssh.openssh_config import get_agent_variable, list_key_paths
 from stressor.base.common import userfile
-from stressor.base.model import Route
+from stressor.base.model.hosts import Route
 
 _MAX_KEY_BYTES = 64 * 1024
 _NO_PROMPT_ENV = {"SSH_ASKPASS": "false", "SSH_ASKPASS_REQUIRE": "never", "SHELL": "/bin/sh"}

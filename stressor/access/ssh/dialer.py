@@ -17,7 +17,7 @@ from stressor.access.ssh.base import Channel, Remote, TimedOut, Unreachable, Unr
 from stressor.access.ssh.handshake_limit import HandshakeLimited
 from stressor.access.ssh.routing import RouteCache, RouteCandidate, list_direct_routes
 from stressor.base.common.concurrency import ConcurrencyLimiter, Deadline
-from stressor.base.model import Host, Route
+from stressor.base.model.hosts import Host, Route
 
 MAX_HANDSHAKES = 32
 MAX_JUMP_HANDSHAKES = 8

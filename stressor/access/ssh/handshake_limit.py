@@ -5,7 +5,7 @@ from contextlib import AbstractContextManager, ExitStack, nullcontext
 
 from stressor.access.ssh.base import SshError, UnreachableReason
 from stressor.base.common.concurrency import Deadline
-from stressor.base.model import Route
+from stressor.base.model.hosts import Route
 
 HandshakeSlot = Callable[[Route, float], AbstractContextManager[object]]
 """Takes a route and a maximum wait. Entering raises TimeoutError if no slot is free in time. A normal exit reports a

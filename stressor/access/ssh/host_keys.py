@@ -23,7 +23,7 @@ from functools import lru_cache
 
 from stressor.access.ssh.base import SshError, UnreachableReason
 from stressor.base.common import userfile
-from stressor.base.model import Route
+from stressor.base.model.hosts import Route
 
 _MAX_BYTES = 64 * 2**20
 """Above the usual limit: a fleet's known_hosts file is large, and an abort depends on it."""

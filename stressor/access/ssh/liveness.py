@@ -22,7 +22,7 @@ from stressor.access.ssh.dialer import HandshakeLimiter
 from stressor.access.ssh.openssh import OpenSshRemote
 from stressor.access.ssh.tcp_probe import probe_ssh_banner, read_banner
 from stressor.base.errors import RemoteError
-from stressor.base.model import Host, Route
+from stressor.base.model.hosts import Host, Route
 
 SILENCE_S = 5.0
 """How long a host has to send its banner. Linux reports a missing neighbour as "no route" after 3 s."""

@@ -30,7 +30,7 @@ from stressor.access.ssh.process import (
     start_child,
 )
 from stressor.base.common.concurrency import Deadline
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 
 
 class LocalRemote(FileTransferMixin):

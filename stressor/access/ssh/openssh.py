@@ -58,7 +58,7 @@ from stressor.access.ssh.process import (
 )
 from stressor.base.common.concurrency import Deadline
 from stressor.base.common.framing import format_host_port
-from stressor.base.model import Host, Route
+from stressor.base.model.hosts import Host, Route
 
 Master = ControlMaster | SharedMaster
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from stressor.access.ssh.base import SshError, UnreachableReason, is_host_name, list_hops
 from stressor.access.ssh.host_keys import TrustedKeys
-from stressor.base.model import Route
+from stressor.base.model.hosts import Route
 
 TARGET_ALIAS = "stressor-target"
 

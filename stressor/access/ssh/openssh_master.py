@@ -28,7 +28,7 @@ from stressor.access.ssh.openssh_config import (
 from stressor.access.ssh.openssh_log import classify_log_error, find_proxy_message, reclassify_unknown_key
 from stressor.access.ssh.process import ChildProcess, kill_child
 from stressor.base.common.concurrency import Deadline
-from stressor.base.model import Route
+from stressor.base.model.hosts import Route
 
 STANDBY_VARIABLE = "_STRESSOR_STANDBY"
 """Set by a run for itself and its child processes. See `ssh.standby`."""

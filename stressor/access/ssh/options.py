@@ -14,7 +14,7 @@ from pathlib import Path
 from stressor.access.ssh.base import SshError, is_host_name, list_hops
 from stressor.base.common.addresses import is_ip_address, parse_ssh_destination
 from stressor.base.errors import ConfigError
-from stressor.base.model import Host, Route
+from stressor.base.model.hosts import Host, Route
 
 _DEFAULT_KEY_NAMES = ("id_ed25519", "id_ecdsa", "id_rsa")
 _MAX_KEY_BYTES = 64 * 1024

@@ -43,7 +43,7 @@ from stressor.access.ssh.paramiko_connection import (
 )
 from stressor.access.ssh.paramiko_keys import PrivateKeys, load_keys
 from stressor.base.common.concurrency import Deadline, DeadlineExceeded, TimedCall
-from stressor.base.model import Host, Route
+from stressor.base.model.hosts import Host, Route
 
 _RETRYABLE_REASONS = frozenset({UnreachableReason.LOST, UnreachableReason.SILENT})
 

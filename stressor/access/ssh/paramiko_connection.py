@@ -19,7 +19,7 @@ from stressor.access.ssh.credentials import describe_expired_certificate
 from stressor.access.ssh.host_keys import HostKey, TrustedKeys
 from stressor.access.ssh.paramiko_keys import PrivateKeys
 from stressor.base.common.concurrency import Deadline
-from stressor.base.model import Route
+from stressor.base.model.hosts import Route
 
 if TYPE_CHECKING:
     from _typeshed import ReadableBuffer

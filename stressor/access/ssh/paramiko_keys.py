@@ -12,7 +12,7 @@ from cryptography.exceptions import UnsupportedAlgorithm
 
 from stressor.access.ssh.base import SshError, UnreachableReason, list_hops
 from stressor.base.common import userfile
-from stressor.base.model import Route
+from stressor.base.model.hosts import Route
 
 PrivateKeys = Mapping[str, paramiko.PKey]
 _CERTIFICATE_SUFFIX = "-cert.pub"

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field, replace
 
 from stressor.access.ssh.base import SshError, UnreachableReason, list_hops
 from stressor.access.ssh.handshake_limit import HandshakeSlot
-from stressor.base.model import Route
+from stressor.base.model.hosts import Route
 
 MAX_REFUSALS = 2
 MEMORY_S = 60.0

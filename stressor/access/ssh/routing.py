@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 
 from stressor.access.ssh.backend_choice import FALLBACK_REASONS, needs_openssh, select_transport
 from stressor.access.ssh.base import UnreachableReason
-from stressor.base.model import Host, Route, Transport
+from stressor.base.model.hosts import Host, Route, Transport
 
 DETOUR_REASONS = frozenset(
     {

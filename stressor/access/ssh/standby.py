@@ -15,7 +15,7 @@ from stressor.access.ssh.base import SshError
 from stressor.access.ssh.dialer import MAX_JUMP_HANDSHAKES
 from stressor.access.ssh.openssh import OpenSshRemote
 from stressor.access.ssh.openssh_master import STANDBY_VARIABLE, SharedMaster, encode_shared_masters
-from stressor.base.model import Host, Route, Transport
+from stressor.base.model.hosts import Host, Route, Transport
 
 LOGIN_DEADLINE_S = 8.0
 """Equal to the deadline of a kill. A slower route would fail the abort route check."""

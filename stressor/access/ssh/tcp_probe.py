@@ -4,7 +4,7 @@ import socket
 import time
 
 from stressor.access.ssh.base import NO_ROUTE_ERRNOS, Stream, UnreachableReason, list_hops
-from stressor.base.model import Route
+from stressor.base.model.hosts import Route
 
 BANNER = b"SSH-"
 _LIMIT_BYTES = 8192

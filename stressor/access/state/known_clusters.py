@@ -15,7 +15,7 @@ from stressor.access.state.lifeline import (
     write_lifeline,
 )
 from stressor.base.errors import ConfigError
-from stressor.base.model import Inventory
+from stressor.base.model.hosts import Inventory
 
 
 def get_uid_path(state: Path, cluster: str) -> Path:

@@ -21,7 +21,7 @@ from stressor.base import wire
 from stressor.base.common.addresses import is_ip_address
 from stressor.base.common.fs import path_exists, write_atomically
 from stressor.base.errors import ConfigError
-from stressor.base.model import Host, Role, Route, Transport
+from stressor.base.model.hosts import Host, Role, Route, Transport
 
 SCHEMA = 2
 """Adds the route fields from ssh_config. A release that ignored them would connect to hosts in the wrong way."""

@@ -6,7 +6,7 @@ Removing stressor's own load, objects or lock is always allowed, because protect
 from collections.abc import Iterable
 
 from stressor.base.errors import Refused
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 
 
 def describe_protection(cluster: str, hosts: Iterable[Host]) -> tuple[str, ...]:

@@ -14,7 +14,7 @@ from stressor.base.common.framing import build_script_argv as build_script_argv
 from stressor.base.common.framing import join_scripts as join_scripts
 from stressor.base.common.framing import parse_facts as parse_facts
 from stressor.base.common.text import format_item, format_row
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 
 ALLOW_FORWARDING = "set AllowTcpForwarding local and DisableForwarding no"
 """The remedy if sshd forbids a tunnel. DisableForwarding, which CIS benchmarks set, overrides the other setting."""

@@ -3,7 +3,7 @@
 from dataclasses import fields, replace
 from typing import Any
 
-from stressor.base.model import Host, Inventory
+from stressor.base.model.hosts import Host, Inventory
 
 
 def strip_discovered(host: Host) -> Host:

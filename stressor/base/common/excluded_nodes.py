@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 
 from stressor.base.common.text import format_name_list
-from stressor.base.model import ExcludedNode, ExclusionReason
+from stressor.base.model.hosts import ExcludedNode, ExclusionReason
 
 _REASON_TEXTS = {
     ExclusionReason.OPERATOR: "--exclude-node",

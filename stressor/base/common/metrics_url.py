@@ -8,7 +8,7 @@ import ipaddress
 import re
 from urllib.parse import urlsplit
 
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 
 DEFAULT_URL = "http://127.0.0.1:2381/metrics"
 """Where kubeadm, RKE2 and k3s serve etcd's metrics."""

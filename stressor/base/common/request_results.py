@@ -7,7 +7,8 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from stressor.base import wire
-from stressor.base.model import Objective, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import Objective
 
 
 class RequestType(StrEnum):

@@ -8,7 +8,7 @@ from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.request_results import LatencyPoint, RequestSummary, RequestType
 from stressor.base.common.search_results import SearchSummary
 from stressor.base.common.soak_results import SoakStage, SoakSummary, TimelineEvent
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 
 MIN_READINGS_RATIO = 0.5
 """Of the expected readings. With fewer, the missing ones could change any median."""

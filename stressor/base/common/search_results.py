@@ -6,7 +6,7 @@ from enum import StrEnum
 
 from stressor.base import wire
 from stressor.base.common.request_results import RequestType
-from stressor.base.model import DEFAULT_OBJECTIVE, Objective, RampStopReason
+from stressor.base.model.plans import DEFAULT_OBJECTIVE, Objective, RampStopReason
 
 IDLE_LEVEL = -1
 

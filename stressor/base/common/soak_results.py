@@ -7,7 +7,7 @@ from itertools import pairwise
 
 from stressor.base import wire
 from stressor.base.common.request_results import RequestType, ServerRequests
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 
 MAX_START_SPREAD_S = 45.0
 """The controller waits this long for the load to appear on every node."""

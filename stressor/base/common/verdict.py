@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 
 from stressor.base.errors import ExitCode
-from stressor.base.model import LoadResult, OperatorStop, StopReason, Verdict
+from stressor.base.model.outcomes import LoadResult, OperatorStop, StopReason, Verdict
 
 _FAILURE_CODES = frozenset({ExitCode.FAILED, ExitCode.REGRESSION, ExitCode.BREACH})
 _SIGNAL_CODES = {StopReason.OPERATOR: ExitCode.INTERRUPTED, StopReason.TERMINATED: ExitCode.TERMINATED}

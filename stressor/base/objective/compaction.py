@@ -4,7 +4,8 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from operator import attrgetter
 
-from stressor.base.model import Objective, ProbeVerb, ProbeWindow
+from stressor.base.model.plans import Objective
+from stressor.base.model.signals import ProbeVerb, ProbeWindow
 from stressor.base.objective.misses import JOIN_GAP_S, ROUNDING_S, RequestBatch, group_into_batches
 from stressor.base.objective.windows import MAX_PAUSE_S, merge_counts
 

@@ -8,7 +8,8 @@ from functools import cache
 from typing import NamedTuple
 
 from stressor.base.common.request_results import MissPeriod, RequestType
-from stressor.base.model import Objective, ProbeVerb, ProbeWindow
+from stressor.base.model.plans import Objective
+from stressor.base.model.signals import ProbeVerb, ProbeWindow
 from stressor.base.stats.latency import count_by_bucket
 
 JOIN_GAP_S = 10.0

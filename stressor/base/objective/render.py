@@ -6,7 +6,8 @@ from operator import attrgetter
 from stressor.base.common.request_results import MissPeriod, RequestSummary, RequestType
 from stressor.base.common.text import format_name_list, format_timestamp
 from stressor.base.common.units import format_duration
-from stressor.base.model import Objective, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import Objective
 from stressor.base.objective.misses import OUTAGE_S
 
 SAME_TIME_S = 3.0

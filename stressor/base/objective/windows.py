@@ -8,7 +8,9 @@ from itertools import pairwise
 from operator import attrgetter
 
 from stressor.base.common.request_results import RequestType, ServerRequests
-from stressor.base.model import Objective, ProbeWindow, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import Objective
+from stressor.base.model.signals import ProbeWindow
 from stressor.base.objective.misses import ROUNDING_S, count_misses, get_request_type
 from stressor.base.stats.latency import GROWTH, SMALLEST_S
 

@@ -7,7 +7,7 @@ valid for one look only. It allows for requests that are slow together for as lo
 import math
 from collections.abc import Sequence
 
-from stressor.base.model import ProbeWindow
+from stressor.base.model.signals import ProbeWindow
 from stressor.base.stats.inference import compare_pairs, split_into_batches
 from stressor.base.stats.latency import GROWTH, RankedLatencies
 from stressor.base.stats.sequential import LatencyComparison, compare_latency, decide_interval

@@ -15,7 +15,7 @@ from statistics import median
 from typing import NamedTuple
 
 from stressor.base import wire
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.base.stats import edivisive
 from stressor.base.stats.edivisive import Segment, compute_p_value
 

@@ -6,7 +6,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable
 from itertools import accumulate
 
-from stressor.base.model import ProbeWindow
+from stressor.base.model.signals import ProbeWindow
 
 SMALLEST_S = 1e-4
 GROWTH = 1.02

@@ -14,7 +14,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
-from stressor.base.model import ProbeWindow
+from stressor.base.model.signals import ProbeWindow
 from stressor.base.stats.inference import ALPHA
 from stressor.base.stats.knee import SLO_RATIO
 from stressor.base.stats.latency import GROWTH, RankedLatencies

@@ -10,7 +10,9 @@ from dataclasses import dataclass
 from stressor.base import wire
 from stressor.base.common.results import PhaseResult, SoakPart
 from stressor.base.common.verdict import merge_verdicts
-from stressor.base.model import DeferredPhase, ExcludedNode, Phase, Plan, Suite, UnmeasuredPhase, Verdict
+from stressor.base.model.hosts import ExcludedNode
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import DeferredPhase, Phase, Plan, Suite, UnmeasuredPhase
 from stressor.engine.controller.effects import SkipPhase
 
 _VERDICT_TEXT = {Verdict.UNKNOWN: "was not valid", Verdict.FAIL: "failed"}

@@ -4,7 +4,9 @@ from dataclasses import dataclass
 
 from stressor.base import wire
 from stressor.base.common.search_results import SearchTrial, TrialPurpose
-from stressor.base.model import Breach, RampStop, Step, StopReason
+from stressor.base.model.outcomes import StopReason
+from stressor.base.model.plans import RampStop, Step
+from stressor.base.model.signals import Breach
 
 
 @wire.names(tag="ArmGuards")

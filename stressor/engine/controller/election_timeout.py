@@ -7,7 +7,9 @@ timeout, or by the host's `stressor_election_timeout`, which applies as written.
 from collections.abc import Iterable
 from dataclasses import replace
 
-from stressor.base.model import Gate, Host, Plan, Trip, TripLimit
+from stressor.base.model.hosts import Host
+from stressor.base.model.plans import Plan
+from stressor.base.model.signals import Gate, Trip, TripLimit
 
 DEFAULT_TIMEOUT_S = 1.0
 """etcd's default. A member whose timeout is unknown gets no more than this (I11)."""

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from stressor.base.common.metrics_url import DEFAULT_URL, find_metrics_problem, is_tls_url
-from stressor.base.model import Host, Inventory, Role
+from stressor.base.model.hosts import Host, Inventory, Role
 from stressor.engine.controller.quorum import list_etcd_hosts
 
 

@@ -9,7 +9,8 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from stressor.base import wire
-from stressor.base.model import HostProof, LoadResult, PendingPod, ProbeWindow, Sample, StopReason, Verdict
+from stressor.base.model.outcomes import HostProof, LoadResult, PendingPod, StopReason, Verdict
+from stressor.base.model.signals import ProbeWindow, Sample
 
 
 @wire.names(tag="Tick")

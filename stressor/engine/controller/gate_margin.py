@@ -15,7 +15,8 @@ from statistics import median
 
 from stressor.base.common.signal_titles import SIGNAL_TITLES
 from stressor.base.common.text import format_signal_value
-from stressor.base.model import HEALTH_SIGNAL, Comparison, Gate, GateAction, Plan, Sample, Step, Trip
+from stressor.base.model.plans import Plan, Step
+from stressor.base.model.signals import HEALTH_SIGNAL, Comparison, Gate, GateAction, Sample, Trip
 from stressor.engine.controller.election_timeout import compute_slow_fsync_s
 from stressor.engine.controller.persistent import MonitorSet, PersistentMap
 from stressor.engine.controller.thresholds import (

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from stressor.base.model import HEALTH_GATE, HEALTH_SIGNAL, Breach, Sample
+from stressor.base.model.signals import HEALTH_GATE, HEALTH_SIGNAL, Breach, Sample
 from stressor.engine.controller.state import LOAD_STAGES, RunState
 from stressor.engine.controller.thresholds import get_last_valid_s
 

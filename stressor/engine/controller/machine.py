@@ -12,7 +12,9 @@ from dataclasses import replace
 from typing import assert_never
 
 from stressor.base.common.verdict import merge_load_result
-from stressor.base.model import GateAction, Plan, Sample, StopReason
+from stressor.base.model.outcomes import StopReason
+from stressor.base.model.plans import Plan
+from stressor.base.model.signals import GateAction, Sample
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller import (

@@ -5,7 +5,7 @@ The load's own result cannot show that: the victim may be another team's pod.
 
 from dataclasses import dataclass, replace
 
-from stressor.base.model import RampStop, RampStopReason
+from stressor.base.model.plans import RampStop, RampStopReason
 from stressor.engine.controller import events as ev
 
 MEMORY_CHECK_WAIT_S = 20.0

@@ -7,7 +7,8 @@ only in the baseline and in cool-downs, when no load exists, and never after a s
 
 from dataclasses import replace
 
-from stressor.base.model import RampStop, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import RampStop
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller.capacity import search as capacity_search
 from stressor.engine.controller.capacity.evidence import is_memory_check_due, is_probe_data_due, needs_memory_check

@@ -3,7 +3,8 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from stressor.base.model import Objective, ProbeWindow
+from stressor.base.model.plans import Objective
+from stressor.base.model.signals import ProbeWindow
 from stressor.base.objective.misses import OUTAGE_S, count_misses, find_miss_periods, select_outages
 
 _HISTORY_S = 3 * OUTAGE_S

@@ -7,7 +7,7 @@ checked by the code of that kind.
 from collections.abc import Iterable
 from dataclasses import replace
 
-from stressor.base.model import Step
+from stressor.base.model.plans import Step
 from stressor.engine.controller.traits import TraitsByKind
 
 _SEPARATOR = "/"

@@ -6,7 +6,7 @@ has seen the step's load, the API has listed the pods with a mark, or the Job ne
 
 from dataclasses import replace
 
-from stressor.base.model import Step
+from stressor.base.model.plans import Step
 from stressor.engine.controller import events as ev
 from stressor.engine.controller import rate_limit
 from stressor.engine.controller.events import PodFinding

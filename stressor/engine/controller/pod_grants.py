@@ -7,7 +7,7 @@ of its grant, however long its creation takes. So the controller knows it withou
 import math
 from dataclasses import replace
 
-from stressor.base.model import Step
+from stressor.base.model.plans import Step
 from stressor.engine.controller.effects import GrantRequests
 from stressor.engine.controller.parts import find_fill_part, find_paced_part
 from stressor.engine.controller.pod_schedule import PodSchedule

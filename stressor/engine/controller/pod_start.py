@@ -7,8 +7,7 @@ other limits apply (`controller.machine.APPEARING_LIMIT_S`).
 from collections.abc import Sequence
 from dataclasses import replace
 
-from stressor.base import model
-from stressor.base.model import StopReason
+from stressor.base.model.outcomes import PendingPod, StopReason
 from stressor.engine.controller import events as ev
 from stressor.engine.controller import pod_coverage
 from stressor.engine.controller.state import RunState, Stage
@@ -44,7 +43,7 @@ def handle_pending_pods(state: RunState, event: ev.PodsPending) -> Decision:
     return stop_run(state, event.at_s, StopReason.START_FAILED, describe_blocked_pods(blocked))
 
 
-def describe_blocked_pods(pods: Sequence[model.PendingPod]) -> str:
+def describe_blocked_pods(pods: Sequence[PendingPod]) -> str:
     """The first pod's cause and remedy in full, and the reason for each of the others."""
     first, *others = pods
     also = ", ".join(f"{pod.node} ({pod.reason})" for pod in others)
@@ -52,7 +51,7 @@ def describe_blocked_pods(pods: Sequence[model.PendingPod]) -> str:
     return f"{text}. Also blocked: {also}" if also else text
 
 
-def describe_cause(pod: model.PendingPod) -> str:
+def describe_cause(pod: PendingPod) -> str:
     """Kubernetes' reason and message, then the remedy."""
     cause = ": ".join(filter(None, (pod.reason, pod.message.rstrip("."))))
     return f"{cause}. To fix: {pod.remedy}" if pod.remedy else cause

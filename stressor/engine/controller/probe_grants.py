@@ -3,7 +3,7 @@
 from dataclasses import replace
 from itertools import pairwise
 
-from stressor.base.model import DEFAULT_OBJECTIVE, SEARCH_PROBE_PER_S, Plan
+from stressor.base.model.plans import DEFAULT_OBJECTIVE, SEARCH_PROBE_PER_S, Plan
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.capacity.step_state import compute_probe_wait_s

@@ -6,7 +6,7 @@ The controller, `stressor abort` and the report all use this rule.
 
 from dataclasses import dataclass
 
-from stressor.base.model import HostProof, HostState
+from stressor.base.model.outcomes import HostProof, HostState
 
 ROUNDING_S = 0.01
 """Hosts report times in hundredths of a second."""

@@ -7,7 +7,7 @@ to have run, no proof counts before its start deadline.
 from dataclasses import replace
 
 from stressor.base.common.verdict import merge_verdicts
-from stressor.base.model import PROVEN, HostProof, StopReason, Verdict
+from stressor.base.model.outcomes import PROVEN, HostProof, StopReason, Verdict
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.dependencies import skip_blocked_phases

@@ -8,7 +8,8 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from stressor.base.common.discovered import strip_discovered
-from stressor.base.model import Host, Inventory, Role, Sample
+from stressor.base.model.hosts import Host, Inventory, Role
+from stressor.base.model.signals import Sample
 from stressor.engine.controller.thresholds import STALE_PERIODS
 
 HAS_LEADER_SIGNAL = "etcd_has_leader"

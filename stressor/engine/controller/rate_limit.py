@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from types import MappingProxyType
 
-from stressor.base.model import ApiVerb, ParamValue, Step
+from stressor.base.model.plans import ApiVerb, ParamValue, Step
 from stressor.engine.controller.effects import GrantRequests
 from stressor.engine.controller.parts import list_part_steps
 from stressor.engine.controller.state import RunState, Stage

@@ -11,22 +11,15 @@ from types import MappingProxyType
 
 from stressor.base.common.search_results import TrialPurpose
 from stressor.base.common.units import format_number
-from stressor.base.model import (
+from stressor.base.model.hosts import Host, Inventory, Role
+from stressor.base.model.plans import ParamValue, Phase, Plan, Ramp, Step, Suite
+from stressor.base.model.signals import (
     API_ENDPOINT_SOURCE,
     HEALTH_GATE,
     Gate,
     GateAction,
-    Host,
-    Inventory,
-    ParamValue,
-    Phase,
-    Plan,
-    Ramp,
-    Role,
     SignalSpec,
     SignalSubject,
-    Step,
-    Suite,
     TripLimit,
 )
 from stressor.engine.controller.arms import order_arms

@@ -4,7 +4,8 @@ import math
 from collections.abc import Iterable
 from dataclasses import replace
 
-from stressor.base.model import Breach, GateAction, Plan
+from stressor.base.model.plans import Plan
+from stressor.base.model.signals import Breach, GateAction
 from stressor.engine.controller.effects import RecordSilence as Gap
 from stressor.engine.controller.state import RunState, Stage
 from stressor.engine.controller.thresholds import GateMonitor, GateState, detect_breach, evaluate_gate, get_last_valid_s

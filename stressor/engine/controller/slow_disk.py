@@ -3,7 +3,7 @@
 from statistics import median
 
 from stressor.base.common.units import format_duration
-from stressor.base.model import Breach, Comparison
+from stressor.base.model.signals import Breach, Comparison
 from stressor.engine.controller.gate_margin import IdleValues
 from stressor.engine.controller.quorum import WAL_FSYNC_SIGNAL
 

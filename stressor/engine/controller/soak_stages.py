@@ -7,7 +7,7 @@ timely PASS ends the phase (I11).
 from dataclasses import replace
 
 from stressor.base.common.verdict import merge_verdicts
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.dependencies import skip_current_phase

@@ -3,7 +3,8 @@
 from dataclasses import replace
 from itertools import takewhile
 
-from stressor.base.model import ParamValue, Ramp, Step, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import ParamValue, Ramp, Step
 from stressor.engine.controller.state import RunState
 
 

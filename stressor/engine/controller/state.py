@@ -6,7 +6,9 @@ from enum import StrEnum
 from functools import partial
 
 from stressor.base.common.search_results import SearchTrial
-from stressor.base.model import PROVEN, Gate, HostProof, LoadResult, PendingPod, Plan, Sample, Step, StopReason, Verdict
+from stressor.base.model.outcomes import PROVEN, HostProof, LoadResult, PendingPod, StopReason, Verdict
+from stressor.base.model.plans import Plan, Step
+from stressor.base.model.signals import Gate, Sample
 from stressor.engine.controller.capacity.state import CapacityState
 from stressor.engine.controller.capacity.step_state import SearchState
 from stressor.engine.controller.effects import RecordSilence

@@ -6,7 +6,7 @@ Without one, it takes the stop path, as does every breach during this stage.
 
 from dataclasses import replace
 
-from stressor.base.model import HostProof, StopReason, Verdict
+from stressor.base.model.outcomes import HostProof, StopReason, Verdict
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import pod_grants, proving, rate_limit
 from stressor.engine.controller.state import RunState, Stage

@@ -15,7 +15,8 @@ from stressor.base.common.verdict import (
     verdict_to_exit_code,
 )
 from stressor.base.errors import ExitCode
-from stressor.base.model import PROVEN, Breach, HostProof, StopReason, Verdict
+from stressor.base.model.outcomes import PROVEN, HostProof, StopReason, Verdict
+from stressor.base.model.signals import Breach
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller import health_checks, pod_coverage, silence

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from enum import StrEnum
 
-from stressor.base.model import Breach, Comparison, Gate, Sample
+from stressor.base.model.signals import Breach, Comparison, Gate, Sample
 from stressor.engine.controller.persistent import MonitorSet
 
 STALE_PERIODS = 3.0

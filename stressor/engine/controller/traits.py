@@ -8,7 +8,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
-from stressor.base.model import LoadResult, Plan, Step
+from stressor.base.model.outcomes import LoadResult
+from stressor.base.model.plans import Plan, Step
 from stressor.engine.controller.pod_schedule import PodSchedule
 
 

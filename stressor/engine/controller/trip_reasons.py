@@ -2,7 +2,7 @@
 
 from types import MappingProxyType
 
-from stressor.base.model import RECOVERY_KILL_REASON
+from stressor.base.model.outcomes import RECOVERY_KILL_REASON
 
 _LIMIT_TRIP_TEXT = MappingProxyType(
     {

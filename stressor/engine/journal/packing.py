@@ -12,7 +12,7 @@ from typing import Any
 
 from stressor.base import wire
 from stressor.base.errors import JournalError
-from stressor.base.model import ProbeWindow, Sample
+from stressor.base.model.signals import ProbeWindow, Sample
 from stressor.engine.journal.records import REPEATED_KINDS, STEADY_AFTER_S, SUBJECT_KEYS, RecordKind
 from stressor.engine.journal.sections import add_summary_trailer
 from stressor.engine.journal.summarizing import SoakHold, WindowSummary

@@ -13,7 +13,8 @@ from itertools import chain
 from statistics import median
 from typing import Any
 
-from stressor.base.model import Plan, ProbeWindow, Step
+from stressor.base.model.plans import Plan, Step
+from stressor.base.model.signals import ProbeWindow
 from stressor.base.objective.compaction import compact_windows
 from stressor.base.objective.windows import WINDOW_S
 from stressor.engine.journal.records import RecordKind

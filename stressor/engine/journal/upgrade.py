@@ -10,7 +10,7 @@ from dataclasses import replace
 from typing import Any
 
 from stressor.base.errors import ExitCode
-from stressor.base.model import Termination
+from stressor.base.model.outcomes import Termination
 from stressor.engine.journal.records import JournalRecord, RecordKind
 
 _FIRST_RELEASE = ("0.1.0", 1)

@@ -4,7 +4,7 @@ No response from /readyz means unknown rather than unready, because the network 
 fires its gate anyway.
 """
 
-from stressor.base.model import Sample, SignalSpec, SignalSubject
+from stressor.base.model.signals import Sample, SignalSpec, SignalSubject
 
 READYZ_PERIOD_S = 2.0
 """Twice the 1 s polling interval, because a response may use its whole 1 s deadline and three slow ones may only mean a

@@ -20,7 +20,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from stressor.base.model import Sample, SignalSpec, SignalSubject
+from stressor.base.model.signals import Sample, SignalSpec, SignalSubject
 from stressor.base.stats import histogram
 from stressor.base.stats.histogram import Histogram, HistogramWindow
 from stressor.engine.signals import etcd

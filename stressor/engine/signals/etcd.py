@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from stressor.base.model import Sample, SignalSpec, SignalSubject
+from stressor.base.model.signals import Sample, SignalSpec, SignalSubject
 from stressor.base.stats import histogram
 from stressor.base.stats.histogram import Histogram, HistogramWindow
 from stressor.engine.signals.unknown import build_unknown_samples

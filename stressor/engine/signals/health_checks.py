@@ -1,6 +1,6 @@
 """The signals of the operator's health checks. `health_reader` samples them."""
 
-from stressor.base.model import HEALTH_SIGNAL, SignalSpec, SignalSubject
+from stressor.base.model.signals import HEALTH_SIGNAL, SignalSpec, SignalSubject
 
 STATUS_SIGNAL, LATENCY_SIGNAL = "health_check_status", "health_check_latency_s"
 PERIOD_S = 2.0

@@ -12,7 +12,8 @@ from stressor.access.net.client import NoResponseError, WebClient, create_trust_
 from stressor.access.net.http import is_visible_ascii
 from stressor.base.common.concurrency import Deadline
 from stressor.base.errors import RemoteError
-from stressor.base.model import HEALTH_SIGNAL, HealthCheck, Sample
+from stressor.base.model.hosts import HealthCheck
+from stressor.base.model.signals import HEALTH_SIGNAL, Sample
 from stressor.engine.signals.health_checks import HEALTH_SIGNALS, LATENCY_SIGNAL, STATUS_SIGNAL
 from stressor.engine.signals.unknown import build_unknown_samples
 

@@ -6,7 +6,7 @@ s, but `total` on every read.
 
 from dataclasses import dataclass
 
-from stressor.base.model import Sample, SignalSpec, SignalSubject
+from stressor.base.model.signals import Sample, SignalSpec, SignalSubject
 
 PSI_SIGNALS = (
     SignalSpec("psi_cpu_some_ratio", SignalSubject.HOST, 1.0, "share of time in which a task waited for a CPU"),

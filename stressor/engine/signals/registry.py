@@ -5,7 +5,8 @@ Each signal source has one parser module in this package and one folder of recor
 
 from dataclasses import replace
 
-from stressor.base.model import SignalSpec, Suite
+from stressor.base.model.plans import Suite
+from stressor.base.model.signals import SignalSpec
 from stressor.engine.signals import apiserver, apiserver_metrics, etcd, health_checks, psi
 
 SIGNALS: tuple[SignalSpec, ...] = (

@@ -14,7 +14,8 @@ from stressor.access.ssh.connect import connect_with_fallback
 from stressor.base.common.clock import Clock
 from stressor.base.common.metrics_url import find_metrics_problem
 from stressor.base.errors import RemoteError, StressorError
-from stressor.base.model import Host, Sample
+from stressor.base.model.hosts import Host
+from stressor.base.model.signals import Sample
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.events import EventQueue
 from stressor.engine.signals import apiserver, apiserver_metrics, etcd

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from stressor.base.model import Sample, SignalSpec
+from stressor.base.model.signals import Sample, SignalSpec
 
 
 def build_unknown_samples(specs: Iterable[SignalSpec], source: str, at_s: float, detail: str) -> tuple[Sample, ...]:

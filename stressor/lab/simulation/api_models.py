@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from statistics import NormalDist
 
-from stressor.base.model import DEFAULT_OBJECTIVE
+from stressor.base.model.plans import DEFAULT_OBJECTIVE
 
 IDLE_MEDIAN_S = 0.015
 SIGMA = 0.5

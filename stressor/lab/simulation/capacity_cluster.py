@@ -5,7 +5,9 @@ import random
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from stressor.base.model import DEFAULT_OBJECTIVE, LoadResult, ProbeVerb, ProbeWindow, Step, Verdict
+from stressor.base.model.outcomes import LoadResult, Verdict
+from stressor.base.model.plans import DEFAULT_OBJECTIVE, Step
+from stressor.base.model.signals import ProbeVerb, ProbeWindow
 from stressor.base.stats.latency import count_by_bucket
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev

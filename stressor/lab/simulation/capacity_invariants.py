@@ -7,7 +7,9 @@ from dataclasses import dataclass, field
 
 from stressor.base.common.search_results import SearchTrial, TrialOutcome, TrialPurpose
 from stressor.base.errors import ExitCode
-from stressor.base.model import Plan, ProbeVerb, ProbeWindow, Ramp, Step, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import Plan, Ramp, Step
+from stressor.base.model.signals import ProbeVerb, ProbeWindow
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 

@@ -3,18 +3,9 @@
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 
-from stressor.base.model import (
-    DEFAULT_OBJECTIVE,
-    Host,
-    Inventory,
-    Phase,
-    Plan,
-    RampRange,
-    Role,
-    SignalSpec,
-    SignalSubject,
-    Suite,
-)
+from stressor.base.model.hosts import Host, Inventory, Role
+from stressor.base.model.plans import DEFAULT_OBJECTIVE, Phase, Plan, RampRange, Suite
+from stressor.base.model.signals import SignalSpec, SignalSubject
 from stressor.engine.controller import schedule
 from stressor.engine.controller.gate_margin import READY_SIGNAL
 from stressor.engine.signals.registry import SIGNALS

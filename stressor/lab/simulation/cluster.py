@@ -12,9 +12,10 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import partial
 
-from stressor.base import model
 from stressor.base.errors import ExitCode
-from stressor.base.model import HostProof, HostState, LoadResult, Plan, Sample, Step, StopReason, Survivor, Verdict
+from stressor.base.model.outcomes import HostProof, HostState, LoadResult, PendingPod, StopReason, Survivor, Verdict
+from stressor.base.model.plans import Plan, Step
+from stressor.base.model.signals import Sample
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.machine import handle_event, start_run
@@ -232,7 +233,7 @@ def block_pod(step: int, node: str, at_s: float, rng: random.Random) -> tuple[in
     """A pod that is unschedulable from `at_s` on: for how many seconds, and each poll's report. The
     block may end within the grace period, after the run was stopped, or too late for any load."""
     blocked_s = rng.choice((rng.randint(1, 9), rng.randint(12, 55), 90))
-    pod = model.PendingPod(node, "Unschedulable", "untolerated taint", "tolerate it", blocked=True)
+    pod = PendingPod(node, "Unschedulable", "untolerated taint", "tolerate it", blocked=True)
     reports = [ev.PodsPending(at_s + second, step, (pod,)) for second in range(blocked_s)]
     return blocked_s, [*reports, ev.PodsPending(at_s + blocked_s, step, ())]
 

@@ -8,7 +8,8 @@ import random
 from collections.abc import Iterator
 from dataclasses import replace
 
-from stressor.base.model import Host, Inventory, Phase, Plan, Role, Suite
+from stressor.base.model.hosts import Host, Inventory, Role
+from stressor.base.model.plans import Phase, Plan, Suite
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller import schedule

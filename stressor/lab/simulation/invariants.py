@@ -9,7 +9,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 from stressor.base.errors import ExitCode
-from stressor.base.model import Comparison, Gate, GateAction, HostProof, HostState, Plan, Sample, Step
+from stressor.base.model.outcomes import HostProof, HostState
+from stressor.base.model.plans import Plan, Step
+from stressor.base.model.signals import Comparison, Gate, GateAction, Sample
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.traits import LoadOrigin, TraitsByKind

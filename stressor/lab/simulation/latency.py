@@ -5,7 +5,8 @@ import random
 from dataclasses import dataclass
 
 from stressor.base.common.units import try_parse_percent
-from stressor.base.model import ProbeVerb, ProbeWindow, Step
+from stressor.base.model.plans import Step
+from stressor.base.model.signals import ProbeVerb, ProbeWindow
 from stressor.base.stats.latency import count_by_bucket
 
 _SHARE_AND_COST = {ProbeVerb.WRITE: (0.6, 1.0), ProbeVerb.GET: (0.3, 0.3), ProbeVerb.LIST: (0.1, 0.5)}

@@ -4,7 +4,7 @@ import math
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from stressor.base.model import Plan
+from stressor.base.model.plans import Plan
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 

@@ -2,12 +2,8 @@
 
 from dataclasses import replace
 
-from stressor.base.model import (
-    Comparison,
-    Gate,
-    Plan,
-    Step,
-)
+from stressor.base.model.plans import Plan, Step
+from stressor.base.model.signals import Comparison, Gate
 
 FSYNC_GATE = Gate("fsync_p99_s", Comparison.ABOVE, 0.1)
 HOSTS = ("cp", "n1", "n2")

@@ -3,7 +3,9 @@
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 
-from stressor.base.model import Comparison, GateAction, Plan, Sample, Step, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import Plan, Step
+from stressor.base.model.signals import Comparison, GateAction, Sample
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.lab.simulation.capacity_invariants import MAX_IN_FLIGHT, CapacityChecker

@@ -17,7 +17,7 @@ from stressor.base.common.process import handle_signals, print_stderr
 from stressor.base.common.startup import announce_startup
 from stressor.base.common.text import RULE, escape_unprintable, format_row, render_json_document
 from stressor.base.errors import ConfigError, ExitCode, Refused
-from stressor.base.model import ExcludedNode
+from stressor.base.model.hosts import ExcludedNode
 from stressor.load.image.builder import BUILDERS, VEGETA_SUFFIX, find_local_base, select_builder
 from stressor.load.image.model import DEFAULT_RATE_BYTES, LoadResult, LoadStatus
 from stressor.load.image.parse import MIB

@@ -8,7 +8,8 @@ from contextlib import contextmanager, suppress
 from stressor.base.common.clock import BootClock, Clock
 from stressor.base.common.units import format_number
 from stressor.base.errors import ExitCode, Refused, StressorError
-from stressor.base.model import Breach, Gate, Host, Inventory
+from stressor.base.model.hosts import Host, Inventory
+from stressor.base.model.signals import Breach, Gate
 from stressor.engine.controller.election_timeout import compute_slow_fsync_s, resolve_member_timeout_s
 from stressor.engine.controller.etcd_coverage import list_coverage_gaps
 from stressor.engine.controller.events import EventQueue, SampleTaken

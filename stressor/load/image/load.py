@@ -13,7 +13,7 @@ from stressor.access.kube.images import normalize_image_name
 from stressor.access.kube.model import Kube, NodeFacts
 from stressor.access.ssh.connect import connect_with_fallback
 from stressor.base.errors import Refused
-from stressor.base.model import Inventory
+from stressor.base.model.hosts import Inventory
 from stressor.load.image.archive import ArchiveError, ImageArchive, verify_image_file
 from stressor.load.image.build import build_if_needed, export_checked_image, require_tagged_name
 from stressor.load.image.builder import select_builder

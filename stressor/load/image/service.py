@@ -11,7 +11,8 @@ from stressor.access.kube.nodes import match_nodes
 from stressor.access.state.protection import refuse_protected
 from stressor.base.common.excluded_nodes import describe_excluded_nodes
 from stressor.base.errors import Refused
-from stressor.base.model import ExcludedNode, ExclusionReason, Inventory, Plan, Role
+from stressor.base.model.hosts import ExcludedNode, ExclusionReason, Inventory, Role
+from stressor.base.model.plans import Plan
 from stressor.load.image.load import ImageLoader, query_runtimes
 from stressor.load.image.model import ImageError, RuntimeState
 from stressor.load.image.pull.service import pull_missing_image

@@ -26,7 +26,7 @@ from stressor.access.inventory.parse import InventoryGroups, InventoryVariable
 from stressor.access.inventory.route_settings import SSH_CONFIG_WORDS
 from stressor.access.inventory.routes import ALL_HOST_VARIABLES, CephPools, ProxyArguments
 from stressor.base.errors import ConfigError
-from stressor.base.model import Role
+from stressor.base.model.hosts import Role
 from stressor.load.init.hosts import HostEntry
 from stressor.load.init.jump_hosts import JumpConverter, find_copy_problem
 

@@ -9,7 +9,7 @@ from stressor.base.common.addresses import is_ip_address, parse_ssh_destination
 from stressor.base.common.bystanders import REASON_PLACEHOLDER
 from stressor.base.common.text import escape_unprintable
 from stressor.base.errors import ConfigError
-from stressor.base.model import Role
+from stressor.base.model.hosts import Role
 from stressor.load.init.hosts import HostEntry, validate_host_name
 
 HOST_SYNTAX = "[NAME=][USER@]HOST[:PORT]"

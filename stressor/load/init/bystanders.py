@@ -14,7 +14,7 @@ from stressor.access.inventory.ssh_client import ResolutionError
 from stressor.access.kube.model import NodeFacts
 from stressor.base.common.text import escape_unprintable
 from stressor.base.errors import ConfigError
-from stressor.base.model import Role
+from stressor.base.model.hosts import Role
 from stressor.load.init.answer import BystanderAnswer
 from stressor.load.init.destinations import DestinationResolver
 from stressor.load.init.hosts import HostEntry

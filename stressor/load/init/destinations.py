@@ -14,7 +14,7 @@ from stressor.access.inventory.ssh_config import RouteResolver
 from stressor.access.ssh.base import SshError
 from stressor.access.ssh.host_keys import require_trusted_keys
 from stressor.base.common.addresses import is_ip_address
-from stressor.base.model import Route
+from stressor.base.model.hosts import Route
 from stressor.load.init.hosts import HostEntry
 from stressor.load.init.matching import DraftHost, KnownHostsFile, add_known_host_key
 

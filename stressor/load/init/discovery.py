@@ -16,7 +16,7 @@ from stressor.access.kube.model import Kube, KubeLogin, NodeFacts
 from stressor.access.state.lifeline import get_state_dir
 from stressor.base.common import userfile
 from stressor.base.errors import ConfigError, KubeError
-from stressor.base.model import Inventory
+from stressor.base.model.hosts import Inventory
 from stressor.load.init.adoption import GroupOverrides, import_ansible_inventory
 from stressor.load.init.distros import API_PORT, detect_unsupported_distro
 from stressor.load.init.hosts import HostEntry, describe_ambiguous_users, describe_host_format, parse_hosts

@@ -13,7 +13,7 @@ from types import MappingProxyType
 from stressor.access.kube.model import NodeFacts
 from stressor.access.kube.nodes import is_windows_node
 from stressor.base.common.metrics_url import DEFAULT_URL
-from stressor.safety.etcd.model import Distro
+from stressor.safety.etcd.model.readings import Distro
 
 API_PORT = 6443
 """The default kube-apiserver port of kubeadm, RKE2 and k3s."""

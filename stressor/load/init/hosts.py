@@ -21,7 +21,7 @@ from stressor.access.inventory.outline import MAX_HOSTS
 from stressor.access.inventory.parse import describe_unsafe_name, has_port, is_range
 from stressor.access.inventory.schema import ROLES
 from stressor.base.common.addresses import SshDestination, is_ip_address, parse_ssh_destination
-from stressor.base.model import Role
+from stressor.base.model.hosts import Role
 from stressor.load.init.host_formats import convert_host_lines
 
 _TOKEN = re.compile(r"""(?:[^\s"']|"[^"]*"|'[^']*')+""")

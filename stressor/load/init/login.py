@@ -13,7 +13,7 @@ from stressor.access.ssh.start_advice import PENALTY_ADVICE, describe_start_fail
 from stressor.base.common.checks import ALLOW_FORWARDING
 from stressor.base.common.concurrency import Deadline
 from stressor.base.common.framing import ScriptFacts, build_script_argv, parse_facts, parse_unsigned_int
-from stressor.base.model import Host, Transport
+from stressor.base.model.hosts import Host, Transport
 from stressor.load.init.matching import DraftHost
 from stressor.safety.discovery.collector import DISCOVERY_DEADLINE_S, discover_host
 from stressor.safety.discovery.model import HostDiscovery

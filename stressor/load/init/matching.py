@@ -18,11 +18,11 @@ from stressor.access.kube.taints import find_blocking_taints
 from stressor.access.ssh.host_keys import TrustedKeys, parse_known_hosts
 from stressor.base.common.addresses import is_ip_address
 from stressor.base.errors import ConfigError
-from stressor.base.model import Role, Route, Transport
+from stressor.base.model.hosts import Role, Route, Transport
 from stressor.load.init.control_plane import decide_workers_only
 from stressor.load.init.hosts import HostEntry, validate_host_name
 from stressor.load.init.providers import UnsupportedPlatform, detect_unsupported_platform, find_instance_id
-from stressor.safety.etcd.model import Distro
+from stressor.safety.etcd.model.readings import Distro
 
 _API_ORIGIN = "the API's nodes"
 _EMBEDDED_ETCD_DISTROS = (Distro.RKE2, Distro.K3S)

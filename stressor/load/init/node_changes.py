@@ -12,7 +12,7 @@ from stressor.access.inventory.route_settings import list_unresolved_names
 from stressor.access.kube.model import NodeFacts
 from stressor.access.kube.nodes import has_node_role, match_nodes
 from stressor.base.common.addresses import is_ip_address
-from stressor.base.model import Host, Role
+from stressor.base.model.hosts import Host, Role
 from stressor.load.init.matching import describe_unsupported_node
 from stressor.load.init.providers import detect_unsupported_platform
 

@@ -23,7 +23,7 @@ from stressor.access.state.lifeline import get_state_dir
 from stressor.base.common.checks import CheckLevel
 from stressor.base.common.text import escape_unprintable, format_name_list
 from stressor.base.errors import ConfigError
-from stressor.base.model import Inventory, Role
+from stressor.base.model.hosts import Inventory, Role
 from stressor.load.init.discovery import ApiDiscovery, InitOptions, OpenApi, query_inventory_api
 from stressor.load.init.distros import API_PORT
 from stressor.load.init.inventory_file import read_editable_inventory

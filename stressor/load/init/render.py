@@ -22,10 +22,10 @@ from stressor.base.common.addresses import is_ip_address
 from stressor.base.common.config_files import PROJECT_FILE
 from stressor.base.common.framing import format_host_port
 from stressor.base.common.metrics_url import DEFAULT_URL
-from stressor.base.model import Inventory, Role
+from stressor.base.model.hosts import Inventory, Role
 from stressor.load.init.distros import API_PORT, ETCD_DEFAULTS
 from stressor.load.init.matching import DraftHost, is_trusted
-from stressor.safety.etcd.model import Distro
+from stressor.safety.etcd.model.readings import Distro
 from stressor.safety.storage.scratch import DEFAULT_SCRATCH_DIR
 
 _RESOLVER, _TEXT_TAG = yaml.resolver.Resolver(), yaml.resolver.Resolver.DEFAULT_SCALAR_TAG

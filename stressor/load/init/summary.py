@@ -8,7 +8,7 @@ from stressor.access.kube.model import NodeFacts
 from stressor.access.kube.nodes import detect_provider
 from stressor.access.ssh.base import list_hops
 from stressor.base.common.text import format_name_list
-from stressor.base.model import Role
+from stressor.base.model.hosts import Role
 from stressor.load.init.discovery import ApiDiscovery
 from stressor.load.init.distros import ETCD_DEFAULTS, detect_unsupported_distro
 from stressor.load.init.matching import DraftHost, is_trusted

@@ -9,7 +9,7 @@ from stressor.access.inventory.ssh_client import ResolutionError, get_local_acco
 from stressor.access.ssh.base import UnreachableReason
 from stressor.base.common.addresses import is_ip_address
 from stressor.base.common.concurrency import Deadline
-from stressor.base.model import Role
+from stressor.base.model.hosts import Role
 from stressor.load.init.destinations import DestinationResolver
 from stressor.load.init.login import Connect, LoginResult, inspect_host
 from stressor.load.init.matching import DraftHost, add_default_variables, is_trusted

@@ -9,7 +9,8 @@ from dataclasses import dataclass, field, is_dataclass
 from enum import Enum
 
 from stressor.base import wire
-from stressor.base.model import Inventory, Step, Suite
+from stressor.base.model.hosts import Inventory
+from stressor.base.model.plans import Step, Suite
 from stressor.measure.workloads.base.scaling import UsableResources
 
 IGNORED_FIELDS = frozenset({"source_path", "agent_socket", "omission_reason"})

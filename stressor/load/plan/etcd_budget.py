@@ -3,7 +3,8 @@
 from collections.abc import Mapping
 from dataclasses import replace
 
-from stressor.base.model import Inventory, Phase, Plan
+from stressor.base.model.hosts import Inventory
+from stressor.base.model.plans import Phase, Plan
 from stressor.engine.controller.parts import expand_parts
 from stressor.load.plan.obstacles import FitOptions, Obstacle
 from stressor.load.plan.search_ranges import is_capacity_search
@@ -12,7 +13,7 @@ from stressor.measure.probe.planning import ETCD_SPACE, ETCD_SPACE_CHECK, find_r
 from stressor.measure.workloads.base.etcd_space import MIN_POD_START_SPACE_BYTES, compute_usable_bytes
 from stressor.measure.workloads.registry import get_workload
 from stressor.measure.workloads.soak.stage_parts import fit_api_load, leave_out_api_load
-from stressor.safety.etcd.model import DbUsage, format_db_usage
+from stressor.safety.etcd.model.readings import DbUsage, format_db_usage
 
 
 def needs_etcd_budget(phase: Phase) -> bool:

@@ -12,7 +12,8 @@ from stressor.access.kube.model import NodeFacts
 from stressor.access.kube.nodes import has_node_role, is_windows_node, match_nodes
 from stressor.access.kube.taints import CORDON, find_blocking_taints, is_node_condition
 from stressor.base.errors import ConfigError
-from stressor.base.model import ExcludedNode, ExclusionReason, Host, Inventory, Plan, Role, Suite
+from stressor.base.model.hosts import ExcludedNode, ExclusionReason, Host, Inventory, Role
+from stressor.base.model.plans import Plan, Suite
 
 
 def is_plain_worker(host: Host) -> bool:

@@ -9,7 +9,8 @@ from dataclasses import dataclass, field, replace
 
 from stressor.access.kube.scheduling import SCHEDULING_CHECK
 from stressor.base.common.checks import Check, CheckFinding
-from stressor.base.model import Inventory, Phase, Plan, Role, UnmeasuredPhase
+from stressor.base.model.hosts import Inventory, Role
+from stressor.base.model.plans import Phase, Plan, UnmeasuredPhase
 from stressor.load.plan.etcd_budget import find_write_ban, has_api_stages, has_unbudgeted_writes
 from stressor.load.plan.node_choice import add_standby_hosts, describe_open_choices, list_standby_hosts
 from stressor.load.plan.obstacles import (

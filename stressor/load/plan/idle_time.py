@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from stressor.base.model import Phase, Suite
+from stressor.base.model.plans import Phase, Suite
 from stressor.measure.workloads.base.work_counts import IDLE_FROM_S
 from stressor.measure.workloads.registry import get_workload
 

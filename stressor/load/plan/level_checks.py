@@ -4,7 +4,7 @@ import math
 from collections.abc import Iterator, Mapping, Sequence
 
 from stressor.base.common.phase_change import PhaseChange
-from stressor.base.model import Phase
+from stressor.base.model.plans import Phase
 from stressor.load.plan.drift import PlanDifference
 from stressor.load.plan.levels import UsableByHost, list_sized_scales, map_usable_amounts
 from stressor.measure.workloads.cpu import spec as cpu_spec

@@ -17,7 +17,8 @@ from stressor.access.ssh.base import Completed, Remote
 from stressor.access.ssh.connect import connect_with_fallback
 from stressor.base.common.framing import join_scripts, parse_facts
 from stressor.base.errors import ConfigError, KubeError
-from stressor.base.model import Host, Inventory, NodeRule, Phase
+from stressor.base.model.hosts import Host, Inventory
+from stressor.base.model.plans import NodeRule, Phase
 from stressor.load.plan.advised_options import FixableRefusal
 from stressor.load.plan.level_checks import detect_size_drift, list_level_problems, list_placement_changes
 from stressor.load.plan.levels import UsableByHost, list_sized_scales

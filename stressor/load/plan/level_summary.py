@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 
 from stressor.base.common.text import format_name_list, format_row
 from stressor.base.common.units import format_number
-from stressor.base.model import Phase, Ramp, SearchRules
+from stressor.base.model.plans import Phase, Ramp, SearchRules
 from stressor.load.plan.levels import (
     PERCENT_UNIT,
     UsableByHost,

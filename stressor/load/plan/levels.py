@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from types import MappingProxyType
 
-from stressor.base.model import DEFAULT_OBJECTIVE, Phase, Ramp, RampLevel, RampRange, SearchRules
+from stressor.base.model.plans import DEFAULT_OBJECTIVE, Phase, Ramp, RampLevel, RampRange, SearchRules
 from stressor.engine.controller.capacity.duration import compute_time_budget_s
 from stressor.load.plan.search_ranges import (
     LEVELS_PER_RISE,

@@ -6,7 +6,8 @@ from dataclasses import replace
 from stressor.access.kube.capacity import compute_free_capacity
 from stressor.access.kube.model import NodeFacts, NodeRequests
 from stressor.access.kube.taints import find_blocking_taints
-from stressor.base.model import Inventory, NodeRule, Phase, Plan, Role
+from stressor.base.model.hosts import Inventory, Role
+from stressor.base.model.plans import NodeRule, Phase, Plan
 from stressor.measure.workloads.base.scaling import UsableResources
 from stressor.measure.workloads.registry import get_workload
 

@@ -4,7 +4,8 @@ from collections.abc import Iterator
 
 from stressor.base.common.text import format_row
 from stressor.base.common.units import format_duration
-from stressor.base.model import Inventory, Plan
+from stressor.base.model.hosts import Inventory
+from stressor.base.model.plans import Plan
 from stressor.engine.controller.capacity.duration import estimate_search_s
 from stressor.measure.probe.planning import list_probe_hosts
 from stressor.measure.probe.spec import WRITE_SHARE

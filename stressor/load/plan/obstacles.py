@@ -7,7 +7,8 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from stressor.base.common.bystanders import REASON_PLACEHOLDER, format_declare_commands
-from stressor.base.model import Inventory, Phase, Plan, Role
+from stressor.base.model.hosts import Inventory, Role
+from stressor.base.model.plans import Phase, Plan
 from stressor.load.plan.advised_options import add_settings
 from stressor.load.plan.search_ranges import is_capacity_search
 from stressor.load.plan.service import PlanSource, build_plan_args

@@ -2,7 +2,7 @@
 
 from stressor.access.config.schema import PlacementEntry
 from stressor.base.common.excluded_nodes import describe_excluded_nodes
-from stressor.base.model import Inventory, Role
+from stressor.base.model.hosts import Inventory, Role
 from stressor.load.plan.placement import PLACEMENT_ROLES, get_node_selection, list_available_hosts, list_hosts
 from stressor.load.plan.workers_only import describe_unsupported_phase
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from stressor.base.model import Suite
+from stressor.base.model.plans import Suite
 
 
 def list_other_phases(suite: Suite, refused: Iterable[str]) -> tuple[str, ...]:

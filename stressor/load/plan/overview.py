@@ -6,7 +6,9 @@ from itertools import groupby
 
 from stressor.base.common.excluded_nodes import describe_excluded_nodes
 from stressor.base.common.text import WIDTH, escape_unprintable, format_name_list, format_row
-from stressor.base.model import HEALTH_GATE, HEALTH_SIGNAL, Inventory, Plan, Role, Step, UnmeasuredPhase
+from stressor.base.model.hosts import Inventory, Role
+from stressor.base.model.plans import Plan, Step, UnmeasuredPhase
+from stressor.base.model.signals import HEALTH_GATE, HEALTH_SIGNAL
 from stressor.engine.controller.capacity.duration import USUAL_STEP_OVERHEAD_S, estimate_search_in_plan_s
 from stressor.engine.controller.capacity.shared_fill import find_rate_step
 from stressor.engine.controller.parts import expand_parts

@@ -4,7 +4,8 @@ from collections.abc import Iterator
 
 from stressor.base.common.text import format_name_list, format_row
 from stressor.base.common.units import format_number
-from stressor.base.model import Inventory, Plan, Step
+from stressor.base.model.hosts import Inventory
+from stressor.base.model.plans import Plan, Step
 from stressor.measure.workloads.registry import get_workload
 from stressor.measure.workloads.soak.parts import describe_part
 from stressor.measure.workloads.soak.stages import HELD_PODS, NO_CPU, NO_MEMORY, STAGE

@@ -34,24 +34,19 @@ from stressor.access.config.yaml_loader import (
 )
 from stressor.base.common.units import format_number, parse_duration, parse_signal_limit
 from stressor.base.errors import ConfigError
-from stressor.base.model import (
+from stressor.base.model.hosts import Inventory, Role
+from stressor.base.model.plans import (
     DEFAULT_OBJECTIVE,
     BlockDesign,
-    Comparison,
-    Gate,
-    GuardRules,
-    Inventory,
     NodeRule,
     Objective,
     ParamValue,
     Phase,
     RampRange,
-    Role,
-    SignalSpec,
     Suite,
-    Toleration,
     UnmeasuredPhase,
 )
+from stressor.base.model.signals import Comparison, Gate, GuardRules, SignalSpec, Toleration
 from stressor.engine.controller.quorum import can_recover_unattended
 from stressor.engine.controller.traits import LoadOrigin
 from stressor.engine.signals.registry import SIGNALS

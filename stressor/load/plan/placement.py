@@ -6,7 +6,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from stressor.access.config.schema import NodeSelectionEntry, PlacementEntry
 from stressor.access.kube.taints import EFFECTS, NODE_CONDITION_PREFIX, find_blocking_taints, is_node_condition
 from stressor.base.common.text import format_name_list
-from stressor.base.model import Host, Inventory, NodeChoice, NodeRule, RampRange, Role, Toleration
+from stressor.base.model.hosts import Host, Inventory, Role
+from stressor.base.model.plans import NodeChoice, NodeRule, RampRange
+from stressor.base.model.signals import Toleration
 from stressor.engine.controller.quorum import list_etcd_hosts
 from stressor.engine.controller.traits import LoadOrigin
 

@@ -33,7 +33,8 @@ from stressor.base import wire
 from stressor.base.common import parse_limits, userfile
 from stressor.base.common.fs import path_exists, write_atomically
 from stressor.base.errors import ConfigError
-from stressor.base.model import Host, Inventory, Phase, Suite
+from stressor.base.model.hosts import Host, Inventory
+from stressor.base.model.plans import Phase, Suite
 from stressor.engine.controller.quorum import can_recover_unattended
 from stressor.engine.signals.registry import SIGNALS
 from stressor.load.plan.drift import PlanInputs

@@ -15,7 +15,8 @@ from stressor.access.state.lifeline import compute_access_digest, get_lifeline_p
 from stressor.access.state.protection import describe_protection
 from stressor.base.common.checks import Check, CheckFinding, CheckLevel
 from stressor.base.errors import ConfigError, KubeError
-from stressor.base.model import Host, Inventory, Plan, Step
+from stressor.base.model.hosts import Host, Inventory
+from stressor.base.model.plans import Plan, Step
 from stressor.engine.controller import schedule
 from stressor.engine.controller.etcd_coverage import list_coverage_gaps
 from stressor.load.plan.advised_options import add_changes, add_settings

@@ -25,7 +25,9 @@ from stressor.base.common.text import (
 )
 from stressor.base.common.units import format_number
 from stressor.base.errors import ExitCode
-from stressor.base.model import Comparison, Gate, Host, Inventory, Phase, Plan, Step, Transport, Trip, TripLimit
+from stressor.base.model.hosts import Host, Inventory, Transport
+from stressor.base.model.plans import Phase, Plan, Step
+from stressor.base.model.signals import Comparison, Gate, Trip, TripLimit
 from stressor.engine.controller.parts import expand_parts, list_part_steps
 from stressor.engine.controller.probe_grants import add_probe_baselines
 from stressor.engine.controller.schedule import compute_step_deadlines_s

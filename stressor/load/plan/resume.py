@@ -10,7 +10,8 @@ from dataclasses import replace
 from stressor.access.state.lookup import find_journal
 from stressor.base.common.results import SoakPart
 from stressor.base.errors import ConfigError, Refused
-from stressor.base.model import UnmeasuredPhase, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import UnmeasuredPhase
 from stressor.engine.controller.dependencies import (
     ResumedRun,
     SustainedLoad,

@@ -4,7 +4,7 @@ import math
 from collections.abc import Iterator
 
 from stressor.base.common.units import try_parse_percent
-from stressor.base.model import ParamValue, Phase, Ramp, RampRange
+from stressor.base.model.plans import ParamValue, Phase, Ramp, RampRange
 from stressor.engine.controller.capacity.rule import MAX_EXTRA_HOLDS, RETREAT_SHARES, list_rises
 from stressor.measure.workloads.base.scaling import LoadScale, is_relative
 from stressor.measure.workloads.base.search_spec import SearchSpec

@@ -24,18 +24,8 @@ from stressor.base.common.excluded_nodes import describe_excluded_nodes
 from stressor.base.common.text import escape_unprintable
 from stressor.base.common.units import format_duration_literal, format_number, parse_duration
 from stressor.base.errors import ConfigError, KubeError, Refused
-from stressor.base.model import (
-    ExcludedNode,
-    ExclusionReason,
-    HealthCheck,
-    Host,
-    Inventory,
-    Phase,
-    Plan,
-    Route,
-    Step,
-    Suite,
-)
+from stressor.base.model.hosts import ExcludedNode, ExclusionReason, HealthCheck, Host, Inventory, Route
+from stressor.base.model.plans import Phase, Plan, Step, Suite
 from stressor.engine.controller import schedule
 from stressor.engine.controller.dependencies import find_skip_reason, split_deferred_phases
 from stressor.engine.controller.election_timeout import compute_slow_fsync_s, map_member_timeouts_s

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from stressor.base.common.text import escape_unprintable, format_row
 from stressor.base.common.units import format_duration_literal, parse_duration
 from stressor.base.errors import ConfigError, Refused
-from stressor.base.model import Plan, Suite
+from stressor.base.model.plans import Plan, Suite
 from stressor.engine.controller.parts import expand_parts
 from stressor.measure.report.results.soak.text import describe_tolerated_silence
 from stressor.measure.workloads.registry import get_workload

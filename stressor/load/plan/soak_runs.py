@@ -10,7 +10,8 @@ from stressor.access.state.lookup import find_journal
 from stressor.base import wire
 from stressor.base.common.units import format_duration_literal
 from stressor.base.errors import ConfigError, JournalError
-from stressor.base.model import ExcludedNode, Phase
+from stressor.base.model.hosts import ExcludedNode
+from stressor.base.model.plans import Phase
 from stressor.engine.journal.reader import JournalHeader, open_journal, parse_journal, read_journal
 from stressor.engine.journal.records import RecordKind
 from stressor.engine.journal.sections import iterate_lines

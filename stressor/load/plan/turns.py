@@ -5,11 +5,7 @@ from collections.abc import Iterator, Mapping
 from stressor.access.config.schema import (
     DEADLINE_LIMIT_S,
 )
-from stressor.base.model import (
-    BlockDesign,
-    ParamValue,
-    Phase,
-)
+from stressor.base.model.plans import BlockDesign, ParamValue, Phase
 from stressor.engine.controller.schedule import STEP_OVERHEAD_S
 from stressor.measure.workloads.registry import WORKLOADS
 

@@ -5,7 +5,8 @@ from collections.abc import Iterator, Sequence
 
 from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.units import format_number
-from stressor.base.model import DEFAULT_OBJECTIVE, SEARCH_PROBE_PER_S, Phase, Plan, ProbeVerb
+from stressor.base.model.plans import DEFAULT_OBJECTIVE, SEARCH_PROBE_PER_S, Phase, Plan
+from stressor.base.model.signals import ProbeVerb
 from stressor.engine.controller.capacity.trial_limits import count_needed_requests, get_provable_share
 from stressor.load.plan.levels import UsableByHost, resolve_levels
 from stressor.load.plan.objective_rows import list_objective_phases

@@ -3,7 +3,8 @@
 from collections.abc import Iterable, Iterator
 
 from stressor.base.common.workers_only import describe_unwatched_etcd
-from stressor.base.model import Inventory, Phase, Plan, Step
+from stressor.base.model.hosts import Inventory
+from stressor.base.model.plans import Phase, Plan, Step
 from stressor.engine.controller.parts import expand_parts
 from stressor.engine.controller.rate_limit import is_apiserver_load
 from stressor.engine.controller.traits import LoadOrigin

@@ -8,7 +8,8 @@ from stressor.access.kube.model import AccessQuery, Kube
 from stressor.access.kube.parse import get_annotations, get_labels
 from stressor.access.kube.pod_admission import PodAdmission, build_pod_manifest
 from stressor.base.common.checks import CheckFinding
-from stressor.base.model import Plan, Taint
+from stressor.base.model.hosts import Taint
+from stressor.base.model.plans import Plan
 from stressor.load.preflight.checks import admission
 from stressor.load.preflight.checks.admission import SUBSTITUTE_NAMESPACE
 from stressor.load.preflight.checks.capacity import build_dry_run_manifests, list_step_demands

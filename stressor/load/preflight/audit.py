@@ -3,7 +3,7 @@
 from stressor.access.playbooks import read_playbook_results
 from stressor.access.ssh.base import Completed, Unreachable
 from stressor.base.common.checks import CheckFinding
-from stressor.base.model import Transport
+from stressor.base.model.hosts import Transport
 from stressor.load.preflight.checks.host_audit import evaluate_audit_outputs
 from stressor.load.preflight.checks.ssh import SshdDemand
 from stressor.load.preflight.host_collector import CONCURRENT_HANDSHAKES, CONCURRENT_SESSIONS

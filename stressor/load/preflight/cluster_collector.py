@@ -31,7 +31,8 @@ from stressor.access.ssh.connect import connect_with_fallback
 from stressor.base.common.checks import Check, CheckFinding, CheckLevel
 from stressor.base.common.workers_only import ETCD_NOT_WATCHED
 from stressor.base.errors import ConfigError, KubeError
-from stressor.base.model import Host, Inventory, Plan, Role, Suite
+from stressor.base.model.hosts import Host, Inventory, Role
+from stressor.base.model.plans import Plan, Suite
 from stressor.engine.controller.parts import expand_parts
 from stressor.engine.controller.rate_limit import is_apiserver_load
 from stressor.load.plan.service import API_DEADLINE_S, list_pod_placements, list_storage_kinds

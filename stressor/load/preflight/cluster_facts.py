@@ -14,7 +14,7 @@ from stressor.access.kube.taints import find_blocking_taints
 from stressor.base.common.checks import CheckLevel
 from stressor.base.common.text import format_name_list, mask_url_credentials
 from stressor.base.common.workers_only import ETCD_NOT_WATCHED
-from stressor.base.model import Host, Inventory
+from stressor.base.model.hosts import Host, Inventory
 from stressor.load.preflight.checks import storage
 from stressor.load.preflight.readings import ClusterReadings
 from stressor.measure.report.cluster_facts import (
@@ -25,7 +25,7 @@ from stressor.measure.report.cluster_facts import (
     FindingState,
 )
 from stressor.safety.cluster.config_snapshot import ConfigSnapshot, ConfigTopic
-from stressor.safety.etcd.model import Distro
+from stressor.safety.etcd.model.readings import Distro
 from stressor.safety.kubelet import audit
 from stressor.safety.kubelet.audit import NodeConfig, SettingFinding, SettingSeverity
 from stressor.safety.storage.isolation import Isolation

@@ -14,7 +14,7 @@ from stressor.access.state.lifeline import (
     read_or_create_lifeline,
 )
 from stressor.base.errors import ConfigError, Refused
-from stressor.base.model import Inventory
+from stressor.base.model.hosts import Inventory
 from stressor.safety.abort.shell_script import get_abort_script_path
 from stressor.safety.cluster.checks import check_cluster_uid
 from stressor.safety.cluster.identity import ClusterIdentity, WrongCluster, fetch_reported_cluster

@@ -11,7 +11,8 @@ from stressor.access.ssh.connect import connect_with_fallback
 from stressor.base.common.checks import Check, CheckFinding
 from stressor.base.common.phase_change import PhaseChange, format_set_options
 from stressor.base.errors import JournalError
-from stressor.base.model import Host, Inventory, Plan
+from stressor.base.model.hosts import Host, Inventory
+from stressor.base.model.plans import Plan
 from stressor.engine.controller.quorum import list_etcd_hosts
 from stressor.engine.controller.rate_limit import is_gateway_client
 from stressor.engine.journal.reader import open_journal, parse_journal
@@ -31,7 +32,7 @@ from stressor.measure.workloads.control_plane.etcdctl_driver import (
 )
 from stressor.measure.workloads.control_plane.gateway_driver import EtcdGateway
 from stressor.measure.workloads.control_plane.planning import list_etcd_write_steps
-from stressor.safety.etcd.model import MemberFacts
+from stressor.safety.etcd.model.facts import MemberFacts
 
 ETCDCTL_CHECK = "etcdctl"
 _ETCDCTL = Check(ETCDCTL_CHECK)

@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from types import MappingProxyType
 
-from stressor.base.model import Sample
+from stressor.base.model.signals import Sample
 from stressor.engine.signals.sampler import EtcdReader
 from stressor.load.preflight.checks.etcd import is_window_healthy
 

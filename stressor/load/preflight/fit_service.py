@@ -15,7 +15,8 @@ from stressor.access.kube.nodes import match_nodes
 from stressor.access.state.known_clusters import read_stored_uid
 from stressor.access.state.lifeline import get_state_dir
 from stressor.base.errors import ConfigError, KubeError, RemoteError
-from stressor.base.model import ExcludedNode, Host, Inventory, Phase
+from stressor.base.model.hosts import ExcludedNode, Host, Inventory
+from stressor.base.model.plans import Phase
 from stressor.engine.controller.quorum import list_etcd_hosts
 from stressor.engine.signals.sampler import build_etcd_scraper
 from stressor.load.plan.etcd_budget import (
@@ -54,7 +55,7 @@ from stressor.load.preflight.readings import ClusterReadings
 from stressor.measure.workloads.registry import get_workload
 from stressor.safety.cluster.api_servers import ApiServers
 from stressor.safety.cluster.connect import open_cluster
-from stressor.safety.etcd.model import DbUsage, MemberCounters, get_db_usage
+from stressor.safety.etcd.model.readings import DbUsage, MemberCounters, get_db_usage
 from stressor.safety.etcd.probes.api import parse_counters
 
 CountersByHost = Mapping[str, MemberCounters | None]

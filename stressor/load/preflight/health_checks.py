@@ -8,7 +8,7 @@ from functools import partial
 from stressor.base.common.checks import Check, CheckFinding
 from stressor.base.common.concurrency import Deadline, DeadlineExceeded, TimedCall
 from stressor.base.common.units import format_duration
-from stressor.base.model import HealthCheck
+from stressor.base.model.hosts import HealthCheck
 from stressor.engine.signals.health_reader import HealthReader, build_health_reader
 from stressor.engine.signals.sampler import SCRAPE_PERIOD_S
 

@@ -41,7 +41,8 @@ from stressor.base.common.checks import (
     parse_reading,
 )
 from stressor.base.common.concurrency import ConcurrencyLimiter
-from stressor.base.model import Host, Inventory, Route, Transport, TripLimit
+from stressor.base.model.hosts import Host, Inventory, Route, Transport
+from stressor.base.model.signals import TripLimit
 from stressor.engine.controller.election_timeout import DEFAULT_TIMEOUT_S
 from stressor.load.preflight.checks import clock_skew, etcd_metrics, guard, routes, scan, ssh
 from stressor.load.preflight.checks.etcd_limits import check_etcd_limits

@@ -12,7 +12,7 @@ from stressor.access.ssh.base import LOOPBACK, Remote, TimedOut, Unreachable
 from stressor.access.ssh.command import FileTransferMixin
 from stressor.access.ssh.connect import connect_with_fallback
 from stressor.access.ssh.tcp_probe import probe_ssh_banner
-from stressor.base.model import Host, Inventory, Route, Transport
+from stressor.base.model.hosts import Host, Inventory, Route, Transport
 from stressor.load.preflight.host_collector import SshProbeCache
 from stressor.safety.abort.kill import KILL_DEADLINE_S
 from stressor.safety.discovery.model import HostDiscovery

@@ -11,7 +11,7 @@ from stressor.access.kube.model import Kube, NodeFacts
 from stressor.access.kube.nodes import has_node_role, match_nodes
 from stressor.base.common.checks import Check, CheckFinding
 from stressor.base.common.polling import poll_until
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 from stressor.safety.cluster.connect import API_DEADLINE_S
 
 NAME = "boot-id"

@@ -8,7 +8,8 @@ from stressor.access.kube.images import has_image, is_valid_image_name, select_p
 from stressor.access.kube.model import AccessQuery, Kube, NodeFacts
 from stressor.base.common.checks import Check, CheckFinding
 from stressor.base.errors import ConfigError
-from stressor.base.model import Inventory, Plan
+from stressor.base.model.hosts import Inventory
+from stressor.base.model.plans import Plan
 from stressor.load.image.load import open_runtime, query_runtimes
 from stressor.load.image.model import OPTIONAL_TOOL, RuntimeState, RuntimeUnknown
 from stressor.load.image.tools import read_tool_versions

@@ -22,7 +22,7 @@ from stressor.access.ssh.key_lifetime import (
 )
 from stressor.access.ssh.openssh_config import list_key_paths
 from stressor.base.common.addresses import is_ip_address
-from stressor.base.model import Host, Route
+from stressor.base.model.hosts import Host, Route
 from stressor.load.preflight.checks import ssh
 from stressor.load.preflight.checks.routes import RouteValidity
 

@@ -13,7 +13,8 @@ from stressor.access.kube.scheduling import SCHEDULING_CHECK
 from stressor.access.ssh.base import Completed
 from stressor.access.state.lifeline import get_state_dir
 from stressor.base.common.checks import CheckFinding, CheckLevel, HostCheck, ScriptOutput, evaluate_check
-from stressor.base.model import Host, Phase
+from stressor.base.model.hosts import Host
+from stressor.base.model.plans import Phase
 from stressor.engine.controller.quorum import list_etcd_hosts
 from stressor.load.plan.fitting import ObstaclesByPhase, plan_phases
 from stressor.load.plan.level_service import HOST_DEADLINE_S, MAX_CONCURRENT_LOGINS, Connect

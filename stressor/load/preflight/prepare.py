@@ -14,7 +14,8 @@ from stressor.base.common.checks import Check, CheckFinding
 from stressor.base.common.process import handle_signals
 from stressor.base.common.text import format_name_list, format_row
 from stressor.base.errors import ConfigError, ExitCode, LockHeld, StressorError
-from stressor.base.model import Inventory, Plan
+from stressor.base.model.hosts import Inventory
+from stressor.base.model.plans import Plan
 from stressor.load.image.service import deliver_image, list_hosts_missing_image
 from stressor.load.plan.phase_file import load_suite
 from stressor.load.plan.service import make_plan

@@ -4,7 +4,8 @@ from contextlib import ExitStack, closing
 
 from stressor.base.common.checks import Check, CheckFinding
 from stressor.base.errors import ConfigError, KubeError
-from stressor.base.model import Inventory, Plan
+from stressor.base.model.hosts import Inventory
+from stressor.base.model.plans import Plan
 from stressor.measure.profiling.model import ProfileProblem
 from stressor.measure.profiling.step_profile import find_step_target, record_step_profile
 from stressor.safety.cluster.api_servers import ApiServers

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 
 from stressor.base.common.checks import CheckFinding
-from stressor.base.model import Suite
+from stressor.base.model.plans import Suite
 from stressor.load.plan.workers_only import UNWATCHED_ETCD_CHECK, list_phases_needing_reason
 from stressor.load.preflight.checks import capacity, etcd, etcd_snapshot, selinux, storage
 from stressor.measure.workloads.registry import get_workload

@@ -28,7 +28,7 @@ from stressor.base.common.text import (
     render_json_document,
 )
 from stressor.base.errors import ExitCode
-from stressor.base.model import UnmeasuredPhase
+from stressor.base.model.plans import UnmeasuredPhase
 from stressor.engine.journal.writer import encode_value
 from stressor.load.plan.advised_options import render_advised_command
 from stressor.load.plan.overview import render_unmeasured

@@ -25,7 +25,9 @@ from stressor.base.common.excluded_nodes import describe_excluded_nodes
 from stressor.base.common.text import format_next_step
 from stressor.base.common.workers_only import ETCD_NOT_WATCHED
 from stressor.base.errors import ConfigError, KubeError, RemoteError
-from stressor.base.model import TRIP_LIMITS, AcceptedFailure, Host, Inventory, Plan, Role, Suite, Transport, TripLimit
+from stressor.base.model.hosts import Host, Inventory, Role, Transport
+from stressor.base.model.plans import AcceptedFailure, Plan, Suite
+from stressor.base.model.signals import TRIP_LIMITS, TripLimit
 from stressor.engine.controller.election_timeout import compute_slow_fsync_s, resolve_slow_fsync_s
 from stressor.engine.controller.quorum import list_etcd_hosts
 from stressor.engine.controller.schedule import resolve_trip_limits
@@ -102,7 +104,7 @@ from stressor.safety.cluster.lifeline_update import list_findings, publish_inven
 from stressor.safety.discovery.model import EtcdStatus
 from stressor.safety.drill.records import list_expected_backstops
 from stressor.safety.etcd.maintenance.snapshot import find_latest_snapshot_time, get_snapshot_dir
-from stressor.safety.etcd.model import MemberCounters, get_db_usage
+from stressor.safety.etcd.model.readings import MemberCounters, get_db_usage
 from stressor.safety.etcd.probes import api as probes_api
 from stressor.safety.kubelet import audit
 from stressor.safety.kubelet.audit import KubeletConfig

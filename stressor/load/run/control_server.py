@@ -14,7 +14,7 @@ from stressor.access.ssh.process import run_child
 from stressor.base import wire
 from stressor.base.common.clock import Clock
 from stressor.base.common.concurrency import Deadline, DeadlineExceeded, TimedCall
-from stressor.base.model import RECOVERY_KILL_REASON, StopReason
+from stressor.base.model.outcomes import RECOVERY_KILL_REASON, StopReason
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.events import EventQueue

@@ -10,7 +10,8 @@ from functools import partial
 from stressor.access.net.tunnel import describe_fetch_result
 from stressor.access.ssh.base import Completed, Remote
 from stressor.base import wire
-from stressor.base.model import Host, Inventory, Plan, Role, Step
+from stressor.base.model.hosts import Host, Inventory, Role
+from stressor.base.model.plans import Plan, Step
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.quorum import list_etcd_hosts

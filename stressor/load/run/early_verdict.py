@@ -17,7 +17,7 @@ from pathlib import Path
 from stressor.access.ssh.dialer import try_start_thread
 from stressor.base.common.verdict import exit_code_to_verdict, format_verdict
 from stressor.base.errors import COMPLETED_CODES
-from stressor.base.model import OperatorStop
+from stressor.base.model.outcomes import OperatorStop
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.state import RunState, Stage

@@ -7,7 +7,8 @@ from dataclasses import dataclass
 
 from stressor.base.common.log import Logger
 from stressor.base.common.units import format_number
-from stressor.base.model import PROVEN, Breach
+from stressor.base.model.outcomes import PROVEN
+from stressor.base.model.signals import Breach
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.state import RunState, Stage

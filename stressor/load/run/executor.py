@@ -10,7 +10,10 @@ from typing import assert_never
 
 from stressor.access.ssh.dialer import NO_THREAD, try_start_thread
 from stressor.base.common.clock import Clock
-from stressor.base.model import Breach, Host, HostProof, HostState, Plan
+from stressor.base.model.hosts import Host
+from stressor.base.model.outcomes import HostProof, HostState
+from stressor.base.model.plans import Plan
+from stressor.base.model.signals import Breach
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.events import EventQueue

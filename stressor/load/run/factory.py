@@ -14,7 +14,9 @@ from stressor.access.ssh.dialer import try_start_thread
 from stressor.access.state.lifeline import get_journal_path, get_state_dir
 from stressor.base.common.clock import BootClock
 from stressor.base.common.log import Logger, NullLogger, TextStream
-from stressor.base.model import Inventory, Plan, StopReason, Taint
+from stressor.base.model.hosts import Inventory, Taint
+from stressor.base.model.outcomes import StopReason
+from stressor.base.model.plans import Plan
 from stressor.engine.controller.dependencies import ResumedRun
 from stressor.engine.controller.events import EventQueue, Tick
 from stressor.engine.controller.quorum import list_etcd_hosts

@@ -16,7 +16,8 @@ from stressor.access.state.lookup import format_run_argument
 from stressor.base.common.text import RULE
 from stressor.base.common.verdict import exit_code_to_verdict, get_verdict_tone
 from stressor.base.errors import COMPLETED_CODES, ExitCode
-from stressor.base.model import OperatorStop, Plan, Verdict
+from stressor.base.model.outcomes import OperatorStop, Verdict
+from stressor.base.model.plans import Plan
 from stressor.engine.controller.effects import Finish
 from stressor.engine.journal.reader import Journal
 from stressor.engine.journal.writer import encode_value

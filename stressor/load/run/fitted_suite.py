@@ -9,7 +9,7 @@ from stressor.base.common.log import Logger
 from stressor.base.common.process import print_stderr
 from stressor.base.common.text import format_row, render_json_document
 from stressor.base.errors import ExitCode, StressorError
-from stressor.base.model import AcceptedFailure, UnmeasuredPhase
+from stressor.base.model.plans import AcceptedFailure, UnmeasuredPhase
 from stressor.engine.journal.writer import encode_value
 from stressor.load.plan.fitting import NOTHING_TO_MEASURE, NOTHING_TO_MEASURE_CODE, FittedSuite
 from stressor.load.plan.obstacles import FitOptions

@@ -14,7 +14,7 @@ from stressor.access.state.lifeline import get_lifeline_path, get_state_dir, rea
 from stressor.access.state.lookup import find_journal, find_run_entry
 from stressor.base.common.results import PhaseResult
 from stressor.base.errors import COMPLETED_CODES, ExitCode, Refused
-from stressor.base.model import Plan
+from stressor.base.model.plans import Plan
 from stressor.engine.controller.schedule import validate_plan_duration
 from stressor.load.plan.service import PlanSource, restrict_to_phases
 from stressor.measure.report.replay.phase_progress import is_phase_pending

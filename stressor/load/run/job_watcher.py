@@ -19,7 +19,8 @@ from stressor.access.ssh.dialer import try_start_thread
 from stressor.base.common.clock import Clock
 from stressor.base.common.verdict import merge_verdicts
 from stressor.base.errors import KubeError
-from stressor.base.model import LoadResult, Plan, Step, Termination, Verdict
+from stressor.base.model.outcomes import LoadResult, Termination, Verdict
+from stressor.base.model.plans import Plan, Step
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.events import EventQueue
 from stressor.engine.controller.parts import expand_parts, format_result_source

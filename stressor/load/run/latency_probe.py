@@ -13,7 +13,9 @@ from stressor.access.kube.throttling import repeat_while_throttled
 from stressor.access.ssh.dialer import NO_THREAD, try_start_thread
 from stressor.base.common.clock import BootClock
 from stressor.base.errors import KubeError
-from stressor.base.model import Inventory, Plan, ProbeWindow
+from stressor.base.model.hosts import Inventory
+from stressor.base.model.plans import Plan
+from stressor.base.model.signals import ProbeWindow
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.state import RunState

@@ -35,7 +35,8 @@ from stressor.access.kube.throttling import get_poll_delay_s, repeat_while_throt
 from stressor.access.ssh.dialer import NO_THREAD, try_start_thread
 from stressor.base.common.clock import Clock
 from stressor.base.errors import KubeError
-from stressor.base.model import Plan, Step, Taint
+from stressor.base.model.hosts import Taint
+from stressor.base.model.plans import Plan, Step
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.events import EventQueue

@@ -16,7 +16,8 @@ from typing import Protocol
 
 from stressor.base.common.clock import Clock
 from stressor.base.errors import NotProvenDead, StressorError
-from stressor.base.model import Plan, StopReason
+from stressor.base.model.outcomes import StopReason
+from stressor.base.model.plans import Plan
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.events import EventQueue

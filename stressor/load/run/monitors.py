@@ -9,7 +9,7 @@ from functools import partial
 
 from stressor.access.kube.apiserver import HealthProbe
 from stressor.base import wire
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.capacity.trial import find_capacity_ramp

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from stressor.base.common.results import PhaseResult
 from stressor.base.common.text import mask_url_credentials, qualify_command
 from stressor.base.errors import NOT_STARTED_CODES, ExitCode
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.engine.controller.effects import Finish
 from stressor.measure.notify.messages import Notification, NotificationEvent
 from stressor.measure.report.model import RecoveryFact

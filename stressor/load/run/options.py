@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from stressor.base.model import ExcludedNode
+from stressor.base.model.hosts import ExcludedNode
 from stressor.load.plan.plan_file import is_plan_file
 from stressor.load.plan.service import (
     PlanOptions,

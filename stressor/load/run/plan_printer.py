@@ -3,7 +3,7 @@
 from stressor.base.common.process import print_stderr
 from stressor.base.common.text import format_name_list, format_row, qualify_command
 from stressor.base.common.workers_only import ETCD_NOT_WATCHED
-from stressor.base.model import Plan
+from stressor.base.model.plans import Plan
 from stressor.engine.controller.dependencies import ResumedRun
 from stressor.load.plan.advised_options import render_advised_command
 from stressor.load.plan.level_summary import render_level_rows

@@ -14,7 +14,7 @@ from stressor.access.kube.model import Kube, KubeRefused
 from stressor.access.kube.throttling import get_poll_delay_s
 from stressor.base.common.clock import Clock
 from stressor.base.errors import KubeError
-from stressor.base.model import Plan
+from stressor.base.model.plans import Plan
 
 RESYNC_PERIOD_S = 5.0
 WATCH_DURATION_S = 300.0

@@ -11,10 +11,10 @@ from functools import partial
 from stressor.access.kube.job import RUN_LABEL, build_job_name, strip_job_number
 from stressor.access.kube.job_inspector import JobInspector
 from stressor.access.kube.model import Kube, PodFacts
-from stressor.base import model
 from stressor.base.common.clock import Clock
 from stressor.base.errors import KubeError
-from stressor.base.model import Plan, Step
+from stressor.base.model.outcomes import PendingPod
+from stressor.base.model.plans import Plan, Step
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.events import EventQueue, PodFinding
@@ -257,7 +257,7 @@ class PodMonitor:
             self.events.put(ev.PodsPending(now_s, step.index, pending))
         self._has_reported = bool(pending)
 
-    def _allow_capacity_wait(self, cause: model.PendingPod, step: Step, pods: Sequence[PodFacts]) -> model.PendingPod:
+    def _allow_capacity_wait(self, cause: PendingPod, step: Step, pods: Sequence[PodFacts]) -> PendingPod:
         """A full node does not block a step that fills it on purpose, nor one that waits for the
         pods of an earlier step to release their resources."""
         if not cause.is_node_full:

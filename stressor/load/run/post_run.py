@@ -12,7 +12,10 @@ from dataclasses import dataclass, field
 from stressor.base.common.concurrency import DeadlineExceeded
 from stressor.base.common.lenient_json import parse_json_object
 from stressor.base.errors import ExitCode, StressorError
-from stressor.base.model import Inventory, Plan, Sample, StopReason
+from stressor.base.model.hosts import Inventory
+from stressor.base.model.outcomes import StopReason
+from stressor.base.model.plans import Plan
+from stressor.base.model.signals import Sample
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.effects import Finish

@@ -16,7 +16,8 @@ from stressor.access.state.protection import refuse_protected
 from stressor.base.common.log import Logger
 from stressor.base.common.process import print_stderr
 from stressor.base.errors import ConfigError, Refused
-from stressor.base.model import AcceptedFailure, Inventory, Plan, Suite
+from stressor.base.model.hosts import Inventory
+from stressor.base.model.plans import AcceptedFailure, Plan, Suite
 from stressor.engine.controller.dependencies import ResumedRun
 from stressor.engine.controller.election_timeout import compute_slow_fsync_s
 from stressor.engine.journal.reader import read_journal

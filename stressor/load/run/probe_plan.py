@@ -3,7 +3,8 @@
 from collections.abc import Mapping
 
 from stressor.access.kube.model import Kube
-from stressor.base.model import AcceptedFailure, Inventory, Plan
+from stressor.base.model.hosts import Inventory
+from stressor.base.model.plans import AcceptedFailure, Plan
 from stressor.load.plan.service import API_DEADLINE_S, list_storage_kinds
 from stressor.load.plan.workers_only import UNWATCHED_ETCD_CHECK
 from stressor.load.preflight.checks.etcd import DB_SIZE_CHECK

@@ -21,7 +21,8 @@ from stressor.base.common.text import (
     wrap_hanging,
 )
 from stressor.base.common.units import format_duration, format_number
-from stressor.base.model import PROVEN, Breach, LoadResult, Verdict
+from stressor.base.model.outcomes import PROVEN, LoadResult, Verdict
+from stressor.base.model.signals import Breach
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.parts import expand_parts

@@ -13,7 +13,8 @@ from stressor.access.state.lookup import find_run_entry
 from stressor.base.common.log import Logger
 from stressor.base.common.process import print_stderr
 from stressor.base.errors import COMPLETED_CODES, ConfigError, LockHeld, Refused
-from stressor.base.model import Inventory, Plan
+from stressor.base.model.hosts import Inventory
+from stressor.base.model.plans import Plan
 from stressor.engine.controller.dependencies import ResumedRun
 from stressor.engine.journal.reader import JournalHeader, read_journal
 from stressor.load.plan.service import PlanSource

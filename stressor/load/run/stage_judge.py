@@ -17,7 +17,7 @@ from pathlib import Path
 from stressor.access.ssh.dialer import NO_THREAD, try_start_thread
 from stressor.base.common.clock import Clock
 from stressor.base.common.concurrency import Deadline
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.journal.reader import read_journal

@@ -19,7 +19,7 @@ from stressor.base import wire
 from stressor.base.common.clock import Clock
 from stressor.base.common.concurrency import Deadline
 from stressor.base.errors import KubeError
-from stressor.base.model import Plan, Step
+from stressor.base.model.plans import Plan, Step
 from stressor.engine.controller.schedule import START_MARGIN_S
 from stressor.measure.workloads.base.driver import FactRecorder
 from stressor.measure.workloads.density.timeline import (

@@ -18,7 +18,8 @@ from stressor.access.kube.model import Kube
 from stressor.access.ssh.dialer import NO_THREAD, try_start_thread
 from stressor.base import wire
 from stressor.base.common.concurrency import Deadline, DeadlineExceeded, TimedCall
-from stressor.base.model import Inventory, Plan, Step
+from stressor.base.model.hosts import Inventory
+from stressor.base.model.plans import Plan, Step
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.state import LOAD_STAGES, RunState, Stage

@@ -3,7 +3,8 @@
 from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.process import print_stderr
 from stressor.base.common.text import format_row
-from stressor.base.model import Inventory, Suite
+from stressor.base.model.hosts import Inventory
+from stressor.base.model.plans import Suite
 from stressor.load.plan.advised_options import FixableRefusal
 from stressor.load.plan.obstacles import find_missing_ceiling
 from stressor.load.plan.service import list_storage_kinds

@@ -5,7 +5,7 @@ import json
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.engine.journal.reader import Journal
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.results.phases import list_load_spans

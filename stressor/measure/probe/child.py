@@ -20,7 +20,7 @@ from stressor.access.kube.model import Credential
 from stressor.access.ssh.base import Remote, Stream
 from stressor.access.ssh.connect import connect_with_fallback
 from stressor.base.errors import RemoteError
-from stressor.base.model import ProbeWindow
+from stressor.base.model.signals import ProbeWindow
 from stressor.measure.probe import messages, spec
 from stressor.measure.probe.engine import ProbeEngine, ProbeServer, ProbeSettings
 from stressor.measure.probe.messages import Grant, ProbeConfig, ProbeRoute

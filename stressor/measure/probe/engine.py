@@ -19,7 +19,8 @@ from typing import NamedTuple
 
 from stressor.access.kube.connection import ApiTarget
 from stressor.access.kube.dialers import TunnelDeniedError, TunnelLostError
-from stressor.base.model import DEFAULT_OBJECTIVE, ProbeVerb, ProbeWindow
+from stressor.base.model.plans import DEFAULT_OBJECTIVE
+from stressor.base.model.signals import ProbeVerb, ProbeWindow
 from stressor.measure.probe import spec
 from stressor.measure.probe.connection import REQUEST_ERRORS, ProbeConnection
 from stressor.measure.probe.error_text import shorten_error

@@ -12,7 +12,9 @@ from typing import Any, NamedTuple
 from stressor.access.kube.model import Credential
 from stressor.access.state.lifeline import encode_set, parse_host
 from stressor.base import wire
-from stressor.base.model import DEFAULT_OBJECTIVE, Host, ProbeVerb, ProbeWindow
+from stressor.base.model.hosts import Host
+from stressor.base.model.plans import DEFAULT_OBJECTIVE
+from stressor.base.model.signals import ProbeVerb, ProbeWindow
 from stressor.measure.probe.spec import OBJECTS_PER_SERVER
 
 _MAX_MESSAGE_BYTES = 2**17

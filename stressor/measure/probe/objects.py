@@ -8,7 +8,7 @@ from typing import NamedTuple
 from stressor.access.kube.model import Kube, KubeThrottled
 from stressor.base.common.concurrency import Deadline
 from stressor.base.errors import KubeError
-from stressor.base.model import Plan
+from stressor.base.model.plans import Plan
 from stressor.measure.probe import spec
 
 CREATE_LIMIT_S = 7.0

@@ -6,7 +6,8 @@ from itertools import pairwise
 
 from stressor.access.kube.model import AccessQuery, AccessResult
 from stressor.base.common.bystanders import describe_bystander_remedy
-from stressor.base.model import SEARCH_PROBE_PER_S, Inventory, Plan, Role
+from stressor.base.model.hosts import Inventory, Role
+from stressor.base.model.plans import SEARCH_PROBE_PER_S, Plan
 from stressor.measure.probe import spec
 from stressor.safety.storage.isolation import check_bystanders_declared
 

@@ -12,7 +12,8 @@ from stressor.access.kube.connection import ApiServerCredentials
 from stressor.access.kube.credentials import EXPIRY_MARGIN_S, RENEWAL_LIMIT_S
 from stressor.access.kube.model import CredentialError
 from stressor.base.common.fs import create_memory_file
-from stressor.base.model import DEFAULT_OBJECTIVE, ProbeWindow
+from stressor.base.model.plans import DEFAULT_OBJECTIVE
+from stressor.base.model.signals import ProbeWindow
 from stressor.measure.probe import messages
 from stressor.measure.probe.messages import Grant, ProbeConfig, ProbeRoute
 from stressor.measure.probe.spec import OBJECTS_PER_SERVER

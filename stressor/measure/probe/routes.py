@@ -1,7 +1,8 @@
 """Choose the servers that the probe measures, and the way to each."""
 
 from stressor.access.kube.client import find_proxy_url
-from stressor.base.model import API_ENDPOINT_SOURCE, Inventory
+from stressor.base.model.hosts import Inventory
+from stressor.base.model.signals import API_ENDPOINT_SOURCE
 from stressor.measure.probe.messages import ProbeRoute
 from stressor.measure.probe.planning import list_probe_hosts
 from stressor.measure.probe.spec import MAX_SERVERS

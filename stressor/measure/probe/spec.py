@@ -6,7 +6,8 @@ from typing import NamedTuple, assert_never
 
 from stressor.access.kube.job import PROBE_EXTRA_LABEL, RUN_LABEL
 from stressor.access.kube.model import AccessQuery
-from stressor.base.model import MAX_PROBED_SERVERS, PROBE_WRITE_SHARE, ProbeVerb
+from stressor.base.model.plans import MAX_PROBED_SERVERS, PROBE_WRITE_SHARE
+from stressor.base.model.signals import ProbeVerb
 
 _WRITES = round(10 * PROBE_WRITE_SHARE)
 VERB_MIX = (*(ProbeVerb.WRITE,) * _WRITES, *(ProbeVerb.GET,) * (9 - _WRITES), ProbeVerb.LIST)

@@ -24,7 +24,8 @@ from stressor.access.net.tunnel import FetchedPage, FetchFailed, HostEndpoint, T
 from stressor.access.ssh.base import CommandOutcome, Completed, Remote, Stream, TimedOut, Unreachable
 from stressor.base.common.concurrency import Deadline
 from stressor.base.errors import KubeError, RemoteError
-from stressor.base.model import API_ENDPOINT_SOURCE, Host, Role
+from stressor.base.model.hosts import Host, Role
+from stressor.base.model.signals import API_ENDPOINT_SOURCE
 from stressor.engine.controller.quorum import list_etcd_hosts
 from stressor.measure.profiling import model
 from stressor.measure.profiling.model import KubeComponent, ProfileKind, ProfileProblem, explain_http_error
@@ -32,7 +33,7 @@ from stressor.measure.profiling.pprof import MAX_GZIP_BYTES
 from stressor.safety.cluster.api_servers import ApiServers
 from stressor.safety.cluster.routes import Connect, connect_first_route
 from stressor.safety.etcd.diagnose.collector import EtcdDiagnoser
-from stressor.safety.etcd.model import MemberFacts
+from stressor.safety.etcd.model.facts import MemberFacts
 from stressor.safety.etcd.tls import load_client_tls, resolve_host_paths
 
 LIST_NODES_TIMEOUT_S = 5.0

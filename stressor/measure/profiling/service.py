@@ -15,7 +15,7 @@ from stressor.access.inventory.loader import open_inventory
 from stressor.access.state.lifeline import get_state_dir
 from stressor.base.common.text import format_timestamp
 from stressor.base.errors import ConfigError, KubeError, ProfileError
-from stressor.base.model import Inventory
+from stressor.base.model.hosts import Inventory
 from stressor.measure.profiling import store
 from stressor.measure.profiling.collector import (
     ApiAccess,

@@ -4,7 +4,9 @@ from dataclasses import replace
 
 from stressor.access.kube.model import Kube
 from stressor.base.errors import ConfigError, KubeError
-from stressor.base.model import API_ENDPOINT_SOURCE, Host, Inventory, Step
+from stressor.base.model.hosts import Host, Inventory
+from stressor.base.model.plans import Step
+from stressor.base.model.signals import API_ENDPOINT_SOURCE
 from stressor.measure.profiling.collector import (
     ProfileRecorder,
     ProfileTarget,

@@ -12,7 +12,9 @@ from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import PhaseResult
 from stressor.base.common.soak_results import SoakStage
 from stressor.base.errors import ExitCode
-from stressor.base.model import PROVEN, AcceptedFailure, ExcludedNode, HostState, OperatorStop, Verdict
+from stressor.base.model.hosts import ExcludedNode
+from stressor.base.model.outcomes import PROVEN, HostState, OperatorStop, Verdict
+from stressor.base.model.plans import AcceptedFailure
 from stressor.engine.controller.dependencies import ResumedRun
 from stressor.measure.report.cluster_facts import ClusterFacts
 

@@ -10,7 +10,7 @@ from stressor.access.kube.capacity import FreeResources, compute_free_capacity, 
 from stressor.access.kube.job import LoadRequirements
 from stressor.access.kube.model import Kube, PodFacts
 from stressor.base import wire
-from stressor.base.model import Plan, Step
+from stressor.base.model.plans import Plan, Step
 from stressor.measure.workloads.base.driver import FactRecorder
 from stressor.measure.workloads.registry import get_workload
 

@@ -4,7 +4,8 @@ from collections.abc import Iterable, Mapping
 from importlib import import_module
 
 from stressor.base.common.results import PhaseResult
-from stressor.base.model import Inventory, Phase, Plan, Step
+from stressor.base.model.hosts import Inventory
+from stressor.base.model.plans import Phase, Plan, Step
 from stressor.engine.controller.pod_schedule import PodSchedule
 from stressor.engine.controller.traits import TraitsByKind
 from stressor.measure.workloads.base.analysis import PhaseEvidence, evaluate_load_only_phase

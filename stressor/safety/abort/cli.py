@@ -17,7 +17,7 @@ from stressor.access.ssh.options import SshOptions
 from stressor.access.state.lifeline import check_file_permissions, get_state_dir
 from stressor.base.common.parameters import Duration, SshCommand, run_argument, ssh_login_options
 from stressor.base.errors import ConfigError, StressorError
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 from stressor.safety.abort.cluster_selection import ClusterSelection, describe_sudo_state
 from stressor.safety.abort.console import DRAIN_S, AbortConsole, AbortLog, get_abort_log_path
 from stressor.safety.abort.target import (

@@ -12,7 +12,7 @@ from stressor.access.state.known_clusters import find_known_uid
 from stressor.access.state.lifeline import Lifeline, get_state_dir, list_known_clusters
 from stressor.access.state.lookup import SeveralClustersMatch, select_lifeline
 from stressor.base.errors import ConfigError
-from stressor.base.model import Host, Route, Transport
+from stressor.base.model.hosts import Host, Route, Transport
 from stressor.safety.abort.inventory_client import InventoryHosts, read_inventory_hosts
 
 

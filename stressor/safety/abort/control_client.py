@@ -20,7 +20,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from stressor.base import wire
-from stressor.base.model import HostProof, HostState, Survivor
+from stressor.base.model.outcomes import HostProof, HostState, Survivor
 from stressor.safety.guard.protocol import PROOF_STATES
 
 HEAD_START_S = 0.5

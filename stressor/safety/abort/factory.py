@@ -13,7 +13,7 @@ from pathlib import Path
 from stressor.access.ssh.connect import connect
 from stressor.access.ssh.dialer import try_start_thread
 from stressor.access.state.lifeline import RunEntry
-from stressor.base.model import Host, Transport
+from stressor.base.model.hosts import Host, Transport
 from stressor.safety.abort import control_client
 from stressor.safety.abort.kill import ClusterKiller, SshKiller
 from stressor.safety.abort.staging import ProofQueue

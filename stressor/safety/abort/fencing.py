@@ -16,7 +16,8 @@ from queue import Empty, SimpleQueue
 from stressor.access.ssh.dialer import try_start_thread
 from stressor.access.ssh.process import run_child
 from stressor.base.common.concurrency import Deadline
-from stressor.base.model import PROVEN, Host, HostProof, HostState, Role, Transport
+from stressor.base.model.hosts import Host, Role, Transport
+from stressor.base.model.outcomes import PROVEN, HostProof, HostState
 from stressor.engine.controller.quorum import list_etcd_hosts
 from stressor.safety.abort.console import WIDTH
 from stressor.safety.abort.kill import SshKiller

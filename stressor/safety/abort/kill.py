@@ -32,7 +32,8 @@ from stressor.access.ssh.routing import (
     list_detours,
     list_direct_routes,
 )
-from stressor.base.model import PROVEN, Host, HostProof, HostState
+from stressor.base.model.hosts import Host
+from stressor.base.model.outcomes import PROVEN, HostProof, HostState
 from stressor.safety.abort.route_history import RouteHistory
 from stressor.safety.abort.scan_deadline import ScanDeadline
 from stressor.safety.abort.staging import ProofQueue, run_staged_kill

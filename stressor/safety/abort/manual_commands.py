@@ -24,7 +24,7 @@ from stressor.access.ssh.openssh_config import (
 )
 from stressor.access.ssh.options import SshOptions, format_command_line
 from stressor.base.common.framing import format_host_port
-from stressor.base.model import Host, Route, Transport
+from stressor.base.model.hosts import Host, Route, Transport
 from stressor.safety.guard.script import STATE_DIR
 
 _KILL_ALL_SCRIPT = (

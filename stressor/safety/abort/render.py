@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from stressor.access.state.lifeline import Lifeline, RunEntry
 from stressor.base import wire
 from stressor.base.errors import ExitCode
-from stressor.base.model import PROVEN, HostProof, HostState, StopReason, Survivor
+from stressor.base.model.outcomes import PROVEN, HostProof, HostState, StopReason, Survivor
 from stressor.safety.abort.console import WIDTH, AbortConsole
 from stressor.safety.abort.control_client import ControlClosed, KillAcknowledged, RelayedProof, RequestAccepted
 from stressor.safety.abort.kill import KillProgress

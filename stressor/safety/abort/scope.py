@@ -10,7 +10,7 @@ from enum import StrEnum
 
 from stressor.access.state.lookup import is_run_current
 from stressor.base.errors import ConfigError
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 from stressor.safety.abort.cluster_selection import is_other_cluster, list_missing_hosts
 from stressor.safety.abort.inventory_client import read_inventory_hosts
 from stressor.safety.abort.skipped_clusters import SkippedCluster

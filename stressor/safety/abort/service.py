@@ -14,7 +14,7 @@ from functools import partial
 from stressor.access.ssh.dialer import try_start_thread
 from stressor.access.state.lifeline import get_state_dir
 from stressor.access.state.mark_ended import mark_runs_ended
-from stressor.base.model import PROVEN, HostProof, HostState
+from stressor.base.model.outcomes import PROVEN, HostProof, HostState
 from stressor.safety.abort import factory, fencing, render
 from stressor.safety.abort.console import DRAIN_S, WIDTH, AbortConsole
 from stressor.safety.abort.kill import SshKiller

@@ -23,7 +23,7 @@ from stressor.access.ssh.openssh_config import (
 from stressor.access.state.lifeline import Lifeline, get_lifeline_path
 from stressor.base.common.fs import write_atomically
 from stressor.base.errors import ConfigError
-from stressor.base.model import Host, Route, Transport
+from stressor.base.model.hosts import Host, Route, Transport
 from stressor.safety.abort.manual_commands import list_manual_abort_commands, replace_unprintable
 from stressor.safety.guard.script import KILL_LIMIT_S, build_kill_command
 

@@ -22,7 +22,7 @@ from stressor.access.ssh.liveness import (
 )
 from stressor.access.ssh.routing import DETOUR_REASONS
 from stressor.base.common.concurrency import Deadline
-from stressor.base.model import Host, Route, Transport
+from stressor.base.model.hosts import Host, Route, Transport
 from stressor.safety.abort.route_history import RouteAttempt, RouteHistory
 
 CHECK_LIMIT_S = 20.0

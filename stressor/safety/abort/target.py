@@ -11,7 +11,9 @@ from stressor.access.ssh.options import SshOptions, build_hosts_from_options, re
 from stressor.access.state.lifeline import Lifeline, RunEntry, get_state_dir
 from stressor.access.state.lookup import is_run_current, list_possibly_active_runs
 from stressor.base.errors import ConfigError
-from stressor.base.model import PROVEN, RUN_ID_PATTERN, Host, HostProof, HostState, Transport
+from stressor.base.model.hosts import Host, Transport
+from stressor.base.model.outcomes import PROVEN, HostProof, HostState
+from stressor.base.model.plans import RUN_ID_PATTERN
 from stressor.safety.abort.cluster_selection import ClusterSelection, select_cluster
 from stressor.safety.abort.skipped_clusters import UnusedLifelines, check_unused_lifelines
 

@@ -13,7 +13,7 @@ from stressor.access.kube.model import (
 )
 from stressor.base.common.checks import ALLOW_FORWARDING, Check, CheckFinding
 from stressor.base.errors import KubeError
-from stressor.base.model import API_ENDPOINT_SOURCE
+from stressor.base.model.signals import API_ENDPOINT_SOURCE
 
 API_CHECK = "api"
 _CHECK = Check(API_CHECK)

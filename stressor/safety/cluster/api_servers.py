@@ -23,7 +23,9 @@ from stressor.access.kube.model import CredentialError, KubeLogin, KubeRefused, 
 from stressor.access.ssh.base import LOOPBACK, Remote, Stream, TimedOut, Unreachable, UnreachableReason
 from stressor.access.ssh.connect import connect_with_fallback
 from stressor.base.errors import ConfigError, KubeError, RemoteError
-from stressor.base.model import API_ENDPOINT_SOURCE, Host, Inventory, Plan, Transport
+from stressor.base.model.hosts import Host, Inventory, Transport
+from stressor.base.model.plans import Plan
+from stressor.base.model.signals import API_ENDPOINT_SOURCE
 from stressor.engine.controller.parts import expand_parts
 from stressor.engine.controller.rate_limit import is_apiserver_load
 from stressor.engine.controller.traits import TraitsByKind

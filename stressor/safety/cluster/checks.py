@@ -12,7 +12,7 @@ from stressor.access.kube.model import NodeFacts
 from stressor.access.kube.nodes import is_same_node, is_windows_node, match_nodes
 from stressor.base.common.bystanders import describe_bystander_remedy
 from stressor.base.common.checks import CheckFinding, CheckLevel, make_unknown_finding
-from stressor.base.model import Host, Inventory, Role
+from stressor.base.model.hosts import Host, Inventory, Role
 from stressor.engine.controller.etcd_coverage import is_watched, suggest_variables
 
 PIN_CHECK = "pin"

@@ -14,7 +14,7 @@ from stressor.access.kube.model import NodeFacts, NodeRequests
 from stressor.access.kube.nodes import match_nodes
 from stressor.base.common.concurrency import Deadline
 from stressor.base.errors import ConfigError, KubeError
-from stressor.base.model import Inventory
+from stressor.base.model.hosts import Inventory
 from stressor.safety.cluster import config_snapshot
 from stressor.safety.cluster.api_servers import ApiServers
 from stressor.safety.cluster.config_snapshot import (

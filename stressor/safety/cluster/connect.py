@@ -8,7 +8,7 @@ from stressor.access.kube.model import Kube, KubeLogin
 from stressor.access.kube.nodes import has_node_role, match_nodes
 from stressor.access.state.lifeline import RunEntry
 from stressor.base.errors import ConfigError
-from stressor.base.model import Inventory
+from stressor.base.model.hosts import Inventory
 
 API_DEADLINE_S = 5.0
 

@@ -9,7 +9,7 @@ from stressor.access.state.known_clusters import read_stored_uid, write_known_ui
 from stressor.access.state.lifeline import Lifeline, lock_lifeline, read_or_create_lifeline, write_lifeline
 from stressor.base.common.checks import CheckFinding, CheckLevel
 from stressor.base.errors import ConfigError, KubeError, Refused
-from stressor.base.model import Inventory
+from stressor.base.model.hosts import Inventory
 from stressor.safety.cluster import checks
 from stressor.safety.cluster.connect import API_DEADLINE_S, open_cluster
 from stressor.safety.cluster.name_conflict import ReportedCluster, find_name_conflict, select_cluster_uid

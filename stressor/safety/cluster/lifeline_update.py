@@ -21,7 +21,7 @@ from stressor.access.state.lifeline import (
 from stressor.base.common.checks import CheckFinding, CheckLevel, render_finding
 from stressor.base.common.discovered import strip_discovered
 from stressor.base.errors import ConfigError, Refused
-from stressor.base.model import Host, Inventory
+from stressor.base.model.hosts import Host, Inventory
 from stressor.safety.abort.factory import create_ssh_killer
 from stressor.safety.abort.shell_script import list_hosts_with_changed_keys, write_script
 from stressor.safety.cluster.host_merge import (

@@ -17,7 +17,7 @@ from stressor.access.kube.throttling import MAX_RETRY_AFTER_S, repeat_while_thro
 from stressor.access.ssh.base import Completed, Remote
 from stressor.base.common.checks import HostReading, ScriptOutput, parse_reading
 from stressor.base.errors import LockHeld, StressorError
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 from stressor.safety.guard import leftovers
 
 EXPIRES_S = 60

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from stressor.access.state.cluster_comparison import ClusterMatch, compare_clusters, list_member_routes
 from stressor.access.state.lifeline import Lifeline
 from stressor.base.common.checks import Check, CheckFinding
-from stressor.base.model import Host, Inventory, Route
+from stressor.base.model.hosts import Host, Inventory, Route
 from stressor.safety.cluster.checks import NAME_CONFLICT_REMEDY, PIN_CHECK, check_cluster_uid, report_changed_uid
 
 

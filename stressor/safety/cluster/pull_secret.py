@@ -10,7 +10,7 @@ from stressor.access.kube.model import Kube, KubeRefused
 from stressor.access.kube.pull_secret import PullSecret, parse_docker_config, parse_secret
 from stressor.base.common import userfile
 from stressor.base.errors import ConfigError
-from stressor.base.model import Inventory
+from stressor.base.model.hosts import Inventory
 from stressor.safety.cluster.connect import API_DEADLINE_S
 
 

@@ -15,7 +15,7 @@ from stressor.access.ssh.base import Completed, Remote
 from stressor.access.ssh.connect import connect_with_fallback
 from stressor.base.common.text import format_name_list
 from stressor.base.errors import Refused
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 from stressor.safety.cluster.lock import HOST_DEADLINE_S, MAX_PARALLEL_HOSTS
 from stressor.safety.guard.script import STATE_DIR
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 from stressor.access.ssh.base import Completed, Remote
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 
 Connect = Callable[[Host, int], Remote]
 """Opens a host by route index."""

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from stressor.base.common.framing import ScriptFacts, format_host_port
 from stressor.base.common.metrics_url import parse_port
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 from stressor.safety.etcd.probes.discovery import (
     DiscoveredMember,
     EtcdInstallation,

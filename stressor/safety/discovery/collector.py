@@ -16,7 +16,7 @@ from stressor.base.common.framing import build_script_argv, join_scripts, parse_
 from stressor.base.common.host_scripts import load_scripts
 from stressor.base.common.metrics_url import find_url_problem, is_tls_url
 from stressor.base.errors import RemoteError
-from stressor.base.model import Host, Role
+from stressor.base.model.hosts import Host, Role
 from stressor.engine.signals.etcd import parse_etcd_metrics
 from stressor.safety.discovery import analysis
 from stressor.safety.discovery.analysis import CertificatePaths

@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from stressor.safety.etcd.model import Distro
+from stressor.safety.etcd.model.readings import Distro
 
 
 class EtcdStatus(StrEnum):

@@ -2,7 +2,9 @@
 
 from collections.abc import Iterator
 
-from stressor.base.model import Host, Inventory, Plan, Trip
+from stressor.base.model.hosts import Host, Inventory
+from stressor.base.model.plans import Plan
+from stressor.base.model.signals import Trip
 from stressor.engine.controller.election_timeout import get_discovered_timeout_s
 from stressor.safety.guard.protocol import format_etcd_source
 

@@ -13,7 +13,7 @@ from stressor.access.state.discovered_members import StoredMember, read_members,
 from stressor.base.common.concurrency import ConcurrencyLimiter
 from stressor.base.common.discovered import strip_discovered
 from stressor.base.common.metrics_url import parse_port
-from stressor.base.model import Host, Inventory, Route
+from stressor.base.model.hosts import Host, Inventory, Route
 from stressor.safety.abort.kill import KILL_DEADLINE_S
 from stressor.safety.discovery.collector import discover_host
 from stressor.safety.discovery.model import EtcdStatus, HostDiscovery

@@ -14,7 +14,8 @@ from stressor.access.ssh.base import Completed, Remote
 from stressor.base.common.checks import build_script_argv, parse_facts
 from stressor.base.common.clock import Clock
 from stressor.base.common.polling import poll_until
-from stressor.base.model import PROVEN, Host
+from stressor.base.model.hosts import Host
+from stressor.base.model.outcomes import PROVEN
 from stressor.safety.abort.fencing import check_fence_command
 from stressor.safety.abort.kill import SshKiller, evaluate_kill_outcome
 from stressor.safety.drill.canary import is_canary_gone, start_canary

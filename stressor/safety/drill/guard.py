@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from stressor.access.ssh.base import Channel, Remote, TimedOut, Unreachable
 from stressor.base.common.clock import Clock
 from stressor.base.errors import ChannelClosed
-from stressor.base.model import PROVEN, HostProof, Survivor
+from stressor.base.model.outcomes import PROVEN, HostProof, Survivor
 from stressor.safety.guard import protocol
 from stressor.safety.guard.pool import ARM_DEADLINE_S
 from stressor.safety.guard.script import SCAN_LIMIT_S, build_guard_command

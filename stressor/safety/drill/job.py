@@ -31,7 +31,10 @@ from stressor.access.ssh.connect import connect
 from stressor.base.common.clock import BootClock, Clock
 from stressor.base.common.polling import poll_until
 from stressor.base.errors import ConfigError, KubeError, LockHeld, Refused
-from stressor.base.model import PROVEN, Host, HostState, Inventory, Role, Step, Toleration
+from stressor.base.model.hosts import Host, Inventory, Role
+from stressor.base.model.outcomes import PROVEN, HostState
+from stressor.base.model.plans import Step
+from stressor.base.model.signals import Toleration
 from stressor.engine.controller.pod_start import describe_cause
 from stressor.safety.abort.factory import create_ssh_killer
 from stressor.safety.abort.kill import SshKiller

@@ -18,7 +18,8 @@ from stressor.access.ssh import process
 from stressor.access.ssh.base import Remote
 from stressor.base.common.clock import Clock
 from stressor.base.errors import ChannelClosed, RemoteError
-from stressor.base.model import PROVEN, Host, HostProof, HostState
+from stressor.base.model.hosts import Host
+from stressor.base.model.outcomes import PROVEN, HostProof, HostState
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.events import EventQueue
 from stressor.safety.abort.kill import SshKiller

@@ -21,7 +21,7 @@ from stressor.base import wire
 from stressor.base.common.clock import BootClock, Clock
 from stressor.base.common.text import RULE, escape_unprintable, format_row, render_json_document
 from stressor.base.errors import ConfigError, ExitCode
-from stressor.base.model import Host, Inventory
+from stressor.base.model.hosts import Host, Inventory
 from stressor.safety.abort.factory import create_ssh_killer
 from stressor.safety.abort.kill import SshKiller
 from stressor.safety.drill.records import format_route

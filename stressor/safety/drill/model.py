@@ -5,7 +5,8 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from stressor.base import wire
-from stressor.base.model import PROVEN, Host, HostProof, HostState
+from stressor.base.model.hosts import Host
+from stressor.base.model.outcomes import PROVEN, HostProof, HostState
 
 CANARY_LIFETIME_S = 60
 """Longer than the slowest path from a drill's first canary to its kill."""

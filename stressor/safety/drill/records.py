@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence
 
 from stressor.access.ssh.base import list_hops
 from stressor.access.state.lifeline import DrillEntry, VerifiedMechanism, compute_access_digest, compute_route_digest
-from stressor.base.model import Host, Role, Route, Transport
+from stressor.base.model.hosts import Host, Role, Route, Transport
 from stressor.safety.drill.model import Backstop, BackstopResult, DrillVerdict, KillMethod, KillResult, get_backstop_key
 
 _COMMON_BACKSTOPS = (Backstop.DEAD_MAN, Backstop.DEADLINE, Backstop.TIMER, Backstop.CONSOLE, Backstop.LATE)

@@ -12,7 +12,7 @@ from stressor.base.common.text import (
     render_json_document,
 )
 from stressor.base.errors import ExitCode
-from stressor.base.model import Host, Inventory
+from stressor.base.model.hosts import Host, Inventory
 from stressor.engine.journal.writer import encode_value
 from stressor.safety.drill.model import (
     BackstopResult,

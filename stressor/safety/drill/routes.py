@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 
 from stressor.access.ssh.base import Remote, Unreachable, UnreachableReason
 from stressor.base.common.clock import Clock
-from stressor.base.model import Host, Transport
+from stressor.base.model.hosts import Host, Transport
 from stressor.safety.abort.kill import SshKiller
 from stressor.safety.drill.canary import is_canary_gone, start_canary
 from stressor.safety.drill.model import Backstop, BackstopResult, DrillVerdict, KillReport, find_kill_problem

@@ -27,7 +27,8 @@ from stressor.base.common.log import Logger
 from stressor.base.common.process import handle_signals, print_stderr
 from stressor.base.common.text import escape_unprintable, format_row
 from stressor.base.errors import ConfigError, ExitCode
-from stressor.base.model import PROVEN, Host, HostProof, Inventory
+from stressor.base.model.hosts import Host, Inventory
+from stressor.base.model.outcomes import PROVEN, HostProof
 from stressor.safety.abort.factory import create_ssh_killer
 from stressor.safety.abort.shell_script import export_script, get_abort_script_path
 from stressor.safety.cluster.host_merge import KeepReason, SshLogin, list_logins

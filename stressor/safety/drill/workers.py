@@ -13,7 +13,8 @@ from functools import partial
 from queue import Empty, SimpleQueue
 
 from stressor.access.ssh.base import Remote
-from stressor.base.model import Host, HostProof, HostState
+from stressor.base.model.hosts import Host
+from stressor.base.model.outcomes import HostProof, HostState
 from stressor.safety.drill.model import Canary
 
 MAX_PARALLEL_LOGINS = 32

@@ -9,7 +9,7 @@ from typing import NoReturn
 
 from stressor.base.common.text import WIDTH as WIDTH
 from stressor.base.common.text import wrap_words
-from stressor.safety.etcd.model import Coverage
+from stressor.safety.etcd.model.diagnosis import Coverage
 
 SCHEMA_VERSION = 1
 _CUT_MARK = " ..."

@@ -4,7 +4,7 @@ import ssl
 
 from stressor.access.net.http import TlsError, create_client_context
 from stressor.access.ssh.base import Remote, TimedOut, Unreachable
-from stressor.safety.etcd.model import ClientFiles, Distro
+from stressor.safety.etcd.model.readings import ClientFiles, Distro
 from stressor.safety.etcd.probes.host import parse_files
 from stressor.safety.etcd.probes.scripts import build_read_files_command
 

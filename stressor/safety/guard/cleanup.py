@@ -4,7 +4,7 @@ Only names that contain the run ID are touched. Callers must first prove that th
 """
 
 from stressor.access.ssh.base import Completed, Remote
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 
 CLEANUP_DEADLINE_S = 65.0
 """Covers the script's own limits: 15 passes over /proc of 2 s, three units of 7 s, and 5 s for the scratch files."""

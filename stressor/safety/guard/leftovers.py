@@ -5,7 +5,8 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from stressor.base.common.checks import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
-from stressor.base.model import RUN_ID_PATTERN, Host
+from stressor.base.model.hosts import Host
+from stressor.base.model.plans import RUN_ID_PATTERN
 
 NAME = "leftovers"
 RECOVERY_DIR = "recover"

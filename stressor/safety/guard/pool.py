@@ -21,7 +21,9 @@ from stressor.access.ssh.routing import RouteCandidate
 from stressor.base.common.clock import Clock
 from stressor.base.common.concurrency import WakeupPipe
 from stressor.base.errors import ChannelClosed
-from stressor.base.model import Host, HostProof, Survivor, TripLimit
+from stressor.base.model.hosts import Host
+from stressor.base.model.outcomes import HostProof, Survivor
+from stressor.base.model.signals import TripLimit
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.election_timeout import DEFAULT_TIMEOUT_S, adjust_limits
 from stressor.engine.controller.events import EventQueue

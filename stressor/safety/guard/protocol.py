@@ -9,7 +9,10 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 
 from stressor.base.common.metrics_url import find_metrics_problem, is_tls_url
-from stressor.base.model import PROVEN, RUN_ID_PATTERN, Host, HostProof, HostState, Survivor, Trip, TripLimit
+from stressor.base.model.hosts import Host
+from stressor.base.model.outcomes import PROVEN, HostProof, HostState, Survivor
+from stressor.base.model.plans import RUN_ID_PATTERN
+from stressor.base.model.signals import Trip, TripLimit
 
 PROOF_STATES = frozenset({HostState.CLEAN, HostState.STOPPED, HostState.SURVIVORS, HostState.UNVERIFIED})
 _ANSWER = re.compile(r"(\d{1,9}) (ok|err) ([a-z-]+)(?: (.*))?")

@@ -10,7 +10,7 @@ from enum import StrEnum
 from functools import cache
 from pathlib import Path
 
-from stressor.base.model import StopReason
+from stressor.base.model.outcomes import StopReason
 
 STATE_DIR = "/run/stressor"
 SCAN_LIMIT_S = 30.0

@@ -14,7 +14,7 @@ from types import MappingProxyType
 from stressor.access.kube.images import parse_reference
 from stressor.base.common.checks import CheckFinding, CheckLevel, make_unknown_finding
 from stressor.base.common.units import parse_quantity
-from stressor.safety.etcd.model import Distro
+from stressor.safety.etcd.model.readings import Distro
 
 # One-line fixes for each distribution, from the kubeadm, k3s, OpenShift and Talos documentation.
 #

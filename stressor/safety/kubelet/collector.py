@@ -11,7 +11,7 @@ from stressor.access.kube.nodes import match_nodes
 from stressor.base.common.checks import CheckFinding, HostReading
 from stressor.base.common.concurrency import Deadline
 from stressor.base.errors import KubeError
-from stressor.base.model import Host, Inventory
+from stressor.base.model.hosts import Host, Inventory
 from stressor.safety.cluster import config_snapshot
 from stressor.safety.cluster.config_snapshot import ConfigTopic
 from stressor.safety.kubelet import audit, parse

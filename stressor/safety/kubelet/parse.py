@@ -16,7 +16,7 @@ from stressor.base.common import parse_limits
 from stressor.base.common.framing import ScriptFacts, build_script_argv, parse_int
 from stressor.base.common.host_scripts import load_scripts
 from stressor.base.errors import ConfigError
-from stressor.safety.etcd.model import Distro
+from stressor.safety.etcd.model.readings import Distro
 from stressor.safety.etcd.probes.flags import parse_etcd_args
 from stressor.safety.kubelet.audit import UPSTREAM_EVICTION_HARD, KubeletConfig, KubeletConfigSource, NodeConfig
 

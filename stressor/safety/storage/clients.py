@@ -9,7 +9,7 @@ from functools import partial
 from stressor.access.ssh.process import run_child
 from stressor.base.common.concurrency import Deadline
 from stressor.base.common.supervisor import build_supervised_argv
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 from stressor.safety.storage import parse
 from stressor.safety.storage.isolation import BackingDisk, CephState, StorageBacking
 from stressor.safety.storage.parse import CinderVolume, NovaServer, RbdPool

@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 
 from stressor.base.common.concurrency import Deadline
-from stressor.base.model import Host, Inventory
+from stressor.base.model.hosts import Host, Inventory
 from stressor.safety.storage.clients import (
     OPENSTACK_CONCURRENCY,
     CephClient,

@@ -16,7 +16,8 @@ from enum import StrEnum
 from itertools import product
 
 from stressor.base.common.bystanders import describe_bystander_remedy
-from stressor.base.model import Inventory, Role, Suite
+from stressor.base.model.hosts import Inventory, Role
+from stressor.base.model.plans import Suite
 
 FAILED_QUERY_HINT = (
     "fix the failed query and try again; --accept-unknown-storage does not cover it, because the"

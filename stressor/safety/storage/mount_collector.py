@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Literal
 
 from stressor.access.ssh.base import Completed, Remote
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 from stressor.safety.storage.isolation import Mount, StorageLocation
 from stressor.safety.storage.mounts import build_mounts_command, parse_mounts
 

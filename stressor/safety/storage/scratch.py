@@ -13,7 +13,7 @@ from stressor.access.kube.job import UNPRIVILEGED_UID
 from stressor.access.ssh.base import Completed, Remote, Unreachable
 from stressor.base.common.framing import build_script_argv, parse_facts
 from stressor.base.common.host_scripts import load_scripts
-from stressor.base.model import Host, Inventory, Role
+from stressor.base.model.hosts import Host, Inventory, Role
 
 DEFAULT_SCRATCH_DIR = "/var/lib/stressor-scratch"
 """The `host_path` of the built-in suites."""

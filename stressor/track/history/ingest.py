@@ -13,7 +13,7 @@ from stressor.base.common.ci import CiJob
 from stressor.base.common.results import Measurement, PhaseResult
 from stressor.base.common.series_names import STEP_REFERENCE, format_step
 from stressor.base.errors import COMPLETED_CODES, JournalError
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.engine.journal.reader import Journal
 from stressor.engine.journal.records import RecordKind
 from stressor.measure.report.builder import build_report

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from stressor.base.common.results import MIN_READINGS_RATIO, Measurement, PhaseResult
 from stressor.base.common.series_names import STEP_REFERENCE, find_step
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.report.model import RecordData
 from stressor.measure.report.replay import records
 from stressor.measure.workloads.registry import WORKLOADS_BY_KIND

@@ -12,7 +12,8 @@ from stressor.base.common.ci import CiJob
 from stressor.base.common.request_results import RequestType
 from stressor.base.common.results import Measurement
 from stressor.base.common.search_results import SearchLimit
-from stressor.base.model import Objective, OperatorStop, Verdict
+from stressor.base.model.outcomes import OperatorStop, Verdict
+from stressor.base.model.plans import Objective
 from stressor.base.stats.changepoint import WorseDirection
 from stressor.measure.profiling.shares import ProfileShares
 from stressor.safety.cluster.config_snapshot import ConfigSnapshot

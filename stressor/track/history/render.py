@@ -18,7 +18,7 @@ from stressor.base.common.text import (
 )
 from stressor.base.common.verdict import format_verdict
 from stressor.base.common.workers_only import ETCD_NOT_WATCHED
-from stressor.base.model import OperatorStop
+from stressor.base.model.outcomes import OperatorStop
 from stressor.track.history.model import HistoryMetric, HistoryPoint, StoredRun
 from stressor.track.history.run_diff import VersionChange
 from stressor.track.history.search_answers import is_search_answer

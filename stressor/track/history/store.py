@@ -29,7 +29,7 @@ from sqlalchemy import (
 from stressor.base import wire
 from stressor.base.common.ci import CiJob
 from stressor.base.common.results import Measurement
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.profiling.shares import ProfileShares
 from stressor.measure.report.replay.records import parse_operator_stop
 from stressor.safety.cluster.config_snapshot import ConfigSnapshot, deserialize_snapshot, serialize_snapshot

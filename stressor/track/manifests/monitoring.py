@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from stressor.base.errors import ExitCode
-from stressor.base.model import DEFAULT_OBJECTIVE
+from stressor.base.model.plans import DEFAULT_OBJECTIVE
 from stressor.track.manifests.rbac import Manifest
 
 HOURS_PER_DAY = 24

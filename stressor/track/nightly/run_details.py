@@ -7,7 +7,8 @@ from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import PhaseResult
 from stressor.base.common.text import format_name_list
 from stressor.base.errors import ExitCode
-from stressor.base.model import PROVEN, ExcludedNode, OperatorStop, StopReason, Verdict
+from stressor.base.model.hosts import ExcludedNode
+from stressor.base.model.outcomes import PROVEN, OperatorStop, StopReason, Verdict
 from stressor.engine.controller.quorum import QuorumStatus
 from stressor.measure.report.model import Fix
 from stressor.measure.report.replay import records

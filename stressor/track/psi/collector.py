@@ -23,7 +23,7 @@ from stressor.access.ssh.dialer import HandshakeLimiter
 from stressor.access.ssh.handshake_limit import HandshakeLimited
 from stressor.base.common.concurrency import Deadline
 from stressor.base.errors import ConfigError, KubeError, Refused
-from stressor.base.model import Host, Role
+from stressor.base.model.hosts import Host, Role
 from stressor.safety.cluster.connect import open_pinned_cluster
 from stressor.safety.cluster.routes import Connect
 from stressor.safety.etcd.diagnose.collector import connect_host

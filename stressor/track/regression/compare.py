@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from stressor.base.common.text import format_name_list
 from stressor.base.errors import ExitCode
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.track.history.model import StoredRun
 from stressor.track.history.store import HistoryStore
 from stressor.track.regression.judge import Judge, Judgement, Outcome, PhaseJudgement

@@ -8,7 +8,7 @@ from stressor.base import wire
 from stressor.base.common.table import render_table
 from stressor.base.common.text import WIDTH, format_item, format_row, format_timestamp, render_json_document
 from stressor.base.common.verdict import format_verdict
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.base.stats.changepoint import WorseDirection
 from stressor.measure.profiling.shares import GrowthStatus
 from stressor.safety.cluster import config_snapshot

@@ -20,7 +20,7 @@ from stressor.base.common.text import (
 )
 from stressor.base.common.verdict import merge_verdicts
 from stressor.base.errors import ExitCode
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.base.stats.changepoint import (
     MIN_BASELINE_RUNS,
     MIN_DATA_POINTS,

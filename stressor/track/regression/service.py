@@ -9,7 +9,7 @@ from functools import lru_cache
 from stressor.base.common.parameters import parse_option_duration
 from stressor.base.common.text import format_timestamp
 from stressor.base.errors import ConfigError
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.track.history.service import open_existing_store
 from stressor.track.regression.ack_matching import Ack
 from stressor.track.regression.detect import evaluate_regressions

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.base.stats.changepoint import ChangePoint, ChangeStatus
 from stressor.track.history.model import StoredRun
 from stressor.track.history.run_diff import RunDiff

@@ -6,7 +6,9 @@ import pytest
 
 from stressor.access.config.schema import parse_heartbeat_timeout, parse_trip_limits
 from stressor.base.errors import ConfigError
-from stressor.base.model import TRIP_LIMITS, GuardRules, Inventory, Suite, Trip, TripLimit
+from stressor.base.model.hosts import Inventory
+from stressor.base.model.plans import Suite
+from stressor.base.model.signals import TRIP_LIMITS, GuardRules, Trip, TripLimit
 from stressor.engine.controller.schedule import build_plan
 from stressor.load.plan.phase_file import load_suite
 

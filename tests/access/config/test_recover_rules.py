@@ -7,7 +7,8 @@ import pytest
 
 from stressor.access.config.schema import parse_recover_budget
 from stressor.base.errors import ConfigError
-from stressor.base.model import Host, Inventory, Role, Suite
+from stressor.base.model.hosts import Host, Inventory, Role
+from stressor.base.model.plans import Suite
 from stressor.load.plan.phase_file import load_suite
 from stressor.load.plan.plan_file import _validate_inputs
 from tests.support.plan_inputs import INVENTORY, PLAN_INPUTS

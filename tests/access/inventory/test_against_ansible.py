@@ -21,7 +21,7 @@ from stressor.access.inventory.loader import read_groups_with_ansible, read_inve
 from stressor.access.inventory.schema import build_inventory
 from stressor.access.playbooks import AnsibleInstallation, ProgramOutput, find_ansible
 from stressor.base.errors import ConfigError
-from stressor.base.model import Host, Inventory, Role
+from stressor.base.model.hosts import Host, Inventory, Role
 from tests.support.inventories import load_inventory
 
 pytestmark = pytest.mark.slow

@@ -9,14 +9,14 @@ from stressor.access.kube.model import NodeFacts
 from stressor.access.state import lifeline
 from stressor.base.common.checks import CheckLevel
 from stressor.base.errors import ConfigError
-from stressor.base.model import Role
+from stressor.base.model.hosts import Role
 from stressor.engine.controller.quorum import list_etcd_hosts
 from stressor.engine.controller.schedule import list_guarded_hosts
 from stressor.load.init.discovery import InitOptions
 from stressor.load.init.distros import detect_distro
 from stressor.load.init.service import generate_files
 from stressor.safety.cluster.checks import ClusterNode, check_bystanders, check_nodes
-from stressor.safety.etcd.model import Distro
+from stressor.safety.etcd.model.readings import Distro
 from stressor.safety.etcd.recover import ansible
 from stressor.safety.storage.isolation import check_bystanders_declared, list_etcd_locations
 from stressor.track.psi import collector as psi_collector

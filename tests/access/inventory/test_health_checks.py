@@ -6,7 +6,7 @@ import pytest
 
 from stressor.access.inventory.loader import open_inventory_without_dns
 from stressor.base.errors import ConfigError
-from stressor.base.model import HealthCheck
+from stressor.base.model.hosts import HealthCheck
 from tests.load.plan.test_cli import CPU, DISK, INVENTORY, run_plan
 from tests.support.inventories import load_inventory
 

@@ -14,7 +14,7 @@ import pytest
 from stressor.access.inventory.loader import ANSIBLE_DEADLINE_S, read_inventory
 from stressor.access.playbooks import ProgramOutput
 from stressor.base.errors import ConfigError
-from stressor.base.model import Host, Inventory, Role, Route, Transport
+from stressor.base.model.hosts import Host, Inventory, Role, Route, Transport
 from tests.support.inventories import load_inventory
 from tests.support.paths import FIXTURE_DIR
 

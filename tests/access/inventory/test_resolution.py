@@ -8,7 +8,7 @@ import pytest
 from stressor.access.inventory.loader import open_inventory
 from stressor.access.inventory.resolution import ResolveOptions
 from stressor.base.errors import ConfigError
-from stressor.base.model import Host, Route
+from stressor.base.model.hosts import Host, Route
 from stressor.load.plan.drift import PlanInputs, detect_drift
 from stressor.safety.cluster.host_merge import RunHosts, list_logins, merge_hosts
 from stressor.safety.cluster.lifeline_update import publish_lifeline

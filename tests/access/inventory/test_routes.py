@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from stressor.base.errors import ConfigError
-from stressor.base.model import Host, Route
+from stressor.base.model.hosts import Host, Route
 from tests.support.inventories import load_inventory
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIIJ3yLQ8p5T8y5v3m0r0bq4e2Vd4r7vI8m3d2b1c0a9Z"

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from stressor.base.errors import ConfigError
-from stressor.base.model import Host, Inventory, Role, Route, Transport
+from stressor.base.model.hosts import Host, Inventory, Role, Route, Transport
 from tests.support.inventories import load_inventory
 
 GOOD = """\

@@ -14,7 +14,7 @@ from stressor.access.inventory.ssh_client import ResolutionError
 from stressor.access.inventory.ssh_config import RouteResolver, is_known_name, normalize_config_path
 from stressor.access.ssh.base import list_hops
 from stressor.base.errors import ConfigError
-from stressor.base.model import Route
+from stressor.base.model.hosts import Route
 from tests.support.ssh_access import copy_with_passphrase, running_agent
 from tests.support.ssh_home import SshHome
 from tests.support.sshd import make_key

@@ -21,7 +21,7 @@ from stressor.access.kube.transport import KubeRequest
 from stressor.access.net.http import TlsError
 from stressor.base.common.checks import CheckLevel
 from stressor.base.errors import KubeError
-from stressor.base.model import ProbeVerb
+from stressor.base.model.signals import ProbeVerb
 from stressor.load.preflight.api_credentials import check_api_credentials
 from stressor.measure.probe.connection import ProbeConnection
 from stressor.measure.probe.engine import ProbeEngine, ProbeServer, ProbeSettings, read_boot_time_s

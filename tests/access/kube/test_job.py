@@ -16,7 +16,7 @@ from stressor.access.kube.job import (
     build_namespace_manifests,
     get_ephemeral_limit_bytes,
 )
-from stressor.base.model import Step
+from stressor.base.model.plans import Step
 from stressor.measure.workloads.registry import WORKLOADS, get_workload
 from tests.support.param_errors import list_messages
 

@@ -9,7 +9,7 @@ from stressor.access.config.object_metadata import validate_key
 from stressor.access.kube.job import RUN_LABEL
 from stressor.access.kube.metadata import add_metadata
 from stressor.base.errors import ConfigError
-from stressor.base.model import MetadataEntry
+from stressor.base.model.hosts import MetadataEntry
 from stressor.engine.controller import events as ev
 from stressor.lab.simulation.scenarios import make_plan
 from stressor.measure.probe.objects import create_objects

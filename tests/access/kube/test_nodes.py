@@ -6,7 +6,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from stressor.access.kube.nodes import is_same_node, match_nodes
-from stressor.base.model import Host, Route
+from stressor.base.model.hosts import Host, Route
 
 ADDRESSES = st.lists(st.sampled_from("abcdef"), max_size=2, unique=True)
 NAMES = st.sampled_from([f"w-{index}" for index in range(4)])

@@ -11,7 +11,7 @@ from stressor.access.kube.pod_admission import PodAdmission, build_pod_manifest
 from stressor.access.kube.transport import KubeRequest
 from stressor.base.common.checks import CheckLevel
 from stressor.base.errors import KubeError
-from stressor.base.model import Step
+from stressor.base.model.plans import Step
 from stressor.engine.controller import events as ev
 from stressor.lab.simulation.scenarios import make_plan
 from stressor.load.image.pull.service import ImagePuller

@@ -7,7 +7,7 @@ import pytest
 from stressor.access.kube.job import LoadRequirements, build_job_manifest, describe_admission_changes
 from stressor.access.kube.parse import parse_pod
 from stressor.access.kube.pod_admission import build_pod_manifest
-from stressor.base.model import Step
+from stressor.base.model.plans import Step
 
 JOB = build_job_manifest(
     run="r1",

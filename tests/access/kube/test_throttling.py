@@ -11,7 +11,7 @@ from stressor.access.kube.model import KubeRefused, KubeThrottled
 from stressor.access.kube.pull_secret import SECRET_NAME, PullSecret
 from stressor.access.kube.throttling import get_poll_delay_s, repeat_while_throttled
 from stressor.base.errors import KubeError
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.engine.controller import events as ev
 from stressor.lab.simulation.scenarios import NODES, make_plan, make_step
 from stressor.measure.probe.objects import create_objects

@@ -17,7 +17,7 @@ import yaml
 from jinja2 import Template
 from jinja2.nativetypes import NativeEnvironment
 
-from stressor.safety.etcd.model import Distro
+from stressor.safety.etcd.model.readings import Distro
 from stressor.safety.etcd.recover.ansible import render_playbook_plan
 from stressor.safety.etcd.recover.checkpoint import RecoveryJournal
 from stressor.safety.etcd.recover.executor import RecoveryExecutor

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.safety.etcd.model import Distro
+from stressor.safety.etcd.model.readings import Distro
 from stressor.safety.etcd.recover.ansible import render_playbook_plan
 from tests.access.playbooks.test_commands import FAILURE_SCENARIOS, build_plans
 from tests.support.playbook_hosts import run_playbook, write_inventory

@@ -12,12 +12,13 @@ import pytest
 import yaml
 
 from stressor.access.ssh.base import CommandOutcome, Completed
-from stressor.base.model import Host, Route
+from stressor.base.model.hosts import Host, Route
 from stressor.load.preflight.checks import clock_skew, ssh
 from stressor.load.preflight.checks.host_audit import build_audit_commands as audit_commands
 from stressor.load.preflight.checks.registry import HOST_CHECKS
 from stressor.safety.etcd.diagnose.collector import EtcdDiagnoser
-from stressor.safety.etcd.model import Distro, MemberFacts
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import Distro
 from stressor.safety.etcd.probes.ansible import PlaybookQuery, build_query_command
 from stressor.safety.etcd.recover.ansible import PLAN_VALID_S, render_playbook_plan
 from stressor.safety.etcd.recover.model import SCRIPT_PATH, Barrier, RecoveryPlan, StepAction

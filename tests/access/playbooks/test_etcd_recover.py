@@ -13,9 +13,9 @@ import pytest
 
 from stressor.access.playbooks import PlaybookRunner, find_ansible
 from stressor.access.ssh.base import Remote
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 from stressor.engine.journal.reader import JournalHeader
-from stressor.safety.etcd.model import ClientFiles, RuntimeSocket
+from stressor.safety.etcd.model.readings import ClientFiles, RuntimeSocket
 from stressor.safety.etcd.recover.ansible import AnsibleTransport, parse_playbook_outcomes, render_playbook_plan
 from stressor.safety.etcd.recover.checkpoint import open_recovery_journal
 from stressor.safety.etcd.recover.executor import RecoveryExecutor

@@ -11,7 +11,7 @@ import pytest
 from stressor.access.ssh.agent_choice import AgentSelector
 from stressor.access.ssh.base import Completed, TimedOut, Unreachable
 from stressor.access.ssh.connect import connect_with_fallback
-from stressor.base.model import Transport
+from stressor.base.model.hosts import Transport
 from stressor.safety.abort.manual_commands import format_ssh_commands
 from tests.safety.abort.test_shell_script import build_script, list_shells, run_script
 from tests.support.ssh_access import copy_with_passphrase, running_agent, wait_for

@@ -23,7 +23,7 @@ from stressor.access.ssh.dialer import (
     compute_retry_delay_s,
 )
 from stressor.access.ssh.routing import RouteCandidate, list_direct_routes
-from stressor.base.model import Host, Route
+from stressor.base.model.hosts import Host, Route
 
 GATE, OTHER = Route("192.0.2.1"), Route("192.0.2.2")
 PENALTY_S, SHUT_OUT_S = 5.0, 15.0

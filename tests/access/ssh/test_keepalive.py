@@ -11,7 +11,7 @@ from stressor.access.ssh.openssh_master import find_shared_master
 from stressor.access.ssh.standby import keep_standby_connections
 from stressor.base.common.clock import BootClock
 from stressor.base.errors import ChannelClosed
-from stressor.base.model import Transport
+from stressor.base.model.hosts import Transport
 from stressor.load.run.factory import _build_guard_pool
 from stressor.safety.abort.factory import create_ssh_killer
 from tests.contract.remote.test_channels import ECHO, open_channel, read_lines

@@ -7,7 +7,7 @@ import pytest
 
 from stressor.access.ssh import host_keys
 from stressor.base.common import userfile
-from stressor.base.model import Route
+from stressor.base.model.hosts import Route
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"
 

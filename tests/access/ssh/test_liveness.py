@@ -17,7 +17,7 @@ exec "$@"
 """
 _PROBE = """
 import pathlib, sys
-from stressor.base.model import Route
+from stressor.base.model.hosts import Route
 from stressor.access.ssh.dialer import HandshakeLimiter
 from stressor.access.ssh.liveness import find_network_path, probe_liveness
 from tests.support.sshd import running_sshd

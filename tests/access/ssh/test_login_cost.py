@@ -9,7 +9,7 @@ import pytest
 from stressor.access.ssh.base import SshError, UnreachableReason
 from stressor.access.ssh.paramiko_connection import _open_socket
 from stressor.access.ssh.paramiko_keys import load_keys
-from stressor.base.model import Route
+from stressor.base.model.hosts import Route
 
 
 def make_key(path):

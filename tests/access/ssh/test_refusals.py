@@ -11,7 +11,7 @@ from stressor.access.ssh import refusals
 from stressor.access.ssh.base import Completed, UnreachableReason
 from stressor.access.ssh.connect import connect, connect_with_fallback
 from stressor.base.common.clock import BootClock
-from stressor.base.model import Host, Transport
+from stressor.base.model.hosts import Host, Transport
 from stressor.load.preflight.host_collector import HostInspector
 from stressor.safety.abort.factory import create_ssh_killer
 from stressor.safety.abort.kill import SshKiller

@@ -15,7 +15,7 @@ from stressor.access.ssh.routing import (
     list_detours,
     list_direct_routes,
 )
-from stressor.base.model import Host, Route, Transport
+from stressor.base.model.hosts import Host, Route, Transport
 
 GATE = Route("192.0.2.1", user="ops", key_path="/k/gate", host_key="ssh-ed25519 GATE")
 

@@ -22,7 +22,8 @@ from stressor.access.ssh.dialer import Dialer
 from stressor.access.ssh.openssh import OpenSshRemote
 from stressor.access.ssh.paramiko_backend import ParamikoRemote
 from stressor.base.common.clock import BootClock
-from stressor.base.model import PROVEN, Host, HostState, Role, Route, Transport
+from stressor.base.model.hosts import Host, Role, Route, Transport
+from stressor.base.model.outcomes import PROVEN, HostState
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.events import EventQueue
 from stressor.safety.abort.kill import KILL_DEADLINE_S, ClusterKiller, KillProgress, SshKiller

@@ -13,7 +13,7 @@ import pytest
 
 from stressor.access.state.lifeline import get_journal_path
 from stressor.base.errors import ConfigError, HistoryError, JournalError
-from stressor.base.model import Host, Route
+from stressor.base.model.hosts import Host, Route
 from stressor.engine.journal.reader import read_journal
 from stressor.engine.journal.writer import JournalWriter
 from stressor.safety.abort.shell_script import export_script

@@ -12,7 +12,7 @@ from stressor.access.state import lifeline
 from stressor.access.state.lifeline import DrillEntry, Lifeline, RunEntry, VerifiedMechanism
 from stressor.base.common.discovered import strip_discovered
 from stressor.base.errors import ConfigError
-from stressor.base.model import Host, Role, Route, Transport
+from stressor.base.model.hosts import Host, Role, Route, Transport
 from stressor.safety.cluster.host_merge import list_logins
 from stressor.safety.cluster.lifeline_update import publish_lifeline
 

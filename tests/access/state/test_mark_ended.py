@@ -16,7 +16,7 @@ from stressor.access.state.lifeline import (
     write_lifeline,
 )
 from stressor.access.state.mark_ended import mark_runs_ended
-from stressor.base.model import Host, Route
+from stressor.base.model.hosts import Host, Route
 from tests.support.child_process import run_as
 from tests.support.faulty_disks import hanging_program
 

@@ -8,7 +8,7 @@ import pytest
 
 from stressor.access.state import lifeline
 from stressor.access.state.lifeline import Lifeline
-from stressor.base.model import Host, Route
+from stressor.base.model.hosts import Host, Route
 from tests.support.child_process import run_isolated
 from tests.support.line_width import find_wide_lines
 from tests.support.paths import FIXTURE_DIR

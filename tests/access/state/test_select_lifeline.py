@@ -11,7 +11,7 @@ from stressor.access.state import lifeline
 from stressor.access.state.lifeline import CLOCK_SLACK_S, Lifeline, RunEntry
 from stressor.access.state.lookup import find_run_entry, list_possibly_active_runs, select_lifeline
 from stressor.base.errors import ConfigError
-from stressor.base.model import Host, Route
+from stressor.base.model.hosts import Host, Route
 from tests.support.child_process import run_isolated
 
 NOW = 1_790_000_000.0

@@ -17,7 +17,7 @@ from stressor.base.common.checks import (
     select_problems,
     sort_by_host,
 )
-from stressor.base.model import Host, Route
+from stressor.base.model.hosts import Host, Route
 from stressor.load.preflight.checks.registry import HOST_CHECKS
 from tests.support.host_readings import frame_facts, get_host_check, read_fixture
 

@@ -2,7 +2,7 @@
 
 from collections import defaultdict
 
-from stressor.base.model import ProbeVerb, ProbeWindow
+from stressor.base.model.signals import ProbeVerb, ProbeWindow
 from stressor.base.stats.latency import count_by_bucket
 
 ERROR, TIMEOUT, SKIPPED, SILENT = "error", "timeout", "skipped", "silent"

@@ -5,7 +5,9 @@ from random import Random
 import pytest
 
 from stressor.base.common.request_results import RequestSummary, RequestType, ServerRequests
-from stressor.base.model import Objective, ProbeVerb, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import Objective
+from stressor.base.model.signals import ProbeVerb
 from stressor.base.objective.compaction import compact_windows
 from stressor.base.objective.misses import find_miss_periods, select_outages
 from stressor.base.objective.render import describe_misses

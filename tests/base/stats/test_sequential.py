@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from stressor.base.model import ProbeWindow
+from stressor.base.model.signals import ProbeWindow
 from stressor.base.stats.sequential import LatencyDecision, compare_latency, estimate_median
 from tests.support.probe_windows import IDLE_S, draw_windows
 

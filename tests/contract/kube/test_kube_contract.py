@@ -11,7 +11,7 @@ import pytest
 from stressor.access.kube.job import LoadRequirements, build_job_manifest, build_job_name, build_namespace_manifests
 from stressor.access.kube.model import Kube, KubeRefused, Lease
 from stressor.base.errors import LockHeld
-from stressor.base.model import Step
+from stressor.base.model.plans import Step
 from tests.contract.kube.conftest import Cluster
 
 BUDGET_S = 20.0

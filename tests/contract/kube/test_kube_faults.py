@@ -9,7 +9,7 @@ from stressor.access.kube.job import LoadRequirements, build_job_manifest, build
 from stressor.access.kube.model import KubeRefused, Lease, QuotaConflict
 from stressor.access.kube.transport import KubeRequest, KubeResponse, parse_response
 from stressor.base.errors import KubeError, LockHeld
-from stressor.base.model import Step
+from stressor.base.model.plans import Step
 from stressor.safety.cluster.lock import ClusterLock
 from tests.support.fake_kube import ApiFault, FakeKube, MemoryApi, make_quota_conflict
 

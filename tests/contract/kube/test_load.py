@@ -14,7 +14,7 @@ import pytest
 from stressor.access.kube import connection as kube_connection
 from stressor.access.kube.connection import ApiTarget, load_credentials
 from stressor.base.errors import KubeError
-from stressor.base.model import ApiVerb
+from stressor.base.model.plans import ApiVerb
 from stressor.measure.workloads.api.client import HttpsApiConnection, build_request
 from tests.contract.kube.test_kube_client import ANSWER_S, read_request
 from tests.contract.kube.test_readyz import GOOD, login, serve_tls

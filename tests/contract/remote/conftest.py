@@ -11,7 +11,7 @@ import pytest
 
 from stressor.access.ssh.base import Remote
 from stressor.access.ssh.connect import connect
-from stressor.base.model import Host, Transport
+from stressor.base.model.hosts import Host, Transport
 from tests.support.sshd import Sshd, running_sshd
 
 SSH = (Transport.PARAMIKO, Transport.OPENSSH)

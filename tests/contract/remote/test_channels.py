@@ -11,7 +11,7 @@ import pytest
 
 from stressor.access.ssh.base import Channel, Remote, TimedOut, Unreachable
 from stressor.base.errors import ChannelClosed
-from stressor.base.model import Host, Transport
+from stressor.base.model.hosts import Host, Transport
 from tests.support.sshd import Sshd
 
 DEADLINE_S = 15.0

@@ -10,7 +10,7 @@ import pytest
 
 from stressor.access.ssh.base import Completed, Remote, TimedOut
 from stressor.access.ssh.command import OUTPUT_LIMIT_BYTES
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 
 DEADLINE_S = 15.0
 LATE_S = 10.0

@@ -22,7 +22,7 @@ from stressor.access.net.tunnel import (
     request_endpoint,
 )
 from stressor.access.ssh.base import Remote, TimedOut
-from stressor.base.model import Host, Transport
+from stressor.base.model.hosts import Host, Transport
 from tests.support.etcd_cluster import KeyPair, create_ca, issue_certificate
 from tests.support.sshd import Sshd
 

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from stressor.access.ssh.base import Completed, Remote, TimedOut, Unreachable, UnreachableReason
-from stressor.base.model import Host, Transport
+from stressor.base.model.hosts import Host, Transport
 from tests.contract.remote.test_commands import LATE_S
 from tests.support.sshd import Sshd, free_port, make_key, running_sshd
 

@@ -7,7 +7,7 @@ import pytest
 from stressor.access.net.tunnel import FetchedPage, FetchFailed, FetchMethod, Scraper
 from stressor.access.ssh.base import Completed, Remote, TimedOut, Unreachable, UnreachableReason
 from stressor.base.errors import ChannelClosed
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 from tests.support.fake_ssh import FakeChannel, FakeFault, FakeHost, FakeRemote
 
 ANSWER = b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nup\n"

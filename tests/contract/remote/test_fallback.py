@@ -8,7 +8,7 @@ from stressor.access.ssh.backend_choice import FALLBACK_REASONS
 from stressor.access.ssh.base import CommandOutcome, Completed, TimedOut, Unreachable
 from stressor.access.ssh.base import UnreachableReason as Why
 from stressor.access.ssh.connect import FallbackRemote, connect_with_fallback
-from stressor.base.model import Host, Route, Transport
+from stressor.base.model.hosts import Host, Route, Transport
 from tests.contract.remote.conftest import CountingServer
 from tests.support.fake_ssh import FakeHost, FakeRemote
 from tests.support.sshd import running_sshd

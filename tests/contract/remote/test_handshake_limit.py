@@ -9,7 +9,7 @@ import pytest
 from stressor.access.ssh.base import Completed, Remote, TimedOut, Unreachable, UnreachableReason
 from stressor.access.ssh.connect import connect_with_fallback
 from stressor.access.ssh.handshake_limit import HandshakeLimited
-from stressor.base.model import Host, Route, Transport
+from stressor.base.model.hosts import Host, Route, Transport
 from tests.support.sshd import Sshd, free_port
 
 pytestmark = pytest.mark.ssh

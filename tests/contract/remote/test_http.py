@@ -12,7 +12,7 @@ from stressor.access.kube.dialers import DeadlineStream, is_closed_by_peer
 from stressor.access.net.http import HttpError, http_request, read_response
 from stressor.access.net.tunnel import FetchedPage, FetchFailed, FetchMethod, Scraper
 from stressor.access.ssh.base import Remote, Stream, TimedOut, Unreachable, UnreachableReason
-from stressor.base.model import Host, Transport
+from stressor.base.model.hosts import Host, Transport
 from tests.contract.remote.conftest import CountingServer
 from tests.measure.probe.api_server import wait_until
 from tests.support.sshd import Sshd, free_port, running_sshd

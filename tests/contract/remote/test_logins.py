@@ -24,7 +24,7 @@ from stressor.access.ssh.openssh_config import (
     format_portable_config,
     format_ssh_config,
 )
-from stressor.base.model import Host, Transport
+from stressor.base.model.hosts import Host, Transport
 from tests.support.sshd import Sshd, make_key, running_sshd
 
 pytestmark = pytest.mark.ssh
@@ -223,7 +223,9 @@ def test_long_banner_does_not_stall_login(transport: Transport, open_remote: Ope
 KILLED_CLIENT = """\
 import os, signal, sys
 from pathlib import Path
-from stressor.base.model import Host, Route, Transport
+from stressor.base.model.hosts import Host
+from stressor.base.model.hosts import Route
+from stressor.base.model.hosts import Transport
 from stressor.access.ssh.connect import connect
 port, key, host_key = sys.argv[1:]
 route = Route("127.0.0.1", int(port), "root", key, host_key)

@@ -21,7 +21,8 @@ from stressor.access.ssh.options import SshOptions, build_hosts_from_options
 from stressor.access.ssh.refusals import REFUSALS
 from stressor.access.ssh.standby import keep_standby_connections
 from stressor.access.state import lifeline
-from stressor.base.model import Host, HostState, Route, Transport
+from stressor.base.model.hosts import Host, Route, Transport
+from stressor.base.model.outcomes import HostState
 from stressor.safety.abort.factory import create_ssh_killer
 from tests.contract.remote.conftest import CountingServer
 from tests.support.ssh_access import (

@@ -10,7 +10,7 @@ import paramiko
 import pytest
 
 from stressor.access.ssh.base import Completed, Remote, TimedOut, Unreachable
-from stressor.base.model import Host, Transport
+from stressor.base.model.hosts import Host, Transport
 from tests.support.sshd import Sshd, running_sshd
 
 pytestmark = pytest.mark.ssh

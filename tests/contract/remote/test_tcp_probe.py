@@ -9,7 +9,7 @@ import pytest
 
 from stressor.access.ssh.base import UnreachableReason
 from stressor.access.ssh.tcp_probe import probe_ssh_banner
-from stressor.base.model import Route
+from stressor.base.model.hosts import Route
 from tests.support.sshd import free_port
 
 

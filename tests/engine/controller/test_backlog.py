@@ -3,7 +3,7 @@
 import pytest
 
 from stressor.base.common.search_results import IDLE_LEVEL, SearchTrial, TrialOutcome, TrialPurpose
-from stressor.base.model import DEFAULT_OBJECTIVE
+from stressor.base.model.plans import DEFAULT_OBJECTIVE
 from stressor.engine.controller.capacity.backlog import compute_max_in_flight, is_backlog_full
 
 

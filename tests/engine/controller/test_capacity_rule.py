@@ -7,7 +7,8 @@ from itertools import pairwise
 import pytest
 
 from stressor.base.common.search_results import IDLE_LEVEL, SearchTrial, TrialOutcome, TrialPurpose
-from stressor.base.model import Comparison, Gate, Ramp, RampLevel, RampStopReason, SearchRules
+from stressor.base.model.plans import Ramp, RampLevel, RampStopReason, SearchRules
+from stressor.base.model.signals import Comparison, Gate
 from stressor.engine.controller.capacity.rule import NextTrial, choose_next_trial
 from stressor.engine.controller.capacity.trial_limits import compute_trial_s
 from stressor.engine.controller.quorum import LEADER_CHANGES_SIGNAL

@@ -7,7 +7,9 @@ import pytest
 
 from stressor.base.common.search_results import TrialOutcome
 from stressor.base.errors import ExitCode
-from stressor.base.model import Comparison, LoadLimit, LoadResult, RampStopReason, Verdict
+from stressor.base.model.outcomes import LoadResult, Verdict
+from stressor.base.model.plans import LoadLimit, RampStopReason
+from stressor.base.model.signals import Comparison
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.capacity.state import QUIET_LIMIT_S, QUIET_S

@@ -6,7 +6,8 @@ import pytest
 
 from stressor.base.common.results import PhaseResult
 from stressor.base.errors import ExitCode
-from stressor.base.model import Phase, Plan, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import Phase, Plan
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller.dependencies import describe_unmet_needs, list_remaining_phases, select_runnable_phases
 from stressor.engine.controller.state import Stage

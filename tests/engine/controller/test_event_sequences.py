@@ -5,7 +5,8 @@ import math
 import pytest
 
 from stressor.base.errors import ExitCode
-from stressor.base.model import HostState, Plan, StopReason, Verdict
+from stressor.base.model.outcomes import HostState, StopReason, Verdict
+from stressor.base.model.plans import Plan
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.machine import STARTING_LIMIT_S

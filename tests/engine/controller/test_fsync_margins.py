@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from stressor.base.model import Trip, TripLimit
+from stressor.base.model.signals import Trip, TripLimit
 from stressor.engine.controller.capacity.evidence import record_margins
 from stressor.engine.controller.capacity.step_state import SearchState
 from stressor.engine.controller.gate_margin import build_margin_monitors

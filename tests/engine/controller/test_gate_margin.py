@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from stressor.base.model import Comparison, Gate, GateAction, Sample, Trip, TripLimit
+from stressor.base.model.signals import Comparison, Gate, GateAction, Sample, Trip, TripLimit
 from stressor.engine.controller.gate_margin import build_margin_monitors, check_margins
 from stressor.engine.controller.thresholds import GateMonitor
 from stressor.lab.simulation.scenarios import make_plan, make_step

@@ -4,7 +4,8 @@ import pytest
 
 from stressor.base.common.search_results import TrialOutcome, TrialPurpose
 from stressor.base.errors import ExitCode
-from stressor.base.model import Objective, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import Objective
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller.state import Stage
 from stressor.lab.simulation.capacity_runs import make_cpu_search

@@ -10,7 +10,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from stressor.base.errors import ExitCode
-from stressor.base.model import PROVEN, HostProof, HostState, LoadResult, Plan, Sample, StopReason, Verdict
+from stressor.base.model.outcomes import PROVEN, HostProof, HostState, LoadResult, StopReason, Verdict
+from stressor.base.model.plans import Plan
+from stressor.base.model.signals import Sample
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.machine import handle_event

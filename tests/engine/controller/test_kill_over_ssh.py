@@ -1,7 +1,7 @@
 """When and how often the controller kills over a new SSH connection."""
 
 from stressor.base.errors import ExitCode
-from stressor.base.model import HostProof, HostState
+from stressor.base.model.outcomes import HostProof, HostState
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.state import Stage

@@ -1,6 +1,6 @@
 """When many guards are slow to prove a kill, which hosts get a new SSH connection, and when."""
 
-from stressor.base.model import HostProof, HostState, Survivor
+from stressor.base.model.outcomes import HostProof, HostState, Survivor
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.stop import MAX_UNHURRIED_SSH_KILLS, PROOF_AFTER_S, SSH_KILL_RETRY_S

@@ -3,7 +3,7 @@
 import random
 from dataclasses import replace
 
-from stressor.base.model import Comparison, Gate
+from stressor.base.model.signals import Comparison, Gate
 from stressor.engine.controller.persistent import CHUNK_SIZE, MonitorSet, PersistentMap
 from stressor.engine.controller.thresholds import GateMonitor
 

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.base.model import HostState, PendingPod, StopReason
+from stressor.base.model.outcomes import HostState, PendingPod, StopReason
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.machine import APPEARING_LIMIT_S

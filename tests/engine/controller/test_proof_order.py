@@ -5,7 +5,8 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.errors import ExitCode
-from stressor.base.model import Host, HostProof, HostState, Survivor
+from stressor.base.model.hosts import Host
+from stressor.base.model.outcomes import HostProof, HostState, Survivor
 from stressor.engine.controller import events as ev
 from stressor.engine.journal.records import JournalRecord
 from stressor.engine.journal.writer import encode_value

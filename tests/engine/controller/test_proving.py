@@ -3,7 +3,7 @@
 import pytest
 
 from stressor.base.errors import ExitCode
-from stressor.base.model import HostState, StopReason
+from stressor.base.model.outcomes import HostState, StopReason
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller.state import Stage
 from stressor.lab.simulation.scenarios import make_plan, make_step

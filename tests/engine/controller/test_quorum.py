@@ -2,7 +2,8 @@
 
 import pytest
 
-from stressor.base.model import Host, Inventory, Role, Sample
+from stressor.base.model.hosts import Host, Inventory, Role
+from stressor.base.model.signals import Sample
 from stressor.engine.controller.quorum import (
     HAS_LEADER_SIGNAL,
     WAL_FSYNC_SIGNAL,

@@ -6,7 +6,8 @@ from itertools import pairwise
 import pytest
 
 from stressor.base.errors import ExitCode
-from stressor.base.model import ApiVerb, StopReason, Verdict
+from stressor.base.model.outcomes import StopReason, Verdict
+from stressor.base.model.plans import ApiVerb
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.rate_limit import GRANT_LIFETIME_S, build_request_mix

@@ -1,6 +1,6 @@
 """Estimates of the remaining time of a phase and a run."""
 
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.engine.controller.state import RemainingTime, estimate_remaining_time
 from stressor.lab.simulation.scenarios import make_plan, make_step
 from tests.support.controller_scenario import ControllerScenario

@@ -5,7 +5,8 @@ import math
 import pytest
 
 from stressor.base.common.request_results import RequestType
-from stressor.base.model import Objective, ProbeVerb, ProbeWindow
+from stressor.base.model.plans import Objective
+from stressor.base.model.signals import ProbeVerb, ProbeWindow
 from stressor.base.stats.latency import count_by_bucket
 from stressor.engine.controller.capacity.request_log import RequestLog
 

@@ -2,20 +2,9 @@
 
 from dataclasses import replace
 
-from stressor.base.model import (
-    BlockDesign,
-    Comparison,
-    Gate,
-    GateAction,
-    Host,
-    Inventory,
-    Phase,
-    Plan,
-    Role,
-    SignalSpec,
-    SignalSubject,
-    Suite,
-)
+from stressor.base.model.hosts import Host, Inventory, Role
+from stressor.base.model.plans import BlockDesign, Phase, Plan, Suite
+from stressor.base.model.signals import Comparison, Gate, GateAction, SignalSpec, SignalSubject
 from stressor.engine.controller.schedule import build_plan, compute_run_deadline_s, validate_plan
 from stressor.engine.controller.stop import ABORT_BUDGET_S
 from stressor.measure.workloads.registry import TRAITS_BY_KIND

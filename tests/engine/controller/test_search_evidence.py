@@ -2,7 +2,7 @@
 
 import pytest
 
-from stressor.base.model import LoadResult, Termination, Verdict
+from stressor.base.model.outcomes import LoadResult, Termination, Verdict
 from stressor.engine.controller.capacity.trial import _describe_margin, _is_margin_transient
 from stressor.engine.controller.state import RunState, Stage
 from stressor.lab.simulation.scenarios import make_plan, make_step

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.base.model import Plan, RampLevel
+from stressor.base.model.plans import Plan, RampLevel
 from stressor.engine.controller.schedule import validate_plan
 from stressor.lab.simulation.capacity_runs import make_cpu_search
 from stressor.measure.workloads.registry import TRAITS_BY_KIND

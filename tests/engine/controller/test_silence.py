@@ -5,7 +5,9 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.errors import ExitCode
-from stressor.base.model import DEFAULT_OBJECTIVE, ProbeVerb, ProbeWindow, Sample, SignalSubject, StopReason
+from stressor.base.model.outcomes import StopReason
+from stressor.base.model.plans import DEFAULT_OBJECTIVE
+from stressor.base.model.signals import ProbeVerb, ProbeWindow, Sample, SignalSubject
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller import silence

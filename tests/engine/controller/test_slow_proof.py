@@ -2,7 +2,7 @@
 
 import pytest
 
-from stressor.base.model import HostState
+from stressor.base.model.outcomes import HostState
 from stressor.engine.controller.state import Stage
 from tests.support.controller_scenario import ControllerScenario
 

@@ -5,7 +5,8 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.errors import ExitCode
-from stressor.base.model import HostState, Phase, Ramp, RampLevel, RampStopReason, SearchRules, StopReason
+from stressor.base.model.outcomes import HostState, StopReason
+from stressor.base.model.plans import Phase, Ramp, RampLevel, RampStopReason, SearchRules
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.memory_check import MEMORY_CHECK_WAIT_S

@@ -3,7 +3,7 @@
 import pytest
 
 from stressor.base.errors import ExitCode
-from stressor.base.model import StopReason
+from stressor.base.model.outcomes import StopReason
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.machine import LATENESS_LIMIT_S

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.base.model import Comparison, Gate, Sample
+from stressor.base.model.signals import Comparison, Gate, Sample
 from stressor.engine.controller.thresholds import (
     GateMonitor,
     GateState,

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.errors import ExitCode
-from stressor.base.model import StepPart
+from stressor.base.model.plans import StepPart
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller.schedule import validate_plan
 from stressor.engine.controller.state import Stage

@@ -3,7 +3,7 @@
 import pytest
 
 from stressor.base.common.search_results import TrialPurpose
-from stressor.base.model import DEFAULT_OBJECTIVE, Objective
+from stressor.base.model.plans import DEFAULT_OBJECTIVE, Objective
 from stressor.engine.controller.capacity.trial_limits import compute_trial_s, count_allowed_misses
 
 WRITES_PER_S = 5.5

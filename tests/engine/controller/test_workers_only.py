@@ -6,7 +6,9 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.errors import ExitCode
-from stressor.base.model import API_ENDPOINT_SOURCE, Phase, StopReason, Suite
+from stressor.base.model.outcomes import StopReason
+from stressor.base.model.plans import Phase, Suite
+from stressor.base.model.signals import API_ENDPOINT_SOURCE
 from stressor.engine.controller import effects as fx
 from stressor.lab.simulation.cluster import SimCluster, SimFault
 from tests.support.workers_only import MANAGED, WITH_BYSTANDER, plan_suite

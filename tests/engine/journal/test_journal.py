@@ -17,7 +17,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from stressor.base.errors import JournalError
-from stressor.base.model import HostProof, HostState, Sample, StopReason
+from stressor.base.model.outcomes import HostProof, HostState, StopReason
+from stressor.base.model.signals import Sample
 from stressor.engine.controller.effects import StopLoad
 from stressor.engine.controller.events import HostProven, SampleTaken, Tick
 from stressor.engine.journal.reader import JournalHeader, parse_journal, read_journal

@@ -6,7 +6,8 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.errors import JournalError
-from stressor.base.model import LoadResult, ProbeVerb, ProbeWindow, Sample, StopReason, Verdict
+from stressor.base.model.outcomes import LoadResult, StopReason, Verdict
+from stressor.base.model.signals import ProbeVerb, ProbeWindow, Sample
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.journal import packing

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.base.model import ProbeVerb, ProbeWindow
+from stressor.base.model.signals import ProbeVerb, ProbeWindow
 from stressor.engine.controller.events import ProbeMeasured
 from stressor.engine.journal import packing
 from stressor.engine.journal.reader import PACKED_SCHEMA, read_journal

@@ -5,7 +5,9 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.base.model import LoadResult, Objective, ProbeVerb, StopReason, Verdict
+from stressor.base.model.outcomes import LoadResult, StopReason, Verdict
+from stressor.base.model.plans import Objective
+from stressor.base.model.signals import ProbeVerb
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.journal import sections, summarizing

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 import pytest
 import yaml
 
-from stressor.base.model import Sample
+from stressor.base.model.signals import Sample
 from stressor.engine.signals.apiserver_metrics import (
     LATENCY_SIGNALS,
     ApiScrape,

@@ -7,7 +7,7 @@ import pytest
 from stressor.access.net.tunnel import FetchedPage, FetchFailed, FetchMethod, Scraper, TlsFilePaths, load_tls_context
 from stressor.access.ssh.base import TimedOut, Unreachable, UnreachableReason
 from stressor.access.ssh.local import LocalRemote
-from stressor.base.model import Host, Route, Transport
+from stressor.base.model.hosts import Host, Route, Transport
 from tests.support.etcd_tls import METRICS, serve_metrics, write_pki
 
 HOST = Host("cp1", (Route("127.0.0.1"),), transport=Transport.LOCAL)

@@ -10,7 +10,8 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.common.clock import BootClock
-from stressor.base.model import HealthCheck, Sample
+from stressor.base.model.hosts import HealthCheck
+from stressor.base.model.signals import Sample
 from stressor.engine.signals import sampler
 from stressor.engine.signals.health_reader import build_health_reader
 from stressor.load.preflight import health_checks as preflight

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.base.model import Sample
+from stressor.base.model.signals import Sample
 from stressor.engine.signals.psi import (
     PSI_SIGNALS,
     PsiTotals,

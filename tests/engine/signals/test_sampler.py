@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.errors import KubeError
-from stressor.base.model import Sample
+from stressor.base.model.signals import Sample
 from stressor.engine.signals import apiserver_metrics
 from stressor.engine.signals.apiserver_metrics import METRICS_EVERY, ApiScrape
 from stressor.engine.signals.sampler import ApiMetricsReader, ReadyzReader, RequestSlots

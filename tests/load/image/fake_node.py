@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from stressor.access.ssh.local import LocalRemote
-from stressor.base.model import Host, Transport
+from stressor.base.model.hosts import Host, Transport
 from stressor.load.image.runtime import NodeRuntime
 
 IMAGE = "localhost/stressor-load:1"

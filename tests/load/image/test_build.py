@@ -8,7 +8,7 @@ import pytest
 from stressor.access.config.load_image import compute_default_image, get_containerfile_path, select_load_image
 from stressor.access.kube.images import select_pull_policy
 from stressor.base.errors import ConfigError, Refused
-from stressor.base.model import Inventory
+from stressor.base.model.hosts import Inventory
 from stressor.load.image.build import build_if_needed, get_local_architecture
 from stressor.load.image.builder import BASE_LABEL, RECIPE_LABEL, Builder, StoredImage, find_local_base, select_builder
 from stressor.load.image.model import ImageError

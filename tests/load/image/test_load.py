@@ -8,7 +8,8 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.errors import LockHeld, Refused
-from stressor.base.model import Host, Inventory, Role, Sample
+from stressor.base.model.hosts import Host, Inventory, Role
+from stressor.base.model.signals import Sample
 from stressor.engine.controller.events import EventQueue, SampleTaken
 from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.load.image import load

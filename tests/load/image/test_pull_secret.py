@@ -8,7 +8,7 @@ import pytest
 from stressor.access.kube.job import LoadRequirements, build_job_manifest, build_namespace_manifests
 from stressor.access.kube.pod_admission import PodAdmission
 from stressor.base.errors import ConfigError
-from stressor.base.model import Inventory
+from stressor.base.model.hosts import Inventory
 from stressor.lab.simulation.scenarios import make_step
 from stressor.safety.cluster.pull_secret import load_pull_secret
 from stressor.track.manifests.rbac import ExtraPermissions, RbacProfile, list_permissions

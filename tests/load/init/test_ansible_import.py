@@ -7,7 +7,7 @@ import pytest
 from stressor.access.config.yaml_loader import parse_yaml
 from stressor.access.inventory.parse import read_groups
 from stressor.base.errors import ConfigError
-from stressor.base.model import Role
+from stressor.base.model.hosts import Role
 from stressor.load.init.adoption import GroupOverrides, ImportedInventory, import_ansible_inventory
 from stressor.load.init.hosts import HostEntry
 

@@ -14,7 +14,7 @@ from click.testing import CliRunner
 from stressor.access.ssh import connect
 from stressor.access.ssh.base import UnreachableReason
 from stressor.base.errors import ConfigError
-from stressor.base.model import Role
+from stressor.base.model.hosts import Role
 from stressor.load.init import cli, question
 from stressor.load.init.inventory_file import replace_inventory
 from stressor.measure.probe.planning import find_read_only_reason

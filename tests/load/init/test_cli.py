@@ -12,7 +12,7 @@ import pytest
 from stressor.access.kube.model import Kube, KubeLogin
 from stressor.access.state.lifeline import get_state_dir
 from stressor.base.errors import ConfigError, KubeError
-from stressor.base.model import Inventory, Role
+from stressor.base.model.hosts import Inventory, Role
 from stressor.lab import inventory as lab_inventory
 from stressor.lab import paths as lab_paths
 from stressor.lab.presets import get_layout

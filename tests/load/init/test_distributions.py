@@ -4,7 +4,7 @@ import pytest
 
 from stressor.access.inventory import ssh_client
 from stressor.base.errors import ConfigError
-from stressor.base.model import Role
+from stressor.base.model.hosts import Role
 from stressor.load.init.matching import derive_cluster_name
 from tests.load.init.test_cli import OTHER_UID, UID
 from tests.load.init.test_survey import read_variables, site  # noqa: F401 - `site` is a fixture

@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from stressor.base.errors import ConfigError
-from stressor.base.model import Role
+from stressor.base.model.hosts import Role
 from stressor.load.init.hosts import HostEntry, parse_hosts, validate_host_name
 
 PUBLIC = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIA=="

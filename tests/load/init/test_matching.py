@@ -4,7 +4,7 @@ import pytest
 
 from stressor.access.kube.model import NodeFacts
 from stressor.base.errors import ConfigError
-from stressor.base.model import Role, Taint
+from stressor.base.model.hosts import Role, Taint
 from stressor.load.init.hosts import HostEntry
 from stressor.load.init.matching import (
     DraftHost,
@@ -15,7 +15,7 @@ from stressor.load.init.matching import (
     is_trusted,
     match_hosts_to_nodes,
 )
-from stressor.safety.etcd.model import Distro
+from stressor.safety.etcd.model.readings import Distro
 
 CP = frozenset({Role.CONTROL_PLANE})
 WORKER = frozenset({Role.WORKER})

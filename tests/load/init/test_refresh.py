@@ -5,7 +5,7 @@ import json
 import pytest
 
 from stressor.base.errors import ConfigError
-from stressor.base.model import Role
+from stressor.base.model.hosts import Role
 from stressor.load.init.yaml_comment_out import comment_out_entries
 from tests.load.init.test_bystanders import INVENTORY, hosts, run_init  # noqa: F401 - `hosts` is a fixture
 from tests.load.init.test_cli import OTHER_UID, UID

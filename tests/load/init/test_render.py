@@ -11,7 +11,7 @@ from stressor.access.config.settings import KEY_NAMES, ConfigFile, ConfigLayer, 
 from stressor.access.config.values import INLINE_COMMENT
 from stressor.access.config.yaml_loader import parse_yaml
 from stressor.base.errors import ConfigError
-from stressor.base.model import Inventory, Role
+from stressor.base.model.hosts import Inventory, Role
 from stressor.load.init.distros import detect_distro_from_versions
 from stressor.load.init.hosts import validate_host_name
 from stressor.load.init.matching import DraftHost, derive_cluster_name, parse_as_variables
@@ -23,7 +23,7 @@ from stressor.load.init.render import (
     render_settings,
     validate_draft,
 )
-from stressor.safety.etcd.model import Distro
+from stressor.safety.etcd.model.readings import Distro
 
 UID = "3f2a9c1e-0000-4000-8000-000000000001"
 CP = frozenset({Role.CONTROL_PLANE})

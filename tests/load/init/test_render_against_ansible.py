@@ -7,11 +7,11 @@ import pytest
 
 from stressor.access.config.values import INLINE_COMMENT
 from stressor.access.inventory.loader import read_inventory
-from stressor.base.model import Role
+from stressor.base.model.hosts import Role
 from stressor.load.init.hosts import validate_host_name
 from stressor.load.init.matching import DraftHost
 from stressor.load.init.render import InventoryDraft, render_inventory
-from stressor.safety.etcd.model import Distro
+from stressor.safety.etcd.model.readings import Distro
 from tests.access.inventory.test_against_ansible import (
     require_ansible,
     run_ansible_inventory,

@@ -14,12 +14,12 @@ from click.testing import CliRunner
 from stressor.access.inventory.loader import open_inventory
 from stressor.access.ssh.base import CommandOutcome, Completed, Unreachable, UnreachableReason
 from stressor.base.errors import ConfigError
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 from stressor.load.init import cli, login, survey
 from stressor.load.init.discovery import InitOptions
 from stressor.load.init.service import GeneratedFiles, generate_files
 from stressor.safety.discovery.model import EtcdStatus, HostDiscovery
-from stressor.safety.etcd.model import Distro
+from stressor.safety.etcd.model.readings import Distro
 from tests.load.init.test_cli import KEY, InitWorkspace, write_kubeconfig
 from tests.support.sshd import running_sshd
 

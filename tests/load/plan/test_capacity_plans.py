@@ -9,7 +9,7 @@ from click.testing import CliRunner
 
 from stressor.access.kube.capacity import FreeResources
 from stressor.base.errors import ConfigError
-from stressor.base.model import Comparison, Gate
+from stressor.base.model.signals import Comparison, Gate
 from stressor.load.plan.cli import plan
 from stressor.load.plan.overview import render_phase_table
 from stressor.load.plan.plan_file import read_plan, write_plan

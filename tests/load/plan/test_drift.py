@@ -6,7 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from stressor.base.model import Inventory, Route, Suite
+from stressor.base.model.hosts import Inventory, Route
+from stressor.base.model.plans import Suite
 from stressor.load.plan.drift import PlanInputs, detect_cluster_drift, detect_drift, detect_suite_drift
 from tests.support.plan_inputs import INVENTORY, NODE, NODE3, NODE4, PHASE, PLAN_INPUTS, ROUTE, generate_changes
 

@@ -5,7 +5,8 @@ from pathlib import Path
 import pytest
 
 from stressor.base.errors import ConfigError
-from stressor.base.model import Host, Inventory, Role, Route, Suite
+from stressor.base.model.hosts import Host, Inventory, Role, Route
+from stressor.base.model.plans import Suite
 from stressor.load.plan.phase_file import load_suite
 
 CPU = """\

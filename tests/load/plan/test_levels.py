@@ -6,7 +6,7 @@ import pytest
 
 from stressor.access.kube.capacity import FreeResources
 from stressor.base.errors import ConfigError
-from stressor.base.model import Objective
+from stressor.base.model.plans import Objective
 from stressor.load.plan.level_summary import render_level_rows
 from stressor.load.plan.phase_file import load_suite
 from stressor.load.plan.service import make_plan

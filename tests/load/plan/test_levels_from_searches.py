@@ -5,7 +5,8 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.errors import Refused
-from stressor.base.model import Host, Inventory, Role, Verdict
+from stressor.base.model.hosts import Host, Inventory, Role
+from stressor.base.model.outcomes import Verdict
 from stressor.load.plan.phase_file import load_suite
 from stressor.load.plan.service import apply_levels_from_reports
 from stressor.measure.report.builder import build_report

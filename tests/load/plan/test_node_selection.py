@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.errors import ConfigError
-from stressor.base.model import Host, Inventory, Role, Route
+from stressor.base.model.hosts import Host, Inventory, Role, Route
 from stressor.load.plan.phase_file import load_suite
 from stressor.load.plan.service import PlanOptions, load_plan_source
 

@@ -8,7 +8,7 @@ import yaml
 
 from stressor.base.common.units import format_duration_literal, parse_duration
 from stressor.base.errors import ConfigError
-from stressor.base.model import Objective
+from stressor.base.model.plans import Objective
 from stressor.engine.controller.dependencies import SustainedLoad
 from stressor.load.plan.plan_file import read_plan, write_plan
 from stressor.load.plan.preview import build_plan_file, preview_plan

@@ -7,19 +7,9 @@ from pathlib import Path
 import pytest
 
 from stressor.base.errors import ConfigError
-from stressor.base.model import (
-    Comparison,
-    Gate,
-    GateAction,
-    Host,
-    Inventory,
-    ParamValue,
-    Role,
-    Route,
-    SignalSpec,
-    SignalSubject,
-    Suite,
-)
+from stressor.base.model.hosts import Host, Inventory, Role, Route
+from stressor.base.model.plans import ParamValue, Suite
+from stressor.base.model.signals import Comparison, Gate, GateAction, SignalSpec, SignalSubject
 from stressor.load.plan.phase_file import load_suite
 from stressor.measure.workloads.base.spec import ParamError
 from stressor.measure.workloads.registry import get_workload

@@ -11,7 +11,8 @@ from typing import Any
 import pytest
 
 from stressor.base.errors import ConfigError
-from stressor.base.model import BlockDesign, HealthCheck, Host, MetadataEntry, Objective, Role, Route
+from stressor.base.model.hosts import HealthCheck, Host, MetadataEntry, Role, Route
+from stressor.base.model.plans import BlockDesign, Objective
 from stressor.load.plan.drift import detect_drift
 from stressor.load.plan.plan_file import (
     PlanFile,

@@ -9,7 +9,8 @@ from syrupy.assertion import SnapshotAssertion
 
 from stressor.access.kube.job import build_job_name
 from stressor.base.common.checks import CheckFinding, CheckLevel, make_unknown_finding
-from stressor.base.model import BlockDesign, Host, Inventory, Phase, Plan, Role, Route, Suite, Transport
+from stressor.base.model.hosts import Host, Inventory, Role, Route, Transport
+from stressor.base.model.plans import BlockDesign, Phase, Plan, Suite
 from stressor.engine.controller import schedule
 from stressor.engine.signals.registry import SIGNALS
 from stressor.load.plan.drift import PlannedCluster

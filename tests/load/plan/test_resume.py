@@ -8,7 +8,7 @@ import pytest
 
 from stressor.base.common.results import PhaseResult
 from stressor.base.errors import ConfigError, Refused
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.engine.journal.writer import encode_value
 from stressor.load.plan.resume import resume_from_report
 from stressor.load.plan.service import PlanOptions, PlanSource, load_plan_source

@@ -3,7 +3,8 @@
 from dataclasses import replace
 
 from stressor.base.common.checks import CheckFinding, CheckLevel
-from stressor.base.model import Host, Inventory, Phase, Plan, Role, Route, Suite
+from stressor.base.model.hosts import Host, Inventory, Role, Route
+from stressor.base.model.plans import Phase, Plan, Suite
 from stressor.load.plan.drift import detect_cluster_drift
 from stressor.load.plan.preview import check_plan_on_server
 from stressor.load.plan.service import fetch_cluster_state, make_plan

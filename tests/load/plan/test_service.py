@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from stressor.base.errors import ConfigError, Refused
-from stressor.base.model import Inventory
+from stressor.base.model.hosts import Inventory
 from stressor.load.plan.drift import PlannedCluster
 from stressor.load.plan.plan_file import PlanFile, read_plan, write_plan
 from stressor.load.plan.service import (

@@ -7,7 +7,8 @@ import pytest
 
 from stressor.base.common.results import Capacity, PhaseResult
 from stressor.base.errors import ConfigError, Refused
-from stressor.base.model import DeferredPhase, Phase, Plan, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import DeferredPhase, Phase, Plan
 from stressor.engine.controller.dependencies import SustainedLoad
 from stressor.load.plan import render as plan_render
 from stressor.load.plan.plan_file import write_plan

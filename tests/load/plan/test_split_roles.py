@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.base.model import Host, Role
+from stressor.base.model.hosts import Host, Role
 from stressor.engine.controller.quorum import list_etcd_hosts
 from stressor.engine.controller.state import Stage
 from stressor.load.plan.service import PlanOptions, load_plan_source

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.errors import ConfigError
-from stressor.base.model import LoadResult, StopReason, Verdict
+from stressor.base.model.outcomes import LoadResult, StopReason, Verdict
 from stressor.engine.controller.dependencies import SustainedLoad
 from stressor.engine.controller.effects import StopLoad
 from stressor.engine.controller.parts import list_part_steps

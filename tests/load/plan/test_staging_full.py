@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.engine.controller.dependencies import find_skip_reason
 from tests.load.plan.test_overview import INVENTORY
 from tests.support.fitting_cluster import MANAGED_INVENTORY, FittingCluster

@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from stressor.base.common.results import PhaseResult
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.engine.controller.probe_grants import add_probe_baselines
 from stressor.lab.simulation.latency import LatencyModel
 from stressor.load.plan.phase_file import load_suite

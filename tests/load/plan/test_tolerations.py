@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.errors import ConfigError
-from stressor.base.model import Toleration
+from stressor.base.model.signals import Toleration
 from stressor.engine.journal.writer import encode_value
 from stressor.load.plan.phase_file import load_suite
 from stressor.load.plan.plan_file import PlanFile, read_plan, write_plan

@@ -5,7 +5,8 @@ from pathlib import Path
 import pytest
 
 from stressor.base.errors import ConfigError
-from stressor.base.model import BlockDesign, Host, Inventory, Phase, Role
+from stressor.base.model.hosts import Host, Inventory, Role
+from stressor.base.model.plans import BlockDesign, Phase
 from stressor.load.plan.phase_file import load_suite
 
 INVENTORY = Inventory(

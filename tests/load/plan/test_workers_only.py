@@ -7,7 +7,8 @@ import pytest
 from click.testing import CliRunner
 
 from stressor.base.errors import ConfigError, Refused
-from stressor.base.model import API_ENDPOINT_SOURCE, Host, Role
+from stressor.base.model.hosts import Host, Role
+from stressor.base.model.signals import API_ENDPOINT_SOURCE
 from stressor.engine.controller.schedule import validate_plan
 from stressor.load.plan import cli
 from stressor.load.plan.phase_file import load_suite

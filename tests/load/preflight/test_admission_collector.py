@@ -9,7 +9,7 @@ from stressor.access.kube.pod_admission import PodAdmission
 from stressor.access.state.lifeline import Lifeline
 from stressor.base.common.checks import CheckLevel
 from stressor.base.errors import Refused
-from stressor.base.model import MetadataEntry
+from stressor.base.model.hosts import MetadataEntry
 from stressor.engine.controller import events as ev
 from stressor.lab.simulation.scenarios import make_plan
 from stressor.load.preflight.cluster_collector import ClusterChecker

@@ -10,7 +10,7 @@ from click.testing import CliRunner
 from stressor.access.kube.scheduling import check_step_scheduling, check_worker_scheduling
 from stressor.base.common.checks import Check
 from stressor.base.errors import ConfigError, Refused
-from stressor.base.model import Taint
+from stressor.base.model.hosts import Taint
 from stressor.load.plan import preview
 from stressor.load.plan.level_checks import list_placement_changes
 from stressor.load.plan.level_service import refuse_unresolved_levels

@@ -8,7 +8,7 @@ from stressor.access.config.load_image import compute_default_image
 from stressor.access.kube.model import Kube, KubeRefused, StorageClassFacts
 from stressor.base.common.checks import CheckLevel
 from stressor.base.errors import KubeError
-from stressor.base.model import Host, Inventory, Role, Route
+from stressor.base.model.hosts import Host, Inventory, Role, Route
 from stressor.load.preflight.cluster_collector import API_CHECK_NAMES, ClusterChecker
 from tests.support.fake_kube import FakeKube
 

@@ -9,7 +9,7 @@ import pytest
 from stressor.access.kube.model import NodeFacts, StorageClassFacts
 from stressor.access.kube.parse import sum_node_requests
 from stressor.access.state.lifeline import Lifeline
-from stressor.base.model import Host, Inventory, Role, Taint, Transport
+from stressor.base.model.hosts import Host, Inventory, Role, Taint, Transport
 from stressor.engine.journal.reader import parse_journal
 from stressor.engine.journal.writer import encode_value
 from stressor.load.preflight import cluster_collector, service
@@ -28,7 +28,7 @@ from stressor.measure.report.replay.records import parse_cluster_facts
 from stressor.safety.cluster.config_collector import ConfigCollector
 from stressor.safety.cluster.config_snapshot import ConfigTopic, SettingsGroup
 from stressor.safety.discovery.model import EtcdStatus, HostDiscovery
-from stressor.safety.etcd.model import Distro
+from stressor.safety.etcd.model.readings import Distro
 from stressor.safety.kubelet.audit import UPSTREAM_EVICTION_HARD, KubeletConfig, KubeletConfigSource, NodeConfig
 from stressor.safety.storage.isolation import Isolation, IsolationFinding, Mount
 from tests.support.fake_kube import FakeKube

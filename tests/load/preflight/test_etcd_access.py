@@ -3,7 +3,7 @@
 from dataclasses import replace
 from pathlib import Path
 
-from stressor.base.model import Host, Route
+from stressor.base.model.hosts import Host, Route
 from stressor.engine.controller import effects as fx
 from stressor.load.preflight.etcd_access import remove_leftover_keys
 from tests.support.journals import (

@@ -14,7 +14,7 @@ from stressor.access.inventory.loader import open_inventory
 from stressor.access.state.lifeline import DrillEntry, compute_access_digest, read_or_create_lifeline, record_drills
 from stressor.base.common.checks import Check, CheckLevel
 from stressor.base.errors import ConfigError, Refused, StressorError
-from stressor.base.model import ExcludedNode, ExclusionReason
+from stressor.base.model.hosts import ExcludedNode, ExclusionReason
 from stressor.engine.controller.effects import Finish
 from stressor.load.preflight import host_identity
 from stressor.load.preflight.checks.guard import ABORT_METHODS

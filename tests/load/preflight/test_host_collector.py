@@ -9,7 +9,7 @@ import pytest
 from stressor.access.ssh.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable, UnreachableReason
 from stressor.base.common.checks import CheckFinding, CheckLevel
 from stressor.base.common.concurrency import ConcurrencyLimiter
-from stressor.base.model import Host, Route, Transport
+from stressor.base.model.hosts import Host, Route, Transport
 from stressor.load.preflight.checks.registry import HOST_CHECKS
 from stressor.load.preflight.checks.routes import LocalMachine
 from stressor.load.preflight.host_collector import (

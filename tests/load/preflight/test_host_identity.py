@@ -12,7 +12,7 @@ from stressor.access.state.lifeline import read_or_create_lifeline
 from stressor.base.common.checks import CheckLevel
 from stressor.base.common.clock import BootClock
 from stressor.base.errors import ConfigError
-from stressor.base.model import Host, Inventory, Role, Route
+from stressor.base.model.hosts import Host, Inventory, Role, Route
 from stressor.engine.controller import events as ev
 from stressor.load.preflight.cluster_collector import ClusterChecker
 from stressor.load.preflight.host_identity import KUBELET_REPORT_S, check_boot_ids

@@ -7,7 +7,7 @@ import pytest
 
 from stressor.access.ssh.connect import connect
 from stressor.base.common.checks import CheckFinding, CheckLevel, get_worst_level
-from stressor.base.model import Host, Transport
+from stressor.base.model.hosts import Host, Transport
 from stressor.load.preflight.checks.routes import LocalMachine
 from stressor.load.preflight.host_collector import HostInspector
 from tests.support.sshd import running_sshd

@@ -13,7 +13,7 @@ import pytest
 
 from stressor.access.ssh.connect import connect
 from stressor.base.common.checks import CheckLevel
-from stressor.base.model import Host, Role
+from stressor.base.model.hosts import Host, Role
 from stressor.load.preflight.host_collector import MAX_CONCURRENT_LOGINS, HostInspector
 from tests.support.sshd import running_sshd
 

@@ -11,7 +11,7 @@ from stressor.access.inventory.loader import open_inventory
 from stressor.access.state.lifeline import read_or_create_lifeline
 from stressor.base.common.checks import Check
 from stressor.base.errors import ExitCode, Refused
-from stressor.base.model import HostState
+from stressor.base.model.outcomes import HostState
 from stressor.load.image.model import ImageError
 from stressor.load.image.service import list_load_hosts
 from stressor.load.preflight import prepare, service

@@ -12,7 +12,8 @@ import pytest
 from stressor.access.state.lifeline import Lifeline
 from stressor.base.common.checks import CheckLevel
 from stressor.base.errors import ConfigError, Refused
-from stressor.base.model import Host, Inventory, Phase, Role, Route, Suite, Transport
+from stressor.base.model.hosts import Host, Inventory, Role, Route, Transport
+from stressor.base.model.plans import Phase, Suite
 from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.load.preflight.checks import etcd as checks_etcd
 from stressor.load.preflight.checks import etcd_snapshot

@@ -13,7 +13,7 @@ from stressor.access.inventory.loader import open_inventory
 from stressor.access.state.lifeline import Lifeline, read_or_create_lifeline
 from stressor.base.common.checks import CheckLevel
 from stressor.base.errors import Refused
-from stressor.base.model import Host, Inventory, Route
+from stressor.base.model.hosts import Host, Inventory, Route
 from stressor.load.preflight.checks import cold_abort, routes, ssh
 from stressor.load.preflight.cli import preflight
 from stressor.load.preflight.login_collector import LoginCollector

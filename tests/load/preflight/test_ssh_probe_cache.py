@@ -5,7 +5,7 @@ import threading
 import pytest
 
 from stressor.access.ssh.base import UnreachableReason
-from stressor.base.model import Route
+from stressor.base.model.hosts import Route
 from stressor.load.preflight.host_collector import SshProbeCache
 
 JUMP = Route("192.0.2.1", 2222)

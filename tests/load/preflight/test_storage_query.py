@@ -6,7 +6,8 @@ from pathlib import Path
 import pytest
 
 from stressor.base.common.checks import CheckLevel
-from stressor.base.model import Host, Inventory, ParamValue, Phase, Role, Suite, Transport
+from stressor.base.model.hosts import Host, Inventory, Role, Transport
+from stressor.base.model.plans import ParamValue, Phase, Suite
 from stressor.load.preflight.checks import storage
 from stressor.load.preflight.cluster_collector import list_load_locations, locate_class_volumes, query_storage_isolation
 from stressor.safety.storage.parse import CsiVolume, PoolChoice

@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 from stressor.access.ssh.base import Completed
 from stressor.access.ssh.command import ProcessResult
 from stressor.base.errors import KubeError
-from stressor.base.model import Host, Inventory, Role
+from stressor.base.model.hosts import Host, Inventory, Role
 from stressor.load.preflight import cluster_collector
 from stressor.safety.storage.isolation import Isolation, StorageLocation
 from tests.support.fake_storage_clients import FIXTURES, FSID

@@ -18,7 +18,7 @@ from stressor.load.preflight.render import (
     render_run_notice,
 )
 from stressor.load.preflight.summary import COLD_ABORT_CHECK, Area, Topic, get_area
-from stressor.safety.etcd.model import Distro
+from stressor.safety.etcd.model.readings import Distro
 from stressor.safety.kubelet.audit import KubeletConfig, KubeletConfigSource, NodeConfig, check_node_config
 
 HOSTS = ("n1", "n2", "n3")

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.common.checks import CheckLevel
-from stressor.base.model import Host, Inventory, Role, Route, Taint
+from stressor.base.model.hosts import Host, Inventory, Role, Route, Taint
 from stressor.load.plan.phase_file import load_suite
 from stressor.load.plan.preview import check_plan_on_server
 from stressor.load.plan.service import fetch_cluster_state, make_plan

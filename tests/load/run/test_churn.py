@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.errors import ConfigError
-from stressor.base.model import StopReason, Verdict
+from stressor.base.model.outcomes import StopReason, Verdict
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.load.plan.service import PlanOptions, load_plan_source

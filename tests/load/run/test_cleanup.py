@@ -15,7 +15,7 @@ from stressor.access.kube.api import ApiKube
 from stressor.access.kube.job import build_namespace_manifests
 from stressor.access.state import lifeline
 from stressor.access.state.lifeline import Lifeline, RunEntry
-from stressor.base.model import Host, Route
+from stressor.base.model.hosts import Host, Route
 from stressor.engine.journal.records import RecordKind
 from stressor.load.run.cleanup.render import format_cleanup_json, format_cleanup_text
 from stressor.load.run.cleanup.service import CleanupResult

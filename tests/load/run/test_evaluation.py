@@ -7,7 +7,7 @@ import pytest
 from stressor.base.common.concurrency import DeadlineExceeded
 from stressor.base.common.results import PhaseResult
 from stressor.base.errors import RemoteError
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.engine.controller.effects import Finish
 from stressor.load.run.evaluation import evaluate_run, fetch_json_report
 from stressor.load.run.subcommand import SubcommandResult

@@ -6,7 +6,8 @@ import pytest
 
 from stressor.base.common import log
 from stressor.base.common.log import LogLevel
-from stressor.base.model import Breach, HostProof, HostState, LoadResult, Sample, StopReason, Verdict
+from stressor.base.model.outcomes import HostProof, HostState, LoadResult, StopReason, Verdict
+from stressor.base.model.signals import Breach, Sample
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.state import RunState, Stage

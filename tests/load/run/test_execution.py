@@ -11,7 +11,8 @@ import pytest
 from stressor import __version__
 from stressor.access.state.lifeline import get_journal_path, get_lifeline_path, read_lifeline
 from stressor.base.errors import ExitCode, LockHeld
-from stressor.base.model import Host, Inventory, Role, Route, Step
+from stressor.base.model.hosts import Host, Inventory, Role, Route
+from stressor.base.model.plans import Step
 from stressor.engine.journal.reader import read_journal
 from stressor.lab.simulation.scenarios import HOSTS, make_plan, make_step
 from stressor.load.run.execution import execute_run

@@ -8,7 +8,8 @@ import pytest
 from stressor.access.ssh.base import CommandOutcome, Completed
 from stressor.access.ssh.dialer import RouteProgress
 from stressor.access.ssh.routing import list_direct_routes
-from stressor.base.model import Host, HostState, Route
+from stressor.base.model.hosts import Host, Route
+from stressor.base.model.outcomes import HostState
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.events import EventQueue

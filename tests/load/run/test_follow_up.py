@@ -17,7 +17,9 @@ from click.testing import CliRunner, Result
 from stressor.access.state.lifeline import get_journal_path
 from stressor.base.common.results import PhaseResult
 from stressor.base.errors import Refused
-from stressor.base.model import DEFAULT_OBJECTIVE, ProbeVerb, ProbeWindow, StopReason, Verdict
+from stressor.base.model.outcomes import StopReason, Verdict
+from stressor.base.model.plans import DEFAULT_OBJECTIVE
+from stressor.base.model.signals import ProbeVerb, ProbeWindow
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.dependencies import ResumedRun
 from stressor.engine.controller.effects import Finish

@@ -12,7 +12,8 @@ from stressor.access.kube.capacity import FreeResources, compute_free_capacity
 from stressor.access.kube.job import build_job_manifest, build_job_name, build_namespace_manifests
 from stressor.access.kube.model import NodeFacts, NodeRequests
 from stressor.base.errors import KubeError
-from stressor.base.model import LoadResult, Plan, Ramp, RampLevel, Verdict
+from stressor.base.model.outcomes import LoadResult, Verdict
+from stressor.base.model.plans import Plan, Ramp, RampLevel
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.state import RunState, Stage

@@ -12,7 +12,7 @@ from stressor.access.kube.job import NODE_ANNOTATION
 from stressor.access.kube.model import JobFacts, KubeRefused
 from stressor.access.kube.pull_secret import PullSecret
 from stressor.access.ssh.dialer import NO_THREAD
-from stressor.base.model import Plan, Step
+from stressor.base.model.plans import Plan, Step
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller import pod_coverage

@@ -7,7 +7,9 @@ from typing import Any
 import pytest
 
 from stressor.access.kube.model import PodFacts
-from stressor.base.model import ParamValue, Plan, Toleration, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import ParamValue, Plan
+from stressor.base.model.signals import Toleration
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.state import Stage
 from stressor.engine.controller.stop import START_BY_S

@@ -7,7 +7,8 @@ from dataclasses import dataclass, field
 import pytest
 
 from stressor.base.errors import ExitCode, NotProvenDead
-from stressor.base.model import Sample, StopReason
+from stressor.base.model.outcomes import StopReason
+from stressor.base.model.signals import Sample
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.state import RunState

@@ -10,7 +10,8 @@ from stressor.access.kube.job import has_run_marker
 from stressor.access.ssh.dialer import try_start_thread
 from stressor.base.common.clock import BootClock
 from stressor.base.errors import ExitCode
-from stressor.base.model import RampRange, StopReason, Verdict
+from stressor.base.model.outcomes import StopReason, Verdict
+from stressor.base.model.plans import RampRange
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.pod_grants import CLOCK_MARGIN_S

@@ -7,7 +7,7 @@ import pytest
 
 from stressor.access.kube.job import build_job_name
 from stressor.base.errors import ExitCode, KubeError
-from stressor.base.model import HostProof, HostState
+from stressor.base.model.outcomes import HostProof, HostState
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.pod_coverage import has_pods

@@ -8,7 +8,7 @@ import pytest
 from stressor.access.kube.job import LoadRequirements, build_job_manifest, build_job_name, build_namespace_manifests
 from stressor.access.kube.model import PodFacts
 from stressor.access.kube.parse import parse_pod
-from stressor.base.model import LoadResult, Termination, Verdict
+from stressor.base.model.outcomes import LoadResult, Termination, Verdict
 from stressor.engine.controller import events as ev
 from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.load.run.job_watcher import (

@@ -13,7 +13,10 @@ import pytest
 from stressor.access.state import lifeline
 from stressor.access.state.lifeline import Lifeline
 from stressor.base.common.clock import BootClock
-from stressor.base.model import Host, HostState, Inventory, Plan, Role, Route, Sample, StopReason
+from stressor.base.model.hosts import Host, Inventory, Role, Route
+from stressor.base.model.outcomes import HostState, StopReason
+from stressor.base.model.plans import Plan
+from stressor.base.model.signals import Sample
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.effects import Finish
 from stressor.engine.controller.events import EventQueue

@@ -7,7 +7,7 @@ import pytest
 
 from stressor.access.state import lifeline
 from stressor.access.state.lifeline import Lifeline
-from stressor.base.model import Host, Route, Transport
+from stressor.base.model.hosts import Host, Route, Transport
 from stressor.lab.paths import resolve_lab_paths
 from stressor.load.run.subcommand import run_subcommand
 from tests.load.run.test_post_run_recovery import PLANE, RecoveryHarness, run_until_breach

@@ -8,20 +8,9 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.common.text import WIDTH, format_elapsed
-from stressor.base.model import (
-    Breach,
-    Comparison,
-    Gate,
-    HostProof,
-    HostState,
-    LoadResult,
-    RampStop,
-    RampStopReason,
-    StopReason,
-    Survivor,
-    Termination,
-    Verdict,
-)
+from stressor.base.model.outcomes import HostProof, HostState, LoadResult, StopReason, Survivor, Termination, Verdict
+from stressor.base.model.plans import RampStop, RampStopReason
+from stressor.base.model.signals import Breach, Comparison, Gate
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.effects import SkipPhase

@@ -13,7 +13,7 @@ from rich.console import Console
 from stressor.access.kube.job import build_job_name
 from stressor.base.common.log import Logger, LogLevel, NullLogger, open_log
 from stressor.base.errors import KubeError, LockHeld, Refused
-from stressor.base.model import Host, Inventory, Role, Route
+from stressor.base.model.hosts import Host, Inventory, Role, Route
 from stressor.engine.controller import events as ev
 from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.load.image.pull.display import PullDisplay, PullResult

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.base.model import HostProof, HostState
+from stressor.base.model.outcomes import HostProof, HostState
 from stressor.engine.controller import events as ev
 from stressor.engine.journal.reader import read_journal
 from stressor.engine.journal.records import RecordKind

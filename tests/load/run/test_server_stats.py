@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 import pytest
 
 from stressor.base.common.results import Measurement
-from stressor.base.model import Ramp, SearchRules
+from stressor.base.model.plans import Ramp, SearchRules
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.state import Stage
 from stressor.engine.signals import apiserver_metrics, etcd

@@ -9,7 +9,7 @@ from click.testing import CliRunner
 
 from stressor.base.common.log import Logger
 from stressor.base.errors import ExitCode
-from stressor.base.model import Inventory
+from stressor.base.model.hosts import Inventory
 from stressor.engine.controller.effects import Finish
 from stressor.load.run import cli, factory, service
 from tests.support import journals

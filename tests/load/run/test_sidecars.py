@@ -6,7 +6,7 @@ import yaml
 from stressor.access.kube.job import build_job_name
 from stressor.access.kube.parse import parse_pod
 from stressor.base.errors import ExitCode, KubeError
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.state import Stage

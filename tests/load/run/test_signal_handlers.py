@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from stressor.base.errors import ExitCode
-from stressor.base.model import StopReason
+from stressor.base.model.outcomes import StopReason
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.state import Stage

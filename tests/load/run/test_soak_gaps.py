@@ -4,7 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.base.model import ProbeVerb, ProbeWindow, StopReason
+from stressor.base.model.outcomes import StopReason
+from stressor.base.model.signals import ProbeVerb, ProbeWindow
 from stressor.base.objective.windows import list_pauses_s
 from stressor.base.stats.latency import count_by_bucket
 from stressor.engine.controller import effects as fx

@@ -6,7 +6,8 @@ import pytest
 
 from stressor.access.state.lookup import find_journal
 from stressor.base.common.soak_results import EventKind, TimelineEvent
-from stressor.base.model import HEALTH_GATE, Breach, StopReason, Verdict
+from stressor.base.model.outcomes import StopReason, Verdict
+from stressor.base.model.signals import HEALTH_GATE, Breach
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.journal.reader import read_journal

@@ -12,7 +12,8 @@ from stressor.access.state.lifeline import Lifeline, RunEntry, write_lifeline
 from stressor.access.state.lookup import find_journal
 from stressor.base.common.log import NullLogger
 from stressor.base.errors import ConfigError, LockHeld, Refused
-from stressor.base.model import ExcludedNode, ExclusionReason, Host, LoadResult, Route, StopReason, Verdict
+from stressor.base.model.hosts import ExcludedNode, ExclusionReason, Host, Route
+from stressor.base.model.outcomes import LoadResult, StopReason, Verdict
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.machine import handle_event, start_run

@@ -8,7 +8,7 @@ import pytest
 
 from stressor.base.common.concurrency import DeadlineExceeded
 from stressor.base.errors import RemoteError
-from stressor.base.model import ParamValue
+from stressor.base.model.plans import ParamValue
 from stressor.engine.controller.effects import Finish
 from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.load.run.post_run import SpaceReclaimer

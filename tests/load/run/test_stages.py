@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.base.model import LoadResult, StopReason, Verdict
+from stressor.base.model.outcomes import LoadResult, StopReason, Verdict
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.state import Stage

@@ -6,7 +6,7 @@ from itertools import pairwise
 
 import pytest
 
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.lab.simulation.scenarios import make_step
 from stressor.load.run import startup_watcher
 from stressor.load.run.startup_watcher import RELIST_PERIOD_S, compute_start_delay_s

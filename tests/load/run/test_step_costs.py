@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.access.ssh.base import Completed
-from stressor.base.model import Host, Inventory, Role
+from stressor.base.model.hosts import Host, Inventory, Role
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.state import RunState, Stage
 from stressor.load.run import step_profiler

@@ -13,7 +13,7 @@ from stressor.access.state import lifeline
 from stressor.access.state.lifeline import Lifeline, RunEntry
 from stressor.base.common.checks import HostReading, ScriptFacts, ScriptOutput, parse_reading
 from stressor.base.errors import ExitCode, KubeError
-from stressor.base.model import Host, Transport
+from stressor.base.model.hosts import Host, Transport
 from stressor.load.run.unlock.render import format_unlock_json
 from stressor.load.run.unlock.service import CLOCK_SKEW_S, UnlockResult, check_hosts, release_lease
 from stressor.safety.guard.leftovers import NAME, HostHold, build_command, evaluate_reading, get_host_hold

@@ -12,7 +12,7 @@ import pytest
 from stressor.access.state.known_clusters import write_known_uid
 from stressor.access.state.lifeline import Lifeline, RunEntry, get_state_dir, write_lifeline
 from stressor.base.errors import KubeError
-from stressor.base.model import Host, Transport
+from stressor.base.model.hosts import Host, Transport
 from stressor.load.run.cleanup import service as cleanup
 from stressor.load.run.cleanup.render import format_cleanup_text
 from stressor.load.run.unlock import service as unlock

@@ -8,7 +8,7 @@ import pytest
 
 from stressor.access.kube.model import KubeRefused
 from stressor.base.errors import RemoteError
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 from stressor.engine.controller.state import Stage
 from stressor.load.run.counter_collector import CounterCollector
 from stressor.load.run.work_reader import WorkReader, build_work_reader

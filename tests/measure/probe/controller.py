@@ -12,7 +12,8 @@ from pathlib import Path
 
 from stressor.access.kube.model import KubeLogin
 from stressor.base.common.clock import BootClock
-from stressor.base.model import Host, Inventory, Sample
+from stressor.base.model.hosts import Host, Inventory
+from stressor.base.model.signals import Sample
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.lab.simulation.scenarios import make_plan, make_step

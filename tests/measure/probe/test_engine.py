@@ -13,7 +13,7 @@ import pytest
 from stressor.access.kube.connection import ApiServerCredentials, ApiTarget, load_credentials
 from stressor.access.kube.credentials import StaticSource
 from stressor.access.kube.model import Credential
-from stressor.base.model import ProbeVerb
+from stressor.base.model.signals import ProbeVerb
 from stressor.base.stats.latency import list_latencies_s
 from stressor.measure.probe import spec
 from stressor.measure.probe.engine import (

@@ -4,7 +4,8 @@ import random
 
 import pytest
 
-from stressor.base.model import Objective, ProbeVerb, ProbeWindow
+from stressor.base.model.plans import Objective
+from stressor.base.model.signals import ProbeVerb, ProbeWindow
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller import probe_grants

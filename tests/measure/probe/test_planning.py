@@ -10,7 +10,9 @@ import yaml
 from stressor.access.kube.transport import KubeRequest
 from stressor.base.common.checks import CheckLevel
 from stressor.base.errors import ConfigError
-from stressor.base.model import Host, Inventory, Objective, Phase, Plan, ProbeVerb, Role, Route, Suite
+from stressor.base.model.hosts import Host, Inventory, Role, Route
+from stressor.base.model.plans import Objective, Phase, Plan, Suite
+from stressor.base.model.signals import ProbeVerb
 from stressor.engine.controller.probe_grants import add_probe_baselines
 from stressor.engine.journal.reader import Journal
 from stressor.engine.journal.records import JournalRecord

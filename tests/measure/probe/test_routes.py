@@ -12,7 +12,8 @@ from stressor.access.kube.connection import ApiTarget, load_credentials
 from stressor.access.kube.model import Credential
 from stressor.access.ssh.base import Unreachable, UnreachableReason
 from stressor.base.errors import RemoteError
-from stressor.base.model import API_ENDPOINT_SOURCE, Host, Inventory, Role, Route, Transport
+from stressor.base.model.hosts import Host, Inventory, Role, Route, Transport
+from stressor.base.model.signals import API_ENDPOINT_SOURCE
 from stressor.measure.probe import child
 from stressor.measure.probe.engine import ProbeServer, ProbeSettings, read_boot_time_s
 from stressor.measure.probe.messages import ProbeConfig, ProbeRoute, decode_config, encode_config

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.base.model import ProbeVerb, ProbeWindow
+from stressor.base.model.signals import ProbeVerb, ProbeWindow
 from stressor.base.stats.latency import count_by_bucket
 from stressor.engine.controller.events import ProbeMeasured
 from stressor.engine.journal.reader import Journal

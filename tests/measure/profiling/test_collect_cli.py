@@ -18,7 +18,7 @@ from stressor.access.kube.transport import KubeRequest
 from stressor.access.state import lifeline
 from stressor.access.state.lifeline import Lifeline, RunEntry
 from stressor.base.errors import ConfigError, ProfileError, Refused
-from stressor.base.model import Host, Route
+from stressor.base.model.hosts import Host, Route
 from stressor.measure.profiling.cli import profile
 from stressor.measure.profiling.model import KubeComponent, ProfileCollection, ProfileRecording, RecordingState
 from stressor.measure.profiling.store import store_collection

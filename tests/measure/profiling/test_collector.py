@@ -12,7 +12,7 @@ import pytest
 
 from stressor.access.ssh.base import CommandOutcome, Completed
 from stressor.access.ssh.local import LocalRemote
-from stressor.base.model import Host, Inventory, Role, Route, Transport
+from stressor.base.model.hosts import Host, Inventory, Role, Route, Transport
 from stressor.measure.profiling.collector import (
     ApiAccess,
     ProfileRecorder,

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.base.model import Host, Role, Route, Transport
+from stressor.base.model.hosts import Host, Role, Route, Transport
 from stressor.lab.paths import resolve_lab_paths
 from stressor.load.plan.level_service import connect_by_route
 from stressor.measure.profiling.collector import ProfileRecorder, ProfileTarget, RawProfile, inspect_etcd_members

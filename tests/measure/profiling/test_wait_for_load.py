@@ -12,7 +12,7 @@ import pytest
 from stressor.access.state import lifeline
 from stressor.access.state.lifeline import RunEntry
 from stressor.base.errors import Refused
-from stressor.base.model import StopReason
+from stressor.base.model.outcomes import StopReason
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.measure.profiling.phase_load import PhaseLoadState, PhaseLoadTracker, find_active_run, wait_for_phase_load

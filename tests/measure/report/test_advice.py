@@ -8,7 +8,7 @@ from click.testing import CliRunner
 
 from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import Finding, PhaseResult
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.engine.journal.reader import read_journal
 from stressor.load.plan.service import PlanOptions, load_plan_source
 from stressor.load.plan.suites import resolve_phase_file

@@ -11,7 +11,8 @@ import pytest
 from stressor.base.common.checks import CheckLevel
 from stressor.base.common.results import Capacity
 from stressor.base.common.search_results import ApiLimit, SearchLimit, SearchSummary
-from stressor.base.model import RampStopReason, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import RampStopReason
 from stressor.engine.journal.records import JournalRecord, RecordKind
 from stressor.engine.journal.writer import encode_value
 from stressor.lab.simulation.api_models import ApiModel, Curve

@@ -7,7 +7,8 @@ import pytest
 
 from stressor.base.common.results import PhaseResult
 from stressor.base.common.search_results import TrialOutcome
-from stressor.base.model import RampStop, RampStopReason, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import RampStop, RampStopReason
 from stressor.engine.journal.records import JournalRecord, RecordKind
 from stressor.engine.signals.etcd import DB_SIZE_SIGNAL
 from stressor.measure.report.builder import build_report

@@ -6,7 +6,7 @@ import pytest
 
 from stressor.base import wire
 from stressor.base.common.results import PhaseResult
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.report.replay import records
 
 PHASE = {

@@ -4,7 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.base.model import DEFAULT_OBJECTIVE, LoadResult, Verdict
+from stressor.base.model.outcomes import LoadResult, Verdict
+from stressor.base.model.plans import DEFAULT_OBJECTIVE
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.measure.report.results.phases import collect_evidence

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.base.model import ExcludedNode, ExclusionReason
+from stressor.base.model.hosts import ExcludedNode, ExclusionReason
 from stressor.engine.controller.dependencies import ResumedRun
 from stressor.engine.controller.effects import Finish
 from stressor.engine.journal.records import RecordKind

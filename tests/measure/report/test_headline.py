@@ -6,7 +6,8 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.common.results import Capacity, CurvePoint, Finding, PhaseResult
-from stressor.base.model import Sample, StopReason, Verdict
+from stressor.base.model.outcomes import StopReason, Verdict
+from stressor.base.model.signals import Sample
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.dependencies import ResumedRun

@@ -5,7 +5,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.engine.journal.reader import Journal
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.formats.junit import render_junit_report

@@ -6,7 +6,9 @@ import pytest
 
 from stressor.base.common.request_results import ObjectiveWindow, RequestSummary, RequestType, ServerRequests
 from stressor.base.common.results import PhaseResult
-from stressor.base.model import DEFAULT_OBJECTIVE, Objective, ProbeVerb, ProbeWindow, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import DEFAULT_OBJECTIVE, Objective
+from stressor.base.model.signals import ProbeVerb, ProbeWindow
 from stressor.base.objective.misses import find_miss_periods
 from stressor.base.stats.latency import count_by_bucket
 from stressor.engine.controller.dependencies import ResumedRun

@@ -6,7 +6,7 @@ import re
 import pytest
 
 from stressor.base.common.results import PhaseResult
-from stressor.base.model import StopReason, Verdict
+from stressor.base.model.outcomes import StopReason, Verdict
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.dependencies import ResumedRun

@@ -7,7 +7,7 @@ import pytest
 from syrupy.assertion import SnapshotAssertion
 
 from stressor.base import wire
-from stressor.base.model import HostProof, HostState, LoadResult, StopReason, Verdict
+from stressor.base.model.outcomes import HostProof, HostState, LoadResult, StopReason, Verdict
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.journal.reader import Journal, parse_journal

@@ -13,7 +13,8 @@ from click.testing import CliRunner
 
 from stressor.base.common.results import Capacity, Finding, PhaseResult
 from stressor.base.common.text import RULE
-from stressor.base.model import DeferredPhase, LoadResult, Verdict
+from stressor.base.model.outcomes import LoadResult, Verdict
+from stressor.base.model.plans import DeferredPhase
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.dependencies import ResumedRun
 from stressor.engine.controller.effects import Finish

@@ -8,7 +8,9 @@ from syrupy.assertion import SnapshotAssertion
 
 from stressor.base.common.results import Finding, Measurement, PhaseResult
 from stressor.base.common.text import RULE
-from stressor.base.model import AcceptedFailure, Inventory, StopReason, Verdict
+from stressor.base.model.hosts import Inventory
+from stressor.base.model.outcomes import StopReason, Verdict
+from stressor.base.model.plans import AcceptedFailure
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller.dependencies import ResumedRun
 from stressor.engine.controller.effects import SkipPhase

@@ -8,7 +8,8 @@ from click.testing import CliRunner
 from stressor.base.common.request_results import MissPeriod, ObjectiveWindow, RequestSummary, RequestType
 from stressor.base.common.results import Finding, PhaseResult
 from stressor.base.common.soak_results import EventKind, SoakSegment, SoakSummary, TimelineEvent
-from stressor.base.model import AcceptedFailure, HostState, Objective, Verdict
+from stressor.base.model.outcomes import HostState, Verdict
+from stressor.base.model.plans import AcceptedFailure, Objective
 from stressor.main import stressor
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.formats.junit import render_junit_report

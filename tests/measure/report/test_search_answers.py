@@ -7,7 +7,7 @@ import pytest
 from stressor.base.common.request_results import RequestType
 from stressor.base.common.results import Capacity, PhaseResult
 from stressor.base.common.search_results import SearchLimit, SearchSummary, SearchTrial, TrialOutcome, TrialPurpose
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.engine.journal.records import JournalRecord, RecordKind
 from stressor.engine.journal.writer import encode_value
 from stressor.measure.report.formats.headline_text import render_resource

@@ -5,7 +5,7 @@ import io
 import pytest
 
 from stressor.base.common.search_results import IDLE_LEVEL, SearchTrial, TrialOutcome, TrialPurpose
-from stressor.base.model import RampStop, RampStopReason
+from stressor.base.model.plans import RampStop, RampStopReason
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller.capacity.duration import estimate_search_s, estimate_trial_s
 from stressor.engine.controller.machine import handle_event, start_run

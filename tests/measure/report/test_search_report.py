@@ -9,7 +9,7 @@ import pytest
 
 from stressor.base.common.results import Finding
 from stressor.base.common.search_results import SearchLimit, TrialOutcome
-from stressor.base.model import HostState, Verdict
+from stressor.base.model.outcomes import HostState, Verdict
 from stressor.engine.controller.dependencies import ResumedRun
 from stressor.engine.controller.effects import Finish
 from stressor.engine.journal.writer import encode_value

@@ -8,7 +8,9 @@ import pytest
 
 from stressor.base.common.results import Finding
 from stressor.base.common.soak_results import LoadAmounts, SoakLoad, SoakSegment, SoakSummary
-from stressor.base.model import HEALTH_GATE, Breach, LoadResult, StepPart, StopReason, Verdict
+from stressor.base.model.outcomes import LoadResult, StopReason, Verdict
+from stressor.base.model.plans import StepPart
+from stressor.base.model.signals import HEALTH_GATE, Breach
 from stressor.engine.controller import effects as fx
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.formats.html.render import render_html_report

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.base.model import LoadResult, StopReason, Verdict
+from stressor.base.model.outcomes import LoadResult, StopReason, Verdict
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.journal.reader import parse_journal

@@ -5,7 +5,7 @@ from dataclasses import replace
 from functools import cache
 
 from stressor.base.common.search_results import TrialPurpose
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.lab.simulation.api_models import ApiModel, Curve
 from stressor.lab.simulation.capacity_cluster import CapacityCluster
 from stressor.lab.simulation.capacity_runs import make_cpu_search

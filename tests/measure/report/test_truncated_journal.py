@@ -15,7 +15,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from stressor.access.state.lifeline import get_journal_path
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.engine.journal.reader import Journal, parse_journal
 from stressor.load.run.watch.cli import watch
 from stressor.load.run.watch.terminal import RunFollower

@@ -12,7 +12,7 @@ from click.testing import CliRunner
 
 from stressor.access.state.lifeline import get_journal_path
 from stressor.base.common.results import PhaseResult
-from stressor.base.model import HostState, LoadResult, StopReason, Verdict
+from stressor.base.model.outcomes import HostState, LoadResult, StopReason, Verdict
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.journal.reader import read_journal

@@ -2,7 +2,7 @@
 
 import pytest
 
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.cpu import spec as cpu
 from stressor.measure.workloads.disk import fio
 from stressor.measure.workloads.memory import spec as memory

@@ -4,7 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.base.model import ProbeVerb, ProbeWindow, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.signals import ProbeVerb, ProbeWindow
 from stressor.measure.workloads.registry import evaluate_phase
 from tests.measure.workloads.api import test_analysis as api
 from tests.measure.workloads.api_distributed import test_workload as distributed

@@ -6,7 +6,7 @@ from dataclasses import MISSING, fields
 import pytest
 
 import stressor.measure.workloads
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
 from stressor.measure.workloads.base.workload import Workload
 from stressor.measure.workloads.registry import WORKLOADS, evaluate_phase

@@ -21,7 +21,8 @@ import pytest
 
 from stressor.access.state import lifeline
 from stressor.access.state.lifeline import Lifeline, RunEntry
-from stressor.base.model import Host, HostProof, HostState, Route, StopReason, Transport
+from stressor.base.model.hosts import Host, Route, Transport
+from stressor.base.model.outcomes import HostProof, HostState, StopReason
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.machine import start_run
 from stressor.lab.simulation.scenarios import make_plan

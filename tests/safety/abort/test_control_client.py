@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.base.model import HostProof, HostState, StopReason, Survivor
+from stressor.base.model.outcomes import HostProof, HostState, StopReason, Survivor
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.machine import start_run
 from stressor.lab.simulation.scenarios import make_plan
@@ -333,7 +333,8 @@ from pathlib import Path
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.machine import start_run
 from stressor.load.run.control_server import ControlServer
-from stressor.base.model import HostProof, HostState
+from stressor.base.model.outcomes import HostProof
+from stressor.base.model.outcomes import HostState
 from tests.support.fake_clock import ManualClock
 from stressor.lab.simulation.scenarios import make_plan
 from stressor.measure.workloads.registry import TRAITS_BY_KIND

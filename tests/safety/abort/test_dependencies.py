@@ -12,7 +12,7 @@ import pytest
 
 from stressor.access.state import lifeline
 from stressor.access.state.lifeline import Lifeline, RunEntry
-from stressor.base.model import Host, Route, Transport
+from stressor.base.model.hosts import Host, Route, Transport
 from tests.support.child_process import run_isolated
 from tests.support.faulty_disks import frozen_disk
 from tests.support.paths import FIXTURE_DIR, ROOT

@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor.base.model import PROVEN, Host, HostProof, HostState, Role, Route, Transport
+from stressor.base.model.hosts import Host, Role, Route, Transport
+from stressor.base.model.outcomes import PROVEN, HostProof, HostState
 from stressor.safety.abort.fencing import (
     check_fence_command,
     fence_host,

@@ -14,7 +14,8 @@ import pytest
 
 from stressor.access.state import lifeline
 from stressor.access.state.lifeline import Lifeline
-from stressor.base.model import Host, HostProof, HostState, Role, Route
+from stressor.base.model.hosts import Host, Role, Route
+from stressor.base.model.outcomes import HostProof, HostState
 from stressor.safety.abort.console import AbortConsole
 from stressor.safety.abort.fencing import WIDTH, apply_fencing, find_fence_blocker, print_fence_commands
 from stressor.safety.abort.target import FenceMode

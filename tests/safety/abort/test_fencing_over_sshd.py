@@ -13,7 +13,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.access.state import lifeline
-from stressor.base.model import Host, Role, Transport
+from stressor.base.model.hosts import Host, Role, Transport
 from stressor.safety.abort.factory import create_ssh_killer
 from stressor.safety.abort.silence import SilenceCheck
 from tests.support.ssh_access import running_agent, write_proxy

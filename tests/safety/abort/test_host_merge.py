@@ -5,7 +5,7 @@ from dataclasses import replace
 from hypothesis import given
 from hypothesis import strategies as st
 
-from stressor.base.model import Host, Route
+from stressor.base.model.hosts import Host, Route
 from stressor.safety.cluster.host_merge import KeepReason, RunHosts, list_logins, list_logins_to_verify, merge_hosts
 
 OLD = Host("cp1", (Route("10.0.0.1", key_path="/old"),), fence=("power", "off", "old"))

@@ -11,7 +11,8 @@ import pytest
 from stressor.access.state import lifeline
 from stressor.access.state.lifeline import Lifeline, RunEntry
 from stressor.base.errors import ExitCode
-from stressor.base.model import Host, HostProof, HostState, Route, Survivor, Transport
+from stressor.base.model.hosts import Host, Route, Transport
+from stressor.base.model.outcomes import HostProof, HostState, Survivor
 from stressor.safety.abort.render import AbortResult, format_abort_json, format_command_without_run
 from tests.support.child_process import run_isolated
 from tests.support.line_width import find_wide_lines

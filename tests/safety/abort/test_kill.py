@@ -11,7 +11,8 @@ from stressor.access.ssh.base import CommandOutcome, Completed, Remote, TimedOut
 from stressor.access.ssh.base import UnreachableReason as Why
 from stressor.access.ssh.dialer import AUTH_RETRY_S, Dialer
 from stressor.access.ssh.routing import RouteCandidate, list_direct_routes
-from stressor.base.model import Host, HostState, Route, Transport
+from stressor.base.model.hosts import Host, Route, Transport
+from stressor.base.model.outcomes import HostState
 from stressor.safety.abort.kill import ClusterKiller, KillProgress, SshKiller, evaluate_kill_outcome, summarize_attempt
 from tests.support.fake_clock import ManualClock
 from tests.support.fake_ssh import FakeFault, FakeHost, FakeRemote

@@ -14,7 +14,7 @@ from stressor.access.playbooks import PlaybookRunner, find_ansible
 from stressor.access.ssh.options import SshOptions, build_hosts_from_options
 from stressor.access.state import lifeline
 from stressor.base.errors import ConfigError
-from stressor.base.model import Host, Route
+from stressor.base.model.hosts import Host, Route
 from stressor.safety.abort.manual_commands import build_ssh_command, list_manual_abort_commands
 from stressor.safety.etcd.cli.ansible_routes import write_route_inventory
 from stressor.safety.etcd.cli.target import resolve_etcd_target

@@ -5,7 +5,8 @@ import time
 
 import pytest
 
-from stressor.base.model import Host, HostProof, HostState
+from stressor.base.model.hosts import Host
+from stressor.base.model.outcomes import HostProof, HostState
 from stressor.safety.abort.kill import KillProgress
 from stressor.safety.abort.race import AbortRace
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from stressor.base.model import HostProof, HostState, Survivor
+from stressor.base.model.outcomes import HostProof, HostState, Survivor
 from stressor.safety.abort.console import AbortConsole
 from stressor.safety.abort.control_client import ControlClosed, KillAcknowledged, RelayedProof, RequestAccepted
 from stressor.safety.abort.kill import KillProgress

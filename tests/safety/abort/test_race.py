@@ -6,7 +6,8 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from stressor.base.model import Host, HostProof, HostState, Survivor
+from stressor.base.model.hosts import Host
+from stressor.base.model.outcomes import HostProof, HostState, Survivor
 from stressor.safety.abort.control_client import (
     HEAD_START_S,
     ControlCallback,

@@ -3,7 +3,8 @@
 import pytest
 
 from stressor.access.ssh.connect import connect
-from stressor.base.model import HostState, Transport
+from stressor.base.model.hosts import Transport
+from stressor.base.model.outcomes import HostState
 from stressor.safety.abort import kill, scan_deadline
 from stressor.safety.abort.kill import SshKiller
 from stressor.safety.abort.staging import ProofQueue

@@ -18,7 +18,8 @@ from stressor.access.ssh.options import SshOptions
 from stressor.access.state.known_clusters import write_known_uid
 from stressor.access.state.lifeline import Lifeline, encode_set, write_lifeline
 from stressor.base.errors import ChannelClosed, ConfigError
-from stressor.base.model import Host, HostProof, HostState, Role, Route, Transport
+from stressor.base.model.hosts import Host, Role, Route, Transport
+from stressor.base.model.outcomes import HostProof, HostState
 from stressor.main import main
 from stressor.safety.abort import cli, factory, inventory_client, kill, service
 from stressor.safety.abort.cluster_selection import select_cluster

@@ -11,7 +11,7 @@ import pytest
 
 from stressor.access.state.lifeline import Lifeline, write_lifeline
 from stressor.base.errors import ConfigError
-from stressor.base.model import Host, Transport
+from stressor.base.model.hosts import Host, Transport
 from stressor.safety.abort.inventory_client import read_inventory_hosts
 from tests.support.abort_scenarios import CLUSTER, STALE_AGE_S, STATES, make_run, write_inventory, write_scenario
 from tests.support.child_process import run_isolated

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.base.model import HostState
+from stressor.base.model.outcomes import HostState
 from stressor.safety.drill.kill_methods import parse_script_line
 from tests.safety.abort.test_shell_script import PLAIN, PROOF, run_with_fake_ssh
 

@@ -16,7 +16,8 @@ import pytest
 from stressor.access.ssh.base import Completed
 from stressor.access.state import lifeline
 from stressor.access.state.lifeline import Lifeline
-from stressor.base.model import Host, HostState, Route, Transport
+from stressor.base.model.hosts import Host, Route, Transport
+from stressor.base.model.outcomes import HostState
 from stressor.safety.abort.kill import evaluate_kill_outcome
 from stressor.safety.abort.manual_commands import list_manual_abort_commands
 from stressor.safety.abort.shell_script import build_abort_script, get_abort_script_path

@@ -7,7 +7,8 @@ import pytest
 from stressor.access.ssh.base import TimedOut, Unreachable, UnreachableReason
 from stressor.access.ssh.liveness import Liveness, LivenessResult
 from stressor.access.ssh.routing import RouteCandidate
-from stressor.base.model import Host, HostProof, HostState, Route, Transport
+from stressor.base.model.hosts import Host, Route, Transport
+from stressor.base.model.outcomes import HostProof, HostState
 from stressor.safety.abort import silence
 from stressor.safety.abort.fencing import collect_fence_blockers
 from stressor.safety.abort.kill import SshKiller

@@ -9,7 +9,8 @@ import pytest
 
 from stressor.access.ssh.base import TimedOut, UnreachableReason
 from stressor.access.ssh.local import LocalRemote
-from stressor.base.model import Host, HostState, Route, Transport
+from stressor.base.model.hosts import Host, Route, Transport
+from stressor.base.model.outcomes import HostState
 from stressor.safety.abort import kill, staging
 from stressor.safety.abort.kill import SshKiller
 from stressor.safety.abort.staging import MIN_PROOFS, ProofQueue, run_staged_kill

@@ -6,7 +6,8 @@ import pytest
 
 from stressor.access.state.lifeline import Lifeline, RunEntry
 from stressor.base.errors import ExitCode
-from stressor.base.model import Host, HostProof, HostState, Route, Survivor
+from stressor.base.model.hosts import Host, Route
+from stressor.base.model.outcomes import HostProof, HostState, Survivor
 from stressor.safety.abort.render import (
     AbortSummary,
     Backstops,

@@ -7,7 +7,8 @@ from dataclasses import replace
 import pytest
 
 from stressor.access.state.lifeline import Lifeline, RunEntry
-from stressor.base.model import Host, HostProof, HostState, Route
+from stressor.base.model.hosts import Host, Route
+from stressor.base.model.outcomes import HostProof, HostState
 from stressor.safety.abort import factory as abort_factory
 from stressor.safety.abort.console import AbortConsole
 from stressor.safety.abort.service import MAX_SUSPENDED_RUNS, JobSuspender

@@ -22,7 +22,8 @@ from stressor.access.ssh.local import LocalRemote
 from stressor.base.common import concurrency
 from stressor.base.common.checks import CheckFinding, CheckLevel
 from stressor.base.errors import KubeError
-from stressor.base.model import API_ENDPOINT_SOURCE, Host, Inventory, Transport
+from stressor.base.model.hosts import Host, Inventory, Transport
+from stressor.base.model.signals import API_ENDPOINT_SOURCE
 from stressor.measure.profiling.collector import ProfileTarget, redirect_to_endpoint
 from stressor.measure.profiling.model import KubeComponent
 from stressor.safety.cluster import api_servers

@@ -3,7 +3,7 @@
 import pytest
 
 from stressor.base.common.checks import CheckFinding, CheckLevel
-from stressor.base.model import Host, Inventory, Role, Route
+from stressor.base.model.hosts import Host, Inventory, Role, Route
 from stressor.safety.cluster.api_checks import ReadyzResult, check_api_servers
 from stressor.safety.cluster.checks import (
     NEWEST_TESTED_MINOR_VERSION,

@@ -17,7 +17,7 @@ from stressor.access.kube.parse import sum_node_requests
 from stressor.access.state.lifeline import get_journal_path
 from stressor.base.common.checks import HostReading
 from stressor.base.common.framing import ScriptFacts
-from stressor.base.model import Host, Inventory, Route
+from stressor.base.model.hosts import Host, Inventory, Route
 from stressor.safety.cluster import config_collector
 from stressor.safety.cluster.api_servers import ApiServers
 from stressor.safety.cluster.config_collector import ConfigCollector

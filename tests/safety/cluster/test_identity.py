@@ -9,7 +9,7 @@ import pytest
 
 from stressor.access.state.known_clusters import get_uid_path, read_known_uid, write_known_uid
 from stressor.base.errors import ConfigError, Refused
-from stressor.base.model import Host, Inventory, Role, Route
+from stressor.base.model.hosts import Host, Inventory, Role, Route
 from stressor.main import main
 from stressor.safety.cluster.identity import verify_cluster_identity
 from stressor.safety.drill.job import run_job_drill

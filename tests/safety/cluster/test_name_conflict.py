@@ -10,7 +10,7 @@ import yaml
 from stressor.access.state.known_clusters import read_stored_uid, write_known_uid
 from stressor.access.state.lifeline import DrillEntry, RunEntry, read_or_create_lifeline, record_drills, record_run
 from stressor.base.errors import KubeError, Refused
-from stressor.base.model import Host, Inventory, Role, Route
+from stressor.base.model.hosts import Host, Inventory, Role, Route
 from stressor.lab.paths import SUBNET
 from stressor.lab.up import forget_previous_lab
 from stressor.load.init.matching import derive_cluster_name

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 from stressor.access.ssh.base import CommandOutcome, Completed
 from stressor.access.ssh.local import LocalRemote
-from stressor.base.model import Host, Role, Route, Transport
+from stressor.base.model.hosts import Host, Role, Route, Transport
 
 BYSTANDER = Host("mgmt1", (Route("127.0.0.1"),), frozenset({Role.BYSTANDER}), transport=Transport.LOCAL)
 

@@ -4,11 +4,11 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.base.model import Role
+from stressor.base.model.hosts import Role
 from stressor.safety.discovery.analysis import list_metrics_urls
 from stressor.safety.discovery.collector import discover_host
 from stressor.safety.discovery.model import EtcdStatus, HostDiscovery
-from stressor.safety.etcd.model import Distro
+from stressor.safety.etcd.model.readings import Distro
 from stressor.safety.etcd.probes.flags import parse_etcd_args
 from tests.safety.discovery.hosts import BYSTANDER, ImitatedHost, Process
 from tests.support.etcd_tls import serve_metrics, write_pki

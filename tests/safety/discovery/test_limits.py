@@ -9,7 +9,9 @@ from stressor.access.state.discovered_members import StoredMember
 from stressor.base import wire
 from stressor.base.common.checks import CheckLevel
 from stressor.base.common.metrics_url import DEFAULT_URL
-from stressor.base.model import Host, Inventory, Phase, Role, Suite, Trip, TripLimit
+from stressor.base.model.hosts import Host, Inventory, Role
+from stressor.base.model.plans import Phase, Suite
+from stressor.base.model.signals import Trip, TripLimit
 from stressor.engine.controller.election_timeout import adjust_gate, adjust_limits, resolve_member_timeout_s
 from stressor.engine.controller.thresholds import apply_sample, build_monitors, detect_breach
 from stressor.engine.journal.writer import encode_value

@@ -10,7 +10,7 @@ from stressor.access.ssh.base import UnreachableReason
 from stressor.access.state.discovered_members import StoredMember, get_members_path, read_members, write_members
 from stressor.base.common.metrics_url import DEFAULT_URL
 from stressor.base.errors import ConfigError
-from stressor.base.model import Host, Inventory, Role, Route
+from stressor.base.model.hosts import Host, Inventory, Role, Route
 from stressor.engine.controller.etcd_coverage import list_coverage_gaps
 from stressor.engine.controller.quorum import list_etcd_hosts
 from stressor.load.preflight import host_discovery

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.base.model import HostProof, HostState
+from stressor.base.model.outcomes import HostProof, HostState
 from stressor.safety.drill.backstops import BackstopDrill, BackstopTimeouts
 from stressor.safety.drill.model import Backstop, BackstopResult, DrillVerdict
 from stressor.safety.drill.workers import DrillWorkers

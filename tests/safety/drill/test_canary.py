@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from stressor.access.ssh.base import Completed, TimedOut, Unreachable, UnreachableReason
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 from stressor.safety.drill import canary as drill_canary
 from stressor.safety.drill.canary import is_canary_gone, start_canary
 from stressor.safety.drill.model import Canary, CanaryIsolation

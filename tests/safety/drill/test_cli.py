@@ -16,7 +16,8 @@ import pytest
 from stressor.access.state import lifeline
 from stressor.access.state.lifeline import DrillEntry
 from stressor.base.errors import ExitCode
-from stressor.base.model import Host, HostState, Inventory, Route
+from stressor.base.model.hosts import Host, Inventory, Route
+from stressor.base.model.outcomes import HostState
 from stressor.safety.drill import render as drill_render
 from stressor.safety.drill.model import Backstop, BackstopResult, CanaryIsolation, DrillVerdict, KillMethod, KillResult
 from stressor.safety.drill.records import build_drill_entries

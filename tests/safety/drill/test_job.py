@@ -8,7 +8,7 @@ import pytest
 
 from stressor.access.kube.job import build_job_name
 from stressor.access.kube.model import Kube
-from stressor.base.model import Host, Route
+from stressor.base.model.hosts import Host, Route
 from stressor.safety.drill.job import EXPIRING_STEP, KILLED_STEP, JobDrill, JobDrillTimeouts
 from stressor.safety.drill.model import Backstop, BackstopResult, DrillVerdict
 from tests.support.fake_drill_host import BOOT_ID, HOST, FakeDrillHost, SequentialPool

@@ -11,7 +11,8 @@ import pytest
 from stressor.access.ssh.base import CommandOutcome, Completed, Remote
 from stressor.access.ssh.connect import connect
 from stressor.base.common.clock import BootClock
-from stressor.base.model import Host, HostProof, HostState, Role, Route, Transport
+from stressor.base.model.hosts import Host, Role, Route, Transport
+from stressor.base.model.outcomes import HostProof, HostState
 from stressor.safety.abort.kill import SshKiller
 from stressor.safety.abort.shell_script import get_abort_script_path
 from stressor.safety.cluster.lifeline_update import publish_lifeline

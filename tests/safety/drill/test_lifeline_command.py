@@ -12,7 +12,7 @@ import pytest
 
 from stressor.access.state import lifeline
 from stressor.access.state.lifeline import Lifeline
-from stressor.base.model import Host, Inventory, Route
+from stressor.base.model.hosts import Host, Inventory, Route
 from stressor.safety.drill.lifeline import find_lifeline_changes
 from tests.load.preflight.test_cli import write_inventory
 from tests.support.child_process import run_isolated

@@ -6,7 +6,7 @@ import pytest
 
 from stressor.access.ssh.connect import connect
 from stressor.base.common.clock import BootClock
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 from stressor.safety.abort.kill import SshKiller
 from stressor.safety.drill.backstops import BackstopDrill
 from stressor.safety.drill.model import Backstop, DrillVerdict

@@ -5,7 +5,8 @@ from pathlib import Path
 
 from stressor.access.state import lifeline
 from stressor.access.state.lifeline import Lifeline, compute_access_digest, compute_route_digest, record_drills
-from stressor.base.model import Host, HostState, Role, Route, Transport
+from stressor.base.model.hosts import Host, Role, Route, Transport
+from stressor.base.model.outcomes import HostState
 from stressor.safety.drill.model import Backstop, BackstopResult, DrillVerdict, KillMethod, KillResult
 from stressor.safety.drill.records import (
     build_drill_entries,

@@ -5,7 +5,7 @@ from collections.abc import Callable
 import pytest
 
 from stressor.access.ssh.base import Completed, Remote
-from stressor.base.model import Host, Route, Transport
+from stressor.base.model.hosts import Host, Route, Transport
 from stressor.safety.abort.kill import SshKiller
 from stressor.safety.drill.lifeline import check_route_logins
 from stressor.safety.drill.model import DrillVerdict

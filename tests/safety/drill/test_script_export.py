@@ -7,7 +7,7 @@ import pytest
 
 from stressor.access.state.lifeline import lock_lifeline
 from stressor.base.errors import ConfigError
-from stressor.base.model import Host, Route
+from stressor.base.model.hosts import Host, Route
 from stressor.safety.abort.shell_script import export_script
 from stressor.safety.cluster.lifeline_update import publish_lifeline
 

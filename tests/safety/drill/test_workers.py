@@ -4,7 +4,8 @@ import threading
 
 import pytest
 
-from stressor.base.model import Host, HostProof, HostState
+from stressor.base.model.hosts import Host
+from stressor.base.model.outcomes import HostProof, HostState
 from stressor.safety.drill.model import Canary
 from stressor.safety.drill.workers import LATE_KILL_WINDOW_S, DrillWorkers
 from tests.support.fake_ssh import FakeHost, FakeRemote

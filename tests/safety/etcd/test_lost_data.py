@@ -13,7 +13,9 @@ from random import Random
 import pytest
 
 from stressor.safety.etcd.diagnose import member_data
-from stressor.safety.etcd.model import ClusterState, DatabaseSummary, DataKind, Distro, MemberData
+from stressor.safety.etcd.model.diagnosis import ClusterState
+from stressor.safety.etcd.model.facts import DatabaseSummary, DataKind, MemberData
+from stressor.safety.etcd.model.readings import Distro
 from stressor.safety.etcd.recover import render, replace_member
 from stressor.safety.etcd.recover.advice import check_next_steps
 from stressor.safety.etcd.recover.model import (

@@ -2,7 +2,9 @@
 
 import pytest
 
-from stressor.safety.etcd.model import CauseKind, Distro, MemberData
+from stressor.safety.etcd.model.diagnosis import CauseKind
+from stressor.safety.etcd.model.facts import MemberData
+from stressor.safety.etcd.model.readings import Distro
 from stressor.safety.etcd.probes.api import parse_status
 from stressor.safety.etcd.probes.discovery import parse_installation
 from stressor.safety.etcd.probes.facts import HostResponses, build_member_facts

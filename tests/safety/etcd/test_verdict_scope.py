@@ -10,7 +10,7 @@ from stressor.safety.abort.cli import abort as abort_command
 from stressor.safety.etcd.diagnose.render import render_diagnosis_json, render_diagnosis_text
 from stressor.safety.etcd.maintenance.planner import MaintenanceOperation, plan_maintenance
 from stressor.safety.etcd.maintenance.render import render_status_json, render_status_text
-from stressor.safety.etcd.model import Certificate, FilesystemSpace, KeyValueHash, ListedMember, RequestResult
+from stressor.safety.etcd.model.readings import Certificate, FilesystemSpace, KeyValueHash, ListedMember, RequestResult
 from stressor.safety.etcd.recover import service
 from stressor.safety.etcd.recover.model import RecoveryLevel, StepAction
 from stressor.safety.etcd.recover.step_runner import evaluate_step

@@ -12,7 +12,7 @@ from contextlib import contextmanager, suppress
 from functools import wraps
 from pathlib import Path
 
-from stressor.base.model import PROVEN
+from stressor.base.model.outcomes import PROVEN
 from stressor.safety.guard.protocol import GuardMessage, ProofLine, SurvivorLine, parse_guard_line
 from stressor.safety.guard.script import GuardShell, build_guard_command, build_kill_command
 

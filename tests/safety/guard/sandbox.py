@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from pathlib import Path
 
-from stressor.base.model import PROVEN, HostState
+from stressor.base.model.outcomes import PROVEN, HostState
 from stressor.safety.guard.protocol import ProofLine, WatchReport, parse_guard_line
 from stressor.safety.guard.script import GuardShell, build_guard_command, build_kill_command
 from tests.safety.guard.client import TIME_LIMIT, GuardClient

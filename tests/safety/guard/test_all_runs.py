@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-from stressor.base.model import HostState
+from stressor.base.model.outcomes import HostState
 from stressor.safety.guard.protocol import parse_kill_output
 from stressor.safety.guard.script import GuardShell, build_kill_command, build_known_run_args
 from tests.safety.guard.sandbox import CgroupView, start_sandbox_host

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.base.model import PROVEN, HostState
+from stressor.base.model.outcomes import PROVEN, HostState
 from stressor.safety.guard.protocol import ProofLine
 from stressor.safety.guard.script import GuardShell
 from tests.safety.guard.client import for_all_shells

@@ -4,7 +4,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from stressor.base.model import HostState
+from stressor.base.model.outcomes import HostState
 from stressor.lab.crowd import CrowdSize
 from stressor.safety.guard.protocol import parse_kill_output
 from stressor.safety.guard.script import GuardShell, build_guard_command, build_guard_script, build_kill_command

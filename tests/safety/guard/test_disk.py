@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.base.model import PROVEN, HostState
+from stressor.base.model.outcomes import PROVEN, HostState
 from stressor.safety.guard.protocol import ProofLine, SurvivorLine, parse_guard_line
 from stressor.safety.guard.script import GuardShell, build_kill_command
 from tests.safety.guard.client import TIME_LIMIT, run_one_shot_kill, start_guard

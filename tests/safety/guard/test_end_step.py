@@ -4,7 +4,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from stressor.base.model import PROVEN, HostState
+from stressor.base.model.outcomes import PROVEN, HostState
 from stressor.safety.guard.script import GuardShell, build_guard_command
 from tests.safety.guard.client import start_guard
 from tests.safety.guard.sandbox import watch_load

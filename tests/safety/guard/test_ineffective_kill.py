@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from stressor.access.ssh.base import Completed, TimedOut
-from stressor.base.model import PROVEN, HostState
+from stressor.base.model.outcomes import PROVEN, HostState
 from stressor.safety.abort.kill import evaluate_kill_outcome
 from stressor.safety.guard.pool import GuardTranslator
 from stressor.safety.guard.protocol import parse_guard_line, parse_kill_output

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.base.model import HostState
+from stressor.base.model.outcomes import HostState
 from stressor.safety.guard.protocol import ProofLine, WatchReport, parse_guard_line, parse_kill_output
 from stressor.safety.guard.script import GuardShell, build_guard_script, build_kill_command
 from tests.safety.guard.client import TIME_LIMIT, run_one_shot_kill, start_guard

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.base.model import PROVEN
+from stressor.base.model.outcomes import PROVEN
 from stressor.safety.guard.protocol import parse_kill_output
 from stressor.safety.guard.script import GuardShell, build_guard_script, build_kill_command
 from tests.safety.guard.client import end_late_loops, for_all_shells, run_one_shot_kill, start_guard

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.base.model import PROVEN, HostState
+from stressor.base.model.outcomes import PROVEN, HostState
 from stressor.safety.guard.script import GuardShell
 from tests.safety.guard.client import GuardClient
 from tests.safety.guard.layouts import Layout, Load, load_layouts, start_bystanders, start_load

@@ -11,7 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor.base.model import Host, HostState, LoadResult, Verdict
+from stressor.base.model.hosts import Host
+from stressor.base.model.outcomes import HostState, LoadResult, Verdict
 from stressor.engine.controller import events as ev
 from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.measure.workloads.control_plane.etcdctl_driver import Etcdctl, EtcdctlLoadDriver

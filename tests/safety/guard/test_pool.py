@@ -14,7 +14,8 @@ from stressor.access.ssh.base import Channel, CommandOutcome, Completed, Remote,
 from stressor.access.ssh.base import UnreachableReason as Why
 from stressor.access.ssh.dialer import ChannelOpener, Dialer, OpenChannel
 from stressor.access.ssh.routing import RouteCandidate
-from stressor.base.model import Host, Route, Transport, Trip, TripLimit
+from stressor.base.model.hosts import Host, Route, Transport
+from stressor.base.model.signals import Trip, TripLimit
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.events import EventQueue
 from stressor.safety.abort.kill import SshKiller

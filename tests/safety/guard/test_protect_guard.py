@@ -13,7 +13,7 @@ import pytest
 
 from stressor.access.ssh.base import Channel, TimedOut, Unreachable
 from stressor.access.ssh.connect import connect
-from stressor.base.model import Transport
+from stressor.base.model.hosts import Transport
 from stressor.safety.guard.script import GuardShell, build_guard_command, build_guard_script, build_kill_command
 from tests.safety.guard.client import TIME_LIMIT, start_guard
 from tests.safety.guard.test_reading import SHELLS, run_guard_functions

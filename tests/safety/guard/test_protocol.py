@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from stressor.base.model import PROVEN, HostState, Survivor
+from stressor.base.model.outcomes import PROVEN, HostState, Survivor
 from stressor.safety.guard.protocol import (
     Ack,
     EarlierKill,

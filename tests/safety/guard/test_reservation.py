@@ -8,7 +8,7 @@ import pytest
 
 from stressor.access.ssh.local import LocalRemote
 from stressor.base.errors import Refused
-from stressor.base.model import Host, Route
+from stressor.base.model.hosts import Host, Route
 from stressor.safety.cluster.reservation import Reservation, derive_follow_up_name
 from stressor.safety.guard.script import GuardShell, build_kill_command
 from tests.safety.guard.client import run_one_shot_kill, start_guard

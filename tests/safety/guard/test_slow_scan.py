@@ -5,7 +5,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from stressor.base.model import HostState
+from stressor.base.model.outcomes import HostState
 from stressor.safety.guard.protocol import parse_kill_output
 from stressor.safety.guard.script import (
     SCAN_LIMIT_S,

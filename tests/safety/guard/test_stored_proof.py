@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.base.model import PROVEN, HostState
+from stressor.base.model.outcomes import PROVEN, HostState
 from stressor.safety.guard.protocol import parse_kill_output
 from stressor.safety.guard.script import GuardShell, build_kill_command
 from tests.safety.guard.client import TIME_LIMIT, GuardClient, run_one_shot_kill, start_guard

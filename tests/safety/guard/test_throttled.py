@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.base.model import HostState
+from stressor.base.model.outcomes import HostState
 from stressor.safety.guard.script import GuardShell
 from tests.safety.guard.client import run_one_shot_kill, start_guard
 from tests.safety.guard.disks import mount_small_disk

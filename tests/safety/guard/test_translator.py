@@ -1,6 +1,6 @@
 """Conversion of guard lines to controller events."""
 
-from stressor.base.model import HostState
+from stressor.base.model.outcomes import HostState
 from stressor.engine.controller import events as ev
 from stressor.safety.guard import protocol
 from stressor.safety.guard.pool import GuardTranslator, SentCommand

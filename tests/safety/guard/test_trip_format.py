@@ -2,7 +2,7 @@
 
 import pytest
 
-from stressor.base.model import TRIP_LIMITS, Trip, TripLimit
+from stressor.base.model.signals import TRIP_LIMITS, Trip, TripLimit
 from stressor.engine.controller.trip_reasons import describe_trip_reason
 from stressor.safety.guard.protocol import Tripped, format_limit_args, parse_guard_line
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.base.model import PROVEN, HostState
+from stressor.base.model.outcomes import PROVEN, HostState
 from stressor.safety.guard.protocol import GuardSample, LateLoadKilled, ProofLine, parse_guard_line
 from stressor.safety.guard.script import GuardShell
 from tests.safety.guard.client import GuardClient, for_all_shells, run_one_shot_kill, start_guard

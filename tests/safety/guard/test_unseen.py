@@ -5,7 +5,7 @@ import uuid
 
 import pytest
 
-from stressor.base.model import HostState
+from stressor.base.model.outcomes import HostState
 from stressor.safety.guard.protocol import parse_kill_output
 from stressor.safety.guard.script import GuardShell, build_guard_script, build_kill_command, build_unseen_args
 from tests.safety.guard.client import TIME_LIMIT, run_one_shot_kill, start_guard

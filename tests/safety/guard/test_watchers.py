@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.base.model import HostState
+from stressor.base.model.outcomes import HostState
 from stressor.safety.guard.protocol import ProofLine, parse_guard_line
 from stressor.safety.guard.script import GuardShell
 from tests.safety.guard.client import GuardClient, for_all_shells, start_guard

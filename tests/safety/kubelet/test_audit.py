@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.safety.etcd.model import Distro
+from stressor.safety.etcd.model.readings import Distro
 from stressor.safety.kubelet.audit import (
     UPSTREAM_EVICTION_HARD,
     KubeletConfig,

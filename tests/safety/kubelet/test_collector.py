@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.common.checks import CheckLevel, ScriptOutput, evaluate_check
-from stressor.base.model import Host, Inventory
+from stressor.base.model.hosts import Host, Inventory
 from stressor.safety.kubelet.audit import KubeletConfig
 from stressor.safety.kubelet.collector import NodeConfigCheck, fetch_kubelet_configs
 from tests.support.fake_kube import ApiFault, FakeKube, MemoryApi

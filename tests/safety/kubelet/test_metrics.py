@@ -16,7 +16,7 @@ from stressor.access.kube.model import Credential
 from stressor.access.ssh.base import Completed
 from stressor.base.common.framing import parse_facts
 from stressor.base.errors import RemoteError
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 from stressor.safety.kubelet import metrics, parse
 from stressor.safety.kubelet.metrics import KubeletMetrics, MetricsUnavailable, build_certificates_command
 from tests.support.etcd_tls import write_pki

@@ -11,7 +11,7 @@ import pytest
 
 from stressor.base.common.framing import parse_facts
 from stressor.base.common.host_scripts import load_scripts
-from stressor.safety.etcd.model import Distro
+from stressor.safety.etcd.model.readings import Distro
 from stressor.safety.kubelet import parse as kubelet_parse
 from stressor.safety.kubelet.audit import UPSTREAM_EVICTION_HARD, KubeletConfig, NodeConfig
 from tests.support.paths import FIXTURE_DIR

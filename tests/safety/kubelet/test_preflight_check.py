@@ -3,7 +3,7 @@
 import pytest
 
 from stressor.base.common.checks import CheckLevel, HostReading
-from stressor.safety.etcd.model import Distro
+from stressor.safety.etcd.model.readings import Distro
 from stressor.safety.kubelet.audit import (
     UPSTREAM_EVICTION_HARD,
     KubeletConfig,

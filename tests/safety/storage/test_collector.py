@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.base.model import Host, Inventory
+from stressor.base.model.hosts import Host, Inventory
 from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.measure.workloads.network.collector import query_hypervisors
 from stressor.safety.storage.collector import query_storage

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.base.model import Host, Inventory, Role, Transport
+from stressor.base.model.hosts import Host, Inventory, Role, Transport
 from stressor.load.preflight.cluster_collector import query_storage_isolation
 from stressor.safety.storage.isolation import Isolation, StorageLocation
 from tests.support.fake_storage_clients import make_host_root

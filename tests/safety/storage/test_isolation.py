@@ -4,7 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.base.model import Host, Inventory, Phase, Role, Suite
+from stressor.base.model.hosts import Host, Inventory, Role
+from stressor.base.model.plans import Phase, Suite
 from stressor.safety.storage.isolation import (
     Isolation,
     IsolationFinding,

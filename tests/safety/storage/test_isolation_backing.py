@@ -2,7 +2,7 @@
 
 import pytest
 
-from stressor.base.model import Host, Inventory, Role
+from stressor.base.model.hosts import Host, Inventory, Role
 from stressor.safety.storage.isolation import (
     BackingDisk,
     Isolation,

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from stressor.access.ssh.connect import connect_with_fallback
-from stressor.base.model import Host, Transport
+from stressor.base.model.hosts import Host, Transport
 from stressor.safety.storage.isolation import Mount, StorageLocation
 from stressor.safety.storage.mount_collector import read_load_mounts
 from tests.support.fake_storage_clients import install_fake_programs

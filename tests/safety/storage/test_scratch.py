@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.access.ssh.base import Completed, Unreachable, UnreachableReason
-from stressor.base.model import Host, Inventory, Role
+from stressor.base.model.hosts import Host, Inventory, Role
 from stressor.safety.storage import scratch
 from stressor.safety.storage.scratch import DEFAULT_SCRATCH_DIR, ScratchDirectory
 from tests.support.paths import ROOT

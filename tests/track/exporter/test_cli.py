@@ -23,7 +23,7 @@ from stressor.access.net.server import CLIENT_TIMEOUT_S, MAX_CONNECTIONS, create
 from stressor.access.state import lifeline
 from stressor.access.state.lifeline import Lifeline, RunEntry, get_journal_path
 from stressor.base.errors import ConfigError, JournalError
-from stressor.base.model import Host, Route
+from stressor.base.model.hosts import Host, Route
 from stressor.engine.controller import effects as fx
 from stressor.engine.journal.writer import encode_value
 from stressor.load.run.child_process import ChildRunResult

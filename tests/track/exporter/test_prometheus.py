@@ -16,7 +16,7 @@ from urllib.parse import urlencode
 import pytest
 
 from stressor.access.state.lifeline import get_journal_path
-from stressor.base.model import Sample
+from stressor.base.model.signals import Sample
 from stressor.engine.controller import events as ev
 from stressor.engine.journal.writer import encode_value
 from stressor.load.run.child_process import ChildRunResult

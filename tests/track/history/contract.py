@@ -8,7 +8,7 @@ from threading import Timer
 import pytest
 
 from stressor.base.common.ci import CiJob
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.safety.cluster.config_snapshot import ConfigTopic, SettingsGroup
 from stressor.track.history.db import PROFILES, REVISION_TABLE, write_transaction
 from stressor.track.history.model import NOT_MEASURED, ComponentVersion, HistoryMetric, StoredProfile

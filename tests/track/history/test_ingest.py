@@ -12,7 +12,8 @@ from stressor import __version__
 from stressor.base.common.ci import CiJob
 from stressor.base.common.results import Measurement, PhaseResult
 from stressor.base.errors import JournalError
-from stressor.base.model import AcceptedFailure, LoadResult, Verdict
+from stressor.base.model.outcomes import LoadResult, Verdict
+from stressor.base.model.plans import AcceptedFailure
 from stressor.engine.controller import events as ev
 from stressor.engine.journal.reader import Journal, parse_journal
 from stressor.measure.report.builder import build_report

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.common.results import Capacity, Measurement, PhaseResult
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.base.stats.changepoint import WorseDirection
 from stressor.measure.report.builder import build_report
 from stressor.track.history.ingest import build_stored_phase, build_stored_run

@@ -4,7 +4,7 @@ from functools import cache
 
 import pytest
 
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.track.exporter.metrics import build_finished_run_metrics
 from stressor.track.history.ingest import build_stored_run
 from stressor.track.regression.verdict import HistoryVerdict

@@ -9,7 +9,8 @@ from click.testing import CliRunner
 
 from stressor.access.kube.model import OPENSHIFT_QUOTA_GROUP, AccessQuery
 from stressor.access.kube.transport import KubeRequest
-from stressor.base.model import Host, Inventory, Phase, Role, Route, Suite
+from stressor.base.model.hosts import Host, Inventory, Role, Route
+from stressor.base.model.plans import Phase, Suite
 from stressor.load.plan.service import make_plan
 from stressor.load.preflight.cluster_collector import ClusterChecker, locate_class_volumes
 from stressor.track.manifests.cli import manifests

@@ -9,7 +9,7 @@ import pytest
 
 from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import Finding, PhaseResult
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.notify.messages import render_json_notification, render_slack_messages
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.formats.json import render_json_report

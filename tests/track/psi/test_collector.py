@@ -4,7 +4,7 @@ import pytest
 
 from stressor.access.ssh.base import Completed
 from stressor.access.ssh.handshake_limit import HandshakeLimited, grant_slot_immediately
-from stressor.base.model import Host, Route
+from stressor.base.model.hosts import Host, Route
 from stressor.track.psi.collector import TIME_LIMIT_REACHED, collect_psi_statuses
 from stressor.track.psi.status import NodePsiStatus, PsiState
 from tests.support.cadvisor_metrics import render_cadvisor_metrics

@@ -7,7 +7,7 @@ import pytest
 from stressor.base.common.request_results import RequestType
 from stressor.base.common.results import Capacity, Measurement
 from stressor.base.common.search_results import SearchLimit, SearchSummary, SearchTrial, TrialOutcome, TrialPurpose
-from stressor.base.model import DEFAULT_OBJECTIVE, Objective
+from stressor.base.model.plans import DEFAULT_OBJECTIVE, Objective
 from stressor.measure.workloads.base.search_result import SEARCH_SOURCE
 from stressor.track.history.model import RunConditions, SearchConditions, SearchMethod, StoredMeasurement
 from stressor.track.history.search_answers import add_search_result

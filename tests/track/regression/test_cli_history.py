@@ -12,7 +12,7 @@ from click.testing import CliRunner, Result
 
 from stressor.base.common.results import Measurement
 from stressor.base.errors import ConfigError
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.track.history.model import StoredMeasurement, StoredRun
 from stressor.track.history.store import open_store
 from stressor.track.regression.cli import changepoints_command

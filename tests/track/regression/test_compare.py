@@ -7,7 +7,7 @@ from random import Random
 import pytest
 from click.testing import CliRunner
 
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.track.history.model import ComponentVersion, StoredProfile
 from stressor.track.regression.compare import compare_runs
 from stressor.track.regression.compare_cli import compare_command

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import HealthCheck, event, given, settings
 from hypothesis import strategies as st
 
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.track.history.model import FillConditions, StoredProfile
 from stressor.track.history.store import open_store
 from stressor.track.regression.compare import compare_runs

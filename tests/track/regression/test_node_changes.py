@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.track.history.model import ComponentVersion, RunConditions
 from stressor.track.regression.ack_matching import Ack
 from stressor.track.regression.overrides import DEFAULT_RULES

@@ -10,7 +10,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.common.results import Measurement
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.density.timeline import PodTiming
 from stressor.track.history.ingest import build_stored_phase
 from stressor.track.history.model import StoredMeasurement, StoredPhase

@@ -7,7 +7,7 @@ import pytest
 from stressor.base.common.request_results import RequestType
 from stressor.base.common.results import Measurement
 from stressor.base.common.search_results import SearchLimit
-from stressor.base.model import DEFAULT_OBJECTIVE
+from stressor.base.model.plans import DEFAULT_OBJECTIVE
 from stressor.measure.workloads.base.search_result import SEARCH_SOURCE
 from stressor.track.exporter.metrics import build_finished_run_metrics
 from stressor.track.history.model import RunConditions, SearchConditions, StoredMeasurement

@@ -8,7 +8,7 @@ import math
 from collections.abc import Sequence
 
 from stressor.base.common.search_results import IDLE_LEVEL, SearchTrial
-from stressor.base.model import Objective, Step
+from stressor.base.model.plans import Objective, Step
 
 MAX_IN_FLIGHT = "max_in_flight"
 """The parameter that the controller adds to a step. A phase file cannot set it."""

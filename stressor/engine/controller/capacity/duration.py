@@ -1,7 +1,7 @@
 """How long a capacity search usually takes, and how long it may take. Most of its planned steps never run."""
 
 from stressor.base.common.search_results import IDLE_LEVEL, TrialPurpose
-from stressor.base.model import Phase, Plan, Ramp, Step
+from stressor.base.model.plans import Phase, Plan, Ramp, Step
 from stressor.engine.controller.capacity.rule import list_rises
 from stressor.engine.controller.capacity.shared_fill import find_rate_step
 from stressor.engine.controller.capacity.state import QUIET_S

@@ -7,7 +7,8 @@ import math
 from collections.abc import Iterator
 from dataclasses import replace
 
-from stressor.base.model import Sample, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.signals import Sample
 from stressor.engine.controller import events as ev
 from stressor.engine.controller import rate_limit
 from stressor.engine.controller.capacity.step_state import Hold, SearchState, compute_probe_wait_s

@@ -6,7 +6,7 @@ and holding it takes longer than that, so another try would meet the same stall.
 
 from typing import NamedTuple
 
-from stressor.base.model import PROBE_WRITE_SHARE, SEARCH_PROBE_PER_S
+from stressor.base.model.plans import PROBE_WRITE_SHARE, SEARCH_PROBE_PER_S
 from stressor.engine.controller.capacity.request_log import STALL_MISSES, STALL_SPAN_S, RequestLog
 from stressor.engine.controller.capacity.state import RunningTrial
 

@@ -7,7 +7,8 @@ A cluster that misses it while idle gets no load. One that misses it afterwards 
 from dataclasses import replace
 
 from stressor.base.common.search_results import IDLE_LEVEL, SearchTrial, TrialOutcome, TrialPurpose
-from stressor.base.model import Step, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import Step
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import proving
 from stressor.engine.controller.capacity.search import describe_counts

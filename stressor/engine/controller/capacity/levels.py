@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
 
 from stressor.base.common.units import format_number, parse_quantity, try_parse_percent, try_parse_size
-from stressor.base.model import ParamValue, Ramp, Step
+from stressor.base.model.plans import ParamValue, Ramp, Step
 
 
 def validate_ramp(ramp: Ramp, steps: Sequence[Step]) -> Iterator[str]:

@@ -5,7 +5,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
 from stressor.base.common.request_results import RequestType, ServerRequests
-from stressor.base.model import DEFAULT_OBJECTIVE, Objective, ProbeWindow
+from stressor.base.model.plans import DEFAULT_OBJECTIVE, Objective
+from stressor.base.model.signals import ProbeWindow
 from stressor.base.objective.misses import count_misses, get_request_type
 from stressor.base.objective.windows import Span, count_requests
 

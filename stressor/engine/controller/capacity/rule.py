@@ -17,7 +17,8 @@ from stressor.base.common.search_results import (
     TrialPurpose,
     list_good_trials_since_miss,
 )
-from stressor.base.model import DEFAULT_OBJECTIVE, GateAction, Objective, Ramp, RampStop, RampStopReason, SearchRules
+from stressor.base.model.plans import DEFAULT_OBJECTIVE, Objective, Ramp, RampStop, RampStopReason, SearchRules
+from stressor.base.model.signals import GateAction
 from stressor.engine.controller.capacity.levels import format_level
 from stressor.engine.controller.capacity.trial_limits import TRIES, compute_trial_s, get_provable_share
 from stressor.engine.controller.quorum import LEADER_CHANGES_SIGNAL

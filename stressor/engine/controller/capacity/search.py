@@ -6,7 +6,8 @@ from dataclasses import replace
 
 from stressor.base.common.search_results import IDLE_LEVEL, SearchTrial, TrialOutcome, TrialPurpose, find_idle_check
 from stressor.base.common.units import format_duration
-from stressor.base.model import Objective, Ramp, RampStop, RampStopReason, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import Objective, Ramp, RampStop, RampStopReason
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller.capacity import shared_fill
 from stressor.engine.controller.capacity.backlog import MAX_IN_FLIGHT, compute_max_in_flight

@@ -7,7 +7,7 @@ without it the node is filled slowly.
 from dataclasses import replace
 
 from stressor.base.common.search_results import SearchTrial, TrialOutcome
-from stressor.base.model import Plan, Step
+from stressor.base.model.plans import Plan, Step
 from stressor.engine.controller.capacity.step_state import Hold
 from stressor.engine.controller.capacity.trial import find_capacity_ramp, has_done_harm, judge_step
 from stressor.engine.controller.spare_steps import set_param

@@ -4,7 +4,8 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from stressor.base.model import DEFAULT_OBJECTIVE, Plan, ProbeWindow
+from stressor.base.model.plans import DEFAULT_OBJECTIVE, Plan
+from stressor.base.model.signals import ProbeWindow
 from stressor.engine.controller.gate_margin import IdleValues, MarginMonitor
 from stressor.engine.controller.memory_check import MemoryCheck
 from stressor.engine.controller.outage_log import OutageLog

@@ -8,18 +8,17 @@ from stressor.base.common.request_results import RequestType, ServerRequests
 from stressor.base.common.search_results import SearchTrial, TrialOutcome, TrialPurpose
 from stressor.base.common.text import format_signal_value
 from stressor.base.common.units import format_duration
-from stressor.base.model import (
+from stressor.base.model.outcomes import Termination, Verdict
+from stressor.base.model.plans import (
     PROBE_WRITE_SHARE,
     SEARCH_PROBE_PER_S,
-    Comparison,
     LoadLimit,
     Objective,
     Plan,
     Ramp,
     SearchRules,
-    Termination,
-    Verdict,
 )
+from stressor.base.model.signals import Comparison
 from stressor.base.objective.misses import count_misses
 from stressor.base.objective.windows import Span, evaluate_server, pool_requests
 from stressor.engine.controller import events as ev

@@ -7,7 +7,7 @@ built-in 120 s, the default objective and 5.5 writes a second.
 import math
 
 from stressor.base.common.search_results import TrialPurpose
-from stressor.base.model import DEFAULT_OBJECTIVE, Objective
+from stressor.base.model.plans import DEFAULT_OBJECTIVE, Objective
 
 STEERING_PURPOSES = frozenset({TrialPurpose.RISE, TrialPurpose.BISECT, TrialPurpose.RECHECK})
 """These short trials choose a level or measure a throughput. No answer rests on them."""

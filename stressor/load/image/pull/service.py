@@ -33,7 +33,10 @@ from stressor.base.common.clock import BootClock, Clock
 from stressor.base.common.log import Logger, NullLogger
 from stressor.base.common.polling import poll_until
 from stressor.base.errors import KubeError, Refused
-from stressor.base.model import Inventory, PendingPod, Role, Step, Toleration
+from stressor.base.model.hosts import Inventory, Role
+from stressor.base.model.outcomes import PendingPod
+from stressor.base.model.plans import Step
+from stressor.base.model.signals import Toleration
 from stressor.engine.controller.pod_start import GRACE_S, describe_cause
 from stressor.load.image.model import DEFAULT_PULL_LIMIT_S
 from stressor.load.image.pull.display import PullDisplay, PullResult

@@ -21,7 +21,9 @@ from stressor.access.kube.taints import list_tolerations
 from stressor.base.common.checks import Check, CheckFinding, CheckLevel, HostReading, build_script_argv
 from stressor.base.common.framing import parse_unsigned_int
 from stressor.base.common.units import format_number
-from stressor.base.model import Host, Plan, ProbeVerb, Step, Taint
+from stressor.base.model.hosts import Host, Taint
+from stressor.base.model.plans import Plan, Step
+from stressor.base.model.signals import ProbeVerb
 from stressor.engine.controller.parts import expand_parts, list_part_steps
 from stressor.engine.journal.records import STEADY_AFTER_S
 from stressor.measure.workloads.base.analysis import READYZ_LATENCY_SIGNAL

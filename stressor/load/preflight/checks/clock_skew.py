@@ -7,7 +7,7 @@ node that is n seconds behind can start and end load n seconds late.
 import re
 
 from stressor.base.common.checks import Check, CheckFinding, HostReading, build_script_argv
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 
 NAME = "clock"
 _CHECK = Check(NAME)

@@ -6,7 +6,7 @@ from pathlib import PurePath
 
 from stressor.base.common.checks import Check, CheckFinding
 from stressor.base.common.text import format_name_list
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 from stressor.load.preflight.checks.routes import RouteValidity
 
 NAME = "cold-abort"

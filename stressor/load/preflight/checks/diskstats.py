@@ -1,7 +1,7 @@
 """Check that /proc/diskstats counts flushes, which the guard's disk latency limit needs."""
 
 from stressor.base.common.checks import Check, CheckFinding, HostReading, build_script_argv
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 
 NAME = "flush-count"
 _CHECK = Check(NAME)

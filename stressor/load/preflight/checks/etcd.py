@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from stressor.base.common.checks import Check, CheckFinding, CheckLevel
 from stressor.base.common.units import format_duration
-from stressor.base.model import Sample
+from stressor.base.model.signals import Sample
 from stressor.engine.controller.slow_disk import FASTER_DISK_ADVICE
 from stressor.measure.probe.planning import ETCD_SPACE_CHECK
 from stressor.measure.workloads.disk.spec import (
@@ -14,7 +14,7 @@ from stressor.measure.workloads.disk.spec import (
     estimate_commits_per_s,
     estimate_probe_share,
 )
-from stressor.safety.etcd.model import DbUsage, format_db_usage
+from stressor.safety.etcd.model.readings import DbUsage, format_db_usage
 
 BASELINE_CHECK = "etcd-baseline"
 _BASELINE = Check(BASELINE_CHECK)

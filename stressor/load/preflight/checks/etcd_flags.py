@@ -1,8 +1,8 @@
 """Check that no etcd would reset its cluster's membership if load made it restart."""
 
 from stressor.base.common.checks import Check, CheckFinding, HostReading, build_script_argv
-from stressor.base.model import Host, Role
-from stressor.safety.etcd.model import RESET_FLAG_REMEDY, ResetFlag, describe_reset_flags
+from stressor.base.model.hosts import Host, Role
+from stressor.safety.etcd.model.readings import RESET_FLAG_REMEDY, ResetFlag, describe_reset_flags
 from stressor.safety.etcd.probes.discovery import parse_etcd_servers
 from stressor.safety.etcd.probes.scripts import build_reset_flag_command
 from stressor.safety.etcd.probes.start_config import COMMAND_LIMITS_S, FORCE_NEW_CLUSTER, parse_start_config

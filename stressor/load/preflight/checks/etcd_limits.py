@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from stressor.base.common.checks import Check, CheckFinding
-from stressor.base.model import Host, Role
+from stressor.base.model.hosts import Host, Role
 from stressor.engine.controller.election_timeout import get_discovered_timeout_s, resolve_member_timeout_s
 from stressor.engine.controller.etcd_coverage import is_watched
 from stressor.load.preflight.checks.etcd_metrics import NAME

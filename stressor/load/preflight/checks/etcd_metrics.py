@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 from stressor.base.common.checks import Check, CheckFinding
 from stressor.base.common.metrics_url import is_tls_url
-from stressor.base.model import Host, Inventory, Role
+from stressor.base.model.hosts import Host, Inventory, Role
 from stressor.engine.controller.etcd_coverage import (
     EtcdProcess,
     find_coverage_gap,

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from stressor.base.common.checks import Check, CheckFinding, CheckLevel, HostReading, build_script_argv
 from stressor.base.common.framing import parse_unsigned_int
 from stressor.base.common.server_config import PRINT_SERVER_SETTINGS
-from stressor.base.model import Host, Role
+from stressor.base.model.hosts import Host, Role
 
 NAME = "snapshot"
 _CHECK = Check(NAME)

@@ -2,7 +2,7 @@
 
 from stressor.base.common.checks import Check, CheckFinding, CheckLevel, HostReading, build_script_argv
 from stressor.base.common.framing import parse_unsigned_int
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 
 NAME = "free-disk"
 _CHECK = Check(NAME)

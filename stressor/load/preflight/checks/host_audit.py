@@ -13,7 +13,7 @@ from stressor.base.common.checks import (
     evaluate_check,
     join_scripts,
 )
-from stressor.base.model import Host, Role
+from stressor.base.model.hosts import Host, Role
 from stressor.load.preflight.checks import clock_skew, etcd_snapshot, free_disk, ssh
 from stressor.load.preflight.checks.registry import HOST_CHECKS
 

@@ -3,7 +3,7 @@
 import shlex
 
 from stressor.base.common.checks import Check, CheckFinding, HostReading, build_script_argv
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 
 NAME = "own-name"
 _CHECK = Check(NAME)

@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterator, Mapping
 
 from stressor.base.common.checks import Check, CheckFinding, CheckLevel
-from stressor.base.model import Plan, Step
+from stressor.base.model.plans import Plan, Step
 from stressor.engine.controller.parts import expand_parts
 from stressor.load.image.model import OPTIONAL_TOOL, TOOLS, RuntimeState
 from stressor.load.preflight.checks.images import IMAGES_CHECK

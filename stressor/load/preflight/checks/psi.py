@@ -3,7 +3,7 @@
 import re
 
 from stressor.base.common.checks import Check, CheckFinding, HostReading, build_script_argv
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 
 NAME = "psi"
 _CHECK = Check(NAME)

@@ -8,7 +8,8 @@ from types import MappingProxyType
 from urllib.parse import SplitResult, urlsplit
 
 from stressor.base.common.checks import Check, CheckFinding, CheckLevel, HostReading, build_script_argv
-from stressor.base.model import Host, Plan, Role, Route
+from stressor.base.model.hosts import Host, Role, Route
+from stressor.base.model.plans import Plan
 from stressor.engine.controller.schedule import compute_run_deadline_s
 
 ROUTES_CHECK = "routes"

@@ -2,7 +2,7 @@
 
 from stressor.base.common.checks import Check, CheckFinding, HostReading, build_script_argv
 from stressor.base.common.host_scripts import LIST_MOUNTS
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 
 NAME = "run-folder"
 _CHECK = Check(NAME)

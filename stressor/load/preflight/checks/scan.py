@@ -5,7 +5,7 @@ temporary state directory, so it cannot cancel another run or leave a tombstone.
 """
 
 from stressor.base.common.checks import Check, CheckFinding, ScriptOutput, build_script_argv, join_scripts, parse_facts
-from stressor.base.model import HostState
+from stressor.base.model.outcomes import HostState
 from stressor.safety.guard import protocol
 from stressor.safety.guard.script import SCAN_LIMIT_S, build_kill_command
 

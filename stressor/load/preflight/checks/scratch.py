@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from stressor.base.common.checks import Check, CheckFinding, HostReading, build_script_argv
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 
 NAME = "scratch"
 MISSING_CODE = "scratch-directory-missing"

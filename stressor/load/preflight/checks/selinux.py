@@ -5,7 +5,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from stressor.base.common.checks import Check, CheckFinding, CheckLevel, HostReading, build_script_argv
-from stressor.base.model import Host, Plan
+from stressor.base.model.hosts import Host
+from stressor.base.model.plans import Plan
 from stressor.load.preflight.checks.capacity import get_step_requirements
 
 NAME = "selinux"

@@ -20,7 +20,7 @@ from stressor.base.common.checks import (
     parse_reading,
 )
 from stressor.base.common.framing import parse_unsigned_int
-from stressor.base.model import Host, Route
+from stressor.base.model.hosts import Host, Route
 
 LOGIN_CHECK = "login"
 _LOGIN = Check(LOGIN_CHECK)

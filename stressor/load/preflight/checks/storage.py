@@ -10,7 +10,8 @@ from stressor.base.common.bystanders import describe_bystander_remedy
 from stressor.base.common.checks import Check, CheckFinding, CheckLevel
 from stressor.base.common.phase_change import format_set_options
 from stressor.base.common.workers_only import ETCD_NOT_WATCHED
-from stressor.base.model import Host, Inventory, Plan, Taint
+from stressor.base.model.hosts import Host, Inventory, Taint
+from stressor.base.model.plans import Plan
 from stressor.load.preflight.checks.capacity import list_required_storage_classes
 from stressor.safety.storage.isolation import FAILED_QUERY_HINT, Isolation, IsolationFinding, check_bystanders_declared
 

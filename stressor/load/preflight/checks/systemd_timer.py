@@ -1,7 +1,7 @@
 """Check that systemd can run the kill at the deadline, even if the guard has died."""
 
 from stressor.base.common.checks import Check, CheckFinding, HostReading, build_script_argv
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 
 NAME = "host-timer"
 _CHECK = Check(NAME)

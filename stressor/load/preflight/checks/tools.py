@@ -1,7 +1,7 @@
 """Check for the programs that the guard and scrapes need on the host."""
 
 from stressor.base.common.checks import Check, CheckFinding, HostReading, build_script_argv
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 
 NAME = "tools"
 _CHECK = Check(NAME)

@@ -2,7 +2,8 @@
 
 from stressor.base.common.checks import Check, CheckFinding
 from stressor.base.common.workers_only import ETCD_NOT_WATCHED
-from stressor.base.model import Inventory, Suite
+from stressor.base.model.hosts import Inventory
+from stressor.base.model.plans import Suite
 from stressor.load.plan.workers_only import ACCEPT_OPTION, UNWATCHED_ETCD_CHECK, list_phases_needing_reason
 
 NAME = UNWATCHED_ETCD_CHECK

@@ -14,7 +14,8 @@ from stressor.access.state.lookup import find_journal
 from stressor.base.common.log import Logger
 from stressor.base.common.text import format_name_list
 from stressor.base.errors import ConfigError, ExitCode, JournalError, KubeError
-from stressor.base.model import PROVEN, Host
+from stressor.base.model.hosts import Host
+from stressor.base.model.outcomes import PROVEN
 from stressor.load.run.same_cluster import verify_same_cluster
 from stressor.safety.abort.factory import create_ssh_killer
 from stressor.safety.abort.kill import SshKiller

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 from stressor.base import wire
 from stressor.base.errors import KubeError
-from stressor.base.model import LoadResult, Verdict
+from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.parts import format_result_source
 from stressor.load.run.pacing.paced_step import PacedStep, is_refused

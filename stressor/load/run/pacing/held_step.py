@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 
 from stressor.base.common.soak_results import MIN_DELIVERED_RATIO
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.load.run.pacing.paced_step import PacedStep
 from stressor.measure.workloads.base import pod_fill
 from stressor.measure.workloads.base.paced_pods import StepFault

@@ -20,7 +20,8 @@ from stressor.access.ssh.dialer import NO_THREAD
 from stressor.base import wire
 from stressor.base.common.clock import Clock
 from stressor.base.errors import KubeError
-from stressor.base.model import LoadResult, Plan, Step, StopReason, Verdict
+from stressor.base.model.outcomes import LoadResult, StopReason, Verdict
+from stressor.base.model.plans import Plan, Step
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.events import EventQueue

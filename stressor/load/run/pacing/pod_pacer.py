@@ -13,7 +13,7 @@ from stressor.access.kube.throttling import get_poll_delay_s
 from stressor.access.kube.watch import PodEventDecoder
 from stressor.access.ssh.dialer import NO_THREAD
 from stressor.base.errors import KubeError
-from stressor.base.model import Step
+from stressor.base.model.plans import Step
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.load.run.load_creation import PacedOrder

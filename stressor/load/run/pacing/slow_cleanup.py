@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from stressor.base.common.concurrency import DeadlineExceeded
 from stressor.base.errors import StressorError
-from stressor.base.model import Plan
+from stressor.base.model.plans import Plan
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.parts import expand_parts

@@ -20,7 +20,7 @@ from stressor.access.state.lookup import find_run_entry
 from stressor.base.common.checks import HostReading
 from stressor.base.common.text import format_name_list, format_timestamp
 from stressor.base.errors import ConfigError, ExitCode, KubeError
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 from stressor.load.run.same_cluster import verify_same_cluster
 from stressor.safety.cluster.connect import open_cluster, open_run_cluster
 from stressor.safety.cluster.lock import API_DEADLINE_S, EXPIRES_S, read_host_states

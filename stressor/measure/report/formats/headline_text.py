@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from stressor.base.common.soak_results import SoakStage
 from stressor.base.common.table import render_table
 from stressor.base.common.text import WIDTH, escape_unprintable, format_command, format_item, format_row, wrap_hanging
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.report.formats.scorecard import MAX_FINDING_LINES, truncate_lines
 from stressor.measure.report.model import CapacityLine, Fix, Headline
 from stressor.measure.report.results.soak.loads import STAGE_TABLE_CAPTION, build_stage_table

@@ -9,7 +9,7 @@ from stressor.base.common.text import escape_unprintable
 from stressor.base.common.verdict import exit_code_to_verdict, format_verdict
 from stressor.base.common.workers_only import ETCD_NOT_WATCHED
 from stressor.base.errors import ExitCode
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.report.formats.assessment_text import describe_requirement, list_run_notes
 from stressor.measure.report.formats.headline_text import format_capacity
 from stressor.measure.report.formats.scorecard import list_all_phases

@@ -11,7 +11,7 @@ from types import MappingProxyType
 from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, Metric
 
 from stressor.base.errors import ExitCode
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 
 MAX_LABEL_CHARS = 200
 """Host and phase names are far shorter."""

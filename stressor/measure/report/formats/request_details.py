@@ -7,7 +7,7 @@ from stressor.base.common.results import PhaseResult
 from stressor.base.common.soak_results import SoakSegment
 from stressor.base.common.text import format_item, format_row
 from stressor.base.common.units import format_duration
-from stressor.base.model import Objective
+from stressor.base.model.plans import Objective
 from stressor.base.objective.render import describe_misses, describe_objective, format_time
 from stressor.measure.report.results.headline_requests import describe_event
 from stressor.measure.report.results.search.text import describe_trial

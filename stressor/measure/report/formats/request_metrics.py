@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 
 from stressor.base.common.request_results import MissPeriod, RequestSummary, ServerRequests
 from stressor.base.common.results import PhaseResult
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.report.formats.prometheus import MetricFamilies
 from stressor.measure.report.live.requests import LiveRequests, RequestTotals, rank_period
 

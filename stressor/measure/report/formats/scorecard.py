@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 from stressor.base.common.results import Finding, PhaseResult
 from stressor.base.common.table import render_table
 from stressor.base.common.text import WIDTH, escape_unprintable, format_command, format_item, format_row
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.report.model import RunReport
 from stressor.measure.report.replay.phase_progress import is_phase_pending, list_inherited_phases
 from stressor.measure.report.results.resume_command import build_resume_command

@@ -25,7 +25,7 @@ from stressor.base.common.text import (
 from stressor.base.common.verdict import format_verdict, merge_verdicts
 from stressor.base.common.workers_only import describe_unwatched_etcd
 from stressor.base.errors import COMPLETED_CODES, ExitCode
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.base.objective.render import format_time
 from stressor.measure.report.formats.assessment_text import describe_requirement
 from stressor.measure.report.formats.headline_text import (

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 from stressor.base.common.results import PhaseResult
 from stressor.base.errors import COMPLETED_CODES
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.report.formats.scorecard import list_all_phases
 from stressor.measure.report.model import CapacityLine, Headline, Outcome, RunReport
 from stressor.measure.report.results.headline import build_headline, describe_cause, describe_leader

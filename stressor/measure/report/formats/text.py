@@ -18,7 +18,7 @@ from stressor.base.common.text import (
     format_timestamp,
 )
 from stressor.base.common.workers_only import describe_unwatched_etcd
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.report.formats.cluster_text import list_cluster_lines
 from stressor.measure.report.formats.headline_text import render_headline
 from stressor.measure.report.formats.request_details import render_request_details, render_trials

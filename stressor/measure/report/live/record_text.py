@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping
 from types import MappingProxyType
 
-from stressor.base.model import HostState
+from stressor.base.model.outcomes import HostState
 from stressor.engine.journal.records import JournalRecord, RecordKind
 from stressor.measure.report.model import RecordData
 from stressor.measure.report.replay.proofs import describe_proof_detail

@@ -5,7 +5,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from stressor.base.common.request_results import MissPeriod
-from stressor.base.model import DEFAULT_OBJECTIVE, Objective, Plan, ProbeWindow
+from stressor.base.model.plans import DEFAULT_OBJECTIVE, Objective, Plan
+from stressor.base.model.signals import ProbeWindow
 from stressor.base.objective.misses import MissTracker, StreamKey, count_misses, get_request_type
 from stressor.base.objective.render import SAME_TIME_S, describe_misses
 from stressor.base.objective.windows import Span

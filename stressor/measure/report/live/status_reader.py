@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from stressor.base.common.results import PhaseResult
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.engine.journal.checkpoint import RecentJournal, read_since_checkpoint
 from stressor.engine.journal.reader import Journal, JournalHeader, read_journal
 from stressor.engine.journal.records import RecordKind

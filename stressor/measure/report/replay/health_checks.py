@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from stressor.base.common.text import format_name_list
-from stressor.base.model import HEALTH_SIGNAL
+from stressor.base.model.signals import HEALTH_SIGNAL
 from stressor.base.objective.render import format_time
 from stressor.engine.journal.reader import Journal
 from stressor.engine.journal.readings import Readings

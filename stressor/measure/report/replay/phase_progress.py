@@ -6,7 +6,8 @@ from dataclasses import dataclass, field, replace
 from stressor.base.common.results import Finding, PhaseResult
 from stressor.base.common.search_results import IDLE_LEVEL, TrialPurpose
 from stressor.base.common.verdict import merge_verdicts
-from stressor.base.model import DeferredPhase, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import DeferredPhase
 from stressor.engine.controller.dependencies import ResumedRun, select_runnable_phases
 from stressor.engine.controller.effects import SkipPhase
 from stressor.engine.journal.reader import Journal

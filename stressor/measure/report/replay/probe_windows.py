@@ -7,7 +7,7 @@ from functools import lru_cache
 from itertools import starmap
 from typing import Any
 
-from stressor.base.model import ProbeVerb, ProbeWindow
+from stressor.base.model.signals import ProbeVerb, ProbeWindow
 from stressor.engine.journal.reader import Journal
 from stressor.engine.journal.records import JournalRecord, RecordKind
 from stressor.measure.report.model import RecordData

@@ -4,7 +4,7 @@ import math
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
-from stressor.base.model import PROVEN, HostState
+from stressor.base.model.outcomes import PROVEN, HostState
 from stressor.engine.controller.proof_order import ScanTime
 from stressor.engine.controller.state import PROOF_ROUNDING_S
 from stressor.engine.journal.records import JournalRecord

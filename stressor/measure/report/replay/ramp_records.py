@@ -1,7 +1,7 @@
 """Read ramps and their decisions from journal records. Damaged or unknown values are left out."""
 
 from stressor.base.common.search_results import SearchTrial, TrialPurpose
-from stressor.base.model import Ramp, RampLevel, RampStop, RampStopReason, SearchRules
+from stressor.base.model.plans import Ramp, RampLevel, RampStop, RampStopReason, SearchRules
 from stressor.engine.controller.effects import RecordDecision
 from stressor.measure.report.model import RecordData
 from stressor.measure.report.replay.records import get_int, get_mapping, get_mappings, get_number, get_text

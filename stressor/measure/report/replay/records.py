@@ -13,24 +13,10 @@ from stressor.base import wire
 from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import Capacity, Finding, Measurement, PhaseResult, SoakPart
 from stressor.base.common.soak_results import SoakSegment, SoakSummary
-from stressor.base.model import (
-    AcceptedFailure,
-    Comparison,
-    DeferredPhase,
-    ExcludedNode,
-    ExclusionReason,
-    Gate,
-    GateAction,
-    HostState,
-    Objective,
-    OperatorStop,
-    Plan,
-    Step,
-    StepPart,
-    Termination,
-    UnmeasuredPhase,
-    Verdict,
-)
+from stressor.base.model.hosts import ExcludedNode, ExclusionReason
+from stressor.base.model.outcomes import HostState, OperatorStop, Termination, Verdict
+from stressor.base.model.plans import AcceptedFailure, DeferredPhase, Objective, Plan, Step, StepPart, UnmeasuredPhase
+from stressor.base.model.signals import Comparison, Gate, GateAction
 from stressor.engine.controller.dependencies import ResumedRun, SustainedLoad
 from stressor.engine.controller.effects import SkipPhase
 from stressor.engine.controller.election_timeout import DEFAULT_TIMEOUT_S

@@ -6,7 +6,8 @@ The simulator compares this tracker with the controller after every event (tests
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 
-from stressor.base.model import PROVEN, Step
+from stressor.base.model.outcomes import PROVEN
+from stressor.base.model.plans import Step
 from stressor.engine.controller.parts import list_result_sources
 from stressor.engine.controller.rate_limit import is_gateway_client
 from stressor.engine.controller.state import PROOF_ROUNDING_S, STOPPED_STAGES, Stage

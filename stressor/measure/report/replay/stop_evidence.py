@@ -5,7 +5,9 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from stressor.base.model import Plan, Sample, StopReason
+from stressor.base.model.outcomes import StopReason
+from stressor.base.model.plans import Plan
+from stressor.base.model.signals import Sample
 from stressor.engine.controller.election_timeout import compute_slow_fsync_s
 from stressor.engine.controller.quorum import LEADER_CHANGES_SIGNAL
 from stressor.engine.controller.trip_reasons import count_slow_fsyncs

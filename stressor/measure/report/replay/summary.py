@@ -7,7 +7,7 @@ from typing import Any
 from stressor.base.common.results import PhaseResult
 from stressor.base.common.verdict import merge_verdicts
 from stressor.base.errors import COMPLETED_CODES, ExitCode
-from stressor.base.model import HostState, Verdict
+from stressor.base.model.outcomes import HostState, Verdict
 from stressor.engine.controller.dependencies import ResumedRun
 from stressor.engine.controller.parts import is_part_source
 from stressor.engine.controller.state import Stage

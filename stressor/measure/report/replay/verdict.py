@@ -11,7 +11,7 @@ from stressor.base import wire
 from stressor.base.common.results import PhaseResult
 from stressor.base.common.verdict import exit_code_to_verdict, merge_verdicts, verdict_to_exit_code
 from stressor.base.errors import COMPLETED_CODES, ExitCode
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.engine.controller.dependencies import ResumedRun
 from stressor.engine.journal.records import JournalRecord
 from stressor.measure.report.replay import records

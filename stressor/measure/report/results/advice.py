@@ -11,7 +11,8 @@ from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import Finding, PhaseResult
 from stressor.base.common.text import format_name_list
 from stressor.base.common.units import format_duration_literal
-from stressor.base.model import Step, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import Step
 from stressor.engine.journal.reader import Journal
 from stressor.engine.journal.records import RecordKind
 from stressor.measure.report.model import RunReport

@@ -8,7 +8,7 @@ from dataclasses import replace
 from stressor.base.common.request_results import RequestType
 from stressor.base.common.results import Capacity, Finding, PhaseResult
 from stressor.base.common.units import format_number
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.report.model import CapacityLine, Fix
 from stressor.measure.workloads.base.capacity import describe_latency_bounds
 from stressor.measure.workloads.base.slowdown import SLOWDOWN_CODES, append_latency_change

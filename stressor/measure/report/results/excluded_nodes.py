@@ -1,7 +1,7 @@
 """The nodes that a run's result does not cover, because placement by role passed over them (I12)."""
 
 from stressor.base.common.excluded_nodes import describe_excluded_nodes
-from stressor.base.model import ExcludedNode
+from stressor.base.model.hosts import ExcludedNode
 from stressor.measure.report.model import RunReport
 
 

@@ -8,7 +8,8 @@ from stressor.base.common.results import PhaseResult
 from stressor.base.common.text import format_name_list
 from stressor.base.common.verdict import exit_code_to_verdict
 from stressor.base.errors import COMPLETED_CODES, NOT_STARTED_CODES, ExitCode
-from stressor.base.model import HEALTH_SIGNAL, OperatorStop, StopReason, Verdict
+from stressor.base.model.outcomes import OperatorStop, StopReason, Verdict
+from stressor.base.model.signals import HEALTH_SIGNAL
 from stressor.engine.controller.effects import Finish
 from stressor.engine.signals.etcd import DB_SIZE_SIGNAL
 from stressor.measure.report.model import Fix, Headline, LeaderOutcome, Outcome, RunReport, StopFact

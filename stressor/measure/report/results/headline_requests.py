@@ -7,7 +7,7 @@ from stressor.base.common.request_results import RequestSummary, RequestType
 from stressor.base.common.results import PhaseResult
 from stressor.base.common.soak_results import EventKind, TimelineEvent
 from stressor.base.common.text import format_name_list
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.base.objective.render import describe_misses, describe_objective, describe_windows, format_time
 from stressor.measure.report.results.soak.loads import describe_soak_load
 from stressor.measure.report.results.soak.text import describe_soak_parts

@@ -7,7 +7,7 @@ from dataclasses import replace
 from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import PhaseResult
 from stressor.base.errors import ExitCode
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.engine.journal.reader import JournalHeader
 from stressor.measure.report.model import NextAction, RunReport
 from stressor.measure.report.replay.phase_progress import is_phase_pending

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from stressor.base.common.text import format_name_list
 from stressor.base.common.verdict import format_verdict, is_operator_request
 from stressor.base.errors import ExitCode
-from stressor.base.model import OperatorStop, Verdict
+from stressor.base.model.outcomes import OperatorStop, Verdict
 from stressor.measure.report.model import RunReport
 from stressor.measure.report.replay.phase_progress import list_inherited_phases
 

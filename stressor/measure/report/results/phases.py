@@ -10,7 +10,8 @@ from stressor.base.common.results import PhaseResult
 from stressor.base.common.search_results import SearchTrial
 from stressor.base.common.soak_results import SoakStage
 from stressor.base.common.units import format_number, try_parse_size
-from stressor.base.model import DEFAULT_OBJECTIVE, LoadResult, Objective, Ramp, RampStop, Verdict
+from stressor.base.model.outcomes import LoadResult, Verdict
+from stressor.base.model.plans import DEFAULT_OBJECTIVE, Objective, Ramp, RampStop
 from stressor.engine.controller.dependencies import SustainedLoad
 from stressor.engine.controller.parts import format_result_source, is_part_source
 from stressor.engine.journal.reader import Journal

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 
 from stressor.base.common.results import PhaseResult
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.base.objective.render import describe_misses, describe_windows
 
 MISSES_TOPIC = "missed"

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 
 from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.units import format_duration_literal
-from stressor.base.model import ExclusionReason
+from stressor.base.model.hosts import ExclusionReason
 from stressor.engine.journal.reader import JournalHeader
 from stressor.measure.report.model import RecordData
 from stressor.measure.report.replay import records

@@ -3,7 +3,7 @@
 from stressor.base.common.signal_titles import SIGNAL_TITLES
 from stressor.base.common.text import format_compact, format_signal_value
 from stressor.base.common.units import format_duration
-from stressor.base.model import HEALTH_SIGNAL
+from stressor.base.model.signals import HEALTH_SIGNAL
 from stressor.measure.report.model import BreachFact, SlowFsyncFact
 
 _COMPONENTS = (

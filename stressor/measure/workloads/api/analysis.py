@@ -9,7 +9,9 @@ from stressor.base.common.results import Finding, Measurement, PhaseResult
 from stressor.base.common.series_names import format_step, format_step_reason, format_step_source
 from stressor.base.common.units import format_duration
 from stressor.base.common.verdict import merge_verdicts
-from stressor.base.model import API_ENDPOINT_SOURCE, ApiVerb, LoadResult, Verdict
+from stressor.base.model.outcomes import LoadResult, Verdict
+from stressor.base.model.plans import ApiVerb
+from stressor.base.model.signals import API_ENDPOINT_SOURCE
 from stressor.engine.controller.rate_limit import DEFAULT_RATE_PER_S
 from stressor.measure.workloads.api import rates, spec
 from stressor.measure.workloads.api.parse import ServedRequests

@@ -24,7 +24,7 @@ from stressor.access.kube.parse import get_collection_path, get_object_path
 from stressor.access.kube.transport import KubeRequest
 from stressor.base.common.concurrency import Deadline
 from stressor.base.errors import KubeError
-from stressor.base.model import ApiVerb
+from stressor.base.model.plans import ApiVerb
 from stressor.measure.workloads.api.spec import REQUEST_TIMEOUT_S
 from stressor.measure.workloads.base.driver import RequestGrants
 

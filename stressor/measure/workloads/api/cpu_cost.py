@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from stressor.base.common.results import Finding, Measurement, PhaseResult
 from stressor.base.common.units import format_duration
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.api import rates, spec, work_analysis
 from stressor.measure.workloads.api.analysis import evaluate_api_phase
 from stressor.measure.workloads.base import api_rate, process_costs

@@ -15,7 +15,9 @@ from stressor.access.kube.metadata import add_metadata
 from stressor.access.ssh.dialer import NO_THREAD, try_start_thread
 from stressor.base.common.clock import Clock
 from stressor.base.errors import KubeError
-from stressor.base.model import ApiVerb, LoadResult, MetadataEntry, Plan, Step, Verdict
+from stressor.base.model.hosts import MetadataEntry
+from stressor.base.model.outcomes import LoadResult, Verdict
+from stressor.base.model.plans import ApiVerb, Plan, Step
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.events import EventQueue

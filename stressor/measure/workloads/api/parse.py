@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from stressor.base import wire
-from stressor.base.model import ApiVerb
+from stressor.base.model.plans import ApiVerb
 from stressor.base.stats import histogram
 from stressor.base.stats.histogram import P99_MIN_COUNT, Histogram, HistogramWindow
 

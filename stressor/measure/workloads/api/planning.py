@@ -2,7 +2,8 @@
 
 from collections.abc import Iterator
 
-from stressor.base.model import Inventory, Plan, Step
+from stressor.base.model.hosts import Inventory
+from stressor.base.model.plans import Plan, Step
 from stressor.engine.controller.parts import expand_parts
 from stressor.engine.controller.rate_limit import GRANT_LIFETIME_S, count_step_requests, get_request_rate
 from stressor.measure.workloads.api import spec

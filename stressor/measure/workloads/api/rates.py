@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from stressor.base.model import LoadResult
+from stressor.base.model.outcomes import LoadResult
 from stressor.measure.workloads.base.analysis import StepEvidence
 
 FAILED_RATIO_METRIC = "requests_failed_ratio"

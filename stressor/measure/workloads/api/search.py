@@ -6,7 +6,8 @@ from typing import cast
 from stressor.base.common.results import PhaseResult
 from stressor.base.common.search_results import SearchLimit
 from stressor.base.common.text import format_name_list
-from stressor.base.model import Comparison, LoadLimit, Objective
+from stressor.base.model.plans import LoadLimit, Objective
+from stressor.base.model.signals import Comparison
 from stressor.measure.workloads.api import rates, spec
 from stressor.measure.workloads.api.step_stats import API_SERVED_TOPIC
 from stressor.measure.workloads.base import api_rate

@@ -6,7 +6,8 @@ stressor sends the requests itself, without a pod or an external tool.
 from collections.abc import Mapping
 
 from stressor.access.kube.job import RUN_LABEL, STEP_LABEL, LoadRequirements, build_job_name, validate_run_id
-from stressor.base.model import ApiVerb, LoadResult, Step, Verdict
+from stressor.base.model.outcomes import LoadResult, Verdict
+from stressor.base.model.plans import ApiVerb, Step
 from stressor.engine.controller.rate_limit import DEFAULT_RATE_PER_S, build_request_mix
 from stressor.measure.workloads.base.process_costs import COUNT_PARAM, PROFILE_PARAM, CostPlan
 from stressor.measure.workloads.base.process_counters import Program

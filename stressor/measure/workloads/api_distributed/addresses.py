@@ -10,7 +10,8 @@ from urllib.parse import urlsplit
 
 from stressor.access.kube.model import NodeFacts
 from stressor.base.errors import ConfigError, KubeError
-from stressor.base.model import Inventory, Phase
+from stressor.base.model.hosts import Inventory
+from stressor.base.model.plans import Phase
 from stressor.measure.workloads.api_distributed import planning, spec, targets
 from stressor.measure.workloads.base.workload import HasCertificate
 

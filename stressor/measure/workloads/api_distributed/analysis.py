@@ -9,7 +9,7 @@ from stressor.base.common.results import Finding, Measurement, PhaseResult
 from stressor.base.common.series_names import format_step_source
 from stressor.base.common.units import format_duration
 from stressor.base.common.verdict import merge_verdicts
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.api_distributed import parse, spec
 from stressor.measure.workloads.api_distributed.histogram import find_quantile_bounds_s
 from stressor.measure.workloads.base import capacity

@@ -8,7 +8,7 @@ import math
 from collections.abc import Iterator
 from dataclasses import replace
 
-from stressor.base.model import Phase, Plan, RampRange
+from stressor.base.model.plans import Phase, Plan, RampRange
 from stressor.engine.controller.capacity.trial_limits import TYPICAL_SEARCH_HOLDS
 from stressor.measure.workloads.api import spec as api_spec
 from stressor.measure.workloads.api_distributed import spec

@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime
 
-from stressor.base.model import LoadResult, Verdict
+from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.measure.workloads.api_distributed.histogram import BOUNDS_US, estimate_quantile_s
 from stressor.measure.workloads.base import api_rate
 from stressor.measure.workloads.base.tool_output import (

@@ -4,7 +4,8 @@ import math
 from collections.abc import Iterator
 from dataclasses import replace
 
-from stressor.base.model import Inventory, Phase, Plan, Role, Step
+from stressor.base.model.hosts import Inventory, Role
+from stressor.base.model.plans import Phase, Plan, Step
 from stressor.engine.controller.parts import expand_parts
 from stressor.measure.workloads.api_distributed import budget, spec
 from stressor.measure.workloads.api_distributed.targets import (

@@ -5,7 +5,9 @@ from typing import cast
 
 from stressor.base.common.results import PhaseResult
 from stressor.base.common.search_results import SearchLimit, TrialOutcome
-from stressor.base.model import Comparison, LoadLimit, Objective, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import LoadLimit, Objective
+from stressor.base.model.signals import Comparison
 from stressor.engine.controller.capacity.trial import MIN_HELD_SHARE
 from stressor.measure.workloads.api_distributed import budget, parse, spec
 from stressor.measure.workloads.base import api_rate

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from urllib.parse import urlsplit
 
 from stressor.access.kube.job import MIB, LoadRequirements
-from stressor.base.model import ParamValue
+from stressor.base.model.plans import ParamValue
 from stressor.engine.controller.capacity.backlog import MAX_BACKLOG_S, MAX_IN_FLIGHT
 from stressor.measure.workloads.api_distributed.histogram import format_bucket_bounds
 from stressor.measure.workloads.api_distributed.script import GENERATOR_SCRIPT

@@ -6,7 +6,9 @@ from urllib.parse import urlsplit
 
 from stressor.base.common.addresses import is_ip_address
 from stressor.base.common.framing import format_host_port
-from stressor.base.model import GateAction, Host, Inventory, Plan, Role, Step
+from stressor.base.model.hosts import Host, Inventory, Role
+from stressor.base.model.plans import Plan, Step
+from stressor.base.model.signals import GateAction
 from stressor.engine.controller.gate_margin import READY_SIGNAL
 from stressor.measure.workloads.api_distributed import spec
 

@@ -14,7 +14,9 @@ from typing import Any, cast
 from stressor.base.common.results import MIN_READINGS_RATIO, Finding, PhaseResult
 from stressor.base.common.search_results import SearchTrial
 from stressor.base.common.series_names import format_step_reason
-from stressor.base.model import DEFAULT_OBJECTIVE, LoadResult, Objective, ProbeWindow, Ramp, RampStop, StepPart, Verdict
+from stressor.base.model.outcomes import LoadResult, Verdict
+from stressor.base.model.plans import DEFAULT_OBJECTIVE, Objective, Ramp, RampStop, StepPart
+from stressor.base.model.signals import ProbeWindow
 
 READYZ_LATENCY_SIGNAL = "apiserver_readyz_s"
 """API latency as a client sees it, polled once a second."""

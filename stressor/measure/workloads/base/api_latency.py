@@ -11,7 +11,7 @@ from typing import Any
 
 from stressor.base.common.results import Finding, Measurement, PhaseResult
 from stressor.base.common.units import format_number
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.base.stats import histogram
 from stressor.base.stats.knee import MIN_SAMPLES, SLO_RATIO
 from stressor.base.stats.latency import list_latencies_s

@@ -1,6 +1,7 @@
 """What both kinds of API load share in a capacity search: the answer's name, and the limits on their own requests."""
 
-from stressor.base.model import Comparison, LoadLimit, Objective
+from stressor.base.model.plans import LoadLimit, Objective
+from stressor.base.model.signals import Comparison
 
 RESOURCE, MEASUREMENT = "API rate", "capacity_requests_per_s"
 START_PER_S = 50

@@ -10,7 +10,8 @@ from dataclasses import dataclass, replace
 from itertools import accumulate, takewhile
 
 from stressor.base.common.results import Capacity, CurveGap, CurvePoint, Finding, LatencyChange
-from stressor.base.model import RampStopReason, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import RampStopReason
 from stressor.base.objective.misses import count_misses
 from stressor.base.stats.knee import SLO_RATIO, interpolate_crossing
 from stressor.base.stats.sequential import LatencyComparison, LatencyDecision, estimate_median

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 from stressor.access.ssh.base import Completed, Remote
 from stressor.base.common.framing import build_script_argv, parse_facts
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.state import RunState

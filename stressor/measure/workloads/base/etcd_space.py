@@ -2,7 +2,8 @@
 
 from dataclasses import replace
 
-from stressor.base.model import Comparison, Gate, RampRange
+from stressor.base.model.plans import RampRange
+from stressor.base.model.signals import Comparison, Gate
 from stressor.engine.signals.etcd import DB_SIZE_SIGNAL
 
 FREE_QUOTA_SHARE = 0.5

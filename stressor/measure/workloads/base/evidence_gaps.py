@@ -6,7 +6,8 @@ from dataclasses import dataclass
 
 from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.units import format_number
-from stressor.base.model import Phase, ProbeVerb, ProbeWindow
+from stressor.base.model.plans import Phase
+from stressor.base.model.signals import ProbeVerb, ProbeWindow
 from stressor.base.stats.sequential import LatencyDecision, compare_latency
 from stressor.measure.workloads.base.spec import Params
 

@@ -6,7 +6,7 @@ evicted or killed pod, is a safety margin.
 
 from collections.abc import Mapping
 
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base.paced_pods import PodPacing, StepFault, find_image_fault
 from stressor.measure.workloads.base.pod_fill import (
     EXPIRY_RATE_PER_S,

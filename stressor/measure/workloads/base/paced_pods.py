@@ -12,7 +12,8 @@ from stressor.access.kube.job import MIB, LoadRequirements
 from stressor.base import wire
 from stressor.base.common.results import Finding, PhaseResult
 from stressor.base.common.units import parse_quantity
-from stressor.base.model import LoadResult, ParamValue, Verdict
+from stressor.base.model.outcomes import LoadResult, Verdict
+from stressor.base.model.plans import ParamValue
 from stressor.measure.workloads.base.analysis import (
     PhaseEvidence,
     StepEvidence,

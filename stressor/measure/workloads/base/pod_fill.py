@@ -2,7 +2,7 @@
 
 import math
 
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base.paced_pods import SLOT_SHARE, StepFault
 from stressor.measure.workloads.base.pod_ledger import PodLedger
 

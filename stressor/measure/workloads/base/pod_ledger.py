@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from stressor.access.kube.model import PodFacts, drop_surplus_pods
-from stressor.base.model import Step
+from stressor.base.model.plans import Step
 from stressor.engine.controller.pod_schedule import PodSchedule
 
 _MAX_LAG_S = 5.0

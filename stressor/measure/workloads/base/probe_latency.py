@@ -8,7 +8,8 @@ from operator import attrgetter
 
 from stressor.base.common.results import MIN_READINGS_RATIO, Finding, Measurement
 from stressor.base.common.units import format_duration
-from stressor.base.model import ProbeVerb, ProbeWindow, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.signals import ProbeVerb, ProbeWindow
 from stressor.base.stats.latency import list_latencies_s
 from stressor.base.stats.sequential import LatencyComparison, compare_latency, estimate_median
 from stressor.measure.workloads.base.analysis import PhaseEvidence, TimeWindow

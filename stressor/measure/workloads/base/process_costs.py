@@ -7,7 +7,7 @@ from enum import StrEnum
 from stressor.base import wire
 from stressor.base.common.results import Finding, PhaseResult
 from stressor.base.common.verdict import merge_verdicts
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base.analysis import StepEvidence, sort_findings
 from stressor.measure.workloads.base.process_counters import COMBINED_PROCESSES, HostCounters, Program
 

@@ -3,7 +3,8 @@
 from dataclasses import replace
 
 from stressor.base.common.results import Finding, PhaseResult
-from stressor.base.model import RampStopReason, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import RampStopReason
 from stressor.measure.workloads.base.analysis import PhaseEvidence
 
 _SUMMARY_AND_ADVICE = {

@@ -7,7 +7,7 @@ from itertools import groupby
 
 from stressor.base.common.results import Finding, Measurement
 from stressor.base.common.units import format_duration
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base.analysis import (
     PhaseEvidence,
     SignalSeries,

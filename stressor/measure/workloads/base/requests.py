@@ -16,7 +16,9 @@ from stressor.base.common.results import Finding, PhaseResult
 from stressor.base.common.series_names import format_step_reason
 from stressor.base.common.text import format_name_list
 from stressor.base.common.verdict import merge_verdicts
-from stressor.base.model import API_ENDPOINT_SOURCE, MAX_PROBED_SERVERS, ProbeVerb, ProbeWindow, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import MAX_PROBED_SERVERS
+from stressor.base.model.signals import API_ENDPOINT_SOURCE, ProbeVerb, ProbeWindow
 from stressor.base.objective.misses import OUTAGE_S, find_miss_periods, get_request_type, select_outages
 from stressor.base.objective.render import format_length, format_time, list_servers
 from stressor.base.objective.windows import (

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from stressor.access.kube.capacity import FreeResources
 from stressor.base import wire
 from stressor.base.common.units import try_parse_percent
-from stressor.base.model import ParamValue, Phase
+from stressor.base.model.plans import ParamValue, Phase
 from stressor.measure.workloads.base.spec import Params, ParamValidator, parse_ratio_param, require_range
 
 

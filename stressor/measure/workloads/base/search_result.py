@@ -18,7 +18,9 @@ from stressor.base.common.search_results import (
     list_good_trials_since_miss,
 )
 from stressor.base.common.text import format_name_list
-from stressor.base.model import HEALTH_SIGNAL, Ramp, RampStop, RampStopReason, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import Ramp, RampStop, RampStopReason
+from stressor.base.model.signals import HEALTH_SIGNAL
 from stressor.engine.controller.capacity.levels import format_level
 from stressor.engine.controller.capacity.rule import is_fill, list_good_rises
 from stressor.engine.controller.capacity.trial_limits import (

@@ -4,7 +4,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from stressor.base.common.results import PhaseResult
-from stressor.base.model import Gate, LoadLimit, Objective, ParamValue
+from stressor.base.model.plans import LoadLimit, Objective, ParamValue
+from stressor.base.model.signals import Gate
 from stressor.measure.workloads.base.analysis import PhaseEvidence
 from stressor.measure.workloads.base.limiting_component import LimitingComponent
 from stressor.measure.workloads.base.scaling import LoadScale, UsableResources

@@ -7,7 +7,7 @@ from dataclasses import replace
 from stressor.base.common.request_results import RequestType
 from stressor.base.common.results import Finding, LatencyChange
 from stressor.base.common.units import format_duration
-from stressor.base.model import ProbeVerb
+from stressor.base.model.signals import ProbeVerb
 from stressor.base.stats.sequential import estimate_median
 from stressor.measure.workloads.base.analysis import PhaseEvidence, TimeWindow
 from stressor.measure.workloads.base.probe_latency import ProbedServer, list_probed_servers

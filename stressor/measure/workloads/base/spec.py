@@ -5,7 +5,8 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 
 from stressor.base.common import units
-from stressor.base.model import Comparison, Gate, GateAction, ParamValue
+from stressor.base.model.plans import ParamValue
+from stressor.base.model.signals import Comparison, Gate, GateAction
 from stressor.engine.controller.election_timeout import ELECTION_MARGIN_S
 
 # Parameters arrive as written (`40%`, `64MiB`).

@@ -7,7 +7,7 @@ wall time must also match the request, and work must have been done.
 import re
 from collections.abc import Mapping
 
-from stressor.base.model import LoadResult, Verdict
+from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.measure.workloads.base.tool_output import describe_early_end, describe_exit_code, describe_overrun
 
 # "metrc: [pid] stressor, bogo ops, real time, user time, system time, bogo ops per s of real time"

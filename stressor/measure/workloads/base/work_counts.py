@@ -6,7 +6,7 @@ from enum import StrEnum
 
 from stressor.base import wire
 from stressor.base.common.results import Finding, Measurement
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.base.stats.histogram import check_process_restart
 from stressor.engine.signals.etcd import iter_metric_lines
 from stressor.measure.workloads.base.analysis import StepEvidence

@@ -7,7 +7,10 @@ from dataclasses import dataclass, field
 from stressor.access.kube.job import LoadRequirements
 from stressor.access.kube.model import NodeFacts
 from stressor.base.common.results import PhaseResult
-from stressor.base.model import Gate, Inventory, LoadResult, Phase, Plan, Step, StepPart
+from stressor.base.model.hosts import Inventory
+from stressor.base.model.outcomes import LoadResult
+from stressor.base.model.plans import Phase, Plan, Step, StepPart
+from stressor.base.model.signals import Gate
 from stressor.base.stats.changepoint import WorseDirection
 from stressor.engine.controller.traits import KindTraits
 from stressor.measure.workloads.base.analysis import PhaseEvidence, evaluate_load_only_phase

@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 from stressor.base.common.results import Finding, PhaseResult
 from stressor.base.common.units import format_duration
 from stressor.base.common.verdict import merge_verdicts
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.base.objective.windows import evaluate_server, pool_requests
 from stressor.measure.workloads.base.analysis import PhaseEvidence, sort_findings
 from stressor.measure.workloads.base.requests import summarize_requests

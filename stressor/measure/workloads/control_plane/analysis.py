@@ -7,7 +7,7 @@ from stressor.base.common.results import Capacity, Finding, Measurement, PhaseRe
 from stressor.base.common.series_names import format_step_source
 from stressor.base.common.units import format_duration
 from stressor.base.common.verdict import merge_verdicts
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.engine.controller.rate_limit import PERF_LOADS, get_load_name, is_gateway_client
 from stressor.measure.workloads.base.analysis import (
     FSYNC_MEAN_SIGNAL,

@@ -17,7 +17,9 @@ from stressor.access.ssh.dialer import NO_THREAD, try_start_thread
 from stressor.base import wire
 from stressor.base.common.clock import Clock
 from stressor.base.common.framing import build_script_argv, format_host_port, parse_facts
-from stressor.base.model import Host, LoadResult, Plan, Step, Verdict
+from stressor.base.model.hosts import Host
+from stressor.base.model.outcomes import LoadResult, Verdict
+from stressor.base.model.plans import Plan, Step
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.events import EventQueue
 from stressor.engine.controller.schedule import compute_load_bounds_unix_s
@@ -26,7 +28,7 @@ from stressor.measure.workloads.base.tool_output import describe_early_end
 from stressor.measure.workloads.control_plane import parse, spec
 from stressor.measure.workloads.control_plane.analysis import KEYS_TOPIC
 from stressor.measure.workloads.control_plane.spec import DbSize
-from stressor.safety.etcd.model import MemberFacts
+from stressor.safety.etcd.model.facts import MemberFacts
 from stressor.safety.etcd.tls import resolve_host_paths
 from stressor.safety.guard.script import STATE_DIR
 

@@ -20,7 +20,9 @@ from stressor.access.ssh.dialer import NO_THREAD, try_start_thread
 from stressor.base.common.checks import ALLOW_FORWARDING
 from stressor.base.common.clock import Clock
 from stressor.base.errors import RemoteError
-from stressor.base.model import Host, LoadResult, Plan, Step, Verdict
+from stressor.base.model.hosts import Host
+from stressor.base.model.outcomes import LoadResult, Verdict
+from stressor.base.model.plans import Plan, Step
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.events import EventQueue
@@ -30,7 +32,7 @@ from stressor.measure.workloads.control_plane import parse
 from stressor.measure.workloads.control_plane.analysis import KEYS_TOPIC
 from stressor.measure.workloads.control_plane.etcdctl_driver import EtcdAccessProblem, build_db_fact, build_key_prefix
 from stressor.measure.workloads.control_plane.spec import ECHO_PERIOD_S, DbSize, WriteTimings, explain_client_bottleneck
-from stressor.safety.etcd.model import MemberFacts
+from stressor.safety.etcd.model.facts import MemberFacts
 from stressor.safety.etcd.probes.api import RANGE_PATH, STATUS_PATH
 from stressor.safety.etcd.tls import load_client_tls
 

@@ -2,7 +2,8 @@
 
 from collections.abc import Iterator
 
-from stressor.base.model import Inventory, Plan, Step
+from stressor.base.model.hosts import Inventory
+from stressor.base.model.plans import Plan, Step
 from stressor.engine.controller.quorum import list_etcd_hosts
 from stressor.engine.controller.rate_limit import (
     PERF_LOADS,

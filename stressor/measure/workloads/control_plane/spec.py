@@ -15,7 +15,7 @@ from statistics import fmean, pstdev
 from stressor.access.kube.job import LoadRequirements
 from stressor.base import wire
 from stressor.base.common.units import format_duration
-from stressor.base.model import LoadResult, Verdict
+from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.engine.controller.rate_limit import ETCDCTL, GATEWAY, PERF_LOADS, get_load_name, is_gateway_client
 from stressor.measure.workloads.base.spec import (
     ParamError,

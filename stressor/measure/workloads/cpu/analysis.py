@@ -11,7 +11,7 @@ from statistics import median
 from stressor.base.common.results import Capacity, Finding, Measurement, PhaseResult
 from stressor.base.common.series_names import format_cores_prefix, parse_cores
 from stressor.base.common.units import format_number
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base import api_latency, readyz_figures, slowdown
 from stressor.measure.workloads.base.analysis import (
     READYZ_LATENCY_SIGNAL,

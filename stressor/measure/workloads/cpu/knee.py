@@ -6,7 +6,7 @@ from statistics import fmean
 
 from stressor.base.common.results import Capacity, Finding, Measurement, PhaseResult
 from stressor.base.common.units import format_number
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.base.stats.knee import SLO_RATIO
 from stressor.measure.workloads.base import api_latency, capacity
 from stressor.measure.workloads.base.analysis import (

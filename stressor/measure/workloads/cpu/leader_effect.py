@@ -12,7 +12,8 @@ from statistics import fmean, geometric_mean, stdev
 
 from stressor.base.common.results import Finding, Measurement, PhaseResult
 from stressor.base.common.units import format_duration
-from stressor.base.model import API_ENDPOINT_SOURCE, ProbeWindow, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.signals import API_ENDPOINT_SOURCE, ProbeWindow
 from stressor.base.stats.inference import CONFIDENCE, find_critical_t
 from stressor.base.stats.sequential import compare_latency
 from stressor.measure.workloads.base.analysis import (

@@ -13,7 +13,7 @@ from statistics import fmean, median
 
 from stressor.base.common.results import Finding, Measurement, PhaseResult
 from stressor.base.common.series_names import format_step_reason
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.base.stats.inference import count_pairs_needed
 from stressor.base.stats.latency import list_latencies_s
 from stressor.engine.controller.arms import ArmComparison, ArmSample, compare_arms, format_arm_comparison

@@ -7,7 +7,9 @@ from dataclasses import replace
 from stressor.base.common.results import Finding, PhaseResult
 from stressor.base.common.text import format_name_list
 from stressor.base.common.units import format_number
-from stressor.base.model import Inventory, Plan, Step, Verdict
+from stressor.base.model.hosts import Inventory
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import Plan, Step
 from stressor.engine.controller.quorum import list_etcd_hosts
 from stressor.measure.workloads.base.analysis import (
     READYZ_LATENCY_SIGNAL,

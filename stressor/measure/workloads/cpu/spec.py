@@ -7,7 +7,8 @@ from functools import partial
 
 from stressor.access.kube.job import LoadRequirements
 from stressor.base.common.units import format_number, parse_quantity, try_parse_percent
-from stressor.base.model import LoadResult, ParamValue
+from stressor.base.model.outcomes import LoadResult
+from stressor.base.model.plans import ParamValue
 from stressor.measure.workloads.base import stress_ng
 from stressor.measure.workloads.base.scaling import LoadScale, allow_relative
 from stressor.measure.workloads.base.spec import (

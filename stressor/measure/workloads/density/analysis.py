@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from stressor.base.common.results import Capacity, Finding, PhaseResult
 from stressor.base.common.verdict import merge_verdicts
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base.analysis import PhaseEvidence, format_step_reasons, sort_findings
 from stressor.measure.workloads.base.readiness import evaluate_readiness
 from stressor.measure.workloads.base.slowdown import append_latency_change

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from stressor.base.common.results import BurstStage, BurstStartup, Finding, Measurement, PhaseResult
 from stressor.base.common.units import format_number
 from stressor.base.common.verdict import merge_verdicts
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base.analysis import (
     PhaseEvidence,
     StepEvidence,

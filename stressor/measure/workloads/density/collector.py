@@ -10,7 +10,7 @@ from stressor.access.kube.images import has_image
 from stressor.access.kube.job import build_job_name
 from stressor.access.kube.model import Kube
 from stressor.base.errors import KubeError
-from stressor.base.model import Plan, Step
+from stressor.base.model.plans import Plan, Step
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.state import RunState, Stage

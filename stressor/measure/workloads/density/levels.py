@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from stressor.base.common.results import BurstStage, Capacity, CurveGap, CurvePoint, Finding, LatencyChange, PhaseResult
 from stressor.base.common.units import format_duration
 from stressor.base.common.verdict import merge_verdicts
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.base.stats.sequential import LatencyDecision
 from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence, get_number
 from stressor.measure.workloads.base.capacity import describe_slowdown

@@ -7,7 +7,8 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from stressor.access.kube.job import LoadRequirements
-from stressor.base.model import LoadResult, ParamValue, Verdict
+from stressor.base.model.outcomes import LoadResult, Verdict
+from stressor.base.model.plans import ParamValue
 from stressor.measure.workloads.base.paced_pods import (
     REQUEST_CHECKS,
     count_free_slots,

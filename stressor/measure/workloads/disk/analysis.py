@@ -8,7 +8,7 @@ from statistics import median
 from stressor.base.common.results import Capacity, Finding, Measurement, PhaseResult
 from stressor.base.common.units import format_duration, format_number
 from stressor.base.common.verdict import merge_verdicts
-from stressor.base.model import LoadResult, Verdict
+from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.base.stats.inference import ALPHA
 from stressor.measure.workloads.base.analysis import (
     FSYNC_MEAN_SIGNAL,

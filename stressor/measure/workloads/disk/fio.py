@@ -4,7 +4,7 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from stressor.base.model import LoadResult, Verdict
+from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.base.stats.histogram import P99_MIN_COUNT
 from stressor.measure.workloads.base.tool_output import (
     describe_early_end,

@@ -11,7 +11,10 @@ from stressor.base.common.results import Measurement, PhaseResult
 from stressor.base.common.search_results import SearchTrial, TrialOutcome
 from stressor.base.common.series_names import format_step_reason
 from stressor.base.common.text import format_name_list
-from stressor.base.model import Comparison, Inventory, LoadLimit, LoadResult, Plan, Verdict
+from stressor.base.model.hosts import Inventory
+from stressor.base.model.outcomes import LoadResult, Verdict
+from stressor.base.model.plans import LoadLimit, Plan
+from stressor.base.model.signals import Comparison
 from stressor.measure.workloads.base.analysis import PhaseEvidence, sort_findings
 from stressor.measure.workloads.base.limiting_component import LimitingComponent
 from stressor.measure.workloads.base.scaling import LoadScale

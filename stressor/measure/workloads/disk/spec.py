@@ -13,7 +13,9 @@ from collections.abc import Mapping
 from enum import StrEnum
 
 from stressor.access.kube.job import MARK_MOUNT, MIB, SCRATCH_MOUNT, LoadRequirements
-from stressor.base.model import Comparison, Gate, GateAction, ParamValue, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import ParamValue
+from stressor.base.model.signals import Comparison, Gate, GateAction
 from stressor.base.stats.histogram import P99_MIN_COUNT
 from stressor.measure.workloads.base.spec import (
     ParamError,

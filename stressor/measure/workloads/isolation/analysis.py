@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from stressor.base.common.results import Finding, PhaseResult
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.base.stats.inference import ALPHA, PairedRatio, compare_pairs, count_pairs_needed
 from stressor.measure.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence, find_invalid_reasons
 from stressor.safety.storage.isolation import Isolation, IsolationVerdict

@@ -4,7 +4,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from stressor.base.common.results import Finding, Measurement, PhaseResult
-from stressor.base.model import RampStopReason, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import RampStopReason
 from stressor.base.stats.knee import SLO_RATIO
 from stressor.measure.workloads.base import capacity, readyz_figures
 from stressor.measure.workloads.base.analysis import (

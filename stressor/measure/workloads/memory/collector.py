@@ -14,7 +14,8 @@ from stressor.access.ssh.base import Remote
 from stressor.base.common.clock import Clock
 from stressor.base.common.framing import join_scripts, parse_facts
 from stressor.base.errors import KubeError
-from stressor.base.model import Host, Ramp, Step
+from stressor.base.model.hosts import Host
+from stressor.base.model.plans import Ramp, Step
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.state import LOAD_STAGES, RunState, Stage

@@ -7,7 +7,7 @@ from enum import StrEnum
 from stressor.access.kube.evictions import EVICTED, is_memory_eviction
 from stressor.base import wire
 from stressor.base.common.framing import ScriptFacts, build_script_argv, parse_facts, parse_unsigned_int
-from stressor.base.model import Termination
+from stressor.base.model.outcomes import Termination
 from stressor.measure.workloads.base.analysis import StepEvidence, get_number
 from stressor.measure.workloads.memory import kernel_log
 from stressor.measure.workloads.memory.kernel_log import OomLimit

@@ -11,7 +11,7 @@ from stressor.access.ssh.base import Remote
 from stressor.base.common.clock import Clock
 from stressor.base.common.concurrency import Deadline
 from stressor.base.errors import KubeError
-from stressor.base.model import Ramp, Step
+from stressor.base.model.plans import Ramp, Step
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.memory_check import MEMORY_CHECK_WAIT_S
 from stressor.measure.workloads.base.collector_threads import start_collector

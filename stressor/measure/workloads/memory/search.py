@@ -4,7 +4,9 @@ import math
 from dataclasses import replace
 
 from stressor.base.common.results import PhaseResult
-from stressor.base.model import Comparison, LoadLimit, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import LoadLimit
+from stressor.base.model.signals import Comparison
 from stressor.measure.workloads.base.analysis import PhaseEvidence, sort_findings
 from stressor.measure.workloads.base.search_result import withdraw_answer
 from stressor.measure.workloads.base.search_spec import SearchSpec

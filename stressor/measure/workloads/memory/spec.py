@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from stressor.access.kube.job import MIB, LoadRequirements
 from stressor.base.common.verdict import merge_verdicts
-from stressor.base.model import LoadResult, Verdict
+from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.measure.workloads.base import stress_ng
 from stressor.measure.workloads.base.scaling import LoadScale, allow_relative, is_relative
 from stressor.measure.workloads.base.spec import (

@@ -10,7 +10,7 @@ from statistics import median
 
 from stressor.base.common.results import Capacity, Finding, Measurement, PhaseResult
 from stressor.base.common.verdict import merge_verdicts
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.base.stats.inference import CONFIDENCE, PairedRatio, compare_pairs
 from stressor.measure.workloads.base.analysis import (
     PhaseEvidence,

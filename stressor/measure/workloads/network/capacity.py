@@ -8,7 +8,7 @@ from dataclasses import replace
 from itertools import pairwise
 
 from stressor.base.common.results import Capacity, Finding, Measurement, PhaseResult
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence, find_invalid_reasons, sort_findings
 from stressor.measure.workloads.base.requests import describe_first_outage
 from stressor.measure.workloads.base.written_objective import apply_objective, check_objective

@@ -15,7 +15,8 @@ from stressor.access.kube.model import FelixFacts, Kube, KubeRefused, drop_surpl
 from stressor.access.ssh.base import Completed, Remote
 from stressor.base.common.concurrency import Deadline
 from stressor.base.errors import KubeError
-from stressor.base.model import Host, Plan, Step
+from stressor.base.model.hosts import Host
+from stressor.base.model.plans import Plan, Step
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.state import RunState, Stage

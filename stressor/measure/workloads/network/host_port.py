@@ -7,7 +7,8 @@ timeout. It is only the reference for the pod steps, whose throughput is valid w
 from collections.abc import Iterable, Sequence
 
 from stressor.base.common.results import Finding
-from stressor.base.model import LoadResult, Plan, Step, Verdict
+from stressor.base.model.outcomes import LoadResult, Verdict
+from stressor.base.model.plans import Plan, Step
 from stressor.measure.workloads.base.analysis import StepEvidence
 from stressor.measure.workloads.network import spec
 

@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterator, Mapping
 
 from stressor.access.kube.job import MARK_MOUNT, PEER, LoadRequirements
-from stressor.base.model import LoadResult, Verdict
+from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.measure.workloads.base.spec import (
     ParamError,
     Params,

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from stressor.base.common.results import Finding, PhaseResult
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence
 from stressor.measure.workloads.base.paced_pods import evaluate_fixed_levels, list_outcomes
 from stressor.measure.workloads.pod_rate.fill import is_fill

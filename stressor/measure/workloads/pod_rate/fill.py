@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
 from stressor.access.kube.capacity import compute_pod_capacity
-from stressor.base.model import Plan, Step
+from stressor.base.model.plans import Plan, Step
 from stressor.engine.controller.pod_schedule import PodSchedule
 from stressor.measure.workloads.base import pod_fill
 from stressor.measure.workloads.base.paced_pods import IDLE_POD

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 from stressor.base.common.results import Finding, Measurement, PhaseResult
 from stressor.base.common.units import format_duration
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base import process_costs
 from stressor.measure.workloads.base.analysis import (
     PhaseEvidence,

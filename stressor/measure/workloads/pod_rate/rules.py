@@ -8,7 +8,7 @@ miss.
 import math
 from collections.abc import Mapping
 
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base.paced_pods import SLOT_SHARE, PodPacing, StepFault, find_image_fault
 from stressor.measure.workloads.base.pod_ledger import PacedJob, PodLedger
 from stressor.measure.workloads.pod_rate.fill_timings import RATE_METRIC

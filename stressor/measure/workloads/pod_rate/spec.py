@@ -5,7 +5,8 @@ from dataclasses import replace
 
 from stressor.access.kube.job import LoadRequirements
 from stressor.base.common.units import parse_plain_number
-from stressor.base.model import Inventory, ParamValue, Phase, Plan, Step
+from stressor.base.model.hosts import Inventory
+from stressor.base.model.plans import ParamValue, Phase, Plan, Step
 from stressor.engine.controller.parts import expand_parts
 from stressor.engine.controller.pod_schedule import PodSchedule, round_up
 from stressor.measure.workloads.base.etcd_space import MIN_POD_START_SPACE_BYTES, add_size_margin, compute_usable_bytes

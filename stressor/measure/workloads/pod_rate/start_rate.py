@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from statistics import median
 
-from stressor.base.model import Step
+from stressor.base.model.plans import Step
 from stressor.engine.controller.pod_schedule import PodSchedule, round_up
 from stressor.measure.workloads.base import fill_rules, pod_fill
 from stressor.measure.workloads.base.paced_pods import EARLIER_PODS_LIMIT_S, SLOT_SHARE

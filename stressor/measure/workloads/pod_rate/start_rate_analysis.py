@@ -6,7 +6,7 @@ from dataclasses import replace
 from stressor.base.common.results import Capacity, Finding, PhaseResult
 from stressor.base.common.search_results import SearchLimit, SearchTrial, StartTimes
 from stressor.base.common.units import format_duration
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base import pod_fill
 from stressor.measure.workloads.base.analysis import PhaseEvidence
 from stressor.measure.workloads.base.limiting_component import LimitingComponent

@@ -12,7 +12,7 @@ from stressor.access.kube.job import MIB
 from stressor.base.common.results import Capacity, Finding, PhaseResult
 from stressor.base.common.search_results import SearchLimit
 from stressor.base.common.text import format_name_list
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence, find_invalid_reasons
 from stressor.measure.workloads.base.paced_pods import (
     NodeOutcome,

@@ -5,7 +5,9 @@ from dataclasses import replace
 
 from stressor.access.kube.capacity import compute_pod_capacity
 from stressor.access.kube.job import LoadRequirements
-from stressor.base.model import Comparison, Inventory, LoadLimit, Objective, Plan, Step
+from stressor.base.model.hosts import Inventory
+from stressor.base.model.plans import LoadLimit, Objective, Plan, Step
+from stressor.base.model.signals import Comparison
 from stressor.engine.controller.pod_schedule import PodSchedule
 from stressor.measure.workloads.base.fill_rules import READY_METRIC
 from stressor.measure.workloads.base.paced_pods import (

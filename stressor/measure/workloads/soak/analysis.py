@@ -11,7 +11,7 @@ from itertools import chain
 
 from stressor.base.common.results import Finding, Measurement, PhaseResult
 from stressor.base.common.verdict import merge_verdicts
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.base.objective.render import format_length
 from stressor.measure.workloads.base import api_latency
 from stressor.measure.workloads.base.analysis import (

@@ -7,7 +7,8 @@ from statistics import median
 from stressor.base.common.results import Finding, Measurement
 from stressor.base.common.soak_results import MIN_DELIVERED_RATIO
 from stressor.base.common.units import format_duration
-from stressor.base.model import StepPart, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import StepPart
 from stressor.measure.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence, TimeWindow, get_number
 from stressor.measure.workloads.base.paced_pods import CHURN_TOPIC, ChurnRecord
 from stressor.measure.workloads.pod_rate import spec as pod_rate_spec

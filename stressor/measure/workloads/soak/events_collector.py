@@ -15,7 +15,9 @@ from stressor.access.kube.model import Kube, NodeFacts
 from stressor.access.ssh.base import Remote
 from stressor.base import wire
 from stressor.base.common.clock import Clock
-from stressor.base.model import Host, Role, Step, StopReason
+from stressor.base.model.hosts import Host, Role
+from stressor.base.model.outcomes import StopReason
+from stressor.base.model.plans import Step
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.silence import list_current_gaps

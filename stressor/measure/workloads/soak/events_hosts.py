@@ -10,7 +10,7 @@ from stressor.access.ssh.base import Completed, Remote
 from stressor.access.ssh.dialer import try_start_thread
 from stressor.base.common.clock import Clock
 from stressor.base.common.framing import build_script_argv, parse_facts, parse_unsigned_int
-from stressor.base.model import Host, Role
+from stressor.base.model.hosts import Host, Role
 from stressor.measure.workloads.base.driver import API_PROCESS_SCRIPT, PROCESS_QUERY_TIMEOUT_S
 from stressor.measure.workloads.base.process_counters import (
     PROCESSES_ARGS,

@@ -4,7 +4,8 @@ from collections import defaultdict
 from dataclasses import replace
 
 from stressor.base.common.results import Finding
-from stressor.base.model import ProbeWindow, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.signals import ProbeWindow
 from stressor.base.objective.misses import count_misses
 from stressor.base.objective.render import format_length, format_time
 from stressor.base.objective.windows import measure_overlap_s

@@ -3,7 +3,8 @@
 from collections.abc import Iterator
 
 from stressor.base.common.results import Finding
-from stressor.base.model import API_ENDPOINT_SOURCE, HEALTH_SIGNAL, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.signals import API_ENDPOINT_SOURCE, HEALTH_SIGNAL
 from stressor.base.objective.render import format_time
 from stressor.base.objective.windows import split_hold
 from stressor.measure.workloads.base.analysis import PhaseEvidence, SignalSeries, TimeWindow

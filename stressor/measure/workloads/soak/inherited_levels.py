@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from stressor.base.common.units import try_parse_percent
-from stressor.base.model import ParamValue, Phase, SoakLevel
+from stressor.base.model.plans import ParamValue, Phase, SoakLevel
 from stressor.engine.controller.dependencies import SustainedLoad
 from stressor.measure.workloads.soak import stages
 

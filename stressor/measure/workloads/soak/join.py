@@ -10,7 +10,7 @@ from stressor.base.common.request_results import RequestType
 from stressor.base.common.results import Finding, Measurement, PhaseResult, SoakPart
 from stressor.base.common.soak_results import SoakSummary, TimelineEvent
 from stressor.base.common.verdict import merge_verdicts
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.base.objective.render import format_length
 from stressor.base.objective.summary import join_summaries
 from stressor.measure.workloads.base.analysis import sort_findings

@@ -8,7 +8,7 @@ from stressor.base.common.request_results import LatencyPoint, RequestSummary, R
 from stressor.base.common.results import Finding, SoakPart
 from stressor.base.common.text import format_name_list
 from stressor.base.common.units import format_duration, format_number
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.base.objective.windows import count_requests
 from stressor.base.stats.inference import compare_pairs, count_pairs_needed, split_into_batches
 from stressor.base.stats.knee import SLO_RATIO

@@ -11,7 +11,7 @@ from enum import StrEnum
 from stressor.base import wire
 from stressor.base.common.framing import ScriptFacts
 from stressor.base.common.results import Finding, Measurement
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base.analysis import StepEvidence
 
 LEFTOVERS_TOPIC = "soak_leftovers"

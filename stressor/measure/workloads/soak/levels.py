@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from stressor.base.common.request_results import RequestType
 from stressor.base.common.results import Capacity, PhaseResult
 from stressor.base.common.units import format_number
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.engine.controller.dependencies import SustainedLoad
 from stressor.measure.workloads.api_distributed import spec as generator_spec
 from stressor.measure.workloads.base.probe_latency import PROBE_SOURCE

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from stressor.access.kube.model import NodeFacts
 from stressor.base.common.results import Finding
 from stressor.base.common.units import format_number
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence, get_number
 from stressor.measure.workloads.cpu import spec as cpu_spec
 from stressor.measure.workloads.memory import spec as memory_spec

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from stressor.base.common.request_results import ObjectiveWindow, RequestSummary, RequestType, ServerRequests
 from stressor.base.common.results import Finding
 from stressor.base.common.text import format_name_list
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.base.objective.render import describe_objective, format_time
 from stressor.measure.workloads.base.analysis import PhaseEvidence
 from stressor.measure.workloads.base.probe_latency import UNJUDGED_SCOPE

@@ -6,7 +6,8 @@ from stressor.base.common.results import Finding
 from stressor.base.common.soak_results import MIN_DELIVERED_RATIO
 from stressor.base.common.text import format_name_list
 from stressor.base.common.units import format_number
-from stressor.base.model import LoadResult, StepPart, Verdict
+from stressor.base.model.outcomes import LoadResult, Verdict
+from stressor.base.model.plans import StepPart
 from stressor.engine.controller.capacity.backlog import MAX_IN_FLIGHT, is_backlog_full
 from stressor.engine.controller.parts import format_result_source
 from stressor.measure.workloads.api_distributed import spec as generator_spec

@@ -4,7 +4,8 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.units import format_duration_literal, format_number
-from stressor.base.model import Inventory, ParamValue, Plan, Role, Step, StepPart
+from stressor.base.model.hosts import Inventory, Role
+from stressor.base.model.plans import ParamValue, Plan, Step, StepPart
 from stressor.measure.workloads.api import spec as api_spec
 from stressor.measure.workloads.api_distributed import spec as generator_spec
 from stressor.measure.workloads.base.spec import ParamValidator, parse_int_param, require_range

@@ -7,7 +7,8 @@ from itertools import pairwise
 
 from stressor.base.common.results import CurveGap, CurvePoint, Finding, Measurement
 from stressor.base.common.units import format_duration, format_number
-from stressor.base.model import Objective, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import Objective
 from stressor.base.objective.misses import count_misses
 from stressor.base.objective.windows import select_started_in
 from stressor.base.stats.batched import compare_fixed_periods

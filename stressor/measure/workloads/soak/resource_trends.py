@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from stressor.base.common.results import Finding, Measurement
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.base.objective.render import format_length
 from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence, TimeWindow
 from stressor.measure.workloads.soak import trends

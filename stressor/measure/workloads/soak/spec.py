@@ -8,7 +8,7 @@ from collections.abc import Mapping
 
 from stressor.access.kube.job import LoadRequirements
 from stressor.base.common.verdict import merge_verdicts
-from stressor.base.model import LoadResult
+from stressor.base.model.outcomes import LoadResult
 from stressor.measure.workloads.base import stress_ng
 from stressor.measure.workloads.base.spec import ParamError, Params, ParamValidator, find_param_errors
 from stressor.measure.workloads.cpu import spec as cpu_spec

@@ -5,7 +5,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
 from stressor.access.kube.model import NodeFacts
-from stressor.base.model import DEFAULT_OBJECTIVE, Inventory, Phase, Plan, Step, StepPart
+from stressor.base.model.hosts import Inventory
+from stressor.base.model.plans import DEFAULT_OBJECTIVE, Phase, Plan, Step, StepPart
 from stressor.engine.controller.capacity.backlog import MAX_IN_FLIGHT, MAX_OBJECTIVE_SHARE
 from stressor.measure.workloads.api_distributed import addresses, budget, planning, targets
 from stressor.measure.workloads.api_distributed import spec as generator_spec

@@ -8,7 +8,8 @@ from stressor.base.common.request_results import ServerRequests
 from stressor.base.common.results import PhaseResult
 from stressor.base.common.soak_results import MIN_DELIVERED_RATIO, LoadAmounts, SoakLoad, SoakStage
 from stressor.base.common.units import format_number
-from stressor.base.model import HEALTH_SIGNAL, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.signals import HEALTH_SIGNAL
 from stressor.engine.controller.parts import format_result_source
 from stressor.measure.workloads.api import spec as api_spec
 from stressor.measure.workloads.api_distributed import spec as generator_spec

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 from stressor.access.kube.job import MIB
 from stressor.base.common.units import parse_quantity, try_parse_percent
-from stressor.base.model import ParamValue, Phase
+from stressor.base.model.plans import ParamValue, Phase
 from stressor.engine.controller.dependencies import SustainedLoad
 from stressor.measure.workloads.api_distributed.spec import ADDRESS_PARAMS
 from stressor.measure.workloads.base.scaling import is_relative

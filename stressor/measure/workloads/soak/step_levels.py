@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
 from stressor.base.common.units import parse_quantity, try_parse_percent, try_parse_size
-from stressor.base.model import StepPart
+from stressor.base.model.plans import StepPart
 from stressor.measure.workloads.api import spec as api_spec
 from stressor.measure.workloads.api_distributed import spec as generator_spec
 from stressor.measure.workloads.base.analysis import get_number

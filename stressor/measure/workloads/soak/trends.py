@@ -13,7 +13,8 @@ from statistics import linear_regression, median
 
 from stressor.base.common.results import Finding, Measurement
 from stressor.base.common.units import format_duration, format_number
-from stressor.base.model import API_ENDPOINT_SOURCE, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.signals import API_ENDPOINT_SOURCE
 from stressor.base.stats.inference import (
     ALPHA,
     PairedRatio,

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from stressor.access.kube.job import LoadRequirements
-from stressor.base.model import LoadResult, Verdict
+from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.measure.workloads.base.spec import ParamError, Params, ParamValidator, find_param_errors
 from stressor.measure.workloads.disk import fio
 from stressor.measure.workloads.disk import spec as disk_spec

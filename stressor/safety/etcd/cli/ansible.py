@@ -13,7 +13,7 @@ from stressor.base.errors import ConfigError
 from stressor.safety.etcd.cli.ansible_routes import write_route_inventory
 from stressor.safety.etcd.cli.target import find_cluster_uid
 from stressor.safety.etcd.diagnose.member_data import classify_members
-from stressor.safety.etcd.model import MemberFacts
+from stressor.safety.etcd.model.facts import MemberFacts
 from stressor.safety.etcd.recover.ansible import AnsibleTransport, build_playbook_command, parse_playbook_members
 
 

@@ -15,7 +15,7 @@ from stressor.access.ssh.openssh_config import format_standalone_config
 from stressor.access.ssh.openssh_master import write_route_files
 from stressor.access.state.lifeline import get_lifeline_path, get_state_dir, list_known_clusters, read_lifeline
 from stressor.base.errors import ConfigError
-from stressor.base.model import Host, Route
+from stressor.base.model.hosts import Host, Route
 
 _CONDITION = (
     "(stressor_jumps is defined or stressor_ssh_config is defined) and ansible_ssh_args is undefined"

@@ -13,7 +13,7 @@ from stressor.access.state.lifeline import Lifeline, check_file_permissions, rea
 from stressor.access.state.lookup import list_possibly_active_runs
 from stressor.base.common.parameters import combine_options, ssh_login_options
 from stressor.base.errors import ConfigError
-from stressor.base.model import Host, Role
+from stressor.base.model.hosts import Host, Role
 from stressor.engine.controller.quorum import list_etcd_hosts
 from stressor.safety.abort.cluster_selection import ClusterSelection, is_other_cluster, select_cluster
 from stressor.safety.abort.inventory_client import read_inventory_hosts

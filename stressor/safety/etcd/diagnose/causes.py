@@ -19,18 +19,10 @@ from stressor.safety.etcd.diagnose.membership import (
     match_members,
 )
 from stressor.safety.etcd.diagnose.rules import describe_lock_owner, describe_other_data, format_utc_time
-from stressor.safety.etcd.model import (
-    RESET_FLAG_REMEDY,
-    Alarm,
-    Cause,
-    CauseKind,
-    DataKind,
-    ListedMember,
-    MemberFacts,
-    MemberState,
-    describe_reset_flags,
-    format_member_id,
-)
+from stressor.safety.etcd.model.diagnosis import Cause, CauseKind, MemberState
+from stressor.safety.etcd.model.facts import DataKind, MemberFacts
+from stressor.safety.etcd.model.member_ids import format_member_id
+from stressor.safety.etcd.model.readings import RESET_FLAG_REMEDY, Alarm, ListedMember, describe_reset_flags
 from stressor.safety.etcd.versions import describe_version, is_older
 
 CRASH_LOOP_RESTARTS = 3

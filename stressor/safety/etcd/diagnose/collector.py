@@ -20,7 +20,7 @@ from stressor.base.common.concurrency import Deadline, now_s
 from stressor.base.common.framing import parse_facts
 from stressor.base.common.metrics_url import parse_port
 from stressor.base.errors import RemoteError
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 from stressor.safety.etcd.diagnose.diagnosis import diagnose_cluster
 from stressor.safety.etcd.diagnose.member_client import (
     FAST_REQUEST_S,
@@ -40,7 +40,9 @@ from stressor.safety.etcd.diagnose.symptoms import (
     is_stopped,
     is_unresponsive,
 )
-from stressor.safety.etcd.model import ClientFiles, Diagnosis, MemberData, MemberFacts
+from stressor.safety.etcd.model.diagnosis import Diagnosis
+from stressor.safety.etcd.model.facts import MemberData, MemberFacts
+from stressor.safety.etcd.model.readings import ClientFiles
 from stressor.safety.etcd.probes.database import (
     DatabaseError,
     EmptyDatabaseError,

@@ -4,7 +4,9 @@ from collections.abc import Iterator, Sequence
 from urllib.parse import urlsplit
 
 from stressor.safety.etcd.diagnose import symptoms
-from stressor.safety.etcd.model import Cause, CauseKind, Coverage, Diagnosis, MemberFacts, MemberState, format_member_id
+from stressor.safety.etcd.model.diagnosis import Cause, CauseKind, Coverage, Diagnosis, MemberState
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.member_ids import format_member_id
 
 _MEMBERSHIP_KINDS = (CauseKind.LEARNER, CauseKind.VOTER_NOT_QUERIED)
 

@@ -14,16 +14,9 @@ from stressor.safety.etcd.diagnose.rules import (
     describe_counters,
     match_rules,
 )
-from stressor.safety.etcd.model import (
-    Cause,
-    CauseKind,
-    ClusterState,
-    Diagnosis,
-    MemberFacts,
-    MemberFinding,
-    MemberState,
-    format_member_id,
-)
+from stressor.safety.etcd.model.diagnosis import Cause, CauseKind, ClusterState, Diagnosis, MemberFinding, MemberState
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.member_ids import format_member_id
 
 WEDGED_STATES = frozenset(
     {MemberState.WEDGED, MemberState.WEDGED_STOPPED, MemberState.WEDGED_LOG_PIPE, MemberState.WEDGED_DISK}

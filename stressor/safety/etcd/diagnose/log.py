@@ -4,7 +4,7 @@ import re
 from collections import Counter
 from collections.abc import Sequence
 
-from stressor.safety.etcd.model import MemberFacts
+from stressor.safety.etcd.model.facts import MemberFacts
 
 REMOVED = re.compile(
     r"permanently removed from the cluster|data-dir used by this member must be removed"

@@ -30,7 +30,8 @@ from stressor.base.common.metrics_url import parse_port
 from stressor.safety.etcd.diagnose.symptoms import (
     is_disk_state_unclear,
 )
-from stressor.safety.etcd.model import TIMEOUT_MARGIN_S, Certificate, MemberData, RequestResult
+from stressor.safety.etcd.model.facts import MemberData
+from stressor.safety.etcd.model.readings import TIMEOUT_MARGIN_S, Certificate, RequestResult
 from stressor.safety.etcd.probes import api
 from stressor.safety.etcd.probes.discovery import choose_url
 from stressor.safety.etcd.probes.facts import HostResponses, build_member_facts

@@ -11,7 +11,8 @@ from urllib.parse import urlsplit
 
 from stressor.safety.etcd.diagnose import log, symptoms
 from stressor.safety.etcd.diagnose.membership import get_current_member_ids, is_split, is_unlisted, match_members
-from stressor.safety.etcd.model import DataDecision, DataKind, DataRemedy, KeyValueHash, MemberData, MemberFacts
+from stressor.safety.etcd.model.facts import DataDecision, DataKind, DataRemedy, MemberData, MemberFacts
+from stressor.safety.etcd.model.readings import KeyValueHash
 
 _REPEATED_BUS_ERRORS = 2
 """Counted in the log. The restart count covers the member's whole life, whatever the reasons were."""

@@ -9,7 +9,9 @@ from itertools import combinations
 from urllib.parse import urlsplit
 
 from stressor.safety.etcd.diagnose import symptoms
-from stressor.safety.etcd.model import DataKind, ListedMember, MemberFacts, PauseCheck
+from stressor.safety.etcd.model.diagnosis import PauseCheck
+from stressor.safety.etcd.model.facts import DataKind, MemberFacts
+from stressor.safety.etcd.model.readings import ListedMember
 
 HostPair = tuple[str, str]
 

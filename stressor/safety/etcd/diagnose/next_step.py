@@ -10,18 +10,16 @@ from dataclasses import replace
 
 from stressor.safety.etcd.diagnose import symptoms
 from stressor.safety.etcd.diagnose.membership import has_conflicting_uids
-from stressor.safety.etcd.model import (
+from stressor.safety.etcd.model.diagnosis import (
     Cause,
     CauseKind,
     ClusterState,
-    DataRemedy,
     Diagnosis,
-    MemberFacts,
     MemberFinding,
     MemberState,
     NextStepCode,
-    format_set_aside_args,
 )
+from stressor.safety.etcd.model.facts import DataRemedy, MemberFacts, format_set_aside_args
 
 _RESTARTABLE = frozenset(
     {

@@ -9,7 +9,8 @@ from itertools import permutations
 
 from stressor.safety.etcd.diagnose import symptoms
 from stressor.safety.etcd.diagnose.membership import HostPair, match_members
-from stressor.safety.etcd.model import ListedMember, MemberFacts, PeerLink
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import ListedMember, PeerLink
 
 
 def find_down_paths(facts: Sequence[MemberFacts]) -> dict[HostPair, tuple[str, ...]]:

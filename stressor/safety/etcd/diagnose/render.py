@@ -9,15 +9,9 @@ from stressor.base.errors import ExitCode
 from stressor.safety.etcd.diagnose import symptoms
 from stressor.safety.etcd.diagnose.coverage import evaluate_coverage, is_warning
 from stressor.safety.etcd.diagnose.membership import describe_restart_risk
-from stressor.safety.etcd.model import (
-    ClusterState,
-    Diagnosis,
-    MemberFacts,
-    MemberFinding,
-    MemberState,
-    WedgeEvidence,
-    format_member_id,
-)
+from stressor.safety.etcd.model.diagnosis import ClusterState, Diagnosis, MemberFinding, MemberState, WedgeEvidence
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.member_ids import format_member_id
 from stressor.safety.etcd.output import CLUSTER_COMMAND, WIDTH, render_json, render_text, sanitize_text, wrap_line
 
 _EVIDENCE_LINES = 3

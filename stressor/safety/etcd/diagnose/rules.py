@@ -12,7 +12,10 @@ from datetime import UTC, datetime
 
 from stressor.safety.etcd.diagnose import log, symptoms
 from stressor.safety.etcd.diagnose.peer_paths import list_disconnected_peers
-from stressor.safety.etcd.model import Alarm, DataKind, MemberFacts, MemberState, WedgeEvidence, format_member_id
+from stressor.safety.etcd.model.diagnosis import MemberState, WedgeEvidence
+from stressor.safety.etcd.model.facts import DataKind, MemberFacts
+from stressor.safety.etcd.model.member_ids import format_member_id
+from stressor.safety.etcd.model.readings import Alarm
 
 PROOF_TIMEOUT_COUNT = 3
 """Linearizable reads that must time out, while peers make progress, to prove that a member is wedged."""

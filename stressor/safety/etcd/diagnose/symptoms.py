@@ -8,13 +8,13 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from itertools import pairwise
 
-from stressor.safety.etcd.model import (
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import (
     TIMEOUT_MARGIN_S,
     KeyValueHash,
     ListedMember,
     Listener,
     MemberCounters,
-    MemberFacts,
     RequestResult,
     ThreadState,
 )

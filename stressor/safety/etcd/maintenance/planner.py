@@ -8,16 +8,9 @@ from collections.abc import Sequence
 from enum import StrEnum
 
 from stressor.safety.etcd.diagnose.coverage import list_unexamined_members
-from stressor.safety.etcd.model import (
-    ClientFiles,
-    ClusterState,
-    Diagnosis,
-    Distro,
-    MemberFacts,
-    MemberState,
-    check_space_for_copy,
-    format_db_usage,
-)
+from stressor.safety.etcd.model.diagnosis import ClusterState, Diagnosis, MemberState
+from stressor.safety.etcd.model.facts import MemberFacts, check_space_for_copy
+from stressor.safety.etcd.model.readings import ClientFiles, Distro, format_db_usage
 from stressor.safety.etcd.recover.advice import check_next_steps
 from stressor.safety.etcd.recover.cluster_view import ClusterView, MemberView
 from stressor.safety.etcd.recover.model import (

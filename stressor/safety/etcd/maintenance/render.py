@@ -5,7 +5,9 @@ from collections.abc import Iterator, Sequence
 from stressor.base import wire
 from stressor.safety.etcd.diagnose.coverage import evaluate_coverage
 from stressor.safety.etcd.diagnose.render import format_diagnosis_next_step, get_diagnosis_exit_code
-from stressor.safety.etcd.model import DbUsage, Diagnosis, MemberFacts, format_db_usage
+from stressor.safety.etcd.model.diagnosis import Diagnosis
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import DbUsage, format_db_usage
 from stressor.safety.etcd.output import render_json, render_text, wrap_line
 from stressor.safety.etcd.recover.model import (
     NoActionNeeded,

@@ -16,7 +16,7 @@ from stressor.access.ssh.connect import connect_with_fallback
 from stressor.access.state.lifeline import get_state_dir
 from stressor.base import wire
 from stressor.base.errors import ExitCode, LockHeld, NoSnapshot, Refused
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 from stressor.engine.journal.writer import encode_value
 from stressor.safety.cluster.lock import verify_hosts_unlocked
 from stressor.safety.etcd.diagnose.collector import connect_host, create_diagnoser
@@ -44,7 +44,8 @@ from stressor.safety.etcd.maintenance.snapshot import (
     record_snapshot,
     require_unused_path,
 )
-from stressor.safety.etcd.model import ClusterState, Diagnosis, MemberFacts
+from stressor.safety.etcd.model.diagnosis import ClusterState, Diagnosis
+from stressor.safety.etcd.model.facts import MemberFacts
 from stressor.safety.etcd.output import print_progress, render_json, render_text, wrap_line
 from stressor.safety.etcd.probes.database import DatabaseError, read_local_database
 from stressor.safety.etcd.recover.advice import check_next_steps

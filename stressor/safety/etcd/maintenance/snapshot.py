@@ -24,8 +24,9 @@ from stressor.access.state.lifeline import replace_file
 from stressor.base import wire
 from stressor.base.common.fs import path_exists
 from stressor.base.errors import NoSnapshot, Refused, RemoteError
-from stressor.base.model import Host
-from stressor.safety.etcd.model import FREE_SPACE_FACTOR, ClientFiles, MemberFacts
+from stressor.base.model.hosts import Host
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import FREE_SPACE_FACTOR, ClientFiles
 from stressor.safety.etcd.output import print_progress
 from stressor.safety.etcd.probes.api import (
     CHECKSUM_BYTES,

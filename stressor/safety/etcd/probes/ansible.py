@@ -12,7 +12,8 @@ from enum import StrEnum
 from urllib.parse import SplitResult
 
 from stressor.base.common.framing import ScriptFacts, format_host_port, join_scripts, parse_facts
-from stressor.safety.etcd.model import TIMEOUT_MARGIN_S, MemberCounters, MemberFacts, MemberStatus, RequestResult
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import TIMEOUT_MARGIN_S, MemberCounters, MemberStatus, RequestResult
 from stressor.safety.etcd.probes import api
 from stressor.safety.etcd.probes.discovery import (
     choose_url,

@@ -13,15 +13,15 @@ from typing import Any
 
 from stressor.base.common.lenient_json import parse_json_object
 from stressor.engine.signals import etcd
-from stressor.safety.etcd.model import (
+from stressor.safety.etcd.model.facts import MemberData
+from stressor.safety.etcd.model.member_ids import parse_hex_member_id
+from stressor.safety.etcd.model.readings import (
     Alarm,
     KeyValueHash,
     ListedMember,
     MemberCounters,
-    MemberData,
     MemberStatus,
     PeerLink,
-    parse_hex_member_id,
 )
 from stressor.safety.etcd.probes.database import parse_namespace_uid
 

@@ -14,7 +14,8 @@ from itertools import islice
 from pathlib import Path
 
 from stressor.base.common.varint import parse_varint
-from stressor.safety.etcd.model import Alarm, DatabaseSummary, ListedMember
+from stressor.safety.etcd.model.facts import DatabaseSummary
+from stressor.safety.etcd.model.readings import Alarm, ListedMember
 from stressor.safety.etcd.versions import select_newest
 
 ReadBytes = Callable[[int, int], bytes]

@@ -13,7 +13,7 @@ from urllib.parse import SplitResult
 
 from stressor.base.common.framing import ScriptFacts, parse_facts, parse_int, parse_unsigned_int
 from stressor.engine.controller.etcd_coverage import EtcdProcess
-from stressor.safety.etcd.model import ClientFiles, Distro, Gateway, Listener, RuntimeSocket
+from stressor.safety.etcd.model.readings import ClientFiles, Distro, Gateway, Listener, RuntimeSocket
 from stressor.safety.etcd.probes.datastore import ApiDatastore, parse_api_datastore, select_api_etcds
 from stressor.safety.etcd.probes.flags import EtcdFlags, parse_etcd_args, parse_etcd_config
 from stressor.safety.etcd.probes.host import DataDirInfo, ProcessScan, ScannedEtcd

@@ -10,7 +10,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
 from stressor.base.common.framing import parse_int
-from stressor.safety.etcd.model import (
+from stressor.safety.etcd.model.facts import MemberData, MemberFacts
+from stressor.safety.etcd.model.readings import (
     USER_HZ,
     Alarm,
     Certificate,
@@ -20,8 +21,6 @@ from stressor.safety.etcd.model import (
     KeyValueHash,
     ListedMember,
     MemberCounters,
-    MemberData,
-    MemberFacts,
     MemberStatus,
     ProcessInfo,
     RequestResult,

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 
 from stressor.base.common.framing import ScriptFacts, parse_facts, parse_int
-from stressor.safety.etcd.model import (
+from stressor.safety.etcd.model.readings import (
     USER_HZ,
     Certificate,
     DeviceCounters,

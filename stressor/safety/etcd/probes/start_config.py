@@ -7,7 +7,7 @@ With `--force-new-cluster`, etcd drops its uncommitted entries and removes all o
 from dataclasses import dataclass
 
 from stressor.base.common.framing import ScriptFacts
-from stressor.safety.etcd.model import ResetFlag
+from stressor.safety.etcd.model.readings import ResetFlag
 
 FORCE_NEW_CLUSTER = "force-new-cluster"
 COMMAND_LIMITS_S = (3, 9, 27)

@@ -3,7 +3,8 @@
 from collections.abc import Sequence
 from dataclasses import replace
 
-from stressor.safety.etcd.model import Diagnosis, MemberFacts, NextStepCode
+from stressor.safety.etcd.model.diagnosis import Diagnosis, NextStepCode
+from stressor.safety.etcd.model.facts import MemberFacts
 from stressor.safety.etcd.recover import planner, refusals
 from stressor.safety.etcd.recover.model import RecoveryOptions, RecoveryRefusal
 

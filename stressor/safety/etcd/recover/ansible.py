@@ -15,8 +15,8 @@ from tempfile import TemporaryDirectory
 
 from stressor.access.ssh.base import CommandOutcome, Completed, TimedOut, Unreachable, UnreachableReason
 from stressor.base.errors import RemoteError
-from stressor.base.model import Host
-from stressor.safety.etcd.model import MemberFacts
+from stressor.base.model.hosts import Host
+from stressor.safety.etcd.model.facts import MemberFacts
 from stressor.safety.etcd.probes.ansible import PlaybookQuery, build_query_command, parse_playbook_member
 from stressor.safety.etcd.recover.model import RecoveryDecision, RecoveryPlan, RecoveryStage, RecoveryStep
 from stressor.safety.etcd.recover.step_runner import SshStepRunner, StepResult, evaluate_step, load_recovery_script

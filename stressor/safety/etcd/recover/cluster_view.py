@@ -10,16 +10,10 @@ from dataclasses import dataclass
 from stressor.safety.etcd.diagnose import symptoms
 from stressor.safety.etcd.diagnose.diagnosis import SERVING_STATES
 from stressor.safety.etcd.diagnose.membership import match_members
-from stressor.safety.etcd.model import (
-    CauseKind,
-    Diagnosis,
-    MemberFacts,
-    MemberFinding,
-    MemberState,
-    ProcessInfo,
-    format_member_id,
-    parse_member_id,
-)
+from stressor.safety.etcd.model.diagnosis import CauseKind, Diagnosis, MemberFinding, MemberState
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.member_ids import format_member_id, parse_member_id
+from stressor.safety.etcd.model.readings import ProcessInfo
 from stressor.safety.etcd.recover.kill_target import (
     ETCD_PROGRAMS,
     KillTarget,

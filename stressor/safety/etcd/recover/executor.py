@@ -10,7 +10,8 @@ from dataclasses import dataclass, field
 
 from stressor.base import wire
 from stressor.safety.etcd.diagnose.diagnosis import SERVING_STATES, diagnose_cluster
-from stressor.safety.etcd.model import Diagnosis, MemberFacts
+from stressor.safety.etcd.model.diagnosis import Diagnosis
+from stressor.safety.etcd.model.facts import MemberFacts
 from stressor.safety.etcd.recover.checkpoint import CompletedSteps, RecoveryCheckpoint, RecoveryJournal
 from stressor.safety.etcd.recover.cluster_view import has_quorum
 from stressor.safety.etcd.recover.model import (

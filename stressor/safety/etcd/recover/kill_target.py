@@ -10,13 +10,9 @@ from dataclasses import dataclass
 
 from stressor.safety.etcd.diagnose import symptoms
 from stressor.safety.etcd.diagnose.diagnosis import WEDGED_STATES
-from stressor.safety.etcd.model import (
-    MemberFacts,
-    MemberFinding,
-    MemberState,
-    ProcessInfo,
-    WedgeEvidence,
-)
+from stressor.safety.etcd.model.diagnosis import MemberFinding, MemberState, WedgeEvidence
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import ProcessInfo
 from stressor.safety.etcd.recover.distros import DISTRO_LAYOUTS, DistroLayout
 
 _UNIT_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9:_.@\\-]{0,200}\.service")

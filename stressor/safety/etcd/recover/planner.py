@@ -11,16 +11,8 @@ from dataclasses import replace
 
 from stressor.safety.etcd.diagnose.coverage import list_unexamined_members
 from stressor.safety.etcd.diagnose.diagnosis import SERVING_STATES
-from stressor.safety.etcd.model import (
-    CauseKind,
-    ClusterState,
-    DataRemedy,
-    Diagnosis,
-    MemberFacts,
-    MemberState,
-    WedgeEvidence,
-    format_set_aside_args,
-)
+from stressor.safety.etcd.model.diagnosis import CauseKind, ClusterState, Diagnosis, MemberState, WedgeEvidence
+from stressor.safety.etcd.model.facts import DataRemedy, MemberFacts, format_set_aside_args
 from stressor.safety.etcd.recover import cluster_view, refusals, replace_member, steps
 from stressor.safety.etcd.recover.cluster_view import (
     WAITING_STATES,

@@ -6,16 +6,10 @@ from dataclasses import replace
 
 from stressor.safety.etcd.diagnose import symptoms
 from stressor.safety.etcd.diagnose.membership import describe_restart_risk
-from stressor.safety.etcd.model import (
-    Cause,
-    CauseKind,
-    DataRemedy,
-    Distro,
-    MemberState,
-    NextStepCode,
-    format_member_id,
-    format_set_aside_args,
-)
+from stressor.safety.etcd.model.diagnosis import Cause, CauseKind, MemberState, NextStepCode
+from stressor.safety.etcd.model.facts import DataRemedy, format_set_aside_args
+from stressor.safety.etcd.model.member_ids import format_member_id
+from stressor.safety.etcd.model.readings import Distro
 from stressor.safety.etcd.recover import cluster_view, replace_member
 from stressor.safety.etcd.recover.cluster_view import ClusterView
 from stressor.safety.etcd.recover.distros import VENDOR_COMMANDS

@@ -8,7 +8,7 @@ import shlex
 from collections.abc import Iterator, Sequence
 
 from stressor.base.errors import ExitCode
-from stressor.safety.etcd.model import format_set_aside_args
+from stressor.safety.etcd.model.facts import format_set_aside_args
 from stressor.safety.etcd.output import CLUSTER_COMMAND, wrap_line
 from stressor.safety.etcd.recover.model import (
     Barrier,

@@ -13,17 +13,10 @@ from dataclasses import dataclass
 
 from stressor.safety.etcd.diagnose import symptoms
 from stressor.safety.etcd.diagnose.membership import describe_restart_risk, match_members
-from stressor.safety.etcd.model import (
-    CauseKind,
-    ClientFiles,
-    DataKind,
-    ListedMember,
-    MemberFacts,
-    MemberIdentity,
-    MemberState,
-    check_space_for_copy,
-    format_member_id,
-)
+from stressor.safety.etcd.model.diagnosis import CauseKind, MemberState
+from stressor.safety.etcd.model.facts import DataKind, MemberFacts, check_space_for_copy
+from stressor.safety.etcd.model.member_ids import format_member_id
+from stressor.safety.etcd.model.readings import ClientFiles, ListedMember, MemberIdentity
 from stressor.safety.etcd.recover.cluster_view import ClusterView, MemberView, describe_safe_start_step
 from stressor.safety.etcd.recover.kill_target import (
     KillTarget,

@@ -11,13 +11,13 @@ from pathlib import Path
 from typing import Protocol
 
 from stressor.base.errors import ConfigError, ExitCode, JournalError
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 from stressor.engine.journal.reader import JournalHeader
 from stressor.safety.abort.factory import describe_origin, get_user_name
 from stressor.safety.etcd.diagnose.collector import connect_host, create_diagnoser
 from stressor.safety.etcd.diagnose.diagnosis import diagnose_cluster
 from stressor.safety.etcd.diagnose.member_data import classify_members
-from stressor.safety.etcd.model import MemberFacts
+from stressor.safety.etcd.model.facts import MemberFacts
 from stressor.safety.etcd.output import print_progress
 from stressor.safety.etcd.recover.checkpoint import (
     RecoveryJournal,

@@ -18,7 +18,8 @@ from stressor.access.ssh.dialer import try_start_thread
 from stressor.base import wire
 from stressor.base.common.concurrency import now_s
 from stressor.base.errors import ExitCode
-from stressor.base.model import Host, HostState, Transport
+from stressor.base.model.hosts import Host, Transport
+from stressor.base.model.outcomes import HostState
 from stressor.safety.etcd.recover.model import RecoveryStep, StepAction
 
 LOCAL_HOST = Host("", (), transport=Transport.LOCAL)

@@ -6,7 +6,9 @@ A step is a subcommand of recover.sh with its arguments, time limit and expected
 from collections.abc import Iterable, Mapping, Sequence
 
 from stressor.base.common.framing import format_host_port
-from stressor.safety.etcd.model import Alarm, ClientFiles, Distro, MemberFacts, ProcessInfo, WedgeEvidence
+from stressor.safety.etcd.model.diagnosis import WedgeEvidence
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import Alarm, ClientFiles, Distro, ProcessInfo
 from stressor.safety.etcd.recover.cluster_view import ClusterView, MemberView
 from stressor.safety.etcd.recover.kill_target import (
     KillTarget,

@@ -7,7 +7,8 @@ from dataclasses import dataclass, replace
 
 from stressor.access.state.protection import refuse_protected
 from stressor.base.errors import ConfigError
-from stressor.base.model import RECOVERY_KILL_REASON, Host
+from stressor.base.model.hosts import Host
+from stressor.base.model.outcomes import RECOVERY_KILL_REASON
 from stressor.safety.etcd.recover.model import RecoveryOptions
 
 ABORT_COMMAND = (sys.executable, "-m", "stressor", "abort", "--reason", RECOVERY_KILL_REASON)

@@ -8,7 +8,8 @@ from stressor.base import wire
 from stressor.base.errors import ExitCode
 from stressor.engine.journal.writer import encode_value
 from stressor.safety.etcd.diagnose.coverage import evaluate_coverage
-from stressor.safety.etcd.model import Coverage, Diagnosis, MemberFacts
+from stressor.safety.etcd.model.diagnosis import Coverage, Diagnosis
+from stressor.safety.etcd.model.facts import MemberFacts
 from stressor.safety.etcd.output import render_json, render_text, wrap_line
 from stressor.safety.etcd.recover.cluster_view import evaluate_quorum
 from stressor.safety.etcd.recover.executor import PlanResult, RecoveryResult

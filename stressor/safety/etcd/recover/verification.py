@@ -8,13 +8,10 @@ from stressor.base import wire
 from stressor.safety.etcd.diagnose import symptoms
 from stressor.safety.etcd.diagnose.coverage import evaluate_coverage
 from stressor.safety.etcd.diagnose.diagnosis import diagnose_cluster
-from stressor.safety.etcd.model import (
-    Coverage,
-    Distro,
-    MemberFacts,
-    MemberState,
-    format_member_id,
-)
+from stressor.safety.etcd.model.diagnosis import Coverage, MemberState
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.member_ids import format_member_id
+from stressor.safety.etcd.model.readings import Distro
 from stressor.safety.etcd.recover.cluster_view import (
     evaluate_quorum,
 )

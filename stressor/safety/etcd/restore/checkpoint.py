@@ -14,7 +14,7 @@ from typing import Any
 from stressor.access.state.lifeline import replace_file
 from stressor.base import wire
 from stressor.base.errors import JournalError
-from stressor.safety.etcd.model import ClientFiles, Distro
+from stressor.safety.etcd.model.readings import ClientFiles, Distro
 from stressor.safety.etcd.recover.restore_steps.model import (
     ApiHost,
     EtcdTools,

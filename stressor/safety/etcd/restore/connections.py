@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Sequence
 from stressor.access.ssh.base import CommandOutcome, CommandStream, Completed, Remote, TimedOut, Unreachable
 from stressor.access.ssh.dialer import try_start_thread
 from stressor.base.errors import RemoteError
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 from stressor.safety.etcd.probes.database import ReadBytes, create_block_reader
 from stressor.safety.etcd.recover.restore_steps.model import FileLocation, HostGroup
 from stressor.safety.etcd.recover.step_runner import LOCAL_HOST

@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from stressor.safety.etcd.diagnose import symptoms
 from stressor.safety.etcd.diagnose.member_data import decide_data_remedy
-from stressor.safety.etcd.model import DataRemedy, MemberFacts
+from stressor.safety.etcd.model.facts import DataRemedy, MemberFacts
 from stressor.safety.etcd.recover.cluster_view import has_quorum
 from stressor.safety.etcd.recover.model import RecoveryOptions
 from stressor.safety.etcd.recover.restore_steps.model import RestoreAction

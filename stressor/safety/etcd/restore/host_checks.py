@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from pathlib import PurePosixPath
 
 from stressor.safety.etcd.diagnose.log import MIN_FREE_BYTES
-from stressor.safety.etcd.model import FREE_SPACE_FACTOR, Distro
+from stressor.safety.etcd.model.readings import FREE_SPACE_FACTOR, Distro
 from stressor.safety.etcd.recover.restore_steps.control_plane import API_SERVER, CONTROLLERS
 from stressor.safety.etcd.recover.restore_steps.etcdutl import IMAGE_TOOLS_DIR
 from stressor.safety.etcd.recover.restore_steps.model import ApiHost, EtcdTools, RestoreMember

@@ -9,7 +9,8 @@ from stressor.base.common.framing import (
 )
 from stressor.base.common.host_scripts import load_scripts
 from stressor.base.common.server_config import PRINT_SERVER_SETTINGS
-from stressor.safety.etcd.model import Distro, MemberFacts
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import Distro
 from stressor.safety.etcd.probes.host import parse_df_row
 from stressor.safety.etcd.recover.restore_steps.etcdutl import CLAIM_PATH
 from stressor.safety.etcd.recover.restore_steps.model import Argv

@@ -6,7 +6,7 @@ from contextlib import closing
 
 from stressor.base.errors import ExitCode
 from stressor.safety.etcd.diagnose.diagnosis import diagnose_cluster
-from stressor.safety.etcd.model import ClusterState
+from stressor.safety.etcd.model.diagnosis import ClusterState
 from stressor.safety.etcd.output import print_progress
 from stressor.safety.etcd.recover.cluster_view import has_quorum
 from stressor.safety.etcd.recover.restore_steps.control_plane import build_kubernetes_check_steps

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field, replace
 
 from stressor.base import wire
 from stressor.base.errors import Refused
-from stressor.safety.etcd.model import DatabaseSummary
+from stressor.safety.etcd.model.facts import DatabaseSummary
 from stressor.safety.etcd.recover.restore_steps.model import Argv, FileLocation, RestoreAction, RestoreInputs
 
 STEP_LIMIT_S = 300.0

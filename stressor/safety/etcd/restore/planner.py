@@ -5,7 +5,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from stressor.base.common.text import format_name_list
-from stressor.safety.etcd.model import Alarm, DataKind, MemberFacts, MemberState
+from stressor.safety.etcd.model.diagnosis import MemberState
+from stressor.safety.etcd.model.facts import DataKind, MemberFacts
+from stressor.safety.etcd.model.readings import Alarm
 from stressor.safety.etcd.recover.cluster_view import ClusterView, MemberView
 from stressor.safety.etcd.recover.model import RecoveryOptions
 from stressor.safety.etcd.recover.restore_steps.model import (

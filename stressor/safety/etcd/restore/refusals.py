@@ -8,7 +8,9 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from stressor.safety.etcd.diagnose import symptoms
-from stressor.safety.etcd.model import Alarm, DataDecision, DataRemedy, Diagnosis, MemberFacts, format_set_aside_args
+from stressor.safety.etcd.model.diagnosis import Diagnosis
+from stressor.safety.etcd.model.facts import DataDecision, DataRemedy, MemberFacts, format_set_aside_args
+from stressor.safety.etcd.model.readings import Alarm
 from stressor.safety.etcd.recover.cluster_view import ClusterView, has_quorum
 from stressor.safety.etcd.recover.distros import VENDOR_COMMANDS
 from stressor.safety.etcd.recover.model import RecoveryLevel, RecoveryOptions, RecoveryPlan, RecoveryRefusal

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from stressor.base import wire
 from stressor.base.common.text import format_name_list
 from stressor.base.errors import ExitCode
-from stressor.safety.etcd.model import Coverage
+from stressor.safety.etcd.model.diagnosis import Coverage
 from stressor.safety.etcd.output import render_json, render_text, wrap_line
 from stressor.safety.etcd.recover.render import render_manual_steps
 from stressor.safety.etcd.recover.restore_steps import services

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from stressor.base.common.meminfo import read_available_memory_bytes
-from stressor.safety.etcd.model import FREE_SPACE_FACTOR
+from stressor.safety.etcd.model.readings import FREE_SPACE_FACTOR
 from stressor.safety.etcd.restore.model import RestoreRefused
 
 MEMORY_DIR = Path("/dev/shm")

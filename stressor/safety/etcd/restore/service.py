@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from stressor.base.errors import ExitCode, JournalError
-from stressor.safety.etcd.model import MemberFacts
+from stressor.safety.etcd.model.facts import MemberFacts
 from stressor.safety.etcd.output import print_progress
 from stressor.safety.etcd.recover.checkpoint import acquire_recovery_lock
 from stressor.safety.etcd.recover.restore_steps.etcdutl import build_release_step

@@ -20,7 +20,7 @@ from stressor.safety.etcd.maintenance.snapshot import (
     require_snapshot_size,
     verify_snapshot,
 )
-from stressor.safety.etcd.model import DatabaseSummary
+from stressor.safety.etcd.model.facts import DatabaseSummary
 from stressor.safety.etcd.probes.api import CHECKSUM_BYTES
 from stressor.safety.etcd.probes.database import DatabaseError, read_database, read_local_database
 from stressor.safety.etcd.recover.restore_steps.model import FileLocation

@@ -6,11 +6,11 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from stressor.access.ssh.base import Completed, Remote, Unreachable, UnreachableReason
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 from stressor.safety.etcd.diagnose.collector import LOGIN_S, connect_host, create_diagnoser
 from stressor.safety.etcd.diagnose.diagnosis import diagnose_cluster
 from stressor.safety.etcd.maintenance.snapshot import get_snapshot_dir
-from stressor.safety.etcd.model import MemberFacts
+from stressor.safety.etcd.model.facts import MemberFacts
 from stressor.safety.etcd.recover.model import RecoveryLevel, RecoveryOptions
 from stressor.safety.etcd.recover.restore_steps.planner import is_lost
 from stressor.safety.etcd.recover.service import RecoveryRequest

@@ -7,9 +7,10 @@ from dataclasses import dataclass, field
 from itertools import zip_longest
 from typing import Any
 
-from stressor.base.model import HostState
+from stressor.base.model.outcomes import HostState
 from stressor.safety.etcd.diagnose import symptoms
-from stressor.safety.etcd.model import CauseKind, ClusterState, Diagnosis, MemberFacts
+from stressor.safety.etcd.model.diagnosis import CauseKind, ClusterState, Diagnosis
+from stressor.safety.etcd.model.facts import MemberFacts
 from stressor.safety.etcd.recover.restore_steps.control_plane import CONTROLLERS
 from stressor.safety.etcd.restore.model import RestorePlan
 from stressor.safety.etcd.versions import describe_version, is_older

@@ -10,7 +10,9 @@ from functools import partial
 from stressor.access.ssh.base import CommandOutcome
 from stressor.access.ssh.dialer import NO_THREAD, try_start_thread
 from stressor.base.errors import ExitCode
-from stressor.base.model import PROVEN, Host, TripLimit
+from stressor.base.model.hosts import Host
+from stressor.base.model.outcomes import PROVEN
+from stressor.base.model.signals import TripLimit
 from stressor.engine.controller import events
 from stressor.engine.controller.schedule import START_MARGIN_S
 from stressor.measure.workloads.control_plane.etcdctl_driver import ENTRY_SCRIPT

@@ -20,7 +20,8 @@ from stressor.base.common.fs import open_private
 from stressor.base.common.process import print_stderr
 from stressor.base.common.text import format_row
 from stressor.base.errors import ConfigError, Refused
-from stressor.base.model import TRIP_LIMITS, Host, Role
+from stressor.base.model.hosts import Host, Role
+from stressor.base.model.signals import TRIP_LIMITS
 from stressor.engine.controller.etcd_coverage import list_coverage_gaps
 from stressor.engine.controller.schedule import list_guarded_hosts, resolve_trip_limits
 from stressor.load.preflight.checks import guard

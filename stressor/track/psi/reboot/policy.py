@@ -12,9 +12,9 @@ from types import MappingProxyType
 
 from stressor.access.kube.nodes import is_same_node, match_nodes
 from stressor.base.common.framing import build_script_argv, join_scripts, parse_facts
-from stressor.base.model import Host, Role
+from stressor.base.model.hosts import Host, Role
 from stressor.engine.controller.quorum import list_etcd_hosts
-from stressor.safety.etcd.model import ClusterState, Diagnosis
+from stressor.safety.etcd.model.diagnosis import ClusterState, Diagnosis
 from stressor.track.psi import status
 from stressor.track.psi.status import is_psi_enabled
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from stressor.base.errors import KubeError, Refused
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 from stressor.track.psi.reboot.policy import (
     BootLoader,
     BootState,

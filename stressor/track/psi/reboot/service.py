@@ -23,7 +23,8 @@ from stressor.base.common.clock import BootClock
 from stressor.base.common.process import handle_signals, print_stderr
 from stressor.base.common.text import wrap_hanging
 from stressor.base.errors import ConfigError, ExitCode, KubeError, RefusalError, Refused, StressorError
-from stressor.base.model import Host, Inventory, Role, StopReason
+from stressor.base.model.hosts import Host, Inventory, Role
+from stressor.base.model.outcomes import StopReason
 from stressor.engine.controller.events import Event, StopRequested
 from stressor.engine.journal.reader import JournalHeader
 from stressor.engine.journal.writer import JournalWriter

@@ -14,14 +14,16 @@ from stressor.access.ssh.base import CommandOutcome, Completed, Remote, TimedOut
 from stressor.access.ssh.command import get_last_line
 from stressor.base.common.clock import Clock
 from stressor.base.errors import ExitCode, KubeError, StressorError
-from stressor.base.model import Host, StopReason
+from stressor.base.model.hosts import Host
+from stressor.base.model.outcomes import StopReason
 from stressor.engine.controller.events import Event, EventQueue, StopRequested
 from stressor.engine.controller.quorum import list_etcd_hosts
 from stressor.engine.journal.records import RecordKind
 from stressor.engine.journal.writer import JournalWriter
 from stressor.safety.cluster.lock import API_DEADLINE_S, ClusterLock
 from stressor.safety.cluster.routes import connect_first_route
-from stressor.safety.etcd.model import Diagnosis, MemberFacts
+from stressor.safety.etcd.model.diagnosis import Diagnosis
+from stressor.safety.etcd.model.facts import MemberFacts
 from stressor.safety.etcd.recover.ansible import AnsibleTransport, parse_playbook_outcomes
 from stressor.safety.guard.script import STATE_DIR
 from stressor.track.psi.reboot import policy

@@ -4,7 +4,7 @@ import pytest
 
 from stressor.access.kube.model import RunNamespace
 from stressor.base.common.checks import CheckFinding, CheckLevel
-from stressor.base.model import Host, Taint
+from stressor.base.model.hosts import Host, Taint
 from stressor.load.preflight.checks import admission, routes, storage
 from stressor.load.preflight.checks.storage import ControlPlaneNode
 from stressor.safety.cluster import checks

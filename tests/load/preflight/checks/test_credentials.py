@@ -10,7 +10,7 @@ import yaml
 
 from stressor.access.state.lifeline import Lifeline
 from stressor.base.common.checks import CheckLevel
-from stressor.base.model import Inventory
+from stressor.base.model.hosts import Inventory
 from stressor.load.preflight.checks import credentials
 from stressor.load.preflight.service import PreflightRequest, run_preflight
 from stressor.safety.cluster.api_checks import CREDENTIAL_REMEDY

@@ -4,7 +4,7 @@ import pytest
 
 from stressor.base.common.checks import CheckLevel
 from stressor.base.errors import RemoteError
-from stressor.base.model import Sample
+from stressor.base.model.signals import Sample
 from stressor.load.preflight.checks import etcd
 from stressor.load.preflight.etcd_baseline import BaselineSampler
 from stressor.measure.workloads.base.spec import FSYNC_P99_LIMIT_S

@@ -9,7 +9,7 @@ import pytest
 from stressor.access.state.lifeline import Lifeline
 from stressor.base.common.checks import CheckLevel, ScriptOutput, evaluate_check
 from stressor.base.errors import Refused
-from stressor.base.model import Host, Inventory, Role, Route, Transport
+from stressor.base.model.hosts import Host, Inventory, Role, Route, Transport
 from stressor.load.preflight.checks import etcd_flags
 from stressor.load.preflight.service import ACCEPTABLE_CHECKS, CHECKED_BY_RUN, PreflightRequest, require_preflight
 

@@ -9,7 +9,7 @@ from stressor.access.state.lifeline import Lifeline
 from stressor.base.common.checks import CheckLevel, ScriptOutput, evaluate_check, parse_facts
 from stressor.base.common.metrics_url import DEFAULT_URL, parse_port
 from stressor.base.errors import Refused, RemoteError
-from stressor.base.model import Host, Inventory, Role, Route, Transport
+from stressor.base.model.hosts import Host, Inventory, Role, Route, Transport
 from stressor.engine.controller.etcd_coverage import EtcdProcess, list_coverage_gaps
 from stressor.engine.signals.sampler import build_etcd_scraper
 from stressor.load.preflight.checks import etcd_metrics

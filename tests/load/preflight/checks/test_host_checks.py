@@ -7,9 +7,9 @@ from pathlib import PurePosixPath
 import pytest
 
 from stressor.base.common.checks import CheckFinding, CheckLevel
-from stressor.base.model import Host, Role
+from stressor.base.model.hosts import Host, Role
 from stressor.load.preflight.checks import clock_skew, etcd, etcd_snapshot, free_disk
-from stressor.safety.etcd.model import DbUsage
+from stressor.safety.etcd.model.readings import DbUsage
 from stressor.safety.etcd.recover.model import SCRIPT_PATH
 from tests.support.host_readings import (
     evaluate_output,

@@ -16,7 +16,7 @@ from stressor.access.ssh.key_lifetime import (
     parse_private_key_type,
 )
 from stressor.base.common.checks import CheckLevel
-from stressor.base.model import Host, Route
+from stressor.base.model.hosts import Host, Route
 from stressor.load.preflight.checks import routes
 from stressor.load.preflight.login_collector import LoginCollector
 from tests.support.sshd import make_key

@@ -6,7 +6,7 @@ import subprocess
 import pytest
 
 from stressor.base.common.checks import CheckFinding, CheckLevel, ScriptOutput, evaluate_check, parse_facts
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 from stressor.load.preflight.checks.capacity import MEMORY_CHECK, MemoryCheck
 from tests.support.host_readings import MAX_MESSAGE_CHARS, frame_facts
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from stressor.base.common.checks import CheckLevel, HostReading, ScriptFacts
-from stressor.base.model import Host, Role, Route
+from stressor.base.model.hosts import Host, Role, Route
 from stressor.load.preflight.checks import routes
 from stressor.load.preflight.checks.routes import (
     LocalMachine,

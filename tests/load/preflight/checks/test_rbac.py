@@ -16,7 +16,7 @@ from stressor.access.kube.model import AccessQuery, AccessResult, Kube
 from stressor.access.kube.pod_admission import build_pod_manifest
 from stressor.access.kube.transport import KubeRequest
 from stressor.base.common.checks import CheckLevel
-from stressor.base.model import ApiVerb, Step
+from stressor.base.model.plans import ApiVerb, Step
 from stressor.load.preflight.checks import rbac
 from stressor.load.preflight.checks.rbac import check_permissions, list_run_permissions
 from stressor.measure.workloads.api import client as api_client

@@ -5,7 +5,7 @@ import subprocess
 import pytest
 
 from stressor.base.common.checks import CheckLevel, ScriptOutput, evaluate_check
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 from stressor.load.preflight.checks.scratch import ScratchCheck
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from stressor.base.common.checks import build_script_argv, join_scripts, parse_facts
-from stressor.base.model import Host, Role, Route
+from stressor.base.model.hosts import Host, Role, Route
 from stressor.load.preflight.checks import etcd_snapshot, ssh
 from stressor.load.preflight.checks.registry import HOST_CHECKS
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from stressor.base.common.checks import CheckFinding, CheckLevel, ScriptOutput, evaluate_check
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 from stressor.lab.simulation.scenarios import NODES, make_plan
 from stressor.load.preflight.checks.selinux import SelinuxCheck, build_checks
 from tests.load.run.test_launcher import STEP

@@ -6,7 +6,7 @@ import pytest
 
 from stressor.access.ssh.base import UnreachableReason
 from stressor.base.common.checks import CheckFinding, CheckLevel
-from stressor.base.model import Host, Role, Route
+from stressor.base.model.hosts import Host, Role, Route
 from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.load.preflight.checks import routes, ssh
 from stressor.load.preflight.checks.routes import RouteValidity, check_route_validity, check_shared_dependencies

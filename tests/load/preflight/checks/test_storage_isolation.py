@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from stressor.base.common.checks import CheckLevel
-from stressor.base.model import Inventory
+from stressor.base.model.hosts import Inventory
 from stressor.load.preflight.checks import storage
 from stressor.safety.storage.isolation import Isolation, IsolationFinding
 

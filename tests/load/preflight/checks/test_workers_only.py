@@ -8,7 +8,7 @@ from stressor.access.state.lifeline import Lifeline
 from stressor.base.common.checks import CheckLevel
 from stressor.base.common.workers_only import ETCD_NOT_WATCHED
 from stressor.base.errors import KubeError, Refused
-from stressor.base.model import Phase, Suite
+from stressor.base.model.plans import Phase, Suite
 from stressor.engine.controller.etcd_coverage import EtcdProcess
 from stressor.load.preflight.checks import etcd, etcd_metrics, etcd_snapshot, workers_only
 from stressor.load.preflight.cluster_collector import ClusterChecker

@@ -9,7 +9,7 @@ import pytest
 from stressor.base.common.request_results import RequestType
 from stressor.base.common.results import Finding, PhaseResult
 from stressor.base.errors import ConfigError
-from stressor.base.model import Objective
+from stressor.base.model.plans import Objective
 from stressor.engine.journal.reader import parse_journal
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.cluster_facts import ClusterFinding, ClusterTopic, FindingState

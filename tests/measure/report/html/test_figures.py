@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.common.results import Measurement, PhaseResult
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.report.formats.html.figures import build_phase_charts
 from stressor.measure.report.formats.html.plots import BarChart, LineChart, build_axis, build_time_axis
 from tests.support import capacity_results as results

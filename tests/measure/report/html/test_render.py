@@ -7,7 +7,8 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.common.results import Measurement, PhaseResult
-from stressor.base.model import Sample, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.signals import Sample
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.dependencies import ResumedRun

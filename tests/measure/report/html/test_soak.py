@@ -16,7 +16,8 @@ from stressor.base.common.request_results import (
 )
 from stressor.base.common.results import CurveGap, CurvePoint, PhaseResult
 from stressor.base.common.soak_results import EventKind, SoakSegment, SoakSummary, TimelineEvent
-from stressor.base.model import Objective, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import Objective
 from stressor.base.objective.windows import split_hold
 from stressor.engine.controller.dependencies import ResumedRun
 from stressor.engine.controller.events import ProbeMeasured

@@ -6,7 +6,7 @@ from functools import cache
 import pytest
 from syrupy.assertion import SnapshotAssertion
 
-from stressor.base.model import HostProof, HostState, StopReason
+from stressor.base.model.outcomes import HostProof, HostState, StopReason
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.journal.records import JournalRecord

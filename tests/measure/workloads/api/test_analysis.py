@@ -6,7 +6,8 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.common.results import PhaseResult
-from stressor.base.model import LoadResult, Ramp, RampLevel, Verdict
+from stressor.base.model.outcomes import LoadResult, Verdict
+from stressor.base.model.plans import Ramp, RampLevel
 from stressor.engine.journal.writer import encode_value
 from stressor.measure.workloads.api.analysis import evaluate_api_phase
 from stressor.measure.workloads.api.parse import PriorityLevelStats, RequestLatencies, ServedRequests

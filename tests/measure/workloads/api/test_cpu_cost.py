@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.base import wire
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.report.results.headline_requests import describe_objectives
 from stressor.measure.workloads.base.analysis import StepFact
 from stressor.measure.workloads.base.process_costs import COUNTERS_TOPIC, CounterReading, ReadingPoint

@@ -12,7 +12,9 @@ from stressor.access.kube.model import CredentialError
 from stressor.access.kube.transport import KubeRequest
 from stressor.access.ssh.dialer import NO_THREAD
 from stressor.base.errors import KubeError
-from stressor.base.model import LoadResult, MetadataEntry, Ramp, SearchRules, Verdict
+from stressor.base.model.hosts import MetadataEntry
+from stressor.base.model.outcomes import LoadResult, Verdict
+from stressor.base.model.plans import Ramp, SearchRules
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.lab.simulation.scenarios import make_plan, make_step

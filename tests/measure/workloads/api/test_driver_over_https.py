@@ -10,7 +10,8 @@ from pathlib import Path
 from typing import Any
 
 from stressor.base.common.clock import BootClock
-from stressor.base.model import Host, Inventory, Route, Verdict
+from stressor.base.model.hosts import Host, Inventory, Route
+from stressor.base.model.outcomes import Verdict
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.lab.simulation.scenarios import make_plan, make_step

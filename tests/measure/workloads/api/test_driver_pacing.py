@@ -6,7 +6,8 @@ from dataclasses import dataclass, field, replace
 
 from stressor.access.kube.transport import KubeRequest
 from stressor.base.errors import ExitCode
-from stressor.base.model import HostProof, HostState, Sample
+from stressor.base.model.outcomes import HostProof, HostState
+from stressor.base.model.signals import Sample
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.state import RunState

@@ -3,7 +3,7 @@
 import pytest
 
 from stressor.access.kube.job import RUN_LABEL, STEP_LABEL
-from stressor.base.model import ParamValue
+from stressor.base.model.plans import ParamValue
 from stressor.lab.simulation.scenarios import make_step
 from stressor.measure.workloads.api import spec as api_spec
 from tests.support.param_errors import list_messages

@@ -4,7 +4,7 @@ import threading
 
 import pytest
 
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.api_distributed import spec
 from tests.e2e.harness import find_vegeta
 from tests.support.api_generator import RecordingServer, run_generator, serve_requests

@@ -7,22 +7,19 @@ import pytest
 
 from stressor.access.kube.api_reader_role import list_writer_role_permissions
 from stressor.base.common.search_results import IDLE_LEVEL, SearchLimit, SearchTrial, TrialOutcome, TrialPurpose
-from stressor.base.model import (
+from stressor.base.model.hosts import Role
+from stressor.base.model.outcomes import LoadResult, Termination, Verdict
+from stressor.base.model.plans import (
     DEFAULT_OBJECTIVE,
     ApiVerb,
-    Comparison,
-    LoadResult,
     Objective,
     Phase,
     RampRange,
     RampStop,
     RampStopReason,
-    Role,
-    Sample,
     Suite,
-    Termination,
-    Verdict,
 )
+from stressor.base.model.signals import Comparison, Sample
 from stressor.engine.controller import schedule
 from stressor.engine.controller.capacity.rule import NextTrial, choose_next_trial
 from stressor.engine.controller.capacity.trial_limits import compute_trial_s

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.base.model import Role, Route
+from stressor.base.model.hosts import Role, Route
 from stressor.load.plan.overview import render_risks
 from stressor.measure.workloads.api_distributed import planning, spec
 from tests.measure.workloads.api_distributed.test_workload import plan_phase

@@ -6,7 +6,8 @@ from dataclasses import replace
 import pytest
 
 from stressor.access.kube.api_reader_role import build_reader_role
-from stressor.base.model import Phase, Suite, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import Phase, Suite
 from stressor.load.plan.service import make_plan
 from stressor.load.preflight.checks.image_tools import check_tool_versions
 from stressor.load.run.job_watcher import merge_pod_results

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from stressor.access.ssh.connect import connect
-from stressor.base.model import Host, Transport
+from stressor.base.model.hosts import Host, Transport
 from stressor.measure.workloads.base.driver import identify_api_servers
 from tests.support.fake_ssh import FakeFault, FakeHost, FakeRemote
 

@@ -5,7 +5,8 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.common.results import Finding
-from stressor.base.model import ProbeVerb, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.signals import ProbeVerb
 from stressor.measure.workloads.base.analysis import PhaseEvidence, TimeWindow
 from stressor.measure.workloads.registry import evaluate_phase, get_workload
 from tests.measure.workloads.cpu.test_analysis import build_latency_series, build_ramp

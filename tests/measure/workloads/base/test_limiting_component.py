@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.common.search_results import TrialOutcome, TrialPurpose
-from stressor.base.model import RampStop, RampStopReason
+from stressor.base.model.plans import RampStop, RampStopReason
 from stressor.measure.workloads.base.analysis import SignalSeries, StepFact
 from stressor.measure.workloads.base.limiting_component import find_limiting_component
 from stressor.measure.workloads.base.slowest_webhook import SLOWEST_WEBHOOK_TOPIC

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base.analysis import PhaseEvidence, SignalSeries, StepFact
 from stressor.measure.workloads.base.readiness import (
     STARTS_AFTER_TOPIC,

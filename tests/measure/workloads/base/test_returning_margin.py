@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.common.search_results import TrialOutcome, TrialPurpose
-from stressor.base.model import RampStop, RampStopReason
+from stressor.base.model.plans import RampStop, RampStopReason
 from stressor.measure.workloads.registry import evaluate_phase
 from tests.support.search_evidence import CONFIRM_STEP, LIMIT_STEP, RISE_STEP, build_search, change_trial
 

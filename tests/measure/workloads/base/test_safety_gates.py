@@ -1,6 +1,6 @@
 """The gates that every step has."""
 
-from stressor.base.model import GateAction
+from stressor.base.model.signals import GateAction
 from stressor.engine.controller.election_timeout import compute_slow_fsync_s
 from stressor.engine.signals.registry import SIGNALS
 from stressor.measure.workloads.base.spec import build_safety_gates

@@ -5,7 +5,9 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.common.search_results import SearchLimit, TrialOutcome, TrialPurpose
-from stressor.base.model import ProbeVerb, ProbeWindow, RampStop, RampStopReason, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import RampStop, RampStopReason
+from stressor.base.model.signals import ProbeVerb, ProbeWindow
 from stressor.measure.workloads.registry import evaluate_phase
 from tests.support.search_evidence import (
     BRACKETED,

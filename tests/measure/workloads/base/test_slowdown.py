@@ -7,7 +7,9 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.common.results import Finding, PhaseResult
-from stressor.base.model import Objective, ProbeVerb, ProbeWindow, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import Objective
+from stressor.base.model.signals import ProbeVerb, ProbeWindow
 from stressor.base.stats.latency import count_by_bucket
 from stressor.engine.journal.writer import encode_value
 from stressor.measure.report.builder import build_report

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.cpu import spec as cpu_spec
 from stressor.measure.workloads.disk import fio
 from stressor.measure.workloads.memory import spec as memory_spec

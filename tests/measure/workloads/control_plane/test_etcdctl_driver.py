@@ -12,7 +12,9 @@ from pathlib import Path
 import pytest
 
 from stressor.access.ssh.base import CommandOutcome, Completed, Remote, Unreachable, UnreachableReason
-from stressor.base.model import Host, Inventory, LoadResult, Role, Route, Step, Verdict
+from stressor.base.model.hosts import Host, Inventory, Role, Route
+from stressor.base.model.outcomes import LoadResult, Verdict
+from stressor.base.model.plans import Step
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.schedule import START_MARGIN_S

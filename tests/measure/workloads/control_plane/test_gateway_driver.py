@@ -14,7 +14,8 @@ import pytest
 from stressor.access.net.tunnel import HostEndpoint
 from stressor.access.ssh.base import Remote, TimedOut, Unreachable, UnreachableReason
 from stressor.base.errors import RemoteError
-from stressor.base.model import Host, LoadResult, Route, Verdict
+from stressor.base.model.hosts import Host, Route
+from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.lab.simulation.scenarios import make_plan, make_step

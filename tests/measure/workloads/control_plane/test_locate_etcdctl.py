@@ -7,14 +7,15 @@ from pathlib import Path
 import pytest
 
 from stressor.access.ssh.base import Completed
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 from stressor.measure.workloads.control_plane.etcdctl_driver import (
     EtcdAccessProblem,
     Etcdctl,
     delete_keys,
     locate_etcdctl,
 )
-from stressor.safety.etcd.model import ClientFiles, MemberFacts, ProcessInfo
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import ClientFiles, ProcessInfo
 from tests.measure.workloads.control_plane.test_parse import build_status_output
 from tests.support.etcd_members import make_member
 from tests.support.fake_member_host import EXEC_AFTER_OPTIONS, make_local_runner, write_fake_program

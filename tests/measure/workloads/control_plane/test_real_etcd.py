@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from stressor.access.ssh.connect import connect
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.lab.paths import resolve_lab_paths

@@ -2,7 +2,8 @@
 
 import pytest
 
-from stressor.base.model import LoadResult, ParamValue, Verdict
+from stressor.base.model.outcomes import LoadResult, Verdict
+from stressor.base.model.plans import ParamValue
 from stressor.measure.workloads.control_plane import spec as control_plane_spec
 from tests.support.param_errors import list_messages
 from tests.support.paths import FIXTURE_DIR

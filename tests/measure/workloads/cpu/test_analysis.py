@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence
 from stressor.measure.workloads.cpu.analysis import measure_busy_cores
 from stressor.measure.workloads.registry import evaluate_phase

@@ -7,7 +7,9 @@ from dataclasses import asdict, replace
 import pytest
 
 from stressor.base.common.results import PhaseResult
-from stressor.base.model import ProbeVerb, Ramp, RampLevel, RampStop, RampStopReason, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import Ramp, RampLevel, RampStop, RampStopReason
+from stressor.base.model.signals import ProbeVerb
 from stressor.base.stats.knee import interpolate_crossing
 from stressor.base.stats.latency import count_by_bucket
 from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence

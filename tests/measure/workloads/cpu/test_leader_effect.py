@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.common.results import Measurement, PhaseResult
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.engine.controller.arms import order_arms
 from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence
 from stressor.measure.workloads.registry import evaluate_phase

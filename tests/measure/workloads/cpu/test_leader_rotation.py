@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.common.results import PhaseResult
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.engine.controller import schedule
 from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence, TimeWindow
 from stressor.measure.workloads.cpu.analysis import evaluate_placement

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.access.kube.capacity import FreeResources
-from stressor.base.model import RampStop, RampStopReason
+from stressor.base.model.plans import RampStop, RampStopReason
 from stressor.measure.workloads.base.scaling import UsableResources
 from stressor.measure.workloads.cpu import search, spec
 from stressor.measure.workloads.registry import evaluate_phase, get_workload

@@ -2,7 +2,8 @@
 
 import pytest
 
-from stressor.base.model import ParamValue, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import ParamValue
 from stressor.measure.workloads.cpu import spec as cpu_spec
 from tests.support.param_errors import list_messages
 from tests.support.paths import FIXTURE_DIR

@@ -5,7 +5,8 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.common.results import BurstStage, BurstStartup
-from stressor.base.model import Ramp, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import Ramp
 from stressor.measure.report.results.capacity import build_capacity_line, find_first_bottleneck
 from stressor.measure.workloads.base.analysis import StepFact
 from stressor.measure.workloads.density.timeline import PodTiming

@@ -2,7 +2,8 @@
 
 import pytest
 
-from stressor.base.model import ParamValue, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import ParamValue
 from stressor.measure.workloads.density import spec as density_spec
 from stressor.measure.workloads.density.workload import WORKLOAD
 from tests.support.param_errors import list_messages

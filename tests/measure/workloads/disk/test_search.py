@@ -6,16 +6,9 @@ import pytest
 
 from stressor.base.common.search_results import SearchTrial, TrialOutcome
 from stressor.base.errors import ConfigError
-from stressor.base.model import (
-    DEFAULT_OBJECTIVE,
-    Comparison,
-    GateAction,
-    LoadResult,
-    RampStop,
-    RampStopReason,
-    Sample,
-    Verdict,
-)
+from stressor.base.model.outcomes import LoadResult, Verdict
+from stressor.base.model.plans import DEFAULT_OBJECTIVE, RampStop, RampStopReason
+from stressor.base.model.signals import Comparison, GateAction, Sample
 from stressor.engine.controller.capacity.rule import NextTrial, choose_next_trial
 from stressor.engine.controller.gate_margin import build_margin_monitors, check_margins
 from stressor.measure.report.results.search.headline import build_resource_line

@@ -2,7 +2,8 @@
 
 import pytest
 
-from stressor.base.model import ParamValue, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import ParamValue
 from stressor.measure.workloads.disk import fio
 from stressor.measure.workloads.disk import spec as disk_spec
 from stressor.measure.workloads.registry import get_workload

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence
 from stressor.measure.workloads.isolation.analysis import PulseArm
 from stressor.measure.workloads.registry import evaluate_phase

@@ -2,7 +2,7 @@
 
 import pytest
 
-from stressor.base.model import ParamValue
+from stressor.base.model.plans import ParamValue
 from stressor.measure.workloads.isolation import spec as isolation_spec
 from stressor.measure.workloads.isolation.analysis import PulseArm
 from tests.support.param_errors import list_messages

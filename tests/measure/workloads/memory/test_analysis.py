@@ -6,7 +6,8 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.common.results import PhaseResult
-from stressor.base.model import LoadResult, Ramp, RampLevel, RampStop, RampStopReason, Termination, Verdict
+from stressor.base.model.outcomes import LoadResult, Termination, Verdict
+from stressor.base.model.plans import Ramp, RampLevel, RampStop, RampStopReason
 from stressor.measure.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence, StepFact, TimeWindow
 from stressor.measure.workloads.registry import evaluate_phase
 from tests.support.phase_evidence import BASELINE_S, GAP_S, HOLD_S, build_phase, build_series, build_step

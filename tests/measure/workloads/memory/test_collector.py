@@ -10,7 +10,9 @@ from dataclasses import dataclass, field, replace
 import pytest
 
 from stressor.access.ssh.base import Completed, Remote
-from stressor.base.model import Host, Ramp, RampLevel, SearchRules, Verdict
+from stressor.base.model.hosts import Host
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import Ramp, RampLevel, SearchRules
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.state import RunState, Stage
 from stressor.engine.journal.writer import encode_value

@@ -4,7 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.base.model import RampStop, RampStopReason, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import RampStop, RampStopReason
 from stressor.engine.controller.capacity.rule import list_rises
 from stressor.measure.workloads.base.analysis import StepFact
 from stressor.measure.workloads.memory import spec

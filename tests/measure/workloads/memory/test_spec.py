@@ -12,7 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor.base.model import ParamValue, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import ParamValue
 from stressor.measure.workloads.memory import spec as memory_spec
 from stressor.measure.workloads.registry import evaluate_phase
 from tests.support.param_errors import list_messages

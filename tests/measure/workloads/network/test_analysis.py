@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.common.results import Measurement, PhaseResult
-from stressor.base.model import LoadResult, Verdict
+from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.engine.journal.writer import encode_value
 from stressor.measure.workloads.base.analysis import StepEvidence, StepFact
 from stressor.measure.workloads.network.analysis import read_node_facts

@@ -5,7 +5,8 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.common.request_results import ServerRequests
-from stressor.base.model import Objective, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import Objective
 from stressor.measure.workloads.base import written_objective
 from stressor.measure.workloads.registry import evaluate_phase
 from tests.measure.workloads.network.test_analysis import ABBA, LAB, build_steps

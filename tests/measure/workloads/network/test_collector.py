@@ -12,7 +12,8 @@ import pytest
 from stressor.access.kube import model as kube_model
 from stressor.access.kube.job import RUN_LABEL, build_job_name
 from stressor.access.ssh.base import CommandOutcome, Completed
-from stressor.base.model import Host, Route, Step
+from stressor.base.model.hosts import Host, Route
+from stressor.base.model.plans import Step
 from stressor.engine.controller import events as ev
 from stressor.engine.journal.writer import encode_value
 from stressor.lab.simulation.scenarios import NODES, make_plan, make_step

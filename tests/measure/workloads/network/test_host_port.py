@@ -7,7 +7,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from stressor.base.model import DEFAULT_OBJECTIVE, LoadResult, Verdict
+from stressor.base.model.outcomes import LoadResult, Verdict
+from stressor.base.model.plans import DEFAULT_OBJECTIVE
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.state import Stage
 from stressor.engine.journal.reader import parse_journal

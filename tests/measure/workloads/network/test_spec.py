@@ -3,7 +3,8 @@
 import pytest
 
 from stressor.access.kube.job import PEER
-from stressor.base.model import ParamValue, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import ParamValue
 from stressor.measure.workloads.network import spec as network_spec
 from tests.support.param_errors import list_messages
 from tests.support.paths import FIXTURE_DIR

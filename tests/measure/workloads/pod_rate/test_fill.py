@@ -6,7 +6,8 @@ import pytest
 
 from stressor.access.kube.parse import parse_pod
 from stressor.base import wire
-from stressor.base.model import Objective, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import Objective
 from stressor.engine.controller import effects as fx
 from stressor.measure.workloads.base.process_costs import (
     COUNTERS_TOPIC,

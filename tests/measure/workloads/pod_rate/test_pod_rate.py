@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 
 from stressor.base.errors import ExitCode
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.engine.controller import events as ev
 from stressor.load.preflight.checks.rbac import list_run_permissions
 from stressor.measure.workloads.pod_rate import spec

@@ -7,7 +7,8 @@ from itertools import pairwise
 import pytest
 
 from stressor.base.common.search_results import SearchLimit, TrialOutcome
-from stressor.base.model import RampRange, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import RampRange
 from stressor.engine.controller.schedule import validate_plan
 from stressor.measure.report.results.search.headline import build_resource_line, describe_limit
 from stressor.measure.report.results.search.progress import SearchTracker

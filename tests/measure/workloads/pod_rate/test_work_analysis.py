@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base.process_costs import ReadingPoint
 from stressor.measure.workloads.base.process_counters import Program
 from stressor.measure.workloads.base.work_counts import ALLOCATED_BYTES, SENT_REQUESTS, WORK_TOPIC, Window, WorkReading

@@ -9,7 +9,8 @@ from click.testing import CliRunner
 
 from stressor.base.common.search_results import SearchLimit, TrialOutcome
 from stressor.base.errors import ExitCode
-from stressor.base.model import RampRange, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import RampRange
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.capacity.duration import estimate_trial_s

@@ -5,7 +5,9 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.common.search_results import SearchLimit, TrialOutcome
-from stressor.base.model import Objective, Phase, RampRange, RampStopReason, Sample, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import Objective, Phase, RampRange, RampStopReason
+from stressor.base.model.signals import Sample
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.capacity.shared_fill import find_rate_step

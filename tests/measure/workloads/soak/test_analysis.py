@@ -6,8 +6,8 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.common.results import PhaseResult
-from stressor.base.model import API_ENDPOINT_SOURCE as ENDPOINT
-from stressor.base.model import LoadResult, Verdict
+from stressor.base.model.outcomes import LoadResult, Verdict
+from stressor.base.model.signals import API_ENDPOINT_SOURCE as ENDPOINT
 from stressor.base.stats.inference import draw_uniform
 from stressor.measure.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence, StepFact, TimeWindow
 from stressor.measure.workloads.base.readiness import STARTS_AFTER_TOPIC, STARTS_BEFORE_TOPIC

@@ -4,7 +4,7 @@ import math
 
 import pytest
 
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.base.stats.inference import draw_uniform
 from stressor.measure.workloads.base.analysis import TimeWindow
 from stressor.measure.workloads.soak.trends import get_outer_thirds, measure_drift

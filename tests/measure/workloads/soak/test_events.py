@@ -11,7 +11,9 @@ import pytest
 
 from stressor.access.ssh.base import Completed
 from stressor.base.common.soak_results import EventKind
-from stressor.base.model import Host, Role, StepPart, StopReason, Verdict
+from stressor.base.model.hosts import Host, Role
+from stressor.base.model.outcomes import StopReason, Verdict
+from stressor.base.model.plans import StepPart
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.state import Stage
 from stressor.engine.journal.writer import encode_value

@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base.analysis import PhaseEvidence, SignalSeries, StepFact, TimeWindow
 from stressor.measure.workloads.registry import evaluate_phase
 from stressor.measure.workloads.soak import trends

@@ -5,7 +5,8 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.common.soak_results import EventKind
-from stressor.base.model import DEFAULT_OBJECTIVE, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import DEFAULT_OBJECTIVE
 from stressor.measure.report.results.capacity import select_fixes
 from stressor.measure.workloads.base.analysis import Silence, find_invalid_reasons
 from stressor.measure.workloads.registry import evaluate_phase

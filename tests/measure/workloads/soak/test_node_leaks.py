@@ -6,7 +6,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from stressor.base.model import HEALTH_SIGNAL, StepPart, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import StepPart
+from stressor.base.model.signals import HEALTH_SIGNAL
 from stressor.measure.workloads.base.analysis import Silence, TimeWindow
 from stressor.measure.workloads.registry import evaluate_phase
 from stressor.measure.workloads.soak.health_checks import report_failing_services

@@ -4,7 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.base.model import Objective, ProbeVerb, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import Objective
+from stressor.base.model.signals import ProbeVerb
 from stressor.base.objective.render import describe_misses, describe_windows
 from stressor.measure.report.formats.html.misses import COLUMNS, MissKind, build_miss_marks
 from stressor.measure.workloads.base.analysis import TimeWindow

@@ -5,7 +5,9 @@ from dataclasses import replace
 import pytest
 
 from stressor.access.kube.job import build_job_name, has_run_marker
-from stressor.base.model import Host, Inventory, LoadResult, Role, Suite, Verdict
+from stressor.base.model.hosts import Host, Inventory, Role
+from stressor.base.model.outcomes import LoadResult, Verdict
+from stressor.base.model.plans import Suite
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.parts import expand_parts, list_result_sources

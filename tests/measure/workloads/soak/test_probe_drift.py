@@ -5,7 +5,9 @@ from random import Random
 
 import pytest
 
-from stressor.base.model import Objective, ProbeVerb, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import Objective
+from stressor.base.model.signals import ProbeVerb
 from stressor.measure.report.results.capacity import select_fixes
 from stressor.measure.report.results.headline_requests import describe_soaks
 from stressor.measure.workloads.registry import evaluate_phase

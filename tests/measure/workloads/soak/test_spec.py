@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor.base.model import ParamValue, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import ParamValue
 from stressor.measure.workloads.disk import spec as disk_spec
 from stressor.measure.workloads.memory import spec as memory_spec
 from stressor.measure.workloads.registry import get_workload

@@ -10,7 +10,7 @@ from click.testing import CliRunner
 from stressor.access.state import lifeline
 from stressor.access.state.lifeline import Lifeline
 from stressor.base.errors import ConfigError
-from stressor.base.model import Host, Role, Route
+from stressor.base.model.hosts import Host, Role, Route
 from stressor.safety.etcd.cli.diagnose import diagnose
 from stressor.safety.etcd.cli.target import require_etcd_hosts
 from stressor.safety.etcd.diagnose.collector import EtcdDiagnoser

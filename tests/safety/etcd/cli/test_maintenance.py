@@ -10,13 +10,14 @@ from types import SimpleNamespace
 import pytest
 
 from stressor.base.errors import ExitCode, NoSnapshot
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 from stressor.safety.etcd.maintenance import service
 from stressor.safety.etcd.maintenance.planner import MaintenanceOperation, plan_maintenance, preview_maintenance
 from stressor.safety.etcd.maintenance.render import render_maintenance_plans, render_status_json, render_status_text
 from stressor.safety.etcd.maintenance.service import MaintenanceResult, evaluate_maintenance
 from stressor.safety.etcd.maintenance.snapshot import EtcdSnapshot
-from stressor.safety.etcd.model import DatabaseSummary, FilesystemSpace
+from stressor.safety.etcd.model.facts import DatabaseSummary
+from stressor.safety.etcd.model.readings import FilesystemSpace
 from stressor.safety.etcd.recover.executor import PlanResult
 from stressor.safety.etcd.recover.model import NoActionNeeded, RecoveryDecision, RecoveryPlan
 from stressor.safety.etcd.recover.target import EtcdTarget

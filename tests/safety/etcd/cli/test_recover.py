@@ -14,9 +14,10 @@ from click.testing import CliRunner
 
 from stressor.access.ssh.base import Completed
 from stressor.base.errors import ConfigError, ExitCode
-from stressor.base.model import Host, Route
+from stressor.base.model.hosts import Host, Route
 from stressor.safety.etcd.cli.recover import recover as command_line
-from stressor.safety.etcd.model import Distro, MemberFacts
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import Distro
 from stressor.safety.etcd.recover import service as recover_service
 from stressor.safety.etcd.recover.executor import PlanResult, RecoveryResult
 from stressor.safety.etcd.recover.model import (

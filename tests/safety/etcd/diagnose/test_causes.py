@@ -9,24 +9,21 @@ from stressor.base.errors import ExitCode
 from stressor.safety.etcd.diagnose import render as diagnose_render
 from stressor.safety.etcd.diagnose.diagnosis import diagnose_cluster
 from stressor.safety.etcd.maintenance import planner as maintenance_planner
-from stressor.safety.etcd.model import (
+from stressor.safety.etcd.model.diagnosis import CauseKind, ClusterState, MemberState
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.member_ids import format_member_id, parse_member_id
+from stressor.safety.etcd.model.readings import (
     Alarm,
-    CauseKind,
     ClientFiles,
-    ClusterState,
     Distro,
     FilesystemSpace,
     KeyValueHash,
     ListedMember,
-    MemberFacts,
     MemberIdentity,
-    MemberState,
     PeerLink,
     ProcessInfo,
     RequestResult,
     ThreadState,
-    format_member_id,
-    parse_member_id,
 )
 from stressor.safety.etcd.recover.model import RecoveryOptions, RecoveryPlan, RecoveryRefusal
 from tests.support.etcd_members import (

@@ -21,10 +21,12 @@ from stressor.access.ssh.base import (
     UnreachableReason,
 )
 from stressor.base.common.concurrency import Deadline
-from stressor.base.model import Host, Role, Route
+from stressor.base.model.hosts import Host, Role, Route
 from stressor.safety.etcd.diagnose.collector import EtcdDiagnoser
 from stressor.safety.etcd.diagnose.member_client import MemberClient, ResponseStore
-from stressor.safety.etcd.model import ClusterState, Diagnosis, MemberFacts, MemberState, RequestResult, WedgeEvidence
+from stressor.safety.etcd.model.diagnosis import ClusterState, Diagnosis, MemberState, WedgeEvidence
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import RequestResult
 from stressor.safety.etcd.probes.facts import HostResponses
 from tests.support.fake_ssh import FakeFault, FakeHost, FakeRemote, PortHandler
 from tests.support.paths import FIXTURE_DIR

@@ -7,7 +7,7 @@ import pytest
 
 from stressor.safety.etcd.diagnose.log import find_exit_reason
 from stressor.safety.etcd.diagnose.member_data import classify_members
-from stressor.safety.etcd.model import CauseKind
+from stressor.safety.etcd.model.diagnosis import CauseKind
 from stressor.safety.etcd.probes.host import parse_log_tail
 from stressor.safety.etcd.probes.scripts import build_log_command
 from tests.support.etcd_clusters import decide, diagnose_facts, down, healthy

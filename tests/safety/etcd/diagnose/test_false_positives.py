@@ -6,19 +6,15 @@ from typing import Any
 import pytest
 
 from stressor.safety.etcd.diagnose.diagnosis import diagnose_cluster
-from stressor.safety.etcd.model import (
+from stressor.safety.etcd.model.diagnosis import ClusterState, Diagnosis, MemberFinding, MemberState, WedgeEvidence
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import (
     Certificate,
-    ClusterState,
     DeviceCounters,
-    Diagnosis,
     ListedMember,
     Listener,
-    MemberFacts,
-    MemberFinding,
-    MemberState,
     RequestResult,
     ThreadState,
-    WedgeEvidence,
 )
 from tests.support.etcd_members import (
     IDLE_DISK,

@@ -9,19 +9,9 @@ from stressor.safety.etcd.diagnose.member_data import classify_members
 from stressor.safety.etcd.diagnose.next_step import add_restore_condition
 from stressor.safety.etcd.diagnose.render import format_diagnosis_next_step
 from stressor.safety.etcd.maintenance.planner import choose_snapshot_source
-from stressor.safety.etcd.model import (
-    Alarm,
-    CauseKind,
-    ClusterState,
-    DataDecision,
-    DataKind,
-    DataRemedy,
-    Distro,
-    KeyValueHash,
-    ListedMember,
-    MemberData,
-    MemberState,
-)
+from stressor.safety.etcd.model.diagnosis import CauseKind, ClusterState, MemberState
+from stressor.safety.etcd.model.facts import DataDecision, DataKind, DataRemedy, MemberData
+from stressor.safety.etcd.model.readings import Alarm, Distro, KeyValueHash, ListedMember
 from tests.support.etcd_clusters import HOSTS, diagnose_facts, down, healthy, leaderless, unreachable, unresponsive
 from tests.support.etcd_members import MEMBER_LIST
 

@@ -17,19 +17,12 @@ from stressor.access.ssh.base import Completed
 from stressor.access.ssh.connect import connect_with_fallback
 from stressor.access.state import lifeline
 from stressor.access.state.lifeline import Lifeline
-from stressor.base.model import Host, Role, Transport
+from stressor.base.model.hosts import Host, Role, Transport
 from stressor.lab.paths import resolve_lab_paths
 from stressor.safety.etcd.diagnose.collector import EtcdDiagnoser, connect_host
 from stressor.safety.etcd.diagnose.diagnosis import diagnose_cluster
-from stressor.safety.etcd.model import (
-    ClusterState,
-    DataKind,
-    Diagnosis,
-    MemberFacts,
-    MemberFinding,
-    MemberState,
-    WedgeEvidence,
-)
+from stressor.safety.etcd.model.diagnosis import ClusterState, Diagnosis, MemberFinding, MemberState, WedgeEvidence
+from stressor.safety.etcd.model.facts import DataKind, MemberFacts
 from stressor.safety.etcd.probes.ansible import PlaybookQuery, build_query_command, parse_playbook_member
 from stressor.safety.etcd.recover.model import RecoveryOptions, RecoveryRefusal
 from stressor.safety.etcd.recover.planner import preview_recovery

@@ -17,10 +17,11 @@ import pytest
 from stressor.access.ssh.base import CommandOutcome, Remote
 from stressor.access.ssh.connect import connect
 from stressor.access.ssh.local import LocalRemote
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 from stressor.lab.paths import resolve_lab_paths
 from stressor.safety.etcd.diagnose.collector import EtcdDiagnoser
-from stressor.safety.etcd.model import CauseKind, ClusterState, Diagnosis, MemberFacts, MemberState, WedgeEvidence
+from stressor.safety.etcd.model.diagnosis import CauseKind, ClusterState, Diagnosis, MemberState, WedgeEvidence
+from stressor.safety.etcd.model.facts import MemberFacts
 from stressor.safety.etcd.recover.model import RecoveryOptions, RecoveryRefusal
 from stressor.safety.etcd.recover.planner import plan_recovery
 from tests.support.etcd_cluster import EtcdCluster, EtcdMember, find_etcd_binary, issue_certificate, running_etcds

@@ -7,7 +7,9 @@ import pytest
 from stressor.base.errors import ExitCode
 from stressor.safety.etcd.diagnose.diagnosis import diagnose_cluster
 from stressor.safety.etcd.diagnose.render import get_diagnosis_exit_code, render_diagnosis_json, render_diagnosis_text
-from stressor.safety.etcd.model import Diagnosis, MemberFacts, RequestResult, ThreadState
+from stressor.safety.etcd.model.diagnosis import Diagnosis
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import RequestResult, ThreadState
 from tests.support.etcd_members import NOW_UNIX_S, make_counters, make_member, make_unresponsive_member
 from tests.support.line_width import find_wide_lines
 

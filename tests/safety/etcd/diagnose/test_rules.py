@@ -9,20 +9,17 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from stressor.safety.etcd.diagnose.diagnosis import diagnose_cluster
-from stressor.safety.etcd.model import (
+from stressor.safety.etcd.model.diagnosis import ClusterState, MemberFinding, MemberState, WedgeEvidence
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import (
     Alarm,
     Certificate,
-    ClusterState,
     KeyValueHash,
     ListedMember,
     Listener,
-    MemberFacts,
-    MemberFinding,
-    MemberState,
     ProcessInfo,
     RequestResult,
     ThreadState,
-    WedgeEvidence,
 )
 from tests.support.etcd_members import (
     IDLE_DISK,

@@ -10,16 +10,9 @@ from stressor.safety.etcd.maintenance.planner import (
     plan_maintenance,
     preview_maintenance,
 )
-from stressor.safety.etcd.model import (
-    Alarm,
-    DbUsage,
-    Distro,
-    FilesystemSpace,
-    MemberFacts,
-    MemberState,
-    RequestResult,
-    format_db_usage,
-)
+from stressor.safety.etcd.model.diagnosis import MemberState
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import Alarm, DbUsage, Distro, FilesystemSpace, RequestResult, format_db_usage
 from stressor.safety.etcd.recover.model import (
     NoActionNeeded,
     RecoveryDecision,

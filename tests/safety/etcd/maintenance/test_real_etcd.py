@@ -19,7 +19,7 @@ from stressor.access.ssh.connect import connect, connect_with_fallback
 from stressor.access.state import lifeline
 from stressor.access.state.lifeline import Lifeline
 from stressor.base.errors import NoSnapshot, Refused
-from stressor.base.model import Host, Role
+from stressor.base.model.hosts import Host, Role
 from stressor.engine.journal.reader import JournalHeader
 from stressor.lab.paths import resolve_lab_paths
 from stressor.safety.etcd.diagnose.collector import EtcdDiagnoser
@@ -27,7 +27,7 @@ from stressor.safety.etcd.maintenance.planner import MaintenanceOperation
 from stressor.safety.etcd.maintenance.render import render_status_json
 from stressor.safety.etcd.maintenance.service import MaintenanceResult, execute_maintenance
 from stressor.safety.etcd.maintenance.snapshot import SnapshotDownloader, find_latest_snapshot_time, verify_snapshot
-from stressor.safety.etcd.model import MemberFacts
+from stressor.safety.etcd.model.facts import MemberFacts
 from stressor.safety.etcd.recover.checkpoint import open_recovery_journal
 from stressor.safety.etcd.recover.executor import RecoveryExecutor
 from stressor.safety.etcd.recover.model import (

@@ -7,7 +7,8 @@ import pytest
 
 from stressor.safety.etcd.maintenance.planner import MaintenanceOperation
 from stressor.safety.etcd.maintenance.service import MAX_HEALTH_CHECKS, MaintenanceResult, execute_maintenance
-from stressor.safety.etcd.model import FilesystemSpace, MemberFacts
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import FilesystemSpace
 from stressor.safety.etcd.recover.model import NoActionNeeded, RecoveryPlan, RecoveryRefusal
 from stressor.safety.etcd.recover.step_runner import StepState
 from tests.safety.etcd.recover.test_executor import FakeCluster

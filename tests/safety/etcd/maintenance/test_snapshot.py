@@ -14,9 +14,9 @@ from stressor.access.ssh.base import LOOPBACK, Stream, TimedOut, Unreachable, Un
 from stressor.access.ssh.local import LocalRemote
 from stressor.base.common import concurrency
 from stressor.base.errors import NoSnapshot, Refused
-from stressor.base.model import Host, Transport
+from stressor.base.model.hosts import Host, Transport
 from stressor.safety.etcd.maintenance.snapshot import SnapshotDownloader, verify_snapshot
-from stressor.safety.etcd.model import ClientFiles, Distro
+from stressor.safety.etcd.model.readings import ClientFiles, Distro
 from tests.support import etcd_clusters
 from tests.support.etcd_cluster import create_ca, issue_certificate
 from tests.support.fake_ssh import FakeStream

@@ -10,7 +10,9 @@ from collections.abc import Iterator
 import pytest
 
 from stressor.safety.etcd.diagnose.diagnosis import diagnose_cluster
-from stressor.safety.etcd.model import MemberFacts, MemberState, RequestResult
+from stressor.safety.etcd.model.diagnosis import MemberState
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import RequestResult
 from stressor.safety.etcd.probes.ansible import PlaybookQuery, build_query_command, parse_playbook_member
 from stressor.safety.etcd.probes.host import parse_data_dir_info
 from tests.support.paths import FIXTURE_DIR

@@ -4,7 +4,8 @@ import subprocess
 
 import pytest
 
-from stressor.safety.etcd.model import MemberData, ProcessInfo
+from stressor.safety.etcd.model.facts import MemberData
+from stressor.safety.etcd.model.readings import ProcessInfo
 from stressor.safety.etcd.probes.api import parse_member_data
 from stressor.safety.etcd.probes.discovery import EtcdInstallation, SystemdUnit, parse_installation
 from stressor.safety.etcd.probes.facts import HostResponses, build_member_facts

@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from stressor.safety.etcd.model import Alarm, Distro, KeyValueHash, MemberStatus, PeerLink
+from stressor.safety.etcd.model.readings import Alarm, Distro, KeyValueHash, MemberStatus, PeerLink
 from stressor.safety.etcd.probes import ansible
 from stressor.safety.etcd.probes import api as probes_api
 from stressor.safety.etcd.probes import host as probes_host

@@ -8,7 +8,8 @@ import pytest
 
 from stressor.safety.etcd.diagnose.coverage import evaluate_coverage
 from stressor.safety.etcd.diagnose.render import get_diagnosis_exit_code
-from stressor.safety.etcd.model import CauseKind, ClusterState, MemberState, RequestResult, ResetFlag
+from stressor.safety.etcd.model.diagnosis import CauseKind, ClusterState, MemberState
+from stressor.safety.etcd.model.readings import RequestResult, ResetFlag
 from stressor.safety.etcd.probes import ansible
 from stressor.safety.etcd.probes.discovery import parse_installation
 from stressor.safety.etcd.probes.facts import HostResponses, build_member_facts

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from stressor.safety.etcd.model import Alarm, Distro, KeyValueHash
+from stressor.safety.etcd.model.readings import Alarm, Distro, KeyValueHash
 from stressor.safety.etcd.probes import api as probes_api
 from stressor.safety.etcd.probes import host as probes_host
 from stressor.safety.etcd.probes.discovery import EtcdInstallation, SystemdUnit, choose_url, detect_distro, find_gateway

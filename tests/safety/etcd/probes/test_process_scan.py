@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.safety.etcd.model import (
+from stressor.safety.etcd.model.readings import (
     DeviceCounters,
     Distro,
     FilesystemSpace,

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.safety.etcd.model import ClientFiles, ProcessInfo
+from stressor.safety.etcd.model.readings import ClientFiles, ProcessInfo
 from stressor.safety.etcd.probes import discovery
 from stressor.safety.etcd.probes.facts import HostResponses, build_member_facts
 from stressor.safety.etcd.probes.host import ProcessScan, ScannedEtcd

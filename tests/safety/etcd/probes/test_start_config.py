@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from stressor.base.common.framing import parse_facts
-from stressor.safety.etcd.model import ResetFlag
+from stressor.safety.etcd.model.readings import ResetFlag
 from stressor.safety.etcd.probes.scripts import build_start_config_command
 from stressor.safety.etcd.probes.start_config import StartConfigSearch, parse_start_config
 

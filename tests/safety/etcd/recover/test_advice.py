@@ -11,16 +11,15 @@ from hypothesis import strategies as st
 
 from stressor.safety.etcd.diagnose.next_step import add_restore_condition
 from stressor.safety.etcd.diagnose.render import format_diagnosis_next_step, render_diagnosis_text
-from stressor.safety.etcd.model import (
+from stressor.safety.etcd.model.diagnosis import MemberState, NextStepCode
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import (
     Alarm,
     Certificate,
     Distro,
     FilesystemSpace,
     ListedMember,
     Listener,
-    MemberFacts,
-    MemberState,
-    NextStepCode,
     ResetFlag,
 )
 from stressor.safety.etcd.recover.advice import check_next_steps

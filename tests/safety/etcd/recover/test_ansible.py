@@ -8,7 +8,7 @@ import pytest
 
 from stressor.access.ssh.base import Remote
 from stressor.base.errors import RemoteError
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 from stressor.safety.etcd.recover.ansible import AnsibleTransport, build_playbook_command, parse_playbook_members
 from stressor.safety.etcd.recover.model import SCRIPT_PATH, RecoveryLevel, RecoveryOptions
 from stressor.safety.etcd.recover.step_runner import SshStepRunner, StepResult, StepState

@@ -4,7 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.safety.etcd.model import ListedMember, MemberFacts
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import ListedMember
 from stressor.safety.etcd.recover.cluster_view import ExcludedMembers, resolve_exclusions
 from stressor.safety.etcd.recover.model import RecoveryLevel, RecoveryPlan, RecoveryRefusal
 from tests.support import etcd_clusters

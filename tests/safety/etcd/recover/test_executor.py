@@ -8,10 +8,11 @@ import pytest
 
 from stressor.access.ssh.base import CommandOutcome, Completed, Remote, Unreachable, UnreachableReason
 from stressor.base.errors import LockHeld
-from stressor.base.model import Host, Route
+from stressor.base.model.hosts import Host, Route
 from stressor.engine.journal.reader import JournalHeader
 from stressor.engine.journal.writer import JournalWriter
-from stressor.safety.etcd.model import MemberFacts, ResetFlag
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import ResetFlag
 from stressor.safety.etcd.recover.checkpoint import (
     RecoveryCheckpoint,
     RecoveryJournal,

@@ -11,7 +11,8 @@ from collections.abc import Sequence
 import pytest
 import yaml
 
-from stressor.safety.etcd.model import Alarm, Distro, MemberState
+from stressor.safety.etcd.model.diagnosis import MemberState
+from stressor.safety.etcd.model.readings import Alarm, Distro
 from stressor.safety.etcd.recover.model import RecoveryDecision, RecoveryPlan
 from tests.support import etcd_clusters
 from tests.support.paths import FIXTURE_DIR

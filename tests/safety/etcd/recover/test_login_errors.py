@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from stressor.access.ssh.base import Unreachable, UnreachableReason
-from stressor.base.model import Host, Route
+from stressor.base.model.hosts import Host, Route
 from stressor.safety.etcd.diagnose.collector import EtcdDiagnoser
 from tests.support import etcd_clusters
 

@@ -5,18 +5,17 @@ from typing import Any
 
 import pytest
 
-from stressor.safety.etcd.model import (
+from stressor.safety.etcd.model.diagnosis import MemberState, WedgeEvidence
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import (
     Alarm,
     Certificate,
     Distro,
     KeyValueHash,
     ListedMember,
     Listener,
-    MemberFacts,
-    MemberState,
     RequestResult,
     ThreadState,
-    WedgeEvidence,
 )
 from stressor.safety.etcd.recover.model import (
     NoActionNeeded,

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from stressor.lab.paths import resolve_lab_paths
-from stressor.safety.etcd.model import USER_HZ
+from stressor.safety.etcd.model.readings import USER_HZ
 from stressor.safety.etcd.recover.model import NoActionNeeded, RecoveryLevel
 from stressor.safety.etcd.recover.verification import find_recovery_problems
 from tests.support.etcd_cluster import EtcdCluster, find_etcd_binary, running_etcds

@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from stressor.lab.paths import resolve_lab_paths
-from stressor.safety.etcd.model import MemberState
+from stressor.safety.etcd.model.diagnosis import MemberState
 from stressor.safety.etcd.recover.executor import RecoveryResult
 from stressor.safety.etcd.recover.model import NoActionNeeded, RecoveryLevel, StepAction
 from tests.safety.etcd.diagnose.test_real_faults import stop_member

@@ -17,7 +17,9 @@ from pathlib import Path
 
 import pytest
 
-from stressor.safety.etcd.model import ClientFiles, Distro, MemberFacts, ProcessInfo, RuntimeSocket, WedgeEvidence
+from stressor.safety.etcd.model.diagnosis import WedgeEvidence
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import ClientFiles, Distro, ProcessInfo, RuntimeSocket
 from stressor.safety.etcd.recover.kill_target import verify_kill_target
 from stressor.safety.etcd.recover.model import SCRIPT_PATH, RecoveryLevel, RecoveryOptions, RecoveryStep
 from stressor.safety.etcd.recover.step_runner import SshStepRunner, StepResult, StepState, load_recovery_script

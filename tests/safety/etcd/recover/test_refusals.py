@@ -5,7 +5,7 @@ from itertools import product
 
 import pytest
 
-from stressor.safety.etcd.model import Alarm, Distro, FilesystemSpace, ListedMember
+from stressor.safety.etcd.model.readings import Alarm, Distro, FilesystemSpace, ListedMember
 from stressor.safety.etcd.recover.cluster_view import resolve_exclusions
 from stressor.safety.etcd.recover.model import RecoveryLevel, RecoveryPlan, RecoveryRefusal
 from tests.support import etcd_clusters

@@ -5,7 +5,8 @@ from typing import Any
 
 import pytest
 
-from stressor.safety.etcd.model import Distro, FilesystemSpace, KeyValueHash, ListedMember, MemberFacts, MemberIdentity
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import Distro, FilesystemSpace, KeyValueHash, ListedMember, MemberIdentity
 from stressor.safety.etcd.recover.model import (
     Barrier,
     NoActionNeeded,

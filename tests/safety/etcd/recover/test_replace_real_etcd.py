@@ -17,7 +17,8 @@ from typing import Any
 import pytest
 
 from stressor.lab.paths import resolve_lab_paths
-from stressor.safety.etcd.model import Distro, MemberFacts
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import Distro
 from stressor.safety.etcd.probes.api import MEMBER_LIST_PATH
 from stressor.safety.etcd.recover.model import NoActionNeeded, RecoveryLevel
 from stressor.safety.etcd.recover.verification import find_replacement_problems

@@ -16,9 +16,10 @@ import pytest
 
 from stressor.access.ssh.base import Remote
 from stressor.access.ssh.local import LocalRemote
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 from stressor.engine.journal.reader import JournalHeader
-from stressor.safety.etcd.model import ClientFiles, Distro, MemberFacts
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import ClientFiles, Distro
 from stressor.safety.etcd.recover.checkpoint import load_checkpoint, open_recovery_journal
 from stressor.safety.etcd.recover.executor import RecoveryExecutor, RecoveryResult
 from stressor.safety.etcd.recover.model import SCRIPT_PATH, NoActionNeeded, RecoveryLevel, RecoveryOptions

@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor.safety.etcd.model import Distro, MemberFacts, MemberIdentity
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import Distro, MemberIdentity
 from stressor.safety.etcd.recover.model import SCRIPT_PATH, RecoveryLevel, RecoveryOptions, RecoveryStep
 from stressor.safety.etcd.recover.replace_member import ReplacementStepBuilder, StartConfig, find_start_config
 from stressor.safety.etcd.recover.step_runner import SshStepRunner, StepResult, StepState

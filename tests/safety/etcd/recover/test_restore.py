@@ -7,7 +7,7 @@ from itertools import groupby
 import pytest
 
 from stressor.access.kube.job import RUN_LABEL
-from stressor.safety.etcd.model import Distro, FilesystemSpace
+from stressor.safety.etcd.model.readings import Distro, FilesystemSpace
 from stressor.safety.etcd.recover.model import NoActionNeeded, RecoveryLevel
 from stressor.safety.etcd.recover.planner import build_cluster_view
 from stressor.safety.etcd.recover.render import render_decisions

@@ -9,7 +9,7 @@ import pytest
 
 from stressor.access.ssh.connect import connect
 from stressor.safety.etcd.diagnose.collector import EtcdDiagnoser
-from stressor.safety.etcd.model import Distro
+from stressor.safety.etcd.model.readings import Distro
 from stressor.safety.etcd.recover.render import render_decisions
 from stressor.safety.etcd.recover.restore_steps.model import REVISION_BUMP
 from tests.support import etcd_clusters

@@ -10,9 +10,10 @@ from pathlib import Path
 import pytest
 
 from stressor.access.ssh.base import CommandOutcome
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 from stressor.engine.journal.reader import JournalHeader
-from stressor.safety.etcd.model import ClientFiles, Distro, MemberFacts, ProcessInfo, RuntimeSocket
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import ClientFiles, Distro, ProcessInfo, RuntimeSocket
 from stressor.safety.etcd.recover.checkpoint import load_checkpoint, open_recovery_journal
 from stressor.safety.etcd.recover.executor import RecoveryExecutor, RecoveryResult
 from stressor.safety.etcd.recover.model import SCRIPT_PATH, NoActionNeeded, RecoveryLevel, RecoveryOptions, RecoveryPlan

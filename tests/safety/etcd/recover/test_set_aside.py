@@ -6,7 +6,8 @@ from types import SimpleNamespace
 import pytest
 
 from stressor.safety.etcd.diagnose.member_data import classify_members
-from stressor.safety.etcd.model import Alarm, DataKind, Distro, KeyValueHash, MemberIdentity
+from stressor.safety.etcd.model.facts import DataKind
+from stressor.safety.etcd.model.readings import Alarm, Distro, KeyValueHash, MemberIdentity
 from stressor.safety.etcd.recover.advice import check_next_steps
 from stressor.safety.etcd.recover.model import NoActionNeeded, RecoveryLevel
 from stressor.safety.etcd.recover.render import format_recovery_next_step

@@ -10,12 +10,12 @@ from typing import Any
 
 import pytest
 
-from stressor.safety.etcd.model import (
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import (
     Alarm,
     Certificate,
     Distro,
     KeyValueHash,
-    MemberFacts,
     ProcessInfo,
     RuntimeSocket,
     ThreadState,

@@ -6,7 +6,8 @@ from typing import Any
 
 import pytest
 
-from stressor.safety.etcd.model import Distro, KeyValueHash, MemberFacts
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import Distro, KeyValueHash
 from stressor.safety.etcd.recover.cluster_view import evaluate_quorum
 from stressor.safety.etcd.recover.model import RecoveryLevel, RecoveryStep
 from stressor.safety.etcd.recover.step_runner import StepResult, StepState

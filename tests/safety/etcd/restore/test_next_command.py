@@ -9,10 +9,11 @@ from dataclasses import replace
 import pytest
 from click.testing import CliRunner
 
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 from stressor.safety.etcd.cli import restore as cli
 from stressor.safety.etcd.diagnose.member_data import classify_members
-from stressor.safety.etcd.model import DatabaseSummary, Distro, ListedMember, MemberData
+from stressor.safety.etcd.model.facts import DatabaseSummary, MemberData
+from stressor.safety.etcd.model.readings import Distro, ListedMember
 from stressor.safety.etcd.recover.restore_steps.model import REVISION_BUMP, FileLocation, RestoreAction
 from stressor.safety.etcd.recover.target import EtcdTarget
 from stressor.safety.etcd.restore import service, survey

@@ -6,7 +6,8 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.errors import JournalError
-from stressor.safety.etcd.model import Alarm, Distro, FilesystemSpace, ListedMember, MemberFacts, ResetFlag
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import Alarm, Distro, FilesystemSpace, ListedMember, ResetFlag
 from stressor.safety.etcd.recover.restore_steps.model import REVISION_BUMP, FileLocation, RestoreAction
 from stressor.safety.etcd.recover.restore_steps.planner import build_restore_steps, is_lost
 from stressor.safety.etcd.restore import continuation, host_checks, planner, refusals, verification

@@ -22,7 +22,7 @@ import pytest
 from stressor.base.common.polling import poll_while
 from stressor.base.errors import ExitCode
 from stressor.safety.etcd.maintenance.snapshot import EtcdSnapshot, get_snapshot_dir, record_snapshot
-from stressor.safety.etcd.model import Distro
+from stressor.safety.etcd.model.readings import Distro
 from stressor.safety.etcd.recover.restore_steps.model import REVISION_BUMP, FileLocation, RestoreAction
 from stressor.safety.etcd.restore import service, verification
 from stressor.safety.etcd.restore.executor import RestoreExecutor

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.access.ssh.local import LocalRemote
-from stressor.base.model import Host, Transport
+from stressor.base.model.hosts import Host, Transport
 from stressor.safety.etcd.probes import database
 from stressor.safety.etcd.recover.planner import build_cluster_view
 from stressor.safety.etcd.recover.restore_steps.model import FileLocation

@@ -7,7 +7,7 @@ import zipfile
 import pytest
 
 from stressor.access.ssh.local import LocalRemote
-from stressor.base.model import Host, Transport
+from stressor.base.model.hosts import Host, Transport
 from stressor.safety.etcd.recover.restore_steps.model import FileLocation
 from stressor.safety.etcd.restore import sources
 from stressor.safety.etcd.restore.connections import HostConnections

@@ -9,7 +9,8 @@ from types import SimpleNamespace
 import pytest
 
 from stressor.access.ssh.local import LocalRemote
-from stressor.safety.etcd.model import Distro, MemberFacts
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import Distro
 from stressor.safety.etcd.recover.restore_steps import services
 from stressor.safety.etcd.recover.restore_steps.commands import build_shell_command
 from stressor.safety.etcd.recover.restore_steps.model import (

@@ -10,7 +10,7 @@ import pytest
 
 from stressor.access.ssh.connect import connect_with_fallback
 from stressor.base.errors import RemoteError
-from stressor.base.model import Host, Transport
+from stressor.base.model.hosts import Host, Transport
 from stressor.safety.etcd.maintenance import snapshot
 from stressor.safety.etcd.recover.restore_steps.model import FileLocation
 from stressor.safety.etcd.restore import transfer

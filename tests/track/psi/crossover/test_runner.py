@@ -10,7 +10,7 @@ import pytest
 
 from stressor.access.ssh.base import CommandOutcome, Completed
 from stressor.base.errors import ConfigError
-from stressor.base.model import Host
+from stressor.base.model.hosts import Host
 from stressor.track.psi.crossover.analysis import (
     assign_periods,
     build_sched_pipe_benchmark,

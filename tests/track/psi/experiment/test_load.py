@@ -7,7 +7,7 @@ import pytest
 
 from stressor.access.kube.capacity import FreeResources
 from stressor.access.prometheus.query import TimeSpan
-from stressor.base.model import RampRange
+from stressor.base.model.plans import RampRange
 from stressor.load.plan.level_summary import render_level_rows
 from stressor.load.plan.phase_file import load_suite
 from stressor.load.plan.service import make_plan

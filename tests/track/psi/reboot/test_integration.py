@@ -14,7 +14,7 @@ from stressor.access.kube.drain import Kubectl
 from stressor.access.prometheus.query import TimeSpan
 from stressor.base.common.clock import BootClock
 from stressor.base.errors import ConfigError, KubeError, Refused
-from stressor.base.model import StopReason
+from stressor.base.model.outcomes import StopReason
 from stressor.engine.controller import events as ev
 from stressor.engine.journal.reader import read_journal
 from stressor.engine.journal.writer import JournalWriter

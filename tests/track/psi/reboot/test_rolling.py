@@ -7,7 +7,8 @@ import pytest
 
 from stressor.base.errors import Refused
 from stressor.safety.etcd.diagnose.diagnosis import diagnose_cluster
-from stressor.safety.etcd.model import ClusterState, ListedMember
+from stressor.safety.etcd.model.diagnosis import ClusterState
+from stressor.safety.etcd.model.readings import ListedMember
 from stressor.track.psi.reboot.policy import BootLoader, NodeBootStatus, find_cluster_problems, find_reboot_blockers
 from stressor.track.psi.reboot.rolling import RollingReboot, survey_hosts
 from stressor.track.psi.reboot.session import MaintenanceHalted

@@ -11,7 +11,8 @@ from enum import StrEnum
 from itertools import groupby
 
 from stressor.base.common.text import format_signal_value
-from stressor.base.model import Comparison, Gate, Plan
+from stressor.base.model.plans import Plan
+from stressor.base.model.signals import Comparison, Gate
 from stressor.engine.controller.quorum import LEADER_CHANGES_SIGNAL
 from stressor.engine.controller.thresholds import STALE_PERIODS
 from stressor.engine.journal.digest import JournalDigest

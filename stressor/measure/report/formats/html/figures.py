@@ -9,7 +9,7 @@ from itertools import pairwise
 from stressor.base.common.results import Capacity, CurveGap, CurvePoint, Measurement, PhaseResult
 from stressor.base.common.text import format_compact, format_elapsed, format_name_list, format_signal_value
 from stressor.base.common.units import format_duration, format_number
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.base.stats.knee import SLO_RATIO
 from stressor.measure.report.formats.html.misses import build_miss_marks
 from stressor.measure.report.formats.html.plots import (

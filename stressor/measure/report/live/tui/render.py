@@ -18,7 +18,7 @@ from stressor.base.common.text import (
     format_timestamp,
 )
 from stressor.base.common.workers_only import ETCD_NOT_WATCHED
-from stressor.base.model import Comparison, Gate, GateAction
+from stressor.base.model.signals import Comparison, Gate, GateAction
 from stressor.engine.controller.machine import SILENCE_LIMIT_S
 from stressor.engine.controller.state import LOAD_STAGES, STOPPED_STAGES, Stage
 from stressor.engine.controller.thresholds import GateMonitor, GateState, evaluate_gate

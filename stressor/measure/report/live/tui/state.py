@@ -10,7 +10,9 @@ from functools import partial
 
 from stressor.base.common.verdict import is_operator_request
 from stressor.base.errors import ExitCode
-from stressor.base.model import PROVEN, Gate, Plan, Sample, Step
+from stressor.base.model.outcomes import PROVEN
+from stressor.base.model.plans import Plan, Step
+from stressor.base.model.signals import Gate, Sample
 from stressor.engine.controller.effects import Finish
 from stressor.engine.controller.election_timeout import adjust_gate
 from stressor.engine.controller.machine import ARMING_LIMIT_S

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from stressor.base.common.results import Finding, PhaseResult
 from stressor.base.common.units import format_number
 from stressor.base.errors import COMPLETED_CODES, ConfigError
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.report.cluster_facts import ClusterFacts
 from stressor.measure.report.model import RunReport
 from stressor.measure.report.replay.phase_progress import list_inherited_phases

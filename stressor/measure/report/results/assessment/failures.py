@@ -7,7 +7,7 @@ from stressor.base.common.results import Finding, PhaseResult
 from stressor.base.common.search_results import TrialOutcome
 from stressor.base.common.soak_results import SoakStage
 from stressor.base.common.units import try_parse_percent
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.report.results.assessment.evidence import Evidence
 from stressor.measure.report.results.assessment.model import ClusterFix
 from stressor.measure.report.results.capacity import STOP_FINDING

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 
 from stressor.base.common.text import format_name_list
 from stressor.base.errors import COMPLETED_CODES, ExitCode
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.report.cluster_facts import ClusterTopic
 from stressor.measure.report.model import RunReport
 from stressor.measure.report.replay.health_checks import describe_health_checks

@@ -11,7 +11,8 @@ from stressor.base.common.results import PhaseResult
 from stressor.base.common.search_results import SearchSummary
 from stressor.base.common.text import format_name_list
 from stressor.base.common.units import format_duration
-from stressor.base.model import DEFAULT_OBJECTIVE, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import DEFAULT_OBJECTIVE
 from stressor.base.objective.render import format_length
 from stressor.engine.controller.slow_disk import FASTER_DISK_ADVICE
 from stressor.engine.signals.etcd import QUANTILE_MIN_COUNT

@@ -8,7 +8,8 @@ from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import Finding, PhaseResult
 from stressor.base.common.search_results import ApiLimit, SearchLimit, SearchSummary, TrialPurpose
 from stressor.base.common.units import format_number
-from stressor.base.model import Ramp, RampStopReason, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import Ramp, RampStopReason
 from stressor.engine.journal.reader import Journal
 from stressor.engine.journal.records import RecordKind
 from stressor.measure.report.model import RecordData, RunReport

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from stressor.base.common.results import Capacity
 from stressor.base.common.search_results import ApiLimit, SearchLimit, SearchSummary
 from stressor.base.common.units import parse_quantity, try_parse_size
-from stressor.base.model import Ramp, RampStopReason, Step
+from stressor.base.model.plans import Ramp, RampStopReason, Step
 from stressor.engine.controller.capacity.trial_limits import compute_trial_s
 from stressor.engine.journal.reader import Journal
 from stressor.engine.journal.records import RecordKind

@@ -10,7 +10,7 @@ from stressor.base.common.results import PhaseResult
 from stressor.base.common.search_results import SearchSummary, find_idle_check
 from stressor.base.common.text import format_name_list
 from stressor.base.common.units import format_duration
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.engine.controller.gate_margin import MIN_SLOW_SCRAPES
 from stressor.engine.controller.slow_disk import FASTER_DISK_ADVICE, describe_too_slow_disk
 from stressor.engine.journal.reader import Journal

@@ -8,7 +8,7 @@ from stressor.base.common.results import Capacity, Finding, PhaseResult
 from stressor.base.common.search_results import SearchSummary, TrialOutcome, TrialPurpose
 from stressor.base.common.text import format_name_list
 from stressor.base.common.units import format_duration, format_number
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.base.objective.render import format_objective
 from stressor.measure.report.model import CapacityLine, Fix, Headline, Outcome, RunReport, UnmeasuredFact
 from stressor.measure.report.replay.phase_progress import NOT_RUN, is_phase_pending

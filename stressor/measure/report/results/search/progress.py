@@ -7,7 +7,8 @@ from stressor.base.common.request_results import RequestType
 from stressor.base.common.results import Capacity
 from stressor.base.common.search_results import IDLE_LEVEL, SearchTrial, TrialPurpose
 from stressor.base.common.text import format_elapsed
-from stressor.base.model import Objective, Plan, Ramp, RampStop, Step, Verdict
+from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import Objective, Plan, Ramp, RampStop, Step
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller.capacity.duration import estimate_later_s, estimate_search_in_plan_s, estimate_trial_s
 from stressor.engine.controller.capacity.trial import find_capacity_ramp, get_judged_type

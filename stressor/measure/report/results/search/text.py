@@ -11,7 +11,7 @@ from stressor.base.common.search_results import (
     TrialPurpose,
 )
 from stressor.base.common.units import format_duration, format_number
-from stressor.base.model import HEALTH_SIGNAL
+from stressor.base.model.signals import HEALTH_SIGNAL
 from stressor.measure.report.results.capacity import format_amount
 from stressor.measure.workloads.base.pod_fill import STUCK_AFTER_S
 from stressor.measure.workloads.base.search_result import CLUSTER_LIMITS

@@ -8,7 +8,8 @@ from stressor.base.common.request_results import MissPeriod, RequestSummary
 from stressor.base.common.results import Finding
 from stressor.base.common.text import format_name_list
 from stressor.base.common.verdict import is_operator_request
-from stressor.base.model import HEALTH_SIGNAL, StopReason, Verdict
+from stressor.base.model.outcomes import StopReason, Verdict
+from stressor.base.model.signals import HEALTH_SIGNAL
 from stressor.base.objective.render import format_time
 from stressor.base.objective.windows import WINDOW_S
 from stressor.engine.controller.trip_reasons import describe_trip_reason, is_contact_trip, is_limit_trip

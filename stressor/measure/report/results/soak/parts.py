@@ -6,7 +6,7 @@ from dataclasses import replace
 from stressor.base.common.results import Finding, PhaseResult, SoakPart
 from stressor.base.common.soak_results import SoakSegment, SoakStage, SoakSummary
 from stressor.base.common.verdict import merge_verdicts
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.base.objective.windows import WINDOW_S
 from stressor.engine.journal.reader import Journal
 from stressor.engine.journal.records import RecordKind

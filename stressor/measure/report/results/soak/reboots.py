@@ -6,7 +6,7 @@ from dataclasses import replace
 from stressor.base.common.results import Finding, SoakPart
 from stressor.base.common.text import format_name_list
 from stressor.base.common.verdict import merge_verdicts
-from stressor.base.model import Verdict
+from stressor.base.model.outcomes import Verdict
 from stressor.engine.journal.reader import Journal
 from stressor.engine.journal.records import RecordKind
 from stressor.measure.report.replay import records

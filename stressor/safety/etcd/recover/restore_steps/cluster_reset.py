@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from stressor.base.common.framing import format_host_port
-from stressor.safety.etcd.model import Distro
+from stressor.safety.etcd.model.readings import Distro
 from stressor.safety.etcd.recover.restore_steps.commands import (
     build_copy_step,
     build_lock_wait,

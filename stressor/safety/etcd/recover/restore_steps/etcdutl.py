@@ -7,7 +7,7 @@ snapshot. Staging happens inside the data directory: it may be a mount point, an
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from stressor.safety.etcd.model import Distro
+from stressor.safety.etcd.model.readings import Distro
 from stressor.safety.etcd.recover.restore_steps import control_plane, services
 from stressor.safety.etcd.recover.restore_steps.commands import (
     build_copy_step,

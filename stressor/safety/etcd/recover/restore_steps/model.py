@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from stressor.base import wire
-from stressor.safety.etcd.model import ClientFiles, Distro
+from stressor.safety.etcd.model.readings import ClientFiles, Distro
 
 Argv = tuple[str, ...]
 

@@ -10,7 +10,9 @@ from dataclasses import replace
 from stressor.safety.etcd.diagnose import symptoms
 from stressor.safety.etcd.diagnose.diagnosis import SERVING_STATES
 from stressor.safety.etcd.diagnose.membership import match_members
-from stressor.safety.etcd.model import CauseKind, Distro, ListedMember, MemberFacts, MemberState
+from stressor.safety.etcd.model.diagnosis import CauseKind, MemberState
+from stressor.safety.etcd.model.facts import MemberFacts
+from stressor.safety.etcd.model.readings import Distro, ListedMember
 from stressor.safety.etcd.recover.cluster_view import WAITING_STATES, ClusterView, MemberView
 from stressor.safety.etcd.recover.restore_steps.cluster_reset import build_cluster_reset_steps
 from stressor.safety.etcd.recover.restore_steps.etcdutl import build_etcdutl_steps
