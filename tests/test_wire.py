@@ -94,7 +94,7 @@ def test_declaration_of_an_unknown_field_fails_in_a_test(arguments):
 
 def test_undeclared_class_is_written_silently_outside_tests():
     program = (
-        "import dataclasses; from stressor import wire\n"
+        "import dataclasses; from stressor.base import wire\n"
         "record = dataclasses.make_dataclass('Undeclared', ['count'])(1)\n"
         "print(wire.get_tag(record), wire.to_dict(record))"
     )

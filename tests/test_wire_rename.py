@@ -127,5 +127,5 @@ def test_renaming_classes_and_fields_changes_no_output(tmp_path):
         original = collect_output(workspace, PACKAGE.parent, tmp_path / "original")
         renamed = collect_output(workspace, copy.parent, tmp_path / "output")
 
-    assert list(copy.glob("__pycache__/wire.*")), "the renamed copy was not the one that ran"
+    assert list(copy.glob("base/__pycache__/wire.*")), "the renamed copy was not the one that ran"
     assert renamed == original

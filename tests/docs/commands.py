@@ -10,31 +10,33 @@ from collections.abc import Iterator
 from tests.support.paths import ROOT
 
 _DIST = "package/test_dist.py"
-_CHECKED = "playbooks/test_check_mode.py"
+_CHECKED = "access/playbooks/test_check_mode.py"
 _IMAGE = "e2e/test_image.py"
 _LOGIN = "e2e/test_manifests.py::test_a_login_may_do_what_it_needs_and_nothing_else"
 RUN_BY = {
     r"make demo|stressor demo$": "e2e/test_runbooks.py::test_demo_completes",
-    r"stressor demo --simulated": ("run/watch/test_commands.py::test_simulated_demo_is_not_listed_as_a_real_run"),
+    r"stressor demo --simulated": ("load/run/watch/test_commands.py::test_simulated_demo_is_not_listed_as_a_real_run"),
     r"stressor profile collect .*--phase ": (
-        "profiling/test_collect_cli.py::test_phase_collection_is_stored_only_if_the_load_outlasts_it"
+        "measure/profiling/test_collect_cli.py::test_phase_collection_is_stored_only_if_the_load_outlasts_it"
     ),
     r"stressor init .*--health-check rancher": (
-        "init/test_health_checks.py::test_printed_command_adds_a_check_that_sees_the_etcd_of_rancher"
+        "load/init/test_health_checks.py::test_printed_command_adds_a_check_that_sees_the_etcd_of_rancher"
     ),
     r"stressor image (build|load)": f"{_IMAGE}::test_a_run_uses_the_image_that_build_and_load_delivered",
     r"stressor image push": f"{_IMAGE}::test_a_run_pulls_from_a_registry_that_requires_a_password",
     r"stressor watch --serve": "docs/test_shells.py::test_the_page_of_a_run_is_served",
     r"stressor exporter serve|curl ": "docs/test_shells.py::test_curl_gets_the_metrics",
     r'eval "\$\(stressor completion': "docs/test_shells.py::test_a_shell_completes",
-    r"sh abort-CLUSTER\.sh": ("abort/test_shell_script.py::test_real_host_is_proven_clean"),
+    r"sh abort-CLUSTER\.sh": ("safety/abort/test_shell_script.py::test_real_host_is_proven_clean"),
     r"ansible-playbook .*/(etcd-diagnose|host-audit)": f"{_CHECKED}::test_check_mode_changes_nothing",
     r"ansible-playbook .*/host-prepare": (f"{_CHECKED}::test_host_prepare_is_idempotent_and_can_be_undone"),
     r"ansible-playbook .*/etcd-recover": (
-        "playbooks/test_etcd_recover.py::test_i7_playbook_kills_only_the_verified_etcds"
+        "access/playbooks/test_etcd_recover.py::test_i7_playbook_kills_only_the_verified_etcds"
     ),
     r"kubectl (apply -f rbac|create token)": _LOGIN,
-    r"stressor manifests uninstall": "manifests/test_uninstall.py::test_load_images_and_empty_directories_are_removed",
+    r"stressor manifests uninstall": (
+        "track/manifests/test_uninstall.py::test_load_images_and_empty_directories_are_removed"
+    ),
     r"pipx install": f"{_DIST}::test_pipx_installs_it_and_it_works_without_a_network",
     r"python3 -m venv /opt|export PATH=/opt/stressor/|pip install --no-index": (
         f"{_DIST}::test_both_images_are_built_without_an_engine_and_run"

@@ -14,21 +14,27 @@ from tests.support.paths import ROOT
 SHELLS = ("sh", "/bin/sh", "bash", "dash")
 _RUNS = re.compile(r'"-[a-z]*c"|script_argv\(')
 ALLOWED_SCRIPTS = {
-    ("common/framing.py", "framed"): "the name and the script of a check",
-    ("guard/script.py", "_read_launcher()"): "a file of the package",
+    ("base/common/framing.py", "framed"): "the name and the script of a check",
+    ("safety/guard/script.py", "_read_launcher()"): "a file of the package",
     ("lab/requirements.py", "script"): "one of the constants above it",
-    ("psi/reboot/policy.py", "script"): "a literal, one line above",
-    ("etcd/probes/scripts.py", "name"): "one of two literals",
-    ("etcd/probes/scripts.py", "frame"): "the name of a preflight check",
-    ("preflight/host_collector.py", "self.NAME"): "the name of a preflight check",
-    ("workloads/soak/events_hosts.py", "body"): "up to four constants, joined",
-    ("net/tunnel.py", "script"): "one of two constants",
-    ("psi/reboot/policy.py", "_REQUIRE_SAME_BOOT + setting"): "a constant with 0 or 1 substituted",
-    ("kubelet/parse.py", "prelude + load_scripts('stressor.safety.kubelet', 'node_config')"): "a constant, and a file",
-    ("image/runtime.py", "text"): "a constant, and two files of the package",
+    ("track/psi/reboot/policy.py", "script"): "a literal, one line above",
+    ("safety/etcd/probes/scripts.py", "name"): "one of two literals",
+    ("safety/etcd/probes/scripts.py", "frame"): "the name of a preflight check",
+    ("load/preflight/host_collector.py", "self.NAME"): "the name of a preflight check",
+    ("measure/workloads/soak/events_hosts.py", "body"): "up to four constants, joined",
+    ("access/net/tunnel.py", "script"): "one of two constants",
+    ("track/psi/reboot/policy.py", "_REQUIRE_SAME_BOOT + setting"): "a constant with 0 or 1 substituted",
+    (
+        "safety/kubelet/parse.py",
+        "prelude + load_scripts('stressor.safety.kubelet', 'node_config')",
+    ): "a constant, and a file",
+    ("load/image/runtime.py", "text"): "a constant, and two files of the package",
     ("lab/crowd.py", "script"): "a file of the package",
-    ("etcd/recover/restore_steps/commands.py", "script"): "a literal of each caller",
-    ("inventory/proxy_command.py", "f'exec {command}'"): "the operator's ProxyCommand; tokens have no shell syntax",
+    ("safety/etcd/recover/restore_steps/commands.py", "script"): "a literal of each caller",
+    (
+        "access/inventory/proxy_command.py",
+        "f'exec {command}'",
+    ): "the operator's ProxyCommand; tokens have no shell syntax",
 }
 """Scripts that the lint cannot prove constant, and what each consists of."""
 

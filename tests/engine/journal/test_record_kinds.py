@@ -78,5 +78,5 @@ def test_no_other_module_spells_a_kind():
         source = path.read_text()
         if KIND.search(source) and (spelled := find_kind_literals(source)):
             literals[str(path.relative_to(PACKAGE))] = spelled
-    del literals["journal/records.py"]
+    del literals["engine/journal/records.py"]
     assert literals == {}, "use RecordKind"

@@ -15,12 +15,12 @@ CANDIDATE = re.compile(rf'"({NAMES})"|\b(KIND|{NAMES.upper()})\b')
 """Parsing only the modules that match saves seconds."""
 EXCEPTIONS = {
     "lab/simulation/capacity_runs.py": "builds a simulated phase of each kind, as a phase file does",
-    "preflight/checks/capacity.py": "limits the rate of the disk kind's fsync probe",
-    "preflight/checks/image_tools.py": "checks iperf3's version for parallel streams",
-    "preflight/cluster_collector.py": "asks for the permission that the network collector needs",
-    "preflight/etcd_access.py": "finds the keys that etcd write load left behind",
-    "report/phases.py": "derives a soak's levels from CPU and memory results",
-    "report/stages.py": "knows that API requests start no process, without the registry that `status` must not load",
+    "load/preflight/checks/capacity.py": "limits the rate of the disk kind's fsync probe",
+    "load/preflight/checks/image_tools.py": "checks iperf3's version for parallel streams",
+    "load/preflight/cluster_collector.py": "asks for the permission that the network collector needs",
+    "load/preflight/etcd_access.py": "finds the keys that etcd write load left behind",
+    "measure/report/results/phases.py": "derives a soak's levels from CPU and memory results",
+    "measure/report/replay/stages.py": "knows that API requests start no process; `status` must not load the registry",
 }
 
 
@@ -72,7 +72,11 @@ def test_only_listed_modules_name_a_kind() -> None:
     lines_by_module = {}
     for path in PACKAGE.rglob("*.py"):
         source = path.read_text()
-        if path.is_relative_to(PACKAGE / "workloads") or "kind" not in source.lower() or not CANDIDATE.search(source):
+        if (
+            path.is_relative_to(PACKAGE / "measure/workloads")
+            or "kind" not in source.lower()
+            or not CANDIDATE.search(source)
+        ):
             continue
         if lines := list_lines_with_kind_names(source):
             lines_by_module[str(path.relative_to(PACKAGE))] = lines
