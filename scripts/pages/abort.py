@@ -5,7 +5,7 @@ from statistics import median
 from typing import Any
 
 from scripts.pages.summary import Case, Evaluation
-from stressor.measure.report.formats.markdown import render_markdown_table
+from stressor.base.common.markup import render_markdown_table
 
 _TRIGGER_LABELS = {
     "threshold": "gate breach",

@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from scripts import ROOT
+from stressor.base.common.markup import render_markdown_table
 from stressor.load.preflight.checks.ssh import _LOGIN_FAILURES
-from stressor.measure.report.formats.markdown import render_markdown_table
 
 PAGE = ROOT / "docs" / "reference" / "findings.md"
 TABLE = Path(__file__).with_name("findings.toml")

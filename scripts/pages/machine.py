@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
 
-from stressor.measure.report.formats.markdown import render_markdown_table
+from stressor.base.common.markup import render_markdown_table
 
 Document = Mapping[str, Any]
 

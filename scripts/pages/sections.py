@@ -7,7 +7,7 @@ from typing import Any
 
 from scripts.pages.curves import Curve, render_curves
 from scripts.pages.summary import Case, Evaluation, format_range
-from stressor.measure.report.formats.markdown import render_markdown_table
+from stressor.base.common.markup import render_markdown_table
 
 MAX_REPORT_CPU_RATIO, MAX_REPORT_MEMORY_RATIO, MAX_HELP_RATIO, MAX_SOAK_GROWTH_MIB = 3, 1.5, 2, 4
 SIM_SEEDS = 50_000

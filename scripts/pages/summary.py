@@ -6,7 +6,7 @@ from enum import StrEnum
 from typing import Any
 
 from scripts.pages.results import load_results
-from stressor.measure.report.formats.markdown import render_markdown_table
+from stressor.base.common.markup import render_markdown_table
 
 Evaluation = tuple[str, bool | None]
 """A result as text, and whether it meets its target. None means that the evidence cannot decide."""

@@ -21,14 +21,14 @@ from stressor.base.common.text import WIDTH, format_row
 from stressor.base.errors import StressorError
 from stressor.base.model.plans import Plan
 from stressor.engine.controller.effects import RecordDecision
-from stressor.engine.journal.reader import SIMULATED_ARGV, JournalHeader, read_journal
+from stressor.engine.journal.reader import SIMULATED_ARGV, JournalHeader
 from stressor.engine.journal.records import JournalRecord
 from stressor.engine.journal.writer import JournalWriter
 from stressor.lab.simulation.capacity import create_capacity_search
 from stressor.lab.simulation.incident import NEIGHBOUR, create_incident, to_journal_records
-from stressor.measure.report.formats.html.render import render_html_report
-from stressor.measure.report.results.capacity import build_capacity_line
-from stressor.measure.report.results.phases import evaluate_phases
+from stressor.measure.report.formats.render import render_runs
+from stressor.measure.report.results.headline import build_headline
+from stressor.measure.report.runs import load_reported_runs, load_run
 
 SIMULATION_NOTICE = "SIMULATED: the controller is real; hosts and measurements are not."
 CAPACITY_STORY = (
@@ -73,7 +73,7 @@ def _show_capacity_search(folder: Path) -> tuple[str, Path]:
     for record in to_journal_records(sim):
         journal.append(record.kind, record.t, record.data)
     journal.close(SIMULATION_WAIT_S)
-    (line,) = map(build_capacity_line, evaluate_phases(read_journal(path)))
+    (line,) = build_headline(load_run(path).report).capacities
     result = f"{line.resource}: {line.amount}, {line.detail}."
     click.echo("\n".join([*format_row("RESULT", result), "", *textwrap.wrap(INCIDENT_STORY, WIDTH)]))
     return result, _write_html_report(path)
@@ -98,7 +98,7 @@ def _play_incident(folder: Path) -> Path:
 
 def _write_html_report(journal_path: Path) -> Path:
     report_path = journal_path.with_name("report.html")
-    report_path.write_text(render_html_report(read_journal(journal_path)), encoding="utf-8")
+    report_path.write_text(render_runs(load_reported_runs([journal_path]), "html"), encoding="utf-8")
     return report_path
 
 

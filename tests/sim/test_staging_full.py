@@ -6,9 +6,6 @@ import pytest
 
 from stressor.base.errors import ExitCode
 from stressor.base.model.outcomes import Verdict
-from stressor.measure.report.formats.scorecard import list_all_phases
-from stressor.measure.report.replay.phase_progress import is_phase_pending
-from stressor.measure.report.results.search.headline import list_unmeasured
 from tests.support.staging_run import NO_FAULTS, Faults, simulate_suite
 from tests.support.suite_clusters import LARGE, fit_command
 
@@ -27,7 +24,7 @@ def simulate(folder, faults=NO_FAULTS, phases="cpu,memory,soak,density"):
 
 
 def get_results(report):
-    return {phase.phase: phase for phase in list_all_phases(report)}
+    return {phase.phase: phase for phase in report.all_phases}
 
 
 def get_verdicts(report):
@@ -42,7 +39,7 @@ def test_healthy_cluster_gets_every_safe_answer_within_50_minutes(tmp_path):
     first, second = simulate_suite(SMALL, "stressor run staging-full", tmp_path)
     assert get_verdicts(second) == dict.fromkeys((*SEARCHES, "cpu-placement", "soak", "density"), PASS)
     assert (second.exit_code, second.continued.run) == (ExitCode.PASS, first.run)
-    assert [phase.name for phase in list_unmeasured(second)] == ["disk"]
+    assert [phase.name for phase in second.unmeasured] == ["disk"]
     assert list_started_phases(second) == ["soak", "density"]
     assert first.last_s + second.last_s <= 47 * 60  # The rest is for preflight and cleanup.
 
@@ -72,7 +69,7 @@ def test_failed_search_is_left_out_of_the_soak_and_costs_no_other_answer(tmp_pat
 def test_soak_is_left_out_if_no_search_has_an_answer(tmp_path):
     _, second = simulate(tmp_path, Faults(is_slow=lambda run: run.has_load("cpu")), "cpu,soak,density")
     assert get_verdicts(second) == {"cpu": FAIL, "density": PASS}
-    assert [phase.name for phase in list_unmeasured(second)] == ["soak"]
+    assert [phase.name for phase in second.unmeasured] == ["soak"]
 
 
 def test_burst_follows_a_failed_stage(tmp_path):
@@ -103,7 +100,7 @@ def test_no_load_starts_after_a_failed_idle_check_although_the_cluster_recovers(
     (report,) = simulate(tmp_path, Faults(is_slow=lambda run: not run.state.verdicts))
     assert (report.steps, report.exit_code) == ((), ExitCode.FAILED)
     assert get_verdicts(report) == {"cpu": FAIL, "memory": UNKNOWN, "soak": UNKNOWN, "density": UNKNOWN}
-    assert not any(map(is_phase_pending, report.phases))
+    assert not any(phase.is_pending for phase in report.phases)
 
 
 def test_no_follow_up_starts_after_the_last_idle_check_has_failed(tmp_path):

@@ -10,14 +10,17 @@ from stressor.base.common.soak_results import SoakStage, SoakSummary
 from stressor.base.model.outcomes import HostState, Verdict
 from stressor.base.model.plans import DEFAULT_OBJECTIVE
 from stressor.engine.controller.dependencies import ResumedRun
-from stressor.measure.report.cluster_facts import (
+from stressor.measure.report.model import (
     ClusterFacts,
     ClusterFinding,
     ClusterNodeFacts,
     ClusterTopic,
     FindingState,
+    HealthFact,
+    IdleFsyncFact,
+    ProofFact,
+    RunReport,
 )
-from stressor.measure.report.model import HealthFact, IdleFsyncFact, ProofFact, RunReport
 
 GIB = 2**30
 PASS, FAIL, UNKNOWN = Verdict.PASS, Verdict.FAIL, Verdict.UNKNOWN

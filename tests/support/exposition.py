@@ -3,7 +3,7 @@
 from prometheus_client import generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
-from stressor.measure.report.formats.prometheus import MetricFamilies
+from stressor.track.exporter.families import MetricFamilies
 
 Series = tuple[str, frozenset[tuple[str, str]]]
 _ABBREVIATED = frozenset("s ms us ns sec b kb mb gb tb pb m h d".split())

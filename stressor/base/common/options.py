@@ -2,7 +2,7 @@
 
 import io
 import json
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext, redirect_stdout, suppress
 from datetime import datetime
 from functools import wraps
@@ -163,3 +163,11 @@ image_file_option = click.option(
     type=click.Path(exists=True, dir_okay=False, resolve_path=True),
     help="Import the load image from this file of `image build --output`. Default: stressor_load_image_file.",
 )
+
+
+def parse_assignments(pairs: Sequence[str]) -> dict[str, str]:
+    """Parse the `--set` options. Raises UsageError."""
+    for pair in pairs:
+        if "=" not in pair:
+            raise click.UsageError(f"--set {pair}: expected NAME=VALUE, for example --set kubelet_job=kubelet")
+    return {name: value for name, _, value in (pair.partition("=") for pair in pairs)}

@@ -12,6 +12,10 @@ from stressor.base.model.outcomes import Verdict
 
 MIN_READINGS_RATIO = 0.5
 """Of the expected readings. With fewer, the missing ones could change any median."""
+NOT_RUN = "not run"
+"""`PhaseResult.measured` of a pending phase. This is a format, not a message: released journals and JSON reports have
+no other mark for such a phase, so it must not be reworded."""
+STOP_FINDING = "load-stopped"
 
 
 @wire.names()
@@ -201,6 +205,32 @@ class PhaseResult:
     def stages(self) -> tuple[SoakStage, ...]:
         """Empty unless the phase is a staged soak."""
         return self.soak.stages if self.soak else ()
+
+    @property
+    def search(self) -> SearchSummary | None:
+        """None unless the phase is a capacity search."""
+        return None if self.capacity is None else self.capacity.search
+
+    @property
+    def is_pending(self) -> bool:
+        """Whether the phase has neither started nor been skipped, so that a later run may still run it."""
+        return self.measured == NOT_RUN
+
+    @property
+    def was_stopped(self) -> bool:
+        """Whether the run's stop belongs to this phase. A stop between two phases belongs to none."""
+        return any(finding.code == STOP_FINDING for finding in self.findings)
+
+    @property
+    def first_failure(self) -> Finding | None:
+        return next((finding for finding in self.findings if finding.severity is Verdict.FAIL), None)
+
+    @property
+    def first_cause(self) -> str:
+        """Why the phase did not pass, for the summary and for notifications."""
+        if failure := self.first_failure:
+            return failure.text
+        return next(iter(self.reasons), self.measured)
 
 
 @wire.names(optional=["harmless_latencies_s", "lost_boot_ids", "is_doubt_clearable"])

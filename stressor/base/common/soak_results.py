@@ -143,3 +143,10 @@ def is_hold_complete(held_s: float, required_s: float, steps: int = 1) -> bool:
     """A measured hold is shorter than `hold`: it starts with the last node's load and ends with the first's."""
     allowance_s = min(MAX_START_SPREAD_S * steps, required_s / 4)
     return held_s >= required_s - allowance_s
+
+
+def describe_tolerated_silence(tolerate_silence_s: float, beat_timeout_s: float) -> str:
+    return (
+        f"silence is tolerated for {tolerate_silence_s:g} s; "
+        f"load may outlive a lost connection by about {beat_timeout_s:g} s"
+    )

@@ -157,3 +157,21 @@ def format_duration(seconds: float) -> str:
     if abs(seconds) < 0.9995:
         return f"{format_number(seconds * 1000, 3)} ms"
     return f"{format_number(seconds, 3)} s"
+
+
+def format_amount(value: float, unit: str) -> str:
+    """Format a load level with its unit: `1 core`, `2.5 GiB`, `200 requests/s`."""
+    if unit == "bytes":
+        power = min(4, int(math.log2(max(1.0, value)) // 10))
+        return f"{format_number(value / 1024**power, 3)} {('B', 'KiB', 'MiB', 'GiB', 'TiB')[power]}"
+    number = format_number(value, 3)
+    return f"{number} {unit.removesuffix('s') if number == '1' and unit.isalpha() else unit}".rstrip()
+
+
+def format_loaded_time(time_s: float) -> str:
+    if time_s < 600:
+        return f"{time_s:.0f} s"
+    hours, minutes = divmod(round(time_s / 60), 60)
+    if not hours:
+        return f"{minutes} min"
+    return f"{hours} h {minutes} min" if minutes else f"{hours} h"

@@ -4,6 +4,7 @@ from collections.abc import Iterable, Sequence
 from operator import attrgetter
 
 from stressor.base.common.request_results import MissPeriod, RequestSummary, RequestType
+from stressor.base.common.results import PhaseResult
 from stressor.base.common.text import format_name_list, format_timestamp
 from stressor.base.common.units import format_duration
 from stressor.base.model.outcomes import Verdict
@@ -12,6 +13,7 @@ from stressor.base.objective.misses import OUTAGE_S
 
 SAME_TIME_S = 3.0
 """Periods on different servers that start and end this close to each other are described together."""
+MAX_SENTENCES_PER_PHASE = 2
 
 
 def format_time(unix_s: float) -> str:
@@ -108,3 +110,17 @@ def _describe_outcome(periods: Sequence[MissPeriod], objective: Objective) -> st
 
 def list_servers(periods: Iterable[MissPeriod]) -> str:
     return format_name_list(sorted({period.server for period in periods}))
+
+
+def describe_phase_misses(phases: Iterable[PhaseResult]) -> list[str]:
+    """Failed phases come first, because a chat message is cut at its end."""
+    lines = []
+    for phase in sorted(phases, key=lambda phase: phase.verdict is not Verdict.FAIL):
+        summary = phase.requests
+        if summary is None or not summary.periods:
+            continue
+        for sentence in describe_misses(summary.periods, summary.objective, MAX_SENTENCES_PER_PHASE):
+            lines.append(f"{phase.phase}: {sentence}")
+        if summary.windows:
+            lines.append(f"{phase.phase}: {describe_windows(summary)}")
+    return lines

@@ -7,11 +7,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import pairwise
 from operator import attrgetter
 
-from stressor.base.common.request_results import RequestType, ServerRequests
+from stressor.base.common.request_results import MissPeriod, RequestType, ServerRequests
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import Objective
 from stressor.base.model.signals import ProbeWindow
-from stressor.base.objective.misses import ROUNDING_S, count_misses, get_request_type
+from stressor.base.objective.misses import OUTAGE_S, ROUNDING_S, count_misses, get_request_type
 from stressor.base.stats.latency import GROWTH, SMALLEST_S
 
 WINDOW_S = 300.0
@@ -21,6 +21,10 @@ SHORT_WINDOW_ALLOWANCE_S = 15.0
 MAX_PAUSE_S = 2.0 + ROUNDING_S
 """After a longer time without a request to a server, the probe counts as silent."""
 Span = tuple[float, float]
+DRAIN_S = 15.0
+"""How long misses may outlast a trial: its load takes seconds to end, and the API then works off its queue."""
+_PROBE_WINDOW_S = 1.0
+"""A period starts with the probe's window, which may have begun just before the load."""
 
 
 def split_hold(from_s: float, to_s: float) -> list[Span]:
@@ -131,3 +135,13 @@ def evaluate_server(requests: ServerRequests, objective: Objective, allowance_fa
     if not requests.sent or requests.missed + requests.unknown > allowed:
         return Verdict.UNKNOWN
     return Verdict.PASS
+
+
+def is_caused_by_search(period: MissPeriod, load_spans: Iterable[Span]) -> bool:
+    """Return whether the period lies within one trial's load. An outage is never expected (I12)."""
+    if period.outage_s >= OUTAGE_S:
+        return False
+    for from_s, to_s in load_spans:
+        if from_s - _PROBE_WINDOW_S <= period.from_unix_s and period.to_unix_s <= to_s + DRAIN_S:
+            return True
+    return False

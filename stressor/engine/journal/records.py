@@ -4,6 +4,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 
+MISSES_TOPIC = "missed"
+"""The topic of the journal notes in which a run records its progress lines about misses."""
+
 
 class RecordKind(StrEnum):
     """Every kind of record that this version writes. The values are stored, and never change."""

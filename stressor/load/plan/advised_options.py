@@ -3,9 +3,9 @@
 from collections.abc import Iterable, Sequence
 
 from stressor.base.common.phase_change import PhaseChange
+from stressor.base.common.run_command import add_change
 from stressor.base.common.text import NextStep, format_command, format_next_step, format_row
 from stressor.base.errors import ConfigError, Refused
-from stressor.measure.report.results.rerun_command import add_change
 
 CHECK_SETTINGS = "check that the options below suit this cluster, and fill in any word in capitals"
 

@@ -48,7 +48,6 @@ from stressor.load.plan.part_rows import render_parts
 from stressor.load.plan.silence import render_tolerated_silence
 from stressor.load.plan.verdict_warnings import list_verdict_warnings
 from stressor.load.plan.workers_only import ACCEPT_OPTION, describe_workers_only_plan, list_phases_needing_reason
-from stressor.measure.report.results.recovery import describe_recovery_policy
 from stressor.measure.workloads.registry import (
     count_step_jobs,
     count_step_pods,
@@ -608,3 +607,15 @@ def _format_duration(span_s: float) -> str:
     hours, minutes = divmod(minutes, 60)
     long = f"{hours}h{minutes:02}m" if hours else f"{minutes}m{seconds:02}s"
     return f"{format_number(span_s)} s ({long})"
+
+
+def describe_recovery_policy(recover_s: float | None, *, workers_only: bool = False) -> str:
+    """Describe what a run may do if etcd loses quorum after a breach."""
+    if workers_only:
+        return "off: the provider runs this cluster's etcd, and only the provider can recover it"
+    if recover_s is None:
+        return "off: if etcd loses quorum after a breach, the recovery steps are only printed"
+    return (
+        "auto: if etcd loses quorum after a breach, recovery levels R0 to R4 of `stressor recover` "
+        f"run for up to {recover_s:g} s; they never modify data"
+    )

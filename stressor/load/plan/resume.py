@@ -23,11 +23,8 @@ from stressor.load.plan.service import PlanSource, build_plan_args, restrict_to_
 from stressor.load.plan.soak_remainder import plan_remainder
 from stressor.load.plan.soak_runs import SoakRun
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.formats.scorecard import list_all_phases
 from stressor.measure.report.model import RunReport
-from stressor.measure.report.results.excluded_nodes import list_excluded_nodes
 from stressor.measure.report.results.phases import collect_evidence, list_sustained_loads
-from stressor.measure.report.results.search.headline import list_unmeasured
 from stressor.measure.report.results.soak.parts import list_soak_parts
 from stressor.measure.workloads.registry import SOAK_KINDS
 from stressor.measure.workloads.soak.inherited_levels import apply_sustained_levels
@@ -69,7 +66,7 @@ def resume_from_report(
         else:
             names = (soak, *names)
     _require_same_suite(report, source, names)
-    results = tuple(phase for phase in list_all_phases(report) if phase.phase not in names)
+    results = tuple(phase for phase in report.all_phases if phase.phase not in names)
     phases = (phase for phase in source.suite.phases if phase.name in names)
     remaining, skipped = select_runnable_phases(phases, {phase.phase: phase.verdict for phase in results})
     # An optional phase may have lost its nodes since the earlier run. The report must still list it (I12).
@@ -79,9 +76,9 @@ def resume_from_report(
         reasons += [f"{phase.name} cannot run: {phase.reason}" for phase in without_nodes]
         reason = "; ".join(reasons) or "its last phase already started"
         raise Refused(f"REFUSED: run {report.run} has no phases left to resume: {reason}", code="nothing-to-resume")
-    unmeasured = tuple(UnmeasuredPhase(e.name, e.kind, e.reason, e.command) for e in list_unmeasured(report))
+    unmeasured = tuple(UnmeasuredPhase(e.name, e.kind, e.reason, e.command) for e in report.unmeasured)
     continued = ResumedRun(report.run, results, skipped, list_sustained_loads(report), soak_parts, unmeasured)
-    continued = replace(continued, excluded_nodes=list_excluded_nodes(report))
+    continued = replace(continued, excluded_nodes=report.excluded_nodes)
     if source.is_saved_plan:
         return _restrict_to_saved_steps(report.run, source, remaining), continued
     selected = (*remaining, *(phase.name for phase in without_nodes))

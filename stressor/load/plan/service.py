@@ -63,7 +63,6 @@ from stressor.load.plan.stages import allow_stage_time, leave_out_unwatched_writ
 from stressor.load.plan.suites import format_phase_file_argument, format_saved_phase_file
 from stressor.measure.probe.planning import add_probe, share_probe_budget
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.formats.scorecard import list_all_phases
 from stressor.measure.report.model import RunReport
 from stressor.measure.report.results.phases import list_sustained_loads
 from stressor.measure.workloads.base.spec import build_safety_gates
@@ -301,7 +300,7 @@ def apply_levels_from_reports(reports: Sequence[RunReport], suite: Suite, cluste
     if errors:
         raise ConfigError(tuple(f"--levels-from: {text}, not {cluster}" for text in errors))
     sustained = tuple(dict.fromkeys(entry for report in reports for entry in list_sustained_loads(report)))
-    verdicts = {entry.phase: entry.verdict for report in reports for entry in list_all_phases(report)}
+    verdicts = {entry.phase: entry.verdict for report in reports for entry in report.all_phases}
     for soak in (phase for phase in suite.phases if phase.kind in SOAK_KINDS):
         phase_names = soak.depends_on or tuple(dict.fromkeys(o.phase for o in select_level_sources(soak, sustained)))
         if reason := find_skip_reason(replace(soak, depends_on=phase_names), verdicts):

@@ -3,12 +3,12 @@
 import math
 from collections.abc import Iterator
 
+from stressor.base.common.soak_results import describe_tolerated_silence
 from stressor.base.common.text import escape_unprintable, format_row
 from stressor.base.common.units import format_duration_literal, parse_duration
 from stressor.base.errors import ConfigError, Refused
 from stressor.base.model.plans import Plan, Suite
 from stressor.engine.controller.parts import expand_parts
-from stressor.measure.report.results.soak.text import describe_tolerated_silence
 from stressor.measure.workloads.registry import get_workload
 
 SILENCE_MIN_S, SILENCE_MAX_S = 3.0, 20.0

@@ -7,14 +7,13 @@ from dataclasses import replace
 from stressor.base.common.results import SoakPart
 from stressor.base.common.soak_results import is_hold_complete
 from stressor.base.common.text import escape_unprintable
-from stressor.base.common.units import format_duration_literal
+from stressor.base.common.units import format_duration_literal, format_loaded_time
 from stressor.base.errors import ConfigError
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import Phase
 from stressor.load.plan.drift import detect_suite_drift
 from stressor.load.plan.service import PlanSource, restrict_to_phases
 from stressor.load.plan.soak_runs import SoakInputs
-from stressor.measure.report.results.soak.text import format_loaded_time
 from stressor.measure.workloads.soak.stages import has_stages
 
 MIN_HOLD_S = 60.0

@@ -17,13 +17,7 @@ from stressor.base.common.workers_only import ETCD_NOT_WATCHED
 from stressor.base.model.hosts import Host, Inventory
 from stressor.load.preflight.checks import storage
 from stressor.load.preflight.readings import ClusterReadings
-from stressor.measure.report.cluster_facts import (
-    ClusterFacts,
-    ClusterFinding,
-    ClusterNodeFacts,
-    ClusterTopic,
-    FindingState,
-)
+from stressor.measure.report.model import ClusterFacts, ClusterFinding, ClusterNodeFacts, ClusterTopic, FindingState
 from stressor.safety.cluster.config_snapshot import ConfigSnapshot, ConfigTopic
 from stressor.safety.etcd.model.readings import Distro
 from stressor.safety.kubelet import audit

@@ -36,6 +36,7 @@ from stressor.load.plan.advised_options import FixableRefusal
 from stressor.load.plan.excluded_nodes import exclude_nodes, is_plain_worker, list_unused_workers
 from stressor.load.plan.fitting import NOTHING_TO_MEASURE, NOTHING_TO_MEASURE_CODE, FittedSuite
 from stressor.load.plan.obstacles import FitOptions
+from stressor.load.plan.render import describe_recovery_policy
 from stressor.load.plan.service import (
     API_DEADLINE_S,
     PlanOptions,
@@ -90,7 +91,6 @@ from stressor.load.preflight.refused_phases import list_refused_phases
 from stressor.load.preflight.render import PreflightResult, format_host_line, render_refusal, render_run_notice
 from stressor.load.preflight.summary import Topic
 from stressor.load.preflight.unused_workers import downgrade_failures
-from stressor.measure.report.results.recovery import describe_recovery_policy
 from stressor.measure.workloads.registry import WORKLOADS
 from stressor.safety.abort.manual_commands import list_manual_abort_commands
 from stressor.safety.cluster import api_checks, checks, config_snapshot, stored_routes

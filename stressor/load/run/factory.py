@@ -21,6 +21,7 @@ from stressor.engine.controller.dependencies import ResumedRun
 from stressor.engine.controller.events import EventQueue, Tick
 from stressor.engine.controller.quorum import list_etcd_hosts
 from stressor.engine.journal.packing import PackingJournal
+from stressor.engine.journal.records import MISSES_TOPIC
 from stressor.engine.journal.summarizing import SoakHold
 from stressor.engine.signals.health_reader import HealthReader
 from stressor.engine.signals.sampler import Sampler
@@ -50,9 +51,7 @@ from stressor.load.run.stage_judge import StageJudge
 from stressor.load.run.step_profiler import StepProfiler
 from stressor.load.run.subcommand import SubcommandResult, run_subcommand
 from stressor.load.run.work_reader import build_work_reader
-from stressor.measure.report.cluster_facts import ClusterFacts
-from stressor.measure.report.results.assessment.model import Requirements
-from stressor.measure.report.results.request_lines import MISSES_TOPIC
+from stressor.measure.report.model import ClusterFacts, Requirements
 from stressor.measure.workloads.api.driver import ApiLoadDriver, build_api_driver
 from stressor.measure.workloads.base.driver import FactRecorder, RunObserver
 from stressor.measure.workloads.control_plane.etcdctl_driver import Etcdctl, EtcdctlLoadDriver

@@ -31,7 +31,6 @@ from stressor.measure.report.replay.summary import summarize_run
 from stressor.measure.report.results.headline import build_brief_headline
 from stressor.measure.report.results.headline_requests import describe_phase_misses
 from stressor.measure.report.results.next_step import add_next_step
-from stressor.measure.report.results.operator_stop import classify_operator_stop
 from stressor.measure.report.runs import ReportedRuns, load_reported_runs
 
 STOPPED_LIMIT_S = 10.0
@@ -127,7 +126,7 @@ def encode_summary(runs: ReportedRuns, run_argument: str) -> str:
     report = runs.named.report
     document = {
         "exit_code": runs.exit_code,
-        "operator_stop": classify_operator_stop(report),
+        "operator_stop": report.operator_stop,
         "recovery_verdict": None if report.recovery is None else report.recovery.verdict,
         "text": render_runs(runs, "text", run_argument),
     }

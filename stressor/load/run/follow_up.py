@@ -17,7 +17,6 @@ from stressor.base.errors import COMPLETED_CODES, ExitCode, Refused
 from stressor.base.model.plans import Plan
 from stressor.engine.controller.schedule import validate_plan_duration
 from stressor.load.plan.service import PlanSource, restrict_to_phases
-from stressor.measure.report.replay.phase_progress import is_phase_pending
 from stressor.measure.report.runs import list_follow_ups, load_run
 from stressor.safety.cluster.reservation import Reservation
 
@@ -82,7 +81,7 @@ def is_reservation_kept(exit_code: int, *, was_stop_requested: bool) -> bool:
 
 def is_follow_up_due(plan: Plan, source: PlanSource, exit_code: int, phases: Sequence[PhaseResult]) -> bool:
     """Return whether the run of `plan` completed and has left a deferred phase that can run."""
-    waiting = {phase.phase for phase in phases if is_phase_pending(phase)}
+    waiting = {phase.phase for phase in phases if phase.is_pending}
     return (
         exit_code in COMPLETED_CODES and any(phase.name in waiting for phase in plan.deferred) and source.has_follow_up
     )
@@ -94,11 +93,7 @@ def select_run_to_resume(run: str, source: PlanSource) -> str:
     last = [given, *list_follow_ups(given)][-1]
     report = last.report
     is_same_suite = (report.cluster, report.suite) == (source.inventory.cluster, source.suite.name)
-    if (
-        is_same_suite
-        and report.exit_code in COMPLETED_CODES
-        and all(not is_phase_pending(phase) for phase in report.phases)
-    ):
+    if is_same_suite and report.exit_code in COMPLETED_CODES and all(not phase.is_pending for phase in report.phases):
         raise ChainComplete(last.path)
     return run if last is given else report.run
 

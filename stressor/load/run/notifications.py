@@ -6,11 +6,10 @@ from stressor.base.common.results import PhaseResult
 from stressor.base.common.text import mask_url_credentials, qualify_command
 from stressor.base.errors import NOT_STARTED_CODES, ExitCode
 from stressor.base.model.outcomes import Verdict
+from stressor.base.objective.render import describe_phase_misses
 from stressor.engine.controller.effects import Finish
-from stressor.measure.notify.messages import Notification, NotificationEvent
+from stressor.measure.notify.messages import Notification, NotificationEvent, has_failed_with_misses
 from stressor.measure.report.model import RecoveryFact
-from stressor.measure.report.results.request_lines import describe_phase_misses, has_failed_with_misses
-from stressor.measure.report.results.search.headline import find_first_cause
 
 MAX_SUMMARY_LINES = 8
 
@@ -37,7 +36,7 @@ def describe_phase_causes(phases: Sequence[PhaseResult]) -> list[str]:
     lines = []
     for phase in sorted(phases, key=lambda phase: phase.verdict is not Verdict.FAIL):
         if phase.verdict is not Verdict.PASS:
-            lines.append(f"{phase.phase}: {phase.verdict}: {find_first_cause(phase)}")
+            lines.append(f"{phase.phase}: {phase.verdict}: {phase.first_cause}")
     return lines
 
 

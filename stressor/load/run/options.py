@@ -15,7 +15,7 @@ from stressor.load.run.notifier import RunNotifier
 from stressor.load.run.soak_resume import (
     StoppedSoak,
 )
-from stressor.measure.report.results.assessment.model import Requirements
+from stressor.measure.report.model import Requirements
 
 
 @dataclass(frozen=True, slots=True)

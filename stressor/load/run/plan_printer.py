@@ -9,13 +9,12 @@ from stressor.load.plan.advised_options import render_advised_command
 from stressor.load.plan.level_summary import render_level_rows
 from stressor.load.plan.overview import describe_total, render_phase_table, render_risks, render_unmeasured
 from stressor.load.plan.part_rows import render_stages
-from stressor.load.plan.render import describe_deferred_phases, describe_soak_levels
+from stressor.load.plan.render import describe_deferred_phases, describe_recovery_policy, describe_soak_levels
 from stressor.load.plan.service import (
     PlanSource,
 )
 from stressor.load.plan.verdict_warnings import list_verdict_warnings, list_warning_changes
 from stressor.load.preflight.next_step import Invocation
-from stressor.measure.report.results.recovery import describe_recovery_policy
 
 
 def print_plan(plan: Plan, source: PlanSource, resumed_from: ResumedRun | None, invocation: Invocation) -> None:

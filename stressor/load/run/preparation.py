@@ -63,7 +63,7 @@ from stressor.load.run.soak_resume import (
     find_stopped_soak,
 )
 from stressor.load.run.storage_check import check_storage_isolation
-from stressor.measure.report.results.assessment.model import Requirements
+from stressor.measure.report.model import Requirements
 from stressor.measure.report.runs import read_requirements
 from stressor.measure.workloads.network import collector as network_collector
 from stressor.safety.cluster.api_servers import ApiServers

@@ -31,9 +31,8 @@ from stressor.engine.controller.thresholds import GateState, evaluate_gate
 from stressor.engine.controller.trip_reasons import describe_trip_reason
 from stressor.load.run.pacing.slow_cleanup import has_paced_pods
 from stressor.measure.report.model import BreachFact
-from stressor.measure.report.replay.proofs import describe_proof_detail
 from stressor.measure.report.results.search.progress import SearchTracker
-from stressor.measure.report.results.signal_text import describe_breach, get_signal_title
+from stressor.measure.report.results.signal_text import describe_breach, describe_proof_detail, get_signal_title
 from stressor.measure.workloads.registry import count_step_jobs
 from stressor.measure.workloads.soak.stages import STAGE
 from stressor.safety.abort.console import DRAIN_S, start_stream_writer

@@ -5,10 +5,9 @@ from dataclasses import dataclass, field
 
 from stressor.base.common.clock import BootClock
 from stressor.base.common.log import Logger
-from stressor.engine.journal.records import RecordKind
+from stressor.engine.journal.records import MISSES_TOPIC, RecordKind
 from stressor.engine.journal.writer import JournalWriter
 from stressor.load.run.progress import ProgressPrinter
-from stressor.measure.report.results.request_lines import MISSES_TOPIC
 
 
 @dataclass(frozen=True, slots=True)

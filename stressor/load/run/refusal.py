@@ -4,13 +4,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 
+from stressor.base.common.run_command import select_phases
 from stressor.base.errors import Refused
 from stressor.load.plan.advised_options import FixableRefusal, render_advised_command, render_other_phases_command
 from stressor.load.plan.fitting import plan_phases
 from stressor.load.plan.other_phases import list_other_phases
 from stressor.load.plan.service import PlanSource
 from stressor.load.preflight.next_step import Invocation
-from stressor.measure.report.results.rerun_command import select_phases
 from stressor.measure.workloads.registry import list_unmet_requirements
 
 

@@ -41,7 +41,7 @@ from stressor.load.run.tui import open_live_screen
 from stressor.load.run.watch.terminal import is_colour_terminal, is_interactive_terminal
 from stressor.measure.report.formats.render import render_runs
 from stressor.measure.report.model import Headline, RecoveryFact
-from stressor.measure.report.results.assessment.requirements_file import load_requirements
+from stressor.measure.report.requirements_file import load_requirements
 from stressor.measure.report.runs import load_reported_runs
 
 

@@ -12,6 +12,7 @@ from stressor.access.state.lifeline import RunEntry
 from stressor.access.state.lookup import find_run_entry
 from stressor.base.common.log import Logger
 from stressor.base.common.process import print_stderr
+from stressor.base.common.run_command import build_resume_command
 from stressor.base.errors import COMPLETED_CODES, ConfigError, LockHeld, Refused
 from stressor.base.model.hosts import Inventory
 from stressor.base.model.plans import Plan
@@ -20,10 +21,8 @@ from stressor.engine.journal.reader import JournalHeader, read_journal
 from stressor.load.plan.service import PlanSource
 from stressor.load.plan.soak_runs import SoakInputs, SoakRun, collect_soak_inputs, list_soak_runs, select_latest_part
 from stressor.load.run.cleanup.service import clean_up_run
-from stressor.measure.report.live.status import JOURNAL_SILENCE_S
-from stressor.measure.report.model import RunReport
+from stressor.measure.report.model import JOURNAL_SILENCE_S, RunReport
 from stressor.measure.report.replay.summary import summarize_run
-from stressor.measure.report.results.resume_command import build_resume_command
 from stressor.measure.workloads.registry import SOAK_KINDS
 from stressor.safety.cluster.connect import API_DEADLINE_S, load_inventory_kubeconfig
 

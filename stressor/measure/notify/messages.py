@@ -6,11 +6,13 @@ mentions have no effect.
 
 import json
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 
+from stressor.base.common.results import PhaseResult
 from stressor.base.common.text import SCHEMA_VERSION, escape_unprintable, format_timestamp
+from stressor.base.model.outcomes import Verdict
 
 SAFE_URL = re.compile(r"https?://[!-;=?-\[\]-{}~]{1,2000}")
 """Printable ASCII without `<`, `>`, `|` and backslash."""
@@ -173,3 +175,8 @@ def _escape_slack(text: str) -> str:
     """Escape Slack's three control characters, which also disables `<!channel>` (docs.slack.dev, "Formatting message
     text")."""
     return text.replace("&", "&amp;").replace("<", "&lt;").replace(">", "&gt;")
+
+
+def has_failed_with_misses(phases: Iterable[PhaseResult]) -> bool:
+    """Misses in a phase that passed are no reason to notify: the objective allows some, and a ramp seeks them."""
+    return any(phase.verdict is Verdict.FAIL and phase.requests and phase.requests.periods for phase in phases)

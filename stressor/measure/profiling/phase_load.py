@@ -18,7 +18,7 @@ from stressor.access.state.lookup import list_possibly_active_runs
 from stressor.base.common.fs import path_exists
 from stressor.base.errors import Refused
 from stressor.engine.journal.records import RecordKind
-from stressor.measure.report.live.tail import LineTail
+from stressor.engine.journal.tail import LineTail
 
 RUN_START_TIMEOUT_S = 900.0
 """How long `--phase` waits for a run to start. The run may do a drill and preflight first."""

@@ -38,7 +38,7 @@ def report_command(
     """
     from stressor.access.state.lookup import find_journal, format_run_argument
     from stressor.measure.report.formats.render import render_runs
-    from stressor.measure.report.results.assessment.requirements_file import load_requirements
+    from stressor.measure.report.requirements_file import load_requirements
     from stressor.measure.report.runs import load_reported_runs
 
     paths = [find_journal(run) for run in runs or (None,)]

@@ -2,15 +2,13 @@
 
 import sys
 import time
-from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
-from stressor.base.common.options import output_option, parse_timestamp, prometheus_proxy_option
+from stressor.base.common.options import output_option, parse_assignments, parse_timestamp, prometheus_proxy_option
 from stressor.base.common.parameters import Duration, run_argument
-from stressor.base.errors import ConfigError
 
 if TYPE_CHECKING:
     from stressor.access.prometheus.query import TimeSpan
@@ -76,17 +74,10 @@ def metrics_command(
     sys.exit(int(collected.exit_code))
 
 
-def parse_assignments(pairs: Sequence[str]) -> dict[str, str]:
-    """Parse the `--set` options. Raises UsageError."""
-    for pair in pairs:
-        if "=" not in pair:
-            raise click.UsageError(f"--set {pair}: expected NAME=VALUE, for example --set kubelet_job=kubelet")
-    return {name: value for name, _, value in (pair.partition("=") for pair in pairs)}
-
-
 def _resolve_spans(run: str | None, start: str | None, end: str | None) -> tuple[str, tuple[TimeSpan, ...]]:
     """Return the run ID (empty for an explicit time range) and the spans to query."""
     from stressor.access.prometheus.query import TimeSpan
+    from stressor.measure.report.runs import load_phase_spans
 
     if start is None:
         if end is not None:
@@ -99,16 +90,3 @@ def _resolve_spans(run: str | None, start: str | None, end: str | None) -> tuple
     if span.length_s < 1 or span.to_unix_s > now_s:
         raise click.UsageError("--start must be before --end, and --end must not be in the future")
     return "", (span,)
-
-
-def load_phase_spans(run: str | None) -> tuple[str, tuple[TimeSpan, ...]]:
-    """Return the ID of `run` (default: the latest) and its phases' load times. Raises ConfigError."""
-    from stressor.access.state.lookup import find_journal
-    from stressor.engine.journal.reader import read_journal
-    from stressor.measure.report.results.phases import get_phase_spans
-
-    path = find_journal(run)
-    phase_spans = get_phase_spans(read_journal(path))
-    if not phase_spans:
-        raise ConfigError((f"{path}: this run has no planned phases. Give a time range with --start.",))
-    return path.parent.name, phase_spans

@@ -7,18 +7,22 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 
+from stressor.access.kube.capacity import FreeResources
 from stressor.base import wire
 from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import PhaseResult
 from stressor.base.common.soak_results import SoakStage
+from stressor.base.common.verdict import is_operator_request
 from stressor.base.errors import ExitCode
 from stressor.base.model.hosts import ExcludedNode
 from stressor.base.model.outcomes import PROVEN, HostState, OperatorStop, Verdict
 from stressor.base.model.plans import AcceptedFailure
 from stressor.engine.controller.dependencies import ResumedRun
-from stressor.measure.report.cluster_facts import ClusterFacts
 
 RecordData = Mapping[str, object]
+JOURNAL_SILENCE_S = 5.0
+"""A live run writes records every second. This equals the guards' heartbeat timeout, so after this much silence they
+kill the load."""
 
 
 @wire.names()
@@ -311,6 +315,116 @@ class HealthFact:
     longest_failure: HealthFailure | None
 
 
+class ClusterTopic(StrEnum):
+    """What a finding is about, most important first. QUORUM: whether etcd survives the loss of one hypervisor."""
+
+    QUORUM = "quorum"
+    MEMORY_EVICTION = "memory_eviction"
+    DISK_EVICTION = "disk_eviction"
+    SHARED_STORAGE = "shared_storage"
+    OVERCOMMIT = "overcommit"
+    STORAGE_CLASS = "storage_class"
+
+
+class FindingState(StrEnum):
+    """Worst first. UNKNOWN: the check did not run, or could not read its answer."""
+
+    FAULTY = "faulty"
+    UNKNOWN = "unknown"
+    FINE = "fine"
+
+
+@wire.names()
+@dataclass(frozen=True, slots=True)
+class ClusterFinding:
+    """One answer of preflight, for all `hosts` that gave it. Without hosts, it is about the whole cluster.
+
+    `text` is the evidence. Unless the state is FINE, `code` is preflight's name for the condition, and `remedy` says
+    how to fix it or find it out. `is_serious`: the fault can cause an outage.
+    """
+
+    topic: ClusterTopic
+    state: FindingState
+    text: str
+    remedy: str = ""
+    code: str = ""
+    hosts: tuple[str, ...] = ()
+    is_serious: bool = False
+
+
+@wire.names()
+@dataclass(frozen=True, slots=True)
+class ClusterNodeFacts:
+    """A Kubernetes node. Its sizes are allocatable, and `free` is what pods other than stressor's leave of them.
+
+    `is_schedulable`: it is a Ready Linux node without a cordon or a taint that keeps ordinary pods off.
+    `versions` has the keys kubelet, runtime, os and kernel.
+    """
+
+    name: str
+    is_control_plane: bool
+    is_schedulable: bool
+    cpu_cores: float | None
+    memory_bytes: int | None
+    pod_limit: int | None
+    free: FreeResources
+    versions: dict[str, str]
+    is_etcd_voter: bool = False
+    hypervisor: str = ""
+
+
+@wire.names()
+@dataclass(frozen=True, slots=True)
+class ClusterFacts:
+    """The cluster as a run's preflight found it, before any load. None and empty texts mean unknown.
+
+    `uid` is that of the namespace kube-system. A component has several versions during an upgrade.
+    """
+
+    uid: str
+    distribution: str
+    apiserver_versions: tuple[str, ...]
+    etcd_versions: tuple[str, ...]
+    nodes: tuple[ClusterNodeFacts, ...]
+    findings: tuple[ClusterFinding, ...]
+
+    def list_findings(self, topic: ClusterTopic) -> list[ClusterFinding]:
+        """Return a topic's findings, worst first."""
+        findings = [finding for finding in self.findings if finding.topic is topic]
+        return sorted(findings, key=lambda finding: list(FindingState).index(finding.state))
+
+    def get_state(self, topic: ClusterTopic) -> FindingState:
+        """Return a topic's worst state. One without findings was not checked, which is never fine (I11)."""
+        findings = self.list_findings(topic)
+        return findings[0].state if findings else FindingState.UNKNOWN
+
+
+@wire.names()
+@dataclass(frozen=True, slots=True)
+class PodRequirement:
+    """`count` pods with these requests must fit. `memory_bytes` is 0 if they request no memory."""
+
+    count: int
+    cpu_millicores: int
+    memory_bytes: int
+    with_one_worker_lost: bool = False
+
+
+@wire.names()
+@dataclass(frozen=True, slots=True)
+class Requirements:
+    """The user's requirements. The published ones always apply, so `Requirements()` is the default."""
+
+    pods: tuple[PodRequirement, ...] = ()
+    api_requests_per_s: float | None = None
+    pod_starts_per_s: float | None = None
+    burst_pods: int | None = None
+    network_gbit_per_s: float | None = None
+    disk_iops: float | None = None
+    health_checks: tuple[str, ...] = ()
+    needs_declared_hypervisors: bool = False
+
+
 class NextAction(StrEnum):
     """What the operator should do after a run."""
 
@@ -399,6 +513,51 @@ class RunReport:
         """Whether the run itself lacks the proof that its load is dead (I5)."""
         is_proven = bool(self.proofs) and all(proof.proven for proof in self.proofs)
         return self.exit_code == ExitCode.NOT_PROVEN_DEAD or (self.has_started_load and not is_proven)
+
+    @property
+    def inherited_phases(self) -> tuple[PhaseResult, ...]:
+        return list_inherited_phases(self.continued, self.phases)
+
+    @property
+    def all_phases(self) -> tuple[PhaseResult, ...]:
+        """Includes the phases of resumed runs. A repeated phase has its latest result."""
+        return (*self.inherited_phases, *self.phases)
+
+    @property
+    def failed_phases(self) -> list[str]:
+        return [phase.phase for phase in self.all_phases if phase.verdict is Verdict.FAIL]
+
+    @property
+    def unmeasured(self) -> tuple[UnmeasuredFact, ...]:
+        """What this run left out, and what the runs that it resumes did (I12)."""
+        earlier = () if self.continued is None else self.continued.unmeasured
+        inherited = tuple(UnmeasuredFact(phase.name, phase.kind, phase.reason, phase.command) for phase in earlier)
+        return inherited if self.plan is None else (*inherited, *self.plan.unmeasured)
+
+    @property
+    def excluded_nodes(self) -> tuple[ExcludedNode, ...]:
+        """The nodes that placement by role passed over, also in the resumed runs, whose phases the report includes."""
+        earlier = () if self.continued is None else self.continued.excluded_nodes
+        latest = () if self.plan is None else self.plan.excluded_nodes
+        return tuple(dict.fromkeys((*earlier, *latest)))
+
+    @property
+    def operator_stop(self) -> OperatorStop | None:
+        """None unless an operator stopped the run and the run ended with proof from every guarded host."""
+        if self.stop is None or not is_operator_request(self.stop.reason, is_automatic=self.stop.is_automatic):
+            return None
+        # Load that may be alive, or an internal error after the stop, matters more than who stopped the run.
+        if self.exit_code not in (ExitCode.BREACH, ExitCode.INTERRUPTED):
+            return None
+        if not all(proof.proven for proof in self.proofs):
+            return None
+        return OperatorStop.AFTER_FAILURE if self.failed_phases else OperatorStop.STOPPED
+
+    def is_silent(self, now_s: float) -> bool:
+        """Return whether an unfinished run has stopped writing. A record from the future is from an earlier boot."""
+        if self.exit_code is not None:
+            return False
+        return self.last_s is None or abs(now_s - self.last_s) > JOURNAL_SILENCE_S
 
 
 class Outcome(StrEnum):
@@ -531,3 +690,11 @@ class Headline:
         if self.outcome is Outcome.COMPLETED and not self.is_soak:
             return f"Result: {self.title.lower()}"
         return self.title
+
+
+def list_inherited_phases(
+    continued: ResumedRun | None, own_results: tuple[PhaseResult, ...]
+) -> tuple[PhaseResult, ...]:
+    """Return the phases of resumed runs that this run did not repeat."""
+    names = {phase.phase for phase in own_results}
+    return tuple(result for result in (continued.phases if continued else ()) if result.phase not in names)

@@ -7,13 +7,16 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from stressor.base.errors import NOT_STARTED_CODES, JournalError
+from stressor.access.prometheus.query import TimeSpan
+from stressor.access.state.lookup import find_journal
+from stressor.base.errors import NOT_STARTED_CODES, ConfigError, JournalError
 from stressor.engine.journal.reader import Journal, read_journal
 from stressor.engine.journal.records import RecordKind
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.model import RunReport
+from stressor.measure.report.model import Requirements, RunReport
 from stressor.measure.report.results.assessment.judge import assess_runs
-from stressor.measure.report.results.assessment.model import Assessment, Requirements
+from stressor.measure.report.results.assessment.model import Assessment
+from stressor.measure.report.results.phases import get_phase_spans
 from stressor.measure.workloads.base.analysis import decode_record
 from stressor.safety.cluster.reservation import derive_follow_up_name
 
@@ -112,3 +115,12 @@ def _load_neighbour(run: LoadedRun, name: str) -> LoadedRun | None:
 
 def _sort_by_start(runs: list[LoadedRun]) -> list[LoadedRun]:
     return sorted(runs, key=lambda run: run.report.started_unix_s or 0.0)
+
+
+def load_phase_spans(run: str | None) -> tuple[str, tuple[TimeSpan, ...]]:
+    """Return the ID of `run` (default: the latest) and its phases' load times. Raises ConfigError."""
+    path = find_journal(run)
+    phase_spans = get_phase_spans(read_journal(path))
+    if not phase_spans:
+        raise ConfigError((f"{path}: this run has no planned phases. Give a time range with --start.",))
+    return path.parent.name, phase_spans

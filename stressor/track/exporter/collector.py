@@ -3,7 +3,7 @@
 import os
 import threading
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 
@@ -12,11 +12,22 @@ from prometheus_client.metrics_core import Metric
 from stressor.access.state.lifeline import get_state_dir
 from stressor.access.state.lookup import find_journal, read_all_lifelines
 from stressor.base.errors import ConfigError, JournalError
+from stressor.engine.controller.state import Stage
 from stressor.engine.journal.reader import JournalHeader, parse_journal
 from stressor.engine.journal.sections import read_line
-from stressor.measure.report.formats.prometheus import MetricFamilies, is_load_unproven
-from stressor.measure.report.live.state import LiveRunStatus, add_live_metrics
-from stressor.measure.report.live.tail import RunStatusTail
+from stressor.measure.report.live.state import STAGES, LiveRunStatus, RunStatusTail
+from stressor.measure.report.model import GuardFact, RunReport
+from stressor.track.exporter.families import (
+    SIGNAL_PREFIX,
+    MetricFamilies,
+    add_in_base_units,
+    add_run_info,
+    is_load_unproven,
+)
+from stressor.track.exporter.request_metrics import add_live_request_metrics
+
+MAX_SAMPLE_AGE_S = 60.0
+"""The slowest signals are sampled every 15 s, and less often on a large cluster (docs/reference/signals.md)."""
 
 
 class LiveRunCollector:
@@ -87,3 +98,58 @@ def read_journal_header(path: Path) -> JournalHeader | None:
     """Read only the first line of a journal. Raises JournalError or OSError."""
     with open(path, "rb") as file:
         return parse_journal(read_line(file), str(path)).header
+
+
+def add_live_metrics(families: MetricFamilies, status: LiveRunStatus, now_s: float, is_open: bool | None) -> None:
+    """Add the run's metrics at `now_s` since its anchor. `is_open` is as in `is_load_unproven`."""
+    header, report = status.header, status.report
+    run_labels = {"cluster": report.cluster, "suite": report.suite}
+    add_run_info(families, run_labels, report.run, header.version, header.anchor_unix_s)
+    running = status.exit_code is None and not report.is_silent(now_s)
+    families.add("stressor_run_running", running, **run_labels)
+    if not running:
+        families.add("stressor_run_load_unproven", is_load_unproven(status.exit_code, is_open), **run_labels)
+    if status.is_final:
+        families.add("stressor_run_exit_code", status.exit_code, **run_labels)
+    if report.last_s is not None:
+        last_unix_s = header.anchor_unix_s + report.last_s
+        families.add("stressor_run_last_record_timestamp_seconds", last_unix_s, **run_labels)
+    # A killed run's last stage would look current.
+    stage = report.stage if running or status.exit_code is not None else None
+    families.add_state_set("stressor_run_stage", stage, STAGES, "stage", **run_labels)
+    families.add("stressor_run_warnings_total", len(report.warnings), **run_labels)
+    _add_plan_metrics(families, run_labels, header, report)
+    add_live_request_metrics(families, run_labels, status.requests, header.anchor_unix_s)
+    if running:
+        _add_current_metrics(families, run_labels, report, now_s)
+
+
+def _add_plan_metrics(
+    families: MetricFamilies, run_labels: Mapping[str, str], header: JournalHeader, report: RunReport
+) -> None:
+    if report.plan is None:
+        return
+    if report.plan.deadline_s is not None:
+        end_unix_s = header.anchor_unix_s + report.plan.deadline_s
+        families.add("stressor_run_deadline_timestamp_seconds", end_unix_s, **run_labels)
+    begun = len(report.steps)
+    families.add("stressor_run_steps", begun, state="begun", **run_labels)
+    families.add("stressor_run_steps", report.plan.steps - begun, state="waiting", **run_labels)
+
+
+def _add_current_metrics(
+    families: MetricFamilies, run_labels: Mapping[str, str], report: RunReport, now_s: float
+) -> None:
+    # The cleanup also starts after a proof has failed. Load that is not proven dead still counts as running (I5).
+    has_load_ended = report.stage == Stage.CLEANING and all(proof.proven for proof in report.proofs)
+    for step in () if has_load_ended else report.steps[-1:]:
+        families.add("stressor_phase_running", 1, phase=step.phase, **run_labels)
+    for guard in report.guards:
+        families.add("stressor_guard_armed", _is_armed(guard), host=guard.host, **run_labels)
+    for signal in report.signals:
+        if now_s - signal.last_s <= MAX_SAMPLE_AGE_S:
+            add_in_base_units(families, SIGNAL_PREFIX, signal.signal, signal.last, source=signal.source, **run_labels)
+
+
+def _is_armed(guard: GuardFact) -> bool:
+    return guard.armed_s is not None and not (guard.refused or guard.lost or guard.tripped)

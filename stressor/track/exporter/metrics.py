@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from stressor.base.common.results import PhaseResult
 from stressor.base.common.series_names import split_condition
 from stressor.base.stats.changepoint import ChangeStatus
-from stressor.measure.report.formats.prometheus import (
+from stressor.track.exporter.families import (
     MEASUREMENT_PREFIX,
     MetricFamilies,
     add_in_base_units,
@@ -14,7 +14,7 @@ from stressor.measure.report.formats.prometheus import (
     add_verdict,
     is_load_unproven,
 )
-from stressor.measure.report.formats.request_metrics import add_phase_request_metrics
+from stressor.track.exporter.request_metrics import add_phase_request_metrics
 from stressor.track.history.model import StoredMeasurement, StoredPhase, StoredRun
 from stressor.track.history.search_answers import is_lower_bound, is_search_answer
 from stressor.track.regression.judge import Outcome

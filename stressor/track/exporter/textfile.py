@@ -10,9 +10,9 @@ from stressor.base.common.fs import write_atomically
 from stressor.base.errors import NOT_STARTED_CODES, ConfigError
 from stressor.engine.journal.reader import Journal, read_journal
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.formats.prometheus import MetricFamilies
-from stressor.measure.report.live.status import JOURNAL_SILENCE_S
+from stressor.measure.report.model import JOURNAL_SILENCE_S
 from stressor.track.exporter.collector import is_run_open
+from stressor.track.exporter.families import MetricFamilies
 from stressor.track.exporter.metrics import build_finished_run_metrics
 from stressor.track.history.ingest import build_stored_run
 from stressor.track.history.model import StoredRun

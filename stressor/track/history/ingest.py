@@ -20,9 +20,6 @@ from stressor.measure.report.builder import build_report
 from stressor.measure.report.model import RecordData, RunReport
 from stressor.measure.report.replay import records
 from stressor.measure.report.replay.ramp_records import parse_ramps
-from stressor.measure.report.results.capacity import was_stopped
-from stressor.measure.report.results.operator_stop import classify_operator_stop
-from stressor.measure.report.results.search.text import get_search
 from stressor.safety.cluster.config_snapshot import ConfigSnapshot, ConfigTopic, deserialize_snapshot
 from stressor.track.history.measurements import (
     has_sound_measurements,
@@ -93,7 +90,7 @@ def build_stored_run(journal: Journal, report: RunReport | None = None) -> Store
         phases=tuple(build_stored_phase(phase, plan, report, mask_hosts, started) for phase in report.phases),
         workers_only=report.plan is not None and report.plan.workers_only,
         conditions=_read_conditions(plan, snapshot, report.phases),
-        operator_stop=classify_operator_stop(report),
+        operator_stop=report.operator_stop,
         has_recorded_code=report.exit_code not in COMPLETED_CODES or any(journal.filter_records((RecordKind.VERDICT,))),
     )
 
@@ -151,7 +148,7 @@ def _read_search_conditions(plan: RecordData, phases: Sequence[PhaseResult]) -> 
     ramps, by_phase = parse_ramps(plan), {}
     steps = {records.get_text(step, "phase"): step for step in records.get_mappings(plan, "steps")}
     for phase in phases:
-        search = get_search(phase)
+        search = phase.search
         if phase.capacity is None or search is None or phase.phase not in ramps or phase.phase not in steps:
             continue
         step, ramp = records.parse_step(steps[phase.phase]), ramps[phase.phase]
@@ -238,13 +235,13 @@ def _renumber_steps(phase: PhaseResult, first: int) -> PhaseResult:
 def _get_invalid_reason(phase: PhaseResult, report: RunReport, *, is_sound: bool) -> str:
     """Return why all measurements of the phase are invalid, or "". They are if it ended early, even with FAIL."""
     if report.steps and report.steps[-1].phase == phase.phase:
-        if report.stop is not None and was_stopped(phase):
+        if report.stop is not None and phase.was_stopped:
             return f"load was stopped: {report.stop.detail}"
         if report.exit_code is None:
             return "the run did not finish"
     if phase.soak is not None and any(segment.run != report.run for segment in phase.soak.segments):
         return "the soak ran in parts, which are not comparable with an unbroken soak"
-    if get_search(phase) is not None and phase.verdict is not Verdict.PASS:
+    if phase.search is not None and phase.verdict is not Verdict.PASS:
         failures = [finding.text for finding in phase.findings if finding.severity is Verdict.FAIL]
         return "; ".join((*failures, *phase.reasons)) or phase.measured or "the search gave no answer"
     if is_sound:

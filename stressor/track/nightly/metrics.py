@@ -10,10 +10,10 @@ from stressor.access.prometheus.client import PrometheusServer, create_prometheu
 from stressor.access.prometheus.profile import load_metrics_profile
 from stressor.access.prometheus.query import MetricsProfile, QueryResult, TimeSpan
 from stressor.access.state.lifeline import get_journal_path, get_state_dir
+from stressor.base.common.options import parse_assignments
 from stressor.base.errors import COMPLETED_CODES, StressorError
 from stressor.engine.journal.reader import read_journal
 from stressor.load.run.child_process import ChildRunResult
-from stressor.measure.report.metrics_cli import parse_assignments
 from stressor.measure.report.results.phases import get_phase_spans
 from stressor.track.history import service as history_service
 from stressor.track.history.model import PhaseQueryResult, get_query_problems, summarize_query

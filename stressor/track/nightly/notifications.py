@@ -8,8 +8,7 @@ from stressor.base.errors import COMPLETED_CODES, ExitCode
 from stressor.base.stats.changepoint import ChangeStatus
 from stressor.engine.controller.effects import Finish
 from stressor.load.run.notifications import build_end_notification, describe_phase_causes
-from stressor.measure.notify.messages import Notification, NotificationEvent
-from stressor.measure.report.results.request_lines import has_failed_with_misses
+from stressor.measure.notify.messages import Notification, NotificationEvent, has_failed_with_misses
 from stressor.track.nightly.regression_messages import build_regression_notifications
 from stressor.track.nightly.result import (
     NightlyResult,

@@ -4,12 +4,11 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 from xml.etree import ElementTree
 
+from stressor.base.common.markup import count_cases, escape_markdown, render_markdown_table, render_test_suite
 from stressor.base.common.text import escape_unprintable, format_timestamp, qualify_command
 from stressor.base.errors import ExitCode
 from stressor.base.stats.changepoint import ChangeStatus
 from stressor.measure.notify.messages import SAFE_URL
-from stressor.measure.report.formats.junit import count_cases, render_test_suite
-from stressor.measure.report.formats.markdown import escape_markdown, render_markdown_table
 from stressor.track.nightly.result import (
     NightlyResult,
     RerunOutcome,

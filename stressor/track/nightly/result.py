@@ -20,9 +20,9 @@ from stressor.base.common.text import (
 from stressor.base.common.verdict import exit_code_to_verdict, format_verdict
 from stressor.base.errors import COMPLETED_CODES, NOT_STARTED_CODES, SIGNAL_EXIT_BASE, ExitCode
 from stressor.base.model.outcomes import Verdict
+from stressor.base.objective.render import describe_phase_misses
 from stressor.base.stats.changepoint import ChangeStatus
 from stressor.load.plan.advised_options import render_advised_command, render_other_phases_command
-from stressor.measure.report.results.request_lines import describe_phase_misses
 from stressor.track.history.model import StoredRun
 from stressor.track.history.render import count_valid_measurements
 from stressor.track.nightly import run_details

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import PhaseResult
+from stressor.base.common.run_command import add_change, replace_option
 from stressor.base.common.text import format_name_list
 from stressor.base.errors import ExitCode
 from stressor.base.model.hosts import ExcludedNode
@@ -12,7 +13,6 @@ from stressor.base.model.outcomes import PROVEN, OperatorStop, StopReason, Verdi
 from stressor.engine.controller.quorum import QuorumStatus
 from stressor.measure.report.model import Fix
 from stressor.measure.report.replay import records
-from stressor.measure.report.results.rerun_command import add_change, replace_option
 
 MAX_REFUSAL_LINES = 6
 

@@ -9,8 +9,8 @@ from stressor.base.common.verdict import exit_code_to_verdict
 from stressor.base.errors import NOT_STARTED_CODES, StressorError
 from stressor.engine.journal.reader import JournalHeader
 from stressor.load.run.child_process import ChildRunResult
-from stressor.measure.report.formats.prometheus import MetricFamilies
 from stressor.track.exporter.collector import is_run_open, read_journal_header
+from stressor.track.exporter.families import MetricFamilies
 from stressor.track.exporter.metrics import build_finished_run_metrics
 from stressor.track.exporter.textfile import write_textfile
 from stressor.track.history.model import StoredRun

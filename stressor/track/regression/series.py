@@ -13,9 +13,8 @@ from typing import NamedTuple
 from stressor.base.common.results import Measurement
 from stressor.base.common.search_results import SearchLimit
 from stressor.base.common.text import format_name_list
-from stressor.base.common.units import format_number
+from stressor.base.common.units import format_amount, format_number
 from stressor.base.objective.render import format_objective
-from stressor.measure.report.results.capacity import format_amount
 from stressor.measure.workloads.registry import WORKLOADS_BY_KIND
 from stressor.safety.cluster.config_snapshot import ConfigSnapshot, ConfigTopic
 from stressor.safety.cluster.node_hardware import NodeHardware, parse_hardware

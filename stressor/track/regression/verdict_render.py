@@ -12,11 +12,11 @@ from stressor.base.common.text import (
     format_row,
     format_timestamp,
 )
+from stressor.base.common.units import format_amount
 from stressor.base.stats.changepoint import ChangeStatus
 from stressor.base.stats.prediction import MIN_DEGREES_OF_FREEDOM
 from stressor.measure.profiling.pprof import shorten_function_name
 from stressor.measure.profiling.shares import format_growth
-from stressor.measure.report.results.capacity import format_amount
 from stressor.track.history.model import StoredRun
 from stressor.track.history.search_answers import is_lower_bound, is_search_answer
 from stressor.track.regression import render

@@ -13,12 +13,12 @@ from stressor.engine.controller import events as ev
 from stressor.engine.journal import packing
 from stressor.engine.journal.packing import PackingJournal
 from stressor.engine.journal.reader import PACKED_SCHEMA, parse_journal, read_journal
+from stressor.engine.journal.tail import JournalTail
 from stressor.engine.journal.writer import JournalWriter, get_record_kind
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.live import status_reader
 from stressor.measure.report.live.status import render_status_json, render_status_text
 from stressor.measure.report.live.status_reader import read_status
-from stressor.measure.report.live.tail import JournalTail
 from stressor.measure.report.results.phases import collect_evidence
 from tests.scale.controller_cost import build_plan
 from tests.support.journals import HEADER

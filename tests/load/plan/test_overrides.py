@@ -6,6 +6,7 @@ from dataclasses import replace
 import pytest
 import yaml
 
+from stressor.base.common.run_command import build_resume_command
 from stressor.base.common.units import format_duration_literal, parse_duration
 from stressor.base.errors import ConfigError
 from stressor.base.model.plans import Objective
@@ -19,7 +20,6 @@ from stressor.load.preflight.cli import preflight
 from stressor.load.run.cli import run
 from stressor.load.run.detach import rebuild_arguments
 from stressor.load.run.follow_up import list_follow_up_plans
-from stressor.measure.report.results import resume_command
 from stressor.measure.workloads.registry import list_unmet_requirements
 from stressor.measure.workloads.soak.inherited_levels import apply_sustained_levels
 from stressor.measure.workloads.soak.parts import plan_parts, validate_parts
@@ -211,7 +211,7 @@ def test_follow_up_and_resume_command_carry_both_options():
 
 def test_detached_run_and_its_resume_command_carry_both_options():
     args = rebuild_arguments(run.make_context("run", ["soak", *ARGS]), without=())
-    command = resume_command.build_resume_command("r1", "soak", ("stressor", "run", *args))
+    command = build_resume_command("r1", "soak", ("stressor", "run", *args))
     params = run.make_context("run", shlex.split(command)[2:]).params
     assert (params["soak_for"], params["overrides"], params["resume"]) == ("8h", (LOAD,), "r1")
 

@@ -16,7 +16,6 @@ from stressor.measure.report.builder import build_report
 from stressor.measure.report.formats.junit import render_junit_report
 from stressor.measure.report.model import RunReport, StepFact, UnmeasuredFact
 from stressor.measure.report.replay.records import parse_resumed_run
-from stressor.measure.report.results.search.headline import list_unmeasured
 from tests.load.plan.test_cli import make_inventory_without_bystanders
 from tests.load.plan.test_overview import INVENTORY
 from tests.support.child_process import run_isolated
@@ -76,7 +75,7 @@ def test_i12_resumed_run_still_lists_what_was_not_measured(source: PlanSource) -
     second = replace(
         make_report("abc", a=Verdict.PASS, c=Verdict.PASS), continued=parse_resumed_run(encode_value(continued))
     )
-    assert list_unmeasured(second) == (disk,)
+    assert second.unmeasured == (disk,)
     assert "storage separation is not proven" in render_junit_report(second)
     assert resume_from_report(second, source)[1].unmeasured == continued.unmeasured
 

@@ -19,12 +19,12 @@ from stressor.load.preflight.host_discovery import DiscoverySession
 from stressor.load.preflight.readings import ClusterReadings
 from stressor.load.preflight.render import PreflightResult, render_preflight_text, render_run_notice
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.cluster_facts import ClusterTopic, FindingState
-from stressor.measure.report.formats.cluster_text import describe_cluster, list_cluster_lines
 from stressor.measure.report.formats.json import render_json_report
 from stressor.measure.report.formats.markdown import render_markdown_report
 from stressor.measure.report.formats.text import render_text_report
+from stressor.measure.report.model import ClusterTopic, FindingState
 from stressor.measure.report.replay.records import parse_cluster_facts
+from stressor.measure.report.results.cluster_text import describe_cluster, list_cluster_lines
 from stressor.safety.cluster.config_collector import ConfigCollector
 from stressor.safety.cluster.config_snapshot import ConfigTopic, SettingsGroup
 from stressor.safety.discovery.model import EtcdStatus, HostDiscovery

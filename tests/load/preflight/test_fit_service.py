@@ -16,7 +16,7 @@ from stressor.load.run import preparation
 from stressor.load.run import service as run_service
 from stressor.load.run.storage_check import check_storage_isolation
 from stressor.main import stressor
-from stressor.measure.report.cluster_facts import ClusterTopic
+from stressor.measure.report.model import ClusterTopic
 from stressor.safety.storage.isolation import Isolation
 from tests.load.plan.test_overview import INVENTORY
 from tests.support.fake_kube import ApiFault

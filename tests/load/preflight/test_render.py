@@ -6,6 +6,7 @@ from xml.etree import ElementTree
 
 from stressor.base.common.checks import CheckFinding, CheckLevel, make_unknown_finding
 from stressor.base.common.text import RULE
+from stressor.load.plan.render import describe_recovery_policy
 from stressor.load.preflight.render import (
     PreflightResult,
     format_host_line,
@@ -13,7 +14,6 @@ from stressor.load.preflight.render import (
     render_preflight_junit,
     render_preflight_text,
 )
-from stressor.measure.report.results.recovery import describe_recovery_policy
 
 FINDINGS = (
     CheckFinding("psi", "n2", CheckLevel.PASS, "cpu, io and memory read"),

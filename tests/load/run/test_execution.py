@@ -18,7 +18,7 @@ from stressor.lab.simulation.scenarios import HOSTS, make_plan, make_step
 from stressor.load.run.execution import execute_run
 from stressor.load.run.factory import ApiConnection, RunRequest
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.cluster_facts import ClusterFacts
+from stressor.measure.report.model import ClusterFacts
 from stressor.measure.workloads.control_plane.etcdctl_driver import Etcdctl
 from stressor.safety.cluster.api_servers import ApiServers
 from stressor.safety.cluster.config_snapshot import ConfigTopic, SettingsGroup, deserialize_snapshot

@@ -15,7 +15,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from stressor.access.state.lifeline import get_journal_path
-from stressor.base.common.results import PhaseResult
+from stressor.base.common.results import NOT_RUN, PhaseResult
 from stressor.base.errors import Refused
 from stressor.base.model.outcomes import StopReason, Verdict
 from stressor.base.model.plans import DEFAULT_OBJECTIVE
@@ -30,7 +30,6 @@ from stressor.load.run.options import RunOptions
 from stressor.load.run.subcommand import SubcommandResult
 from stressor.load.run.watch.follow_up import wait_for_follow_up
 from stressor.load.run.watch.terminal import RunFollower
-from stressor.measure.report.replay.phase_progress import NOT_RUN
 from stressor.measure.report.results.phases import evaluate_phases
 from stressor.safety.cluster.reservation import Reservation, derive_follow_up_name
 from tests.support import journals

@@ -10,6 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 from stressor.access.state.lifeline import get_journal_path
+from stressor.base.common.run_command import build_resume_command
 from stressor.base.errors import ConfigError, NotProvenDead, Refused
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.effects import Finish
@@ -20,7 +21,6 @@ from stressor.load.run.detach import rebuild_arguments
 from stressor.load.run.notifier import RunNotifier
 from stressor.measure.notify import resend, sender
 from stressor.measure.report.model import RecoveryFact
-from stressor.measure.report.results.resume_command import build_resume_command
 from stressor.track.nightly.cli import nightly_command
 from tests.support.controller_scenario import ControllerScenario
 from tests.support.fake_alertmanager import FakeAlertmanager

@@ -17,7 +17,7 @@ from stressor.load.run.detach import rebuild_arguments
 from stressor.load.run.factory import RunRequest
 from stressor.load.run.notifier import RunNotifier
 from stressor.main import stressor
-from stressor.measure.report.results.assessment.model import Requirements
+from stressor.measure.report.model import Requirements
 from stressor.measure.report.runs import read_requirements
 from stressor.track.history.ingest import build_stored_run
 from tests.support import journals

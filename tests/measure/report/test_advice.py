@@ -8,6 +8,7 @@ from click.testing import CliRunner
 
 from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import Finding, PhaseResult
+from stressor.base.common.run_command import build_rerun_command
 from stressor.base.model.outcomes import Verdict
 from stressor.engine.journal.reader import read_journal
 from stressor.load.plan.service import PlanOptions, load_plan_source
@@ -15,8 +16,8 @@ from stressor.load.plan.suites import resolve_phase_file
 from stressor.main import stressor
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.formats.screen import render_screen_report
-from stressor.measure.report.results.advice import add_advice_commands, choose_change
-from stressor.measure.report.results.rerun_command import add_inherited_options, build_rerun_command, get_run_args
+from stressor.measure.report.results.advice import add_advice_commands, add_inherited_options, choose_change
+from stressor.measure.report.results.next_step import get_run_args
 from stressor.measure.workloads.disk import fio
 from stressor.measure.workloads.soak.light_load import HEAVIER_LOAD
 from tests.support import journals

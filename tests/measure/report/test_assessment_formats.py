@@ -14,14 +14,8 @@ from stressor.engine.controller.dependencies import ResumedRun
 from stressor.engine.journal.records import RecordKind
 from stressor.main import stressor
 from stressor.measure.report import runs
-from stressor.measure.report.results.assessment.model import (
-    Assessment,
-    ClusterFix,
-    Readiness,
-    RequirementRow,
-    Requirements,
-    Status,
-)
+from stressor.measure.report.model import Requirements
+from stressor.measure.report.results.assessment.model import Assessment, ClusterFix, Readiness, RequirementRow, Status
 from stressor.safety.cluster.reservation import derive_follow_up_name
 from tests.support import journals
 

@@ -7,8 +7,9 @@ import pytest
 
 from stressor.engine.controller import events as ev
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.formats.prometheus import MetricFamilies
-from stressor.measure.report.live.state import MAX_SAMPLE_AGE_S, STAGES, CompactedJournal, add_live_metrics
+from stressor.measure.report.live.state import STAGES, CompactedJournal
+from stressor.track.exporter.collector import MAX_SAMPLE_AGE_S, add_live_metrics
+from stressor.track.exporter.families import MetricFamilies
 from tests.support.exposition import Series, get_value, scrape_families
 from tests.support.journals import (
     HEADER,

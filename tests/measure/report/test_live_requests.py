@@ -15,19 +15,20 @@ from stressor.engine.controller.dependencies import ResumedRun
 from stressor.engine.controller.effects import Finish
 from stressor.engine.controller.events import ProbeMeasured
 from stressor.engine.controller.state import RunState, Stage
+from stressor.engine.journal.records import MISSES_TOPIC
 from stressor.engine.journal.writer import encode_value
 from stressor.load.run.miss_progress import MissReporter
 from stressor.load.run.notifications import build_end_notification
-from stressor.measure.report.formats.prometheus import MetricFamilies
-from stressor.measure.report.formats.request_metrics import add_phase_request_metrics
 from stressor.measure.report.live.requests import MAX_PERIODS, LiveRequests
-from stressor.measure.report.live.state import CompactedJournal, add_live_metrics
+from stressor.measure.report.live.state import CompactedJournal
 from stressor.measure.report.live.status import render_status_text
 from stressor.measure.report.live.status_reader import read_status
 from stressor.measure.report.live.tui.render import Viewport, render_frame
 from stressor.measure.report.live.tui.state import DashboardState
-from stressor.measure.report.results.request_lines import MISSES_TOPIC
 from stressor.measure.workloads.registry import TRAITS_BY_KIND
+from stressor.track.exporter.collector import add_live_metrics
+from stressor.track.exporter.families import MetricFamilies
+from stressor.track.exporter.request_metrics import add_phase_request_metrics
 from stressor.track.nightly.notifications import build_notifications
 from stressor.track.nightly.render import render_nightly_junit, render_nightly_markdown
 from stressor.track.nightly.result import NightlyResult, render_nightly_json, render_nightly_text

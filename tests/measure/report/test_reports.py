@@ -285,7 +285,7 @@ def test_damaged_fields_are_unknown_and_never_an_error() -> None:
 
 def test_record_from_an_earlier_boot_counts_as_silent() -> None:
     report = build_report(RUNS["killed"])
-    assert not status.is_run_silent(report, 12.0)
-    assert status.is_run_silent(report, -400.0)
-    assert status.is_run_silent(replace(report, last_s=None), 1.0)
-    assert not status.is_run_silent(replace(report, exit_code=0), 999.0)
+    assert not report.is_silent(12.0)
+    assert report.is_silent(-400.0)
+    assert replace(report, last_s=None).is_silent(1.0)
+    assert not replace(report, exit_code=0).is_silent(999.0)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from stressor.measure.report.results.resume_command import build_resume_command
+from stressor.base.common.run_command import build_resume_command
 
 
 @pytest.mark.parametrize(

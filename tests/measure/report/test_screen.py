@@ -6,7 +6,7 @@ import pytest
 from click.testing import CliRunner
 
 from stressor.base.common.request_results import MissPeriod, ObjectiveWindow, RequestSummary, RequestType
-from stressor.base.common.results import Finding, PhaseResult
+from stressor.base.common.results import NOT_RUN, Finding, PhaseResult
 from stressor.base.common.soak_results import EventKind, SoakSegment, SoakSummary, TimelineEvent
 from stressor.base.model.outcomes import HostState, Verdict
 from stressor.base.model.plans import AcceptedFailure, Objective
@@ -18,7 +18,6 @@ from stressor.measure.report.formats.scorecard import get_resume_hint
 from stressor.measure.report.formats.screen import render_screen_report
 from stressor.measure.report.formats.text import render_text_report
 from stressor.measure.report.model import BreachFact, ProofFact
-from stressor.measure.report.replay.phase_progress import NOT_RUN
 from tests.support import journals
 from tests.support.summaries import render_run_end
 

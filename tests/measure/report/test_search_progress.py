@@ -14,14 +14,14 @@ from stressor.engine.journal.writer import encode_value
 from stressor.load.run.miss_progress import MissReporter
 from stressor.load.run.progress import ProgressPrinter
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.formats.prometheus import MetricFamilies
-from stressor.measure.report.formats.request_metrics import add_live_request_metrics, add_phase_request_metrics
 from stressor.measure.report.live.requests import LiveRequests
 from stressor.measure.report.live.status import render_status_text
 from stressor.measure.report.live.tui.render import Viewport, render_frame
 from stressor.measure.report.live.tui.state import DashboardState
 from stressor.measure.report.results.search.progress import SearchTracker
 from stressor.measure.workloads.registry import TRAITS_BY_KIND
+from stressor.track.exporter.families import MetricFamilies
+from stressor.track.exporter.request_metrics import add_live_request_metrics, add_phase_request_metrics
 from tests.support.fitting_cluster import FittingCluster
 from tests.support.journals import HEADER
 from tests.support.search_runs import build_search_journal, build_search_report, list_records, simulate

@@ -7,7 +7,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from stressor.base.common.results import Finding
+from stressor.base.common.results import STOP_FINDING, Finding
 from stressor.base.common.search_results import SearchLimit, TrialOutcome
 from stressor.base.model.outcomes import HostState, Verdict
 from stressor.engine.controller.dependencies import ResumedRun
@@ -23,7 +23,6 @@ from stressor.measure.report.formats.markdown import render_markdown_report
 from stressor.measure.report.formats.screen import MAX_LINES, render_screen_report
 from stressor.measure.report.formats.text import render_text_report
 from stressor.measure.report.replay import records
-from stressor.measure.report.results.capacity import STOP_FINDING
 from stressor.measure.report.results.headline import build_headline
 from stressor.measure.report.results.search.advice import add_search_advice
 from stressor.measure.report.results.search.text import describe_confirmation

@@ -11,7 +11,6 @@ from stressor.lab.simulation.capacity_cluster import CapacityCluster
 from stressor.lab.simulation.capacity_runs import make_cpu_search
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.formats.screen import render_screen_report
-from stressor.measure.report.results.capacity import was_stopped
 from tests.support.capacity_plans import make_short_plan
 from tests.support.seeded_clusters import to_journal
 
@@ -46,7 +45,7 @@ def test_breach_after_the_last_idle_check_leaves_the_answer():
     report = build_report(to_journal(simulate(get_idle_check_after().to_s + 2.0)))
     first, second = report.phases
     assert report.exit_code == 99
-    assert (first.verdict, was_stopped(first), second.verdict) == (Verdict.PASS, False, Verdict.UNKNOWN)
+    assert (first.verdict, first.was_stopped, second.verdict) == (Verdict.PASS, False, Verdict.UNKNOWN)
     text = " ".join(render_screen_report(report).split())
     assert "4 cores on" in text
     assert "STOPPED at" not in text
@@ -55,7 +54,7 @@ def test_breach_after_the_last_idle_check_leaves_the_answer():
 
 def test_i12_breach_before_the_idle_check_has_passed_fails_the_search():
     first, _ = build_report(to_journal(simulate(get_idle_check_after().from_s))).phases
-    assert (first.verdict, was_stopped(first)) == (Verdict.FAIL, True)
+    assert (first.verdict, first.was_stopped) == (Verdict.FAIL, True)
 
 
 def test_i12_search_without_its_own_check_has_an_answer_only_after_a_later_good_trial():

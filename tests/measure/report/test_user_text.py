@@ -10,7 +10,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from markdown_it import MarkdownIt
 
-from stressor.measure.report.formats.markdown import escape_markdown, render_markdown_table
+from stressor.base.common.markup import escape_markdown, render_markdown_table
 from stressor.track.nightly import render as nightly_render
 from stressor.track.psi.crossover.service import save_measurements
 from tests.support.regression_history import SLOWER

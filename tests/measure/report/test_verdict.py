@@ -23,9 +23,10 @@ from stressor.load.run.subcommand import run_subcommand
 from stressor.load.run.watch.cli import watch
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.cli import report_command, status_command
-from stressor.measure.report.formats.prometheus import MetricFamilies
-from stressor.measure.report.live.state import CompactedJournal, add_live_metrics
+from stressor.measure.report.live.state import CompactedJournal
 from stressor.measure.report.replay.verdict import RunVerdict, evaluate_run
+from stressor.track.exporter.collector import add_live_metrics
+from stressor.track.exporter.families import MetricFamilies
 from stressor.track.history.ingest import build_stored_run
 from tests.measure.report.test_truncated_journal import read_passed_run
 from tests.support import journals

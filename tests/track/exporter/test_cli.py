@@ -25,12 +25,13 @@ from stressor.access.state.lifeline import Lifeline, RunEntry, get_journal_path
 from stressor.base.errors import ConfigError, JournalError
 from stressor.base.model.hosts import Host, Route
 from stressor.engine.controller import effects as fx
+from stressor.engine.journal.tail import READ_CHUNK_BYTES
 from stressor.engine.journal.writer import encode_value
 from stressor.load.run.child_process import ChildRunResult
-from stressor.measure.report.formats.prometheus import MetricFamilies
-from stressor.measure.report.live.tail import READ_CHUNK_BYTES, RunStatusTail
+from stressor.measure.report.live.state import RunStatusTail
 from stressor.track.exporter.cli import exporter
 from stressor.track.exporter.collector import LiveRunCollector
+from stressor.track.exporter.families import MetricFamilies
 from stressor.track.exporter.textfile import write_textfile
 from stressor.track.nightly.result import NightlyResult
 from stressor.track.nightly.textfile import export_nightly_metrics

@@ -9,10 +9,10 @@ from stressor.engine.controller import events as ev
 from stressor.engine.journal import sections
 from stressor.engine.journal.unpacking import RowDecoder
 from stressor.load.run.watch.terminal import RunFollower
-from stressor.measure.report.formats.prometheus import MetricFamilies
-from stressor.measure.report.live.state import add_live_metrics
-from stressor.measure.report.live.tail import RunStatusTail
+from stressor.measure.report.live.state import RunStatusTail
 from stressor.measure.report.live.tui.render import Viewport
+from stressor.track.exporter.collector import add_live_metrics
+from stressor.track.exporter.families import MetricFamilies
 from tests.engine.journal.test_summaries import write_soak
 from tests.support.exposition import parse_exposition
 

@@ -7,7 +7,7 @@ import pytest
 
 from stressor.base.errors import ExitCode
 from stressor.engine.signals.registry import SIGNALS
-from stressor.measure.report.formats.prometheus import (
+from stressor.track.exporter.families import (
     MEASUREMENT_PREFIX,
     SIGNAL_PREFIX,
     MetricFamilies,

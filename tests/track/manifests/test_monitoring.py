@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from stressor.base.errors import ExitCode
 from stressor.main import COMMANDS
 from stressor.measure.notify.annotations import ANNOTATION_TAG
-from stressor.measure.report.formats.prometheus import HELP, MEASUREMENT_PREFIX, SIGNAL_PREFIX, is_load_unproven
+from stressor.track.exporter.families import HELP, MEASUREMENT_PREFIX, SIGNAL_PREFIX, is_load_unproven
 from stressor.track.manifests.cli import manifests
 
 _LABELS = {"cluster", "suite", "phase", "metric", "standing", "state", "stage", "verdict", "server", "type"}

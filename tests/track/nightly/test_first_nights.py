@@ -6,9 +6,9 @@ from itertools import chain
 
 import pytest
 
+from stressor.base.common.markup import escape_markdown
 from stressor.base.common.text import format_compact
 from stressor.main import main
-from stressor.measure.report.formats.markdown import escape_markdown
 from stressor.track.nightly import rerun, service
 from tests.support.nightly_runs import FIRST_START_S, build_journal_with_iops, write_journal
 from tests.support.simulated_nights import ALLOCATION, START_TIME, build_night, scale_values, simulate_values

@@ -12,7 +12,7 @@ from pathlib import Path
 from stressor.engine.journal.append import append_late_note, is_closed
 from stressor.engine.journal.reader import Journal, read_journal
 from stressor.engine.journal.records import RecordKind
-from stressor.measure.report.live.status import JOURNAL_SILENCE_S
+from stressor.measure.report.model import JOURNAL_SILENCE_S
 from stressor.measure.report.replay.summary import summarize_run
 
 

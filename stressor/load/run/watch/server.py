@@ -5,48 +5,13 @@ Other local users and any page in a browser can reach loopback too, so only the 
 
 import secrets
 import threading
-import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler
-from pathlib import Path
 
 from stressor.access.net.server import CLIENT_TIMEOUT_S, BoundedServer
 from stressor.base.errors import ConfigError, JournalError
-from stressor.engine.journal.records import JournalRecord
-from stressor.measure.report.formats.html.charts import Timeline
-from stressor.measure.report.formats.html.render import render_live_page
-from stressor.measure.report.formats.render import render_runs
-from stressor.measure.report.live.state import CompactedJournal
-from stressor.measure.report.live.tail import JournalTail
-from stressor.measure.report.live.tui.state import DashboardState
-from stressor.measure.report.runs import load_reported_runs
-
-
-class LivePage:
-    """Renders a journal's page on request. Thread-safe."""
-
-    def __init__(self, path: Path) -> None:
-        self._tail, self._lock = JournalTail(path), threading.Lock()
-        self._present, self._timeline, self._board = CompactedJournal(), Timeline(), DashboardState()
-        self._final: str | None = None
-
-    def render_current(self) -> str:
-        """Raises JournalError."""
-        with self._lock:
-            self._tail.poll_records(self._apply_records)
-            if self._board.finish is not None:
-                self._final = self._final or render_runs(load_reported_runs([self._tail.path]), "html")
-                return self._final
-            if (header := self._tail.header) is None:
-                raise JournalError("the run has not started its journal")
-            now_s = time.clock_gettime(time.CLOCK_BOOTTIME) - header.anchor_boot_s
-            return render_live_page(self._present.build_status(header), self._timeline, self._board, now_s)
-
-    def _apply_records(self, records: Iterable[JournalRecord]) -> None:
-        for view in (self._present, self._timeline, self._board):
-            view.apply_records(records)
 
 
 @contextmanager

@@ -80,7 +80,8 @@ def follow_run(run: str | None, options: WatchOptions) -> None:
 
 
 def _start_web_view(stack: ExitStack, follower: RunFollower, port: int) -> str:
-    from stressor.load.run.watch.server import LivePage, serve_page
+    from stressor.load.run.watch.server import serve_page
+    from stressor.measure.report.live.page import LivePage
 
     link = stack.enter_context(serve_page(LivePage(follower.path).render_current, port))
     click.echo(f"PAGE      {link}", err=True)

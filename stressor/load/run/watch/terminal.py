@@ -20,7 +20,7 @@ from rich.segment import ControlType
 from rich.text import Text
 
 from stressor.engine.journal.reader import JournalHeader
-from stressor.measure.report.live.tail import JournalTail
+from stressor.engine.journal.tail import JournalTail
 from stressor.measure.report.live.tui.render import LineStyle, ScreenLine, Viewport, render_frame
 from stressor.measure.report.live.tui.state import DashboardState
 

@@ -3,13 +3,11 @@
 from collections.abc import Sequence
 
 from stressor.base.common.workers_only import describe_unwatched_etcd
-from stressor.measure.report.cluster_facts import ClusterFacts
-from stressor.measure.report.formats.scorecard import summarize_overrides
-from stressor.measure.report.model import Outcome, RunReport
+from stressor.measure.report.formats.scorecard import describe_exclusions, summarize_overrides
+from stressor.measure.report.model import ClusterFacts, Outcome, RunReport
 from stressor.measure.report.results.assessment.model import RequirementRow
-from stressor.measure.report.results.excluded_nodes import describe_exclusions
 from stressor.measure.report.results.headline import build_headline
-from stressor.measure.report.results.safety import describe_safety
+from stressor.measure.report.results.run_end import describe_safety
 
 
 def find_newest_facts(reports: Sequence[RunReport]) -> ClusterFacts | None:

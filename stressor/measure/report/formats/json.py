@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from stressor.base.common.verdict import exit_code_to_verdict
 from stressor.base.errors import COMPLETED_CODES
 from stressor.engine.journal.writer import encode_value
-from stressor.measure.report.formats.cluster_text import list_cluster_lines
 from stressor.measure.report.model import RunReport
 from stressor.measure.report.results.assessment.model import Assessment
+from stressor.measure.report.results.cluster_text import list_cluster_lines
 from stressor.measure.report.results.headline import build_headline
 from stressor.measure.report.results.next_step import find_most_urgent_run
 

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from xml.etree import ElementTree
 
+from stressor.base.common.markup import count_cases, render_test_suite
 from stressor.base.common.results import PhaseResult
 from stressor.base.common.soak_results import SoakStage
 from stressor.base.common.text import escape_unprintable
@@ -12,33 +13,24 @@ from stressor.base.errors import ExitCode
 from stressor.base.model.outcomes import Verdict
 from stressor.measure.report.formats.assessment_text import describe_requirement, list_run_notes
 from stressor.measure.report.formats.headline_text import format_capacity
-from stressor.measure.report.formats.scorecard import list_all_phases
+from stressor.measure.report.formats.scorecard import describe_exclusions
 from stressor.measure.report.model import RunReport
 from stressor.measure.report.results.assessment.model import Assessment, Status
-from stressor.measure.report.results.excluded_nodes import describe_exclusions
 from stressor.measure.report.results.headline_requests import describe_objectives, describe_phase_misses, describe_soaks
 from stressor.measure.report.results.next_step import find_most_urgent_run
-from stressor.measure.report.results.operator_stop import classify_operator_stop
-from stressor.measure.report.results.search.headline import (
-    NOT_MEASURED,
-    build_resource_line,
-    describe_limit,
-    list_unmeasured,
-)
-from stressor.measure.report.results.search.text import get_search
+from stressor.measure.report.results.search.headline import NOT_MEASURED, build_resource_line, describe_limit
 from stressor.measure.report.results.soak.loads import NOT_STARTED, describe_stage
 
 _JUNIT_ELEMENTS = {Verdict.FAIL: "failure", Verdict.UNKNOWN: "error"}
 _STATUS_VERDICTS = {Status.MET: Verdict.PASS, Status.NOT_MET: Verdict.FAIL, Status.NOT_MEASURED: Verdict.UNKNOWN}
-_COUNTERS = {"failure": "failures", "error": "errors"}
 
 
 def render_junit_report(report: RunReport) -> str:
     """Render one test suite, with a case for the run, for each phase and for each stage of a soak."""
     cases = [_build_run_case(report)]
-    for phase in list_all_phases(report):
+    for phase in report.all_phases:
         cases += [_build_phase_case(phase), *map(_build_stage_case, phase.stages)]
-    for entry in list_unmeasured(report):
+    for entry in report.unmeasured:
         cases.append(_build_skipped_case(f"phase {entry.name}", f"{NOT_MEASURED}: {entry.reason}", entry.command))
     skipped = count_cases(cases, "skipped")
     counts = {} if skipped == "0" else {"skipped": skipped}
@@ -61,26 +53,10 @@ def render_junit_assessment(assessment: Assessment, reports: Sequence[RunReport]
     return render_test_suite("stressor run", f"{assessment.cluster or '?'}.assessment", cases)
 
 
-def render_test_suite(title: str, name: str, cases: Sequence[ElementTree.Element], **attributes: str) -> str:
-    """Render a JUnit document with one suite, which has `attributes` after its counts."""
-    root = ElementTree.Element("testsuites", name=title)
-    suite = ElementTree.SubElement(root, "testsuite", name=escape_unprintable(name), tests=str(len(cases)))
-    suite.attrib |= {counter: count_cases(cases, kind) for kind, counter in _COUNTERS.items()} | attributes
-    for case in cases:
-        case.set("classname", escape_unprintable(name))
-        suite.append(case)
-    return ElementTree.tostring(root, encoding="unicode") + "\n"
-
-
-def count_cases(cases: Sequence[ElementTree.Element], kind: str) -> str:
-    """Count the cases that have an element of this kind, as an attribute value."""
-    return str(sum(case.find(kind) is not None for case in cases))
-
-
 def _build_run_case(report: RunReport) -> ElementTree.Element:
     """Load that may be alive is an error, not a test failure."""
     is_unproven = report.exit_code in (None, ExitCode.NOT_PROVEN_DEAD)
-    operator_stop = classify_operator_stop(report)
+    operator_stop = report.operator_stop
     verdict = Verdict.UNKNOWN if is_unproven else report.verdict
     message = report.summary
     if operator_stop is not None:
@@ -102,7 +78,7 @@ def _build_phase_case(phase: PhaseResult) -> ElementTree.Element:
 
 
 def _describe_answer(phase: PhaseResult) -> list[str]:
-    if get_search(phase) is None:
+    if phase.search is None:
         return [phase.measured]
     line = build_resource_line(phase)
     return list(filter(None, (format_capacity(line), line.evidence, describe_limit(phase))))

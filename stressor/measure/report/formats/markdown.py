@@ -1,39 +1,28 @@
 """Markdown. The scorecard omits the user and machine that ran it, so that it can be committed."""
 
-import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 
+from stressor.base.common.markup import escape_markdown, render_markdown_table
 from stressor.base.common.results import Measurement, PhaseResult
 from stressor.base.common.text import escape_unprintable, format_compact, format_sample_count, format_timestamp
 from stressor.base.common.workers_only import describe_unwatched_etcd
 from stressor.base.model.outcomes import Verdict
 from stressor.measure.report.formats.assessment_text import list_run_notes
-from stressor.measure.report.formats.cluster_text import list_cluster_lines
 from stressor.measure.report.formats.scorecard import (
     SCORECARD_COLUMNS,
     SEVERITY_LABELS,
     build_scorecard_row,
-    list_all_phases,
+    describe_exclusions,
     list_overrides,
     rank_findings,
 )
 from stressor.measure.report.model import CapacityLine, Headline, RunReport
 from stressor.measure.report.results.assessment.model import Assessment
-from stressor.measure.report.results.excluded_nodes import describe_exclusions
+from stressor.measure.report.results.cluster_text import list_cluster_lines
 from stressor.measure.report.results.headline import build_headline
 from stressor.measure.report.results.next_step import find_most_urgent_run
-from stressor.measure.report.results.operator_stop import format_run_verdict
+from stressor.measure.report.results.run_end import format_run_verdict
 from stressor.measure.report.results.soak.loads import STAGE_TABLE_CAPTION, build_stage_table
-
-_MARKUP_CHARS = re.compile(r"([\\`*\[\]<>|~&]|(?<!\w)_|_(?!\w))")
-"""Characters that Markdown or inline HTML would interpret."""
-_CODE_SPAN_TOKEN = re.compile(r"""([^\s\\`|<>()\[\]"]*[^\s\\`|<>()\[\]".,;])""")
-"""Text that is safe in a code span, also in a table, without trailing punctuation."""
-_AUTOLINK = re.compile(r"://|www\.|@\w|[#!]\d|\bgh-\d|\$|(?<![\w:]):[a-z0-9_+-]+:(?!\w)", re.IGNORECASE)
-"""What GitHub or GitLab turn into a link, mention, reference, formula or emoji. A backslash does
-not prevent that; a code span does."""
-_BLOCK_MARKER = re.compile(r"^( *(?:\d+(?=[.)](?: |$))|(?=(?:#+|\+|-+)(?: |$))))")
-"""Matches up to the character that would start a heading, list or rule."""
 
 
 def render_markdown_report(report: RunReport) -> str:
@@ -61,18 +50,8 @@ def render_markdown_assessment(assessment: Assessment, reports: Sequence[RunRepo
     return "\n".join(lines) + "\n"
 
 
-def escape_markdown(text: str) -> str:
-    """Escape text from users, hosts and tools so that it renders as it is and links nowhere."""
-    parts = _CODE_SPAN_TOKEN.split(escape_unprintable(text))
-    escaped = "".join(
-        f"`{part}`" if index % 2 and _AUTOLINK.search(part) else _MARKUP_CHARS.sub(r"\\\1", part)
-        for index, part in enumerate(parts)
-    )
-    return _BLOCK_MARKER.sub(r"\1\\", escaped)
-
-
 def _render_markdown_lines(report: RunReport) -> Iterator[str]:
-    phases = list_all_phases(report)
+    phases = report.all_phases
     yield from _render_headline(build_headline(report))
     yield ""
     yield f"## Scorecard: {escape_markdown(report.suite or '?')} on {escape_markdown(report.cluster or '?')}"
@@ -197,12 +176,3 @@ def _build_measurement_row(measurement: Measurement) -> tuple[str, ...]:
     interval = f"{format_compact(measurement.low)} to {format_compact(measurement.high)}" if has_interval else ""
     count = format_sample_count(measurement.n, measurement.expected)
     return (measurement.name, format_compact(measurement.value), interval, count, measurement.source)
-
-
-def render_markdown_table(
-    head: Sequence[str], rows: Sequence[Sequence[str]], format_cell: Callable[[str], str] = escape_markdown
-) -> Iterator[str]:
-    yield f"| {' | '.join(head)} |"
-    yield f"|{'---|' * len(head)}"
-    for row in rows:
-        yield f"| {' | '.join(format_cell(cell) for cell in row)} |"

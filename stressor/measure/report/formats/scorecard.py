@@ -3,13 +3,13 @@
 from collections import Counter
 from collections.abc import Iterable, Iterator
 
+from stressor.base.common.excluded_nodes import describe_excluded_nodes
 from stressor.base.common.results import Finding, PhaseResult
+from stressor.base.common.run_command import build_resume_command
 from stressor.base.common.table import render_table
 from stressor.base.common.text import WIDTH, escape_unprintable, format_command, format_item, format_row
 from stressor.base.model.outcomes import Verdict
 from stressor.measure.report.model import RunReport
-from stressor.measure.report.replay.phase_progress import is_phase_pending, list_inherited_phases
-from stressor.measure.report.results.resume_command import build_resume_command
 from stressor.measure.report.results.search.text import format_answer
 
 SCORECARD_COLUMNS = ("phase", "measured", "limit", "verdict", "bottleneck", "confidence")
@@ -23,7 +23,7 @@ def render_scorecard(report: RunReport, width: float = WIDTH) -> Iterator[str]:
     """Render the section; nothing if no phase was planned."""
     if not report.phases:
         return
-    phases = list_all_phases(report)
+    phases = report.all_phases
     yield ""
     yield "SCORECARD"
     yield from render_table(SCORECARD_COLUMNS, [build_scorecard_row(phase) for phase in phases], width)
@@ -36,11 +36,6 @@ def render_scorecard(report: RunReport, width: float = WIDTH) -> Iterator[str]:
         yield "RULES BROKEN OR OVERRIDDEN"
     for rule in rules:
         yield from format_item(rule)
-
-
-def list_all_phases(report: RunReport) -> tuple[PhaseResult, ...]:
-    """Include the phases of resumed runs. A repeated phase has its latest result."""
-    return (*list_inherited_phases(report.continued, report.phases), *report.phases)
 
 
 def build_scorecard_row(phase: PhaseResult) -> tuple[str, ...]:
@@ -100,7 +95,7 @@ def get_resume_hint(report: RunReport) -> tuple[tuple[str, ...], str]:
     if report.verified_unix_s is None and (report.exit_code is None or report.has_unproven_load):
         return (), ""
     soaks = [phase.phase for phase in report.phases if phase.soak is not None and phase.soak.is_resumable]
-    pending = [phase.phase for phase in report.phases if is_phase_pending(phase)]
+    pending = [phase.phase for phase in report.phases if phase.is_pending]
     if not soaks and not pending:
         return (), ""
     return (*soaks, *pending), build_resume_command(report.run, report.suite, report.argv)
@@ -114,7 +109,7 @@ def _build_invalid_finding(phase: PhaseResult) -> Iterator[Finding]:
 
 
 def _render_inherited_note(report: RunReport) -> Iterator[str]:
-    names = [phase.phase for phase in list_inherited_phases(report.continued, report.phases)]
+    names = [phase.phase for phase in report.inherited_phases]
     if report.continued is not None and names:
         yield from format_item(f"{', '.join(names)}: measured by run {report.continued.run}")
 
@@ -152,3 +147,14 @@ def truncate_lines(lines: list[str], limit: int = MAX_FINDING_LINES) -> list[str
     if shortened.count("`") % 2:
         shortened = last  # A part of a command could be pasted and run.
     return [*first_lines, f"{shortened} ..."]
+
+
+def describe_exclusions(report: RunReport) -> str:
+    """Return the excluded nodes with their reasons, or ""."""
+    latest = () if report.plan is None else report.plan.excluded_nodes
+    names = {node.name for node in latest}
+    only_earlier = [node for node in report.excluded_nodes if node.name not in names]
+    texts = [describe_excluded_nodes(latest)] if latest else []
+    if only_earlier:
+        texts.append(f"in the resumed run, {describe_excluded_nodes(only_earlier)}")
+    return "; ".join(texts)

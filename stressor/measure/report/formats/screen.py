@@ -39,22 +39,19 @@ from stressor.measure.report.formats.headline_text import (
 )
 from stressor.measure.report.formats.scorecard import (
     SEVERITY_LABELS,
+    describe_exclusions,
     get_resume_hint,
-    list_all_phases,
     summarize_overrides,
     truncate_lines,
 )
 from stressor.measure.report.formats.screen_headline import build_screen_headline
-from stressor.measure.report.live.status import UNFINISHED_NOTE
 from stressor.measure.report.model import BreachFact, CapacityLine, Headline, NextAction, Outcome, RunReport
 from stressor.measure.report.replay.stop_evidence import get_breach
 from stressor.measure.report.results.assessment.model import Assessment
 from stressor.measure.report.results.capacity import rank_fixes
-from stressor.measure.report.results.excluded_nodes import describe_exclusions
 from stressor.measure.report.results.headline_requests import MAX_MISS_SENTENCES, describe_phase_misses, has_light_load
 from stressor.measure.report.results.next_step import find_most_urgent_run
-from stressor.measure.report.results.recovery import render_recovery_outcome
-from stressor.measure.report.results.safety import describe_safety
+from stressor.measure.report.results.run_end import UNFINISHED_NOTE, describe_safety, render_recovery_outcome
 from stressor.measure.report.results.search.headline import NOT_MEASURED, list_advisable_phases
 from stressor.measure.report.results.signal_text import describe_breach
 from stressor.measure.workloads.registry import SOAK_KINDS
@@ -158,7 +155,7 @@ def render_brief_report(report: RunReport, headline: Headline, resume_command: s
 
 
 def _render_summary(report: RunReport, headline: Headline, note: str, commands: list[list[str]]) -> str:
-    phases, warning_texts = list_all_phases(report), _describe_warnings(report)
+    phases, warning_texts = report.all_phases, _describe_warnings(report)
     misses = _Section(partial(_render_misses, headline, phases), MAX_MISS_SENTENCES)
     answers = _Section(partial(_render_answers, headline, phases), len(headline.capacities))
     first_limit, limits = render_limits([headline.first_limit]), _render_limits(headline)
@@ -350,7 +347,7 @@ def _choose_note(report: RunReport) -> str:
     """Return what no other row says: the reason for an exit code, or where the run left etcd's leader."""
     if report.exit_code in COMPLETED_CODES:
         # For example, a step had no result, or this version evaluates a stored run differently.
-        is_explained = report.verdict is merge_verdicts(phase.verdict for phase in list_all_phases(report))
+        is_explained = report.verdict is merge_verdicts(phase.verdict for phase in report.all_phases)
     else:
         # An error may follow a stop.
         is_explained = report.stop is None or report.exit_code in (None, *_STOP_CODES)

@@ -6,11 +6,10 @@ from dataclasses import replace
 from stressor.base.common.results import PhaseResult
 from stressor.base.errors import COMPLETED_CODES
 from stressor.base.model.outcomes import Verdict
-from stressor.measure.report.formats.scorecard import list_all_phases
 from stressor.measure.report.model import CapacityLine, Headline, Outcome, RunReport
 from stressor.measure.report.results.headline import build_headline, describe_cause, describe_leader
 from stressor.measure.report.results.headline_requests import describe_soaks
-from stressor.measure.report.results.operator_stop import describe_failed_phases
+from stressor.measure.report.results.run_end import describe_failed_phases
 from stressor.measure.report.results.search.headline import (
     describe_limit,
     describe_stopped_level,
@@ -18,11 +17,11 @@ from stressor.measure.report.results.search.headline import (
     is_explained_by_stop,
     list_finding_caveats,
 )
-from stressor.measure.report.results.search.text import get_search, list_answer_caveats
+from stressor.measure.report.results.search.text import list_answer_caveats
 
 
 def build_screen_headline(report: RunReport) -> Headline:
-    headline, phases = build_headline(report), list_all_phases(report)
+    headline, phases = build_headline(report), report.all_phases
     headline = replace(headline, sentences=tuple(_describe_end(report, headline.outcome)))
     if headline.outcome is Outcome.COMPLETED and report.verdict is not Verdict.UNKNOWN:
         # The answer of a soak with a verdict already says that its load was light.
@@ -86,7 +85,7 @@ def _shorten_answers(lines: Sequence[CapacityLine], phases: Sequence[PhaseResult
     has_command = False
     for line in lines:
         phase = passed.get(line.phase)
-        if phase is None or phase.capacity is None or (search := get_search(phase)) is None:
+        if phase is None or phase.capacity is None or (search := phase.search) is None:
             yield line
             continue
         clauses = [line.detail, *list_answer_caveats(search), *list_finding_caveats(phase)]

@@ -1,9 +1,11 @@
 """The full text report of `--verbose`. It ends with the summary, which so stays on screen."""
 
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
-from stressor.base.common.results import Measurement
+from stressor.base.common.request_results import MissPeriod, ObjectiveWindow, ServerRequests
+from stressor.base.common.results import Measurement, PhaseResult
+from stressor.base.common.soak_results import SoakSegment
 from stressor.base.common.text import (
     RULE,
     WIDTH,
@@ -17,12 +19,13 @@ from stressor.base.common.text import (
     format_seconds,
     format_timestamp,
 )
+from stressor.base.common.units import format_duration
 from stressor.base.common.workers_only import describe_unwatched_etcd
 from stressor.base.model.outcomes import Verdict
-from stressor.measure.report.formats.cluster_text import list_cluster_lines
+from stressor.base.model.plans import Objective
+from stressor.base.objective.render import describe_misses, describe_objective, format_time
 from stressor.measure.report.formats.headline_text import render_headline
-from stressor.measure.report.formats.request_details import render_request_details, render_trials
-from stressor.measure.report.formats.scorecard import describe_measured, list_all_phases, render_scorecard
+from stressor.measure.report.formats.scorecard import describe_exclusions, describe_measured, render_scorecard
 from stressor.measure.report.formats.screen import render_screen_report
 from stressor.measure.report.model import (
     BreachFact,
@@ -32,9 +35,11 @@ from stressor.measure.report.model import (
     StepFact,
     StopFact,
 )
-from stressor.measure.report.results.excluded_nodes import describe_exclusions
+from stressor.measure.report.results.cluster_text import list_cluster_lines
 from stressor.measure.report.results.headline import build_headline
-from stressor.measure.report.results.recovery import render_recovery_details
+from stressor.measure.report.results.headline_requests import describe_event
+from stressor.measure.report.results.run_end import render_recovery_details
+from stressor.measure.report.results.search.text import describe_trial
 
 
 def render_text_report(report: RunReport, width: float = WIDTH, run_argument: str = "") -> str:
@@ -54,7 +59,7 @@ def _render_report_lines(report: RunReport, width: float) -> Iterator[str]:
         yield from format_row("" if index else "CLUSTER", line)
     yield from _render_steps(report)
     yield from _render_phase_details(report)
-    for phase in list_all_phases(report):
+    for phase in report.all_phases:
         yield from render_trials(phase)
         yield from render_request_details(phase)
     yield from _render_stop(report.stop)
@@ -241,3 +246,56 @@ def _render_manual_abort(report: RunReport) -> Iterator[str]:
         yield from format_row("MANUAL", "to abort from any machine, with only the SSH key:")
     for line in report.manual_abort_commands:
         yield format_command(line)
+
+
+def render_trials(phase: PhaseResult) -> Iterator[str]:
+    capacity = phase.capacity
+    if capacity is not None and capacity.search is not None:
+        trials = [describe_trial(trial, capacity.unit) for trial in capacity.search.trials]
+        yield from _render_list("TRIALS", phase.phase, trials)
+
+
+def render_request_details(phase: PhaseResult) -> Iterator[str]:
+    if (requests := phase.requests) is not None:
+        title = f"{phase.phase}: {describe_objective(requests)}"
+        yield from _render_list("REQUESTS", title, [_describe_server(server) for server in requests.servers])
+        yield from _render_list("MISSES", phase.phase, _describe_periods(requests.periods, requests.objective))
+        expected = _describe_periods(requests.expected_periods, requests.objective)
+        yield from _render_list("EXPECTED", f"{phase.phase}: misses under the trials' load", expected)
+        yield from _render_list("WINDOWS", phase.phase, [_describe_window(window) for window in requests.windows])
+    if phase.soak is not None:
+        yield from _render_list("PARTS", phase.phase, [_describe_part(part) for part in phase.soak.segments])
+    yield from _render_list("EVENTS", phase.phase, [describe_event(event) for event in phase.events])
+
+
+def _describe_periods(periods: Sequence[MissPeriod], objective: Objective) -> list[str]:
+    sentences = []
+    for period in periods:
+        sentences.extend(describe_misses((period,), objective, 1))
+    return sentences
+
+
+def _render_list(label: str, title: str, items: Sequence[str]) -> Iterator[str]:
+    if items:
+        yield ""
+        yield from format_row(label, title)
+    for item in items:
+        yield from format_item(item)
+
+
+def _describe_server(server: ServerRequests) -> str:
+    p99 = "unknown" if server.p99_s is None else format_duration(server.p99_s)
+    counts = f"{server.sent:,} sent, {server.failed:,} failed, {server.slow:,} slow, {server.unknown:,} unknown"
+    return f"{server.server}: {counts}; p99 {p99}"
+
+
+def _describe_window(window: ObjectiveWindow) -> str:
+    clauses = [f"{format_time(window.from_unix_s)} to {format_time(window.to_unix_s)} {window.verdict.upper()}"]
+    for server in window.servers:
+        if server.missed or server.unknown:
+            clauses.append(f"{server.server}: {server.missed:,} of {server.sent:,} missed, {server.unknown:,} unknown")
+    return "; ".join(clauses)
+
+
+def _describe_part(part: SoakSegment) -> str:
+    return f"run {part.run}, {format_time(part.from_unix_s)} to {format_time(part.to_unix_s)}: {part.end_text}"

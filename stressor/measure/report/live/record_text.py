@@ -4,9 +4,8 @@ from collections.abc import Callable, Mapping
 from types import MappingProxyType
 
 from stressor.base.model.outcomes import HostState
-from stressor.engine.journal.records import JournalRecord, RecordKind
+from stressor.engine.journal.records import MISSES_TOPIC, JournalRecord, RecordKind
 from stressor.measure.report.model import RecordData
-from stressor.measure.report.replay.proofs import describe_proof_detail
 from stressor.measure.report.replay.records import (
     get_mapping,
     get_text,
@@ -15,8 +14,7 @@ from stressor.measure.report.replay.records import (
     parse_load_result,
     parse_step,
 )
-from stressor.measure.report.results.request_lines import MISSES_TOPIC
-from stressor.measure.report.results.signal_text import describe_breach
+from stressor.measure.report.results.signal_text import describe_breach, describe_proof_detail
 
 
 def describe_record(record: JournalRecord) -> str | None:

@@ -9,14 +9,13 @@ from stressor.base.model.plans import DEFAULT_OBJECTIVE, Objective, Plan
 from stressor.base.model.signals import ProbeWindow
 from stressor.base.objective.misses import MissTracker, StreamKey, count_misses, get_request_type
 from stressor.base.objective.render import SAME_TIME_S, describe_misses
-from stressor.base.objective.windows import Span
+from stressor.base.objective.windows import Span, is_caused_by_search
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller.capacity.trial import find_capacity_ramp
 from stressor.engine.journal.records import JournalRecord, RecordKind
 from stressor.measure.report.replay import records
 from stressor.measure.report.replay.probe_windows import parse_probe_record
 from stressor.measure.report.replay.ramp_records import parse_ramps
-from stressor.measure.report.results.search.misses import is_caused_by_search
 
 MAX_PERIODS = 20
 """Of the periods that have ended, this many of the worst and of the latest are retained."""

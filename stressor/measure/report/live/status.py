@@ -15,30 +15,18 @@ from stressor.base.common.text import (
 )
 from stressor.engine.controller.state import Stage
 from stressor.engine.journal.writer import encode_value
-from stressor.measure.report.model import GateFact, RunReport, SignalFact
-from stressor.measure.report.results.operator_stop import (
-    classify_operator_stop,
+from stressor.measure.report.model import JOURNAL_SILENCE_S, GateFact, RunReport, SignalFact
+from stressor.measure.report.results.run_end import (
+    UNFINISHED_NOTE,
     describe_earlier_problems,
     format_run_verdict,
+    render_recovery_outcome,
 )
-from stressor.measure.report.results.recovery import render_recovery_outcome
-
-UNFINISHED_NOTE = "the run has not finished: its process was killed or is still running"
-JOURNAL_SILENCE_S = 5.0
-"""A live run writes records every second. This equals the guards' heartbeat timeout, so after this much silence they
-kill the load."""
 
 
 def render_status_text(report: RunReport, now_s: float, misses: Sequence[str] = ()) -> str:
     """Render the status at `now_s`, in seconds since the run's anchor on CLOCK_BOOTTIME."""
     return "\n".join(_render_status_lines(report, now_s, misses)) + "\n"
-
-
-def is_run_silent(report: RunReport, now_s: float) -> bool:
-    """Return whether an unfinished run has stopped writing. A record from the future is from an earlier boot."""
-    if report.exit_code is not None:
-        return False
-    return report.last_s is None or abs(now_s - report.last_s) > JOURNAL_SILENCE_S
 
 
 def _render_status_lines(report: RunReport, now_s: float, misses: Sequence[str]) -> Iterator[str]:
@@ -93,14 +81,14 @@ def _render_gate_status(gate: GateFact, signals: tuple[SignalFact, ...], clock_s
 def _render_status_end(report: RunReport, now_s: float, clock_s: float | None) -> Iterator[str]:
     if report.exit_code is not None:
         yield from format_row("ENDED", report.summary)
-        if classify_operator_stop(report) is not None:
+        if report.operator_stop is not None:
             for problem in describe_earlier_problems(report):
                 yield from format_row("", problem)
         if report.recovery is not None:
             yield from render_recovery_outcome(report.recovery)
         yield from format_row("VERDICT", f"{format_run_verdict(report)}  exit code {report.exit_code}")
         yield from format_next_step(NextStep(report.next_command))
-    elif is_run_silent(report, now_s):
+    elif report.is_silent(now_s):
         yield from format_row(
             "SILENT", f"the process is gone or stopped: last record {_format_age(report.last_s, clock_s)}"
         )
@@ -148,7 +136,7 @@ def render_status_json(report: RunReport, now_s: float, *, has_anchor: bool = Tr
 def _get_run_state(report: RunReport, now_s: float) -> str:
     if report.exit_code is not None:
         return "ended"
-    return "silent" if is_run_silent(report, now_s) else "running"
+    return "silent" if report.is_silent(now_s) else "running"
 
 
 def _round_elapsed(span_s: float, has_anchor: bool) -> float | None:

@@ -4,14 +4,14 @@ from pathlib import Path
 
 from stressor.base.common.results import PhaseResult
 from stressor.base.model.outcomes import Verdict
+from stressor.base.objective.render import describe_phase_misses
 from stressor.engine.journal.checkpoint import RecentJournal, read_since_checkpoint
 from stressor.engine.journal.reader import Journal, JournalHeader, read_journal
-from stressor.engine.journal.records import RecordKind
+from stressor.engine.journal.records import MISSES_TOPIC, RecordKind
 from stressor.measure.report.model import RunReport
 from stressor.measure.report.replay.phase_progress import list_phase_results
 from stressor.measure.report.replay.records import get_mapping, get_text
 from stressor.measure.report.replay.summary import summarize_run
-from stressor.measure.report.results.request_lines import MISSES_TOPIC, describe_phase_misses
 
 MAX_MISS_NOTES = 3
 

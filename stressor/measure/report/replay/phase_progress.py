@@ -3,12 +3,12 @@
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
-from stressor.base.common.results import Finding, PhaseResult
+from stressor.base.common.results import NOT_RUN, Finding, PhaseResult
 from stressor.base.common.search_results import IDLE_LEVEL, TrialPurpose
 from stressor.base.common.verdict import merge_verdicts
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import DeferredPhase
-from stressor.engine.controller.dependencies import ResumedRun, select_runnable_phases
+from stressor.engine.controller.dependencies import select_runnable_phases
 from stressor.engine.controller.effects import SkipPhase
 from stressor.engine.journal.reader import Journal
 from stressor.engine.journal.records import RecordKind
@@ -16,15 +16,7 @@ from stressor.measure.report.model import RecordData
 from stressor.measure.report.replay import records
 from stressor.measure.report.replay.ramp_records import parse_decision
 
-NOT_RUN = "not run"
-"""`PhaseResult.measured` of a pending phase. This is a format, not a message: released journals and JSON reports have
-no other mark for such a phase, so it must not be reworded."""
 _SKIPPED_PREFIX = "skipped: "
-
-
-def is_phase_pending(phase: PhaseResult) -> bool:
-    """Return whether the phase has neither started nor been skipped, so that a later run may still run it."""
-    return phase.measured == NOT_RUN
 
 
 def list_phase_results(journal: Journal, results: Iterable[PhaseResult]) -> tuple[PhaseResult, ...]:
@@ -40,14 +32,6 @@ def list_phase_results(journal: Journal, results: Iterable[PhaseResult]) -> tupl
         _add_level_notes(_complete_result(name, evaluated.get(name), progress), progress.levels) for name in names
     )
     return (*own_results, *_list_deferred_phases(progress, own_results))
-
-
-def list_inherited_phases(
-    continued: ResumedRun | None, own_results: tuple[PhaseResult, ...]
-) -> tuple[PhaseResult, ...]:
-    """Return the phases of resumed runs that this run did not repeat."""
-    names = {phase.phase for phase in own_results}
-    return tuple(result for result in (continued.phases if continued else ()) if result.phase not in names)
 
 
 @dataclass(slots=True)
@@ -147,9 +131,7 @@ def _add_level_notes(phase: PhaseResult, levels: Mapping[str, tuple[str, ...]]) 
 
 def _list_deferred_phases(progress: _PlanProgress, own_results: tuple[PhaseResult, ...]) -> Iterator[PhaseResult]:
     """Yield the deferred phases, as skipped if the finished run already rules them out."""
-    verdicts = {
-        entry.phase: entry.verdict for entry in own_results if progress.has_ended and not is_phase_pending(entry)
-    }
+    verdicts = {entry.phase: entry.verdict for entry in own_results if progress.has_ended and not entry.is_pending}
     skip_reasons = {
         entry.phase: entry.reason
         for entry in select_runnable_phases(progress.deferred, {**progress.inherited, **verdicts})[1]

@@ -17,37 +17,6 @@ _SAME_REQUEST_S = 0.25
 """Journals of release 0.1.0 have no host uptimes. That release ordered reports by the time of their
 request, and took requests less than this apart for the same one."""
 
-_SCAN_METHODS = frozenset({"grep", "builtin"})
-_SCAN_PROBLEMS = {
-    "not-root": "the scan did not run as root",
-    "unseen-load": "a pod may have load that the scan cannot see",
-    "left": "processes still running: {}",
-    "unsettled": "processes were still starting or ending",
-    "unclear": "process {} could not be read",
-    "cgroups-gone": "the host's cgroups could not be read",
-    "still-scanning": "the scan has not finished",
-    "no-scan-answer": "the scan stopped answering",
-    "scan-too-slow": "the scan took too long",
-    "answer-cut": "the scan's answer was cut off",
-    "no-folder": "the scan could not store its answer",
-    "guard-exit": "the guard exited",
-    "kill-exit": "the kill ended without a proof",
-}
-"""The words of a guard's `detail` (stressor/safety/guard/proof.sh). `{}` is the value after a word's colon."""
-
-
-def describe_proof_detail(detail: str) -> str:
-    """Put a proof's detail in plain words. It starts with the guard's own words; notes on the route may follow."""
-    guard_detail, _, notes = detail.partition("; ")
-    phrases = []
-    for word in guard_detail.split(","):
-        name, _, value = word.partition(":")
-        if name in _SCAN_PROBLEMS:
-            phrases.append(_SCAN_PROBLEMS[name].format(value))
-        elif word not in _SCAN_METHODS:
-            return detail
-    return "; ".join(filter(None, (*phrases, notes)))
-
 
 @dataclass(slots=True)
 class ProofTracker:

@@ -21,10 +21,10 @@ from stressor.engine.controller.dependencies import ResumedRun, SustainedLoad
 from stressor.engine.controller.effects import SkipPhase
 from stressor.engine.controller.election_timeout import DEFAULT_TIMEOUT_S
 from stressor.engine.signals.etcd import DB_SIZE_SIGNAL
-from stressor.measure.report.cluster_facts import ClusterFacts
 from stressor.measure.report.model import (
     BreachFact,
     CapacityLine,
+    ClusterFacts,
     Fix,
     GateFact,
     Headline,

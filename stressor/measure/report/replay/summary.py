@@ -26,9 +26,9 @@ from stressor.measure.report.model import (
     SignalFact,
     StepFact,
     StopFact,
+    list_inherited_phases,
 )
 from stressor.measure.report.replay import records
-from stressor.measure.report.replay.phase_progress import list_inherited_phases
 from stressor.measure.report.replay.proofs import ProofTracker
 from stressor.measure.report.replay.stages import StageTracker
 from stressor.measure.report.replay.verdict import RunVerdict, evaluate_run, prefer_recorded, read_verdict

@@ -14,8 +14,8 @@ from stressor.base.errors import COMPLETED_CODES, ExitCode
 from stressor.base.model.outcomes import Verdict
 from stressor.engine.controller.dependencies import ResumedRun
 from stressor.engine.journal.records import JournalRecord
+from stressor.measure.report.model import list_inherited_phases
 from stressor.measure.report.replay import records
-from stressor.measure.report.replay.phase_progress import is_phase_pending, list_inherited_phases
 
 RULES_VERSION = 4
 """A run records this for releases up to 0.4, which choose their rules by it. This version has one set of rules."""
@@ -76,7 +76,7 @@ def _worsen(result: RunVerdict, verdicts: Iterable[Verdict], reason: str) -> Run
 
 
 def _describe_phases(phases: tuple[PhaseResult, ...]) -> str:
-    waiting = [phase.phase for phase in phases if is_phase_pending(phase)]
+    waiting = [phase.phase for phase in phases if phase.is_pending]
     measured = merge_verdicts(phase.verdict for phase in phases if phase.phase not in waiting)
     rest = f"; still to be run: {', '.join(waiting)}" if waiting else ""
     return f"what was measured: {measured}{rest}"

@@ -9,16 +9,17 @@ from dataclasses import replace
 
 from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import Finding, PhaseResult
+from stressor.base.common.run_command import build_rerun_command, drop_option, split_operands
 from stressor.base.common.text import format_name_list
 from stressor.base.common.units import format_duration_literal
+from stressor.base.model.hosts import ExclusionReason
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import Step
 from stressor.engine.journal.reader import Journal
 from stressor.engine.journal.records import RecordKind
-from stressor.measure.report.model import RunReport
+from stressor.measure.report.model import RecordData, RunReport
 from stressor.measure.report.replay import records
-from stressor.measure.report.results.rerun_command import add_inherited_options, build_rerun_command, get_run_args
-from stressor.measure.report.results.search.text import get_search
+from stressor.measure.report.results.next_step import get_run_args
 from stressor.measure.workloads.base.spec import Params
 from stressor.measure.workloads.disk.fio import is_out_of_space
 from stressor.measure.workloads.registry import SOAK_KINDS, WORKLOADS, get_workload
@@ -99,7 +100,7 @@ def _report_full_storage(phase: PhaseResult, report: RunReport) -> list[Finding]
 
 def _needs_more_time(phase: PhaseResult, report: RunReport) -> bool:
     """More time does not help a phase whose load did not run as planned, or that had no latency probe."""
-    if get_search(phase) is not None:
+    if phase.search is not None:
         return False
     step_verdicts = {step.verdict for step in report.steps if step.phase == phase.phase}
     is_inconclusive = phase.verdict is Verdict.UNKNOWN and step_verdicts == {Verdict.PASS}
@@ -173,3 +174,29 @@ def _scale_param(step: Step, name: str, factor: float) -> PhaseChange | None:
     if value == current or workload.validate_params({**written, name: value}):
         return None
     return PhaseChange(step.phase, (f"params.{name}={value}",))
+
+
+def add_inherited_options(run_args: Sequence[str], soak: RecordData) -> tuple[str, ...]:
+    """Add the options of a `note.Soak` record, which a resumed soak uses even if its command line omits them."""
+    args, operands = split_operands(run_args)
+    for_s = records.get_number(soak, "for_s")
+    silence_s = records.get_number(soak, "tolerate_silence_s")
+    selected = records.get_text(soak, "selected")
+    excluded = [node.name for node in records.parse_excluded_nodes(soak) if node.reason is ExclusionReason.OPERATOR]
+    inherited = {
+        "--for": (format_duration_literal(for_s),) if for_s else (),
+        "--tolerate-silence": (format_duration_literal(silence_s),) if silence_s else (),
+        "--phases": (selected,) if selected else (),
+        "--levels-from": records.get_texts(soak, "levels_from"),
+        "--set": records.get_texts(soak, "overrides"),
+        "--exclude-node": tuple(excluded),
+    }
+    if inherited["--set"]:
+        # The record has these two as settings.
+        args = drop_option(drop_option(args, "--churn"), "--stages")
+    for option, values in inherited.items():
+        if values:
+            args = drop_option(args, option)
+        for value in values:
+            args += [option, value]
+    return (*args, *operands)

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from stressor.base.common.request_results import RequestType
-from stressor.base.common.results import Capacity, Finding, PhaseResult
-from stressor.base.common.units import format_number
+from stressor.base.common.results import STOP_FINDING, Capacity, Finding, PhaseResult
+from stressor.base.common.units import format_amount, format_number
 from stressor.base.model.outcomes import Verdict
 from stressor.measure.report.model import CapacityLine, Fix
 from stressor.measure.workloads.base.capacity import describe_latency_bounds
@@ -15,7 +15,6 @@ from stressor.measure.workloads.base.slowdown import SLOWDOWN_CODES, append_late
 from stressor.measure.workloads.registry import SOAK_KINDS, WORKLOADS_BY_KIND
 
 MAX_FIXES = 3
-STOP_FINDING = "load-stopped"
 _CLUSTER_NOTES = frozenset(
     {
         *SLOWDOWN_CODES,
@@ -33,15 +32,6 @@ _SOAK_CAVEATS = frozenset(
 )
 _COST_CAVEATS = frozenset({"fill-limited", "functions-not-checked", "process-combined", "process-not-found"})
 """With these notes, a phase measured less than it was asked to (I12)."""
-
-
-def format_amount(value: float, unit: str) -> str:
-    """Format a load level with its unit: `1 core`, `2.5 GiB`, `200 requests/s`."""
-    if unit == "bytes":
-        power = min(4, int(math.log2(max(1.0, value)) // 10))
-        return f"{format_number(value / 1024**power, 3)} {('B', 'KiB', 'MiB', 'GiB', 'TiB')[power]}"
-    number = format_number(value, 3)
-    return f"{number} {unit.removesuffix('s') if number == '1' and unit.isalpha() else unit}".rstrip()
 
 
 def describe_capacity(capacity: Capacity) -> str:
@@ -67,11 +57,6 @@ def describe_answer(capacity: Capacity) -> str:
     lower = format_amount(capacity.carried, capacity.unit) if capacity.carried else ""
     upper = "" if capacity.exceeded is None else format_amount(capacity.exceeded, capacity.unit)
     return describe_latency_bounds(lower, upper, has_risen=capacity.latency.has_risen)
-
-
-def was_stopped(phase: PhaseResult) -> bool:
-    """Return whether the run's stop belongs to this phase. A stop between two phases belongs to none."""
-    return any(finding.code == STOP_FINDING for finding in phase.findings)
 
 
 def build_capacity_line(phase: PhaseResult) -> CapacityLine:

@@ -6,23 +6,24 @@ from dataclasses import replace
 
 from stressor.base.common.results import PhaseResult
 from stressor.base.common.text import format_name_list
+from stressor.base.common.units import format_amount
 from stressor.base.common.verdict import exit_code_to_verdict
 from stressor.base.errors import COMPLETED_CODES, NOT_STARTED_CODES, ExitCode
 from stressor.base.model.outcomes import OperatorStop, StopReason, Verdict
 from stressor.base.model.signals import HEALTH_SIGNAL
 from stressor.engine.controller.effects import Finish
 from stressor.engine.signals.etcd import DB_SIZE_SIGNAL
-from stressor.measure.report.model import Fix, Headline, LeaderOutcome, Outcome, RunReport, StopFact
-from stressor.measure.report.replay.health_checks import describe_health_checks
-from stressor.measure.report.replay.phase_progress import list_inherited_phases
-from stressor.measure.report.replay.stop_evidence import get_breach
-from stressor.measure.report.results.capacity import (
-    build_capacity_lines,
-    find_first_bottleneck,
-    format_amount,
-    select_fixes,
-    was_stopped,
+from stressor.measure.report.model import (
+    Fix,
+    Headline,
+    LeaderOutcome,
+    Outcome,
+    RunReport,
+    StopFact,
 )
+from stressor.measure.report.replay.health_checks import describe_health_checks
+from stressor.measure.report.replay.stop_evidence import get_breach
+from stressor.measure.report.results.capacity import build_capacity_lines, find_first_bottleneck, select_fixes
 from stressor.measure.report.results.headline_requests import (
     describe_objectives,
     describe_phase_misses,
@@ -30,8 +31,11 @@ from stressor.measure.report.results.headline_requests import (
     describe_soaks,
     has_light_load,
 )
-from stressor.measure.report.results.operator_stop import classify_operator_stop, describe_earlier_problems
-from stressor.measure.report.results.safety import describe_later_proof, describe_proof_delay
+from stressor.measure.report.results.run_end import (
+    describe_earlier_problems,
+    describe_later_proof,
+    describe_proof_delay,
+)
 from stressor.measure.report.results.search.bottleneck import add_cluster_limit
 from stressor.measure.report.results.search.headline import add_search_answers, is_capacity_run
 from stressor.measure.report.results.signal_text import describe_breach, describe_breached_component
@@ -68,7 +72,7 @@ def build_headline(report: RunReport, *, is_provisional: bool = False) -> Headli
 
     `is_provisional`: the run is cleaning up, and has not stored its profiles yet.
     """
-    phases = (*list_inherited_phases(report.continued, report.phases), *report.phases)
+    phases = report.all_phases
     headline = replace(
         _build_answers(report, phases),
         objective=describe_objectives(phases),
@@ -126,7 +130,7 @@ def _build_answers(report: RunReport, phases: Sequence[PhaseResult]) -> Headline
         return Headline(outcome, title, (), lines, find_first_bottleneck(phases), select_fixes(phases))
     measured = [phase for phase in phases if _has_result(phase)]
     bottleneck, fixes = _explain_breach(report)
-    operator_stop = classify_operator_stop(report)
+    operator_stop = report.operator_stop
     stages = [phase.stages for phase in phases if phase.stages]
     stage_answers = [f"The cluster {describe_stage_answer(entry, with_cause=False)}." for entry in stages]
     title = _TITLES[outcome] if report.verified_unix_s is None else _VERIFIED_TITLE
@@ -203,7 +207,7 @@ def _has_result(phase: PhaseResult) -> bool:
         return True
     if phase.verdict is Verdict.UNKNOWN:
         return False
-    return not was_stopped(phase) or (phase.capacity is not None and bool(phase.capacity.carried))
+    return not phase.was_stopped or (phase.capacity is not None and bool(phase.capacity.carried))
 
 
 def _explain_breach(report: RunReport) -> tuple[str, tuple[Fix, ...]]:
@@ -212,7 +216,7 @@ def _explain_breach(report: RunReport) -> tuple[str, tuple[Fix, ...]]:
     if breach is None or (breach.stale and breach.signal != HEALTH_SIGNAL) or not report.steps:
         return "", ()
     phase, (component, advice) = report.steps[-1].phase, describe_breached_component(breach)
-    has_finished = any(other.phase == phase and not was_stopped(other) for other in report.phases)
+    has_finished = any(other.phase == phase and not other.was_stopped for other in report.phases)
     when = f"after phase {phase}" if has_finished else f"phase {phase}"
     return f"{component} ({when})", (Fix(phase, "", advice),) if advice else ()
 

@@ -26,8 +26,7 @@ def has_light_load(phase: PhaseResult) -> bool:
 
 def _is_judged_by_objective(phase: PhaseResult) -> bool:
     """In other phases, the objective only says which requests count as slow."""
-    is_search = phase.capacity is not None and phase.capacity.search is not None
-    return phase.is_objective_judged or is_search or phase.kind in SOAK_KINDS
+    return phase.is_objective_judged or phase.search is not None or phase.kind in SOAK_KINDS
 
 
 def describe_objectives(phases: Sequence[PhaseResult]) -> str:

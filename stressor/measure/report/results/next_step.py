@@ -6,18 +6,11 @@ from dataclasses import replace
 
 from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import PhaseResult
+from stressor.base.common.run_command import build_rerun_command, build_resume_command, replace_option, select_phases
 from stressor.base.errors import ExitCode
 from stressor.base.model.outcomes import Verdict
 from stressor.engine.journal.reader import JournalHeader
 from stressor.measure.report.model import NextAction, RunReport
-from stressor.measure.report.replay.phase_progress import is_phase_pending
-from stressor.measure.report.results.rerun_command import (
-    build_rerun_command,
-    get_run_args,
-    replace_option,
-    select_phases,
-)
-from stressor.measure.report.results.resume_command import build_resume_command
 
 
 def add_next_step(report: RunReport, header: JournalHeader | None, *, needs_cleanup: bool) -> RunReport:
@@ -44,7 +37,7 @@ def choose_next_action(report: RunReport, header: JournalHeader | None, *, needs
 
 
 def _choose_after_completion(report: RunReport, header: JournalHeader) -> NextAction:
-    if report.has_started_load and any(map(is_phase_pending, report.phases)):
+    if report.has_started_load and any(phase.is_pending for phase in report.phases):
         # A saved plan has no steps for the phases that it deferred, so it cannot resume into them.
         return NextAction.PLAN_DEFERRED if header.saved_plan_args else NextAction.RESUME
     if is_refused_before_trials(report):
@@ -82,7 +75,7 @@ def format_next_command(action: NextAction, report: RunReport, header: JournalHe
             command = f"stressor cleanup --run {run}"
         case NextAction.PLAN_DEFERRED:
             assert header is not None
-            deferred = [phase.phase for phase in report.phases if is_phase_pending(phase)]
+            deferred = [phase.phase for phase in report.phases if phase.is_pending]
             args = replace_option(select_phases(header.saved_plan_args, deferred), "--levels-from", report.run)
             command = shlex.join(("stressor", "plan", *args))
         case NextAction.DIAGNOSE:
@@ -104,12 +97,29 @@ def build_repeat_command(report: RunReport, run_args: tuple[str, ...]) -> str:
 
 
 def list_searches(report: RunReport, verdict: Verdict) -> list[PhaseResult]:
-    return [phase for phase in report.phases if phase.verdict is verdict and phase.capacity and phase.capacity.search]
+    return [phase for phase in report.phases if phase.verdict is verdict and phase.search]
 
 
 def is_refused_before_trials(report: RunReport) -> bool:
     """Such a run needs no advice on its searches: the refusal says what to do."""
     for phase in report.phases:
-        if phase.capacity and phase.capacity.search and phase.capacity.search.trials:
+        if phase.search and phase.search.trials:
             return False
     return report.exit_code == ExitCode.REFUSED
+
+
+def get_run_args(header: JournalHeader) -> tuple[str, ...]:
+    """Return the arguments of `stressor` that run the same phase file on the same cluster; none if they are unknown.
+
+    They are never guessed from the suite's name: without its options, the command could load another cluster.
+    """
+    if "run" not in header.argv:
+        return ()
+    first_argument = header.argv.index("run") + 1
+    if header.saved_plan_args:
+        return (*header.argv[1:first_argument], *header.saved_plan_args)
+    # A saved plan refuses changes, and older journals do not say which phase file it came from.
+    arguments = header.argv[first_argument:]
+    if not arguments or arguments[0].endswith(".json"):
+        return ()
+    return header.argv[1:]

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from stressor.access.prometheus.query import TimeSpan
 from stressor.base.common.results import PhaseResult
 from stressor.base.common.search_results import SearchTrial
-from stressor.base.common.soak_results import SoakStage
+from stressor.base.common.soak_results import SoakStage, describe_tolerated_silence
 from stressor.base.common.units import format_number, try_parse_size
 from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.base.model.plans import DEFAULT_OBJECTIVE, Objective, Ramp, RampStop
@@ -22,10 +22,8 @@ from stressor.measure.report.replay.phase_progress import list_phase_results
 from stressor.measure.report.replay.probe_windows import add_probe_evidence
 from stressor.measure.report.replay.ramp_records import parse_ramp_stop, parse_ramps, parse_trial
 from stressor.measure.report.results.search.phases import complete_search_results
-from stressor.measure.report.results.search.text import get_search
 from stressor.measure.report.results.soak.end import find_early_end
 from stressor.measure.report.results.soak.parts import evaluate_in_parts, evaluate_started_phases
-from stressor.measure.report.results.soak.text import describe_tolerated_silence
 from stressor.measure.workloads.base import analysis
 from stressor.measure.workloads.base.analysis import PhaseEvidence, SignalSeries, Silence, StepEvidence, TimeWindow
 from stressor.measure.workloads.base.paced_pods import is_self_paced
@@ -476,7 +474,7 @@ def list_sustained_loads(report: RunReport) -> tuple[SustainedLoad, ...]:
 def _iter_sustained_loads(report: RunReport) -> Iterator[SustainedLoad]:
     for phase in report.phases:
         steps = [step for step in report.steps if step.phase == phase.phase]
-        if get_search(phase) is not None:
+        if phase.search is not None:
             nodes, params = (steps[0].nodes, steps[0].params) if steps else ((), {})
             if load := derive_search_load(report.run, phase, nodes, params):
                 yield load

@@ -1,4 +1,4 @@
-"""Signals and breaches in plain words, for readers who do not know the signals' names."""
+"""Signals, breaches and proofs in plain words, for readers who do not know the names in the journal."""
 
 from stressor.base.common.signal_titles import SIGNAL_TITLES
 from stressor.base.common.text import format_compact, format_signal_value
@@ -15,6 +15,23 @@ _COMPONENTS = (
     ("psi_memory", "memory", "add memory to {}, or lower the load"),
 )
 """A signal's prefix, the component that it measures, and the advice after a breach."""
+_SCAN_METHODS = frozenset({"grep", "builtin"})
+_SCAN_PROBLEMS = {
+    "not-root": "the scan did not run as root",
+    "unseen-load": "a pod may have load that the scan cannot see",
+    "left": "processes still running: {}",
+    "unsettled": "processes were still starting or ending",
+    "unclear": "process {} could not be read",
+    "cgroups-gone": "the host's cgroups could not be read",
+    "still-scanning": "the scan has not finished",
+    "no-scan-answer": "the scan stopped answering",
+    "scan-too-slow": "the scan took too long",
+    "answer-cut": "the scan's answer was cut off",
+    "no-folder": "the scan could not store its answer",
+    "guard-exit": "the guard exited",
+    "kill-exit": "the kill ended without a proof",
+}
+"""The words of a guard's `detail` (stressor/safety/guard/proof.sh). `{}` is the value after a word's colon."""
 
 
 def get_signal_title(signal: str) -> str:
@@ -62,3 +79,16 @@ def _describe_slow_fsync(breach: BreachFact, slow: SlowFsyncFact) -> str:
         return f"In etcd on {breach.source}, {count} {excess}"
     p99 = f"{'up to ' if slow.is_upper_bound else ''}{format_duration(slow.p99_s)}"
     return f"etcd fsync p99 on {breach.source} reached {p99}, and {count} {excess}"
+
+
+def describe_proof_detail(detail: str) -> str:
+    """Put a proof's detail in plain words. It starts with the guard's own words; notes on the route may follow."""
+    guard_detail, _, notes = detail.partition("; ")
+    phrases = []
+    for word in guard_detail.split(","):
+        name, _, value = word.partition(":")
+        if name in _SCAN_PROBLEMS:
+            phrases.append(_SCAN_PROBLEMS[name].format(value))
+        elif word not in _SCAN_METHODS:
+            return detail
+    return "; ".join(filter(None, (*phrases, notes)))

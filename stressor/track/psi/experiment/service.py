@@ -12,14 +12,14 @@ from pathlib import Path
 from stressor.access.prometheus.client import PrometheusServer, create_prometheus_client, run_queries
 from stressor.access.prometheus.profile import load_metrics_profile
 from stressor.access.prometheus.query import MetricsProfile, QueryResult, TimeSpan
-from stressor.base.common.options import parse_timestamp
+from stressor.base.common.options import parse_assignments, parse_timestamp
 from stressor.base.common.process import print_stderr
 from stressor.base.common.text import format_row, format_timestamp
 from stressor.base.errors import ConfigError, ExitCode, Refused
 from stressor.load.plan.phase_file import load_suite
 from stressor.load.run.child_process import ChildRunResult, build_run_command, supervise_run
-from stressor.measure.report.metrics_cli import load_phase_spans, parse_assignments
 from stressor.measure.report.replay import records
+from stressor.measure.report.runs import load_phase_spans
 from stressor.track.psi.experiment import analysis
 from stressor.track.psi.experiment.render import summarize_before_after
 from stressor.track.psi.options import ExperimentOptions, MetricsSourceOptions, RebootOptions

@@ -22,9 +22,10 @@ import pytest
 
 from stressor.load.run.cli import run as run_verb
 from stressor.load.run.detach import rebuild_arguments
-from stressor.load.run.watch.server import LivePage, serve_page
+from stressor.load.run.watch.server import serve_page
 from stressor.load.run.watch.terminal import ENTER_ALT_SCREEN, LEAVE_ALT_SCREEN
 from stressor.main import stressor
+from stressor.measure.report.live.page import LivePage
 from tests.support import journals
 from tests.support.child_process import run_isolated
 

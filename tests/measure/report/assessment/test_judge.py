@@ -12,10 +12,21 @@ from stressor.base.errors import ConfigError
 from stressor.base.model.plans import Objective
 from stressor.engine.journal.reader import parse_journal
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.cluster_facts import ClusterFinding, ClusterTopic, FindingState
-from stressor.measure.report.model import BreachFact, HealthFact, HealthFailure, ResultFact, StepFact, StopFact
+from stressor.measure.report.model import (
+    BreachFact,
+    ClusterFinding,
+    ClusterTopic,
+    FindingState,
+    HealthFact,
+    HealthFailure,
+    PodRequirement,
+    Requirements,
+    ResultFact,
+    StepFact,
+    StopFact,
+)
 from stressor.measure.report.results.assessment.judge import assess_runs
-from stressor.measure.report.results.assessment.model import PodRequirement, Readiness, Requirements, Status
+from stressor.measure.report.results.assessment.model import Readiness, Status
 from stressor.measure.report.results.search.bottleneck import _find_p99_s
 from tests.support.assessed_runs import (
     FAIL,

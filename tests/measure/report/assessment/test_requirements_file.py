@@ -6,8 +6,8 @@ import pytest
 
 from stressor.base import shipped
 from stressor.base.errors import ConfigError
-from stressor.measure.report.results.assessment.model import PodRequirement, Requirements
-from stressor.measure.report.results.assessment.requirements_file import load_requirements
+from stressor.measure.report.model import PodRequirement, Requirements
+from stressor.measure.report.requirements_file import load_requirements
 
 EXAMPLE = shipped.get_data_dir("phases") / "requirements/example.yaml"
 

@@ -14,8 +14,9 @@ import pytest
 from stressor.engine.journal.reader import Journal
 from stressor.lab.simulated_demo import build_simulated_header
 from stressor.lab.simulation.incident import create_incident
-from stressor.load.run.watch.server import LivePage, serve_page
+from stressor.load.run.watch.server import serve_page
 from stressor.measure.report.formats.html.render import render_html_report
+from stressor.measure.report.live.page import LivePage
 from tests.load.run.watch.test_commands import append_records, write_journal
 from tests.measure.report.html.test_render import build_hostile_journal, build_resumed_journal
 from tests.measure.report.tui.test_render import load_incident_records

@@ -8,7 +8,7 @@ from itertools import pairwise
 
 from stressor.base.common.results import Capacity, CurveGap, CurvePoint, Measurement, PhaseResult
 from stressor.base.common.text import format_compact, format_elapsed, format_name_list, format_signal_value
-from stressor.base.common.units import format_duration, format_number
+from stressor.base.common.units import format_amount, format_duration, format_number
 from stressor.base.model.outcomes import Verdict
 from stressor.base.stats.knee import SLO_RATIO
 from stressor.measure.report.formats.html.misses import build_miss_marks
@@ -24,7 +24,7 @@ from stressor.measure.report.formats.html.plots import (
 )
 from stressor.measure.report.formats.html.search import build_search_charts
 from stressor.measure.report.formats.html.soak import list_loaded_segments
-from stressor.measure.report.results.capacity import describe_capacity, format_amount
+from stressor.measure.report.results.capacity import describe_capacity
 from stressor.measure.workloads.cpu.analysis import KNEE_CORES, get_ramp_latencies_s, list_unmeasured_cores
 from stressor.measure.workloads.disk.spec import ETCD_FSYNC_P99_LIMIT_S
 from stressor.measure.workloads.registry import POD_STARTUP_KINDS, SOAK_KINDS

@@ -17,6 +17,7 @@ import jinja2
 
 from stressor import __version__
 from stressor.base.common.request_results import MissPeriod
+from stressor.base.common.results import STOP_FINDING
 from stressor.base.common.text import (
     format_compact,
     format_elapsed,
@@ -24,7 +25,7 @@ from stressor.base.common.text import (
     format_signal_value,
     format_timestamp,
 )
-from stressor.base.common.units import format_duration
+from stressor.base.common.units import format_duration, format_loaded_time
 from stressor.base.common.verdict import format_verdict, get_verdict_tone
 from stressor.base.common.workers_only import describe_unwatched_etcd
 from stressor.base.objective.render import describe_misses, describe_objective, describe_windows
@@ -32,20 +33,15 @@ from stressor.engine.journal.reader import Journal
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.formats import scorecard
 from stressor.measure.report.formats.assessment_text import find_newest_facts
-from stressor.measure.report.formats.cluster_text import list_cluster_lines
 from stressor.measure.report.formats.html import charts, figures, misses, plots, soak
 from stressor.measure.report.formats.html.charts import Timeline
 from stressor.measure.report.formats.json import render_json_assessment, render_json_report
-from stressor.measure.report.live.state import LiveRunStatus
-from stressor.measure.report.live.status import UNFINISHED_NOTE
-from stressor.measure.report.live.tui.render import Viewport, render_frame
-from stressor.measure.report.live.tui.state import DashboardState
+from stressor.measure.report.formats.scorecard import describe_exclusions
 from stressor.measure.report.model import RunReport
-from stressor.measure.report.replay.phase_progress import is_phase_pending
-from stressor.measure.report.results.capacity import STOP_FINDING
-from stressor.measure.report.results.excluded_nodes import describe_exclusions
+from stressor.measure.report.results.cluster_text import list_cluster_lines
 from stressor.measure.report.results.headline import build_headline, get_headline_tone
 from stressor.measure.report.results.next_step import find_most_urgent_run
+from stressor.measure.report.results.run_end import UNFINISHED_NOTE
 from stressor.measure.report.results.search.text import describe_trial
 from stressor.measure.report.results.soak.loads import (
     STAGE_TABLE_CAPTION,
@@ -54,7 +50,6 @@ from stressor.measure.report.results.soak.loads import (
     describe_soak_load,
     list_levels,
 )
-from stressor.measure.report.results.soak.text import format_loaded_time
 from stressor.measure.report.runs import ReportedRuns
 
 
@@ -62,7 +57,7 @@ def render_html_report(journal: Journal, report: RunReport | None = None) -> str
     """Render the report of a run, as far as its journal goes. The journal is evaluated unless its `report` is given."""
     report = report or build_report(journal)
     data = json.loads(render_json_report(report))
-    return _render_page("page.html.j2", live="", data=data, **_build_run_context(journal, report))
+    return render_page("page.html.j2", live="", data=data, **_build_run_context(journal, report))
 
 
 def render_html_assessment(runs: ReportedRuns, *, verbose: bool) -> str:
@@ -72,11 +67,11 @@ def render_html_assessment(runs: ReportedRuns, *, verbose: bool) -> str:
     contexts = []
     for run in runs.runs:
         # A phase is shown once, under the run that measured it.
-        report = replace(run.report, phases=tuple(phase for phase in run.report.phases if not is_phase_pending(phase)))
+        report = replace(run.report, phases=tuple(phase for phase in run.report.phases if not phase.is_pending))
         if report.continued is not None and report.continued.run in run_ids:
             report = replace(report, continued=replace(report.continued, phases=(), unmeasured=()))
         contexts.append(_build_run_context(run.journal, report))
-    return _render_page(
+    return render_page(
         "assessment.html.j2",
         assessment=runs.assessment,
         runs=contexts,
@@ -90,7 +85,7 @@ def render_html_assessment(runs: ReportedRuns, *, verbose: bool) -> str:
 def _build_run_context(journal: Journal, report: RunReport) -> dict[str, object]:
     timeline = Timeline()
     timeline.apply_digest(journal.digest)
-    headline, phases = build_headline(report), scorecard.list_all_phases(report)
+    headline, phases = build_headline(report), report.all_phases
     periods: list[MissPeriod] = []
     soak_timelines = {}
     for phase in phases:
@@ -98,7 +93,7 @@ def _build_run_context(journal: Journal, report: RunReport) -> dict[str, object]
             periods += (*phase.requests.periods, *phase.requests.expected_periods)
         if (soak_timeline := soak.build_soak_timeline(phase)) is not None:
             soak_timelines[phase.phase] = soak_timeline
-    return _build_signal_context(report, timeline) | {
+    return build_signal_context(report, timeline) | {
         "headline": headline,
         "tone": get_headline_tone(headline, report.exit_code),
         "phases": phases,
@@ -107,17 +102,7 @@ def _build_run_context(journal: Journal, report: RunReport) -> dict[str, object]
     }
 
 
-def render_live_page(status: LiveRunStatus, timeline: Timeline, dashboard: DashboardState, now_s: float) -> str:
-    """Render a self-refreshing page for a run in progress, with the live screen in place of the scorecard."""
-    screen = render_frame(status.header, dashboard, now_s, Viewport(100, 30, blocks=True))
-    live = "silent" if dashboard.is_silent(now_s) else "aborting" if status.report.stop else "running"
-    # Live periods are timed from the run's anchor.
-    marks = misses.build_miss_marks(dashboard.requests.periods, 0.0, timeline.end_s)
-    context = _build_signal_context(status.report, timeline)
-    return _render_page("page.html.j2", live=live, misses=marks, phases=(), soak_timelines={}, screen=screen, **context)
-
-
-def _build_signal_context(report: RunReport, timeline: Timeline) -> dict[str, object]:
+def build_signal_context(report: RunReport, timeline: Timeline) -> dict[str, object]:
     breaches = (*report.warnings, report.stop.breach if report.stop else None)
     fired = frozenset(breach.signal for breach in breaches if breach is not None)
     breach_chart = charts.build_breach_chart(timeline, report.stop)
@@ -126,7 +111,7 @@ def _build_signal_context(report: RunReport, timeline: Timeline) -> dict[str, ob
     return {"report": report, "timeline": timeline, "breach_chart": breach_chart, "charts": others}
 
 
-def _render_page(template: str, **context: object) -> str:
+def render_page(template: str, **context: object) -> str:
     style, script = read_asset("page.css"), read_asset("page.js")
     policy = f"style-src '{hash_for_csp(style)}'; script-src '{hash_for_csp(script)}'"
     assets = {"style": style, "script": script, "policy": policy}

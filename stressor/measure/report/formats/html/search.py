@@ -5,9 +5,8 @@ from collections.abc import Callable
 from stressor.base.common.results import Capacity
 from stressor.base.common.search_results import SearchSummary, SearchTrial, TrialOutcome
 from stressor.base.common.text import format_compact
-from stressor.base.common.units import format_duration, format_number
+from stressor.base.common.units import format_amount, format_duration, format_number
 from stressor.measure.report.formats.html.plots import QUIET_SHARE, LineChart, Marker, Point, build_axis
-from stressor.measure.report.results.capacity import format_amount
 from stressor.measure.report.results.search.text import describe_trial, format_answer, get_miss_counts
 
 _HEADROOM = 1.05

@@ -21,8 +21,7 @@ from stressor.engine.controller.thresholds import GateMonitor, apply_sample, bui
 from stressor.engine.journal.records import JournalRecord, RecordKind
 from stressor.measure.report.live.record_text import describe_record
 from stressor.measure.report.live.requests import LiveRequests
-from stressor.measure.report.live.status import JOURNAL_SILENCE_S
-from stressor.measure.report.model import BreachFact, ProofFact
+from stressor.measure.report.model import JOURNAL_SILENCE_S, BreachFact, ProofFact
 from stressor.measure.report.replay.records import (
     get_int,
     get_mapping,

@@ -8,15 +8,11 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from stressor.base.common.results import Finding, PhaseResult
-from stressor.base.common.units import format_number
+from stressor.base.common.units import format_amount, format_number
 from stressor.base.errors import COMPLETED_CODES, ConfigError
 from stressor.base.model.outcomes import Verdict
-from stressor.measure.report.cluster_facts import ClusterFacts
-from stressor.measure.report.model import RunReport
-from stressor.measure.report.replay.phase_progress import list_inherited_phases
-from stressor.measure.report.results.capacity import format_amount
+from stressor.measure.report.model import ClusterFacts, RunReport
 from stressor.measure.report.results.search.phases import get_resource_name
-from stressor.measure.report.results.search.text import get_search
 
 
 class RunPhase(NamedTuple):
@@ -89,7 +85,7 @@ def _list_phases(reports: Sequence[RunReport]) -> list[RunPhase]:
     phases: list[RunPhase] = []
     for report in reports:
         if report.continued and report.continued.run not in runs:
-            for result in list_inherited_phases(report.continued, report.phases):
+            for result in report.inherited_phases:
                 # Its time is unknown, so it may neither hide a failure nor be hidden if it is one (I11).
                 position = len(phases) if result.verdict is Verdict.FAIL else 0
                 phases.insert(position, RunPhase(report.continued.run, result))
@@ -101,7 +97,7 @@ def _add_tool_failures(phase: PhaseResult, report: RunReport) -> PhaseResult:
     """A tool's failure, such as memory that reads back wrong, can leave its phase merely inconclusive (I12)."""
     results = [result for step in report.steps if step.phase == phase.phase for result in step.results]
     texts = [f"{result.node}: {'; '.join(result.problems)}" for result in results if result.verdict is Verdict.FAIL]
-    if not texts or phase.verdict is not Verdict.UNKNOWN or get_search(phase):
+    if not texts or phase.verdict is not Verdict.UNKNOWN or phase.search:
         return phase
     finding = Finding(Verdict.FAIL, "; ".join(texts), "read the kernel's and the kubelet's logs", "tool-failed")
     return replace(phase, verdict=Verdict.FAIL, findings=(finding, *phase.findings))
@@ -116,7 +112,7 @@ def _list_subjects(phase: PhaseResult, report: RunReport | None) -> list[object]
 
     Written steps ask about their own load: a smoke test's few pods say nothing about a burst that failed (I12).
     """
-    if get_search(phase):
+    if phase.search:
         return [get_resource_name(phase.kind)]
     question = phase.kind, phase.phase, bool(phase.stages), phase.is_objective_judged
     steps = [step for step in report.steps if step.phase == phase.phase] if report else []

@@ -3,18 +3,15 @@
 from collections.abc import Iterator
 from dataclasses import replace
 
-from stressor.base.common.results import Finding, PhaseResult
+from stressor.base.common.results import STOP_FINDING, Finding, PhaseResult
 from stressor.base.common.search_results import TrialOutcome
 from stressor.base.common.soak_results import SoakStage
 from stressor.base.common.units import try_parse_percent
 from stressor.base.model.outcomes import Verdict
 from stressor.measure.report.results.assessment.evidence import Evidence
 from stressor.measure.report.results.assessment.model import ClusterFix
-from stressor.measure.report.results.capacity import STOP_FINDING
 from stressor.measure.report.results.search.advice import LOWER_CEILING_CODE
-from stressor.measure.report.results.search.headline import find_first_cause
 from stressor.measure.report.results.search.phases import get_resource_name
-from stressor.measure.report.results.search.text import get_search
 from stressor.measure.workloads.base.search_result import BELOW_LOWEST_LEVEL
 from stressor.measure.workloads.base.slowdown import SLOWDOWN_CODES
 from stressor.measure.workloads.registry import SOAK_KINDS, WORKLOADS_BY_KIND
@@ -99,7 +96,7 @@ def _list_cluster_findings(phase: PhaseResult) -> list[Finding]:
     has_cause = any(finding.severity is Verdict.FAIL and finding.code != _EVICTION for finding in findings)
     if phase.verdict is Verdict.FAIL and not has_cause:
         advice = "read the phase in `stressor report --verbose`"
-        findings.append(Finding(Verdict.FAIL, phase.bottleneck or find_first_cause(phase), advice, "phase-failed"))
+        findings.append(Finding(Verdict.FAIL, phase.bottleneck or phase.first_cause, advice, "phase-failed"))
     return findings
 
 
@@ -121,7 +118,7 @@ def _build_fix(run: str, phase: PhaseResult, finding: Finding) -> ClusterFix:
 
 
 def _classify_finding(phase: PhaseResult, finding: Finding) -> str:
-    search = get_search(phase)
+    search = phase.search
     if finding.code == BELOW_LOWEST_LEVEL and search and not is_disk_load(phase):
         has_slow_writes = any(trial.outcome is TrialOutcome.MISSED and trial.missed for trial in search.trials)
         return SLOW_WRITES if has_slow_writes else finding.code

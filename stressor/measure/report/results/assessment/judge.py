@@ -5,24 +5,15 @@ from collections.abc import Iterator, Sequence
 from stressor.base.common.text import format_name_list
 from stressor.base.errors import COMPLETED_CODES, ExitCode
 from stressor.base.model.outcomes import Verdict
-from stressor.measure.report.cluster_facts import ClusterTopic
-from stressor.measure.report.model import RunReport
+from stressor.measure.report.model import ClusterTopic, Requirements, RunReport
 from stressor.measure.report.replay.health_checks import describe_health_checks
 from stressor.measure.report.replay.stop_evidence import get_breach
 from stressor.measure.report.results.assessment import rules
 from stressor.measure.report.results.assessment.evidence import Evidence, select_evidence
 from stressor.measure.report.results.assessment.failures import list_failures, list_remarks
-from stressor.measure.report.results.assessment.model import (
-    Assessment,
-    ClusterFix,
-    Readiness,
-    RequirementRow,
-    Requirements,
-    Status,
-)
+from stressor.measure.report.results.assessment.model import Assessment, ClusterFix, Readiness, RequirementRow, Status
 from stressor.measure.report.results.headline import describe_cause
 from stressor.measure.report.results.search.bottleneck import find_cluster_limit
-from stressor.measure.report.results.search.headline import list_unmeasured
 from stressor.measure.report.results.search.phases import get_resource_name
 from stressor.measure.report.results.signal_text import describe_breached_component
 
@@ -136,7 +127,7 @@ def _describe_scope(evidence: Evidence, requirements: Requirements, fixes: Seque
     }
     if names := [name for name, is_left_out in optional.items() if is_left_out]:
         yield f"Not required: {', '.join(names)}."
-    kinds = [entry.kind for report in evidence.reports for entry in list_unmeasured(report)]
+    kinds = [entry.kind for report in evidence.reports for entry in report.unmeasured]
     kinds += [phase.kind for report in evidence.reports for phase in report.phases]
     answered = set()
     for _, phase in evidence.phases:

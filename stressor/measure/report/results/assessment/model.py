@@ -1,35 +1,9 @@
-"""The requirements, and the assessment that every format is rendered from."""
+"""The assessment that every format is rendered from."""
 
 from dataclasses import dataclass
 from enum import StrEnum
 
 from stressor.base import wire
-
-
-@wire.names()
-@dataclass(frozen=True, slots=True)
-class PodRequirement:
-    """`count` pods with these requests must fit. `memory_bytes` is 0 if they request no memory."""
-
-    count: int
-    cpu_millicores: int
-    memory_bytes: int
-    with_one_worker_lost: bool = False
-
-
-@wire.names()
-@dataclass(frozen=True, slots=True)
-class Requirements:
-    """The user's requirements. The published ones always apply, so `Requirements()` is the default."""
-
-    pods: tuple[PodRequirement, ...] = ()
-    api_requests_per_s: float | None = None
-    pod_starts_per_s: float | None = None
-    burst_pods: int | None = None
-    network_gbit_per_s: float | None = None
-    disk_iops: float | None = None
-    health_checks: tuple[str, ...] = ()
-    needs_declared_hypervisors: bool = False
 
 
 class Readiness(StrEnum):

@@ -10,24 +10,22 @@ from stressor.base.common.request_results import RequestSummary, RequestType
 from stressor.base.common.results import PhaseResult
 from stressor.base.common.search_results import SearchSummary
 from stressor.base.common.text import format_name_list
-from stressor.base.common.units import format_duration
+from stressor.base.common.units import format_amount, format_duration
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import DEFAULT_OBJECTIVE
 from stressor.base.objective.render import format_length
 from stressor.engine.controller.slow_disk import FASTER_DISK_ADVICE
 from stressor.engine.signals.etcd import QUANTILE_MIN_COUNT
-from stressor.measure.report.cluster_facts import ClusterTopic, FindingState
-from stressor.measure.report.formats.cluster_text import describe_finding
-from stressor.measure.report.model import HealthFact
+from stressor.measure.report.model import ClusterTopic, FindingState, HealthFact, PodRequirement, Requirements
 from stressor.measure.report.replay.health_checks import describe_health_checks
 from stressor.measure.report.results.assessment.evidence import Evidence, RunPhase
 from stressor.measure.report.results.assessment.failures import HALF, SLOW_WRITES, get_share, is_disk_load
-from stressor.measure.report.results.assessment.model import ClusterFix, PodRequirement, Requirements, Status
-from stressor.measure.report.results.capacity import format_amount
+from stressor.measure.report.results.assessment.model import ClusterFix, Status
+from stressor.measure.report.results.cluster_text import describe_finding
 from stressor.measure.report.results.search.bottleneck import describe_idle_fsyncs, find_cluster_limit
-from stressor.measure.report.results.search.headline import describe_limit, find_first_cause, list_unmeasured
+from stressor.measure.report.results.search.headline import describe_limit
 from stressor.measure.report.results.search.phases import get_resource_name
-from stressor.measure.report.results.search.text import describe_start_times, format_answer, get_search
+from stressor.measure.report.results.search.text import describe_start_times, format_answer
 from stressor.measure.report.results.soak.loads import describe_soak_load
 from stressor.measure.workloads.base.paced_pods import SCHEDULER
 from stressor.measure.workloads.registry import WORKLOADS_BY_KIND
@@ -134,7 +132,7 @@ def _find_capacity_phase(evidence: Evidence, resource: str) -> RunPhase | None:
     for phase in evidence.phases:
         workload, capacity = WORKLOADS_BY_KIND.get(phase.result.kind), phase.result.capacity
         is_direct = workload and not workload.search and not (capacity and capacity.paced_at)
-        if (get_search(phase.result) or is_direct) and get_resource_name(phase.result.kind) == resource:
+        if (phase.result.search or is_direct) and get_resource_name(phase.result.kind) == resource:
             return phase
     return None
 
@@ -215,9 +213,9 @@ def _evaluate_writes(failures: Sequence[ClusterFix], evidence: Evidence) -> Answ
     for failure in failures:
         if failure.is_blocking and failure.code in (SLOW_WRITES, "api-outage"):
             return Answer(Status.NOT_MET, "too many failed or took longer", failure.run)
-    searches = [phase for phase in evidence.phases if get_search(phase.result) and not is_disk_load(phase.result)]
+    searches = [phase for phase in evidence.phases if phase.result.search and not is_disk_load(phase.result)]
     for run, phase in searches:
-        if phase.verdict is not Verdict.PASS or not _has_published_objective(get_search(phase)):
+        if phase.verdict is not Verdict.PASS or not _has_published_objective(phase.search):
             command = _find_command(phase, _CAPACITY_RUN) if phase.verdict is Verdict.UNKNOWN else _CAPACITY_RUN
             return Answer(Status.NOT_MEASURED, f"no answer in the test '{get_resource_name(phase.kind)}'", run, command)
     if not searches:
@@ -252,7 +250,7 @@ def _evaluate_half_load(evidence: Evidence) -> Answer:
 def _evaluate_pod_startup(evidence: Evidence) -> Answer:
     command = f"{_CAPACITY_RUN} --phases pod-starts"
     run, phase = _find_capacity_phase(evidence, "Pod starts") or ("", None)
-    search = get_search(phase) if phase else None
+    search = phase.search if phase else None
     if phase is None or search is None:
         return Answer(Status.NOT_MEASURED, _NOT_TESTED, command=command)
     times = search.start_times
@@ -315,14 +313,14 @@ def _evaluate_rate(name: str, resource: str, need: float, evidence: Evidence) ->
     command = f"{_CAPACITY_RUN} --phases {name}"
     run, phase = _find_capacity_phase(evidence, resource) or ("", None)
     if phase is None:
-        for entry in list_unmeasured(evidence.reports[0]):
+        for entry in evidence.reports[0].unmeasured:
             command = entry.command if entry.command and get_resource_name(entry.kind) == resource else command
         return Answer(Status.NOT_MEASURED, _NOT_TESTED, command=command)
-    capacity, search = phase.capacity, get_search(phase)
+    capacity, search = phase.capacity, phase.search
     is_disk_limited = search is not None and search.etcd_fsync_s is not None
     remedy = FASTER_DISK_ADVICE if is_disk_limited else _find_advice(phase, _choose_advice(name, search))
     if phase.verdict is Verdict.FAIL and (search or capacity is None or capacity.carried is None):
-        return Answer(Status.NOT_MET, "the test failed", run, evidence=find_first_cause(phase), remedy=remedy)
+        return Answer(Status.NOT_MET, "the test failed", run, evidence=phase.first_cause, remedy=remedy)
     if phase.verdict is Verdict.UNKNOWN or capacity is None or capacity.carried is None:
         return Answer(Status.NOT_MEASURED, _NO_ANSWER, run, _find_command(phase, command))
     if search is None:

@@ -6,8 +6,9 @@ from dataclasses import replace
 
 from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import Finding, PhaseResult
+from stressor.base.common.run_command import build_rerun_command, select_phases
 from stressor.base.common.search_results import ApiLimit, SearchLimit, SearchSummary, TrialPurpose
-from stressor.base.common.units import format_number
+from stressor.base.common.units import format_amount, format_number
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import Ramp, RampStopReason
 from stressor.engine.journal.reader import Journal
@@ -17,9 +18,12 @@ from stressor.measure.report.replay import records
 from stressor.measure.report.replay.probe_windows import read_probe_windows
 from stressor.measure.report.replay.ramp_records import parse_ramps
 from stressor.measure.report.replay.stop_evidence import get_breach
-from stressor.measure.report.results.capacity import format_amount, was_stopped
-from stressor.measure.report.results.next_step import build_repeat_command, is_refused_before_trials, list_searches
-from stressor.measure.report.results.rerun_command import build_rerun_command, get_run_args, select_phases
+from stressor.measure.report.results.next_step import (
+    build_repeat_command,
+    get_run_args,
+    is_refused_before_trials,
+    list_searches,
+)
 from stressor.measure.report.results.search.api_advice import (
     MIN_GAIN_FACTOR,
     advise_higher_rate,
@@ -27,7 +31,7 @@ from stressor.measure.report.results.search.api_advice import (
     find_planned_step,
     read_etcd_space,
 )
-from stressor.measure.report.results.search.text import describe_search_end, get_search
+from stressor.measure.report.results.search.text import describe_search_end
 from stressor.measure.workloads.base.scaling import LoadScale
 from stressor.measure.workloads.registry import WORKLOADS_BY_KIND
 
@@ -53,7 +57,7 @@ def add_search_advice(report: RunReport, journal: Journal) -> RunReport:
     """Return the report with advice on each search that a gate stopped, was inconclusive or reached its ceiling."""
     # More load is never suggested while this run's may be alive.
     is_over = report.exit_code is not None and all(proof.proven for proof in report.proofs)
-    if journal.header is None or not is_over or not any(map(get_search, report.phases)):
+    if journal.header is None or not is_over or not any(phase.search for phase in report.phases):
         return report
     run_args = get_run_args(journal.header)
     plan: RecordData = {}
@@ -67,7 +71,7 @@ def add_search_advice(report: RunReport, journal: Journal) -> RunReport:
         return report  # The load is not known to have caused this stop.
     phases = []
     for phase in report.phases:
-        is_stopped_search = was_stopped(phase) and phase.phase in ramps
+        is_stopped_search = phase.was_stopped and phase.phase in ramps
         phases.append(_advise_lower_ceiling(phase, ramps[phase.phase], run_args) if is_stopped_search else phase)
     return replace(report, phases=tuple(phases))
 
@@ -110,7 +114,7 @@ def _advise_higher_ceilings(
 def _advise_on_api_rate(
     phase: PhaseResult, journal: Journal, plan: RecordData, run_args: Sequence[str]
 ) -> Iterator[Finding]:
-    search, ramp = get_search(phase), parse_ramps(plan).get(phase.phase)
+    search, ramp = phase.search, parse_ramps(plan).get(phase.phase)
     if phase.capacity is None or search is None or ramp is None:
         return
     limit, held_per_s = search.api_limit, phase.capacity.carried
@@ -144,7 +148,7 @@ def _build_higher_finding(
 
 
 def _advise_higher_ceiling(phase: PhaseResult, plan: RecordData, run_args: Sequence[str]) -> PhaseResult:
-    search, workload = get_search(phase), WORKLOADS_BY_KIND.get(phase.kind)
+    search, workload = phase.search, WORKLOADS_BY_KIND.get(phase.kind)
     if phase.verdict is not Verdict.PASS or search is None or search.ended_by is not SearchLimit.CEILING:
         return phase
     ramp = parse_ramps(plan).get(phase.phase)
@@ -175,7 +179,7 @@ def _choose_higher_ceiling(ramp: Ramp, scale: LoadScale) -> str:
 
 
 def _advise_retry(phase: PhaseResult, other_advice: str, command: str) -> PhaseResult:
-    search = get_search(phase)
+    search = phase.search
     assert search is not None
     if any(finding.settings or finding.code == NO_ANSWER_CODE for finding in phase.findings):
         return phase  # The same search would end in the same way.
@@ -195,7 +199,7 @@ def _has_bad_idle_check_after(search: SearchSummary) -> bool:
 
 def _advise_lower_ceiling(phase: PhaseResult, ramp: Ramp, run_args: Sequence[str]) -> PhaseResult:
     """Advise the highest good level below the one that was stopped, or else half of that one."""
-    search, workload = get_search(phase), WORKLOADS_BY_KIND.get(phase.kind)
+    search, workload = phase.search, WORKLOADS_BY_KIND.get(phase.kind)
     if search is None or search.last_load is None or ramp.rules is None or not workload or not workload.scale:
         return phase
     if search.ended_by is not None:

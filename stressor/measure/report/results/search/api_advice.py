@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 
 from stressor.base.common.results import Capacity
 from stressor.base.common.search_results import ApiLimit, SearchLimit, SearchSummary
-from stressor.base.common.units import parse_quantity, try_parse_size
+from stressor.base.common.units import format_amount, parse_quantity, try_parse_size
 from stressor.base.model.plans import Ramp, RampStopReason, Step
 from stressor.engine.controller.capacity.trial_limits import compute_trial_s
 from stressor.engine.journal.reader import Journal
@@ -13,7 +13,6 @@ from stressor.engine.journal.records import RecordKind
 from stressor.engine.signals.etcd import DB_SIZE_SIGNAL
 from stressor.measure.report.model import RecordData
 from stressor.measure.report.replay import records
-from stressor.measure.report.results.capacity import format_amount
 from stressor.measure.workloads.api_distributed import budget, spec
 from stressor.safety.cluster.config_snapshot import ConfigTopic, deserialize_snapshot
 

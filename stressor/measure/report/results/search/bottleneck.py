@@ -19,7 +19,6 @@ from stressor.measure.report.model import ClusterLimit, Headline, IdleFsyncFact,
 from stressor.measure.report.replay import records
 from stressor.measure.report.replay.stop_evidence import FSYNC_P99_SIGNAL, get_breach
 from stressor.measure.report.results.capacity import select_fixes
-from stressor.measure.report.results.search.text import get_search
 from stressor.measure.workloads.base.analysis import FSYNC_MEAN_SIGNAL
 from stressor.measure.workloads.base.spec import FSYNC_P99_LIMIT_S
 from stressor.measure.workloads.disk.spec import ETCD_FSYNC_P99_LIMIT_S
@@ -38,7 +37,7 @@ def add_cluster_limit(headline: Headline, report: RunReport, phases: Sequence[Ph
         return replace(headline, cluster_limit=limit, first_limit=text)
     if cause := explain_missing_answers(report, phases):
         # The searches' own advice is to lower the load or to try again, which cannot help.
-        other_phases = [phase for phase in phases if get_search(phase) is None]
+        other_phases = [phase for phase in phases if phase.search is None]
         headline, text = replace(headline, fixes=select_fixes(other_phases)), cause
     return replace(headline, cluster_limit=limit, first_limit=text, bottleneck=text)
 
@@ -108,7 +107,7 @@ def explain_missing_answers(report: RunReport, phases: Sequence[PhaseResult]) ->
     breach = get_breach(report.stop)
     was_ended_by_disk = breach is not None and breach.signal == FSYNC_P99_SIGNAL and not breach.stale
     for phase in phases:
-        if search := get_search(phase):
+        if search := phase.search:
             if phase.verdict is Verdict.PASS:
                 return ""
             was_ended_by_disk |= any(trial.margin_signal == FSYNC_P99_SIGNAL for trial in search.trials)
@@ -137,7 +136,7 @@ def find_cluster_limit(phases: Sequence[PhaseResult], fsyncs: Sequence[IdleFsync
     limited = [phase for phase in phases if _has_met_limit(phase)]
     components = set()
     for phase in limited:
-        search = get_search(phase)
+        search = phase.search
         if search is None or search.etcd_fsync_s is None:
             components.add(search.component if search else "")
         elif search.etcd_fsync_s > ETCD_FSYNC_P99_LIMIT_S:

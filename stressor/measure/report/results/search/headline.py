@@ -4,24 +4,16 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from stressor.base.common.request_results import RequestType
-from stressor.base.common.results import Capacity, Finding, PhaseResult
+from stressor.base.common.results import NOT_RUN, STOP_FINDING, Capacity, PhaseResult
 from stressor.base.common.search_results import SearchSummary, TrialOutcome, TrialPurpose
 from stressor.base.common.text import format_name_list
-from stressor.base.common.units import format_duration, format_number
+from stressor.base.common.units import format_amount, format_duration, format_number
 from stressor.base.model.outcomes import Verdict
 from stressor.base.objective.render import format_objective
 from stressor.measure.report.model import CapacityLine, Fix, Headline, Outcome, RunReport, UnmeasuredFact
-from stressor.measure.report.replay.phase_progress import NOT_RUN, is_phase_pending
 from stressor.measure.report.replay.stop_evidence import get_breach
-from stressor.measure.report.results.capacity import (
-    STOP_FINDING,
-    build_capacity_line,
-    format_amount,
-    name_shared_resources,
-    select_fixes,
-    was_stopped,
-)
-from stressor.measure.report.results.safety import describe_safety
+from stressor.measure.report.results.capacity import build_capacity_line, name_shared_resources, select_fixes
+from stressor.measure.report.results.run_end import describe_safety
 from stressor.measure.report.results.search.advice import (
     GO_HIGHER_CODES,
     LOWER_CEILING_CODE,
@@ -37,7 +29,6 @@ from stressor.measure.report.results.search.text import (
     describe_start_times,
     describe_unconfirmed,
     format_answer,
-    get_search,
     is_ended_by_disturbance,
 )
 from stressor.measure.report.results.signal_text import describe_breach
@@ -51,19 +42,12 @@ _THROUGHPUT_UNIT = "Gbit/s"
 
 
 def is_capacity_run(report: RunReport, phases: Sequence[PhaseResult]) -> bool:
-    return any(map(get_search, phases)) or bool(list_unmeasured(report))
-
-
-def list_unmeasured(report: RunReport) -> tuple[UnmeasuredFact, ...]:
-    """List what this run left out, and what the runs that it resumes did (I12)."""
-    earlier = () if report.continued is None else report.continued.unmeasured
-    inherited = tuple(UnmeasuredFact(phase.name, phase.kind, phase.reason, phase.command) for phase in earlier)
-    return inherited if report.plan is None else (*inherited, *report.plan.unmeasured)
+    return any(phase.search for phase in phases) or bool(report.unmeasured)
 
 
 def add_search_answers(headline: Headline, report: RunReport, phases: Sequence[PhaseResult]) -> Headline:
     """Return the headline with every resource listed, also those without an answer (I12)."""
-    unmeasured = list_unmeasured(report)
+    unmeasured = report.unmeasured
     lines = [*map(build_resource_line, phases), *map(_build_unmeasured_line, unmeasured)]
     kinds = [phase.kind for phase in phases] + [entry.kind for entry in unmeasured]
     for index, kind in enumerate(kinds):
@@ -91,8 +75,8 @@ def add_search_answers(headline: Headline, report: RunReport, phases: Sequence[P
 
 def build_resource_line(phase: PhaseResult) -> CapacityLine:
     """Only a search that passed shows a number as its answer."""
-    capacity, search = phase.capacity, get_search(phase)
-    if is_phase_pending(phase):
+    capacity, search = phase.capacity, phase.search
+    if phase.is_pending:
         return CapacityLine(phase.phase, get_resource_name(phase.kind), phase.verdict, NOT_RUN, "")
     if capacity is None or search is None:
         return _build_line_without_search(phase)
@@ -111,13 +95,13 @@ def build_resource_line(phase: PhaseResult) -> CapacityLine:
     if capacity.carried is not None:
         unconfirmed = f"{format_amount(capacity.carried, capacity.unit)} held {search.confirmed_s:.0f} s"
     detail = "; ".join(filter(None, (_describe_syncs(phase), unconfirmed)))
-    return CapacityLine(phase.phase, capacity.resource, phase.verdict, "no answer", detail, find_first_cause(phase))
+    return CapacityLine(phase.phase, capacity.resource, phase.verdict, "no answer", detail, phase.first_cause)
 
 
 def list_finding_caveats(phase: PhaseResult) -> list[str]:
     """Notes appear only with --verbose, but these weaken the answer itself."""
     codes = {finding.code for finding in phase.findings}
-    search = get_search(phase)
+    search = phase.search
     # A fast node is full within a minute. That weakens nothing but the claim about the API.
     is_fill = search is not None and search.start_times is not None
     few_requests = "too short to prove the API's objective" if is_fill else "too few requests"
@@ -155,20 +139,9 @@ def _get_throughput(phase: PhaseResult) -> float | None:
     return phase.capacity.carried
 
 
-def _find_first_failure(phase: PhaseResult) -> Finding | None:
-    return next((finding for finding in phase.findings if finding.severity is Verdict.FAIL), None)
-
-
-def find_first_cause(phase: PhaseResult) -> str:
-    """Return why the phase did not pass, for the summary and for notifications."""
-    if failure := _find_first_failure(phase):
-        return failure.text
-    return next(iter(phase.reasons), phase.measured)
-
-
 def is_explained_by_stop(phase: PhaseResult) -> bool:
     """Return whether the reason in the phase's line is the run's stop."""
-    failure = _find_first_failure(phase)
+    failure = phase.first_failure
     return failure is not None and failure.code == STOP_FINDING
 
 
@@ -179,7 +152,7 @@ def _build_unmeasured_line(entry: UnmeasuredFact) -> CapacityLine:
 
 def describe_limit(phase: PhaseResult, *, with_level: bool = True) -> str:
     """Say what happened at the level that ended a search with an answer; "" if that was its ceiling."""
-    capacity, search = phase.capacity, get_search(phase)
+    capacity, search = phase.capacity, phase.search
     if capacity is None or search is None or phase.verdict is not Verdict.PASS or not capacity.limited_by:
         return ""
     if is_ended_by_disturbance(capacity, search):
@@ -268,7 +241,7 @@ def _select_fixes(headline: Headline, phases: Sequence[PhaseResult]) -> tuple[Fi
     shown_problems = set()
     for phase in advisable:
         if phase.verdict is not Verdict.PASS and not _get_throughput(phase):
-            shown_problems.add(find_first_cause(phase))
+            shown_problems.add(phase.first_cause)
         shown_problems.update(f.text for f in phase.findings if f.code in (LOWER_CEILING_CODE, NO_ANSWER_CODE))
     fixes = []
     for fix in select_fixes(advisable, breach_fixes):
@@ -280,7 +253,7 @@ def list_advisable_phases(phases: Sequence[PhaseResult]) -> list[PhaseResult]:
     """Leave out the answers that were judged on reads: they say nothing about what writes need."""
     advisable = []
     for phase in phases:
-        search = get_search(phase)
+        search = phase.search
         if search is None or search.judged is RequestType.WRITES or phase.verdict is not Verdict.PASS:
             advisable.append(phase)
     return advisable
@@ -301,7 +274,7 @@ def describe_stopped_level(report: RunReport, *, with_unconfirmed: bool = True) 
     breach = get_breach(report.stop)
     if report.stop is None or breach is None or not report.steps:
         return ""
-    for capacity, search in _list_searches([phase for phase in report.phases if was_stopped(phase)]):
+    for capacity, search in _list_searches([phase for phase in report.phases if phase.was_stopped]):
         if search.last_load is None or search.ended_by is not None:
             continue
         cause = describe_breach(breach, report.stop.slow_fsync)

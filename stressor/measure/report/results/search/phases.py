@@ -8,12 +8,11 @@ from stressor.base.common.request_results import MissPeriod, RequestSummary
 from stressor.base.common.results import Capacity, PhaseResult
 from stressor.base.common.search_results import SearchSummary, TrialPurpose
 from stressor.base.objective.misses import find_miss_periods
-from stressor.base.objective.windows import select_started_in
+from stressor.base.objective.windows import is_caused_by_search, select_started_in
 from stressor.engine.journal.reader import Journal
 from stressor.engine.journal.records import RecordKind
 from stressor.measure.report.replay.probe_windows import read_probe_windows
 from stressor.measure.report.results.search.api_advice import find_api_limit
-from stressor.measure.report.results.search.misses import is_caused_by_search
 from stressor.measure.report.results.search.progress import RECORD_KINDS, SearchProgress, SearchTracker
 from stressor.measure.workloads.base import api_rate
 from stressor.measure.workloads.registry import WORKLOADS_BY_KIND

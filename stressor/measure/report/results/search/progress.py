@@ -7,6 +7,7 @@ from stressor.base.common.request_results import RequestType
 from stressor.base.common.results import Capacity
 from stressor.base.common.search_results import IDLE_LEVEL, SearchTrial, TrialPurpose
 from stressor.base.common.text import format_elapsed
+from stressor.base.common.units import format_amount
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import Objective, Plan, Ramp, RampStop, Step
 from stressor.engine.controller import effects as fx
@@ -17,7 +18,6 @@ from stressor.engine.journal.records import JournalRecord, RecordKind
 from stressor.measure.report.model import RecordData
 from stressor.measure.report.replay import records
 from stressor.measure.report.replay.ramp_records import parse_decision, parse_ramps
-from stressor.measure.report.results.capacity import format_amount
 from stressor.measure.report.results.search.text import describe_confirmation, describe_search_end, format_answer
 from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence, StepFact
 from stressor.measure.workloads.base.search_result import evaluate_search

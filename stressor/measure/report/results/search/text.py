@@ -1,7 +1,7 @@
 """A capacity search's answer and trials in words. The same words serve every report format and the live screen."""
 
 from stressor.base.common.request_results import RequestType
-from stressor.base.common.results import Capacity, PhaseResult
+from stressor.base.common.results import Capacity
 from stressor.base.common.search_results import (
     ApiLimit,
     SearchLimit,
@@ -10,9 +10,8 @@ from stressor.base.common.search_results import (
     TrialOutcome,
     TrialPurpose,
 )
-from stressor.base.common.units import format_duration, format_number
+from stressor.base.common.units import format_amount, format_duration, format_number
 from stressor.base.model.signals import HEALTH_SIGNAL
-from stressor.measure.report.results.capacity import format_amount
 from stressor.measure.workloads.base.pod_fill import STUCK_AFTER_S
 from stressor.measure.workloads.base.search_result import CLUSTER_LIMITS
 
@@ -48,11 +47,6 @@ _ENDS = {
 _FULL_NODE_SHARE = 0.99
 _FULL_LOAD_SHARE = 0.9
 """If a load got less of its level, the report tells the two amounts apart."""
-
-
-def get_search(phase: PhaseResult) -> SearchSummary | None:
-    """Return the summary of a phase that is a capacity search."""
-    return None if phase.capacity is None else phase.capacity.search
 
 
 def get_miss_counts(result: SearchSummary | SearchTrial) -> tuple[int, int]:

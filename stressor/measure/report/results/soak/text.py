@@ -1,6 +1,7 @@
 """Describe the parts of a soak: loaded time, gaps, and why each part ended."""
 
 from stressor.base.common.soak_results import SoakSummary
+from stressor.base.common.units import format_loaded_time
 from stressor.measure.report.results.soak.loads import describe_levels
 
 
@@ -23,13 +24,6 @@ def describe_soak_parts(summary: SoakSummary, limit: int) -> list[str]:
     return [_describe_totals(summary), *parts][:limit]
 
 
-def describe_tolerated_silence(tolerate_silence_s: float, beat_timeout_s: float) -> str:
-    return (
-        f"silence is tolerated for {tolerate_silence_s:g} s; "
-        f"load may outlive a lost connection by about {beat_timeout_s:g} s"
-    )
-
-
 def _describe_totals(summary: SoakSummary) -> str:
     text = f"loaded for {format_loaded_time(summary.loaded_s)} of {format_loaded_time(summary.required_s)}"
     gaps_s = summary.gaps_s
@@ -38,12 +32,3 @@ def _describe_totals(summary: SoakSummary) -> str:
     total = format_loaded_time(sum(gaps_s))
     gaps = f"1 gap of {total}" if len(gaps_s) == 1 else f"{len(gaps_s)} gaps of {total} in total"
     return f"{text}, with {gaps}; longest unbroken stretch {format_loaded_time(summary.longest_s)}"
-
-
-def format_loaded_time(time_s: float) -> str:
-    if time_s < 600:
-        return f"{time_s:.0f} s"
-    hours, minutes = divmod(round(time_s / 60), 60)
-    if not hours:
-        return f"{minutes} min"
-    return f"{hours} h {minutes} min" if minutes else f"{hours} h"

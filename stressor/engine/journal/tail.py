@@ -15,7 +15,6 @@ from stressor.engine.journal.reader import JournalHeader, parse_journal, parse_l
 from stressor.engine.journal.records import JournalRecord, RecordKind
 from stressor.engine.journal.sections import find_sections, read_lines, trim_summary
 from stressor.engine.journal.unpacking import DAMAGE_ERRORS, RowDecoder, unpack_summary
-from stressor.measure.report.live.state import CompactedJournal, LiveRunStatus
 
 READ_CHUNK_BYTES = 2**17
 
@@ -99,25 +98,6 @@ class JournalTail:
         journal = parse_journal(self._head + lines, str(self.path), self._decoder)
         self.header, self._head = journal.header, head
         return tuple(journal.records)
-
-
-@dataclass(slots=True)
-class RunStatusTail:
-    """Tracks a run's status from its growing journal."""
-
-    path: Path
-    _tail: JournalTail = field(init=False)
-    _compacted: CompactedJournal = field(default_factory=CompactedJournal)
-    _status: LiveRunStatus | None = None
-
-    def __post_init__(self) -> None:
-        self._tail = JournalTail(self.path, use_summaries=True)
-
-    def poll_status(self) -> LiveRunStatus | None:
-        """Return the current status; None if the journal has no header yet. Raises JournalError."""
-        if self._tail.poll_records(self._compacted.apply_records) and self._tail.header is not None:
-            self._status = self._compacted.build_status(self._tail.header)
-        return self._status
 
 
 def _read_whole_lines(file: BinaryIO, end_offset: int) -> Iterator[bytes]:

@@ -15,7 +15,7 @@ from stressor.access.config.yaml_loader import (
     read_yaml,
 )
 from stressor.base.common.units import parse_plain_number, parse_quantity, try_parse_size
-from stressor.measure.report.results.assessment.model import PodRequirement, Requirements
+from stressor.measure.report.model import PodRequirement, Requirements
 
 MAX_AMOUNT = 1_000_000
 MAX_ENTRIES = 20

@@ -8,8 +8,8 @@ from collections.abc import Iterable, Mapping
 from stressor.base.common.request_results import MissPeriod, RequestSummary, ServerRequests
 from stressor.base.common.results import PhaseResult
 from stressor.base.model.outcomes import Verdict
-from stressor.measure.report.formats.prometheus import MetricFamilies
 from stressor.measure.report.live.requests import LiveRequests, RequestTotals, rank_period
+from stressor.track.exporter.families import MetricFamilies
 
 _WINDOW_RESULTS = {Verdict.PASS: "met", Verdict.FAIL: "missed", Verdict.UNKNOWN: "unknown"}
 

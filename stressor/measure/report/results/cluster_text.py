@@ -4,13 +4,7 @@ from collections import Counter
 from collections.abc import Sequence
 
 from stressor.base.common.text import format_name_list
-from stressor.measure.report.cluster_facts import (
-    ClusterFacts,
-    ClusterFinding,
-    ClusterNodeFacts,
-    ClusterTopic,
-    FindingState,
-)
+from stressor.measure.report.model import ClusterFacts, ClusterFinding, ClusterNodeFacts, ClusterTopic, FindingState
 from stressor.safety.cluster.config_snapshot import format_gib
 
 NOT_RECORDED = "its description and preflight's findings were not recorded"
