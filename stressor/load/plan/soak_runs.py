@@ -9,6 +9,7 @@ from stressor.access.state.lifeline import get_runs_dir, get_state_dir
 from stressor.access.state.lookup import find_journal
 from stressor.base import wire
 from stressor.base.common.units import format_duration_literal
+from stressor.base.decoding import decode_record
 from stressor.base.errors import ConfigError, JournalError
 from stressor.base.model.hosts import ExcludedNode
 from stressor.base.model.plans import Phase
@@ -19,7 +20,6 @@ from stressor.load.plan.excluded_nodes import list_operator_exclusions
 from stressor.load.plan.levels import resolve_levels
 from stressor.load.plan.service import PlanOptions, PlanSource
 from stressor.load.plan.silence import format_tolerated_silence
-from stressor.measure.workloads.base.analysis import decode_record
 from stressor.measure.workloads.registry import SOAK_KINDS
 
 _OPENING_LINES = 4

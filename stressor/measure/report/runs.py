@@ -9,6 +9,7 @@ from pathlib import Path
 
 from stressor.access.prometheus.query import TimeSpan
 from stressor.access.state.lookup import find_journal
+from stressor.base.decoding import decode_record
 from stressor.base.errors import NOT_STARTED_CODES, ConfigError, JournalError
 from stressor.engine.journal.reader import Journal, read_journal
 from stressor.engine.journal.records import RecordKind
@@ -17,7 +18,6 @@ from stressor.measure.report.model import Requirements, RunReport
 from stressor.measure.report.results.assessment.judge import assess_runs
 from stressor.measure.report.results.assessment.model import Assessment
 from stressor.measure.report.results.phases import get_phase_spans
-from stressor.measure.workloads.base.analysis import decode_record
 from stressor.safety.cluster.reservation import derive_follow_up_name
 
 

@@ -35,7 +35,7 @@ def test_i4_damaged_counts_and_verdicts_are_unknown():
 @pytest.mark.parametrize("cls", sorted(records._LENIENT_CLASSES, key=str))
 @pytest.mark.parametrize("value", [None, 7, "x", [{}], {"x": 1}])
 def test_no_value_makes_the_decoder_raise(cls, value):
-    record = records.decode_fields(cls, {field.key: value for field in wire.get_fields(cls)})
+    record = records.decode_fields(cls, {field.key: value for field in wire.get_fields(cls)} | {"outcome": "error"})
     for field in fields(cls):
         # A required number has no value that means unknown.
         assert field.type not in (int, float), field.name

@@ -1,11 +1,11 @@
 """Read ramps and their decisions from journal records. Damaged or unknown values are left out."""
 
 from stressor.base.common.search_results import SearchTrial, TrialPurpose
+from stressor.base.decoding import decode_record
 from stressor.base.model.plans import Ramp, RampLevel, RampStop, RampStopReason, SearchRules
 from stressor.engine.controller.effects import RecordDecision
 from stressor.measure.report.model import RecordData
 from stressor.measure.report.replay.records import get_int, get_mapping, get_mappings, get_number, get_text
-from stressor.measure.workloads.base.analysis import decode_record
 
 
 def parse_ramps(plan: RecordData) -> dict[str, Ramp]:

@@ -4,15 +4,14 @@ A missing or mistyped field is unknown, never an error: every readable journal m
 """
 
 import sys
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
-from enum import StrEnum
-from typing import Any, get_args, get_origin
 
 from stressor.base import wire
 from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import Capacity, Finding, Measurement, PhaseResult, SoakPart
 from stressor.base.common.soak_results import SoakSegment, SoakSummary
+from stressor.base.decoding import LenientDecoder, try_decode_record
 from stressor.base.model.hosts import ExcludedNode, ExclusionReason
 from stressor.base.model.outcomes import HostState, OperatorStop, Termination, Verdict
 from stressor.base.model.plans import AcceptedFailure, DeferredPhase, Objective, Plan, Step, StepPart, UnmeasuredPhase
@@ -36,7 +35,6 @@ from stressor.measure.report.model import (
     ResultFact,
     UnmeasuredFact,
 )
-from stressor.measure.workloads.base.analysis import decode_record
 
 
 def get_number(data: RecordData, key: str) -> float | None:
@@ -77,45 +75,12 @@ def get_mappings(data: RecordData, key: str) -> tuple[RecordData, ...]:
     return tuple(item for item in value if isinstance(item, dict)) if isinstance(value, list) else ()
 
 
-def decode_fields[T](cls: type[T], data: RecordData) -> T:
-    """Build one of `_LENIENT_CLASSES` by its wire names. A damaged field loses only itself."""
-    return cls(
-        **{field.attribute: _decode_value(field.annotation, data.get(field.key)) for field in wire.get_fields(cls)}
-    )
-
-
-def _decode_value(annotation: Any, value: object) -> object:
-    """Return the value, or what stands for unknown in its type."""
-    holder = {"value": value}
-    kind = get_args(annotation)[0] if get_origin(annotation) else annotation
-    if get_origin(annotation) is tuple and kind is not str:
-        items = (_decode_value(kind, item) for item in get_mappings(holder, "value"))
-        return tuple(item for item in items if item is not None)
-    if annotation in _GETTERS:
-        return _GETTERS[annotation](holder, "value")
-    if issubclass(kind, StrEnum):
-        return kind(value) if isinstance(value, str) and value in tuple(kind) else None
-    if not isinstance(value, dict):
-        return None
-    if kind in _LENIENT_CLASSES:
-        return decode_fields(kind, value) if value else None
-    # These records hold counts and times. One that is damaged is left out whole, because zero would be a result (I4).
-    return _try_decode(kind, value)
-
-
-_GETTERS: Mapping[object, Callable[[RecordData, str], object]] = {
-    str: get_text,
-    bool: lambda data, key: data.get(key) is True,
-    int | None: get_int,
-    float | None: get_number,
-    tuple[str, ...]: get_texts,
-    Verdict: lambda data, key: _parse_verdict(get_text(data, key)),
-}
 _LENIENT_CLASSES = frozenset(
     {PhaseResult, Capacity, Measurement, Finding, PhaseChange, Headline, CapacityLine, Fix}
     | {SkipPhase, DeferredPhase, SustainedLoad, GateFact, UnmeasuredFact, UnmeasuredPhase}
 )
 """Each of their fields can be unknown."""
+decode_fields = LenientDecoder({cls: {} for cls in _LENIENT_CLASSES}).decode_fields
 
 
 def decode_list[T](cls: type[T], data: RecordData, key: str) -> tuple[T, ...]:
@@ -246,7 +211,7 @@ def parse_stored_results(data: RecordData) -> tuple[dict[str, PhaseResult], bool
     """
     results = {}
     for entry in get_mappings(data, "phases"):
-        result = _try_decode(PhaseResult, entry)
+        result = try_decode_record(PhaseResult, entry)
         if result is not None and wire.to_shallow_dict(result).keys() <= entry.keys():
             results[result.phase] = result
     return results, bool(results) and len(results) == get_int(data, "count")
@@ -254,15 +219,7 @@ def parse_stored_results(data: RecordData) -> tuple[dict[str, PhaseResult], bool
 
 def parse_cluster_facts(data: RecordData) -> ClusterFacts | None:
     """Return None for a damaged record, because a lost finding could leave its topic looking fine (I11)."""
-    return _try_decode(ClusterFacts, data)
-
-
-def _try_decode[T](cls: type[T], data: RecordData) -> T | None:
-    """Return None for a missing or malformed record."""
-    try:
-        return decode_record(cls, data) if data else None
-    except ValueError:
-        return None
+    return try_decode_record(ClusterFacts, data)
 
 
 def parse_headline(data: RecordData) -> Headline | None:
@@ -290,7 +247,7 @@ def parse_soak_parts(data: RecordData) -> tuple[SoakPart, ...]:
     """Parse the parts in a `note.Continued` record. A damaged one is inconclusive: it may have failed (I11)."""
     parts = []
     for item in get_mappings(data, "soak_parts"):
-        part = _try_decode(SoakPart, item)
+        part = try_decode_record(SoakPart, item)
         if part is None or part.result.soak is None or not part.result.soak.segments:
             reason = "the journal's record of this part is damaged"
             result = parse_phase_result(get_mapping(item, "result"))

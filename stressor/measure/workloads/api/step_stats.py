@@ -7,12 +7,12 @@ from typing import Any
 from stressor.base.common.results import Measurement
 from stressor.base.common.series_names import format_step_source
 from stressor.base.common.units import format_duration
+from stressor.base.decoding import decode_record
 from stressor.base.model.outcomes import LoadResult
 from stressor.base.model.plans import ApiVerb
 from stressor.measure.workloads.api.parse import PriorityLevelStats, RequestLatencies, ServedRequests
 from stressor.measure.workloads.base.analysis import (
     StepEvidence,
-    decode_record,
 )
 
 API_SERVED_TOPIC = "api_served"

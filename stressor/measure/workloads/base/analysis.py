@@ -5,15 +5,14 @@ since the run's anchor.
 """
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import cache
 from statistics import median
-from typing import Any, cast
 
 from stressor.base.common.results import MIN_READINGS_RATIO, Finding, PhaseResult
 from stressor.base.common.search_results import SearchTrial
 from stressor.base.common.series_names import format_step_reason
+from stressor.base.decoding import try_decode_record
 from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.base.model.plans import DEFAULT_OBJECTIVE, Objective, Ramp, RampStop, StepPart
 from stressor.base.model.signals import ProbeWindow
@@ -124,13 +123,8 @@ class StepEvidence:
 
     def decode_facts[T](self, topic: str, cls: type[T]) -> list[T]:
         """Return the facts on a topic as records. A damaged one is left out."""
-        records = []
-        for data in self.get_facts(topic):
-            try:
-                records.append(decode_record(cls, data))
-            except ValueError:
-                continue
-        return records
+        records = (try_decode_record(cls, data) for data in self.get_facts(topic))
+        return [record for record in records if record is not None]
 
     def get_first_fact(self, topic: str) -> Mapping[str, object]:
         """Return the data of the first fact on a topic, which is empty if there is none."""
@@ -215,19 +209,6 @@ class PhaseEvidence:
 def get_number(data: Mapping[str, object], key: str) -> float | None:
     value = data.get(key)
     return value if isinstance(value, int | float) and not isinstance(value, bool) else None
-
-
-def decode_record[T](cls: type[T], data: object) -> T:
-    """Decode a dataclass from a fact, by its wire names. Raise ValueError if the fact is malformed."""
-    return cast(T, _build_adapter(cast(Hashable, cls)).validate_python(data))
-
-
-@cache
-def _build_adapter(cls: Any) -> Any:
-    # Imported late: commands such as `status` and `cleanup` rarely need pydantic, and should start quickly.
-    from pydantic import TypeAdapter
-
-    return TypeAdapter(cls)
 
 
 def find_highest_median(series: Iterable[SignalSeries], *windows: TimeWindow) -> tuple[str, float | None, int]:

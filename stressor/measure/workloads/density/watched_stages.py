@@ -10,7 +10,8 @@ from dataclasses import dataclass
 from statistics import fmean
 
 from stressor.base.common.results import Measurement
-from stressor.measure.workloads.base.analysis import StepEvidence, decode_record, get_number
+from stressor.base.decoding import decode_record
+from stressor.measure.workloads.base.analysis import StepEvidence, get_number
 from stressor.measure.workloads.density.timeline import WATCH_ERROR_S, WATCH_STATUS_TOPIC, WATCH_TOPIC, PodTiming
 
 WATCH_SOURCE = "a watch of the pods"

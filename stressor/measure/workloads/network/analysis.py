@@ -10,12 +10,12 @@ from statistics import median
 
 from stressor.base.common.results import Capacity, Finding, Measurement, PhaseResult
 from stressor.base.common.verdict import merge_verdicts
+from stressor.base.decoding import decode_record
 from stressor.base.model.outcomes import Verdict
 from stressor.base.stats.inference import CONFIDENCE, PairedRatio, compare_pairs
 from stressor.measure.workloads.base.analysis import (
     PhaseEvidence,
     StepEvidence,
-    decode_record,
     find_invalid_reasons,
     format_step_reasons,
     sort_findings,

@@ -10,9 +10,10 @@ from dataclasses import dataclass, replace
 from stressor.base.common.results import Finding
 from stressor.base.common.soak_results import EventKind, TimelineEvent
 from stressor.base.common.text import format_name_list
+from stressor.base.decoding import decode_record
 from stressor.base.model.outcomes import Verdict
 from stressor.base.objective.render import format_time
-from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence, decode_record
+from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence
 from stressor.measure.workloads.soak import events_model as model
 from stressor.measure.workloads.soak.events_model import Cause, CoverageGap, HostScope, Poll, PolledEvent
 from stressor.measure.workloads.soak.events_signals import list_leader_changes, list_readiness_flaps
