@@ -1,6 +1,6 @@
 """Find and read the files of an inventory, including group_vars and host_vars, within size limits."""
 
-import codecs
+import json
 import os
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -50,8 +50,9 @@ def read_inventory_files(path: Path, folders: tuple[Path, ...]) -> Iterator[Inve
         if total_bytes > MAX_TOTAL_BYTES:
             limit = f"{MAX_TOTAL_BYTES >> 20} MiB"
             raise ConfigError((f"{path}: its files are larger than {limit} together, at {file}",))
-        has_mark = content.startswith((codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-        yield InventoryFile(file, userfile.decode_text(content, "replace"), vars_folder, has_mark)
+        encoding = json.detect_encoding(content)
+        has_mark = encoding in ("utf-8-sig", "utf-16", "utf-32")
+        yield InventoryFile(file, content.decode(encoding, "replace"), vars_folder, has_mark)
 
 
 def read_regular_file(path: Path) -> bytes:

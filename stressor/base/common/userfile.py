@@ -4,8 +4,8 @@ Every reader of such a file starts here, so a limit is enforced before the conte
 memory or passed to another program. docs/reference/inventory.md lists the limits.
 """
 
-import codecs
 import errno
+import json
 import os
 import select
 import stat
@@ -25,12 +25,6 @@ READ_TIMEOUT_S = 60.0
 
 _CHUNK_BYTES = 2**20
 _POLL_MS = 50
-_BYTE_ORDER_MARKS = (
-    (codecs.BOM_UTF32_LE, "utf-32"),
-    (codecs.BOM_UTF32_BE, "utf-32"),
-    (codecs.BOM_UTF16_LE, "utf-16"),
-    (codecs.BOM_UTF16_BE, "utf-16"),
-)
 FilePath = str | os.PathLike[str]
 
 
@@ -70,9 +64,8 @@ def read_stream(stream: IO[bytes], max_bytes: int = MAX_BYTES) -> bytes:
 
 
 def decode_text(content: bytes, errors: str = "strict") -> str:
-    """Decode as UTF-8, or the encoding that a byte order mark names. Raises UnicodeDecodeError."""
-    encodings = (name for mark, name in _BYTE_ORDER_MARKS if content.startswith(mark))
-    return content.decode(next(encodings, "utf-8-sig"), errors)
+    """Decode as UTF-8, or the encoding that a byte order mark or leading zero bytes show. Raises UnicodeDecodeError."""
+    return content.decode(json.detect_encoding(content), errors)
 
 
 def load_text(path: FilePath, max_bytes: int = MAX_BYTES) -> str:

@@ -1,8 +1,8 @@
 """Read the FILE argument of the commands that take a table, and declare their shared option."""
 
-import codecs
 import sys
 
+import charset_normalizer
 import click
 
 from stressor.base.common import userfile
@@ -14,6 +14,9 @@ _BINARY_FORMATS = {
     b"\xd0\xcf\x11\xe0": "an Excel workbook. Save the sheet as CSV",
     b"\x1f\x8b": "compressed with gzip. Unpack it first",
 }
+_ENCODINGS = ["ascii", "utf_8", "utf_16", "utf_16_le", "utf_16_be", "utf_32", "cp1252"]
+_MAX_MESS_RATIO = 3.5
+"""The default of 0.2 is for prose, and refuses a table with `€` in each row. Zero bytes between letters score 4."""
 
 decimal_option = click.option(
     "--decimal",
@@ -30,9 +33,9 @@ def read_table_text(file: str) -> str:
             content = userfile.read_stream(sys.stdin.buffer, userfile.MAX_DATA_BYTES)
         else:
             content = userfile.read_bytes(file, userfile.MAX_DATA_BYTES)
-        return _decode_table(file, content)
-    except (OSError, UnicodeDecodeError) as error:
+    except OSError as error:
         raise ConfigError((userfile.describe_error(file, error),)) from error
+    return _decode_table(file, content)
 
 
 def print_warning(file: str, message: str) -> None:
@@ -44,18 +47,13 @@ def _decode_table(file: str, content: bytes) -> str:
     for signature, advice in _BINARY_FORMATS.items():
         if content.startswith(signature):
             raise ConfigError((f"{file}: is {advice}",))
-    # UTF-16 without a byte order mark: every other byte of an ASCII header is zero.
-    for offset, encoding in enumerate(("utf-16-be", "utf-16-le")):
-        if content[offset:8:2] == bytes(4):
-            return content.decode(encoding)
-    try:
-        return userfile.decode_text(content)
-    except UnicodeDecodeError as error:
-        if error.encoding != "utf-8" or content.startswith(codecs.BOM_UTF8) or 0 in content:
-            raise
-        try:
-            text = content.decode("cp1252")
-        except UnicodeDecodeError:
-            raise error from None
-    print_warning(file, "is not UTF-8 and was read as Windows-1252. If names look wrong, use UTF-8")
-    return text
+    matches = charset_normalizer.from_bytes(
+        content, cp_isolation=_ENCODINGS, threshold=_MAX_MESS_RATIO, preemptive_behaviour=False
+    )
+    # The matches are ranked as prose, so `Âµs` can come before `µs`. Valid UTF-8 is hardly ever an accident.
+    match = min(matches, key=lambda candidate: candidate.encoding != "utf_8", default=None)
+    if match is None:
+        raise ConfigError((f"{file}: is not UTF-8, UTF-16 or Windows-1252 text. Save it as UTF-8",))
+    if match.encoding == "cp1252":
+        print_warning(file, "is not UTF-8 and was read as Windows-1252. If names look wrong, use UTF-8")
+    return str(match)

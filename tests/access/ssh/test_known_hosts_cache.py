@@ -50,3 +50,8 @@ def test_file_that_has_just_changed_is_read_each_time(known_hosts, reads, monkey
     monkeypatch.setattr(time, "time", lambda: known_hosts.stat().st_ctime + 1.0)
     assert [is_trusted("n1", known_hosts) for _ in range(2)] == [True, True]
     assert len(reads) == 2
+
+
+def test_entries_after_leading_zero_bytes_are_read(known_hosts):
+    known_hosts.write_bytes(bytes(512) + f"\nn1 {KEY}\n".encode())
+    assert is_trusted("n1", known_hosts)

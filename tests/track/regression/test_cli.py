@@ -92,13 +92,13 @@ def test_invalid_option_raises_config_error(file: Path, args: tuple[str, ...], m
 
 def test_unreadable_file_raises_config_error(tmp_path: Path) -> None:
     binary = tmp_path / "binary"
-    binary.write_bytes(b"\xff\xfe\x00")
+    binary.write_bytes("time,cpu\n2026-03-01,1.5\n".encode("utf-16")[:-1])
     workbook = tmp_path / "nights.xlsx"
     workbook.write_bytes(b"PK\x03\x04\x14\x00")
     for path, message in (
         (tmp_path, "has no readable results"),
         (tmp_path / "missing", "cannot be read"),
-        (binary, "is not UTF-16-LE text"),
+        (binary, "is not UTF-8, UTF-16 or Windows-1252 text"),
         (workbook, "Save the sheet as CSV"),
     ):
         error = invoke_changepoints(path).exception
