@@ -13,8 +13,8 @@ from stressor.safety.etcd.probes.host import parse_process_scan
 from stressor.safety.etcd.recover.step_runner import load_recovery_script
 from stressor.safety.kubelet.limits import build_limits_command
 from stressor.safety.kubelet.parse import build_node_config_command
-from stressor.safety.storage.mounts import build_mounts_command
-from stressor.track.psi.reboot.policy import build_boot_probe_argv
+from stressor.safety.storage.mounts import build_mounts_query
+from stressor.track.psi.reboot.policy import build_boot_query
 from tests.support.crowded_host import SHELLS, start_crowded_host
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
@@ -42,11 +42,11 @@ COMMANDS = {
     "etcd-flags": scripts.build_reset_flag_command("etcd"),
     "etcd-installation": scripts.build_installation_command(),
     "etcd-data-dir": scripts.build_data_dir_command("/var/lib", ""),
-    "etcd-mounts": build_mounts_command("etcd", "/var/lib"),
-    "load-mounts": build_mounts_command("load", "/var/lib/none"),
+    "etcd-mounts": build_mounts_query("etcd", "/var/lib").argv,
+    "load-mounts": build_mounts_query("load", "/var/lib/none").argv,
     "kubelet-config": build_node_config_command(),
     "kubelet-limits": build_limits_command(),
-    "psi-boot": build_boot_probe_argv(),
+    "psi-boot": build_boot_query().argv,
     "drill-kill-guard": build_script_argv("drill", IMITATE_GUARD + backstops._KILL_GUARD_SCRIPT, "r1"),
     "recover-threads": build_recovery_call('! is_still_wedged stopped "$(pidof etcd)"'),
     "recover-listeners": build_recovery_call('list_owned_listeners "$(pidof etcd)" 10000 10001'),

@@ -12,9 +12,11 @@ import pytest
 from tests.support.paths import ROOT
 
 SHELLS = ("sh", "/bin/sh", "bash", "dash")
-_RUNS = re.compile(r'"-[a-z]*c"|script_argv\(')
+_RUNS = re.compile(r'"-[a-z]*c"|script_(argv|query)\(')
 ALLOWED_SCRIPTS = {
     ("base/common/framing.py", "framed"): "the name and the script of a check",
+    ("base/common/framing.py", "name"): "the name of a query, which is checked at its caller",
+    ("base/common/framing.py", "body"): "the script of a query, which is checked at its caller",
     ("safety/guard/script.py", "_read_launcher()"): "a file of the package",
     ("lab/requirements.py", "script"): "one of the constants above it",
     ("track/psi/reboot/policy.py", "script"): "a literal, one line above",
@@ -40,10 +42,10 @@ ALLOWED_SCRIPTS = {
 
 
 def find_scripts(source: str) -> Iterator[ast.expr]:
-    """Yield the script after `sh -c` or `sh -ec`, and the script argument of `build_script_argv`."""
+    """Yield the script after `sh -c` or `sh -ec`, and the script argument of `build_script_argv` or `_query`."""
     for node in ast.walk(ast.parse(source)):
-        if isinstance(node, ast.Call) and ast.unparse(node.func).endswith("script_argv"):
-            yield from (*node.args[:2], *(keyword.value for keyword in node.keywords))
+        if isinstance(node, ast.Call) and ast.unparse(node.func).endswith(("script_argv", "script_query")):
+            yield from (*node.args[:2], *(keyword.value for keyword in node.keywords if keyword.arg != "parse"))
         is_sequence = isinstance(node, ast.Tuple | ast.List | ast.Call)
         args = [*getattr(node, "elts", ()), *getattr(node, "args", ())] if is_sequence else []
         for shell, flag, script in zip(args, args[1:], args[2:], strict=False):
@@ -74,6 +76,7 @@ def test_lint_detects_a_script_built_from_data(script: str) -> None:
     assert list(find_non_constant_scripts(f"run(['sudo', 'sh', '-c', {script}])")) == [script]
     assert list(find_non_constant_scripts(f"('bash', '-ec', {script})")) == [script]
     assert list(find_non_constant_scripts(f"script_argv(NAME, {script}, word)")) == [script]
+    assert list(find_non_constant_scripts(f"script_query(NAME, {script}, word, parse=parse)")) == [script]
     assert list(find_non_constant_scripts(f"run('sh', '-c', _SCRIPT, 'sh', {script})")) == []
 
 

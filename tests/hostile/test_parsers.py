@@ -93,9 +93,9 @@ PARSERS: Mapping[str, tuple[str, Callable[[str], object]]] = {
     "site": (f"{PROBES}/member/installation*.txt", discovery.parse_installation),
     "place": (f"{PROBES}/member/data-dir.txt", probes_host.parse_data_dir_info),
     "etcd-log": (f"{PROBES}/member/log.txt", lambda s: probes_host.parse_log_tail(s, since_unix_s=1.0, now_unix_s=2e9)),
-    "network": (f"{PROBES}/network/*.txt", lambda s: network_parse.parse_network_snapshot("n1", s)),
+    "network": (f"{PROBES}/network/*.txt", network_parse.build_network_query("n1").parse),
     "node-config": (f"{PROBES}/node_config/*.txt", parse_node_config_output),
-    "psi-support": (f"{PROBES}/psi_support/*.txt", status.parse_psi_support),
+    "psi-support": (f"{PROBES}/psi_support/*.txt", status.build_support_query().parse),
     "api-metrics": (
         f"{PROBES}/apiserver/metrics*",
         lambda s: apiserver_metrics.parse_apiserver_metrics(split_lines(s)),

@@ -163,7 +163,10 @@ PARSER_CASES: Mapping[str, tuple[tuple[str, ...], Callable[[str], object]]] = {
     "boot": (tuple(BOOT + s for s in read_fixtures(f"{PROBES}/psi_support/*.txt")), policy.parse_boot_state),
     "memory": ((MEMORY,), lambda s: memory_parse.parse_host_memory(parse_frame("memory", s))),
     "listeners": ((LISTENER,), lambda s: profiling_model.find_port_owner(s, 2379)),
-    "cpu-busy": ((STAT,), lambda s: crossover_analysis.compute_cpu_busy_ratio("cpu 1 1 1 1 1 1 1", s)),
+    "cpu-busy": (
+        (STAT,),
+        lambda s: crossover_analysis.compute_cpu_busy_ratio([1] * 7, crossover_analysis.CPU_QUERY.parse(s)),
+    ),
     "benchmark": (("# x\n0.123\n",), crossover_analysis.build_sched_pipe_benchmark(10).parse_output),
     "gateway": ((KV,), parse_gateway),
     "snapshot": ((PIECE, '{"error": {"message": "no"}}'), parse_snapshot_chunk),

@@ -57,7 +57,7 @@ class FittingCluster:
             self.get_node(name)["status"]["addresses"] = [{"type": "InternalIP", "address": f"192.0.2.{number}"}]
         monkeypatch.setattr("stressor.safety.cluster.connect.open_cluster", lambda _inventory: self.kube)
         monkeypatch.setattr(fit_service, "open_cluster", lambda _inventory: self.kube)
-        monkeypatch.setattr("stressor.load.plan.level_service.connect_with_fallback", self.connect)
+        monkeypatch.setattr("stressor.access.ssh.connect.connect_in_emergency", self.connect)
         monkeypatch.setattr(DiscoverySession, "connect", lambda _session, host, route=0: self.connect(host, route))
         monkeypatch.setattr(DiscoverySession, "refresh", lambda _session, inventory, _state_dir: inventory)
         monkeypatch.setattr(phase_obstacles, "query_storage_isolation", self.query_storage_isolation)

@@ -24,7 +24,16 @@ from stressor.access.net.http import (
     read_response,
     stream_post_lines,
 )
-from stressor.access.ssh.base import LOOPBACK, Completed, Remote, Stream, TimedOut, Unreachable, UnreachableReason
+from stressor.access.ssh.base import (
+    LOOPBACK,
+    Completed,
+    Remote,
+    Stream,
+    TimedOut,
+    Unreachable,
+    UnreachableReason,
+    describe_no_answer,
+)
 from stressor.base.common.concurrency import Deadline
 from stressor.base.common.framing import format_host_port
 from stressor.base.errors import RemoteError
@@ -87,10 +96,8 @@ def describe_fetch_result(result: FetchResult) -> str:
             return f"HTTP {result.status}"
         case FetchFailed():
             return result.detail
-        case Unreachable():
-            return f"{result.reason}: {result.detail}"
-        case TimedOut():
-            return f"timed out after {result.after_s:.0f} s"
+        case Unreachable() | TimedOut():
+            return describe_no_answer(result)
 
 
 @dataclass(frozen=True, slots=True)

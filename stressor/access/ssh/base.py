@@ -85,6 +85,12 @@ class TimedOut:
 CommandOutcome = Completed | Unreachable | TimedOut
 
 
+def describe_no_answer(outcome: Unreachable | TimedOut) -> str:
+    if isinstance(outcome, Unreachable):
+        return f"{outcome.reason}: {outcome.detail}"
+    return f"timed out after {outcome.after_s:.0f} s"
+
+
 class Channel(Protocol):
     """A non-blocking, line-based connection to a long-running remote process.
 
@@ -173,6 +179,10 @@ class Remote(Protocol):
     def close(self) -> None:
         """Close every connection of this Remote without waiting; safe to repeat."""
         ...
+
+
+Connect = Callable[[Host, int], Remote]
+"""Opens a host by route index."""
 
 
 class SshError(RemoteError):

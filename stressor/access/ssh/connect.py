@@ -179,7 +179,7 @@ def _get_transport(host: Host, route: int) -> Transport:
     return host.transport if host.transport is Transport.LOCAL else select_transport(host.transport, host.routes[route])
 
 
-def connect_with_fallback(host: Host, *, route: int = 0) -> Remote:
+def connect_with_fallback(host: Host, route: int = 0) -> Remote:
     """Like `connect`, but use OpenSSH if paramiko cannot log in, and stop before refusals earn a lockout."""
     remote = connect_in_emergency(host, route)
     if isinstance(remote, HandshakeLimited):

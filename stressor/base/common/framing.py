@@ -1,11 +1,11 @@
-"""Build host scripts and parse their framed output.
+"""Build host scripts and queries, and parse their framed output.
 
 A script is POSIX sh, runs as root through `Remote.run`, and prints `key=value` facts between a start and an end marker.
 Login noise before the frame is ignored, and truncated output is rejected. Data is passed in "$@" and never interpolated
 into the script.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 
 _PROLOGUE = """\
@@ -29,6 +29,20 @@ class ScriptFacts:
         return self.values.get(key, ())
 
 
+@dataclass(frozen=True, slots=True)
+class HostQuery[T]:
+    """A command for a host, and the parser of its output. `access.ssh.query` runs it.
+
+    `parse` returns None if the output is truncated or malformed, and the query then fails with `incomplete_reason`.
+    The exit code counts only with `requires_success`: for a script, the frame shows that it ran to its end.
+    """
+
+    argv: tuple[str, ...]
+    parse: Callable[[str], T | None]
+    incomplete_reason: str = "the host's answer is incomplete"
+    requires_success: bool = False
+
+
 def parse_int(text: str) -> int | None:
     """Parse an integer of at most 64 bits from a host's output; None for anything else.
 
@@ -47,6 +61,16 @@ def build_script_argv(name: str, body: str, *args: str) -> tuple[str, ...]:
     """Build the argv that runs the constant script `body` in the frame `name`, with `args` as its "$@"."""
     framed = f"{_PROLOGUE}echo\necho 'stressor-facts {name}'\n{body}\necho 'end {name}'\n"
     return ("sh", "-c", framed, "stressor-check", *args)
+
+
+def build_script_query[T](name: str, body: str, *args: str, parse: Callable[[ScriptFacts], T | None]) -> HostQuery[T]:
+    """Build the query for a script, as in `build_script_argv`. `parse` gets only the facts of a complete frame."""
+
+    def parse_output(text: str) -> T | None:
+        facts = parse_facts(name, text)
+        return None if facts is None else parse(facts)
+
+    return HostQuery(build_script_argv(name, body, *args), parse_output)
 
 
 def format_host_port(address: str, port: int) -> str:

@@ -227,7 +227,7 @@ def load(
     verify_cluster_identity(settings.state_dir, cluster, kube)
     targets = ImageTargets(host) if host else select_image_targets(cluster, source, PlanOptions(inventory, image), kube)
     nodes = fetch_load_nodes(cluster, targets.hosts, kube)
-    discovery = refresh_discovery(cluster, settings.state_dir, lambda h, route: connect_with_fallback(h, route=route))
+    discovery = refresh_discovery(cluster, settings.state_dir, connect_with_fallback)
     loader = ImageLoader(
         override_image_file(discovery.inventory, image_file),
         kube,

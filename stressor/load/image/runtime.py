@@ -12,7 +12,9 @@ from pathlib import Path
 from stressor.access.kube.images import normalize_image_name
 from stressor.access.ssh.base import Channel, CommandOutcome, Completed, Remote, TimedOut, Unreachable
 from stressor.access.ssh.command import get_last_line
+from stressor.access.ssh.query import QueryFailure, run_query
 from stressor.base.common.concurrency import Deadline, DeadlineExceeded
+from stressor.base.common.framing import HostQuery
 from stressor.base.common.host_scripts import load_scripts
 from stressor.base.errors import ChannelClosed
 from stressor.load.image.model import ImageError, ImportAborted, RuntimeState, RuntimeUnknown
@@ -51,10 +53,11 @@ class NodeRuntime:
     ) -> RuntimeState | RuntimeUnknown:
         """Look up `image`. With `read_tools`, also run its tools for their versions, unless its ID is known."""
         argv = self._build_command("query", image, "yes" if read_tools else "", *known_ids)
-        outcome = self.remote.run(argv, deadline_s=self.deadline_s)
-        if not isinstance(outcome, Completed):
-            return RuntimeUnknown(_describe_failure(outcome), is_unreachable=isinstance(outcome, Unreachable))
-        return parse_runtime_state(outcome.stdout.decode("utf-8", "replace"))
+        reading = run_query(self.remote, HostQuery(argv, parse_runtime_state), self.deadline_s)
+        if not isinstance(reading, QueryFailure):
+            return reading
+        outcome = reading.outcome
+        return RuntimeUnknown(_describe_failure(outcome), is_unreachable=isinstance(outcome, Unreachable))
 
     def import_archive(
         self,

@@ -8,18 +8,25 @@ from collections.abc import Callable
 from contextlib import closing
 from dataclasses import dataclass, replace
 
-from stressor.access.ssh.base import Remote, TimedOut, Unreachable, UnreachableReason
+from stressor.access.ssh.base import CommandOutcome, Remote, TimedOut, Unreachable, UnreachableReason
+from stressor.access.ssh.query import (
+    QueryFailure,
+    run_query,
+)
 from stressor.access.ssh.start_advice import PENALTY_ADVICE, describe_start_failure, suggest_start_remedy
 from stressor.base.common.checks import ALLOW_FORWARDING
 from stressor.base.common.concurrency import Deadline
-from stressor.base.common.framing import ScriptFacts, build_script_argv, parse_facts, parse_unsigned_int
+from stressor.base.common.framing import (
+    ScriptFacts,
+    build_script_query,
+    parse_unsigned_int,
+)
 from stressor.base.model.hosts import Host, Transport
 from stressor.load.init.matching import DraftHost
 from stressor.safety.discovery.collector import DISCOVERY_DEADLINE_S, discover_host
 from stressor.safety.discovery.model import HostDiscovery
 
 LOGIN_DEADLINE_S = 10.0
-_SCRIPT_NAME = "init"
 _SCRIPT = """\
 echo "uid=$(id -u)"
 read -r boot </proc/sys/kernel/random/boot_id && echo "boot=$boot"
@@ -27,6 +34,7 @@ for comm in $(grep -lsx kube-apiserver /proc/[0-9]*/comm </dev/null); do
     tr '\\0' '\\n' <"${comm%comm}cmdline" 2>/dev/null | sed -n 's/^--secure-port=/port=/p'
 done
 """
+_QUERY = build_script_query("init", _SCRIPT, parse=lambda facts: facts)
 _REMEDIES = {
     UnreachableReason.AUTH: (
         "load the key with ssh-add, or pass --user and --key. If each node has its own key, as with Rancher, "
@@ -70,17 +78,9 @@ def inspect_host(host: DraftHost, become: bool | None, connect: Connect, deadlin
 
 
 def _inspect_as_root(host: DraftHost, remote: Remote, deadline: Deadline) -> LoginResult:
-    argv = build_script_argv(_SCRIPT_NAME, _SCRIPT)
-    outcome = remote.run(argv, deadline_s=min(LOGIN_DEADLINE_S, deadline.remaining_s()))
-    if isinstance(outcome, Unreachable | TimedOut) and outcome.host_line:
-        return LoginResult(describe_start_failure(outcome.host_line), suggest_start_remedy(outcome.host_line))
-    if isinstance(outcome, Unreachable):
-        return LoginResult(outcome.detail, _REMEDIES.get(outcome.reason, _NETWORK_REMEDY), outcome.reason)
-    facts = (
-        None if isinstance(outcome, TimedOut) else parse_facts(_SCRIPT_NAME, outcome.stdout.decode(errors="replace"))
-    )
-    if facts is None:
-        return LoginResult("a test command did not finish", f"try ssh {shlex.quote(host.destination)} sudo true")
+    facts = run_query(remote, _QUERY, min(LOGIN_DEADLINE_S, deadline.remaining_s()))
+    if isinstance(facts, QueryFailure):
+        return _explain_failure(host, facts.outcome)
     if _is_other_machine(host, facts):
         remedy = "correct this name in ssh_config, or list the hosts with --hosts FILE"
         return LoginResult("it leads to another machine: the boot ID differs from the node's", remedy)
@@ -88,6 +88,14 @@ def _inspect_as_root(host: DraftHost, remote: Remote, deadline: Deadline) -> Log
         return LoginResult("commands do not run as root", "set ansible_become: true", needs_sudo=True)
     discovery = discover_host(remote, deadline_s=min(DISCOVERY_DEADLINE_S, deadline.remaining_s()))
     return LoginResult(needs_sudo=False, apiserver_port=_parse_apiserver_port(facts), discovery=discovery)
+
+
+def _explain_failure(host: DraftHost, outcome: CommandOutcome) -> LoginResult:
+    if isinstance(outcome, Unreachable | TimedOut) and outcome.host_line:
+        return LoginResult(describe_start_failure(outcome.host_line), suggest_start_remedy(outcome.host_line))
+    if isinstance(outcome, Unreachable):
+        return LoginResult(outcome.detail, _REMEDIES.get(outcome.reason, _NETWORK_REMEDY), outcome.reason)
+    return LoginResult("a test command did not finish", f"try ssh {shlex.quote(host.destination)} sudo true")
 
 
 def _is_other_machine(host: DraftHost, facts: ScriptFacts) -> bool:

@@ -3,19 +3,23 @@
 Nothing is contacted for a plan whose levels are all absolute.
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import closing
 from dataclasses import replace
+from functools import partial
 from itertools import chain
 
 from stressor.access.kube.capacity import compute_free_capacity
 from stressor.access.kube.model import Kube, NodeFacts, NodeRequests
 from stressor.access.kube.nodes import match_nodes
-from stressor.access.net.tunnel import describe_fetch_result
-from stressor.access.ssh.base import Completed, Remote
+from stressor.access.ssh.base import Connect
 from stressor.access.ssh.connect import connect_with_fallback
-from stressor.base.common.framing import join_scripts, parse_facts
+from stressor.access.ssh.query import (
+    QueryFailure,
+    run_on_hosts,
+    run_query,
+)
+from stressor.base.common.framing import HostQuery, join_scripts, parse_facts
 from stressor.base.errors import ConfigError, KubeError
 from stressor.base.model.hosts import Host, Inventory
 from stressor.base.model.plans import NodeRule, Phase
@@ -31,15 +35,10 @@ HOST_DEADLINE_S = 20.0
 MAX_CONCURRENT_LOGINS = 6
 """Below the 10 unauthenticated connections at which a bastion's sshd starts to refuse (MaxStartups)."""
 
-Connect = Callable[[Host, int], Remote]
-"""Opens a host by route index."""
 
-
-def connect_by_route(host: Host, route: int) -> Remote:
-    return connect_with_fallback(host, route=route)
-
-
-def resolve_on_cluster(source: PlanSource, connect: Connect = connect_by_route) -> tuple[PlanSource, tuple[str, ...]]:
+def resolve_on_cluster(
+    source: PlanSource, connect: Connect = connect_with_fallback
+) -> tuple[PlanSource, tuple[str, ...]]:
     """Like `resolve_phase_levels`, with the reasons of all phases together."""
     source, problems_by_phase = resolve_phase_levels(source, connect)
     return source, tuple(chain.from_iterable(problems_by_phase.values()))
@@ -96,10 +95,9 @@ def read_usable_resources(
     nodes = match_nodes(hosts, kube.list_nodes(deadline_s=API_DEADLINE_S))
     errors = {host.name: "it is not a node of the cluster" for host in hosts if host.name not in nodes}
     members = [host for host in hosts if host.name in nodes]
-    with ThreadPoolExecutor(MAX_CONCURRENT_LOGINS, thread_name_prefix="node-limits") as pool:
-        readings = list(pool.map(lambda host: _read_host(host, nodes[host.name], connect), members))
-    usable = {host.name: resources for host, (resources, _) in zip(members, readings, strict=True)}
-    errors |= {host.name: error for host, (_, error) in zip(members, readings, strict=True) if error}
+    readings = run_on_hosts(lambda host: _read_host(host, nodes[host.name], connect), members, MAX_CONCURRENT_LOGINS)
+    usable = {name: resources for name, (resources, _) in readings.items()}
+    errors |= {name: error for name, (_, error) in readings.items() if error}
     try:
         requests = {entry.node: entry for entry in kube.list_node_requests(deadline_s=API_DEADLINE_S)}
     except KubeError as error:
@@ -124,13 +122,14 @@ def read_node_requests(phases: Sequence[Phase], kube: Kube) -> Mapping[str, Node
 
 def _read_host(host: Host, node: NodeFacts, connect: Connect) -> tuple[UsableResources, str]:
     """Return the host's CPU and memory by the first route that works, or the last error."""
-    argv, error = join_scripts((limits.build_limits_command(), parse.build_node_config_command())), "it has no route"
+    argv = join_scripts((limits.build_limits_command(), parse.build_node_config_command()))
+    query, error = HostQuery(argv, partial(_parse_resources, node=node)), "it has no route"
     for route in range(len(host.routes)):
         with closing(connect(host, route)) as remote:
-            outcome = remote.run(argv, deadline_s=HOST_DEADLINE_S)
-        if isinstance(outcome, Completed):
-            return _parse_resources(outcome.stdout.decode("utf-8", "replace"), node), ""
-        error = describe_fetch_result(outcome)
+            reading = run_query(remote, query, HOST_DEADLINE_S)
+        if not isinstance(reading, QueryFailure):
+            return reading, ""
+        error = reading.reason
     return UsableResources(), error
 
 

@@ -1,13 +1,13 @@
 """Locate etcdctl or etcd's JSON gateway for etcd load, and remove keys that an abort left."""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
 from stressor.access.ssh.base import Remote
 from stressor.access.ssh.connect import connect_with_fallback
+from stressor.access.ssh.query import run_on_hosts
 from stressor.base.common.checks import Check, CheckFinding
 from stressor.base.common.phase_change import PhaseChange, format_set_options
 from stressor.base.errors import JournalError
@@ -149,13 +149,10 @@ def _find_nodes_with_keys(journal: Path) -> Mapping[str, bool]:
 
 
 def _delete_prefix(client: Etcdctl | EtcdGateway, key_prefix: str) -> int | None:
-    remote = connect_with_fallback(client.host)
-    try:
+    with closing(connect_with_fallback(client.host)) as remote:
         if isinstance(client, EtcdGateway):
             return gateway_driver.delete_gateway_keys(remote, client, key_prefix)
         return delete_keys(remote, client, key_prefix)
-    finally:
-        remote.close()
 
 
 def locate_etcdctls(hosts: Sequence[Host]) -> dict[str, Etcdctl | EtcdAccessProblem]:
@@ -170,14 +167,13 @@ def _map_members[T](hosts: Sequence[Host], find: Callable[[Remote, MemberFacts],
     # Imported here so that other runs do not load the diagnosis code.
     from stressor.safety.etcd.diagnose.collector import create_diagnoser
 
-    def find_on_host(host: Host, member: MemberFacts) -> T:
-        with closing(connect_with_fallback(host)) as remote:
-            return find(remote, member)
+    members = dict(zip(hosts, create_diagnoser(False).collect_facts(hosts), strict=True))
 
-    facts = create_diagnoser(False).collect_facts(hosts)
-    with ThreadPoolExecutor(max_workers=len(hosts)) as pool:
-        clients = pool.map(find_on_host, hosts, facts)
-        return {host.name: client for host, client in zip(hosts, clients, strict=True)}
+    def find_on_host(host: Host) -> T:
+        with closing(connect_with_fallback(host)) as remote:
+            return find(remote, members[host])
+
+    return run_on_hosts(find_on_host, hosts, len(hosts))
 
 
 def _refuse_if_any(problems: Iterable[EtcdAccessProblem], plan: Plan) -> None:

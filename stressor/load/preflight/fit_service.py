@@ -5,13 +5,17 @@ The order is: choose nodes and addresses, budget the writes to etcd, size the lo
 
 import os
 from collections.abc import Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import replace
 from functools import partial
 
 from stressor.access.kube.model import Kube, NodeFacts, NodeRequests
 from stressor.access.kube.nodes import match_nodes
+from stressor.access.ssh.base import Connect
+from stressor.access.ssh.connect import connect_with_fallback
+from stressor.access.ssh.query import (
+    run_on_hosts,
+)
 from stressor.access.state.known_clusters import read_stored_uid
 from stressor.access.state.lifeline import get_state_dir
 from stressor.base.errors import ConfigError, KubeError, RemoteError
@@ -41,8 +45,6 @@ from stressor.load.plan.fitting import (
 from stressor.load.plan.level_checks import list_placement_changes
 from stressor.load.plan.level_service import (
     MAX_CONCURRENT_LOGINS,
-    Connect,
-    connect_by_route,
     read_node_requests,
     resolve_on_cluster,
     resolve_phase_levels,
@@ -80,7 +82,7 @@ def fetch_unavailable_workers(inventory: Inventory) -> tuple[ExcludedNode, ...]:
 def fit_to_cluster(
     source: PlanSource,
     options: FitOptions,
-    connect: Connect = connect_by_route,
+    connect: Connect = connect_with_fallback,
     readings: ClusterReadings | None = None,
 ) -> FittedSuite:
     """Return the suite as it can run now. Raises Refused if the nodes of a saved plan have changed their size."""
@@ -141,9 +143,7 @@ def _read_etcd_members(source: PlanSource, connect: Connect) -> CountersByHost:
     if not any(writes) and not any(map(list_standby_hosts, phases)):
         return {}
     members = list_etcd_hosts(source.inventory.hosts)
-    with ThreadPoolExecutor(MAX_CONCURRENT_LOGINS, thread_name_prefix="fit") as pool:
-        counters = list(pool.map(lambda host: _read_etcd_member(host, connect), members))
-    return {host.name: member for host, member in zip(members, counters, strict=True)}
+    return run_on_hosts(lambda host: _read_etcd_member(host, connect), members, MAX_CONCURRENT_LOGINS)
 
 
 def _read_etcd_member(host: Host, connect: Connect) -> MemberCounters | None:

@@ -20,6 +20,7 @@ from stressor.access.kube.nodes import has_node_role
 from stressor.access.ssh.base import (
     CommandOutcome,
     Completed,
+    Connect,
     Remote,
     TimedOut,
     Unreachable,
@@ -120,7 +121,6 @@ NO_SHELL_REASONS = frozenset({UnreachableReason.PROTOCOL, UnreachableReason.FORB
 refused session as LOST. If the jump host is really at fault, the logins of the hosts behind it fail."""
 SUDO = ("sudo", "-n", "--")
 
-Connect = Callable[[Host, int], Remote]
 Clock = Callable[[], float]
 
 

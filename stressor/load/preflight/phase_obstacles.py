@@ -3,21 +3,26 @@
 import os
 import time
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
 from dataclasses import dataclass, field, replace
+from functools import partial
 
 from stressor.access.kube.job import build_namespace_manifests
 from stressor.access.kube.model import Kube
 from stressor.access.kube.scheduling import SCHEDULING_CHECK
-from stressor.access.ssh.base import Completed
+from stressor.access.ssh.base import Connect
+from stressor.access.ssh.query import (
+    get_value,
+    query_host,
+    run_on_hosts,
+)
 from stressor.access.state.lifeline import get_state_dir
 from stressor.base.common.checks import CheckFinding, CheckLevel, HostCheck, ScriptOutput, evaluate_check
+from stressor.base.common.framing import HostQuery
 from stressor.base.model.hosts import Host
 from stressor.base.model.plans import Phase
 from stressor.engine.controller.quorum import list_etcd_hosts
 from stressor.load.plan.fitting import ObstaclesByPhase, plan_phases
-from stressor.load.plan.level_service import HOST_DEADLINE_S, MAX_CONCURRENT_LOGINS, Connect
+from stressor.load.plan.level_service import HOST_DEADLINE_S, MAX_CONCURRENT_LOGINS
 from stressor.load.plan.obstacles import FitOptions, Obstacle, get_suite_argument, list_storage_obstacles, needs_probe
 from stressor.load.plan.search_ranges import is_capacity_search
 from stressor.load.plan.service import API_DEADLINE_S, PlanSource
@@ -125,15 +130,12 @@ class ObstacleFinder:
         return list(filter(_is_phase_failure, findings))
 
     def _check_hosts(self, check: HostCheck, hosts: Iterable[Host]) -> list[CheckFinding]:
-        with ThreadPoolExecutor(MAX_CONCURRENT_LOGINS, thread_name_prefix="fit") as pool:
-            outputs = list(pool.map(lambda host: self._run_script(check, host), hosts))
-        return [finding for output in outputs for finding in evaluate_check(check, output)]
+        outputs = run_on_hosts(partial(self._run_script, check), hosts, MAX_CONCURRENT_LOGINS)
+        return [finding for output in outputs.values() for finding in evaluate_check(check, output)]
 
     def _run_script(self, check: HostCheck, host: Host) -> ScriptOutput:
-        sent_unix_s = time.time()
-        with closing(self.connect(host, 0)) as remote:
-            outcome = remote.run(check.build_command(host), deadline_s=HOST_DEADLINE_S)
-        text = outcome.stdout.decode("utf-8", "replace") if isinstance(outcome, Completed) else None
+        query, sent_unix_s = HostQuery(check.build_command(host), str), time.time()
+        text = get_value(query_host(lambda host: self.connect(host, 0), host, query, HOST_DEADLINE_S))
         return ScriptOutput(host.name, text, sent_unix_s, time.time())
 
     def _check_storage(self, phase: Phase) -> Iterator[Obstacle]:

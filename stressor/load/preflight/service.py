@@ -17,6 +17,7 @@ from stressor.access.config.settings import ELECTION_TIMEOUT_S, load_settings
 from stressor.access.inventory.loader import open_inventory
 from stressor.access.kube.model import THROTTLED_REMEDY, KubeThrottled
 from stressor.access.kube.scheduling import SCHEDULING_CHECK
+from stressor.access.ssh.query import run_on_hosts
 from stressor.access.state.known_clusters import read_stored_uid
 from stressor.access.state.lifeline import Lifeline, compute_access_digest, get_state_dir
 from stressor.access.state.protection import refuse_protected
@@ -706,8 +707,7 @@ def _read_etcd_members(request: PreflightRequest) -> EtcdMembers:
     if not request.is_selected(etcd.DB_SIZE_CHECK) and not request.is_selected(storage.FAILURE_DOMAIN_CHECK):
         return {}
     members = [host for host in list_etcd_hosts(request.inventory.hosts) if host.etcd_metrics_url]
-    with ThreadPoolExecutor(max_workers=MAX_CONCURRENT_CHECKS) as pool:
-        return dict(pool.map(lambda host: (host.name, _read_etcd_member(host, request)), members))
+    return run_on_hosts(lambda host: _read_etcd_member(host, request), members, MAX_CONCURRENT_CHECKS)
 
 
 def _read_etcd_member(host: Host, request: PreflightRequest) -> MemberCounters | None:

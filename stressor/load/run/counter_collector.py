@@ -7,8 +7,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
 
-from stressor.access.net.tunnel import describe_fetch_result
-from stressor.access.ssh.base import Completed, Remote
+from stressor.access.ssh.base import Remote
+from stressor.access.ssh.query import QueryFailure, get_value, run_query
 from stressor.base import wire
 from stressor.base.model.hosts import Host, Inventory, Role
 from stressor.base.model.plans import Plan, Step
@@ -20,7 +20,7 @@ from stressor.load.run.work_reader import WorkReader
 from stressor.measure.workloads.base.collector_threads import start_collector
 from stressor.measure.workloads.base.driver import PROCESS_QUERY_TIMEOUT_S, FactRecorder
 from stressor.measure.workloads.base.process_costs import COUNTERS_TOPIC, CounterReading, ReadingPoint
-from stressor.measure.workloads.base.process_counters import Program, build_counters_command, parse_counters
+from stressor.measure.workloads.base.process_counters import COUNTERS_QUERY, Program
 from stressor.measure.workloads.base.work_counts import IDLE_FROM_S, IDLE_UNTIL_S, WORK_TOPIC, Window, WorkReading
 from stressor.measure.workloads.registry import plan_step_costs
 
@@ -122,16 +122,10 @@ class CounterCollector:
                 start_collector(log_in, "counters-login")
 
     def _record_reading(self, step: int, host: str, remote: Remote, point: ReadingPoint) -> None:
-        self.record_fact(step, COUNTERS_TOPIC, wire.to_dict(read_counters(host, remote, point)))
-
-
-def read_counters(host: str, remote: Remote, point: ReadingPoint) -> CounterReading:
-    """A reading is not repeated after a timeout: by then, it would no longer belong to its point."""
-    outcome = remote.run(build_counters_command(), deadline_s=PROCESS_QUERY_TIMEOUT_S)
-    if not isinstance(outcome, Completed):
-        return CounterReading(host, point, None, describe_fetch_result(outcome))
-    counters = parse_counters(outcome.stdout.decode("utf-8", "replace"))
-    return CounterReading(host, point, counters, "the host's answer is incomplete" if counters is None else "")
+        """A reading is not repeated after a timeout: by then, it would no longer belong to its point."""
+        counters = run_query(remote, COUNTERS_QUERY, PROCESS_QUERY_TIMEOUT_S)
+        problem = counters.reason if isinstance(counters, QueryFailure) else ""
+        self.record_fact(step, COUNTERS_TOPIC, wire.to_dict(CounterReading(host, point, get_value(counters), problem)))
 
 
 def _get_due_point(state: RunState, at_s: float) -> ReadingPoint | None:

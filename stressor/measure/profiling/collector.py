@@ -21,8 +21,13 @@ from stressor.access.kube.model import Kube, NodeFacts
 from stressor.access.kube.nodes import match_nodes
 from stressor.access.net.http import Headers, HttpResponse, TlsStream, http_request
 from stressor.access.net.tunnel import FetchedPage, FetchFailed, HostEndpoint, TlsFilePaths, request_endpoint
-from stressor.access.ssh.base import CommandOutcome, Completed, Remote, Stream, TimedOut, Unreachable
+from stressor.access.ssh.base import CommandOutcome, Connect, Remote, Stream, TimedOut, Unreachable
+from stressor.access.ssh.query import (
+    QueryFailure,
+    run_query,
+)
 from stressor.base.common.concurrency import Deadline
+from stressor.base.common.framing import HostQuery
 from stressor.base.errors import KubeError, RemoteError
 from stressor.base.model.hosts import Host, Role
 from stressor.base.model.signals import API_ENDPOINT_SOURCE
@@ -31,7 +36,7 @@ from stressor.measure.profiling import model
 from stressor.measure.profiling.model import KubeComponent, ProfileKind, ProfileProblem, explain_http_error
 from stressor.measure.profiling.pprof import MAX_GZIP_BYTES
 from stressor.safety.cluster.api_servers import ApiServers
-from stressor.safety.cluster.routes import Connect, connect_first_route
+from stressor.safety.cluster.routes import connect_first_route
 from stressor.safety.etcd.diagnose.collector import EtcdDiagnoser
 from stressor.safety.etcd.model.facts import MemberFacts
 from stressor.safety.etcd.tls import load_client_tls, resolve_host_paths
@@ -299,8 +304,7 @@ class ProfileRecorder:
         """
         port = self.ports[component]
         with closing(self._log_in(host)) as remote:
-            outcome = remote.run(model.LIST_LISTENERS_ARGV, deadline_s=LOGIN_TIMEOUT_S)
-            rows = _decode_listeners(outcome)
+            rows = _list_listeners(remote)
             listener = model.find_port_owner(rows, port)
             if listener is None:
                 reason = f"nothing listens on port {port}" if rows else "cannot list the host's listening ports"
@@ -313,8 +317,7 @@ class ProfileRecorder:
             if isinstance(stream, Unreachable | TimedOut):
                 raise _build_unreachable_error(stream)
             # The process may have exited since the first check, and another may have taken its port.
-            recheck = remote.run(model.LIST_LISTENERS_ARGV, deadline_s=LOGIN_TIMEOUT_S) if api.sends_token else outcome
-            if model.find_port_owner(_decode_listeners(recheck), port) != listener:
+            if api.sends_token and model.find_port_owner(_list_listeners(remote), port) != listener:
                 stream.close()
                 raise _ProfileUnavailable(f"port {port} changed its owner, so the token was not sent")
             response = self._request_on_stream(api, stream, endpoint)
@@ -336,11 +339,12 @@ class ProfileRecorder:
             stream.close()
 
 
-def _decode_listeners(outcome: CommandOutcome) -> str:
+def _list_listeners(remote: Remote) -> str:
     """Return the host's listening sockets as /proc/net/tcp rows."""
-    if not isinstance(outcome, Completed):
-        raise _build_unreachable_error(outcome)
-    return outcome.stdout.decode("ascii", "replace")
+    rows = run_query(remote, HostQuery(model.LIST_LISTENERS_ARGV, str), LOGIN_TIMEOUT_S)
+    if isinstance(rows, QueryFailure):
+        raise _build_unreachable_error(rows.outcome)
+    return rows
 
 
 def _fetch_api_version(target: ApiTarget) -> str:

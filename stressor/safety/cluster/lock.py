@@ -9,13 +9,19 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Iterable
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
+from functools import partial
 
 from stressor.access.kube.model import Kube, Lease
 from stressor.access.kube.throttling import MAX_RETRY_AFTER_S, repeat_while_throttled
-from stressor.access.ssh.base import Completed, Remote
-from stressor.base.common.checks import HostReading, ScriptOutput, parse_reading
+from stressor.access.ssh.base import Remote
+from stressor.access.ssh.query import (
+    QueryFailure,
+    query_host,
+    run_on_hosts,
+)
+from stressor.base.common.checks import HostReading
+from stressor.base.common.framing import HostQuery, parse_facts
 from stressor.base.errors import LockHeld, StressorError
 from stressor.base.model.hosts import Host
 from stressor.safety.guard import leftovers
@@ -37,7 +43,7 @@ def verify_hosts_unlocked(hosts: Iterable[Host], connect: Callable[[Host], Remot
     """
     hosts_by_run: dict[str, list[str]] = {}
     user_by_run: dict[str, str] = {}
-    for name, reading in read_host_states(hosts, connect):
+    for name, reading in read_host_states(hosts, connect).items():
         for owner in () if reading is None else leftovers.list_host_owners(reading):
             hosts_by_run.setdefault(owner.run, []).append(name)
             user_by_run[owner.run] = owner.user
@@ -49,26 +55,15 @@ def verify_hosts_unlocked(hosts: Iterable[Host], connect: Callable[[Host], Remot
         raise LockHeld("\n".join(("another run is in progress; nothing was started", *lines)), code="host-locked")
 
 
-def read_host_states(hosts: Iterable[Host], connect: Callable[[Host], Remote]) -> list[tuple[str, HostReading | None]]:
+def read_host_states(hosts: Iterable[Host], connect: Callable[[Host], Remote]) -> dict[str, HostReading | None]:
     """Read the run directories of each host. The reading is None for a host that did not answer."""
-    with ThreadPoolExecutor(max_workers=MAX_PARALLEL_HOSTS) as pool:
-        return list(pool.map(lambda host: _scan_host(host, connect), hosts))
 
+    def read_state(host: Host) -> HostReading | None:
+        query = HostQuery(leftovers.build_command(host), partial(parse_facts, leftovers.NAME))
+        facts = query_host(connect, host, query, HOST_DEADLINE_S)
+        return None if isinstance(facts, QueryFailure) else HostReading(host.name, facts, 0.0, 0.0)
 
-def _scan_host(host: Host, connect: Callable[[Host], Remote]) -> tuple[str, HostReading | None]:
-    try:
-        remote = connect(host)
-    except IndexError:  # no route
-        return host.name, None
-    try:
-        outcome = remote.run(leftovers.build_command(host), deadline_s=HOST_DEADLINE_S)
-    finally:
-        remote.close()
-    if not isinstance(outcome, Completed):
-        return host.name, None
-    text = outcome.stdout.decode("utf-8", "replace")
-    reading = parse_reading(leftovers.NAME, ScriptOutput(host.name, text, 0.0, 0.0))
-    return host.name, None if isinstance(reading, str) else reading
+    return run_on_hosts(read_state, hosts, MAX_PARALLEL_HOSTS)
 
 
 @dataclass(slots=True)

@@ -7,12 +7,12 @@ tombstone. A missing or unreadable reservation counts as cancelled (I11).
 
 import hashlib
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
 from dataclasses import dataclass
 
-from stressor.access.ssh.base import Completed, Remote
+from stressor.access.ssh.base import Remote
 from stressor.access.ssh.connect import connect_with_fallback
+from stressor.access.ssh.query import get_value, query_host, run_on_hosts
+from stressor.base.common.framing import HostQuery
 from stressor.base.common.text import format_name_list
 from stressor.base.errors import Refused
 from stressor.base.model.hosts import Host
@@ -89,18 +89,19 @@ class Reservation:
     def _apply(self, action: str) -> dict[str, str]:
         """Return the state that each host reports; "" if it reports none."""
         args = (action, self.state_dir, derive_follow_up_name(self.previous_run), self.previous_run)
-        argv = ("sh", "-c", _SCRIPT, "stressor-reservation", *args)
+        query = HostQuery(("sh", "-c", _SCRIPT, "stressor-reservation", *args), _parse_state)
+
+        def read_state(host: Host) -> str:
+            if not host.routes:
+                return ""
+            return get_value(query_host(self.connect, host, query, HOST_DEADLINE_S)) or ""
+
         try:
-            with ThreadPoolExecutor(max_workers=MAX_PARALLEL_HOSTS) as pool:
-                return dict(pool.map(lambda host: (host.name, self._query_host(host, argv)), self.hosts))
+            return run_on_hosts(read_state, self.hosts, MAX_PARALLEL_HOSTS)
         except RuntimeError:
             # No thread could be started. That must not replace the exit code of a run that has ended.
             return {host.name: "" for host in self.hosts}
 
-    def _query_host(self, host: Host, argv: tuple[str, ...]) -> str:
-        if not host.routes:
-            return ""
-        with closing(self.connect(host)) as remote:
-            outcome = remote.run(argv, deadline_s=HOST_DEADLINE_S)
-        lines = outcome.stdout.decode("utf-8", "replace").splitlines() if isinstance(outcome, Completed) else ()
-        return next((line.partition("=")[2] for line in lines if line.startswith("reservation=")), "")
+
+def _parse_state(output: str) -> str | None:
+    return next((line.partition("=")[2] for line in output.splitlines() if line.startswith("reservation=")), None)

@@ -1,12 +1,7 @@
 """Connect to a host that has several SSH routes."""
 
-from collections.abc import Callable
-
-from stressor.access.ssh.base import Completed, Remote
+from stressor.access.ssh.base import Completed, Connect, Remote
 from stressor.base.model.hosts import Host
-
-Connect = Callable[[Host, int], Remote]
-"""Opens a host by route index."""
 
 
 def connect_first_route(connect: Connect, host: Host, timeout_s: float) -> Remote:

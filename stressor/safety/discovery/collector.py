@@ -9,14 +9,17 @@ from contextlib import closing
 from dataclasses import dataclass, replace
 
 from stressor.access.net.tunnel import FetchedPage, Scraper, TlsFilePaths, describe_fetch_result
-from stressor.access.ssh.base import Completed, Remote
-from stressor.access.ssh.connect import connect_with_fallback
+from stressor.access.ssh.base import Remote
+from stressor.access.ssh.query import (
+    require_value,
+    run_query,
+)
 from stressor.base.common.concurrency import Deadline
-from stressor.base.common.framing import build_script_argv, join_scripts, parse_facts
+from stressor.base.common.framing import HostQuery, build_script_query, join_scripts
 from stressor.base.common.host_scripts import load_scripts
 from stressor.base.common.metrics_url import find_url_problem, is_tls_url
 from stressor.base.errors import RemoteError
-from stressor.base.model.hosts import Host, Role
+from stressor.base.model.hosts import Role
 from stressor.engine.signals.etcd import parse_etcd_metrics
 from stressor.safety.discovery import analysis
 from stressor.safety.discovery.analysis import CertificatePaths
@@ -45,18 +48,15 @@ REQUEST_DEADLINE_S = 3.0
 
 
 def discover_host(
-    target: Remote | Host, *, deadline_s: float = DISCOVERY_DEADLINE_S, previous_data_dir: str | None = None
+    remote: Remote, *, deadline_s: float = DISCOVERY_DEADLINE_S, previous_data_dir: str | None = None
 ) -> HostDiscovery:
     """Discover the host's distribution and etcd member. A failure is returned as unknown values, never raised.
 
     The host's etcd variables select the member if there are several. `previous_data_dir` is where an earlier discovery
     found a member; while its database exists, the member is stopped rather than absent.
     """
-    if isinstance(target, Host):
-        with closing(connect_with_fallback(target)) as remote:
-            return discover_host(remote, deadline_s=deadline_s, previous_data_dir=previous_data_dir)
     try:
-        return _HostReader(target, Deadline.after(deadline_s)).discover(previous_data_dir)
+        return _HostReader(remote, Deadline.after(deadline_s)).discover(previous_data_dir)
     except RemoteError as error:
         return HostDiscovery(problem=str(error))
 
@@ -69,14 +69,12 @@ class _HostReader:
     def discover(self, previous_data_dir: str | None) -> HostDiscovery:
         """Raises RemoteError if the host's processes or configuration files cannot be read."""
         host = self.remote.host
-        output = self._run(join_scripts((*scripts.list_scan_scripts(), scripts.build_installation_command())))
-        scan, installation = parse_process_scan(output), parse_installation(output)
-        if scan is None or installation is None:
-            raise RemoteError("the process list is incomplete")
-        configs = {
-            path: parse_etcd_config(extract_config_text(self._run(scripts.build_read_files_command(root, (path,)))))
-            for path, root in list_config_paths(scan, installation, host.etcd_data_dir).items()
-        }
+        argv = join_scripts((*scripts.list_scan_scripts(), scripts.build_installation_command()))
+        scan, installation = self._run_query(HostQuery(argv, _parse_processes, "the process list is incomplete"))
+        configs = {}
+        for path, root in list_config_paths(scan, installation, host.etcd_data_dir).items():
+            output = self._run_query(HostQuery(scripts.build_read_files_command(root, (path,)), str))
+            configs[path] = parse_etcd_config(extract_config_text(output))
         member = analysis.select_member(host, scan, installation, configs)
         result = HostDiscovery(distro=detect_distro(installation, member.main, member.data_dir)[0])
         try:
@@ -114,7 +112,7 @@ class _HostReader:
         data_dir = member.data_dir or previous_data_dir
         has_db: bool | None = False
         if data_dir is not None:
-            info = parse_data_dir_info(self._run(scripts.build_data_dir_command(data_dir, "")))
+            info = parse_data_dir_info(self._run_query(HostQuery(scripts.build_data_dir_command(data_dir, ""), str)))
             has_db = None if info is None else info.has_db
         if has_db or installation.manifest is not None:
             return replace(result, etcd=EtcdStatus.STOPPED, data_dir=data_dir, problem="etcd is not running")
@@ -129,12 +127,14 @@ class _HostReader:
         candidates = analysis.list_certificate_paths(member.flags) if any(map(is_tls_url, urls)) else ()
         used_paths = (data_dir, *(path for candidate in candidates for path in candidate))
         paths = [path for path in dict.fromkeys(used_paths) if path.startswith("/")]
-        argv = build_script_argv(
-            "host_paths", load_scripts("stressor.safety.discovery", "host_paths"), member.root, *paths
+        query = build_script_query(
+            "host_paths",
+            load_scripts("stressor.safety.discovery", "host_paths"),
+            member.root,
+            *paths,
+            parse=lambda facts: facts,
         )
-        facts = parse_facts("host_paths", self._run(argv))
-        if facts is None:
-            raise RemoteError("the list of etcd's files is incomplete")
+        facts = self._run_query(replace(query, incomplete_reason="the list of etcd's files is incomplete"))
         host_paths = analysis.parse_host_paths(facts, paths)
         # findmnt would resolve a path below /proc/PID/root to the wrong mount.
         is_on_host = bool(data_dir) and host_paths.get(data_dir) == data_dir
@@ -181,8 +181,10 @@ class _HostReader:
             return describe_fetch_result(page)
         return None if parse_etcd_metrics(page.body).fsync_buckets else "the response has no WAL fsync histogram"
 
-    def _run(self, argv: Sequence[str]) -> str:
-        outcome = self.remote.run(argv, deadline_s=self.deadline.remaining_s())
-        if not isinstance(outcome, Completed):
-            raise RemoteError(describe_fetch_result(outcome))
-        return outcome.stdout.decode("utf-8", "replace")
+    def _run_query[T](self, query: HostQuery[T]) -> T:
+        return require_value(run_query(self.remote, query, self.deadline.remaining_s()))
+
+
+def _parse_processes(output: str) -> tuple[ProcessScan, EtcdInstallation] | None:
+    scan, installation = parse_process_scan(output), parse_installation(output)
+    return None if scan is None or installation is None else (scan, installation)

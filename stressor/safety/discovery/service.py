@@ -1,6 +1,6 @@
 """Discover all hosts of an inventory and store the results."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import dataclass, replace
@@ -8,7 +8,7 @@ from pathlib import Path
 
 from stressor.access.inventory.discovered import apply_discovered, find_stored_member, list_endpoints
 from stressor.access.net.tunnel import describe_fetch_result
-from stressor.access.ssh.base import Completed, Remote, TimedOut, Unreachable, UnreachableReason
+from stressor.access.ssh.base import Completed, Connect, TimedOut, Unreachable, UnreachableReason
 from stressor.access.state.discovered_members import StoredMember, read_members, write_members
 from stressor.base.common.concurrency import ConcurrencyLimiter
 from stressor.base.common.discovered import strip_discovered
@@ -22,9 +22,6 @@ MAX_HOST_THREADS = 256
 MAX_CONCURRENT_LOGINS = 6
 LOGIN_SLOT_TIMEOUT_S = 2.0
 """After this time a login is waiting for its host and not for local CPU, so another one is admitted."""
-
-Connect = Callable[[Host, int], Remote]
-"""Opens a host by route index."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,9 +18,13 @@ from stressor.access.kube.model import AccessQuery, Kube
 from stressor.access.kube.nodes import match_nodes
 from stressor.access.net.http import TlsError, create_client_context, http_request
 from stressor.access.net.tunnel import HostEndpoint, describe_fetch_result
-from stressor.access.ssh.base import Completed, Remote, TimedOut, Unreachable, UnreachableReason
+from stressor.access.ssh.base import Remote, TimedOut, Unreachable, UnreachableReason
+from stressor.access.ssh.query import (
+    require_value,
+    run_query,
+)
 from stressor.base.common.concurrency import Deadline
-from stressor.base.common.framing import ScriptFacts, build_script_argv, parse_facts
+from stressor.base.common.framing import HostQuery, build_script_query
 from stressor.base.errors import KubeError, RemoteError
 from stressor.safety.cluster.api_servers import ApiServers
 from stressor.safety.kubelet import parse
@@ -30,7 +34,6 @@ TIMEOUT_S = 8.0
 MAX_PAGE_BYTES = 16 * 2**20
 ROLE_REMEDY = "apply the role from `stressor manifests rbac --profile run`"
 _PROXY_REMEDY = "allow the node proxy with `stressor manifests rbac --profile run --profiling`"
-_CERTIFICATES = "kubelet-certificates"
 # A file may also hold the private key. The range ends at the next PEM marker of any kind, so no key leaves the host.
 _CERTIFICATES_SCRIPT = """\
 for path; do
@@ -101,29 +104,25 @@ class KubeletMetrics:
     def _find_port(self) -> tuple[HostEndpoint, str]:
         """Return where the kubelet listens, and the PEM certificates that it may show."""
         try:
-            server = parse.parse_kubelet_server(self._run_script(parse.SCRIPT_NAME, parse.build_node_config_command()))
+            server = self._run_query(parse.build_server_query())
         except ValueError as error:
             raise MetricsUnavailable(str(error), _PROXY_REMEDY) from error
-        facts = self._run_script(_CERTIFICATES, build_certificates_command(server.certificate_paths))
-        if not facts.get_all("pem"):
+        pem_lines = self._run_query(build_certificates_query(server.certificate_paths))
+        if not pem_lines:
             problem = f"the kubelet's certificate is in none of {', '.join(server.certificate_paths)}"
             raise MetricsUnavailable(problem, _PROXY_REMEDY)
-        return HostEndpoint(server.address, server.port), "\n".join(facts.get_all("pem"))
+        return HostEndpoint(server.address, server.port), "\n".join(pem_lines)
 
-    def _run_script(self, name: str, argv: tuple[str, ...]) -> ScriptFacts:
+    def _run_query[T](self, query: HostQuery[T]) -> T:
         self._require_running()
-        outcome = self.remote.run(argv, deadline_s=TIMEOUT_S)
-        if not isinstance(outcome, Completed):
-            raise RemoteError(describe_fetch_result(outcome))
-        facts = parse_facts(name, outcome.stdout.decode("utf-8", "replace"))
-        if facts is None:
-            raise RemoteError("the host's answer is incomplete")
-        return facts
+        return require_value(run_query(self.remote, query, TIMEOUT_S))
 
 
-def build_certificates_command(paths: tuple[str, ...]) -> tuple[str, ...]:
+def build_certificates_query(paths: tuple[str, ...]) -> HostQuery[tuple[str, ...]]:
     """Print only each file's first certificate. The others are CAs, which also sign those of other servers."""
-    return build_script_argv(_CERTIFICATES, _CERTIFICATES_SCRIPT, *paths)
+    return build_script_query(
+        "kubelet-certificates", _CERTIFICATES_SCRIPT, *paths, parse=lambda facts: facts.get_all("pem")
+    )
 
 
 def fetch_from_port(

@@ -13,7 +13,7 @@ from typing import Any
 import yaml
 
 from stressor.base.common import parse_limits
-from stressor.base.common.framing import ScriptFacts, build_script_argv, parse_int
+from stressor.base.common.framing import HostQuery, ScriptFacts, build_script_argv, build_script_query, parse_int
 from stressor.base.common.host_scripts import load_scripts
 from stressor.base.errors import ConfigError
 from stressor.safety.etcd.model.readings import Distro
@@ -40,6 +40,13 @@ KubeletSettings = dict[str, Any]
 def build_node_config_command(prelude: str = "", *args: str) -> tuple[str, ...]:
     """Return the command to run as root on the node. `prelude` is a constant script to run first, with `args`."""
     return build_script_argv(SCRIPT_NAME, prelude + load_scripts("stressor.safety.kubelet", "node_config"), *args)
+
+
+def build_server_query() -> HostQuery[KubeletServer]:
+    """Build the query for where the kubelet listens. Its parser raises ValueError if the settings do not show that."""
+    return build_script_query(
+        SCRIPT_NAME, load_scripts("stressor.safety.kubelet", "node_config"), parse=parse_kubelet_server
+    )
 
 
 def parse_configz(document: Mapping[str, Any]) -> KubeletConfig | None:

@@ -2,17 +2,16 @@
 
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
 from dataclasses import replace
 from typing import Literal
 
-from stressor.access.ssh.base import Completed, Remote
+from stressor.access.ssh.base import Remote
+from stressor.access.ssh.query import get_value, query_host
 from stressor.base.model.hosts import Host
 from stressor.safety.storage.isolation import Mount, StorageLocation
-from stressor.safety.storage.mounts import build_mounts_command, parse_mounts
+from stressor.safety.storage.mounts import MountRecords, build_mounts_query
 
 READ_DEADLINE_S = 15.0
-_Records = list[tuple[str, Mount | None]]
 
 
 def read_load_mounts(
@@ -33,7 +32,7 @@ def read_etcd_mounts(
 
 
 def _list_etcd_locations(
-    location: StorageLocation, records: _Records | None
+    location: StorageLocation, records: MountRecords | None
 ) -> Iterator[tuple[StorageLocation, Mount | None]]:
     if records is None:
         # Without etcd_data_dir, the search for running members is the query that failed.
@@ -61,17 +60,14 @@ def _query_hosts(
     locations: Iterable[StorageLocation],
     hosts: Iterable[Host],
     connect: Callable[[Host], Remote],
-) -> dict[StorageLocation, _Records | None]:
+) -> dict[StorageLocation, MountRecords | None]:
     hosts_by_name = {host.name: host for host in hosts}
 
-    def query(location: StorageLocation) -> _Records | None:
+    def query(location: StorageLocation) -> MountRecords | None:
         if location.host not in hosts_by_name:
             return None
-        with closing(connect(hosts_by_name[location.host])) as remote:
-            outcome = remote.run(build_mounts_command(kind, location.path), deadline_s=READ_DEADLINE_S)
-        if not isinstance(outcome, Completed) or outcome.returncode != 0:
-            return None
-        return parse_mounts(outcome.stdout.decode("utf-8", "replace"))
+        mounts_query = build_mounts_query(kind, location.path)
+        return get_value(query_host(connect, hosts_by_name[location.host], mounts_query, READ_DEADLINE_S))
 
     unique = tuple(dict.fromkeys(locations))
     with ThreadPoolExecutor(max_workers=32) as pool:

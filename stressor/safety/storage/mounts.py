@@ -1,4 +1,4 @@
-"""Build the command for mounts.sh, and parse its output.
+"""The query that runs mounts.sh.
 
 The output has one record for each path: `path=PATH`, then `mount=MAJ:MIN SOURCE` unless the mount
 could not be read, then `below=...` for each device below it. The last line is `end=mounts`.
@@ -7,16 +7,18 @@ could not be read, then `below=...` for each device below it. The last line is `
 from dataclasses import replace
 from typing import Literal
 
+from stressor.base.common.framing import HostQuery
 from stressor.base.common.host_scripts import load_scripts
 from stressor.safety.storage.isolation import Mount
 
 HOST_ROOT = ""
 """The prefix of /proc, /etc and /var on the host."""
+MountRecords = list[tuple[str, Mount | None]]
 
 
-def build_mounts_command(kind: Literal["load", "etcd"], path: str | None) -> tuple[str, ...]:
-    """Return the argv that reports `path` and, for `etcd`, wherever an etcd on the host writes."""
-    return (
+def build_mounts_query(kind: Literal["load", "etcd"], path: str | None) -> HostQuery[MountRecords]:
+    """Build the query for the mount of `path` and, for `etcd`, of wherever an etcd on the host writes."""
+    argv = (
         "sh",
         "-c",
         load_scripts("stressor.safety.storage", "mounts"),
@@ -25,15 +27,16 @@ def build_mounts_command(kind: Literal["load", "etcd"], path: str | None) -> tup
         path or "",
         HOST_ROOT,
     )
+    return HostQuery(argv, _parse_mounts, requires_success=True)
 
 
-def parse_mounts(text: str) -> list[tuple[str, Mount | None]] | None:
+def _parse_mounts(text: str) -> MountRecords | None:
     """Return each path with its mount, or with None if that could not be read. Return None if the
     output is truncated."""
     lines = text.splitlines()
     if lines[-1:] != ["end=mounts"]:
         return None
-    records = list[tuple[str, Mount | None]]()
+    records: MountRecords = []
     for key, _, value in (line.partition("=") for line in lines):
         if key == "path":
             records.append((value, None))

@@ -5,13 +5,17 @@ An empty directory allows no load: the isolation check decides that before every
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
 from dataclasses import dataclass
+from functools import partial
 from pathlib import PurePosixPath
 
 from stressor.access.kube.job import UNPRIVILEGED_UID
-from stressor.access.ssh.base import Completed, Remote, Unreachable
-from stressor.base.common.framing import build_script_argv, parse_facts
+from stressor.access.ssh.base import Remote, TimedOut, Unreachable
+from stressor.access.ssh.query import (
+    QueryFailure,
+    query_host,
+)
+from stressor.base.common.framing import ScriptFacts, build_script_query
 from stressor.base.common.host_scripts import load_scripts
 from stressor.base.model.hosts import Host, Inventory, Role
 
@@ -20,7 +24,6 @@ DEFAULT_SCRATCH_DIR = "/var/lib/stressor-scratch"
 CREATE_DEADLINE_S = 15.0
 MAX_CONCURRENT_HOSTS = 8
 _OWNER = f"{UNPRIVILEGED_UID}:{UNPRIVILEGED_UID}"
-_SCRIPT_NAME = "scratch"
 _PROBLEMS_BY_RESULT = {
     "parent-missing": "its parent directory is missing",
     "symbolic-link": "its path contains a symbolic link",
@@ -76,16 +79,23 @@ def _create_directory(directory: ScratchDirectory, connect: Callable[[Host], Rem
     if etcd_data_dir is not None and path.is_relative_to(etcd_data_dir):
         return ScratchResult(directory, problem=f"it is in etcd's data directory {etcd_data_dir}")
     arguments = (str(path.parent), path.name, _OWNER)
-    argv = build_script_argv(_SCRIPT_NAME, load_scripts("stressor.safety.storage", _SCRIPT_NAME), *arguments)
-    with closing(connect(directory.host)) as remote:
-        outcome = remote.run(argv, deadline_s=CREATE_DEADLINE_S)
-    if isinstance(outcome, Unreachable):
-        return ScratchResult(directory, problem=f"the host is unreachable ({outcome.detail})")
-    if not isinstance(outcome, Completed):
+    query = build_script_query(
+        "scratch",
+        load_scripts("stressor.safety.storage", "scratch"),
+        *arguments,
+        parse=partial(_parse_result, directory),
+    )
+    reading = query_host(connect, directory.host, query, CREATE_DEADLINE_S)
+    if not isinstance(reading, QueryFailure):
+        return reading
+    if isinstance(reading.outcome, Unreachable):
+        return ScratchResult(directory, problem=f"the host is unreachable ({reading.outcome.detail})")
+    if isinstance(reading.outcome, TimedOut):
         return ScratchResult(directory, problem=f"the host did not answer within {CREATE_DEADLINE_S:g} s")
-    facts = parse_facts(_SCRIPT_NAME, outcome.stdout.decode(errors="replace"))
-    if facts is None:
-        return ScratchResult(directory, problem="the host's answer is incomplete")
+    return ScratchResult(directory, problem=reading.reason)
+
+
+def _parse_result(directory: ScratchDirectory, facts: ScriptFacts) -> ScratchResult:
     result = facts.get_last("result") or ""
     if result in ("created", "exists"):
         return ScratchResult(directory, is_created=result == "created")

@@ -18,14 +18,14 @@ from stressor.access.kube.model import AccessQuery, Kube, NodeFacts, NodeRequest
 from stressor.access.kube.nodes import match_nodes
 from stressor.access.prometheus.client import PrometheusServer, run_queries
 from stressor.access.prometheus.query import NO_SERIES, MetricsProfile, PromQuery, TimeSpan
-from stressor.access.ssh.base import Completed, Unreachable
+from stressor.access.ssh.base import Completed, Connect, Unreachable
 from stressor.access.ssh.dialer import HandshakeLimiter
 from stressor.access.ssh.handshake_limit import HandshakeLimited
+from stressor.access.ssh.query import QueryFailure, run_query
 from stressor.base.common.concurrency import Deadline
 from stressor.base.errors import ConfigError, KubeError, Refused
 from stressor.base.model.hosts import Host, Role
 from stressor.safety.cluster.connect import open_pinned_cluster
-from stressor.safety.cluster.routes import Connect
 from stressor.safety.etcd.diagnose.collector import connect_host
 from stressor.track.psi import status
 from stressor.track.psi.cardinality import NodeCgroups, estimate_node_cgroups
@@ -132,14 +132,14 @@ def _probe_host_support(
         with closing(connect(host, route)) as remote:
             if isinstance(remote, HandshakeLimited):
                 remote.handshake_slot = handshakes.hold_slot
-            outcome = remote.run(
-                status.build_support_probe_argv(), deadline_s=min(deadline.remaining_s(), HOST_DEADLINE_S)
-            )
+            support = run_query(remote, status.build_support_query(), min(deadline.remaining_s(), HOST_DEADLINE_S))
+        if not isinstance(support, QueryFailure):
+            return support
+        outcome = support.outcome
         if not isinstance(outcome, Unreachable) or deadline.is_expired():
             break
     if isinstance(outcome, Completed):
-        text = outcome.stdout.decode("utf-8", "replace")
-        return status.parse_psi_support(text) or "its output was truncated"
+        return "its output was truncated"
     if isinstance(outcome, Unreachable):
         return f"unreachable: {outcome.reason}"
     return f"no response within {outcome.after_s:g} s"

@@ -12,7 +12,7 @@ from enum import StrEnum
 from io import BytesIO
 
 from stressor.base import wire
-from stressor.base.common.framing import ScriptFacts, build_script_argv, parse_facts
+from stressor.base.common.framing import HostQuery, ScriptFacts, build_script_query
 from stressor.base.common.host_scripts import load_scripts
 
 ENABLE_COMMAND = "stressor psi enable"
@@ -240,22 +240,17 @@ def _parse_major_minor(version: str) -> tuple[int, int] | None:
     return None if match is None else (int(match[1]), int(match[2]))
 
 
-SUPPORT_PROBE_NAME = "psi-support"
 _SOME_LINE = re.compile(r"some avg10=\S+ avg60=\S+ avg300=\S+ total=\d+")
 _CGROUP_VERSIONS = {"cgroup2": 2, "tmpfs": 1, "cgroup": 1}
 """The cgroup version by the file system at /sys/fs/cgroup, as kubelets detect it. Hybrid setups are v1."""
 
 
-def build_support_probe_argv() -> tuple[str, ...]:
-    """Build the command that runs psi_support.sh. It does not need root."""
-    return build_script_argv(SUPPORT_PROBE_NAME, load_scripts("stressor.track.psi", "psi_support"))
+def build_support_query() -> HostQuery[HostPsiSupport]:
+    """Build the query that runs psi_support.sh. It does not need root."""
+    return build_script_query("psi-support", load_scripts("stressor.track.psi", "psi_support"), parse=_parse_support)
 
 
-def parse_psi_support(text: str) -> HostPsiSupport | None:
-    """Return None if the output is truncated."""
-    facts = parse_facts(SUPPORT_PROBE_NAME, text)
-    if facts is None:
-        return None
+def _parse_support(facts: ScriptFacts) -> HostPsiSupport:
     boot = facts.get_all("boot")
     return HostPsiSupport(
         kernel=facts.get_last("kernel") or "",

@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
+from stressor.access.ssh.connect import connect_with_fallback
 from stressor.base.model.hosts import Host, Role, Route, Transport
 from stressor.lab.paths import resolve_lab_paths
-from stressor.load.plan.level_service import connect_by_route
 from stressor.measure.profiling.collector import ProfileRecorder, ProfileTarget, RawProfile, inspect_etcd_members
 from stressor.measure.profiling.model import KubeComponent, ProfileProblem
 from stressor.measure.profiling.pprof import decode_profile
@@ -27,8 +27,8 @@ def profile_etcd(folder: Path, *options: str) -> RawProfile | ProfileProblem:
             etcd_data_dir=str(member.data),
         )
         target = ProfileTarget(KubeComponent.ETCD, host)
-        members = inspect_etcd_members((target,), connect_by_route)
-        record = ProfileRecorder("no API", connect_by_route, 2, etcd_members=members)
+        members = inspect_etcd_members((target,), connect_with_fallback)
+        record = ProfileRecorder("no API", connect_with_fallback, 2, etcd_members=members)
         with etcds.background_writes(member):
             return record.record_target(target)
 

@@ -18,7 +18,7 @@ from stressor.base.common.framing import parse_facts
 from stressor.base.errors import RemoteError
 from stressor.base.model.hosts import Host
 from stressor.safety.kubelet import metrics, parse
-from stressor.safety.kubelet.metrics import KubeletMetrics, MetricsUnavailable, build_certificates_command
+from stressor.safety.kubelet.metrics import KubeletMetrics, MetricsUnavailable, build_certificates_query
 from tests.support.etcd_tls import write_pki
 from tests.support.fake_kube import FakeKube, MemoryApi
 from tests.support.fake_ssh import FakeHost, FakeRemote
@@ -127,7 +127,7 @@ def test_no_private_key_leaves_the_host(node, parts):
     certificate = (node.pki / "server.crt").read_text().splitlines()
     (node.pki / "cut").write_text("\n".join(certificate[:-1]) + "\n")
     node.write_file("both.pem", *parts)
-    output = node.answer(build_certificates_command((str(node.pki / "both.pem"),)), b"").stdout.decode()
+    output = node.answer(build_certificates_query((str(node.pki / "both.pem"),)).argv, b"").stdout.decode()
     assert certificate[1] in output
     assert (node.pki / "server.key").read_text().splitlines()[1] not in output
 

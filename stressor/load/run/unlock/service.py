@@ -64,7 +64,7 @@ class UnlockTarget:
 def unlock_run(run: str, inventory: str | None) -> tuple[HostLocks, UnlockResult]:
     """Query the cluster's hosts, and release the run's Lease if all of the run's hosts are free."""
     target = _resolve_target(run, inventory)
-    readings = dict(read_host_states(target.hosts, connect))
+    readings = read_host_states(target.hosts, connect)
     host_locks = {}
     for name in target.run_hosts:
         reading = readings.get(name)

@@ -3,12 +3,11 @@
 import threading
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
 from dataclasses import dataclass, field
 
-from stressor.access.ssh.base import Completed, Remote
-from stressor.base.common.framing import build_script_argv, parse_facts
+from stressor.access.ssh.base import Remote
+from stressor.access.ssh.query import get_value, query_host, run_on_hosts
+from stressor.base.common.framing import build_script_query
 from stressor.base.model.hosts import Host
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
@@ -77,6 +76,7 @@ for comm in $(grep -lsx kube-apiserver /proc/[0-9]*/comm); do
     echo "apiserver=${pid#/proc/} $(cut -d' ' -f22 "$pid/stat" 2>/dev/null)"
 done
 """
+_API_PROCESS_QUERY = build_script_query("apiserver", API_PROCESS_SCRIPT, parse=lambda facts: facts.get_all("apiserver"))
 
 
 def identify_api_servers(hosts: Sequence[Host], connect: Callable[[Host], Remote]) -> Mapping[str, str]:
@@ -84,17 +84,9 @@ def identify_api_servers(hosts: Sequence[Host], connect: Callable[[Host], Remote
 
     Matching by name is safe, because nothing is killed. k3s embeds its API server and is not covered.
     """
-    if not hosts:
-        return {}
-    with ThreadPoolExecutor(max_workers=len(hosts)) as pool:
-        identities = pool.map(lambda host: _query_api_server_process(connect(host)), hosts)
-        return {host.name: identity for host, identity in zip(hosts, identities, strict=True) if identity is not None}
-
-
-def _query_api_server_process(remote: Remote) -> str | None:
-    with closing(remote):
-        outcome = remote.run(build_script_argv("apiserver", API_PROCESS_SCRIPT), deadline_s=PROCESS_QUERY_TIMEOUT_S)
-    if not isinstance(outcome, Completed):
-        return None
-    facts = parse_facts("apiserver", outcome.stdout.decode("utf-8", "replace"))
-    return None if facts is None else ", ".join(facts.get_all("apiserver")) or None
+    readings = run_on_hosts(
+        lambda host: get_value(query_host(connect, host, _API_PROCESS_QUERY, PROCESS_QUERY_TIMEOUT_S)),
+        hosts,
+        len(hosts),
+    )
+    return {name: ", ".join(processes) for name, processes in readings.items() if processes}

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from stressor.base import wire
-from stressor.base.common.framing import ScriptFacts, build_script_argv, parse_facts, parse_unsigned_int
+from stressor.base.common.framing import ScriptFacts, build_script_query, parse_unsigned_int
 
 
 class Program(StrEnum):
@@ -44,7 +44,6 @@ _K3S_CHILD = "exe"
 _NODE_PROGRAMS = frozenset({Program.KUBELET, Program.RUNTIME})
 _TICKS_PER_S = 100
 """USER_HZ, the unit of the times in /proc/PID/stat."""
-_SCRIPT_NAME = "process-counters"
 _UPTIME_SCRIPT = """\
 sed 's/ .*//; s/^/uptime=/' /proc/uptime </dev/null
 """
@@ -100,15 +99,6 @@ class HostCounters:
         return [process for process in self.processes if program in PROGRAMS_BY_PROCESS.get(process.name, ())]
 
 
-def build_counters_command() -> tuple[str, ...]:
-    return build_script_argv(_SCRIPT_NAME, _UPTIME_SCRIPT + PROCESSES_SCRIPT, *PROCESSES_ARGS)
-
-
-def parse_counters(output: str) -> HostCounters | None:
-    facts = parse_facts(_SCRIPT_NAME, output)
-    return None if facts is None else parse_counter_facts(facts)
-
-
 def parse_counter_facts(facts: ScriptFacts) -> HostCounters | None:
     """Return None if the output is incomplete or malformed: a process that is left out would lower a sum (I4)."""
     try:
@@ -122,6 +112,11 @@ def parse_counter_facts(facts: ScriptFacts) -> HostCounters | None:
     if not 0 <= uptime_s < math.inf:
         return None
     return HostCounters(uptime_s, tuple(process for process in processes if process is not None))
+
+
+COUNTERS_QUERY = build_script_query(
+    "process-counters", _UPTIME_SCRIPT + PROCESSES_SCRIPT, *PROCESSES_ARGS, parse=parse_counter_facts
+)
 
 
 def _is_k3s_child(words: Sequence[str], names_by_pid: Mapping[str, str]) -> bool:

@@ -14,9 +14,14 @@ from functools import partial
 from stressor.access.kube.job import validate_run_id
 from stressor.access.ssh.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable, UnreachableReason
 from stressor.access.ssh.dialer import NO_THREAD, try_start_thread
+from stressor.access.ssh.query import (
+    QueryFailure,
+    get_value,
+    run_query,
+)
 from stressor.base import wire
 from stressor.base.common.clock import Clock
-from stressor.base.common.framing import build_script_argv, format_host_port, parse_facts
+from stressor.base.common.framing import HostQuery, build_script_query, format_host_port
 from stressor.base.model.hosts import Host
 from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.base.model.plans import Plan, Step
@@ -114,11 +119,13 @@ def locate_etcdctl(remote: Remote, member: MemberFacts) -> Etcdctl | EtcdAccessP
         return EtcdAccessProblem(member.host, reason, "stressor diagnose")
     process = member.process
     etcd = ("none", "none") if process is None else (str(process.pid), str(process.start_ticks))
-    outcome = remote.run(build_script_argv("etcdctl", _LOCATE_SCRIPT, *etcd), deadline_s=LOCATE_TIMEOUT_S)
-    if not isinstance(outcome, Completed):
+    query = build_script_query("etcdctl", _LOCATE_SCRIPT, *etcd, parse=lambda facts: facts)
+    facts = run_query(remote, query, LOCATE_TIMEOUT_S)
+    if isinstance(facts, QueryFailure) and not isinstance(facts.outcome, Completed):
         return EtcdAccessProblem(member.host, "the search for etcdctl failed", "try again")
-    facts = parse_facts("etcdctl", outcome.stdout.decode("utf-8", "replace"))
-    path, scope = (None, None) if facts is None else (facts.get_last("etcdctl"), facts.get_last("scope"))
+    path, scope = (
+        (None, None) if isinstance(facts, QueryFailure) else (facts.get_last("etcdctl"), facts.get_last("scope"))
+    )
     if path is None:
         version = member.status[-1].version if member.status else "(same version as etcd)"
         remedy = f"install etcdctl {version} in /usr/local/bin"
@@ -142,9 +149,9 @@ def locate_etcdctl(remote: Remote, member: MemberFacts) -> Etcdctl | EtcdAccessP
 
 def query_db_sizes(remote: Remote, ctl: Etcdctl, hosts: tuple[Host, ...]) -> tuple[DbSize, ...]:
     """Return the database size of each member that answers, named after `hosts`."""
-    output = _query_etcdctl(remote, ctl, QUERY_TIMEOUT_S, "endpoint", "status", "--cluster", "--command-timeout=2s")
+    args = ("endpoint", "status", "--cluster", "--command-timeout=2s")
+    endpoints = _query_etcdctl(remote, ctl, QUERY_TIMEOUT_S, args, parse.parse_endpoint_sizes) or ()
     names = {route.address: host.name for host in hosts for route in host.routes}
-    endpoints = (None if output is None else parse.parse_endpoint_sizes(output)) or ()
     return tuple(
         replace(endpoint.size, member=names.get(endpoint.address, endpoint.address or endpoint.size.member))
         for endpoint in endpoints
@@ -159,21 +166,23 @@ def delete_keys(
     remaining = _count_keys(remote, ctl, prefix)
     if not remaining or is_stopped():
         return remaining
-    _query_etcdctl(remote, ctl, DELETE_TIMEOUT_S, "del", prefix, "--prefix", f"--command-timeout={DELETE_TIMEOUT_S}s")
+    args = ("del", prefix, "--prefix", f"--command-timeout={DELETE_TIMEOUT_S}s")
+    _query_etcdctl(remote, ctl, DELETE_TIMEOUT_S, args, str)
     return _count_keys(remote, ctl, prefix)
 
 
 def _count_keys(remote: Remote, ctl: Etcdctl, prefix: str) -> int | None:
-    output = _query_etcdctl(remote, ctl, QUERY_TIMEOUT_S, "get", prefix, "--prefix", "--keys-only", "--limit=1")
-    return None if output is None else parse.parse_key_count(output)
+    args = ("get", prefix, "--prefix", "--keys-only", "--limit=1")
+    return _query_etcdctl(remote, ctl, QUERY_TIMEOUT_S, args, parse.parse_key_count)
 
 
-def _query_etcdctl(remote: Remote, ctl: Etcdctl, timeout_s: int, *args: str) -> str | None:
-    """Return stdout, or None if the command did not complete. Unreachable members appear only in stderr."""
+def _query_etcdctl[T](
+    remote: Remote, ctl: Etcdctl, timeout_s: int, args: tuple[str, ...], parse_output: Callable[[str], T | None]
+) -> T | None:
+    """Return the parsed stdout, or None if it is unknown. Unreachable members appear only in stderr."""
     timeout = ("timeout", "-s", "KILL", str(timeout_s))
     argv = (*ETCDCTL_ENVIRONMENT, *timeout, *ctl.argv, "--write-out=json", *args)
-    outcome = remote.run(argv, deadline_s=timeout_s + 2.0)
-    return outcome.stdout.decode("utf-8", "replace") if isinstance(outcome, Completed) else None
+    return get_value(run_query(remote, HostQuery(argv, parse_output), timeout_s + 2.0))
 
 
 # The driver.

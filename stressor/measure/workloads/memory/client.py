@@ -1,9 +1,8 @@
 """The queries that the memory collector and its polls share."""
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 
 from stressor.access.kube.model import Kube, NodeFacts
-from stressor.access.ssh.base import Completed, Remote
 
 HOST_DEADLINE_S = 15.0
 """What preflight accepts: 7 s for a login, and 8 s for a script."""
@@ -14,9 +13,3 @@ def fetch_nodes(kube: Kube, hostname: Callable[[str], str], loaded_hosts: Iterab
     """Return all nodes, the loaded ones under their host's name. Raises KubeError."""
     names = {hostname(name): name for name in loaded_hosts}
     return {names.get(node.hostname, node.name): node for node in kube.list_nodes(deadline_s=API_DEADLINE_S)}
-
-
-def run_script(remote: Remote, argv: Sequence[str]) -> str:
-    """Return the output, which is empty if the host did not respond."""
-    outcome = remote.run(argv, deadline_s=HOST_DEADLINE_S)
-    return outcome.stdout.decode("utf-8", "replace") if isinstance(outcome, Completed) else ""

@@ -11,8 +11,9 @@ from functools import partial
 
 from stressor.access.kube.model import EventFacts, Kube
 from stressor.access.ssh.base import Remote
+from stressor.access.ssh.query import get_value, run_query
 from stressor.base.common.clock import Clock
-from stressor.base.common.framing import join_scripts, parse_facts
+from stressor.base.common.framing import HostQuery, join_scripts, parse_facts
 from stressor.base.errors import KubeError
 from stressor.base.model.hosts import Host
 from stressor.base.model.plans import Ramp, Step
@@ -24,7 +25,7 @@ from stressor.measure.workloads.base.collector_threads import start_collector
 from stressor.measure.workloads.base.driver import FactRecorder, RunObserver
 from stressor.measure.workloads.base.workload import Workload
 from stressor.measure.workloads.memory import parse, spec
-from stressor.measure.workloads.memory.client import API_DEADLINE_S, fetch_nodes, run_script
+from stressor.measure.workloads.memory.client import API_DEADLINE_S, HOST_DEADLINE_S, fetch_nodes
 from stressor.measure.workloads.memory.parse import EVENTS_TOPIC, LOAD_TOPIC, NODE_TOPIC, SETUP_TOPIC, CollectionPoint
 from stressor.measure.workloads.memory.poller import MemoryPoller
 from stressor.measure.workloads.memory.watch import MemoryWatch
@@ -91,7 +92,7 @@ class MemoryCollector:
                     start_collector(partial(self._log_in, name), "memory-login")
 
     def _log_in(self, name: str) -> None:
-        run_script(self._get_remote(name), ("true",))
+        self._get_remote(name).run(("true",), deadline_s=HOST_DEADLINE_S)
 
     def _get_remote(self, name: str) -> Remote:
         """A Remote connects at its first use, so one that loses a race here holds nothing."""
@@ -134,7 +135,7 @@ class MemoryCollector:
             queries.append(partial(self.collect_from_host, step, when, self.hosts[name]))
         finished = threading.Semaphore(0)
 
-        def run_query(query: Callable[[], None]) -> None:
+        def run_and_report(query: Callable[[], None]) -> None:
             query()
             if poller is not None:
                 poller.report_faults(step)
@@ -142,7 +143,7 @@ class MemoryCollector:
             finished.release()
 
         for query in queries:
-            start_collector(partial(run_query, query), f"memory-{when}")
+            start_collector(partial(run_and_report, query), f"memory-{when}")
         if when is CollectionPoint.AFTER and poller is not None:
             start_collector(partial(poller.report_final_check, step, finished, len(queries)), "memory-check")
 
@@ -184,10 +185,11 @@ class MemoryCollector:
         """Record the kernel's memory state and, before the load, the kubelet's configuration."""
         is_first = when is CollectionPoint.BEFORE
         argv = join_scripts(
-            (parse.build_memory_command(), *((kubelet_parse.build_node_config_command(),) if is_first else ()))
+            (parse.MEMORY_QUERY.argv, *((kubelet_parse.build_node_config_command(),) if is_first else ()))
         )
-        text = run_script(self._get_remote(host.name), argv)
-        memory = parse.parse_script_output(text)
+        # Each script has its own frame, so one that is cut off does not lose the other.
+        text = get_value(run_query(self._get_remote(host.name), HostQuery(argv, str), HOST_DEADLINE_S)) or ""
+        memory = parse.MEMORY_QUERY.parse(text)
         if memory is not None and (poller := self._pollers.get(step.phase)):
             poller.watch.add_host_memory(when, host.name, memory)
         self.record_fact(step.index, NODE_TOPIC, {"when": when, "node": host.name, **_encode_memory(memory)})

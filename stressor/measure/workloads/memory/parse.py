@@ -6,7 +6,7 @@ from enum import StrEnum
 
 from stressor.access.kube.evictions import EVICTED, is_memory_eviction
 from stressor.base import wire
-from stressor.base.common.framing import ScriptFacts, build_script_argv, parse_facts, parse_unsigned_int
+from stressor.base.common.framing import ScriptFacts, build_script_query, parse_unsigned_int
 from stressor.base.model.outcomes import Termination
 from stressor.measure.workloads.base.analysis import StepEvidence, get_number
 from stressor.measure.workloads.memory import kernel_log
@@ -31,17 +31,6 @@ class HostMemory:
     killed: tuple[str, ...] = ()
 
 
-def build_memory_command() -> tuple[str, ...]:
-    """Return the command to run as root on the host."""
-    return build_script_argv(SCRIPT_NAME, _COUNTERS_SCRIPT + kernel_log.READ_LOG_SCRIPT)
-
-
-def parse_script_output(text: str) -> HostMemory | None:
-    """Return None if the output is missing or incomplete."""
-    facts = parse_facts(SCRIPT_NAME, text)
-    return None if facts is None else parse_host_memory(facts)
-
-
 def parse_host_memory(facts: ScriptFacts) -> HostMemory:
     """Parse the script's facts."""
     sizes = dict(line.split()[:2] for line in facts.get_all("meminfo") if len(line.split()) == 3)
@@ -51,6 +40,9 @@ def parse_host_memory(facts: ScriptFacts) -> HostMemory:
         oom_kills=parse_unsigned_int((facts.get_last("vmstat") or "").removeprefix("oom_kill ")),
         killed=tuple(_parse_oom_kills(facts.get_all(kernel_log.LOG_KEY))),
     )
+
+
+MEMORY_QUERY = build_script_query(SCRIPT_NAME, _COUNTERS_SCRIPT + kernel_log.READ_LOG_SCRIPT, parse=parse_host_memory)
 
 
 def _parse_kib(kib: str | None) -> int | None:

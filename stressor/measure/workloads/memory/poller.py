@@ -8,6 +8,7 @@ from functools import partial
 
 from stressor.access.kube.model import NodeFacts
 from stressor.access.ssh.base import Remote
+from stressor.access.ssh.query import get_value, run_query
 from stressor.base.common.clock import Clock
 from stressor.base.common.concurrency import Deadline
 from stressor.base.errors import KubeError
@@ -16,7 +17,7 @@ from stressor.engine.controller import events as ev
 from stressor.engine.controller.memory_check import MEMORY_CHECK_WAIT_S
 from stressor.measure.workloads.base.collector_threads import start_collector
 from stressor.measure.workloads.memory import parse, spec
-from stressor.measure.workloads.memory.client import run_script
+from stressor.measure.workloads.memory.client import HOST_DEADLINE_S
 from stressor.measure.workloads.memory.parse import CollectionPoint
 from stressor.measure.workloads.memory.watch import MemoryWatch
 
@@ -72,7 +73,7 @@ class MemoryPoller:
     def _poll_host(self, step: Step, host: str, load_ended: threading.Event) -> None:
         remote = self.get_remote(host)
         while not load_ended.wait(HOST_POLL_PERIOD_S):
-            memory = parse.parse_script_output(run_script(remote, parse.build_memory_command()))
+            memory = get_value(run_query(remote, parse.MEMORY_QUERY, HOST_DEADLINE_S))
             if memory is not None:
                 self.watch.add_host_memory(CollectionPoint.HELD, host, memory)
             self.report_faults(step)

@@ -12,7 +12,8 @@ from http import HTTPStatus
 
 from stressor.access.kube.job import build_job_name
 from stressor.access.kube.model import FelixFacts, Kube, KubeRefused, drop_surplus_pods, resolve_felix_config
-from stressor.access.ssh.base import Completed, Remote
+from stressor.access.ssh.base import Remote
+from stressor.access.ssh.query import get_value, run_query
 from stressor.base.common.concurrency import Deadline
 from stressor.base.errors import KubeError
 from stressor.base.model.hosts import Host
@@ -150,14 +151,9 @@ def _resolve_felix_settings(node: str, configs: tuple[FelixFacts, ...]) -> Felix
 
 
 def _take_snapshot(remote: Remote, target: NetworkTarget) -> NetworkSnapshot | None:
-    outcome = remote.run(
-        parse.build_network_command(target.peer_address, target.peer_pod_address), deadline_s=SNAPSHOT_TIMEOUT_S
-    )
-    if not isinstance(outcome, Completed):
-        return None
-    text = outcome.stdout.decode("utf-8", "replace")
-    hypervisor = target.host.hypervisor
-    return parse.parse_network_snapshot(target.host.name, text, hypervisor=hypervisor, labels=target.labels)
+    host, peers = target.host, (target.peer_address, target.peer_pod_address)
+    query = parse.build_network_query(host.name, *peers, hypervisor=host.hypervisor, labels=target.labels)
+    return get_value(run_query(remote, query, SNAPSHOT_TIMEOUT_S))
 
 
 def _build_node_record(

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from stressor.base.common.framing import ScriptFacts, build_script_argv, parse_facts
+from stressor.base.common.framing import HostQuery, ScriptFacts, build_script_query
 from stressor.base.common.host_scripts import load_scripts
 from stressor.measure.workloads.network.overlay import (
     TUNNELS,
@@ -16,7 +16,6 @@ from stressor.measure.workloads.network.overlay import (
     QdiscStats,
 )
 
-SCRIPT_NAME = "network"
 HOST_ID_LABEL = "topology.openstack.org/host-id"
 """Set by the cloud provider at node creation, and not updated on migration. Comparable only within one project."""
 _SOFTIRQ_COLUMN, _GUEST_COLUMN = 6, 8
@@ -40,22 +39,25 @@ class NetworkSnapshot:
     qdiscs: Mapping[str, QdiscStats]
 
 
-def build_network_command(node: str, pod: str = "") -> tuple[str, ...]:
-    """Return the command to run on a node. `node` and `pod` are the addresses of the other node and a pod on it."""
-    return build_script_argv(SCRIPT_NAME, load_scripts("stressor.measure.workloads.network", "network"), node, pod)
+def build_network_query(
+    host: str, node: str = "", pod: str = "", *, hypervisor: str | None = None, labels: Mapping[str, str] | None = None
+) -> HostQuery[NetworkSnapshot]:
+    """Build the query for a snapshot of `host`. `node` and `pod` are the addresses of the other node and a pod on it.
 
+    `hypervisor` is from the inventory, and `labels` are the node's.
+    """
 
-def parse_network_snapshot(
-    host: str, text: str, *, hypervisor: str | None = None, labels: Mapping[str, str] | None = None
-) -> NetworkSnapshot | None:
-    """Return None for truncated or invalid output. `hypervisor` is from the inventory, and `labels` are the node's."""
-    facts = parse_facts(SCRIPT_NAME, text)
-    if facts is None or facts.get_last("asked") is None:
-        return None
-    try:
-        return _build_snapshot(host, facts, hypervisor, (labels or {}).get(HOST_ID_LABEL))
-    except AttributeError, KeyError, OverflowError, RecursionError, TypeError, ValueError:
-        return None
+    def parse_snapshot(facts: ScriptFacts) -> NetworkSnapshot | None:
+        if facts.get_last("asked") is None:
+            return None
+        try:
+            return _build_snapshot(host, facts, hypervisor, (labels or {}).get(HOST_ID_LABEL))
+        except AttributeError, KeyError, OverflowError, RecursionError, TypeError, ValueError:
+            return None
+
+    return build_script_query(
+        "network", load_scripts("stressor.measure.workloads.network", "network"), node, pod, parse=parse_snapshot
+    )
 
 
 def _build_snapshot(host: str, facts: ScriptFacts, hypervisor: str | None, host_id: str | None) -> NetworkSnapshot:

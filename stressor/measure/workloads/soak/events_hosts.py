@@ -2,14 +2,14 @@
 
 import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
 
-from stressor.access.ssh.base import Completed, Remote
+from stressor.access.ssh.base import Remote
 from stressor.access.ssh.dialer import try_start_thread
+from stressor.access.ssh.query import QueryFailure, query_host
 from stressor.base.common.clock import Clock
-from stressor.base.common.framing import build_script_argv, parse_facts, parse_unsigned_int
+from stressor.base.common.framing import ScriptFacts, build_script_query, parse_unsigned_int
 from stressor.base.model.hosts import Host, Role
 from stressor.measure.workloads.base.driver import API_PROCESS_SCRIPT, PROCESS_QUERY_TIMEOUT_S
 from stressor.measure.workloads.base.process_counters import (
@@ -132,21 +132,19 @@ class HostPoller:
 
     def _read_host(self, host: Host) -> _HostReading | str:
         """Return the reading, or why there is none."""
-        has_programs, has_churn = bool(self.nodes.list_programs(host.name)), host.name in self.nodes.with_churn
         scripts = {
             _SCRIPT: True,
             API_PROCESS_SCRIPT: host.apiserver_url is not None,
-            PROCESSES_SCRIPT: has_programs,
-            LEFTOVERS_SCRIPT: has_churn,
+            PROCESSES_SCRIPT: bool(self.nodes.list_programs(host.name)),
+            LEFTOVERS_SCRIPT: host.name in self.nodes.with_churn,
         }
         body = "".join(script for script, is_needed in scripts.items() if is_needed)
-        argv = build_script_argv(SCRIPT_NAME, body, *PROCESSES_ARGS)
-        with closing(self.connect(host)) as remote:
-            outcome = remote.run(argv, deadline_s=PROCESS_QUERY_TIMEOUT_S)
-        output = outcome.stdout.decode("utf-8", "replace") if isinstance(outcome, Completed) else ""
-        facts = parse_facts(SCRIPT_NAME, output)
-        if facts is None:
-            return "the host did not respond"
+        query = build_script_query(SCRIPT_NAME, body, *PROCESSES_ARGS, parse=partial(self._parse_reading, host))
+        reading = query_host(self.connect, host, query, PROCESS_QUERY_TIMEOUT_S)
+        return "the host did not respond" if isinstance(reading, QueryFailure) else reading
+
+    def _parse_reading(self, host: Host, facts: ScriptFacts) -> _HostReading | str:
+        has_programs, has_churn = bool(self.nodes.list_programs(host.name)), host.name in self.nodes.with_churn
         uptime_s = parse_unsigned_int(facts.get_last("uptime") or "")
         kill_count = parse_unsigned_int(facts.get_last("kills") or "")
         if uptime_s is None or kill_count is None:

@@ -13,6 +13,7 @@ from enum import StrEnum
 from itertools import combinations, count
 from statistics import fmean
 
+from stressor.base.common.framing import HostQuery
 from stressor.base.stats import inference
 from stressor.base.stats.inference import ALPHA, CONFIDENCE, draw_permutations, draw_uniform
 
@@ -349,7 +350,6 @@ def count_blocks_needed(hosts: int) -> int:
 
 
 CPU_OUTCOME = "cpu_busy_ratio"
-CPU_ARGV = ("head", "-n", "1", "/proc/stat")
 _TICK_COLUMNS, _IDLE, _IOWAIT = 7, 3, 4
 """The columns user to softirq of proc(5). Guest time is part of user; steal time is excluded."""
 
@@ -380,9 +380,8 @@ def build_sched_pipe_benchmark(loops: int) -> Benchmark:
     return Benchmark("sched_pipe_us", argv, 1e6 / loops)
 
 
-def compute_cpu_busy_ratio(before: str, after: str) -> float | None:
-    """Return the CPU utilization between two outputs of CPU_ARGV; None if one is invalid or no time passed."""
-    first, last = _parse_cpu_ticks(before), _parse_cpu_ticks(after)
+def compute_cpu_busy_ratio(first: Sequence[int] | None, last: Sequence[int] | None) -> float | None:
+    """Return the CPU utilization between two readings of CPU_QUERY; None if one is unknown or no time passed."""
     if first is None or last is None:
         return None
     spent = [later - earlier for earlier, later in zip(first, last, strict=True)]
@@ -394,3 +393,6 @@ def _parse_cpu_ticks(text: str) -> list[int] | None:
     columns = text.split()
     ticks = [int(column) for column in columns[1 : _TICK_COLUMNS + 1] if column.isdecimal() and len(column) <= 20]
     return ticks if columns[:1] == ["cpu"] and len(ticks) == _TICK_COLUMNS else None
+
+
+CPU_QUERY = HostQuery(("head", "-n", "1", "/proc/stat"), _parse_cpu_ticks, requires_success=True)

@@ -9,6 +9,7 @@ from functools import partial
 
 from stressor.access.ssh.base import CommandOutcome
 from stressor.access.ssh.dialer import NO_THREAD, try_start_thread
+from stressor.access.ssh.query import get_value, parse_outcome
 from stressor.base.errors import ExitCode
 from stressor.base.model.hosts import Host
 from stressor.base.model.outcomes import PROVEN
@@ -22,8 +23,8 @@ from stressor.safety.guard.cleanup import clean_up_host
 from stressor.safety.guard.pool import GuardPool
 from stressor.safety.guard.script import STATE_DIR
 from stressor.track.psi.crossover.analysis import (
-    CPU_ARGV,
     CPU_OUTCOME,
+    CPU_QUERY,
     Benchmark,
     CrossoverPeriod,
     compute_cpu_busy_ratio,
@@ -121,12 +122,13 @@ class CrossoverRunner:
 
     def _measure_cpu(self) -> Iterator[OutcomeValue]:
         def read_cpu_ticks(host: Host) -> CommandOutcome:
-            return self.rolling.host_ops.run(host, CPU_ARGV, PROBE_TIMEOUT_S)
+            return self.rolling.host_ops.run(host, CPU_QUERY.argv, PROBE_TIMEOUT_S)
 
         before = map_hosts(read_cpu_ticks, [*self.initial_boots])
         self.rolling.session.wait(self.design.hold_s)
         for host, after in map_hosts(read_cpu_ticks, [*self.initial_boots]).items():
-            ratio = compute_cpu_busy_ratio(get_stdout(before[host]), get_stdout(after))
+            first, last = parse_outcome(CPU_QUERY, before[host]), parse_outcome(CPU_QUERY, after)
+            ratio = compute_cpu_busy_ratio(get_value(first), get_value(last))
             yield _build_value(CPU_OUTCOME, host, ratio, describe_failure(before[host]) or describe_failure(after))
 
     def _run_benchmarks(self, repeats: int) -> Iterator[OutcomeValue]:

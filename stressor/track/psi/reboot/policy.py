@@ -11,7 +11,7 @@ from enum import StrEnum
 from types import MappingProxyType
 
 from stressor.access.kube.nodes import is_same_node, match_nodes
-from stressor.base.common.framing import build_script_argv, join_scripts, parse_facts
+from stressor.base.common.framing import HostQuery, build_script_argv, join_scripts, parse_facts
 from stressor.base.model.hosts import Host, Role
 from stressor.engine.controller.quorum import list_etcd_hosts
 from stressor.safety.etcd.model.diagnosis import ClusterState, Diagnosis
@@ -219,16 +219,15 @@ read -r id </proc/sys/kernel/random/boot_id
 """
 
 
-def build_boot_probe_argv() -> tuple[str, ...]:
-    """Build the read-only command that reports a host's boot state."""
-    return join_scripts(
-        (build_script_argv("boot", _BOOT_PROBE_SCRIPT, *_LOADER_PROGRAMS), status.build_support_probe_argv())
-    )
+def build_boot_query() -> HostQuery[BootState]:
+    """Build the read-only query for a host's boot state."""
+    scripts = (build_script_argv("boot", _BOOT_PROBE_SCRIPT, *_LOADER_PROGRAMS), status.build_support_query().argv)
+    return HostQuery(join_scripts(scripts), parse_boot_state, requires_success=True)
 
 
 def parse_boot_state(text: str) -> BootState | None:
     """Return None if the output is truncated or has no boot ID."""
-    facts, support = parse_facts("boot", text), status.parse_psi_support(text)
+    facts, support = parse_facts("boot", text), status.build_support_query().parse(text)
     if facts is None or support is None or not _BOOT_ID.fullmatch(boot_id := facts.get_last("boot_id") or ""):
         return None
     features = facts.get_all("has")
@@ -246,13 +245,14 @@ def parse_boot_state(text: str) -> BootState | None:
     )
 
 
-def build_abort_probe_argv(state_dir: str, run: str) -> tuple[str, ...]:
-    """Build a command that prints the time of the last kill of `run`, and of all runs, on a host.
+def build_abort_query(state_dir: str, run: str) -> HostQuery[set[str]]:
+    """Build the query for the time of the last kill of `run`, and of all runs, on a host.
 
     guard/kill.sh rewrites these proof files on every kill.
     """
     script = 'for file; do [ ! -e "$file" ] || stat -c "%n %y" "$file" || exit; done'
-    return ("sh", "-c", script, "sh", *(f"{state_dir}/{name}/proof" for name in (run, "all")))
+    argv = ("sh", "-c", script, "sh", *(f"{state_dir}/{name}/proof" for name in (run, "all")))
+    return HostQuery(argv, lambda output: set(output.splitlines()), requires_success=True)
 
 
 def build_set_psi_argv(boot: BootState, loader: BootLoader, *, on: bool) -> tuple[str, ...]:

@@ -10,8 +10,21 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from stressor.access.kube.model import Kube, NodeFacts
-from stressor.access.ssh.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable, UnreachableReason
+from stressor.access.ssh.base import (
+    CommandOutcome,
+    Completed,
+    Connect,
+    Remote,
+    TimedOut,
+    Unreachable,
+    UnreachableReason,
+)
 from stressor.access.ssh.command import get_last_line
+from stressor.access.ssh.query import (
+    QueryFailure,
+    parse_outcome,
+    query_host,
+)
 from stressor.base.common.clock import Clock
 from stressor.base.errors import ExitCode, KubeError, StressorError
 from stressor.base.model.hosts import Host
@@ -27,7 +40,7 @@ from stressor.safety.etcd.model.facts import MemberFacts
 from stressor.safety.etcd.recover.ansible import AnsibleTransport, parse_playbook_outcomes
 from stressor.safety.guard.script import STATE_DIR
 from stressor.track.psi.reboot import policy
-from stressor.track.psi.reboot.policy import BootState, NodeBootStatus, RebootClusterView, build_abort_probe_argv
+from stressor.track.psi.reboot.policy import BootState, NodeBootStatus, RebootClusterView, build_abort_query
 
 JOURNAL_SYNC_TIMEOUT_S = 10.0
 """For the local disk. No load runs meanwhile, so it can be generous."""
@@ -168,15 +181,17 @@ class SshHostOperations:
     """
 
     hosts: tuple[Host, ...]
-    connect: Callable[[Host, int], Remote]
+    connect: Connect
     kube: Kube
     diagnose: Callable[[Sequence[Host]], tuple[Diagnosis, Sequence[MemberFacts]]]
     local_boot_id: str
     playbook_runner: AnsibleTransport | None = None
 
     def read_boot_state(self, host: Host) -> BootState | str:
-        outcome = self.run(host, policy.build_boot_probe_argv(), PROBE_TIMEOUT_S)
-        return policy.parse_boot_state(get_stdout(outcome)) or describe_failure(outcome) or "its output was truncated"
+        state = query_host(self.open_remote, host, policy.build_boot_query(), PROBE_TIMEOUT_S)
+        if isinstance(state, QueryFailure):
+            return describe_failure(state.outcome) or "its output was truncated"
+        return state
 
     def snapshot_cluster(self) -> RebootClusterView:
         nodes: tuple[NodeBootStatus, ...] | str
@@ -259,13 +274,13 @@ class MaintenancePermit:
         return [*self._check_for_aborts(hosts), *self._check_lock()]
 
     def _check_for_aborts(self, hosts: Sequence[Host]) -> list[str]:
-        argv, targets = build_abort_probe_argv(STATE_DIR, self.name), [*dict.fromkeys((*self.control_plane, *hosts))]
+        query, targets = build_abort_query(STATE_DIR, self.name), [*dict.fromkeys((*self.control_plane, *hosts))]
         errors = []
-        outcomes = map_hosts(lambda target: self.host_ops.run(target, argv, PROBE_TIMEOUT_S), targets)
+        outcomes = map_hosts(lambda target: self.host_ops.run(target, query.argv, PROBE_TIMEOUT_S), targets)
         for host, outcome in outcomes.items():
-            kills = {*get_stdout(outcome).splitlines()}
-            if error_text := describe_failure(outcome):
-                errors.append(f"{host.name}: {error_text}")
+            kills = parse_outcome(query, outcome)
+            if isinstance(kills, QueryFailure):
+                errors.append(f"{host.name}: {describe_failure(outcome)}")
             elif kills - self._earlier_aborts.setdefault(host, kills):
                 raise MaintenanceHalted(f"an abort was run on {host.name}", ExitCode.INTERRUPTED)
         return errors

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from stressor.measure.workloads.base.process_counters import Program, build_counters_command, parse_counters
+from stressor.measure.workloads.base.process_counters import COUNTERS_QUERY, Program
 from tests.support.crowded_host import SHELLS
 from tests.support.host_tree import HostTree
 
@@ -35,29 +35,31 @@ def test_the_script_reads_the_cpu_time_and_memory_of_a_process(shell):
     prefix = (shutil.which(shell), "sh") if shell == "busybox" else (shutil.which(shell),)
     with subprocess.Popen((sys.executable, "-c", BURN), stdin=subprocess.PIPE, stdout=subprocess.PIPE) as child:
         child.stdout.readline()
-        done = subprocess.run((*prefix, *build_counters_command()[1:]), capture_output=True, text=True, check=True)
-    (process,) = [p for p in parse_counters(done.stdout).list_processes(Program.KUBELET) if p.pid == child.pid]
+        done = subprocess.run((*prefix, *COUNTERS_QUERY.argv[1:]), capture_output=True, text=True, check=True)
+    (process,) = [p for p in COUNTERS_QUERY.parse(done.stdout).list_processes(Program.KUBELET) if p.pid == child.pid]
     assert process.cpu_s == pytest.approx(0.2, abs=0.05)
     assert 50 <= process.memory_bytes / 2**20 < 70
 
 
 def test_only_the_process_s_own_time_counts():
-    (process,) = parse_counters(build_output(build_line("containerd"))).processes
+    (process,) = COUNTERS_QUERY.parse(build_output(build_line("containerd"))).processes
     assert (process.cpu_s, process.memory_bytes, process.identity) == (2.0, 2 * 2**20, (42, 3000))
 
 
 def test_a_runtime_in_a_pod_and_a_zombie_are_left_out_but_a_static_pod_counts():
     lines = build_line("dockerd", depth=2), build_line("kubelet", state="Z"), build_line("etcd", depth=2)
-    assert [process.name for process in parse_counters(build_output(*lines)).processes] == ["etcd"]
+    assert [process.name for process in COUNTERS_QUERY.parse(build_output(*lines)).processes] == ["etcd"]
 
 
 def test_a_child_that_still_has_its_parent_s_name_is_left_out():
     child = build_line("containerd").replace(" 42 (containerd) S 1 ", " 43 (containerd) R 42 ")
-    assert [process.pid for process in parse_counters(build_output(build_line("containerd"), child)).processes] == [42]
+    assert [
+        process.pid for process in COUNTERS_QUERY.parse(build_output(build_line("containerd"), child)).processes
+    ] == [42]
 
 
 def list_pids(host, program):
-    return [process.pid for process in parse_counters(host.run(build_counters_command())).list_processes(program)]
+    return [process.pid for process in COUNTERS_QUERY.parse(host.run(COUNTERS_QUERY.argv)).list_processes(program)]
 
 
 @pytest.mark.parametrize("shell", SHELLS)
@@ -79,7 +81,7 @@ def test_k3s_is_measured_and_not_its_log_copier(tmp_path, shell):
 
 
 def test_i4_missing_memory_is_unknown():
-    (process,) = parse_counters(build_output(build_line("kubelet", memory="-"))).processes
+    (process,) = COUNTERS_QUERY.parse(build_output(build_line("kubelet", memory="-"))).processes
     assert process.memory_bytes is None
 
 
@@ -93,7 +95,7 @@ def test_i4_missing_memory_is_unknown():
     ],
 )
 def test_i4_damaged_output_is_no_reading(output):
-    assert parse_counters(output) is None
+    assert COUNTERS_QUERY.parse(output) is None
 
 
 @pytest.mark.parametrize(
@@ -101,5 +103,5 @@ def test_i4_damaged_output_is_no_reading(output):
 )
 def test_impossible_uptime_or_ticks_are_unknown(valid, invalid):
     output = build_output(build_line("kubelet"))
-    assert parse_counters(output) is not None
-    assert parse_counters(output.replace(valid, invalid)) is None
+    assert COUNTERS_QUERY.parse(output) is not None
+    assert COUNTERS_QUERY.parse(output.replace(valid, invalid)) is None

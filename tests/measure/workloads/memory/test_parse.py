@@ -66,7 +66,7 @@ def test_task_name_may_contain_commas_and_spaces() -> None:
 
 @pytest.mark.parametrize("shell", [shell for shell in SHELLS if shutil.which(shell)])
 def test_script_reports_this_machines_memory(shell: str) -> None:
-    argv = [*SHELLS[shell], *memory_parse.build_memory_command()[1:]]
+    argv = [*SHELLS[shell], *memory_parse.MEMORY_QUERY.argv[1:]]
     done = subprocess.run(argv, capture_output=True, text=True, timeout=20)
     facts = parse_facts(memory_parse.SCRIPT_NAME, done.stdout)
     assert facts is not None
@@ -81,7 +81,7 @@ def test_the_script_is_clean_posix_sh() -> None:
     shellcheck = Path(sys.executable).parent / "shellcheck"
     done = subprocess.run(
         [shellcheck, "-s", "sh", "-"],
-        input=memory_parse.build_memory_command()[2],
+        input=memory_parse.MEMORY_QUERY.argv[2],
         capture_output=True,
         text=True,
         timeout=30,

@@ -11,9 +11,9 @@ from stressor.measure.workloads.network import parse as network_parse
 from stressor.measure.workloads.network.overlay import OverlayCause, QdiscStats, Throughput, diagnose_overlay
 from stressor.measure.workloads.network.parse import (
     NetworkSnapshot,
+    build_network_query,
     build_node_network,
     diff_network_snapshots,
-    parse_network_snapshot,
 )
 from tests.support.paths import FIXTURE_DIR
 
@@ -30,7 +30,7 @@ def load_snapshot(name: str, *changes: tuple[str, str]) -> NetworkSnapshot:
     for old, new in changes:
         assert old in output
         output = output.replace(old, new)
-    snapshot = parse_network_snapshot("n1", output)
+    snapshot = build_network_query("n1").parse(output)
     assert snapshot is not None
     return snapshot
 
@@ -116,16 +116,16 @@ def test_i4_reboot_between_snapshots_gives_no_traffic() -> None:
     ],
 )
 def test_i4_truncated_or_invalid_output_is_none(output: str) -> None:
-    assert parse_network_snapshot("n1", output) is None
+    assert build_network_query("n1").parse(output) is None
 
 
 def test_i4_a_host_without_the_tools_has_unknown_devices() -> None:
     lines = [line for line in read_fixture("vxlan").splitlines() if not line.startswith(("fea", "links"))]
-    result = parse_network_snapshot("n1", "\n".join(lines))
+    result = build_network_query("n1").parse("\n".join(lines))
     assert result is not None
     assert (result.underlay, result.overlay, result.packets) == (None, None, {})
     bare = [line for line in read_fixture("vxlan").splitlines() if not line.startswith("features")]
-    blind = parse_network_snapshot("n1", "\n".join(bare))
+    blind = build_network_query("n1").parse("\n".join(bare))
     assert blind is not None
     assert blind.underlay is not None
     assert blind.underlay.features == {}
@@ -133,22 +133,22 @@ def test_i4_a_host_without_the_tools_has_unknown_devices() -> None:
 
 def test_machine_identity_combines_inventory_labels_and_dmi() -> None:
     labels = {network_parse.HOST_ID_LABEL: "5f1c"}
-    result = parse_network_snapshot("n1", read_fixture("virtio"), hypervisor="rack-2", labels=labels)
+    result = build_network_query("n1", hypervisor="rack-2", labels=labels).parse(read_fixture("virtio"))
     assert result is not None
     assert (result.machine.hypervisor, result.machine.host_id) == ("rack-2", "5f1c")
     assert result.machine.virtual is True
     amd = read_fixture("virtio").replace("virtual=yes", "sys_vendor=Dell Inc.\nproduct_name=R650")
-    other = parse_network_snapshot("n1", amd)
+    other = build_network_query("n1").parse(amd)
     assert other is not None
     assert (other.machine.virtual, other.machine.maker) == (None, "Dell Inc. R650")
 
 
 @pytest.mark.parametrize("shell", [name for name in SHELLS if shutil.which(SHELLS[name][0])])
 def test_script_output_parses_in_every_shell(shell: str) -> None:
-    argv = [*SHELLS[shell], *network_parse.build_network_command("127.0.0.1", "127.0.0.2")[1:]]
+    argv = [*SHELLS[shell], *build_network_query("n1", "127.0.0.1", "127.0.0.2").argv[1:]]
     done = subprocess.run(argv, capture_output=True, text=True, timeout=30)
     assert (done.stderr, done.returncode) == ("", 0)
-    result = parse_network_snapshot("n1", done.stdout)
+    result = build_network_query("n1").parse(done.stdout)
     assert result is not None
     assert result.cores
 
@@ -162,6 +162,6 @@ case $* in
 esac
 """)
     (tmp_path / "ip").chmod(0o755)
-    argv = network_parse.build_network_command("10.0.0.2", "10.0.1.5")
+    argv = build_network_query("n1", "10.0.0.2", "10.0.1.5").argv
     output = subprocess.check_output([part.replace("$limit ip ", f"{tmp_path}/ip ") for part in argv], text=True)
-    assert parse_network_snapshot("n1", output).overlay.route_mtu == route_mtu
+    assert build_network_query("n1").parse(output).overlay.route_mtu == route_mtu

@@ -12,6 +12,7 @@ from stressor.access.ssh.base import CommandOutcome, Completed
 from stressor.base.errors import ConfigError
 from stressor.base.model.hosts import Host
 from stressor.track.psi.crossover.analysis import (
+    CPU_QUERY,
     assign_periods,
     build_sched_pipe_benchmark,
     compute_cpu_busy_ratio,
@@ -121,5 +122,7 @@ def test_i4_invalid_benchmark_output_is_none(text: str) -> None:
 
 @pytest.mark.parametrize("after", ["", "cpu 9 9", "cpu 5 5 5 5 5 5 5", "cpu 1 1 1 1 1 1 1"])
 def test_i4_invalid_cpu_ticks_are_none(after: str) -> None:
-    assert compute_cpu_busy_ratio("cpu 5 5 5 5 5 5 5 5", "cpu 6 5 5 7 6 5 5 99") == 0.25
-    assert compute_cpu_busy_ratio("cpu 5 5 5 5 5 5 5", after) is None
+    assert (
+        compute_cpu_busy_ratio(CPU_QUERY.parse("cpu 5 5 5 5 5 5 5 5"), CPU_QUERY.parse("cpu 6 5 5 7 6 5 5 99")) == 0.25
+    )
+    assert compute_cpu_busy_ratio(CPU_QUERY.parse("cpu 5 5 5 5 5 5 5"), CPU_QUERY.parse(after)) is None

@@ -61,7 +61,7 @@ def test_i8_step_is_journaled_first_and_a_stop_is_permanent(tmp_path: Path) -> N
 
 
 def test_boot_probe_parses_locally_and_rejects_truncated_output() -> None:
-    output = subprocess.run(policy.build_boot_probe_argv(), capture_output=True, text=True, check=True).stdout
+    output = subprocess.run(policy.build_boot_query().argv, capture_output=True, text=True, check=True).stdout
     state = policy.parse_boot_state(output)
     assert state is not None
     assert state.boot_id == LOCAL_BOOT_ID
