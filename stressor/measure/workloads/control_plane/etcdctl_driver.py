@@ -121,11 +121,9 @@ def locate_etcdctl(remote: Remote, member: MemberFacts) -> Etcdctl | EtcdAccessP
     etcd = ("none", "none") if process is None else (str(process.pid), str(process.start_ticks))
     query = build_script_query("etcdctl", _LOCATE_SCRIPT, *etcd, parse=lambda facts: facts)
     facts = run_query(remote, query, LOCATE_TIMEOUT_S)
-    if isinstance(facts, QueryFailure) and not isinstance(facts.outcome, Completed):
+    if isinstance(facts, QueryFailure):
         return EtcdAccessProblem(member.host, "the search for etcdctl failed", "try again")
-    path, scope = (
-        (None, None) if isinstance(facts, QueryFailure) else (facts.get_last("etcdctl"), facts.get_last("scope"))
-    )
+    path, scope = facts.get_last("etcdctl"), facts.get_last("scope")
     if path is None:
         version = member.status[-1].version if member.status else "(same version as etcd)"
         remedy = f"install etcdctl {version} in /usr/local/bin"

@@ -110,3 +110,9 @@ def test_i4_failed_query_does_not_count_as_empty_prefix(fault: FakeFault) -> Non
     remote = FakeRemote(FakeHost(Host("n1", ()), fault=fault))
     assert delete_keys(remote, Etcdctl(remote.host, ("etcdctl",)), "/stressor/r1/") is None
     assert isinstance(locate_etcdctl(remote, MEMBER), EtcdAccessProblem)
+
+
+def test_i4_truncated_search_does_not_report_etcdctl_as_missing(host: FakeHost) -> None:
+    host.commands[("sh",)] = lambda _argv, _stdin: Completed(-9, b"stressor-facts etcdctl\n", b"", 0.1)
+    result = locate_etcdctl(FakeRemote(host), MEMBER)
+    assert result == EtcdAccessProblem("n1", "the search for etcdctl failed", "try again")
