@@ -9,8 +9,8 @@ from stressor.base.common.series_names import STEP_REFERENCE, find_step
 from stressor.base.model.outcomes import Verdict
 from stressor.measure.report.model import RecordData
 from stressor.measure.report.replay import records
+from stressor.measure.workloads.base.metric import CAPACITY
 from stressor.measure.workloads.registry import WORKLOADS_BY_KIND
-from stressor.track.history.model import CAPACITY_PREFIX
 from stressor.track.history.search_answers import is_search_answer
 
 CAPACITY_SOURCE = "the highest level carried"
@@ -26,7 +26,7 @@ def has_sound_measurements(phase: PhaseResult, started: Sequence[RecordData], pl
     profiles = {records.get_int(step, "index"): records.get_mapping(step, "params").get("profile") for step in started}
     valid = {index: profile for index, profile in profiles.items() if index not in invalid}
     workload = WORKLOADS_BY_KIND.get(phase.kind)
-    if workload and workload.merges_steps and phase.reasons:
+    if workload and workload.tracking.merges_steps and phase.reasons:
         is_displaced = any(profile in valid.values() for index, profile in profiles.items() if index in invalid)
         if is_displaced or len(started) < planned:
             return False
@@ -53,7 +53,7 @@ def _measure_capacity(phase: PhaseResult) -> Iterator[Measurement]:
     """The value is the capacity's lower bound, which is 0 if the first level was too much."""
     if (capacity := phase.capacity) is None or capacity.search is not None:
         return
-    name = CAPACITY_PREFIX + re.sub(r"\W+", "_", capacity.unit.lower().replace("/", " per "))
+    name = CAPACITY.name.format(unit=re.sub(r"\W+", "_", capacity.unit.lower().replace("/", " per ")))
     is_unknown = capacity.exceeded is None and (capacity.carried is None or phase.verdict is Verdict.UNKNOWN)
     value = None if is_unknown else capacity.carried or 0.0
     yield Measurement(name, value, CAPACITY_SOURCE, low=value, high=capacity.exceeded)

@@ -16,25 +16,12 @@ from stressor.base.model.outcomes import OperatorStop, Verdict
 from stressor.base.model.plans import Objective
 from stressor.base.stats.changepoint import WorseDirection
 from stressor.measure.profiling.shares import ProfileShares
+from stressor.measure.workloads.base.metric import find_unit
 from stressor.safety.cluster.config_snapshot import ConfigSnapshot
 
 NOT_MEASURED = "not measured"
-CAPACITY_PREFIX = "capacity_"
-"""Starts the name of the measurement that holds a phase's capacity. The unit follows."""
 ALLOCATIONS_SUFFIX = " allocations"
 """It follows the component's name in a StoredProfile whose samples are allocations."""
-UNITS: Mapping[str, str] = MappingProxyType(
-    {
-        "_bytes_per_s": "B/s",
-        "_per_s": "1/s",
-        "_iops": "1/s",
-        "_bps": "bit/s",
-        "_bytes": "B",
-        "_cores": "cores",
-        "_s": "s",
-    }
-)
-"""Keyed by name suffix, longer suffixes first. Ratios and counts have no unit."""
 
 
 @wire.names()
@@ -213,7 +200,7 @@ class HistoryMetric:
     @property
     def unit(self) -> str:
         """The unit; empty for a ratio or a count."""
-        return next((unit for suffix, unit in UNITS.items() if self.name.endswith(suffix)), "")
+        return find_unit(self.name).symbol
 
 
 @wire.names(renamed={"invalid_reason": "doubt"})

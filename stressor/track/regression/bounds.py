@@ -7,7 +7,7 @@ from typing import NamedTuple
 from stressor.base.stats.changepoint import WorseDirection
 from stressor.base.stats.edivisive import build_segment, compute_p_value
 from stressor.base.stats.prediction import MIN_DEGREES_OF_FREEDOM, Prediction, predict_next_value
-from stressor.track.regression.metrics import Metric
+from stressor.measure.workloads.base.metric import Metric
 
 MAX_ASSUMED_CHANGE = 0.25
 """The largest change that passes while the variation is only assumed, unless the metric's smallest step is larger."""
@@ -55,15 +55,17 @@ def compute_bounds(levels: Sequence[Sequence[float]], metric: Metric, max_p: flo
     # Noise multiplies a time. A series that reaches zero has no logarithm.
     is_logarithmic = min(map(min, levels)) > 0
     if is_logarithmic:
-        prediction = predict_next_value([list(map(math.log, values)) for values in levels], metric.assumed_variation)
+        prediction = predict_next_value(
+            [list(map(math.log, values)) for values in levels], metric.type.assumed_variation
+        )
     else:
-        prediction = predict_next_value(levels, metric.assumed_variation * max(map(abs, levels[-1])))
+        prediction = predict_next_value(levels, metric.type.assumed_variation * max(map(abs, levels[-1])))
     margin = prediction.compute_margin(max_p)
     low, level, high = prediction.center - margin, prediction.center, prediction.center + margin
     if is_logarithmic:
         low, level, high = math.exp(low), math.exp(level), math.exp(min(high, _MAX_LOGARITHM))
-    step = _widen(level, metric.step, metric.precision)
-    half_step = _widen(level, metric.step / 2, metric.precision / 2)
+    step = _widen(level, metric.type.step, metric.type.precision)
+    half_step = _widen(level, metric.type.step / 2, metric.type.precision / 2)
     steady = Interval(min(low, half_step.low), max(high, half_step.high))
     passing = usual = Interval(min(low, step.low), max(high, step.high))
     reference = level
@@ -94,7 +96,7 @@ def _set_early_loss_apart(levels: Sequence[Sequence[float]], metric: Metric, max
 
 
 def _get_assumed_interval(reference: float, metric: Metric) -> Interval:
-    return _widen(reference, max(metric.step, MAX_ASSUMED_CHANGE), metric.precision)
+    return _widen(reference, max(metric.type.step, MAX_ASSUMED_CHANGE), metric.type.precision)
 
 
 def _widen(level: float, share: float, precision: float) -> Interval:

@@ -11,20 +11,18 @@ from stressor.base.common.search_results import SearchLimit
 from stressor.base.stats.changepoint import WorseDirection
 from stressor.measure.profiling.pprof import shorten_function_name
 from stressor.measure.profiling.shares import GrownFunction, estimate_visible_growth
+from stressor.measure.workloads.base.metric import Evidence, Metric, MetricType
+from stressor.measure.workloads.base.start_metrics import RATIO_NUMERATORS, RUNTIME_CPU
 from stressor.track.history.model import ALLOCATIONS_SUFFIX, NOT_MEASURED, PROMETHEUS_PREFIXES
 from stressor.track.history.search_answers import is_search_answer
 from stressor.track.regression.bounds import Bounds, compute_bounds
 from stressor.track.regression.functions import MIN_USABLE_SAMPLES, ProfileComparer, get_profile
-from stressor.track.regression.metrics import RATIO_NUMERATORS, RUNTIME_CPU, Evidence, Metric, find_metric, is_deciding
+from stressor.track.regression.metrics import find_metric, is_deciding
 from stressor.track.regression.overrides import RuleOverrides
 from stressor.track.regression.series import MetricKey, PhaseRun, SeriesComparer, list_other_causes
 
 BASELINE_RUNS = 60
 FUNCTIONS_SOURCE = "a CPU profile"
-_PROFILED_BY_COUNT = {
-    "kubelet_allocated_per_start_bytes": "kubelet",
-    "apiserver_allocated_per_request_bytes": "kube-apiserver",
-}
 
 Baseline = tuple[tuple[PhaseRun, ...], ...]
 """A phase's earlier runs, grouped by level. The last level is the current one, and all show the variation."""
@@ -148,12 +146,16 @@ class Judge:
             return False
         factors = {}
         for key in run.values:
-            if key.name in (RUNTIME_CPU, *RATIO_NUMERATORS) and (bounds := self.judge_value(levels, run, key).bounds):
+            if key.name in (RUNTIME_CPU.name, *RATIO_NUMERATORS) and (
+                bounds := self.judge_value(levels, run, key).bounds
+            ):
                 factors[key.name] = run.values[key] / bounds.level
-        if ratio.key.name not in factors or factors.get(RUNTIME_CPU, 1.0) >= 1:
+        if ratio.key.name not in factors or factors.get(RUNTIME_CPU.name, 1.0) >= 1:
             return False
         (other,) = RATIO_NUMERATORS.keys() - {ratio.key.name}
-        return factors[ratio.key.name] < (1 + ratio.metric.step) * factors.get(other, 1 / factors[RUNTIME_CPU])
+        return factors[ratio.key.name] < (1 + ratio.metric.type.step) * factors.get(
+            other, 1 / factors[RUNTIME_CPU.name]
+        )
 
     def _list_deciding_keys(self, levels: Sequence[Sequence[PhaseRun]], run: PhaseRun) -> list[MetricKey]:
         previous = levels[-1][-1] if levels else run
@@ -180,10 +182,11 @@ class Judge:
         if not (self.rules.worse or self.rules.precision or self.rules.defaults.precision):
             return metric
         name = run.format_name(key)
-        metric = replace(metric, worse=self.rules.worse.get(name, metric.worse))
         if name in self.rules.precision:
-            return replace(metric, step=0.0, precision=self.rules.precision[name])
-        return replace(metric, precision=max(metric.precision, self.rules.defaults.precision))
+            metric_type = metric.type._replace(step=0.0, precision=self.rules.precision[name])
+        else:
+            metric_type = metric.type._replace(precision=max(metric.type.precision, self.rules.defaults.precision))
+        return replace(metric, worse=self.rules.worse.get(name, metric.worse), type=metric_type)
 
     def judge_value(self, levels: Sequence[Sequence[PhaseRun]], run: PhaseRun, key: MetricKey) -> Judgement:
         metric, value = self.find_rules(run, key), run.values.get(key)
@@ -193,15 +196,15 @@ class Judge:
             return Judgement(key, metric, *_explain_missing_value(levels, run, key, metric, bool(values)), value)
         bounds, outcome, reason = compute_bounds(values, metric, self.rules.defaults.max_p), Outcome.NOT_WORSE, ""
         if bounds.usual.is_exceeded(value, metric.worse):
-            reason = _find_other_cause(levels[-1][-1], run, key, bounds.level, bool(metric.precision))
+            reason = _find_other_cause(levels[-1][-1], run, key, bounds.level, bool(metric.type.precision))
             outcome = Outcome.UNKNOWN if reason else Outcome.WORSE
         elif bounds.passing.is_exceeded(value, metric.worse):
             outcome, reason = Outcome.UNKNOWN, "this cluster's variation is not known yet"
         if metric.grows_with_pods and (other_size := _describe_other_fill_size(levels, run, key, bounds)):
             outcome, reason = Outcome.UNKNOWN, other_size
         functions: tuple[GrownFunction, ...] = ()
-        if outcome is Outcome.WORSE and key.name in _PROFILED_BY_COUNT:
-            comparison = self.profiles.compare(levels[-1], run, _PROFILED_BY_COUNT[key.name] + ALLOCATIONS_SUFFIX)
+        if outcome is Outcome.WORSE and metric.profiled:
+            comparison = self.profiles.compare(levels[-1], run, metric.profiled + ALLOCATIONS_SUFFIX)
             functions = comparison.functions if comparison else ()
         limit = bounds.passing.low if metric.worse is WorseDirection.LOWER else bounds.passing.high
         within = abs(limit / bounds.reference - 1) if bounds.reference else None
@@ -220,7 +223,8 @@ class Judge:
 
     def _judge_profile(self, level: Sequence[PhaseRun], run: PhaseRun, component: str) -> Judgement:
         title = f"functions of {component}" if component else "functions"
-        key, metric = MetricKey(component, FUNCTIONS_SOURCE), Metric(title, Evidence.SHARE, 0.0)
+        key = MetricKey(component, FUNCTIONS_SOURCE)
+        metric = Metric(component, WorseDirection.EITHER, MetricType(Evidence.SHARE, 0.0), title)
         comparison = self.profiles.compare(level, run, component)
         if comparison is not None and comparison.functions:
             return Judgement(key, metric, Outcome.WORSE, functions=comparison.functions)
@@ -246,12 +250,12 @@ def _explain_missing_value(
         if previous is not None and previous.expected != 0:
             return Outcome.UNKNOWN, "the earlier run lost its value"
         return Outcome.SKIPPED, "no earlier run has a value"
-    if measurement is None and metric.evidence is Evidence.COUNT:
+    if measurement is None and metric.type.evidence is Evidence.COUNT:
         return Outcome.SKIPPED, "the run did not count it"
     if measurement is not None and measurement.expected == 0:
         return Outcome.SKIPPED, f"the run could not plan it; see `stressor report {shlex.quote(run.run.run)}`"
     # Only a count says whether it was planned. Any other value that no run has may not exist on this cluster.
-    if has_baseline or metric.evidence is Evidence.COUNT:
+    if has_baseline or metric.type.evidence is Evidence.COUNT:
         return Outcome.UNKNOWN, NOT_MEASURED
     return Outcome.SKIPPED, "no run has a value"
 

@@ -15,6 +15,7 @@ from stressor.base.common.search_results import SearchLimit
 from stressor.base.common.text import format_name_list
 from stressor.base.common.units import format_amount, format_number
 from stressor.base.objective.render import format_objective
+from stressor.measure.workloads.base.start_metrics import RATIO_NUMERATORS, RUNTIME_CPU
 from stressor.measure.workloads.registry import WORKLOADS_BY_KIND
 from stressor.safety.cluster.config_snapshot import ConfigSnapshot, ConfigTopic
 from stressor.safety.cluster.node_hardware import NodeHardware, parse_hardware
@@ -26,7 +27,6 @@ from stressor.track.history.model import (
     StoredPhase,
     StoredRun,
 )
-from stressor.track.regression.metrics import RATIO_NUMERATORS, RUNTIME_CPU
 
 CEILING_TOLERANCE = 0.1
 """A ceiling that is a share of spare memory or of etcd's free quota is never the same twice."""
@@ -107,7 +107,7 @@ def _derive_measurements(stored: Mapping[MetricKey, Measurement], search: Search
     values = {key.name: measurement.value for key, measurement in stored.items()}
     derived = []
     for name, numerator in RATIO_NUMERATORS.items():
-        if (value := values.get(numerator)) and (runtime_cpu_s := values.get(RUNTIME_CPU)):
+        if (value := values.get(numerator)) and (runtime_cpu_s := values.get(RUNTIME_CPU.name)):
             derived.append(Measurement(name, value / runtime_cpu_s, "two measurements of the fill"))
     if search is not None and search.ended_by is SearchLimit.CEILING and search.p50_s is not None:
         derived.append(Measurement(CEILING_LATENCY, search.p50_s, "the latency probe"))
@@ -122,7 +122,7 @@ def _read_setup(run: StoredRun, phase: StoredPhase, tools_by_image: Mapping[str,
     # A run that could not read its tools' versions has those that were read for its image.
     versions = conditions.tools or tools_by_image.get(conditions.image, {})
     tools = []
-    for tool in WORKLOADS_BY_KIND[phase.kind].tools if phase.kind in WORKLOADS_BY_KIND else ():
+    for tool in WORKLOADS_BY_KIND[phase.kind].tracking.tools if phase.kind in WORKLOADS_BY_KIND else ():
         version = versions.get(tool) or f"of image {conditions.image or '?'}"
         tools.append(f"{tool} {version}")
     return Setup(

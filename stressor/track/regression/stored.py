@@ -7,6 +7,7 @@ from statistics import median
 
 from stressor.base.errors import ConfigError, HistoryError
 from stressor.base.stats.changepoint import ChangePoint, ChangeStatus, DataPoint, WorseDirection, detect_changes
+from stressor.measure.workloads.base.start_metrics import RATIO_NUMERATORS
 from stressor.safety.cluster.config_snapshot import ConfigSnapshot
 from stressor.track.history.model import StoredProfile, StoredRun
 from stressor.track.history.run_diff import RunDiff, diff_runs
@@ -14,7 +15,7 @@ from stressor.track.history.store import HistoryStore
 from stressor.track.regression.ack_matching import Ack
 from stressor.track.regression.functions import ProfileComparer, dump_comparisons, parse_comparisons
 from stressor.track.regression.judge import BASELINE_RUNS, Judge
-from stressor.track.regression.metrics import RATIO_NUMERATORS, is_deciding
+from stressor.track.regression.metrics import is_deciding
 from stressor.track.regression.model import MetricSeries
 from stressor.track.regression.overrides import RuleOverrides
 from stressor.track.regression.series import PhaseRun, SeriesComparer, list_phase_runs
@@ -125,7 +126,9 @@ def _list_series(
     for run, name, judgement in named:
         phase, bounds = run.phase.phase, judgement.bounds
         values = [phases[phase].values.get(judgement.key) if phase in phases else None for phases in phase_runs]
-        precision = max(judgement.metric.precision, judgement.metric.step * abs(bounds.level)) if bounds else 0.0
+        precision = (
+            max(judgement.metric.type.precision, judgement.metric.type.step * abs(bounds.level)) if bounds else 0.0
+        )
         rules = replace(judge.rules.defaults, worse=judgement.metric.worse, precision=precision)
         yield name, MetricSeries(tuple(values), rules, family=judgement.key.name)
 

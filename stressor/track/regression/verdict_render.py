@@ -17,11 +17,11 @@ from stressor.base.stats.changepoint import ChangeStatus
 from stressor.base.stats.prediction import MIN_DEGREES_OF_FREEDOM
 from stressor.measure.profiling.pprof import shorten_function_name
 from stressor.measure.profiling.shares import format_growth
+from stressor.measure.workloads.base.metric import Evidence
 from stressor.track.history.model import StoredRun
 from stressor.track.history.search_answers import is_lower_bound, is_search_answer
 from stressor.track.regression import render
 from stressor.track.regression.judge import Judgement, Outcome, PhaseJudgement
-from stressor.track.regression.metrics import Evidence
 from stressor.track.regression.series import MetricKey, PhaseRun
 from stressor.track.regression.tracking import Regression
 from stressor.track.regression.verdict import HistoryVerdict
@@ -62,7 +62,7 @@ def format_change(run: PhaseRun, judgement: Judgement) -> str:
 
 def format_bound(judgement: Judgement) -> str:
     if judgement.within is None:
-        return f"{format_compact(judgement.metric.precision)} of zero"
+        return f"{format_compact(judgement.metric.type.precision)} of zero"
     return f"{100 * judgement.within:.0f} %"
 
 
@@ -79,7 +79,7 @@ def describe_worse(run: PhaseRun, name: str, judgement: Judgement) -> Iterator[s
 def describe_metrics(regression: Regression) -> Iterator[str]:
     """Counts come first: they are the surest evidence, and a chat message is cut at its end."""
     for name, judgement in sorted(
-        regression.metrics.items(), key=lambda item: item[1].metric.evidence is not Evidence.COUNT
+        regression.metrics.items(), key=lambda item: item[1].metric.type.evidence is not Evidence.COUNT
     ):
         yield from describe_worse(regression.first, name, judgement)
 
@@ -87,10 +87,10 @@ def describe_metrics(regression: Regression) -> Iterator[str]:
 def has_same_work(phases: Sequence[PhaseJudgement], kind: str, worse: Iterable[Judgement]) -> bool:
     """Return whether only times of a phase of this kind are worse, while its counts are shown not to be."""
     judgements = [item for phase in phases if phase.run.phase.kind == kind for item in phase.judgements]
-    work = [item for item in judgements if item.metric.evidence in (Evidence.COUNT, Evidence.SHARE)]
-    is_counted = any(item.metric.evidence is Evidence.COUNT and item.outcome is Outcome.NOT_WORSE for item in work)
+    work = [item for item in judgements if item.metric.type.evidence in (Evidence.COUNT, Evidence.SHARE)]
+    is_counted = any(item.metric.type.evidence is Evidence.COUNT and item.outcome is Outcome.NOT_WORSE for item in work)
     has_more_work = any(item.outcome in (Outcome.WORSE, Outcome.UNKNOWN) for item in work)
-    return is_counted and not has_more_work and {item.metric.evidence for item in worse} == {Evidence.TIME}
+    return is_counted and not has_more_work and {item.metric.type.evidence for item in worse} == {Evidence.TIME}
 
 
 def describe_gaps(phases: Sequence[PhaseJudgement]) -> Iterator[str]:
@@ -142,7 +142,7 @@ def list_scope_rows(phases: Sequence[PhaseJudgement]) -> Iterator[Row]:
             titles_by_reason.setdefault(judgement.reason, []).append(judgement.metric.title)
         for reason, titles in titles_by_reason.items():
             yield "SKIPPED", f"{phase.run.phase.phase}: {format_name_list(dict.fromkeys(titles))}: {reason}"
-    evidence = {judgement.metric.evidence for phase in phases for judgement in phase.judgements}
+    evidence = {judgement.metric.type.evidence for phase in phases for judgement in phase.judgements}
     if Evidence.SHARE in evidence and Evidence.COUNT not in evidence:
         yield "SKIPPED", "counts of work: the runs have none, as with an earlier release or without `count_work`"
 

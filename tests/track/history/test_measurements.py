@@ -9,7 +9,7 @@ from stressor.base.model.outcomes import Verdict
 from stressor.base.stats.changepoint import WorseDirection
 from stressor.measure.report.builder import build_report
 from stressor.track.history.ingest import build_stored_phase, build_stored_run
-from stressor.track.regression.metrics import infer_worse_direction
+from stressor.track.regression.metrics import find_metric
 from tests.support.journals import PLAN, build_journal, build_passed_run
 
 REPORT = build_report(build_journal([]))
@@ -58,7 +58,7 @@ def test_capacity_is_a_series_in_which_lower_is_worse(carried, exceeded, value):
     capacity = Capacity("API", "requests/s", "per server", carried, exceeded)
     (stored,) = store_phase("api", (), verdict=Verdict.PASS, capacity=capacity).measurements
     assert (stored.measurement.name, stored.measurement.value) == ("capacity_requests_per_s", value)
-    assert infer_worse_direction("capacity_pods", "density") is WorseDirection.LOWER
+    assert find_metric("density", "capacity_pods").worse is WorseDirection.LOWER
 
 
 def test_conditions_are_stored():

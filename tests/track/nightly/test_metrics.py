@@ -26,7 +26,7 @@ from stressor.track.nightly.cli import nightly_command
 from stressor.track.nightly.result import NightlyResult
 from stressor.track.nightly.service import evaluate_nightly_run
 from stressor.track.regression.cli import changepoints_command
-from stressor.track.regression.metrics import infer_worse_direction
+from stressor.track.regression.metrics import find_metric
 from stressor.track.regression.overrides import RuleOverrides
 from tests.support.fake_prometheus import FakePrometheus, load_recorded_response, serve_prometheus
 from tests.support.nightly_runs import FIRST_START_S, build_journal_with_iops, write_journal
@@ -87,7 +87,7 @@ def test_worst_series_is_used_and_name_implies_direction(direction: WorseDirecti
     series = tuple(SeriesStats({}, 3, 0.0, mean, 9.0, 9.0, 9.0) for mean in (2.0, 6.0, 1.0))
     answer = QueryResult("cpu_cores", "disk", "cpu", 3, 3, series)
     measurement = summarize_query(answer, direction).measurement
-    assert (measurement.value, infer_worse_direction(measurement.name)) == (value, direction)
+    assert (measurement.value, find_metric("", measurement.name).worse) == (value, direction)
     assert summarize_query(replace(answer, problems=("a part",)), direction).measurement.value is None
 
 

@@ -1,7 +1,11 @@
 """Which measurements can be a regression. The names are those of recorded lab runs."""
 
+import sys
+
 import pytest
 
+from stressor.measure.workloads.base.metric import CAPACITY, Metric
+from stressor.measure.workloads.registry import WORKLOADS
 from stressor.track.regression.metrics import is_deciding
 
 
@@ -40,3 +44,11 @@ def test_a_coarse_measurement_decides_only_without_the_steadier_one(kind: str, c
 
 def test_i11_every_measurement_of_an_unknown_kind_decides() -> None:
     assert is_deciding("from_a_later_release", "anything_p99_s")
+
+
+def test_every_declared_metric_is_listed_by_a_workload() -> None:
+    """A metric that is not listed would silently be context."""
+    listed = {CAPACITY}.union(*(workload.tracking.metrics for workload in WORKLOADS))
+    for name, module in list(sys.modules.items()):
+        if name.startswith("stressor.measure.workloads."):
+            assert {value for value in vars(module).values() if isinstance(value, Metric)} <= listed, name

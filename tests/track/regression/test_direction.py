@@ -3,7 +3,7 @@
 import pytest
 
 from stressor.base.stats.changepoint import WorseDirection
-from stressor.track.regression.metrics import infer_worse_direction
+from stressor.track.regression.metrics import find_metric
 
 
 @pytest.mark.parametrize(
@@ -17,11 +17,11 @@ from stressor.track.regression.metrics import infer_worse_direction
         ("sync_iops", WorseDirection.LOWER),
         ("pod_tcp_8_received_bps", WorseDirection.LOWER),
         ("knee_cores", WorseDirection.LOWER),
-        ("fsyncs", None),
+        ("fsyncs", WorseDirection.EITHER),
     ],
 )
-def test_direction_is_derived_from_measurement_name(name: str, direction: WorseDirection | None) -> None:
-    assert infer_worse_direction(name) is direction
+def test_direction_is_derived_from_measurement_name(name: str, direction: WorseDirection) -> None:
+    assert find_metric("", name).worse is direction
 
 
 @pytest.mark.parametrize(
@@ -40,4 +40,4 @@ def test_direction_is_derived_from_measurement_name(name: str, direction: WorseD
     ],
 )
 def test_workload_overrides_direction_of_its_own_measurements(kind: str, name: str, direction: WorseDirection) -> None:
-    assert infer_worse_direction(name, kind) is direction
+    assert find_metric(kind, name).worse is direction

@@ -27,7 +27,7 @@ from stressor.measure.report.results.soak.parts import evaluate_in_parts, evalua
 from stressor.measure.workloads.base import analysis
 from stressor.measure.workloads.base.analysis import PhaseEvidence, SignalSeries, Silence, StepEvidence, TimeWindow
 from stressor.measure.workloads.base.paced_pods import is_self_paced
-from stressor.measure.workloads.cpu import analysis as cpu_analysis
+from stressor.measure.workloads.base.readyz_figures import KNEE_CORES
 from stressor.measure.workloads.memory import spec as memory_spec
 from stressor.measure.workloads.registry import SOAK_KINDS, WORKLOADS_BY_KIND
 from stressor.measure.workloads.soak.inherited_levels import CPU, CPU_SHARE, MEMORY
@@ -497,14 +497,12 @@ def _iter_amounts(phase: PhaseResult, steps: Sequence[StepFact]) -> Iterator[_Am
         yield _get_sustained_cores(phase) if phase.kind == CPU else _get_sustained_bytes(steps)
         return
     yield None, "it failed" if phase.verdict is Verdict.FAIL else "it was inconclusive"
-    if any(measurement.name == cpu_analysis.KNEE_CORES and measurement.value for measurement in phase.measurements):
+    if any(measurement.name == KNEE_CORES.name and measurement.value for measurement in phase.measurements):
         yield _get_sustained_cores(phase)
 
 
 def _get_sustained_cores(phase: PhaseResult) -> _AmountAndReason:
-    knee = next(
-        (measurement for measurement in phase.measurements if measurement.name == cpu_analysis.KNEE_CORES), None
-    )
+    knee = next((measurement for measurement in phase.measurements if measurement.name == KNEE_CORES.name), None)
     if knee is None or knee.value is None:
         top = phase.no_knee_up_to_cores
         if top is None:

@@ -35,6 +35,7 @@ from stressor.measure.workloads.base.analysis import (
     sort_findings,
 )
 from stressor.measure.workloads.base.capacity import CapacityRange, LoadLevel
+from stressor.measure.workloads.base.metric import BASELINE_LABEL, LOWER, TIME, Metric
 from stressor.measure.workloads.base.probe_latency import (
     PROBE_SOURCE,
     list_probed_servers,
@@ -50,6 +51,7 @@ WRITE_LIMIT_S = 1.0
 longer than the clients' timeout."""
 _WRITE_VERBS = (ApiVerb.CREATE, ApiVerb.DELETE)
 _RATE_ADVICE = "add API servers, give etcd faster disks, or reduce the clients that list and watch"
+KNEE_RATE = Metric("knee_per_s", LOWER, TIME, decides=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -203,9 +205,9 @@ def _collect_measurements(
             yield measure_slowest_median(label, bounds.servers, entry.step.held)
     yield from readiness
     if bounds.servers:
-        yield measure_slowest_median("baseline", bounds.servers, phase.before)
+        yield measure_slowest_median(BASELINE_LABEL, bounds.servers, phase.before)
     if len(bounds.results) > 1 and (knee := capacity.estimate_knee(bounds)):
-        yield Measurement("knee_per_s", knee.load, PROBE_SOURCE)
+        yield Measurement(KNEE_RATE.name, knee.load, PROBE_SOURCE)
 
 
 def _report_limits(phase: PhaseEvidence, valid_steps: Sequence[ApiStep], bounds: CapacityRange) -> Iterator[Finding]:

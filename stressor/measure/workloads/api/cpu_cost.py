@@ -9,8 +9,15 @@ from stressor.measure.workloads.api import rates, spec, work_analysis
 from stressor.measure.workloads.api.analysis import evaluate_api_phase
 from stressor.measure.workloads.base import api_rate, process_costs
 from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence, find_invalid_reasons
+from stressor.measure.workloads.base.metric import HIGHER, TIME, Metric
 from stressor.measure.workloads.base.process_costs import CostPlan
+from stressor.measure.workloads.base.process_counters import Program
 from stressor.measure.workloads.base.written_objective import apply_objective, check_objective
+
+CPU_PER_REQUEST = {
+    Program.API_SERVER: Metric("apiserver_cpu_per_request_s", HIGHER, TIME, "API servers' CPU time", decides=True),
+    Program.ETCD: Metric("etcd_cpu_per_request_s", HIGHER, TIME, "etcd's CPU time", decides=True),
+}
 
 
 def evaluate_phase(phase: PhaseEvidence) -> PhaseResult:
@@ -44,7 +51,7 @@ def _add_costs(result: PhaseResult, step: StepEvidence, plan: CostPlan) -> Phase
     for program in plan.programs:
         cost = process_costs.measure_process_cost(step, program)
         per_request_s = cost.cores / rate_per_s if cost.cores is not None and has_full_rate else None
-        measurements.append(Measurement(f"{program}_cpu_per_request_s", per_request_s, process_costs.COUNTERS_SOURCE))
+        measurements.append(Measurement(CPU_PER_REQUEST[program].name, per_request_s, process_costs.COUNTERS_SOURCE))
         findings += cost.findings
         if per_request_s is not None:
             costs.append(f"{format_duration(per_request_s)} in {process_costs.TITLES[program]}")

@@ -14,8 +14,22 @@ from stressor.measure.workloads.api.parse import PriorityLevelStats, RequestLate
 from stressor.measure.workloads.base.analysis import (
     StepEvidence,
 )
+from stressor.measure.workloads.base.metric import HIGHER, LOWER, OTHER, PERCENTILE, Metric
+from stressor.measure.workloads.base.probe_latency import PROBE_MEDIAN
 
 API_SERVED_TOPIC = "api_served"
+REQUESTS_MADE = Metric("requests_made_count", LOWER, OTHER)
+CLIENT_MEDIANS = {
+    verb: Metric(
+        f"client_{verb}_p50_s",
+        HIGHER,
+        PERCENTILE,
+        decides=verb in (ApiVerb.CREATE, ApiVerb.LIST),
+        replaced_by=PROBE_MEDIAN,
+    )
+    for verb in ApiVerb
+}
+"""They decide only without the probe, whose requests are the same every night."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +93,7 @@ def measure_request_count(step: StepEvidence) -> Measurement:
         for kind in ("made", "asked")
     )
     source = format_step_source("this run's clients", step.index)
-    return Measurement("requests_made_count", float(made), source, made, planned)
+    return Measurement(REQUESTS_MADE.name, float(made), source, made, planned)
 
 
 def measure_api_step(step: StepEvidence, server_stats: Sequence[ApiServerStats]) -> Iterator[Measurement]:
@@ -143,7 +157,7 @@ def measure_client_latency(step: StepEvidence, verb: ApiVerb) -> Iterator[Measur
         return
     slowest = max(results, key=lambda result: result.metrics[f"client_{verb}_p99_s"])
     source = format_step_source(f"this run's clients of {slowest.node}", step.index)
-    for name in (f"client_{verb}_p50_s", f"client_{verb}_p99_s"):
+    for name in (CLIENT_MEDIANS[verb].name, f"client_{verb}_p99_s"):
         yield Measurement(name, slowest.metrics.get(name), source, _get_client_count(slowest, verb))
 
 

@@ -6,6 +6,7 @@ from stressor.base.common.results import Measurement, PhaseResult
 from stressor.measure.workloads.api import rates
 from stressor.measure.workloads.base import process_costs
 from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence
+from stressor.measure.workloads.base.metric import ALLOCATION, HIGHER, MEMORY, Metric
 from stressor.measure.workloads.base.process_counters import Program
 from stressor.measure.workloads.base.work_counts import (
     ALLOCATED_BYTES,
@@ -19,6 +20,17 @@ from stressor.measure.workloads.base.work_counts import (
 )
 
 _MANAGED = MissingWork("the provider runs the API servers and etcd", "", is_planned=False)
+SERVER_ALLOCATION = Metric(
+    "apiserver_allocated_per_request_bytes",
+    HIGHER,
+    ALLOCATION,
+    "API servers' allocation",
+    decides=True,
+    profiled="kube-apiserver",
+)
+ETCD_ALLOCATION = Metric("etcd_allocated_per_request_bytes", HIGHER, ALLOCATION, "etcd's allocation", decides=True)
+SERVER_MEMORY = Metric("apiserver_memory_bytes", HIGHER, MEMORY)
+METRICS = (SERVER_ALLOCATION, ETCD_ALLOCATION, SERVER_MEMORY)
 
 
 def add_counts(result: PhaseResult, phase: PhaseEvidence, step: StepEvidence) -> PhaseResult:
@@ -26,8 +38,8 @@ def add_counts(result: PhaseResult, phase: PhaseEvidence, step: StepEvidence) ->
     etcd = _MANAGED if phase.workers_only else measure_work(step, Program.ETCD)
     measurements = []
     names_by_reason: dict[MissingWork, list[str]] = {}
-    for program, work in ((Program.API_SERVER, servers), (Program.ETCD, etcd)):
-        name, count = f"{program}_allocated_per_request_bytes", _divide_allocation(step, work, servers)
+    for name, work in ((SERVER_ALLOCATION.name, servers), (ETCD_ALLOCATION.name, etcd)):
+        count = _divide_allocation(step, work, servers)
         if isinstance(count, MissingWork):
             measurements.append(count.build_measurement(name))
             names_by_reason.setdefault(count, []).append(name)
@@ -35,7 +47,7 @@ def add_counts(result: PhaseResult, phase: PhaseEvidence, step: StepEvidence) ->
             measurements.append(Measurement(name, count, WORK_SOURCE))
     if not phase.workers_only:
         memory_bytes = process_costs.measure_process_cost(step, Program.API_SERVER).memory_bytes
-        measurements.append(Measurement("apiserver_memory_bytes", memory_bytes, process_costs.COUNTERS_SOURCE))
+        measurements.append(Measurement(SERVER_MEMORY.name, memory_bytes, process_costs.COUNTERS_SOURCE))
     if isinstance(etcd, Work) and etcd.rates_per_s[FSYNCS]:
         mean_s = etcd.rates_per_s[FSYNC_TIME_S] / etcd.rates_per_s[FSYNCS]
         measurements.append(Measurement("etcd_fsync_mean_s", mean_s, WORK_SOURCE))

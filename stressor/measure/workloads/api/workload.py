@@ -1,13 +1,18 @@
 """The definition of the `api` workload."""
 
-from stressor.base.stats.changepoint import WorseDirection
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
-from stressor.measure.workloads.api import cpu_cost, planning, search, spec
-from stressor.measure.workloads.base.workload import Workload
+from stressor.measure.workloads.api import analysis, cpu_cost, planning, search, spec, step_stats, work_analysis
+from stressor.measure.workloads.base.probe_latency import PROBE_MEDIAN
+from stressor.measure.workloads.base.workload import Tracking, Workload
 
-_PROBE_MEDIAN = r"(at .+|first level): probe_\w+_p50_s"
-_CLIENT_MEDIANS = "client_(create|list)_p50_s"
-"""These decide only without the probe, whose requests are the same every night."""
+_METRICS = (
+    PROBE_MEDIAN,
+    analysis.KNEE_RATE,
+    step_stats.REQUESTS_MADE,
+    *step_stats.CLIENT_MEDIANS.values(),
+    *cpu_cost.CPU_PER_REQUEST.values(),
+    *work_analysis.METRICS,
+)
 
 # It needs no storage isolation: writes go through etcd, and no faster than it accepts them.
 WORKLOAD = Workload(
@@ -31,13 +36,5 @@ WORKLOAD = Workload(
     gains_from_time=True,
     param_advice={"api-load-generator-limit": ("clients", 1.5)},
     needs_verb_latencies=True,
-    worse_directions={"requests_made_count": WorseDirection.LOWER, "_bytes": WorseDirection.HIGHER},
-    deciding_measurements=(
-        _PROBE_MEDIAN,
-        _CLIENT_MEDIANS,
-        "knee_per_s",
-        "(.+: )?(apiserver|etcd)_cpu_per_request_s",
-        "(apiserver|etcd)_allocated_per_request_bytes",
-    ),
-    replaced_measurements={_CLIENT_MEDIANS: _PROBE_MEDIAN},
+    tracking=Tracking(metrics=_METRICS),
 )

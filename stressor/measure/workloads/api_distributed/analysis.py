@@ -22,6 +22,7 @@ from stressor.measure.workloads.base.analysis import (
     get_number,
     sort_findings,
 )
+from stressor.measure.workloads.base.metric import HIGHER, LOWER, PERCENTILE, TIME, Metric
 from stressor.measure.workloads.base.probe_latency import list_probed_servers
 from stressor.measure.workloads.base.readiness import evaluate_readiness
 from stressor.measure.workloads.base.requests import describe_outage
@@ -33,6 +34,10 @@ BUSY_CONNECTIONS_RATIO = 0.8
 """With this share of their connections in use on average, the pods were waiting for the servers."""
 MIN_OVERLAP_RATIO = 0.5
 """Of the hold. Pods start at different times, and their rates add up only while all of them run."""
+ANSWERED_RATE = Metric("requests_answered_per_s", LOWER, TIME, decides=True)
+CLIENT_MEDIAN = Metric("client_{type}_p50_s", HIGHER, PERCENTILE, decides=True)
+CLIENT_P99 = Metric("client_{type}_p99_s", HIGHER, PERCENTILE)
+METRICS = (ANSWERED_RATE, CLIENT_MEDIAN, CLIENT_P99)
 
 
 @dataclass(frozen=True, slots=True)
@@ -182,7 +187,7 @@ def _report_step(totals: StepTotals) -> Iterator[Finding]:
 def _measure_step(totals: StepTotals) -> Iterator[Measurement]:
     source, made = format_step_source("vegeta", totals.step.index), round(totals.sum_metric(parse.MADE))
     yield Measurement(parse.OFFERED, totals.offered_per_s, source, made)
-    yield Measurement("requests_answered_per_s", totals.answered_per_s, source, made)
+    yield Measurement(ANSWERED_RATE.name, totals.answered_per_s, source, made)
     yield Measurement("requests_failed_ratio", totals.failed_ratio, source, made)
     writes = round(totals.sum_metric(parse.WRITES_MADE))
     yield from _measure_latency("read", totals.merge_histograms(), source, made - writes)
@@ -191,9 +196,9 @@ def _measure_step(totals: StepTotals) -> Iterator[Measurement]:
 
 
 def _measure_latency(request_type: str, counts: Counter[int], source: str, made: int) -> Iterator[Measurement]:
-    for percent in (50, 99):
-        low_s, high_s = find_quantile_bounds_s(counts, percent / 100) or (None, None)
-        yield Measurement(f"client_{request_type}_p{percent}_s", high_s, source, counts.total(), made, low_s, high_s)
+    for metric, share in ((CLIENT_MEDIAN, 0.5), (CLIENT_P99, 0.99)):
+        low_s, high_s = find_quantile_bounds_s(counts, share) or (None, None)
+        yield Measurement(metric.name.format(type=request_type), high_s, source, counts.total(), made, low_s, high_s)
 
 
 def _summarize_best_step(steps: Sequence[StepTotals]) -> str:

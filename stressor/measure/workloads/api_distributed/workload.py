@@ -2,11 +2,10 @@
 
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
 from stressor.measure.workloads.api_distributed import addresses, analysis, budget, parse, planning, search, spec
-from stressor.measure.workloads.base.workload import Workload
+from stressor.measure.workloads.base.workload import Tracking, Workload
 
 WORKLOAD = Workload(
     kind=spec.KIND,
-    tools=("vegeta",),
     defaults=spec.DEFAULTS,
     validate_params=spec.validate_params,
     get_requirements=spec.get_requirements,
@@ -34,5 +33,5 @@ WORKLOAD = Workload(
     evaluate=analysis.evaluate_phase,
     gains_from_time=True,
     param_advice={"api-load-generator-limit": ("pods", 2.0), "api-distributed-saturated": ("connections", 2.0)},
-    deciding_measurements=("requests_answered_per_s", "client_(read|write)_p50_s"),
+    tracking=Tracking(metrics=analysis.METRICS, tools=("vegeta",)),
 )

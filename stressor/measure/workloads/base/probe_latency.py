@@ -13,6 +13,7 @@ from stressor.base.model.signals import ProbeVerb, ProbeWindow
 from stressor.base.stats.latency import list_latencies_s
 from stressor.base.stats.sequential import LatencyComparison, compare_latency, estimate_median
 from stressor.measure.workloads.base.analysis import PhaseEvidence, TimeWindow
+from stressor.measure.workloads.base.metric import HIGHER, PERCENTILE, Metric
 
 PROBE_SOURCE = "the latency probe"
 """The source of probe-based measurements. It identifies their series in the history."""
@@ -20,6 +21,7 @@ UNJUDGED_SCOPE = "API latency not judged"
 """What a verdict without the probe must say that it left out (I12)."""
 MIN_ROUND_TRIP_S = 0.01
 """A GET on a local network takes a few milliseconds. If none is faster than this, the network probably adds to it."""
+PROBE_MEDIAN = Metric("probe_{verb}_p50_s", HIGHER, PERCENTILE, decides=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,7 +92,7 @@ def _is_covered(windows: Sequence[ProbeWindow], span: TimeWindow | None) -> bool
 
 def measure_slowest_median(label: str, servers: Sequence[ProbedServer], *spans: TimeWindow | None) -> Measurement:
     """Measure the median latency of the slowest server in the spans. It is unknown if most requests failed."""
-    name = f"{label}: probe_{servers[0].verb}_p50_s"
+    name = f"{label}: {PROBE_MEDIAN.name.format(verb=servers[0].verb)}"
     estimates = (estimate_median(server.get_covering_windows(*spans)) for server in servers)
     slowest = max(filter(None, estimates), key=attrgetter("value_s"), default=None)
     if slowest is None:

@@ -15,6 +15,7 @@ from stressor.measure.workloads.base.analysis import (
     describe_missing_readings,
     find_highest_median,
 )
+from stressor.measure.workloads.base.metric import HIGHER, PERCENTILE, Metric
 
 # Flaps are found by polling /readyz once a second. A timeout, as when etcd hangs, proves neither a flap nor health
 # (I4).
@@ -83,10 +84,12 @@ STARTS_BEFORE_TOPIC, STARTS_AFTER_TOPIC = "apiserver_starts_before", "apiserver_
 """Fact topics that identify each host's API server process. A difference means a restart."""
 _READYZ_SOURCE = "/readyz, asked once a second"
 _HISTOGRAM_SOURCE = "the API servers' own histograms"
+READ_MEDIAN = Metric("apiserver_read_p50_s", HIGHER, PERCENTILE, decides=True)
+WRITE_MEDIAN = Metric("apiserver_write_p50_s", HIGHER, PERCENTILE, decides=True)
 _LATENCY_SIGNALS = (
-    "apiserver_read_p50_s",
+    READ_MEDIAN.name,
     "apiserver_read_p99_s",
-    "apiserver_write_p50_s",
+    WRITE_MEDIAN.name,
     "apiserver_write_p99_s",
     "apiserver_queue_wait_p99_s",
 )

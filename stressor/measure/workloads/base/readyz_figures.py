@@ -20,10 +20,13 @@ from stressor.measure.workloads.base.analysis import (
     describe_leader_change,
     describe_missing_readings,
 )
+from stressor.measure.workloads.base.metric import HIGHER, LOWER, OTHER, PERCENTILE, Metric
 
 _HINGE_SEED = 1
 """Fixed, so that a journal always gives the same interval."""
 _Outcomes = Mapping[str, Knee | NoKnee | None]
+KNEE_CORES = Metric("knee_cores", LOWER, OTHER, decides=True)
+READYZ_MEDIAN = Metric("apiserver_readyz_p50_s", HIGHER, PERCENTILE, decides=True)
 
 
 class HeldLoad(NamedTuple):
@@ -60,7 +63,7 @@ def measure_cpu_ramp(
     server, knee = lowest
     low, high = achieved.get(knee.flat_up_to, knee.flat_up_to), achieved.get(knee.load, knee.load)
     source = f"a client of {server}"
-    measurements = [Measurement("knee_cores", high, source, low=low, high=high)]
+    measurements = [Measurement(KNEE_CORES.name, high, source, low=low, high=high)]
     if hinge := knee.hinge:
         measurements.append(Measurement("hinge_cores", hinge.at, source, low=hinge.low, high=hinge.high))
     return ReadyzFigures(

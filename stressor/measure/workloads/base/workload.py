@@ -1,6 +1,5 @@
 """The definition of a workload kind: everything that plan, run, report and regression detection know about it."""
 
-import re
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 
@@ -11,10 +10,10 @@ from stressor.base.model.hosts import Inventory
 from stressor.base.model.outcomes import LoadResult
 from stressor.base.model.plans import Phase, Plan, Step, StepPart
 from stressor.base.model.signals import Gate
-from stressor.base.stats.changepoint import WorseDirection
 from stressor.engine.controller.traits import KindTraits
 from stressor.measure.workloads.base.analysis import PhaseEvidence, evaluate_load_only_phase
 from stressor.measure.workloads.base.evidence_gaps import EvidenceGap, PlannedEvidence
+from stressor.measure.workloads.base.metric import Metric
 from stressor.measure.workloads.base.paced_pods import PodPacing
 from stressor.measure.workloads.base.process_costs import CostPlan
 from stressor.measure.workloads.base.scaling import LoadScale
@@ -31,6 +30,18 @@ class PodTotals:
 
     metrics: Mapping[str, float]
     facts: Mapping[str, Mapping[str, object]]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Tracking:
+    """What the history and regression detection know about a kind."""
+
+    metrics: tuple[Metric, ...] = ()
+    """The few metrics that can be a regression, and those whose unit misleads. A capacity need not be listed."""
+    tools: tuple[str, ...] = ()
+    """The load image's tools that it runs. Another version of one starts new series."""
+    merges_steps: bool = False
+    """Whether measurements do not name their step: if one step is invalid, another's would take its place."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -135,32 +146,13 @@ class Workload:
     param_advice: Mapping[str, tuple[str, float]] = field(default_factory=dict)
     """By finding code: the parameter that the report's command changes, and the factor to change it by."""
 
-    # History and regression detection
-    deciding_measurements: tuple[str, ...] = ()
-    """Regular expressions for the whole names of the few measurements that can be a regression. The others are
-    context. A capacity always decides, and need not be listed."""
-    worse_directions: Mapping[str, WorseDirection] = field(default_factory=dict)
-    """By a regular expression for the end of a measurement's name. Needed only where the unit misleads."""
-    tools: tuple[str, ...] = ()
-    """The load image's tools that it runs. Another version of one starts new series."""
-    replaced_measurements: Mapping[str, str] = field(default_factory=dict)
-    """Deciding measurements that are context while the steadier one that each maps to is measured. Both are regular
-    expressions for a whole name."""
-    merges_steps: bool = False
-    """Whether measurements do not name their step: if one step is invalid, another's would take its place."""
+    tracking: Tracking = Tracking()
 
     def has_etcd_writes(self, params: Params) -> bool:
         """Return whether a step with these parameters writes to the cluster's etcd on purpose."""
         if self.has_few_writes(params):
             return False
         return self.writes_to_etcd or self.get_requirements(params).writes_api
-
-    def is_deciding(self, name: str, measured: Collection[str] = ()) -> bool:
-        """Return whether a measurement can be a regression. `measured` names the phase's others that have a value."""
-        for coarse, fine in self.replaced_measurements.items():
-            if re.fullmatch(coarse, name) and any(re.fullmatch(fine, other) for other in measured):
-                return False
-        return any(re.fullmatch(pattern, name) for pattern in self.deciding_measurements)
 
     @property
     def is_soak(self) -> bool:

@@ -18,7 +18,8 @@ from stressor.measure.workloads.base.analysis import (
     format_step_reasons,
     sort_findings,
 )
-from stressor.measure.workloads.base.readiness import ApiReadiness, evaluate_readiness
+from stressor.measure.workloads.base.metric import HIGHER, LOWER, OTHER, TIME, Metric
+from stressor.measure.workloads.base.readiness import WRITE_MEDIAN, ApiReadiness, evaluate_readiness
 from stressor.measure.workloads.base.requests import describe_first_outage
 from stressor.measure.workloads.control_plane.spec import (
     MAX_WRITE_LATENCY_S,
@@ -39,6 +40,11 @@ MIN_RECLAIMABLE_BYTES = 2**20
 """Reclaiming less is not worth pausing a member."""
 _RECLAIM_COMMANDS = ("compact", "defrag")
 _MIB = 2**20
+WRITE_RATE = Metric("etcd_writes_per_s", LOWER, TIME, decides=True)
+WRITE_STDDEV = Metric("etcd_write_stddev_s", HIGHER, TIME, decides=True)
+DB_BEFORE, DB_AFTER = Metric("etcd_db_before_bytes", HIGHER, OTHER), Metric("etcd_db_after_bytes", HIGHER, OTHER)
+DB_RECLAIMED = Metric("etcd_db_given_back_bytes", HIGHER, OTHER)
+METRICS = (WRITE_RATE, WRITE_STDDEV, WRITE_MEDIAN, DB_BEFORE, DB_AFTER, DB_RECLAIMED)
 
 
 def count_leftover_keys(step: StepEvidence) -> int | None:
@@ -54,11 +60,9 @@ def measure_db_growth(phase: PhaseEvidence) -> Iterator[Measurement]:
         return
     source = f"etcd on {growth.member}"
     defragmented = _get_defragmented_size(phase, growth.member)
-    yield Measurement("etcd_db_before_bytes", float(growth.before_bytes), source)
-    yield Measurement("etcd_db_after_bytes", float(growth.after_bytes), source)
-    yield Measurement(
-        "etcd_db_given_back_bytes", None if defragmented is None else growth.after_bytes - defragmented, source
-    )
+    yield Measurement(DB_BEFORE.name, float(growth.before_bytes), source)
+    yield Measurement(DB_AFTER.name, float(growth.after_bytes), source)
+    yield Measurement(DB_RECLAIMED.name, None if defragmented is None else growth.after_bytes - defragmented, source)
 
 
 def report_etcd_leftovers(phase: PhaseEvidence) -> Iterator[Finding]:
@@ -270,9 +274,9 @@ def _measure_writes(valid_steps: Sequence[tuple[StepEvidence, WritePerf]]) -> It
         source = format_step_source(f"{client}{perf.load}", step.index)
         rate = perf.writes_per_s
         high = None if rate is None else rate + 1
-        yield Measurement("etcd_writes_per_s", rate, source, low=rate, high=high)
+        yield Measurement(WRITE_RATE.name, rate, source, low=rate, high=high)
         yield Measurement("etcd_write_slowest_s", perf.slowest_s, source)
-        yield Measurement("etcd_write_stddev_s", perf.stddev_s, source)
+        yield Measurement(WRITE_STDDEV.name, perf.stddev_s, source)
 
 
 def _collect_findings(

@@ -1,8 +1,7 @@
 """The definition of the `control_plane` workload."""
 
-from stressor.base.stats.changepoint import WorseDirection
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
-from stressor.measure.workloads.base.workload import Workload
+from stressor.measure.workloads.base.workload import Tracking, Workload
 from stressor.measure.workloads.control_plane import analysis, planning, spec
 
 # It needs no storage isolation: writes go through etcd, and no faster than it accepts them. Bystander etcds have the
@@ -20,6 +19,5 @@ WORKLOAD = Workload(
     validate_plan=planning.validate_etcd_write_plan,
     describe_step=planning.describe_etcd_writes,
     evaluate=analysis.evaluate_control_plane_phase,
-    worse_directions={r"etcd_db_\w+_bytes": WorseDirection.HIGHER},
-    deciding_measurements=("etcd_writes_per_s", "etcd_write_stddev_s", "apiserver_write_p50_s"),
+    tracking=Tracking(metrics=analysis.METRICS),
 )

@@ -31,6 +31,7 @@ from stressor.measure.workloads.base.probe_latency import (
     list_probed_servers,
     report_unjudged_latency,
 )
+from stressor.measure.workloads.base.readyz_figures import READYZ_MEDIAN
 from stressor.measure.workloads.base.requests import describe_first_outage
 from stressor.measure.workloads.cpu import knee, leader_effect, placement
 from stressor.measure.workloads.cpu.cores import (
@@ -43,16 +44,13 @@ from stressor.measure.workloads.cpu.cores import (
 
 CPU_PRESSURE_SIGNAL = "psi_cpu_some_ratio"
 RAMP_SIGNALS: Mapping[str, tuple[str, str]] = {
-    READYZ_LATENCY_SIGNAL: ("apiserver_readyz_p50_s", "a client of {}"),
+    READYZ_LATENCY_SIGNAL: (READYZ_MEDIAN.name, "a client of {}"),
     "apiserver_read_p99_s": ("apiserver_read_p99_s", "the API server of {} itself"),
     "apiserver_write_p99_s": ("apiserver_write_p99_s", "the API server of {} itself"),
     "etcd_wal_fsync_p99_s": ("etcd_wal_fsync_p99_s", "the etcd of {}"),
     CPU_PRESSURE_SIGNAL: (CPU_PRESSURE_SIGNAL, "the kernel of {}"),
 }
 """By signal, the name and source of the measurement that is reported at each load."""
-
-KNEE_CORES = knee.KNEE_CORES
-_CLIENT_LATENCY_NAME = RAMP_SIGNALS[READYZ_LATENCY_SIGNAL][0]
 
 
 def evaluate_cpu_phase(phase: PhaseEvidence) -> PhaseResult:
@@ -166,7 +164,7 @@ def get_ramp_latencies_s(result: PhaseResult) -> tuple[tuple[float, float], ...]
     """Return (busy cores, client latency) from a ramp's measurements, in ascending order."""
     points = []
     for measurement in result.measurements:
-        cores = parse_cores(measurement.name, _CLIENT_LATENCY_NAME)
+        cores = parse_cores(measurement.name, READYZ_MEDIAN.name)
         if cores is not None and measurement.value is not None:
             points.append((cores, measurement.value))
     return tuple(sorted(points))
@@ -176,7 +174,7 @@ def list_unmeasured_cores(result: PhaseResult) -> list[float]:
     """Return the busy cores of a ramp's levels whose client latency is unknown."""
     unmeasured = []
     for measurement in result.measurements:
-        cores = parse_cores(measurement.name, _CLIENT_LATENCY_NAME)
+        cores = parse_cores(measurement.name, READYZ_MEDIAN.name)
         if cores is not None and measurement.value is None:
             unmeasured.append(cores)
     return unmeasured

@@ -16,12 +16,14 @@ from stressor.measure.workloads.base.analysis import (
     format_step_reasons,
 )
 from stressor.measure.workloads.base.capacity import CapacityRange, KneeEstimate, LoadLevel
+from stressor.measure.workloads.base.metric import BASELINE_LABEL
 from stressor.measure.workloads.base.probe_latency import (
     PROBE_SOURCE,
     ProbedServer,
     measure_slowest_median,
     report_long_round_trip,
 )
+from stressor.measure.workloads.base.readyz_figures import KNEE_CORES
 from stressor.measure.workloads.base.requests import describe_first_outage
 from stressor.measure.workloads.base.slowdown import append_latency_change
 from stressor.measure.workloads.cpu.cores import (
@@ -31,7 +33,6 @@ from stressor.measure.workloads.cpu.cores import (
     round_cores,
 )
 
-KNEE_CORES = "knee_cores"
 RESOURCE, UNIT = "CPU", "cores"
 
 
@@ -156,13 +157,13 @@ def _summarize_ramp(bounds: CapacityRange, knee: KneeEstimate | None) -> str:
 def _measure_knee(bounds: CapacityRange, knee: KneeEstimate | None) -> Iterator[Measurement]:
     if knee is not None:
         low, high = (None if entry is None else entry.level.load for entry in (bounds.carried, bounds.exceeded))
-        yield Measurement(KNEE_CORES, knee.load, PROBE_SOURCE, low=low or 0.0, high=high)
+        yield Measurement(KNEE_CORES.name, knee.load, PROBE_SOURCE, low=low or 0.0, high=high)
 
 
 def _measure_latencies(
     phase: PhaseEvidence, servers: Sequence[ProbedServer], steps_by_cores: Mapping[float, Sequence[StepEvidence]]
 ) -> Iterator[Measurement]:
-    yield measure_slowest_median("baseline", servers, phase.before)
+    yield measure_slowest_median(BASELINE_LABEL, servers, phase.before)
     if phase.ramp is not None:
         yield measure_slowest_median(capacity.FIRST_LEVEL, servers, phase.steps[0].held)
         return

@@ -23,6 +23,7 @@ from stressor.measure.workloads.base.analysis import (
     find_invalid_reasons,
     format_step_reasons,
 )
+from stressor.measure.workloads.base.metric import HIGHER, PERCENTILE, Metric
 from stressor.measure.workloads.base.probe_latency import (
     PROBE_SOURCE,
     ProbedServer,
@@ -30,6 +31,7 @@ from stressor.measure.workloads.base.probe_latency import (
     list_probed_servers,
 )
 from stressor.measure.workloads.cpu.placement import (
+    AGAINST_FOLLOWER,
     BOTTLENECK,
     PLACEMENT_ADVICE,
     PlacementArm,
@@ -47,6 +49,8 @@ MIN_NODES = 3
 """The leader's, a follower's, and one whose server has no load in either arm."""
 _READYZ_SOURCE = "/readyz of the API servers without load, in rounds"
 _PROBE_SOURCE = f"{PROBE_SOURCE}, API servers without load, in rounds"
+LEADER_LOAD_MEDIAN = Metric("load_on_leader_p50_s", HIGHER, PERCENTILE, decides=True)
+FOLLOWER_LOAD_MEDIAN = Metric("load_on_follower_p50_s", HIGHER, PERCENTILE, decides=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -204,9 +208,9 @@ def _measure_effect(
 ) -> Iterator[Measurement]:
     source = _PROBE_SOURCE if servers else _READYZ_SOURCE
     low = drop_unbounded(effect.low)
-    yield Measurement("leader_against_follower_ratio", effect.ratio, source, rounds, planned, low, effect.high)
-    yield Measurement("load_on_leader_p50_s", effect.leader_s, source, rounds, planned)
-    yield Measurement("load_on_follower_p50_s", effect.follower_s, source, rounds, planned)
+    yield Measurement(AGAINST_FOLLOWER.name, effect.ratio, source, rounds, planned, low, effect.high)
+    yield Measurement(LEADER_LOAD_MEDIAN.name, effect.leader_s, source, rounds, planned)
+    yield Measurement(FOLLOWER_LOAD_MEDIAN.name, effect.follower_s, source, rounds, planned)
 
 
 def _report_effect(effect: _Effect, requests: str) -> Finding:

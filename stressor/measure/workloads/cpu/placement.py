@@ -24,6 +24,7 @@ from stressor.measure.workloads.base.analysis import (
     TimeWindow,
     find_etcd_leaders,
 )
+from stressor.measure.workloads.base.metric import HIGHER, OTHER, Metric
 from stressor.measure.workloads.base.probe_latency import (
     PROBE_SOURCE,
     ProbedServer,
@@ -39,6 +40,8 @@ PLACEMENT_ADVICE = (
     "keep CPU-heavy pods off the etcd leader's node, and preferably off all etcd nodes, "
     "since any member can become leader"
 )
+AGAINST_SPREAD = Metric("leader_against_spread_ratio", HIGHER, OTHER, decides=True)
+AGAINST_FOLLOWER = Metric("leader_against_follower_ratio", HIGHER, OTHER, decides=True)
 
 
 class PlacementArm(StrEnum):
@@ -76,7 +79,10 @@ def evaluate_node_rotation(phase: PhaseEvidence, validate_step: StepValidator) -
     return replace(
         _build_result(phase, spread, "spread load", [latency.reason for latency in latencies]),
         bottleneck=BOTTLENECK if is_significantly_slower(spread) else "",
-        measurements=(measure_contrast(spread, source), measure_contrast(follower, source)),
+        measurements=(
+            measure_contrast(AGAINST_SPREAD.name, spread, source),
+            measure_contrast(AGAINST_FOLLOWER.name, follower, source),
+        ),
         findings=tuple(_report_node_rotation(spread, follower)),
     )
 
@@ -177,12 +183,12 @@ def is_significantly_slower(comparison: ArmComparison) -> bool:
     return comparison.is_significant and comparison.ratio is not None and comparison.ratio.ratio > 1.0
 
 
-def measure_contrast(comparison: ArmComparison, source: str, prefix: str = "") -> Measurement:
+def measure_contrast(name: str, comparison: ArmComparison, source: str) -> Measurement:
     """Measure the ratio, with its interval and number of blocks."""
     ratio = comparison.ratio
     pairs = 0 if ratio is None else ratio.pairs
     return Measurement(
-        name=f"{prefix}{comparison.arm}_against_{comparison.reference}_ratio",
+        name=name,
         value=None if ratio is None else ratio.ratio,
         source=source,
         n=pairs,
@@ -230,7 +236,10 @@ def evaluate_leader_rotation(phase: PhaseEvidence, validate_step: StepValidator)
     return replace(
         _build_result(phase, loaded, "load on a follower", [reason for _, reason in latencies]),
         bottleneck=BOTTLENECK if is_significantly_slower(loaded) and _has_equal_idle_latency(idle) else "",
-        measurements=(measure_contrast(loaded, source), measure_contrast(idle, source, "without_load_")),
+        measurements=(
+            measure_contrast(AGAINST_FOLLOWER.name, loaded, source),
+            measure_contrast(f"without_load_{AGAINST_FOLLOWER.name}", idle, source),
+        ),
         findings=tuple(_report_leader_rotation(phase, loaded, idle)),
     )
 

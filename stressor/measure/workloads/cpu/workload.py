@@ -1,13 +1,24 @@
 """The definition of the `cpu` workload."""
 
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
-from stressor.measure.workloads.base.workload import Workload
-from stressor.measure.workloads.cpu import analysis, planning, search, spec
+from stressor.measure.workloads.base.probe_latency import PROBE_MEDIAN
+from stressor.measure.workloads.base.readyz_figures import KNEE_CORES, READYZ_MEDIAN
+from stressor.measure.workloads.base.workload import Tracking, Workload
+from stressor.measure.workloads.cpu import analysis, leader_effect, placement, planning, search, spec
+
+_METRICS = (
+    PROBE_MEDIAN,
+    READYZ_MEDIAN,
+    KNEE_CORES,
+    placement.AGAINST_SPREAD,
+    placement.AGAINST_FOLLOWER,
+    leader_effect.LEADER_LOAD_MEDIAN,
+    leader_effect.FOLLOWER_LOAD_MEDIAN,
+)
 
 # No gate on CPU pressure, which alone says little: a throttled pod shows 58 % on a healthy node.
 WORKLOAD = Workload(
     kind=spec.KIND,
-    tools=("stress-ng",),
     defaults=spec.DEFAULTS,
     validate_params=spec.validate_params,
     get_requirements=spec.get_requirements,
@@ -26,10 +37,5 @@ WORKLOAD = Workload(
     gains_from_time=True,
     evaluates_api_recovery=analysis.is_ramp,
     needs_verb_latencies=True,
-    deciding_measurements=(
-        r"(at .+|first level): (probe_\w+|apiserver_readyz)_p50_s",
-        "knee_cores",
-        r"load_on_\w+_p50_s",
-        r"(leader|follower|spread)_against_\w+_ratio",
-    ),
+    tracking=Tracking(metrics=_METRICS, tools=("stress-ng",)),
 )

@@ -17,6 +17,8 @@ from stressor.measure.workloads.base.analysis import (
     describe_leader_change,
     get_number,
 )
+from stressor.measure.workloads.base.metric import HIGHER, PERCENTILE, Metric
+from stressor.measure.workloads.base.start_metrics import START_TIME
 from stressor.measure.workloads.density.spec import DEFAULT_STARTUP_LIMIT_S
 from stressor.measure.workloads.density.startup_latency import (
     IMAGE_TOPIC,
@@ -42,6 +44,14 @@ _SOURCES = {
     "container": "node stamps of 1 s",
 }
 COMPONENTS = {"scheduler": "the scheduler", "kubelet": "kubelet, runtime and network"}
+STAGE_QUANTILES = {
+    (stage, name): Metric(
+        f"{stage}_{name}_s", HIGHER, PERCENTILE, decides=stage in COMPONENTS and name == "p50", replaced_by=START_TIME
+    )
+    for stage in _SOURCES
+    for name in QUANTILES
+}
+"""These decide only without a watch: a timestamp jumps by a whole second, which looks like a change."""
 ADVICE = {
     "scheduler": "check the scheduler's log, and measure etcd writes with a control-plane phase",
     "kubelet": "on a node, check the kubelet and CNI logs and the container runtime's disk",
@@ -245,7 +255,7 @@ def _measure_quantiles(burst: Burst) -> Iterator[Measurement]:
         for name, share in QUANTILES.items():
             value = stage.get_quantile(share)
             yield Measurement(
-                name=f"{stage.name}_{name}_s",
+                name=STAGE_QUANTILES[stage.name, name].name,
                 value=value,
                 source=_SOURCES[stage.name],
                 n=len(stage.durations_s),

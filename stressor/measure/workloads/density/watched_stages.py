@@ -12,6 +12,7 @@ from statistics import fmean
 from stressor.base.common.results import Measurement
 from stressor.base.decoding import decode_record
 from stressor.measure.workloads.base.analysis import StepEvidence, get_number
+from stressor.measure.workloads.base.start_metrics import START_TIME
 from stressor.measure.workloads.density.timeline import WATCH_ERROR_S, WATCH_STATUS_TOPIC, WATCH_TOPIC, PodTiming
 
 WATCH_SOURCE = "a watch of the pods"
@@ -115,7 +116,7 @@ def measure_watched_stages(pods: WatchedPods, *, may_include_pull: bool) -> Iter
         if name == "total":
             is_complete = is_valid and len(stage.durations_s) >= stage.expected > 0
             mean_s = round(fmean(stage.durations_s), 3) if is_complete else None
-            yield _build_measurement("startup_mean_s", mean_s, (mean_s or 0.0,) * 2, stage, pods)
+            yield _build_measurement(START_TIME.name, mean_s, (mean_s or 0.0,) * 2, stage, pods)
 
 
 def _build_measurement(

@@ -2,11 +2,10 @@
 
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
 from stressor.measure.workloads.base.paced_pods import build_sleep_command
-from stressor.measure.workloads.base.workload import Workload
-from stressor.measure.workloads.density import analysis, spec
-
-_FROM_TIMESTAMPS = "(scheduler|kubelet)_p50_s"
-"""These decide only without a watch: a timestamp jumps by a whole second, which looks like a change."""
+from stressor.measure.workloads.base.readiness import READ_MEDIAN, WRITE_MEDIAN
+from stressor.measure.workloads.base.start_metrics import START_TIME
+from stressor.measure.workloads.base.workload import Tracking, Workload
+from stressor.measure.workloads.density import analysis, burst, spec
 
 WORKLOAD = Workload(
     kind=spec.KIND,
@@ -24,7 +23,7 @@ WORKLOAD = Workload(
     startup_allowance_s=spec.STARTUP_ALLOWANCE_S,
     evaluate=analysis.evaluate_density_phase,
     measures_pod_startup=True,
-    deciding_measurements=("startup_mean_s", "apiserver_(read|write)_p50_s", _FROM_TIMESTAMPS),
-    replaced_measurements={_FROM_TIMESTAMPS: "startup_mean_s"},
-    merges_steps=True,
+    tracking=Tracking(
+        metrics=(START_TIME, READ_MEDIAN, WRITE_MEDIAN, *burst.STAGE_QUANTILES.values()), merges_steps=True
+    ),
 )

@@ -20,6 +20,7 @@ from stressor.measure.workloads.base.analysis import (
     format_step_reasons,
     sort_findings,
 )
+from stressor.measure.workloads.base.metric import HIGHER, LOWER, PERCENTILE, TIME, Metric
 from stressor.measure.workloads.base.requests import describe_first_outage
 from stressor.measure.workloads.disk.spec import (
     BUSY_COMMITS_PER_S,
@@ -36,6 +37,19 @@ from stressor.measure.workloads.disk.spec import (
 
 FSYNC_LIMIT_TEXT = f"fsync p99 < {format_duration(ETCD_FSYNC_P99_LIMIT_S)}, >= {MIN_COMMITS_PER_S:g}/s"
 _SLOW_DISK_ADVICE = "give etcd a dedicated SSD; more CPU or memory will not help"
+FSYNC_RATE = Metric("fsyncs_per_s", LOWER, TIME, decides=True)
+SPEEDS = {
+    "iops": Metric("{profile}_iops", LOWER, TIME, decides=True),
+    "bytes_per_s": Metric("{profile}_bytes_per_s", LOWER, TIME),
+}
+LATENCIES = {
+    "p50_s": Metric("{profile}_p50_s", HIGHER, PERCENTILE, decides=True),
+    "p95_s": Metric("{profile}_p95_s", HIGHER, PERCENTILE),
+    "p99_s": Metric("{profile}_p99_s", HIGHER, PERCENTILE, decides=True),
+    "max_s": Metric("{profile}_max_s", HIGHER, TIME),
+}
+"""Both are by the end of the name in fio's result."""
+METRICS = (FSYNC_RATE, *SPEEDS.values(), *LATENCIES.values())
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,11 +106,11 @@ def _measure_fsyncs(step: StepEvidence, result: LoadResult) -> Iterator[Measurem
     count, runtime_s = round(metrics["fdatasync_count"]), metrics.get("runtime_s")
     target = step.params.get("rate_iops", MAX_PROBE_PER_S)
     expected = round(target * runtime_s) if runtime_s is not None and isinstance(target, int) else None
-    for name in ("p50_s", "p95_s", "p99_s", "max_s"):
+    for name, metric in LATENCIES.items():
         if (value := metrics.get(f"fdatasync_{name}")) is not None:
-            yield Measurement(f"fsync_{name}", value, source, count, expected)
+            yield Measurement(metric.name.format(profile="fsync"), value, source, count, expected)
     per_s = estimate_commits_per_s(metrics["fdatasync_mean_s"])
-    yield Measurement("fsyncs_per_s", per_s, source, count, expected)
+    yield Measurement(FSYNC_RATE.name, per_s, source, count, expected)
 
 
 def _report_etcd_suitability(
@@ -324,11 +338,11 @@ def _measure_profile(profile: str, direction: str, step: StepEvidence, result: L
     expected = None if target is None or runtime_s is None else round(target * runtime_s)
     count = metrics.get(f"{event}_count")
     n = None if count is None else round(count)
-    speeds = {name: f"{direction}_{name}" for name in ("iops", "bytes_per_s")}
-    latencies = {name: f"{event}_{name}" for name in ("p50_s", "p95_s", "p99_s", "max_s")}
-    for name, metric in (speeds | latencies).items():
-        if metric in metrics:
-            yield Measurement(f"{profile}_{name}", metrics[metric], source, n, expected)
+    speeds = {f"{direction}_{name}": metric for name, metric in SPEEDS.items()}
+    latencies = {f"{event}_{name}": metric for name, metric in LATENCIES.items()}
+    for key, metric in (speeds | latencies).items():
+        if key in metrics:
+            yield Measurement(metric.name.format(profile=profile), metrics[key], source, n, expected)
 
 
 def _get_target_iops(step: StepEvidence) -> int | None:

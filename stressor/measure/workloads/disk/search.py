@@ -22,12 +22,12 @@ from stressor.measure.workloads.base.search_result import find_limit_trial, set_
 from stressor.measure.workloads.base.search_spec import SearchSpec
 from stressor.measure.workloads.base.spec import parse_int_param
 from stressor.measure.workloads.disk import spec
-from stressor.measure.workloads.disk.analysis import MIN_IOPS_RATIO, report_etcd_slowdowns
+from stressor.measure.workloads.disk.analysis import LATENCIES, MIN_IOPS_RATIO, report_etcd_slowdowns
 from stressor.measure.workloads.disk.fio import SYNC_TAIL_METRIC
 
 MIN_WAITING_SHARE = 0.7
 """A writer that spends this share of its time in syncs is held back by the disk, and not by a lack of CPU."""
-SYNC_MEAN, SYNC_P99 = "sync_mean_s", "sync_p99_s"
+SYNC_MEAN, SYNC_P99 = "sync_mean_s", LATENCIES["p99_s"].name.format(profile="sync")
 _IOPS_METRIC, _MEAN_METRIC = "write_iops", "fdatasync_mean_s"
 _DEFAULT_START, _DEFAULT_CEILING = 20, 1000
 # Too low a rate is a miss, not a shortfall: fio falls behind because the disk does.

@@ -1,12 +1,11 @@
 """The definition of the `disk` workload."""
 
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
-from stressor.measure.workloads.base.workload import Workload
+from stressor.measure.workloads.base.workload import Tracking, Workload
 from stressor.measure.workloads.disk import analysis, fio, planning, search, spec
 
 WORKLOAD = Workload(
     kind=spec.KIND,
-    tools=("fio",),
     defaults=spec.DEFAULTS,
     validate_params=spec.validate_params,
     get_requirements=spec.get_requirements,
@@ -21,6 +20,5 @@ WORKLOAD = Workload(
     validate_plan=search.validate_plan,
     find_evidence_gaps=planning.find_evidence_gaps,
     evaluate=analysis.evaluate_disk_phase,
-    merges_steps=True,
-    deciding_measurements=(".+_(iops|p50_s|p99_s)", "fsyncs_per_s"),
+    tracking=Tracking(metrics=analysis.METRICS, tools=("fio",), merges_steps=True),
 )

@@ -1,14 +1,13 @@
 """The definition of the `isolation` workload."""
 
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
-from stressor.measure.workloads.base.workload import Workload
+from stressor.measure.workloads.base.workload import Tracking, Workload
 from stressor.measure.workloads.disk import fio
 from stressor.measure.workloads.disk.spec import DISK_GATES
 from stressor.measure.workloads.isolation import analysis, planning, spec
 
 WORKLOAD = Workload(
     kind=spec.KIND,
-    tools=("fio",),
     defaults=spec.DEFAULTS,
     validate_params=spec.validate_params,
     get_requirements=spec.get_requirements,
@@ -21,4 +20,5 @@ WORKLOAD = Workload(
     measures_etcd_fsyncs=True,
     find_evidence_gaps=planning.find_evidence_gaps,
     evaluate=analysis.evaluate_isolation_phase,
+    tracking=Tracking(tools=("fio",)),
 )

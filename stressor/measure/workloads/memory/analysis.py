@@ -16,7 +16,9 @@ from stressor.measure.workloads.base.analysis import (
     get_number,
     sort_findings,
 )
+from stressor.measure.workloads.base.metric import EITHER, HIGHER, LOWER, OTHER, TIME, Metric
 from stressor.measure.workloads.base.probe_latency import (
+    PROBE_MEDIAN,
     UNJUDGED_SCOPE,
     ProbedServer,
     list_probed_servers,
@@ -33,6 +35,23 @@ LIMIT_WITH_LATENCY = f"no OOM kill or eviction, API below {SLO_RATIO:g}x"
 _SETUP_KEYS = ("severity", "reason", "fix")
 _MIB = 2**20
 _OUT_OF_MEMORY = "node-out-of-memory"
+HOLD_TIME, WRITTEN_BYTES = Metric("held_s", EITHER, TIME), Metric("written_bytes", EITHER, OTHER)
+"""The load's duration and volume should stay as requested."""
+OOM_KILLS = Metric("oom_kills_count", HIGHER, OTHER, decides=True)
+EVICTIONS = Metric("evictions_count", HIGHER, OTHER, decides=True)
+AVAILABLE_BYTES = {
+    when: Metric(f"available_{when}_bytes", LOWER, OTHER, decides=when is CollectionPoint.HELD)
+    for when in CollectionPoint
+}
+METRICS = (
+    PROBE_MEDIAN,
+    readyz_figures.READYZ_MEDIAN,
+    HOLD_TIME,
+    WRITTEN_BYTES,
+    OOM_KILLS,
+    EVICTIONS,
+    *AVAILABLE_BYTES.values(),
+)
 
 
 def evaluate_memory_phase(phase: PhaseEvidence) -> PhaseResult:
@@ -162,20 +181,20 @@ def _collect_measurements(
 def _measure_step(label: str, step: StepEvidence) -> Iterator[Measurement]:
     nodes = len(step.nodes)
     held_s = None if step.held is None else step.held.length_s
-    yield Measurement(f"{label}: held_s", held_s, "guards", nodes, nodes)
+    yield Measurement(f"{label}: {HOLD_TIME.name}", held_s, "guards", nodes, nodes)
     written = [result.metrics.get("written_bytes", 0.0) for result in step.results]
     smallest = min(written, default=None)
-    yield Measurement(f"{label}: written_bytes", smallest, "stress-ng", len(written), nodes)
+    yield Measurement(f"{label}: {WRITTEN_BYTES.name}", smallest, "stress-ng", len(written), nodes)
     kills = [parse.count_oom_kills(step, node) for node in step.nodes]
     counts = [value for value in kills if value is not None]
     killed = sum(counts) if counts else None
-    yield Measurement(f"{label}: oom_kills_count", killed, "/proc/vmstat", len(counts), nodes)
-    yield Measurement(f"{label}: evictions_count", parse.count_evictions(step), "events of the API")
+    yield Measurement(f"{label}: {OOM_KILLS.name}", killed, "/proc/vmstat", len(counts), nodes)
+    yield Measurement(f"{label}: {EVICTIONS.name}", parse.count_evictions(step), "events of the API")
     for when in CollectionPoint:
         # Report the node that had the least.
         values = [get_number(get_node_state(step, node, when), "available_bytes") for node in step.nodes]
         free = [value for value in values if value is not None]
-        name = f"{label}: available_{when}_bytes"
+        name = f"{label}: {AVAILABLE_BYTES[when].name}"
         yield Measurement(name, min(free, default=None), "/proc/meminfo", len(free), nodes)
 
 

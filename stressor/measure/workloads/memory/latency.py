@@ -18,7 +18,9 @@ from stressor.measure.workloads.base.analysis import (
     find_invalid_reasons,
 )
 from stressor.measure.workloads.base.capacity import CapacityRange, LoadLevel
+from stressor.measure.workloads.base.metric import BASELINE_LABEL, QUIET_LABEL
 from stressor.measure.workloads.base.probe_latency import ProbedServer, measure_slowest_median, report_long_round_trip
+from stressor.measure.workloads.base.readyz_figures import READYZ_MEDIAN
 from stressor.measure.workloads.base.requests import describe_outage
 from stressor.measure.workloads.memory import parse
 
@@ -97,7 +99,7 @@ def _describe_rise(size_bytes: float, detail: str) -> str:
 def _measure_probed_levels(
     phase: PhaseEvidence, servers: Sequence[ProbedServer], levels: Sequence[LoadLevel]
 ) -> Iterator[Measurement]:
-    yield measure_slowest_median("baseline", servers, phase.before)
+    yield measure_slowest_median(BASELINE_LABEL, servers, phase.before)
     if phase.ramp is not None:
         yield measure_slowest_median(capacity.FIRST_LEVEL, servers, phase.steps[0].held)
         return
@@ -110,7 +112,7 @@ def measure_readyz_latencies(
 ) -> Iterator[Measurement]:
     """Yield each server's median /readyz latency at baseline and in each step."""
     for series in phase.get_series(READYZ_LATENCY_SIGNAL):
-        yield _measure_latency("quiet", series, phase.before)
+        yield _measure_latency(QUIET_LABEL, series, phase.before)
         yield from (_measure_latency(label, series, step.held) for label, step in labelled)
 
 
@@ -118,7 +120,7 @@ def _measure_latency(label: str, series: SignalSeries, window: TimeWindow | None
     readings = series.get_values(window)
     expected = 0 if window is None else int(window.length_s / series.period_s)
     value, source = median(readings) if readings else None, f"a client of {series.source}"
-    return Measurement(f"{label}: apiserver_readyz_p50_s", value, source, len(readings), expected)
+    return Measurement(f"{label}: {READYZ_MEDIAN.name}", value, source, len(readings), expected)
 
 
 def format_size(size_bytes: float) -> str:

@@ -1,15 +1,13 @@
 """The definition of the `memory` workload."""
 
-from stressor.base.stats.changepoint import WorseDirection
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
-from stressor.measure.workloads.base.workload import Workload
+from stressor.measure.workloads.base.workload import Tracking, Workload
 from stressor.measure.workloads.memory import analysis, planning, search, spec
 
 # No gate on memory pressure: many kernels have PSI off, and a stopping gate would refuse their nodes. The safety gates
 # warn of memory stalls, and guards kill on them where PSI is on.
 WORKLOAD = Workload(
     kind=spec.KIND,
-    tools=("stress-ng",),
     defaults=spec.DEFAULTS,
     validate_params=spec.validate_params,
     get_requirements=spec.get_requirements,
@@ -25,13 +23,5 @@ WORKLOAD = Workload(
     evaluate=analysis.evaluate_memory_phase,
     gains_from_time=True,
     evaluates_api_recovery=analysis.is_latency_judged,
-    worse_directions={
-        # The load's duration and volume should stay as requested.
-        "held_s|written_bytes": WorseDirection.EITHER,
-        r"available_\w+_bytes": WorseDirection.LOWER,
-    },
-    deciding_measurements=(
-        r"(?!baseline|quiet).+: (probe_\w+|apiserver_readyz)_p50_s",
-        ".+: (oom_kills_count|evictions_count|available_held_bytes)",
-    ),
+    tracking=Tracking(metrics=analysis.METRICS, tools=("stress-ng",)),
 )

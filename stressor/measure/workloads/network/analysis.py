@@ -20,6 +20,7 @@ from stressor.measure.workloads.base.analysis import (
     format_step_reasons,
     sort_findings,
 )
+from stressor.measure.workloads.base.metric import HIGHER, LOSS, LOWER, OTHER, TIME, Metric
 from stressor.measure.workloads.base.requests import describe_first_outage
 from stressor.measure.workloads.network.overlay import (
     MIN_OVERLAY_RATIO,
@@ -35,6 +36,14 @@ from stressor.measure.workloads.network.overlay import (
 )
 
 NETWORK_TOPIC = "network"
+RECEIVED = Metric("{path}_{variant}_received_bps", LOWER, TIME, decides=True)
+PACKET_RATE = Metric("{path}_{variant}_packets_per_s", LOWER, TIME)
+RETRANSMITS = Metric("{path}_{variant}_retransmits_count", HIGHER, OTHER)
+POD_LOSS = Metric("pod_{variant}_lost_ratio", HIGHER, LOSS, decides=True)
+HOST_LOSS = Metric("host_{variant}_lost_ratio", HIGHER, LOSS)
+POD_SHARE = Metric("pod_of_host_{variant}_ratio", LOWER, OTHER, decides=True)
+"""Pod throughput relative to the host's."""
+METRICS = (RECEIVED, PACKET_RATE, RETRANSMITS, POD_LOSS, HOST_LOSS, POD_SHARE)
 
 
 def read_node_facts(step: StepEvidence) -> Iterator[tuple[NodeNetwork, MachineIdentity]]:
@@ -375,13 +384,14 @@ def _measure_path(variant: NetworkVariant, path: str) -> Iterator[Measurement]:
     if not planned:
         return
     # For TCP the sender knows the segment size. For UDP the receiver counts the datagrams.
-    sides = {"received_bps": 0, "packets_per_s": int(variant.tcp)}
-    sides |= {"retransmits_count": 1} if variant.tcp else {"lost_ratio": 0}
-    for name, side in sides.items():
+    readings = [(RECEIVED, "received_bps", 0), (PACKET_RATE, "packets_per_s", int(variant.tcp))]
+    loss = POD_LOSS if path == "pod" else HOST_LOSS
+    readings.append((RETRANSMITS, "retransmits_count", 1) if variant.tcp else (loss, "lost_ratio", 0))
+    for metric, name, side in readings:
         values = [v for network_step in valid_steps if (v := network_step.get_metric(side, name)) is not None]
         side_source = "iperf3, receiver" if side == 0 else "iperf3, sender"
         value = median(values) if values else None
-        yield Measurement(f"{path}_{variant.name}_{name}", value, side_source, len(values), planned)
+        yield Measurement(metric.name.format(path=path, variant=variant.name), value, side_source, len(values), planned)
     traffic = [end.traffic for end in variant.get_node_facts(path) if end.traffic is not None]
     cores = [ratio for node_traffic in traffic for ratio in node_traffic.softirq_ratio.values()]
     if cores:
@@ -393,7 +403,7 @@ def _measure_pod_share(variant: NetworkVariant, share: PairedRatio) -> Measureme
     """Include the interval only if there are enough pairs for 95 % confidence."""
     has_interval = share.confidence >= CONFIDENCE
     return Measurement(
-        f"pod_of_host_{variant.name}_ratio",
+        POD_SHARE.name.format(variant=variant.name),
         share.ratio,
         "iperf3, pairs of turns",
         share.pairs,

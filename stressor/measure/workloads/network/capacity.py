@@ -10,6 +10,7 @@ from itertools import pairwise
 from stressor.base.common.results import Capacity, Finding, Measurement, PhaseResult
 from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence, find_invalid_reasons, sort_findings
+from stressor.measure.workloads.base.metric import CAPACITY
 from stressor.measure.workloads.base.requests import describe_first_outage
 from stressor.measure.workloads.base.written_objective import apply_objective, check_objective
 from stressor.measure.workloads.network import analysis, host_port
@@ -88,7 +89,9 @@ def _add_answer(result: PhaseResult, variants: Sequence[VariantResult], blocked:
     scope = "between pods" if best.share is None else f"between pods, {best.share.ratio:.0%} of host throughput"
     if blocked:
         scope += f", share of host throughput unknown ({host_port.format_ports(blocked)} closed)"
-    answer = Measurement("capacity_bps", best_bps, "iperf3, receiver", len(best.variant.get_valid_steps("pod")))
+    answer = Measurement(
+        CAPACITY.name.format(unit="bps"), best_bps, "iperf3, receiver", len(best.variant.get_valid_steps("pod"))
+    )
     return replace(
         result,
         measured=f"{format_gbit(best_bps)} {UNIT} {scope}",

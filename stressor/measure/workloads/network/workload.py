@@ -1,13 +1,11 @@
 """The definition of the `network` workload."""
 
-from stressor.base.stats.changepoint import WorseDirection
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
-from stressor.measure.workloads.base.workload import Workload
-from stressor.measure.workloads.network import capacity, host_port, planning, spec
+from stressor.measure.workloads.base.workload import Tracking, Workload
+from stressor.measure.workloads.network import analysis, capacity, host_port, planning, spec
 
 WORKLOAD = Workload(
     kind=spec.KIND,
-    tools=("iperf3",),
     defaults=spec.DEFAULTS,
     validate_params=spec.validate_params,
     get_requirements=spec.get_requirements,
@@ -25,7 +23,5 @@ WORKLOAD = Workload(
     find_evidence_gaps=planning.find_evidence_gaps,
     has_bottleneck_only_on_failure=True,
     evaluate=capacity.evaluate_phase,
-    # Pod throughput relative to the host's.
-    worse_directions={r"pod_of_host_\w+_ratio": WorseDirection.LOWER},
-    deciding_measurements=(r"\w+_received_bps", r"pod_\w+_lost_ratio", r"pod_of_host_\w+_ratio"),
+    tracking=Tracking(metrics=analysis.METRICS, tools=("iperf3",)),
 )

@@ -15,8 +15,11 @@ from stressor.measure.workloads.base.analysis import (
     get_number,
 )
 from stressor.measure.workloads.base.fill_rules import READY_METRIC
+from stressor.measure.workloads.base.metric import HIGHER, LOWER, MEMORY, TIME, Evidence, Metric, MetricType
 from stressor.measure.workloads.base.paced_pods import PACED_TOPIC, evaluate_fixed_levels, list_outcomes
+from stressor.measure.workloads.base.process_counters import Program
 from stressor.measure.workloads.base.requests import add_requests, summarize_requests
+from stressor.measure.workloads.base.start_metrics import KUBELET_CPU, RUNTIME_CPU, START_TIME
 from stressor.measure.workloads.base.written_objective import apply_objective, check_objective
 from stressor.measure.workloads.pod_rate import fill, work_analysis
 from stressor.measure.workloads.pod_rate.fill_timings import (
@@ -30,6 +33,14 @@ from stressor.measure.workloads.pod_rate.fill_timings import (
 
 _SOURCE = "a fill of one node"
 """It identifies a series in the history, so it names no host."""
+START_RATE = Metric("pod_starts_per_s", LOWER, TIME, "starts a second", decides=True)
+FILL_REACHED = Metric(
+    "fill_reached_ratio", LOWER, MetricType(Evidence.OTHER, 0.03), "share of pods started", decides=True
+)
+KUBELET_MEMORY = Metric("kubelet_memory_bytes", HIGHER, MEMORY, "kubelet's memory", decides=True)
+RUNTIME_MEMORY = Metric("runtime_memory_bytes", HIGHER, MEMORY, "runtime's memory", decides=True)
+_COSTS = {Program.KUBELET: (KUBELET_CPU, KUBELET_MEMORY), Program.RUNTIME: (RUNTIME_CPU, RUNTIME_MEMORY)}
+METRICS = (START_TIME, START_RATE, FILL_REACHED, KUBELET_CPU, KUBELET_MEMORY, RUNTIME_CPU, RUNTIME_MEMORY)
 
 
 def evaluate_fill_phase(phase: PhaseEvidence) -> PhaseResult:
@@ -66,8 +77,9 @@ def _add_measurements(result: PhaseResult, step: StepEvidence) -> PhaseResult:
     for program in plan.programs:
         cost = process_costs.measure_process_cost(step, program)
         per_start_s = None if cost.cpu_s is None else cost.cpu_s / pods
-        measurements.append(Measurement(f"{program}_cpu_per_start_s", per_start_s, process_costs.COUNTERS_SOURCE))
-        measurements.append(Measurement(f"{program}_memory_bytes", cost.memory_bytes, process_costs.COUNTERS_SOURCE))
+        cpu, memory = _COSTS[program]
+        measurements.append(Measurement(cpu.name, per_start_s, process_costs.COUNTERS_SOURCE))
+        measurements.append(Measurement(memory.name, cost.memory_bytes, process_costs.COUNTERS_SOURCE))
         findings += cost.findings
     findings += process_costs.report_missing_profile(step, plan.profiled)
     result = replace(result, measured=_describe_fill(step, pods, measurements), measurements=tuple(measurements))
@@ -77,14 +89,14 @@ def _add_measurements(result: PhaseResult, step: StepEvidence) -> PhaseResult:
 def _measure_starts(step: StepEvidence, metrics: Mapping[str, float], pods: int, planned: int) -> Iterator[Measurement]:
     if not fill.has_slow_pace(step.params):
         # At the slow pace, the rate would only repeat that pace.
-        yield Measurement(RATE_METRIC, metrics.get(RATE_METRIC), _SOURCE, pods)
+        yield Measurement(START_RATE.name, metrics.get(RATE_METRIC), _SOURCE, pods)
     mean_s, error_s = metrics[MEAN_METRIC], metrics.get(MEAN_ERROR_METRIC, 0.0)
-    yield Measurement(MEAN_METRIC, mean_s, _SOURCE, pods, None, max(0.0, mean_s - error_s), mean_s + error_s)
+    yield Measurement(START_TIME.name, mean_s, _SOURCE, pods, None, max(0.0, mean_s - error_s), mean_s + error_s)
     for name in (MEDIAN_METRIC, SLOWEST_METRIC):
         yield Measurement(name, metrics.get(name), _SOURCE, pods)
     yield Measurement(READY_METRIC, pods, _SOURCE)
     # A node that can suddenly start fewer pods also needs less CPU time and memory, which must not look healthy.
-    yield Measurement("fill_reached_ratio", pods / max(pods, planned), _SOURCE)
+    yield Measurement(FILL_REACHED.name, pods / max(pods, planned), _SOURCE)
 
 
 def _report_fewer_pods(step: StepEvidence, pods: int, planned: int) -> Iterator[Finding]:
@@ -106,10 +118,10 @@ def _describe_fill(step: StepEvidence, pods: int, measurements: Sequence[Measure
     clauses = [f"{pods} pods on {step.nodes[0]}"]
     if fill.has_slow_pace(step.params):
         clauses.append(f"paced at {fill.get_rate_limit(step.params):g} a second")
-    elif rate_per_s := values[RATE_METRIC]:
+    elif rate_per_s := values[START_RATE.name]:
         is_capped = rate_per_s >= NEAR_RATE_LIMIT * fill.get_rate_limit(step.params)
         clauses.append(f"{'at least ' if is_capped else ''}{rate_per_s:.2g} starts a second")
-    clauses.append(f"mean start {format_duration(values[MEAN_METRIC] or 0.0)}")
-    if cpu_s := values["kubelet_cpu_per_start_s"]:
+    clauses.append(f"mean start {format_duration(values[START_TIME.name] or 0.0)}")
+    if cpu_s := values[KUBELET_CPU.name]:
         clauses.append(f"{format_duration(cpu_s)} of kubelet CPU each")
     return ", ".join(clauses)

@@ -6,13 +6,24 @@ from stressor.access.kube.job import MIB
 from stressor.base.common.results import Measurement, PhaseResult
 from stressor.measure.workloads.base import work_counts
 from stressor.measure.workloads.base.analysis import StepEvidence
+from stressor.measure.workloads.base.metric import ALLOCATION, HIGHER, WORK_COUNT, Metric
 from stressor.measure.workloads.base.process_costs import add_findings
 from stressor.measure.workloads.base.process_counters import Program
 from stressor.measure.workloads.base.work_counts import WORK_SOURCE, MissingWork, Window, Work, measure_work
 from stressor.measure.workloads.pod_rate import fill
 
-ALLOCATED_METRIC, REQUESTS_METRIC = "kubelet_allocated_per_start_bytes", "kubelet_api_requests_per_start_count"
-_COUNTERS = {ALLOCATED_METRIC: work_counts.ALLOCATED_BYTES, REQUESTS_METRIC: work_counts.SENT_REQUESTS}
+ALLOCATED = Metric(
+    "kubelet_allocated_per_start_bytes",
+    HIGHER,
+    ALLOCATION,
+    "kubelet's allocation",
+    decides=True,
+    grows_with_pods=True,
+    profiled="kubelet",
+)
+REQUESTS = Metric("kubelet_api_requests_per_start_count", HIGHER, WORK_COUNT, "kubelet's API requests", decides=True)
+METRICS = (ALLOCATED, REQUESTS)
+_COUNTERS = {ALLOCATED.name: work_counts.ALLOCATED_BYTES, REQUESTS.name: work_counts.SENT_REQUESTS}
 
 
 def add_counts(result: PhaseResult, step: StepEvidence, pods: int) -> PhaseResult:
@@ -22,7 +33,7 @@ def add_counts(result: PhaseResult, step: StepEvidence, pods: int) -> PhaseResul
         result = add_findings(result, (counts.build_finding(tuple(_COUNTERS)),))
     else:
         measurements = [Measurement(name, count, WORK_SOURCE, pods) for name, count in counts.items()]
-        allocated_mib, requests = counts[ALLOCATED_METRIC] / MIB, counts[REQUESTS_METRIC]
+        allocated_mib, requests = counts[ALLOCATED.name] / MIB, counts[REQUESTS.name]
         costs = f"for each, the kubelet allocated {allocated_mib:.1f} MiB and sent {requests:.1f} API requests"
         result = replace(result, measured=f"{result.measured}; {costs}")
     return replace(result, measurements=(*measurements, *result.measurements))

@@ -2,20 +2,22 @@
 
 from dataclasses import replace
 
-from stressor.base.stats.changepoint import WorseDirection
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
 from stressor.measure.workloads.base import paced_pods, pod_fill
 from stressor.measure.workloads.base.search_spec import SearchSpec
 from stressor.measure.workloads.base.spec import Params
-from stressor.measure.workloads.base.workload import Workload
+from stressor.measure.workloads.base.start_metrics import KUBELET_CPU_RATIO, START_TIME_RATIO
+from stressor.measure.workloads.base.workload import Tracking, Workload
 from stressor.measure.workloads.pod_rate import (
     analysis,
     fill,
+    fill_analysis,
     fill_timings,
     rules,
     spec,
     start_rate,
     start_rate_analysis,
+    work_analysis,
 )
 
 
@@ -62,14 +64,5 @@ WORKLOAD = Workload(
     describe_step=spec.describe_step,
     evaluate=analysis.evaluate_pod_rate_phase,
     plan_costs=fill.plan_costs,
-    deciding_measurements=(
-        "fill_reached_ratio",
-        "pod_starts_per_s",
-        "startup_mean_s",
-        "(kubelet|runtime)_cpu_per_start_s",
-        "(kubelet|runtime)_memory_bytes",
-        "kubelet_(allocated_per_start_bytes|api_requests_per_start_count)",
-        "(startup|kubelet)_to_runtime_cpu_ratio",
-    ),
-    worse_directions={"_bytes": WorseDirection.HIGHER, "fill_reached_ratio": WorseDirection.LOWER},
+    tracking=Tracking(metrics=(*fill_analysis.METRICS, *work_analysis.METRICS, START_TIME_RATIO, KUBELET_CPU_RATIO)),
 )

@@ -317,9 +317,9 @@ def _collect_measurements(
         ratio = result.ratio
         limits = (None, None) if ratio is None else (ratio.low, ratio.high)
         value = None if ratio is None else ratio.ratio
-        yield Measurement(f"{name}_drift_ratio", value, signal_drift.subject, result.n, None, *limits)
+        yield Measurement(trends.DRIFT.name.format(signal=name), value, signal_drift.subject, result.n, None, *limits)
         yield Measurement(f"first third: {signal_drift.signal}", result.first, signal_drift.subject, result.n)
-        yield Measurement(f"last third: {signal_drift.signal}", result.last, signal_drift.subject, result.n)
+        yield Measurement(trends.LAST_TIME.name.format(signal=name), result.last, signal_drift.subject, result.n)
     for held in (step.held for step in phase.steps if step.held is not None):
         for signal in trends.PRESSURE_RESOURCES:
             if series := phase.get_series(signal):

@@ -127,4 +127,4 @@ def _list_measurements(drift: trends.LatencyDrift, records: Sequence[ChurnRecord
     source = f"pod starts on {drift.source}"
     yield Measurement("pods_started_count", float(len(_list_starts(records))), source)
     yield Measurement(f"first third: {START_SIGNAL}", drift.first, source, drift.n)
-    yield Measurement(f"last third: {START_SIGNAL}", drift.last, source, drift.n)
+    yield Measurement(trends.LAST_TIME.name.format(signal=START_SIGNAL.removesuffix("_s")), drift.last, source, drift.n)

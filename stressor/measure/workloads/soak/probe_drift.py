@@ -17,7 +17,9 @@ from stressor.base.stats.sequential import LatencyComparison, LatencyDecision, M
 from stressor.measure.workloads.base.analysis import TimeWindow
 from stressor.measure.workloads.base.probe_latency import PROBE_SOURCE, ProbedServer, drop_unbounded
 from stressor.measure.workloads.soak.trends import (
+    DRIFT,
     DRIFT_ADVICE,
+    LAST_MEDIAN,
     LONGER_HOLD_ADVICE,
     describe_drift_limit,
     get_outer_thirds,
@@ -119,10 +121,10 @@ def list_drift_measurements(drifts: Sequence[ProbeDrift]) -> Iterator[Measuremen
         name, source = f"probe_{drift.server.verb}", f"{PROBE_SOURCE}, at {drift.server.name}"
         count = min(drift.first.count, drift.last.count) if drift.first and drift.last else 0
         ratio, low, high = map(drop_unbounded, (drift.comparison.ratio, drift.comparison.low, drift.comparison.high))
-        yield Measurement(f"{name}_drift_ratio", ratio, source, count, None, low, high)
-        for third, estimate in (("first", drift.first), ("last", drift.last)):
+        yield Measurement(DRIFT.name.format(signal=name), ratio, source, count, None, low, high)
+        for template, estimate in (("first third: {signal}_p50_s", drift.first), (LAST_MEDIAN.name, drift.last)):
             value_s = drop_unbounded(estimate.value_s) if estimate else None
-            yield Measurement(f"{third} third: {name}_p50_s", value_s, source, estimate.count if estimate else 0)
+            yield Measurement(template.format(signal=name), value_s, source, estimate.count if estimate else 0)
 
 
 def build_drift_curve(

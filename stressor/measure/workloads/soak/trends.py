@@ -33,6 +33,7 @@ from stressor.measure.workloads.base.analysis import (
     describe_missing_readings,
     get_number,
 )
+from stressor.measure.workloads.base.metric import HIGHER, MEMORY, OTHER, PERCENTILE, TIME, Metric
 from stressor.measure.workloads.base.process_counters import Program
 from stressor.measure.workloads.base.spec import FSYNC_P99_LIMIT_S
 from stressor.measure.workloads.soak.events_model import HOSTS_TOPIC
@@ -45,6 +46,9 @@ MIN_GROUP_SIZE = 3
 """A median of three tolerates one outlier."""
 HARMLESS_LATENCY_SHARE = 0.1
 """Our own choice, of the objective or the fsync gate. A night has enough samples to prove a harmless drift."""
+DRIFT = Metric("{signal}_drift_ratio", HIGHER, OTHER, decides=True)
+LAST_MEDIAN = Metric("last third: {signal}_p50_s", HIGHER, PERCENTILE, decides=True)
+LAST_TIME = Metric("last third: {signal}_s", HIGHER, TIME, decides=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -258,6 +262,10 @@ CONTROLLER_PROGRAMS = {
 }
 """Read where they are processes of their own. In k3s, they are part of the API server's."""
 _PROGRAM_TITLES: Mapping[str, str] = {**_CONTROL_PLANE_PROGRAMS, **CONTROLLER_PROGRAMS, **NODE_PROGRAMS}
+RESIDENT_MEMORY = {
+    program: Metric(f"{program}_resident_bytes", HIGHER, MEMORY, decides=program in _CONTROL_PLANE_PROGRAMS)
+    for program in _PROGRAM_TITLES
+}
 LEAK_INTERVALS, MAX_LEAK_INTERVALS = 6, 24
 """A long soak has more intervals, because a leak that starts late raises only the last of six floors."""
 MIN_LEAK_INTERVAL_S = 300.0
@@ -512,7 +520,7 @@ def measure_memory_growth(trends: Sequence[MemoryTrend]) -> Iterator[Measurement
     """Yield each program's last floor and its ratio to the first."""
     for trend in trends:
         last = trend.sixths[-1] if trend.sixths else None
-        yield Measurement(f"{trend.program}_resident_bytes", last, trend.subject, trend.n)
+        yield Measurement(RESIDENT_MEMORY[trend.program].name, last, trend.subject, trend.n)
         yield Measurement(f"{trend.program}_resident_growth_ratio", trend.ratio, trend.subject, trend.n)
 
 

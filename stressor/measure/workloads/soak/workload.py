@@ -1,13 +1,11 @@
 """The definition of the `soak` workload."""
 
-from stressor.base.stats.changepoint import WorseDirection
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
-from stressor.measure.workloads.base.workload import Workload
-from stressor.measure.workloads.soak import analysis, parts, planning, spec, stage_parts, stages
+from stressor.measure.workloads.base.workload import Tracking, Workload
+from stressor.measure.workloads.soak import analysis, parts, planning, spec, stage_parts, stages, trends
 
 WORKLOAD = Workload(
     kind=spec.KIND,
-    tools=("fio", "iperf3", "stress-ng"),
     defaults=spec.DEFAULTS,
     validate_params=spec.validate_params,
     get_requirements=spec.get_requirements,
@@ -27,6 +25,8 @@ WORKLOAD = Workload(
     gains_from_time=True,
     param_advice={"soak-requests-failed": ("requests_per_s", 0.5), "soak-throughput-low": ("network_mbps", 0.5)},
     evaluates_api_recovery=lambda phase: True,
-    worse_directions={"resident_bytes": WorseDirection.HIGHER},
-    deciding_measurements=(r"last third: \w+_s", r"\w+_drift_ratio", "(etcd|apiserver)_resident_bytes"),
+    tracking=Tracking(
+        metrics=(trends.DRIFT, trends.LAST_MEDIAN, trends.LAST_TIME, *trends.RESIDENT_MEMORY.values()),
+        tools=("fio", "iperf3", "stress-ng"),
+    ),
 )

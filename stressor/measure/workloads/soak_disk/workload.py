@@ -9,7 +9,6 @@ from stressor.measure.workloads.soak_disk import spec
 WORKLOAD = replace(
     soak.WORKLOAD,
     kind=spec.KIND,
-    tools=("fio", "iperf3", "stress-ng"),
     defaults=spec.DEFAULTS,
     validate_params=spec.validate_params,
     get_requirements=spec.get_requirements,

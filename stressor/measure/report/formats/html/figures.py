@@ -25,7 +25,8 @@ from stressor.measure.report.formats.html.plots import (
 from stressor.measure.report.formats.html.search import build_search_charts
 from stressor.measure.report.formats.html.soak import list_loaded_segments
 from stressor.measure.report.results.capacity import describe_capacity
-from stressor.measure.workloads.cpu.analysis import KNEE_CORES, get_ramp_latencies_s, list_unmeasured_cores
+from stressor.measure.workloads.base.readyz_figures import KNEE_CORES
+from stressor.measure.workloads.cpu.analysis import get_ramp_latencies_s, list_unmeasured_cores
 from stressor.measure.workloads.disk.spec import ETCD_FSYNC_P99_LIMIT_S
 from stressor.measure.workloads.registry import POD_STARTUP_KINDS, SOAK_KINDS
 
@@ -142,7 +143,7 @@ def _find_missing_points(curve: Sequence[CurvePoint], times_s: Sequence[float]) 
 def _read_readyz_ramp(phase: PhaseResult) -> PhaseResult:
     """Without the latency probe, a CPU ramp has its curve and its knee only as measurements."""
     series = "slowest API server, /readyz"
-    knee = next((item for item in phase.measurements if item.name == KNEE_CORES and item.value), None)
+    knee = next((item for item in phase.measurements if item.name == KNEE_CORES.name and item.value), None)
     bounds = (knee.low, knee.value) if knee else (None, None)
     return replace(
         phase,
