@@ -89,6 +89,8 @@ ABORT_GC_THRESHOLD = 100_000
 """New objects between garbage collections. With Python's default, collections take 5% of an abort's start-up."""
 MACOS_MAX_DESCRIPTORS = 10240
 """OPEN_MAX. macOS may refuse more, although it reports no hard limit."""
+FILE_PARAMETERS = frozenset({"file", "inventory", "jump_key", "key", "kubeconfig", "phasefile"})
+"""Parameters that take a file, in addition to those with the metavar FILE."""
 
 
 class LazyCommandGroup(click.Group):
@@ -104,9 +106,7 @@ class LazyCommandGroup(click.Group):
         command = getattr(importlib.import_module(module), name)
         assert isinstance(command, click.Command)
         if ctx.resilient_parsing:
-            from stressor.base.common.completion import enable_file_completion
-
-            enable_file_completion(command)
+            _enable_file_completion(command)
         return command
 
     def resolve_command(
@@ -287,3 +287,15 @@ def _flush_or_discard(stream: TextIO | None) -> None:
             null = os.open(os.devnull, os.O_WRONLY)
             os.dup2(null, stream.fileno())
             os.close(null)
+
+
+def _enable_file_completion(command: click.Command) -> None:
+    """Enable file name completion. Mutates the command, so call it only during shell completion.
+
+    Commands declare files as strings to report errors themselves, and click does not complete strings.
+    """
+    for param in command.params:
+        if param.type is click.STRING and (param.name in FILE_PARAMETERS or param.metavar == "FILE"):
+            param.type = click.Path()
+    for subcommand in getattr(command, "commands", {}).values():
+        _enable_file_completion(subcommand)

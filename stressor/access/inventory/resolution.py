@@ -2,14 +2,13 @@
 
 import json
 import os
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from pathlib import Path
 
 from stressor.access.inventory.agent_use import drop_unneeded_agents, probe_login
-from stressor.access.inventory.bastion import route_through_bastion
-from stressor.access.inventory.host_routes import SSH_CONFIG_VARIABLE, InventorySshSettings
+from stressor.access.inventory.host_routes import SSH_CONFIG_VARIABLE, HostRouteSettings, InventorySshSettings
 from stressor.access.inventory.route_settings import SSH_CONFIG_WORDS, RouteSettings, list_unresolved_names
 from stressor.access.inventory.ssh_client import ResolutionError
 from stressor.access.inventory.ssh_config import RouteResolver, normalize_config_path
@@ -68,7 +67,7 @@ def resolve_inventory(
     pins = {} if is_name_taken or is_literal else _read_pins(state, inventory.cluster)
     host_settings = settings.routes
     if settings.bastions:
-        host_settings = route_through_bastion(host_settings, settings.bastions)
+        host_settings = _route_through_bastion(host_settings, settings.bastions)
     hosts = [host for host in inventory.hosts if host.name in host_settings]
     pinned_routes = [route for routes in pins.values() for route in routes]
     hops = (hop for route in pinned_routes for hop in list_hops(route))
@@ -213,3 +212,29 @@ def _read_stored_option(record: Path, configured: str | None) -> str | None:
         return str(stored["option"]) if stored["inventory"] == configured else None
     except (OSError, ValueError, KeyError, TypeError) as error:
         raise ConfigError((f"{record}: cannot be read: run `stressor preflight --ssh-config FILE` again",)) from error
+
+
+def _route_through_bastion(routes: HostRouteSettings, bastions: Sequence[str]) -> HostRouteSettings:
+    """Make the first of `bastions` the jump host of all hosts without a proxy setting, as kubespray does.
+
+    The bastions are dropped as hosts.
+    """
+    direct = _list_direct_hosts(routes, bastions)
+    if not direct:
+        return routes
+    gateway = routes[bastions[0]][0]
+    outer = tuple(jump for jump in gateway.jumps or () if jump.destination != gateway.destination)
+    jumps = (*outer, replace(gateway, jumps=None))
+    return {
+        name: (replace(primary, jumps=jumps) if name in direct else primary, *fallbacks)
+        for name, (primary, *fallbacks) in routes.items()
+        if name not in bastions
+    }
+
+
+def _list_direct_hosts(routes: HostRouteSettings, bastions: Collection[str]) -> list[str]:
+    return [
+        name
+        for name, (primary, *_) in routes.items()
+        if name not in bastions and primary.jumps is None and primary.proxy_command is None
+    ]

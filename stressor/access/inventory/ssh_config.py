@@ -12,7 +12,8 @@ import socket
 import threading
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from concurrent.futures import Future
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
+from fnmatch import fnmatchcase
 from typing import Any
 
 from stressor.access.config.values import parse_host_address
@@ -24,11 +25,11 @@ from stressor.access.inventory.route_settings import (
     RouteSettings,
     build_literal_hop,
 )
-from stressor.access.inventory.ssh_client import ResolutionError, SshOptions
-from stressor.access.inventory.ssh_query_cache import SshQueryCache
+from stressor.access.inventory.ssh_client import CONFIG_FILES, ResolutionError, SshOptions
 from stressor.access.ssh import identities
 from stressor.access.ssh.host_keys import parse_known_hosts
 from stressor.access.ssh.identities import KeyFile
+from stressor.base.common import userfile
 from stressor.base.common.addresses import is_ip_address
 from stressor.base.common.concurrency import Deadline
 from stressor.base.model.hosts import Route
@@ -37,6 +38,10 @@ RESOLUTION_TIMEOUT_S = 30.0
 """Total time for all hosts of one resolver."""
 MAX_JUMPS = 8
 _ENVIRONMENT_VARIABLE = re.compile(r"\$\{(\w+)\}")
+_CANONICAL_DESTINATION = re.compile(r"[a-z][a-z0-9._-]*|[1-9]\d*(\.(0|[1-9]\d*)){3}")
+"""ssh may rewrite any other name or address between two passes over its configuration."""
+_HARMLESS_TOKEN_OPTIONS = ("certificatefile", "controlpath", "hostname", "identityfile", "proxycommand", "proxyjump")
+"""`ssh -G` prints these with their `%` tokens, or stressor ignores them. The host name is checked in each output."""
 
 
 class RouteResolver:
@@ -300,3 +305,68 @@ def normalize_config_path(value: str | os.PathLike[str] | None, env: Mapping[str
 def is_known_name(name: str, *, config_path: str | os.PathLike[str] | None = None, env: Mapping[str, str]) -> bool:
     """Return whether ssh_config gives the name an address or a proxy, or known_hosts lists it. Uses no DNS."""
     return RouteResolver(normalize_config_path(config_path, env), env).is_known_name(name)
+
+
+@dataclass(frozen=True, slots=True)
+class _HostPatterns:
+    """Every word of a configuration, as if it were a pattern of `Host` or `Match`."""
+
+    literals: frozenset[str]
+    wildcards: tuple[str, ...]
+
+
+@dataclass(slots=True)
+class SshQueryCache:
+    """Reuses the output of `ssh -G`, which takes 5 to 10 ms, for destinations that ssh_config cannot tell apart.
+
+    ssh alone interprets the configuration. This class only looks for anything in it that may depend on the
+    destination. In doubt it asks ssh, because another host's settings could lead an abort to the wrong machine.
+    It is thread-safe, and never waits for another thread's query.
+    """
+
+    env: Mapping[str, str]
+    _patterns: dict[Hashable, _HostPatterns | None] = field(default_factory=dict)
+    _outputs: dict[Hashable, SshOptions] = field(default_factory=dict)
+
+    def query_options(self, query: RouteSettings, config_path: str, timeout_s: float) -> SshOptions:
+        """Return what `ssh_client.query_ssh_options` would. Raises ResolutionError."""
+        if cached := self._outputs.get(self._build_key(query, config_path)):
+            return {**cached, "hostname": (query.destination,)}
+        options = ssh_client.query_ssh_options(query, config_path, self.env, timeout_s)
+        if (config_path, query.options) not in self._patterns:
+            self._patterns[config_path, query.options] = _read_patterns(options, query.options)
+        uses_dns = "false" not in options.get("canonicalizehostname", ())
+        if options["hostname"][0] == query.destination and not uses_dns:
+            self._outputs[self._build_key(query, config_path)] = options
+        return options
+
+    def _build_key(self, query: RouteSettings, config_path: str) -> Hashable:
+        """Destinations share a key if they match the same patterns."""
+        patterns, destination = self._patterns.get((config_path, query.options)), query.destination
+        if patterns is None or destination in patterns.literals or not _CANONICAL_DESTINATION.fullmatch(destination):
+            return config_path, query
+        matches = tuple(fnmatchcase(destination, wildcard) for wildcard in patterns.wildcards)
+        return config_path, replace(query, destination=""), matches
+
+
+def _read_patterns(output: SshOptions, command_line_options: Iterable[str]) -> _HostPatterns | None:
+    """Return None if more than the patterns may depend on the destination, or a file is unknown or unreadable."""
+    if CONFIG_FILES not in output:
+        return None
+    lines = list(command_line_options)
+    try:
+        for path in output[CONFIG_FILES]:
+            lines += userfile.decode_text(userfile.read_bytes(path, timeout_s=1.0), "replace").split("\n")
+    except OSError:
+        return None
+    words = set[str]()
+    for line in lines:
+        unquoted = re.sub("[\"']", "", line.lower())
+        keyword, *arguments = re.findall(r"[^\s,=!]+", unquoted) or ["#"]
+        if keyword.startswith("#"):
+            continue
+        if (keyword == "match" and "exec" in arguments) or ("%" in line and keyword not in _HARMLESS_TOKEN_OPTIONS):
+            return None
+        words.update(arguments)
+    wildcards = {word for word in words if "*" in word or "?" in word}
+    return _HostPatterns(frozenset(words - wildcards), tuple(wildcards))

@@ -3,10 +3,11 @@
 Every write has a UID or resourceVersion precondition, so it cannot affect a newer object with the same name.
 """
 
+import math
 import time
 from collections import defaultdict
-from collections.abc import Callable, Collection, Generator, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable, Collection, Generator, Iterable, Mapping, Sequence
+from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
@@ -14,7 +15,6 @@ from operator import attrgetter
 from typing import Any
 
 from stressor.access.kube import parse
-from stressor.access.kube.bulk_writes import send_writes
 from stressor.access.kube.job import (
     CONTAINER,
     LEASE_NAME,
@@ -96,6 +96,10 @@ NO_DRY_RUN = "does not support dry run"
 """The API server's HTTP 400 message for a webhook with side effects, which it did not call."""
 
 _BY_NAME, _BY_NAMESPACE_AND_NAME = attrgetter("name"), attrgetter("namespace", "name")
+MAX_WRITES_IN_FLIGHT = 10
+"""etcd commits waiting writes with one fsync. If it slows down, so do these writes, and no queue builds up."""
+MAX_OVERLAPPING_WRITES_PER_S = 40.0
+"""The cluster may just have tripped a gate. Only a server that has answered every write gets the next one sooner."""
 
 
 class ReadOnlyKube(ApiReader):
@@ -364,7 +368,7 @@ class ApiKube(ReadOnlyKube):
         jobs = [job for job in map(parse.parse_job, objects) if job.condition not in ("Complete", "Failed")]
         # A second attempt continues where the first one ran out of time.
         unsuspended = [job for job in jobs if not job.suspended]
-        errors = list(send_writes(partial(self._send_suspension, budget=budget), unsuspended).values())
+        errors = list(_send_writes(partial(self._send_suspension, budget=budget), unsuspended).values())
         if errors:
             done = f"suspended {len(jobs) - len(errors)}, failed {len(errors)}"
             raise KubeError(f"suspend jobs: {done}: {errors[0]}; run `stressor cleanup --run {run}`") from errors[0]
@@ -374,7 +378,7 @@ class ApiKube(ReadOnlyKube):
         budget = RequestBudget("delete pods", deadline_s)
         objects = _sort_newest_first(self._list_run_objects(PODS_PATH, run, budget))
         pods = [parse.parse_leftover("Pod", pod) for pod in objects if not parse.parse_pod(pod).finished]
-        errors = list(send_writes(partial(self._send_deletion, budget=budget), pods).values())
+        errors = list(_send_writes(partial(self._send_deletion, budget=budget), pods).values())
         if errors:
             failed = f"{len(errors)} of {len(pods)} failed"
             raise KubeError(f"delete pods: {failed}: {errors[0]}; run `stressor cleanup --run {run}`") from errors[0]
@@ -389,7 +393,7 @@ class ApiKube(ReadOnlyKube):
         # Jobs and pods are deleted too, in case a controller or a kubelet is down. Half the time is kept for the wait.
         ordered = sorted(objects, key=lambda resource: resource.kind != "Namespace")
         delete = partial(self._send_deletion, budget=budget)
-        errors = send_writes(delete, ordered, start_within_s=budget.get_remaining_s() / 2)
+        errors = _send_writes(delete, ordered, start_within_s=budget.get_remaining_s() / 2)
         problems = {resource.uid: str(error) for resource, error in errors.items()}
         # The wait polls only where objects were found, because a cluster-wide list makes the server read every pod.
         namespaces = sorted({resource.namespace or resource.name for resource in objects})
@@ -597,3 +601,32 @@ def _is_quota_active(quota: Mapping[str, Any]) -> bool:
 
 def _format_run_selector(run: str) -> str:
     return f"{RUN_LABEL}={validate_run_id(run)}"
+
+
+def _send_writes[T](
+    write: Callable[[T], None], resources: Iterable[T], *, start_within_s: float = math.inf
+) -> dict[T, KubeError]:
+    """Start `write` for each resource in order, and return the errors. `write` must have a deadline.
+
+    The pace is fast enough for a distant proxy, and slow enough for a weak etcd. Resources whose turn comes after
+    `start_within_s` are left out, without an error.
+    """
+    last_start_s = time.monotonic() + start_within_s
+    writes: dict[T, Future[None]] = {}
+    in_flight: set[Future[None]] = set()
+    with ThreadPoolExecutor(MAX_WRITES_IN_FLIGHT, thread_name_prefix="write") as pool:
+        for resource in resources:
+            in_flight = wait(in_flight, timeout=1 / MAX_OVERLAPPING_WRITES_PER_S).not_done
+            if len(in_flight) >= MAX_WRITES_IN_FLIGHT:
+                in_flight = wait(in_flight, return_when=FIRST_COMPLETED).not_done
+            if time.monotonic() > last_start_s:
+                break
+            writes[resource] = pool.submit(write, resource)
+            in_flight.add(writes[resource])
+    errors = {}
+    for resource, future in writes.items():
+        try:
+            future.result()
+        except KubeError as error:
+            errors[resource] = error
+    return errors

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 
+from stressor.access.kube.client import find_proxy_url
 from stressor.access.kube.model import is_transient_error
 from stressor.access.kube.throttling import repeat_while_throttled
 from stressor.access.ssh.dialer import NO_THREAD, try_start_thread
@@ -15,15 +16,17 @@ from stressor.base.common.clock import BootClock
 from stressor.base.errors import KubeError
 from stressor.base.model.hosts import Inventory
 from stressor.base.model.plans import Plan
-from stressor.base.model.signals import ProbeWindow
+from stressor.base.model.signals import API_ENDPOINT_SOURCE, ProbeWindow
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.state import RunState
 from stressor.load.run.launcher import API_DEADLINE_S, START_AGE_LIMIT_S, THROTTLED_LIMIT_S, LoadLauncher
 from stressor.measure.probe import spec
+from stressor.measure.probe.messages import ProbeRoute
 from stressor.measure.probe.objects import CREATE_LIMIT_S, CreatedObjects, create_objects
+from stressor.measure.probe.planning import list_probe_hosts
 from stressor.measure.probe.process import ProbeProcess
-from stressor.measure.probe.routes import select_probe_routes
+from stressor.measure.probe.spec import MAX_SERVERS
 from stressor.safety.cluster.api_servers import ApiServers
 
 SETUP_LIMIT_S = START_AGE_LIMIT_S + API_DEADLINE_S + CREATE_LIMIT_S
@@ -223,3 +226,26 @@ def open_latency_probe(plan: Plan, inventory: Inventory, servers: ApiServers) ->
         yield probe
     finally:
         probe.close()
+
+
+def select_probe_routes(inventory: Inventory, servers: ApiServers) -> tuple[ProbeRoute, ...]:
+    """Return a route to each server that accepts the kubeconfig's identity. A host's own credentials are never used.
+
+    The kubeconfig's endpoint stands for all other servers. It is probed once and under its own name, because the
+    server behind it is unknown. Raises KubeError.
+    """
+    accesses = servers.select_all(list_probe_hosts(inventory))
+    routes = [
+        ProbeRoute(
+            name,
+            access.target.url,
+            tunnel_host=inventory.get_host(name) if access.tunnel_address else None,
+            tunnel_address=access.tunnel_address,
+        )
+        for name, access in accesses.items()
+        if access.target is not None
+    ]
+    if not routes or len(routes) < len(accesses):
+        proxy_url = find_proxy_url(servers.load_identity()[0])
+        routes.append(ProbeRoute(API_ENDPOINT_SOURCE, servers.get_endpoint_target().url, proxy_url))
+    return tuple(routes[:MAX_SERVERS])

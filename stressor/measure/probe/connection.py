@@ -1,6 +1,7 @@
 """A persistent connection for timed requests. Encoding a request and parsing its response are not part of the time."""
 
 import io
+import json
 import math
 import ssl
 from collections.abc import Callable
@@ -17,7 +18,6 @@ from stressor.access.net.http import read_response
 from stressor.access.ssh.base import Stream
 from stressor.base.common.concurrency import Deadline
 from stressor.base.errors import KubeError, RemoteError
-from stressor.measure.probe.error_text import describe_http_error
 from stressor.measure.probe.spec import ProbeRequest
 from stressor.measure.probe.windows import RequestResult
 
@@ -27,6 +27,7 @@ MAX_IDLE_S = 25.0
 _MAX_BODY_BYTES = 2**20
 _CERTIFICATE_ALERTS = ("SSLV3_ALERT_CERTIFICATE_EXPIRED", "SSLV3_ALERT_BAD_CERTIFICATE")
 """OpenSSL's reason codes for a peer that rejects an expired client certificate."""
+MAX_ERROR_LENGTH = 160
 
 
 class ProbeConnection:
@@ -133,3 +134,23 @@ class _TimedReader(io.RawIOBase):
         self.received_s = self._now_s()
         buffer[: len(data)] = data
         return len(data)
+
+
+def describe_http_error(status: int, body: bytes) -> str:
+    """Return the HTTP status with the start of the API's message, or of the body if that is no Status object."""
+    message = body.decode(errors="replace")
+    try:
+        document = json.loads(message)
+    except ValueError, RecursionError:
+        document = None
+    if isinstance(document, dict):
+        message = str(document.get("message") or "")
+    return shorten_error(f"HTTP {status}: {message}").removesuffix(":")
+
+
+def shorten_error(text: str) -> str:
+    """Return one short line. A webhook chooses its message, so control characters are removed."""
+    start = text[: 4 * MAX_ERROR_LENGTH]
+    printable = "".join(character if character.isprintable() else " " for character in start)
+    line = " ".join(printable.split())
+    return line if len(line) <= MAX_ERROR_LENGTH else f"{line[: MAX_ERROR_LENGTH - 3]}..."

@@ -22,8 +22,7 @@ from stressor.access.kube.dialers import TunnelDeniedError, TunnelLostError
 from stressor.base.model.plans import DEFAULT_OBJECTIVE
 from stressor.base.model.signals import ProbeVerb, ProbeWindow
 from stressor.measure.probe import spec
-from stressor.measure.probe.connection import REQUEST_ERRORS, ProbeConnection
-from stressor.measure.probe.error_text import shorten_error
+from stressor.measure.probe.connection import REQUEST_ERRORS, ProbeConnection, shorten_error
 from stressor.measure.probe.messages import Grant
 from stressor.measure.probe.pool import ConnectionPool
 from stressor.measure.probe.windows import RequestResult, TimedRequest, WindowRecorder

@@ -6,7 +6,7 @@ import pytest
 
 from stressor.access.inventory import ssh_client
 from stressor.access.inventory.route_settings import DEFAULT_SSH_CONFIG, RouteSettings
-from stressor.access.inventory.ssh_query_cache import SshQueryCache
+from stressor.access.inventory.ssh_config import SshQueryCache
 from tests.support.ssh_home import SshHome
 
 pytestmark = pytest.mark.slow

@@ -2,8 +2,7 @@
 
 import pytest
 
-from stressor.access.kube.exec_plugin import run_plugin
-from stressor.access.kube.kuberc import describe_plugin_denial
+from stressor.access.kube.exec_plugin import describe_plugin_denial, run_plugin
 from stressor.access.kube.model import CredentialError, KubeLogin
 
 HEADER = "apiVersion: kubectl.config.k8s.io/v1beta1\nkind: Preference\n"

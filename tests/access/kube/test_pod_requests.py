@@ -2,7 +2,7 @@
 
 import pytest
 
-from stressor.access.kube.pod_requests import sum_pod_requests
+from stressor.access.kube.parse import sum_pod_requests
 
 
 def make_pod(sizes, reason="Deferred"):

@@ -11,7 +11,7 @@ from stressor.engine.controller.events import ProbeMeasured
 from stressor.engine.journal.reader import Journal
 from stressor.engine.journal.records import JournalRecord
 from stressor.engine.journal.writer import encode_value
-from stressor.measure.probe.error_text import describe_http_error
+from stressor.measure.probe.connection import describe_http_error
 from stressor.measure.probe.windows import RequestResult, TimedRequest, WindowRecorder
 from stressor.measure.report.replay.probe_windows import add_probe_evidence, read_probe_windows
 from stressor.measure.workloads.base.analysis import PhaseEvidence, TimeWindow

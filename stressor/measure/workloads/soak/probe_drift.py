@@ -9,11 +9,20 @@ from stressor.base.common.results import CurveGap, CurvePoint, Finding, Measurem
 from stressor.base.common.units import format_duration, format_number
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import Objective
+from stressor.base.model.signals import ProbeWindow
 from stressor.base.objective.misses import count_misses
 from stressor.base.objective.windows import select_started_in
-from stressor.base.stats.batched import compare_fixed_periods
+from stressor.base.stats.inference import compare_pairs, split_into_batches
 from stressor.base.stats.knee import SLO_RATIO
-from stressor.base.stats.sequential import LatencyComparison, LatencyDecision, MedianLatency, estimate_median
+from stressor.base.stats.latency import GROWTH, RankedLatencies
+from stressor.base.stats.sequential import (
+    LatencyComparison,
+    LatencyDecision,
+    MedianLatency,
+    compare_latency,
+    decide_interval,
+    estimate_median,
+)
 from stressor.measure.workloads.base.analysis import TimeWindow
 from stressor.measure.workloads.base.probe_latency import PROBE_SOURCE, ProbedServer, drop_unbounded
 from stressor.measure.workloads.soak.trends import (
@@ -28,6 +37,10 @@ from stressor.measure.workloads.soak.trends import (
 CURVE_POINTS = 12
 MIN_CURVE_SPAN_S = 10.0
 """Enough requests for a median with an interval."""
+BATCHES = 8
+"""Six are the fewest for a 95 % interval. More would be shorter, and so less independent of each other."""
+_MAX_UNMERGED_S = 1.5
+"""The probe's own windows last a second."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,3 +166,38 @@ def build_drift_curve(
             if missed:
                 gaps.append(CurveGap(server.name, at_s, missed))
     return tuple(points), tuple(gaps)
+
+
+def compare_fixed_periods(first: Sequence[ProbeWindow], last: Sequence[ProbeWindow]) -> LatencyComparison:
+    """Return the latency of `last` over that of `first`. The periods' lengths must be fixed in advance.
+
+    If a batch has no median, because it has no requests or most of them failed, the requests are compared instead.
+
+    Each period is cut into batches of adjacent windows, and the batches' medians are paired for a sign-flip interval.
+    It is valid for one look only. It allows for requests that are slow together for as long as a batch lasts.
+    """
+    pairs = tuple(zip(_list_batch_medians_s(last), _list_batch_medians_s(first), strict=False))
+    has_medians = len(pairs) == BATCHES and all(math.isfinite(value_s) for pair in pairs for value_s in pair)
+    paired = compare_pairs(pairs) if has_medians else None
+    if paired is None:
+        return compare_latency(first, last)
+    low, high = paired.low / GROWTH, paired.high * GROWTH  # the width of a histogram bucket
+    return LatencyComparison(paired.ratio, low, high, decide_interval(low, high))
+
+
+def _list_batch_medians_s(windows: Sequence[ProbeWindow]) -> list[float]:
+    return [RankedLatencies(batch).median_s for batch in _split_by_time(windows)]
+
+
+def _split_by_time(windows: Sequence[ProbeWindow]) -> Sequence[Sequence[ProbeWindow]]:
+    """Windows from a summary differ in length. Split by number, one minute with misses could fill most batches."""
+    lengths_s = [window.to_s - window.from_s for window in windows]
+    if max(lengths_s, default=0.0) <= _MAX_UNMERGED_S or min(lengths_s) <= 0:
+        return split_into_batches(windows, BATCHES)
+    batches: list[list[ProbeWindow]] = [[] for _ in range(BATCHES)]
+    batch_s, elapsed_s = sum(lengths_s) / BATCHES, 0.0
+    for window, length_s in zip(windows, lengths_s, strict=True):
+        middle_s = elapsed_s + length_s / 2
+        batches[min(int(middle_s / batch_s), BATCHES - 1)].append(window)
+        elapsed_s += length_s
+    return batches

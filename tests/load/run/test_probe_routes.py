@@ -14,11 +14,11 @@ from stressor.access.ssh.base import Unreachable, UnreachableReason
 from stressor.base.errors import RemoteError
 from stressor.base.model.hosts import Host, Inventory, Role, Route, Transport
 from stressor.base.model.signals import API_ENDPOINT_SOURCE
+from stressor.load.run.latency_probe import select_probe_routes
 from stressor.measure.probe import child
 from stressor.measure.probe.engine import ProbeServer, ProbeSettings, read_boot_time_s
 from stressor.measure.probe.messages import ProbeConfig, ProbeRoute, decode_config, encode_config
 from stressor.measure.probe.process import ProbeProcess
-from stressor.measure.probe.routes import select_probe_routes
 from stressor.safety.cluster.api_servers import ApiServers
 from tests.contract.kube.test_readyz import GOOD, login, serve_tls
 from tests.measure.probe.api_server import RecordingServer, wait_until
@@ -42,7 +42,7 @@ def select_routes(monkeypatch, inventory: Inventory, tunnels: dict[str, str | No
         }
 
     monkeypatch.setattr(ApiServers, "select_all", select_all)
-    monkeypatch.setattr("stressor.measure.probe.routes.find_proxy_url", lambda _: "http://127.0.0.1:3128")
+    monkeypatch.setattr("stressor.load.run.latency_probe.find_proxy_url", lambda _: "http://127.0.0.1:3128")
     return select_probe_routes(inventory, ApiServers(inventory, login(GOOD, server=ENDPOINT)))
 
 

@@ -6,8 +6,8 @@ from random import Random
 
 import pytest
 
-from stressor.base.stats.batched import compare_fixed_periods
 from stressor.base.stats.sequential import LatencyDecision, compare_latency
+from stressor.measure.workloads.soak.probe_drift import compare_fixed_periods
 from tests.support.probe_windows import draw_windows
 
 THIRD_S = 160
