@@ -334,13 +334,11 @@ class ResolvedSettings:
 class Settings:
     """The settings of a command that needs an inventory.
 
-    `inventory_origin` is the source of the path, for messages. `image` is None to use the inventory's. `notes` are
-    lines to print before starting.
+    `image` is None to use the inventory's. `notes` are lines to print before starting.
     """
 
     state_dir: Path
     inventory_path: Path
-    inventory_origin: str
     image: str | None
     election_timeout_s: float
     log_file: Path | None
@@ -367,7 +365,6 @@ def load_settings(
     return Settings(
         state_dir=resolved.state_dir,
         inventory_path=Path(str(inventory.value)),
-        inventory_origin=str(inventory.origin),
         image=None if image is None else str(image),
         election_timeout_s=timeout_s,
         log_file=resolved.log_file,

@@ -383,7 +383,6 @@ class Lease:
     holder: str
     run: str
     abort_command: str
-    renewed_unix_s: float
     expires_unix_s: float
     uid: str
     version: str

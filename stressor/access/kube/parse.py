@@ -181,7 +181,6 @@ def parse_lease(resource: ApiObject) -> Lease:
         holder=spec.get("holderIdentity") or "",
         run=get_annotations(resource).get(RUN_LABEL, ""),
         abort_command=abort if isinstance(abort, str) and _ABORT_COMMAND.fullmatch(abort) else "",
-        renewed_unix_s=renewed or 0.0,
         expires_unix_s=expires,
         uid=meta.get("uid", ""),
         version=meta.get("resourceVersion", ""),

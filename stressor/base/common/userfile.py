@@ -68,10 +68,10 @@ def decode_text(content: bytes, errors: str = "strict") -> str:
     return content.decode(json.detect_encoding(content), errors)
 
 
-def load_text(path: FilePath, max_bytes: int = MAX_BYTES) -> str:
+def load_text(path: FilePath) -> str:
     """Read and decode a text file. Raises a ConfigError that names the file."""
     try:
-        return decode_text(read_bytes(path, max_bytes))
+        return decode_text(read_bytes(path))
     except (OSError, UnicodeDecodeError) as error:
         raise ConfigError((describe_error(path, error),)) from error
 

@@ -65,7 +65,6 @@ class LatencySummary:
 
     count: int
     p50: LatencyEstimate
-    p95: LatencyEstimate
     p99: LatencyEstimate | None
     largest: LatencyEstimate
 
@@ -124,9 +123,7 @@ def merge_windows(windows: Iterable[HistogramWindow]) -> HistogramWindow | None:
 def summarize_window(window: HistogramWindow) -> LatencySummary:
     """Return the quantiles that the window's size supports."""
     p99 = estimate_quantile(window, 0.99) if window.count >= P99_MIN_COUNT else None
-    return LatencySummary(
-        window.count, estimate_quantile(window, 0.5), estimate_quantile(window, 0.95), p99, estimate_maximum(window)
-    )
+    return LatencySummary(window.count, estimate_quantile(window, 0.5), p99, estimate_maximum(window))
 
 
 def estimate_quantile(window: HistogramWindow, share: float) -> LatencyEstimate:

@@ -33,12 +33,11 @@ _MAX_RESAMPLE_VALUES = 25
 
 @dataclass(frozen=True, slots=True)
 class Hinge:
-    """The load `at` which the rise starts, its 95 % interval from within-load variation, and the F statistic."""
+    """The load `at` which the rise starts, and its 95 % interval from within-load variation."""
 
     at: float
     low: float
     high: float
-    f: float
 
 
 def find_hinge(loads: Sequence[float], latencies_s: Sequence[Sequence[float]], *, seed: int) -> Hinge | None:
@@ -52,11 +51,11 @@ def find_hinge(loads: Sequence[float], latencies_s: Sequence[Sequence[float]], *
     fit = fit_bend(loads, [median(values) for values in latencies_s])
     if fit is None or fit[1] <= MIN_HINGE_F:
         return None
-    at, f = fit
+    at = fit[0]
     refits = (fit_bend(loads, medians) for medians in _resample_medians(latencies_s, seed))
     positions = sorted(other[0] for other in refits if other is not None) or [at]
     cut = len(positions) // 40
-    return Hinge(at, min(at, positions[cut]), max(at, positions[-1 - cut]), f)
+    return Hinge(at, min(at, positions[cut]), max(at, positions[-1 - cut]))
 
 
 def fit_bend(loads: Sequence[float], medians: Sequence[float]) -> tuple[float, float] | None:
@@ -237,8 +236,8 @@ _MAX_FITTED_RATIO = 1000.0
 """Stands for the infinite ratio of a level at which most requests failed."""
 
 
-def interpolate_crossing(points: Iterable[tuple[float, float, float]], limit_ratio: float = SLO_RATIO) -> float | None:
-    """Return the load at which latency reaches `limit_ratio` times the baseline, or None if it never does.
+def interpolate_crossing(points: Iterable[tuple[float, float, float]]) -> float | None:
+    """Return the load at which latency reaches SLO_RATIO times the baseline, or None if it never does.
 
     `points` are (load, ratio, weight) by ascending load. Neighbours whose ratios fall are averaged until the curve only
     rises, which is isotonic regression; the crossing is interpolated on a logarithmic latency scale.
@@ -249,7 +248,7 @@ def interpolate_crossing(points: Iterable[tuple[float, float, float]], limit_rat
         while len(blocks) > 1 and blocks[-2][1] > blocks[-1][1]:
             loads, logs, weights = zip(blocks.pop(), blocks.pop(), strict=True)
             blocks.append((fmean(loads, weights), fmean(logs, weights), sum(weights)))
-    limit = math.log(limit_ratio)
+    limit = math.log(SLO_RATIO)
     for (load, log, _), (next_load, next_log, _) in pairwise(((0.0, 0.0, 0.0), *blocks)):
         if next_log > limit:
             return load + (next_load - load) * (limit - log) / (next_log - log)

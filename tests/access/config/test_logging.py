@@ -10,7 +10,7 @@ from stressor.access.config import cli as config_cli
 from stressor.access.config.settings import Settings
 from stressor.base.common.log import LogLevel
 
-SETTINGS = Settings(Path("/s"), Path("/i"), "--inventory", None, 1.0, None, LogLevel.WARNING)
+SETTINGS = Settings(Path("/s"), Path("/i"), None, 1.0, None, LogLevel.WARNING)
 
 
 @pytest.mark.parametrize(

@@ -54,9 +54,9 @@ def dirs(tmp_path: Path) -> ConfigDirs:
 
 def test_a_flag_beats_the_environment(dirs: ConfigDirs) -> None:
     result = dirs.load("/flag.yaml", **ENV)
-    assert (result.inventory_path, result.inventory_origin) == (Path("/flag.yaml"), "--inventory")
+    assert result.inventory_path == Path("/flag.yaml")
     result = dirs.load(**ENV)
-    assert (result.inventory_path, result.inventory_origin) == (Path("/env.yaml"), "$STRESSOR_INVENTORY")
+    assert result.inventory_path == Path("/env.yaml")
     assert result.state_dir == Path("/state")
 
 

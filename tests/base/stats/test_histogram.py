@@ -57,8 +57,9 @@ def test_a_quantile_lies_in_the_bucket_of_the_true_one(durations: list[float], s
 
 @given(DURATIONS)
 def test_quantiles_ascend_up_to_the_largest(durations: list[float]) -> None:
-    result = summarize_window(build_window(*durations))
-    values = [result.p50.value_s, result.p95.value_s, result.largest.value_s]
+    window = build_window(*durations)
+    result = summarize_window(window)
+    values = [result.p50.value_s, estimate_quantile(window, 0.95).value_s, result.largest.value_s]
     assert values == sorted(values)
     assert result.largest.above_s < max(durations) <= result.largest.at_most_s
 
@@ -73,7 +74,7 @@ def test_p99_requires_minimum_observation_count() -> None:
     few = summarize_window(build_window(*[0.003] * (P99_MIN_COUNT - 1)))
     enough = summarize_window(build_window(*[0.003] * P99_MIN_COUNT))
     assert (few.count, few.p99) == (499, None)
-    assert (few.p95.at_most_s, few.largest.value_s) == (0.004, 0.004)
+    assert few.largest.value_s == 0.004
     assert enough.p99 is not None
     assert enough.p99.value_s == pytest.approx(0.00398)
 
