@@ -14,7 +14,7 @@ from http import HTTPStatus
 from pathlib import Path
 from typing import NoReturn
 
-from tenacity import RetryCallState, Retrying, retry_if_result
+from tenacity import RetryCallState, Retrying, retry_if_exception, retry_if_result, wait_exponential
 
 from stressor.access.net.client import UntrustedServerError, WebClient
 from stressor.access.net.http import HttpResponse, parse_retry_after
@@ -138,7 +138,7 @@ class _BatchSender:
         retrying = Retrying(
             retry=retry_if_result(is_retryable),
             wait=_compute_retry_wait,
-            stop=lambda state: state.upcoming_sleep >= self._deadline.remaining_s(),
+            stop=self._is_over_budget,
             sleep=time.sleep,
             retry_error_callback=self._raise_over_budget,
         )
@@ -153,28 +153,33 @@ class _BatchSender:
         return PostOutcome.INVALID if status in _INVALID_BODY_STATUSES else PostOutcome.FAILED
 
     def _post_until_reachable(self, body: bytes) -> HttpResponse:
+        def should_reconnect(error: BaseException) -> bool:
+            return self._batch.reconnects and isinstance(error, RemoteError) and not self.has_response
+
         self.has_response = False
-        wait_s = MIN_POST_INTERVAL_S
-        while True:
-            try:
-                response = self._post_body(body)
-            except UntrustedServerError:
-                # The server is reachable, and waiting does not mend its certificate.
-                self.has_response = True
-                raise
-            except RemoteError:
-                if not self._batch.reconnects or wait_s >= self._deadline.remaining_s():
-                    raise
-                time.sleep(wait_s)
-                wait_s = min(2 * wait_s, MAX_RECONNECT_WAIT_S)
-            else:
-                self.has_response = True
-                return response
+        retrying = Retrying(
+            retry=retry_if_exception(should_reconnect),
+            wait=wait_exponential(multiplier=MIN_POST_INTERVAL_S, max=MAX_RECONNECT_WAIT_S),
+            stop=self._is_over_budget,
+            sleep=time.sleep,
+            reraise=True,
+        )
+        return retrying(self._post_body, body)
+
+    def _is_over_budget(self, state: RetryCallState) -> bool:
+        return state.upcoming_sleep >= self._deadline.remaining_s()
 
     def _post_body(self, body: bytes) -> HttpResponse:
         if (left_s := self._deadline.remaining_s()) <= 0:
             raise RemoteError("timed out")
-        return self._batch.web.post(self._batch.path, body, min(POST_TIMEOUT_S, left_s))
+        try:
+            response = self._batch.web.post(self._batch.path, body, min(POST_TIMEOUT_S, left_s))
+        except UntrustedServerError:
+            # The server is reachable, and waiting does not mend its certificate.
+            self.has_response = True
+            raise
+        self.has_response = True
+        return response
 
     def _raise_over_budget(self, state: RetryCallState) -> NoReturn:
         budget = f"a retry must wait {state.upcoming_sleep:.0f} s, and {self._deadline.remaining_s():.1f} s are left"
