@@ -10,6 +10,7 @@ from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import Finding, PhaseResult
 from stressor.base.common.run_command import build_rerun_command
 from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import StepPart
 from stressor.engine.journal.reader import read_journal
 from stressor.load.plan.service import PlanOptions, load_plan_source
 from stressor.load.plan.suites import resolve_phase_file
@@ -134,3 +135,18 @@ def test_repeated_soak_has_its_churn_and_stages_once():
     settings = ["soak.params.churn_per_s=0.2", "soak.stages=[25%,50%]"]
     args = add_inherited_options(("run", "soak", "--stages", "25%,50%", "--churn=0.2"), {"overrides": settings})
     assert args == ("run", "soak", "--set", settings[0], "--set", settings[1])
+
+
+@pytest.mark.parametrize(
+    ("code", "expected"),
+    [("soak-requests-failed", "params.requests_per_s=20"), ("soak-part-left-out", "placement={nodes: [node1, NAME]}")],
+)
+def test_advice_uses_the_parameters_and_parts_that_the_journal_has(code, expected, monkeypatch):
+    monkeypatch.setattr(journals, "HEADER", replace(journals.HEADER, argv=("stressor", "run", "soak")))
+    left_out = StepPart("network", (), {}, 0.0, "it needs two nodes")
+    step = replace(journals.STEP, kind="soak", params={"requests_per_s": 40}, parts=(left_out,))
+    plan = (0.0, "note.Plan", replace(journals.PLAN, steps=(step,)))
+    journal = journals.build_journal([plan, *journals.build_passed_run()[1:]])
+    soak = PhaseResult(step.phase, "soak", Verdict.PASS, "", findings=(Finding(Verdict.PASS, "", code=code),))
+    (phase,) = add_advice_commands(replace(build_report(journal), phases=(soak,)), journal).phases
+    assert expected in phase.findings[0].command

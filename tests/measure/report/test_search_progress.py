@@ -1,6 +1,7 @@
 """What a capacity search shows while it runs: the live screen, `status`, the progress lines and the live metrics."""
 
 import io
+from dataclasses import replace
 
 import pytest
 
@@ -169,3 +170,13 @@ def test_finished_run_exports_the_searches_misses_as_expected():
     add_phase_request_metrics(families, {}, build_search_report("limited").phases)
     totals = sum_by_result(families)
     assert totals["expected"] > 0 == totals["failed"] + totals["slow"]
+
+
+def test_time_left_counts_the_time_that_a_level_takes_to_wind_down():
+    plan = simulate("limited").plan
+    ramp = replace(
+        plan.ramps["cpu"], levels=tuple(replace(level, wind_down_s=30.0) for level in plan.ramps["cpu"].levels)
+    )
+    tracker = SearchTracker()
+    tracker.apply_record(JournalRecord(0.0, "note.Plan", encode_value(replace(plan, ramps={"cpu": ramp}))))
+    assert tracker.searches["cpu"].estimate_remaining_s(0.0) == pytest.approx(estimate_search_s(ramp, plan.steps[0]))

@@ -36,7 +36,8 @@ def _parse_ramp(data: RecordData) -> Ramp:
 def _parse_level(data: RecordData, value: float) -> RampLevel:
     params = {name: p for name, p in get_mapping(data, "params").items() if isinstance(p, str | int | float)}
     warm_up_s, usual_fill_s = get_number(data, "warm_up_s"), get_number(data, "usual_fill_s")
-    return RampLevel(value, params, warm_up_s=warm_up_s, usual_fill_s=usual_fill_s)
+    wind_down_s = get_number(data, "wind_down_s") or 0.0
+    return RampLevel(value, params, warm_up_s=warm_up_s, wind_down_s=wind_down_s, usual_fill_s=usual_fill_s)
 
 
 def _parse_rules(data: RecordData) -> SearchRules | None:

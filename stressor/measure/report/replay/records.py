@@ -262,7 +262,8 @@ def parse_step_part(data: RecordData) -> StepPart:
     params = {k: v for k, v in get_mapping(data, "params").items() if isinstance(v, str | int | float)}
     duration_s, reason = get_number(data, "duration_s") or 0.0, get_text(data, "omission_reason")
     fill_s = get_number(data, "fill_s") or 0.0
-    return StepPart(get_text(data, "kind"), get_texts(data, "nodes"), params, duration_s, reason, fill_s)
+    part = StepPart(get_text(data, "kind"), get_texts(data, "nodes"), params, duration_s, reason, fill_s)
+    return replace(part, usual_fill_s=_get_duration(data, "usual_fill_s"))
 
 
 def _describe_survivor(data: Mapping[str, object]) -> str:
@@ -306,6 +307,7 @@ def parse_plan(data: RecordData) -> Plan:
         workers_only=data.get("workers_only") is True,
         omitted_gates=get_texts(data, "omitted_gates"),
         members=get_texts(data, "members"),
+        needs={phase: get_texts(get_mapping(data, "needs"), phase) for phase in get_mapping(data, "needs")},
         deferred=decode_list(DeferredPhase, data, "later"),
         election_timeout_s=_get_duration(data, "election_timeout_s") or DEFAULT_TIMEOUT_S,
         member_timeouts_s={name: _get_duration(timeouts_s, name) for name in timeouts_s},
@@ -332,7 +334,8 @@ def parse_step(data: RecordData) -> Step:
         phase=get_text(data, "phase"),
         kind=get_text(data, "kind"),
         nodes=get_texts(data, "nodes"),
-        params={name: str(value) for name, value in get_mapping(data, "params").items()},
+        params={k: v for k, v in get_mapping(data, "params").items() if isinstance(v, str | int | float)},
+        parts=tuple(map(parse_step_part, get_mappings(data, "parts"))),
         warm_up_s=_get_duration(data, "warm_up_s"),
         hold_s=_get_duration(data, "hold_s"),
         cool_down_s=_get_duration(data, "cool_down_s"),
