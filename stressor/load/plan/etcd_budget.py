@@ -17,7 +17,8 @@ from stressor.safety.etcd.model.readings import DbUsage, format_db_usage
 
 
 def needs_etcd_budget(phase: Phase) -> bool:
-    return is_capacity_search(phase) and get_workload(phase.kind).fit_to_etcd_space is not None
+    search = get_workload(phase.kind).search
+    return is_capacity_search(phase) and search is not None and search.fit_to_etcd_space is not None
 
 
 def has_api_stages(plan: Plan, phase: Phase) -> bool:
@@ -45,7 +46,9 @@ def has_unbudgeted_writes(phase: Phase) -> bool:
     """Return whether the phase measures the cost of a fixed amount of writes."""
     workload = get_workload(phase.kind)
     steps = [{**phase.params, **step} for step in phase.steps]
-    return any(workload.plan_costs(params) is not None and workload.has_etcd_writes(params) for params in steps)
+    return any(
+        workload.analysis.plan_costs(params) is not None and workload.has_etcd_writes(params) for params in steps
+    )
 
 
 def find_write_ban(inventory: Inventory, options: FitOptions, usage_by_host: Mapping[str, DbUsage]) -> str:
@@ -74,9 +77,9 @@ def apply_etcd_budget(phase: Phase, usage_by_host: Mapping[str, DbUsage], option
 
     A saved plan already has a ceiling and a budget. Both can only fall, so it never writes more than was reviewed.
     """
-    workload, ramp = get_workload(phase.kind), phase.ramp_range
-    assert workload.fit_to_etcd_space is not None
-    assert workload.search is not None
+    search, ramp = get_workload(phase.kind).search, phase.ramp_range
+    assert search is not None
+    assert search.fit_to_etcd_space is not None
     assert ramp is not None
     sizes_bytes, quotas_bytes = {}, {}
     for host, usage in usage_by_host.items():
@@ -85,12 +88,12 @@ def apply_etcd_budget(phase: Phase, usage_by_host: Mapping[str, DbUsage], option
         sizes_bytes[host], quotas_bytes[host] = usage.size, usage.quota
     if not usage_by_host:
         # On a managed cluster, the operator has to accept load on an unwatched etcd. That covers no budget of writes.
-        needs_budget = workload.search.compute_default_budget(phase.params) is not None
+        needs_budget = search.compute_default_budget(phase.params) is not None
         return _report_unknown_space("no etcd member is watched", options) if needs_budget else phase
     size_bytes, quota_bytes = max(sizes_bytes.values()), min(quotas_bytes.values())
 
     unlimited = replace(phase, ramp_range=replace(ramp, margins=(), load_budget=None))
-    fitted = workload.fit_to_etcd_space(unlimited, size_bytes, quota_bytes)
+    fitted = search.fit_to_etcd_space(unlimited, size_bytes, quota_bytes)
     if fitted is None:
         fullest = min(sorted(usage_by_host), key=lambda name: quotas_bytes[name] - sizes_bytes[name])
         shown_usage = format_db_usage(usage_by_host[fullest])

@@ -91,7 +91,8 @@ def reduce_forbidden_writes(source: PlanSource, ban: str) -> tuple[PlanSource, t
         return source, ()
     phases, notes = [], []
     for phase in source.planned_phases:
-        if (params := get_workload(phase.kind).reduce_writes(phase.params)) is not None:
+        pacing = get_workload(phase.kind).pacing
+        if pacing and (params := pacing.reduce_writes(phase.params)) is not None:
             phases.append(replace(phase, params=params))
             notes.append(f"{phase.name} runs at a slow pace and reports no rate, because {ban}")
     return replace_phases(source, phases), tuple(notes)
@@ -182,7 +183,8 @@ class _PhaseFitter:
             self.failures.append(replace(failure, settings=obstacle.settings))
 
     def _build_fallback(self, phase: Phase, obstacles: Sequence[Obstacle]) -> Phase | None:
-        build_fallback_phase = get_workload(phase.kind).build_fallback_phase
+        search = get_workload(phase.kind).search
+        build_fallback_phase = search.build_fallback_phase if search else None
         # A saved plan runs only the load that was reviewed.
         if build_fallback_phase is None or not is_capacity_search(phase) or self.source.is_saved_plan:
             return None

@@ -25,5 +25,5 @@ def allow_idle_time(suite: Suite) -> Suite:
 
 
 def _counts_kubelet_work(phase: Phase) -> bool:
-    plans = (get_workload(phase.kind).plan_costs({**phase.params, **step}) for step in phase.steps)
+    plans = (get_workload(phase.kind).analysis.plan_costs({**phase.params, **step}) for step in phase.steps)
     return any(plan is not None and plan.counts_kubelet_work for plan in plans)

@@ -53,8 +53,9 @@ def render_level_rows(phases: Sequence[Phase], usable: UsableByHost, *, verbose:
 
 def _describe_search(phase: Phase, ramp: Ramp, rules: SearchRules) -> str:
     workload = get_workload(phase.kind)
-    scale = workload.scale
+    scale, search = workload.scale, workload.search
     assert scale is not None
+    assert search is not None
     start, ceiling = ramp.levels[rules.first_level].value, ramp.levels[-1].value
     if ramp.unit == PERCENT_UNIT:
         start_text, ceiling_text = f"{start:g}%", f"{ceiling:g}% of {_RESOURCE_NAMES[scale.param]}"
@@ -62,11 +63,11 @@ def _describe_search(phase: Phase, ramp: Ramp, rules: SearchRules) -> str:
         start_text, ceiling_text = scale.format_amount(start), scale.format_amount(ceiling)
     if rules.is_self_paced:
         text = f"one fill, as fast as the node starts its pods, up to {ceiling_text}"
-    elif workload.search is not None and workload.search.start is None:
+    elif search.start is None:
         text = f"one fill to a ceiling of {ceiling_text}"
     else:
         text = f"from {start_text} to a ceiling of {ceiling_text}"
-    if workload.fit_to_etcd_space is None:
+    if search.fit_to_etcd_space is None:
         return text
     if phase.ramp_range is None or not phase.ramp_range.margins:
         return f"{text}, or less if etcd's free quota requires it"

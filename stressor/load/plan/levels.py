@@ -39,7 +39,7 @@ UsableByHost = Mapping[str, UsableResources]
 NO_NODES: UsableByHost = MappingProxyType({})
 PERCENT_UNIT = "%"
 """The unit of a ramp whose levels are not resolved."""
-_ALL_SCALES = [scale for workload in WORKLOADS for scale in (workload.scale, workload.fill_scale)]
+_ALL_SCALES = [scale for item in WORKLOADS for scale in (item.scale, item.pacing.fill_scale if item.pacing else None)]
 _SCALES = tuple(scale for scale in _ALL_SCALES if scale and scale.get_usable)
 """A parameter means the same in every kind that accepts it, such as a soak."""
 _CPU, _MEMORY = cpu_spec.SCALE, memory_spec.SCALE
@@ -197,9 +197,9 @@ def _ensure_paced_warm_up(phase: Phase) -> Phase:
     workload = get_workload(phase.kind)
     if workload.pacing is None or workload.scale is None:
         return phase
-    scale = workload.scale
-    if workload.fill_scale and any(_has_amount(params, workload.fill_scale) for params in _list_step_params(phase)):
-        scale = workload.fill_scale
+    scale, fill_scale = workload.scale, workload.pacing.fill_scale
+    if fill_scale and any(_has_amount(params, fill_scale) for params in _list_step_params(phase)):
+        scale = fill_scale
     return _allow_time_for(phase, scale, max(map(scale.measure_params, _list_step_params(phase))))
 
 

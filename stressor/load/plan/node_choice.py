@@ -54,7 +54,8 @@ def choose_node(
 
 def _has_room(phase: Phase, node: NodeFacts, requests: Mapping[str, NodeRequests]) -> bool:
     """The API's figures are enough to choose. The fill is sized afterwards, with the memory that is really free."""
-    scale = get_workload(phase.kind).fill_scale
+    pacing = get_workload(phase.kind).pacing
+    scale = pacing.fill_scale if pacing else None
     assert scale is not None
     assert scale.get_usable is not None
     free = compute_free_capacity(node, requests.get(node.name))

@@ -47,7 +47,7 @@ def _describe_objective(plan: Plan, phase: str) -> str:
     within = format_duration(objective.within_s)
     first = next(step for step in plan.steps if step.phase == phase)
     workload = get_workload(first.kind)
-    if not (workload.is_soak or workload.judges_written_objective(first.params) or phase in plan.ramps):
+    if not (workload.is_soak or workload.analysis.judges_written_objective(first.params) or phase in plan.ramps):
         return f"{requests} count as slow after {within}; only a soak is judged by their share"
     servers = "the API endpoint" if plan.workers_only else "each API server"
     if plan.has_probe_budget(phase) and not plan.workers_only and not workload.is_soak:

@@ -92,7 +92,7 @@ def needs_probe(phase: Phase) -> bool:
 def list_inventory_obstacles(phase: Phase, plan: Plan, inventory: Inventory, options: FitOptions) -> Iterator[Obstacle]:
     """Yield what is known without contacting the cluster. `plan` has only this phase."""
     workload = get_workload(phase.kind)
-    if inventory.workers_only and workload.build_fallback_phase is not None:
+    if inventory.workers_only and workload.search and workload.search.build_fallback_phase is not None:
         yield Obstacle("the provider runs the API servers (workers-only mode), so pods cannot address one of them")
         return
     if needs_probe(phase) and not plan.probe_rate_per_s:

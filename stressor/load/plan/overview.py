@@ -87,7 +87,7 @@ def render_risks(plan: Plan, inventory: Inventory) -> Iterator[str]:
         yield from format_row("CAUTION", f"load writes to etcd in {', '.join(writers)}")
     risks: list[str] = []
     for step in expand_parts(plan.steps):
-        risks.extend(get_workload(step.kind).describe_risks(step))
+        risks.extend(get_workload(step.kind).planning.describe_risks(step))
     for risk in dict.fromkeys(risks):
         yield from format_row("CAUTION", risk)
     for phase in plan.ramps:

@@ -157,14 +157,15 @@ def _build_suite(entry: SuiteEntry, inventory: Inventory | None, selected: Colle
     guard = GuardRules(entry.guard.beat, entry.guard.limits)
     suite = Suite(entry.suite, entry.baseline, tuple(phases), path, guard, entry.recover, entry.probe, entry.follow_up)
     # The probe's own requests would be a large part of the cost that a phase measures.
-    measures_costs = any(get_workload(phase.kind).plan_costs(phase.params) for phase in phases)
+    measures_costs = any(get_workload(phase.kind).analysis.plan_costs(phase.params) for phase in phases)
     if "probe" not in entry.model_fields_set and (measures_costs or any(map(is_capacity_search, phases))):
         suite = replace(suite, has_probe_budget=True)
     return replace(suite, unmeasured=tuple(unmeasured))
 
 
 def _complete_search(phase: Phase, inventory: Inventory) -> Phase:
-    return WORKLOADS_BY_KIND[phase.kind].complete_search(phase, inventory) if is_capacity_search(phase) else phase
+    search = WORKLOADS_BY_KIND[phase.kind].search
+    return search.complete_phase(phase, inventory) if search and is_capacity_search(phase) else phase
 
 
 def _get_load_origin(kind: str) -> LoadOrigin:
@@ -180,7 +181,8 @@ def _build_phase(entry: PhaseEntry, inventory: Inventory | None) -> Phase:
     workload = WORKLOADS_BY_KIND.get(entry.kind)
     if ramp is not None and not ramp.all_etcd_hosts and inventory is not None:
         nodes = limit_to_one_etcd_host(nodes, inventory)
-    is_fill = workload is not None and workload.fill_scale is not None and workload.fill_scale.param in entry.params
+    fill_scale = workload.pacing.fill_scale if workload and workload.pacing else None
+    is_fill = fill_scale is not None and fill_scale.param in entry.params
     objective = None if ramp is None else DEFAULT_OBJECTIVE
     if entry.objective is not None:
         objective = Objective(entry.objective.within, entry.objective.share)
@@ -511,7 +513,7 @@ class _SuiteValidator:
         if deadline is None or hold is None or warm_up is None:
             return
         workload = self.workloads.get(str(phase.get("kind")))
-        startup_s = workload.startup_allowance_s if workload else 0.0
+        startup_s = workload.planning.startup_allowance_s if workload else 0.0
         if deadline < warm_up + hold + startup_s:
             late = f" + {format_number(startup_s)}s for late pods" if startup_s else ""
             need = f"warm_up + hold{late} = {format_number(warm_up + hold + startup_s)}s"

@@ -240,7 +240,9 @@ def _validate_workload(phase: Phase) -> Iterator[str]:
         return
     for step in phase.steps:
         merged = {**phase.params, **step}
-        errors = kind.validate_params({name: merged[name] for name in merged if name not in kind.planned_params})
+        errors = kind.validate_params(
+            {name: merged[name] for name in merged if name not in kind.planning.planned_params}
+        )
         if not phase.levels:
             errors += validate_level_params(phase.params, step)
         yield from (error.message for error in errors)

@@ -363,7 +363,7 @@ def _render_step(preview: PlanPreview, step: Step, end_s: float) -> Iterator[str
         f"{format_number(step.cool_down_s)} s cool-down; deadline {format_number(step.deadline_s)} s"
     )
     yield from format_item(f"worst case: load ends {_format_duration(end_s)} after the run starts")
-    for text in kind.describe_step(step):
+    for text in kind.planning.describe_step(step):
         yield from format_item(text)
     if not needs.on_host:
         yield from () if has_relative_level(step.params) else _render_pod(needs, kind.touches_storage)
@@ -391,7 +391,7 @@ def _render_part(part: Step) -> Iterator[str]:
     kind = get_workload(part.kind)
     needs = kind.get_requirements(part.params)
     yield from format_item(f"at the same time: {part.kind} on {', '.join(part.nodes)}")
-    for text in kind.describe_step(part):
+    for text in kind.planning.describe_step(part):
         yield from format_item(text, 6)
     if not needs.on_host:
         yield format_command(f"runs: {' '.join(kind.build_command(part.params, part.hold_s))}", 6)
@@ -545,7 +545,7 @@ def _list_objects(preview: PlanPreview) -> Iterator[str]:
             yield f"Job stressor-RUN/{_format_job_name(preview, step, node)}: step {step.index} on {node}{others}"
     for step in expand_parts(plan.steps):
         if not _is_spare_search_step(plan, step):
-            yield from get_workload(step.kind).list_objects(step)
+            yield from get_workload(step.kind).planning.list_objects(step)
     yield f"Lease {LOCK_NAMESPACE}/{LEASE_NAME}, the cluster's lock"
 
 

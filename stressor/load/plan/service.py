@@ -65,7 +65,7 @@ from stressor.measure.probe.planning import add_probe, share_probe_budget
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.model import RunReport
 from stressor.measure.report.results.phases import list_sustained_loads
-from stressor.measure.workloads.base.spec import build_safety_gates
+from stressor.measure.workloads.base.spec import STORAGE_GATES, build_safety_gates
 from stressor.measure.workloads.registry import (
     SOAK_KINDS,
     WORKLOADS,
@@ -109,7 +109,7 @@ def make_plan(
         image=select_load_image(image, inventory),
         signals=list_suite_signals(resolved),
         safety_gates=build_safety_gates(election_timeout_s),
-        kind_gates={workload.kind: workload.gates for workload in WORKLOADS},
+        kind_gates=dict.fromkeys(list_storage_kinds(), STORAGE_GATES),
         storage_notes=tuple(storage_notes),
         slow_fsync_s=compute_slow_fsync_s(election_timeout_s),
     )
@@ -140,8 +140,8 @@ def make_plan(
 
 def _complete_step(step: Step, inventory: Inventory) -> Step:
     workload = get_workload(step.kind)
-    params = workload.complete_params(step.params, inventory)
-    return replace(step, params=params, parts=workload.plan_parts(step, inventory))
+    params = workload.planning.complete_params(step.params, inventory)
+    return replace(step, params=params, parts=workload.planning.plan_parts(step, inventory))
 
 
 def _validate_node_pairs(plan: Plan) -> Iterator[tuple[str, str]]:

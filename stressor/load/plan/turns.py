@@ -22,7 +22,7 @@ def build_turns(
 
     Nothing is split without `spread`, or without nodes (a role without an inventory).
     """
-    dividers = {workload.kind: workload.divide_load for workload in WORKLOADS if workload.divide_load}
+    dividers = {workload.kind: workload.planning.divide_load for workload in WORKLOADS if workload.planning.divide_load}
     if kind not in dividers:
         supported = ", ".join(f"`{name}`" for name in dividers)
         raise ValueError(f"`turns`: load of kind `{kind}` cannot be split across nodes (supported: {supported})")

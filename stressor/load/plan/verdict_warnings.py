@@ -32,7 +32,7 @@ def _find_gaps(phases: Sequence[Phase], usable: UsableByHost, plan: Plan) -> Ite
         if is_capacity_search(phase):
             gaps = list(_find_short_confirmation(planned, "all API servers" if is_pooled else "each API server"))
         else:
-            gaps = list(get_workload(phase.kind).find_evidence_gaps(planned))
+            gaps = list(get_workload(phase.kind).planning.find_evidence_gaps(planned))
         for gap in dict.fromkeys(gaps):
             yield phase.name, gap
         baseline_s = cool_down_s

@@ -29,7 +29,11 @@ def describe_unsupported_phase(kind: str, inventory: Inventory, *, has_turns: bo
         need = "`turns` compares load on the etcd leader with load elsewhere"
     elif workload and workload.traits.origin is LoadOrigin.ETCD_CLIENT:
         need = f"a `{kind}` phase writes directly to an etcd member"
-    elif workload and workload.measures_etcd_fsyncs and not any(host.etcd_metrics_url for host in inventory.hosts):
+    elif (
+        workload
+        and workload.planning.measures_etcd_fsyncs
+        and not any(host.etcd_metrics_url for host in inventory.hosts)
+    ):
         need = f"an `{kind}` phase measures etcd's fsyncs, and no bystander has an etcd"
     else:
         return None

@@ -176,7 +176,7 @@ def _list_phases_needing_addresses(source: PlanSource) -> list[Phase]:
     """A saved plan keeps the addresses that were reviewed."""
     if source.is_saved_plan:
         return []
-    return [phase for phase in source.planned_phases if get_workload(phase.kind).needs_addresses(phase)]
+    return [phase for phase in source.planned_phases if get_workload(phase.kind).planning.needs_addresses(phase)]
 
 
 def _has_certificate(servers: ApiServers, host: str, address: str) -> bool:
@@ -191,7 +191,9 @@ def _choose_addresses(source: PlanSource, nodes: Mapping[str, NodeFacts]) -> tup
     with closing(ApiServers(source.inventory)) as servers:
         for phase in _list_phases_needing_addresses(source):
             workload = get_workload(phase.kind)
-            result = workload.choose_addresses(phase, source.inventory, nodes, partial(_has_certificate, servers))
+            result = workload.planning.choose_addresses(
+                phase, source.inventory, nodes, partial(_has_certificate, servers)
+            )
             if isinstance(result, str):
                 obstacles[phase.name] = (Obstacle(result, refusal_code="apiserver-untrusted"),)
             else:

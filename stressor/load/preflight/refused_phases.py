@@ -30,7 +30,7 @@ def _list_affected_phases(failure: CheckFinding, suite: Suite) -> list[str]:
     if failure.check in _STORAGE_LOAD_CHECKS:
         return [phase.name for phase in suite.phases if get_workload(phase.kind).touches_storage]
     if failure.check == capacity.MEMORY_CHECK:
-        return [phase.name for phase in suite.phases if get_workload(phase.kind).needs_node_memory]
+        return [phase.name for phase in suite.phases if get_workload(phase.kind).planning.needs_node_memory]
     if failure.code == "bystanders-not-configured":
         return [phase.name for phase in suite.phases if get_workload(phase.kind).is_soak]
     if failure.check == UNWATCHED_ETCD_CHECK:

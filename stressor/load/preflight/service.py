@@ -349,7 +349,7 @@ def _build_result(request: PreflightRequest, findings: Sequence[CheckFinding], t
 
 def _list_topics(suite: Suite | None) -> frozenset[Topic]:
     kinds = set() if suite is None else {phase.kind for phase in suite.phases}
-    memory_kinds = frozenset(workload.kind for workload in WORKLOADS if workload.needs_node_memory)
+    memory_kinds = frozenset(workload.kind for workload in WORKLOADS if workload.planning.needs_node_memory)
     kinds_by_topic = {Topic.STORAGE: list_storage_kinds(), Topic.MEMORY: memory_kinds}
     return frozenset(topic for topic, topic_kinds in kinds_by_topic.items() if kinds & topic_kinds)
 

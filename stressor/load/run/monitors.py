@@ -33,7 +33,7 @@ from stressor.measure.workloads.base.slowest_webhook import SLOWEST_WEBHOOK_TOPI
 from stressor.measure.workloads.registry import SOAK_KINDS, WORKLOADS
 from stressor.measure.workloads.soak import trends
 
-VERB_STATISTICS_KINDS = frozenset(workload.kind for workload in WORKLOADS if workload.needs_verb_latencies)
+VERB_STATISTICS_KINDS = frozenset(workload.kind for workload in WORKLOADS if workload.analysis.needs_verb_latencies)
 MAX_PENDING_WINDOWS = 36
 """Windows buffered for a step that has not started: two minutes of three servers."""
 MAX_MEMORY_RECORDS = 120

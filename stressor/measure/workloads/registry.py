@@ -40,8 +40,10 @@ WORKLOADS_BY_KIND: Mapping[str, Workload] = {workload.kind: workload for workloa
 TRAITS_BY_KIND: TraitsByKind = {workload.kind: workload.traits for workload in WORKLOADS}
 """For the controller, which cannot import this module."""
 SOAK_KINDS = frozenset(workload.kind for workload in WORKLOADS if workload.is_soak)
-POD_STARTUP_KINDS = frozenset(workload.kind for workload in WORKLOADS if workload.measures_pod_startup)
-POD_WATCH_KINDS = frozenset(workload.kind for workload in WORKLOADS if workload.pacing and workload.pacing.needs_watch)
+POD_STARTUP_KINDS = frozenset(workload.kind for workload in WORKLOADS if workload.analysis.measures_pod_startup)
+POD_WATCH_KINDS = frozenset(
+    workload.kind for workload in WORKLOADS if workload.pacing and workload.pacing.choose_rules({}).needs_watch
+)
 """These have no result without the permission to watch pods."""
 
 
@@ -52,18 +54,20 @@ def get_workload(kind: str) -> Workload:
 
 def has_judged_objective(phase: Phase) -> bool:
     """Return whether a phase that is neither a soak nor a capacity search must meet its `objective`."""
-    judges = get_workload(phase.kind).judges_written_objective
+    judges = get_workload(phase.kind).analysis.judges_written_objective
     return phase.objective is not None and any(judges({**phase.params, **step}) for step in phase.steps)
 
 
 def plan_step_costs(step: Step) -> CostPlan | None:
     workload = WORKLOADS_BY_KIND.get(step.kind)
-    return None if workload is None else workload.plan_costs(step.params)
+    return None if workload is None else workload.analysis.plan_costs(step.params)
 
 
 def list_unmet_requirements(plan: Plan, inventory: Inventory) -> tuple[str, ...]:
     """Return the reasons why planned steps cannot run, from every workload and without contacting the cluster."""
-    return tuple(dict.fromkeys(error for workload in WORKLOADS for error in workload.validate_plan(plan, inventory)))
+    return tuple(
+        dict.fromkeys(error for workload in WORKLOADS for error in workload.planning.validate_plan(plan, inventory))
+    )
 
 
 def count_step_pods(steps: Iterable[Step]) -> int:
@@ -106,7 +110,7 @@ def evaluate_phase(phase: PhaseEvidence) -> PhaseResult:
     if phase.is_capacity_search and workload and workload.search:
         # The search checks the idle cluster itself, against the objective.
         return add_requests(phase, evaluate_search(phase, workload.search), summarize_requests(phase))
-    result = add_ramp_stop(phase, workload.evaluate(phase) if workload else evaluate_load_only_phase(phase))
+    result = add_ramp_stop(phase, workload.analysis.evaluate(phase) if workload else evaluate_load_only_phase(phase))
     if result.requests is None:
         result = add_requests(phase, result, summarize_requests(phase))
-    return result if workload and workload.evaluates_api_recovery(phase) else add_api_recovery(phase, result)
+    return result if workload and workload.analysis.evaluates_api_recovery(phase) else add_api_recovery(phase, result)

@@ -49,7 +49,7 @@ def _read_planned_profiles(journal: Path, phase: StoredPhase, step: RecordData) 
     elif params.get(PROFILE_PARAM):
         yield from _read_phase_profiles(get_run_profiles_dir(journal, phase.phase))
     workload = WORKLOADS_BY_KIND.get(records.get_text(step, "kind"))
-    costs = None if workload is None else workload.plan_costs(params)
+    costs = None if workload is None else workload.analysis.plan_costs(params)
     if component := find_profiled_component(costs, ProfileKind.ALLOCATIONS):
         yield _read_allocations(journal, phase, component)
 

@@ -517,7 +517,7 @@ def _build_step_demand(step: Step, plan: Plan) -> StepDemand:
     demand = StepDemand(step.index, step.nodes, _build_pod_demand(needs), needs.pods, needs.may_wait, step.phase)
     workload = get_workload(step.kind)
     if workload.pacing is not None and workload.scale is not None:
-        scale = workload.fill_scale if workload.fill_scale and needs.pods > 1 else workload.scale
+        scale = workload.pacing.fill_scale if workload.pacing.fill_scale and needs.pods > 1 else workload.scale
         demand = replace(demand, paced_param=scale.param)
     return replace(demand, is_ramp=step.phase in plan.ramps, is_soak_part=bool(step.part), is_spare=step.is_spare)
 

@@ -66,8 +66,8 @@ class PodPacer:
         """
         schedule, workload = schedule_paced_pods(step), get_workload(step.kind)
         assert schedule is not None
-        pacing = workload.choose_fill_pacing(step.params) or workload.pacing
-        assert pacing is not None
+        assert workload.pacing is not None
+        pacing = workload.pacing.choose_rules(step.params)
         step_class = PacedStep
         if step.part:
             step_class = HeldStep if schedule.is_fill else ChurnStep

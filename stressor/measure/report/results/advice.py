@@ -32,7 +32,7 @@ _MEASURE_LONGER = Finding(
     "if they were too few or too noisy, measure for longer",
     code="measurement-inconclusive",
 )
-_KINDS_THAT_GAIN_FROM_TIME = frozenset(workload.kind for workload in WORKLOADS if workload.gains_from_time)
+_KINDS_THAT_GAIN_FROM_TIME = frozenset(workload.kind for workload in WORKLOADS if workload.analysis.gains_from_time)
 """These compare latencies, whose intervals narrow with more samples."""
 _LONGER_HOLD_CODES = frozenset(
     {
@@ -53,7 +53,7 @@ _SOAK_LENGTHS_S = (3600.0, 8 * 3600.0, 23 * 3600.0)
 """The last leaves time to start and end the load within the 24h deadline."""
 _HOLD_LENGTHS_S = (60.0, 120.0, 300.0)
 _PARAM_FACTORS = {
-    (workload.kind, code): change for workload in WORKLOADS for code, change in workload.param_advice.items()
+    (workload.kind, code): change for workload in WORKLOADS for code, change in workload.analysis.param_advice.items()
 }
 """By kind and finding code: a parameter, and the factor to change it by."""
 _DEFAULT_PARAMS: Mapping[str, Params] = {workload.kind: workload.defaults for workload in WORKLOADS}
@@ -170,7 +170,7 @@ def _scale_param(step: Step, name: str, factor: float) -> PhaseChange | None:
         return None
     value = math.ceil(current * factor)
     workload = get_workload(step.kind)
-    written = {key: param for key, param in step.params.items() if key not in workload.planned_params}
+    written = {key: param for key, param in step.params.items() if key not in workload.planning.planned_params}
     if value == current or workload.validate_params({**written, name: value}):
         return None
     return PhaseChange(step.phase, (f"params.{name}={value}",))

@@ -175,7 +175,7 @@ def _describe_bottleneck(phase: PhaseResult) -> str:
     workload = WORKLOADS_BY_KIND.get(phase.kind)
     if phase.verdict is Verdict.FAIL:
         return f"{phase.bottleneck or phase.measured} (phase {phase.phase})"
-    if workload and workload.has_bottleneck_only_on_failure:
+    if workload and workload.analysis.has_bottleneck_only_on_failure:
         return ""
     return f"{phase.bottleneck} (phase {phase.phase})" if phase.bottleneck else ""
 

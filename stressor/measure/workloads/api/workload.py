@@ -3,7 +3,7 @@
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
 from stressor.measure.workloads.api import analysis, cpu_cost, planning, search, spec, step_stats, work_analysis
 from stressor.measure.workloads.base.probe_latency import PROBE_MEDIAN
-from stressor.measure.workloads.base.workload import Tracking, Workload
+from stressor.measure.workloads.base.workload import Analysis, Planning, Tracking, Workload
 
 _METRICS = (
     PROBE_MEDIAN,
@@ -27,14 +27,18 @@ WORKLOAD = Workload(
     writes_to_etcd=True,
     scale=spec.SCALE,
     search=search.SEARCH,
-    validate_plan=planning.validate_api_plan,
-    describe_step=planning.describe_api_load,
-    list_objects=planning.list_config_maps,
-    judges_written_objective=spec.measures_cpu,
-    evaluate=cpu_cost.evaluate_phase,
-    plan_costs=spec.plan_costs,
-    gains_from_time=True,
-    param_advice={"api-load-generator-limit": ("clients", 1.5)},
-    needs_verb_latencies=True,
+    planning=Planning(
+        validate_plan=planning.validate_api_plan,
+        describe_step=planning.describe_api_load,
+        list_objects=planning.list_config_maps,
+    ),
+    analysis=Analysis(
+        evaluate=cpu_cost.evaluate_phase,
+        judges_written_objective=spec.measures_cpu,
+        plan_costs=spec.plan_costs,
+        needs_verb_latencies=True,
+        gains_from_time=True,
+        param_advice={"api-load-generator-limit": ("clients", 1.5)},
+    ),
     tracking=Tracking(metrics=_METRICS),
 )

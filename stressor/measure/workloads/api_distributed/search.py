@@ -9,7 +9,7 @@ from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import LoadLimit, Objective
 from stressor.base.model.signals import Comparison
 from stressor.engine.controller.capacity.trial import MIN_HELD_SHARE
-from stressor.measure.workloads.api_distributed import budget, parse, spec
+from stressor.measure.workloads.api_distributed import budget, parse, planning, spec
 from stressor.measure.workloads.base import api_rate
 from stressor.measure.workloads.base.analysis import PhaseEvidence
 from stressor.measure.workloads.base.api_answer import add_write_rates
@@ -117,6 +117,9 @@ SEARCH = SearchSpec(
     is_rate=True,
     is_write_rate=lambda params: spec.get_write_percent(params) > 0,
     backlog_metric=parse.MEAN_LATENCY,
+    complete_phase=planning.add_search_server,
+    fit_to_etcd_space=budget.fit_to_etcd_space,
+    build_fallback_phase=budget.build_fallback_phase,
     compute_default_budget=budget.compute_default_budget,
     complete_result=complete_result,
 )

@@ -1,8 +1,8 @@
 """The definition of the `api_distributed` workload."""
 
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
-from stressor.measure.workloads.api_distributed import addresses, analysis, budget, parse, planning, search, spec
-from stressor.measure.workloads.base.workload import Tracking, Workload
+from stressor.measure.workloads.api_distributed import addresses, analysis, parse, planning, search, spec
+from stressor.measure.workloads.base.workload import Analysis, Planning, Tracking, Workload
 
 WORKLOAD = Workload(
     kind=spec.KIND,
@@ -15,23 +15,23 @@ WORKLOAD = Workload(
     traits=KindTraits(origin=LoadOrigin.PODS),
     touches_storage=False,
     writes_to_etcd=False,  # With `writes`, its requirements say that it does.
-    startup_allowance_s=spec.STARTUP_ALLOWANCE_S,
-    complete_params=planning.add_servers,
-    needs_addresses=planning.has_shared_servers,
-    choose_addresses=addresses.choose_pod_addresses,
-    planned_params=spec.ADDRESS_PARAMS,
     scale=spec.SCALE,
     search=search.SEARCH,
-    complete_search=planning.add_search_server,
-    fit_to_etcd_space=budget.fit_to_etcd_space,
-    build_fallback_phase=budget.build_fallback_phase,
-    validate_plan=planning.validate_plan,
-    describe_step=planning.describe_step,
-    describe_risks=planning.describe_risks,
-    list_objects=planning.list_objects,
-    has_generator_pods=True,
-    evaluate=analysis.evaluate_phase,
-    gains_from_time=True,
-    param_advice={"api-load-generator-limit": ("pods", 2.0), "api-distributed-saturated": ("connections", 2.0)},
+    planning=Planning(
+        startup_allowance_s=spec.STARTUP_ALLOWANCE_S,
+        needs_addresses=planning.has_shared_servers,
+        choose_addresses=addresses.choose_pod_addresses,
+        planned_params=spec.ADDRESS_PARAMS,
+        complete_params=planning.add_servers,
+        validate_plan=planning.validate_plan,
+        describe_step=planning.describe_step,
+        describe_risks=planning.describe_risks,
+        list_objects=planning.list_objects,
+    ),
+    analysis=Analysis(
+        evaluate=analysis.evaluate_phase,
+        gains_from_time=True,
+        param_advice={"api-load-generator-limit": ("pods", 2.0), "api-distributed-saturated": ("connections", 2.0)},
+    ),
     tracking=Tracking(metrics=analysis.METRICS, tools=("vegeta",)),
 )

@@ -4,7 +4,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from stressor.base.common.results import PhaseResult
-from stressor.base.model.plans import LoadLimit, Objective, ParamValue
+from stressor.base.model.hosts import Inventory
+from stressor.base.model.plans import LoadLimit, Objective, ParamValue, Phase
 from stressor.base.model.signals import Gate
 from stressor.measure.workloads.base.analysis import PhaseEvidence
 from stressor.measure.workloads.base.limiting_component import LimitingComponent
@@ -47,6 +48,12 @@ class SearchSpec:
     """Returns the `load_budget` of a search that planning gave none."""
     is_write_rate: Callable[[Params], bool] = lambda params: False
     """Returns whether the load is a rate of requests of which some wait for etcd's commits."""
+    complete_phase: Callable[[Phase, Inventory], Phase] = lambda phase, inventory: phase
+    """Adds the parameters of a search whose default comes from the inventory."""
+    fit_to_etcd_space: Callable[[Phase, int, int], Phase | None] | None = None
+    """Limits a search's writes, given the size and the quota of etcd's database in bytes. None: no level fits."""
+    build_fallback_phase: Callable[[Phase], Phase] | None = None
+    """Returns the same search with requests from this machine, for an optional phase that cannot run as written."""
     find_component: Callable[[PhaseEvidence], LimitingComponent] = lambda phase: LimitingComponent()
     """Returns the limit that the load's own results show. It is named before those that the signals show."""
     complete_result: Callable[[PhaseEvidence, PhaseResult], PhaseResult] = lambda phase, result: result

@@ -109,6 +109,10 @@ def _suggest_param(name: str, names: Iterable[str]) -> str:
 FSYNC_P99_LIMIT_S = 0.128
 """About 100 ms, rounded up to a bucket bound of etcd's histogram. With few fsyncs the p99 is a bucket's upper bound,
 and 0.1 lies inside the 64 to 128 ms bucket, where slow but healthy disks fall."""
+ETCD_FSYNC_P99_LIMIT_S = 0.010
+"""The etcd FAQ's limit for the p99 of WAL fsyncs."""
+STORAGE_GATES = (Gate("etcd_wal_fsync_p99_s", Comparison.ABOVE, 0.016, hold_s=10.0, action=GateAction.WARN),)
+"""Load that touches storage warns above 16 ms, the bucket bound above the 10 ms that the etcd FAQ requires."""
 
 
 def build_safety_gates(election_timeout_s: float) -> tuple[Gate, ...]:

@@ -1,7 +1,7 @@
 """The definition of the `control_plane` workload."""
 
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
-from stressor.measure.workloads.base.workload import Tracking, Workload
+from stressor.measure.workloads.base.workload import Analysis, Planning, Tracking, Workload
 from stressor.measure.workloads.control_plane import analysis, planning, spec
 
 # It needs no storage isolation: writes go through etcd, and no faster than it accepts them. Bystander etcds have the
@@ -16,8 +16,7 @@ WORKLOAD = Workload(
     traits=KindTraits(origin=LoadOrigin.ETCD_CLIENT),
     touches_storage=False,
     writes_to_etcd=True,
-    validate_plan=planning.validate_etcd_write_plan,
-    describe_step=planning.describe_etcd_writes,
-    evaluate=analysis.evaluate_control_plane_phase,
+    planning=Planning(validate_plan=planning.validate_etcd_write_plan, describe_step=planning.describe_etcd_writes),
+    analysis=Analysis(evaluate=analysis.evaluate_control_plane_phase),
     tracking=Tracking(metrics=analysis.METRICS),
 )

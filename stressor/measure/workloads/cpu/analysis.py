@@ -9,7 +9,7 @@ from functools import partial
 from statistics import median
 
 from stressor.base.common.results import Capacity, Finding, Measurement, PhaseResult
-from stressor.base.common.series_names import format_cores_prefix, parse_cores
+from stressor.base.common.series_names import format_cores_prefix
 from stressor.base.common.units import format_number
 from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base import api_latency, readyz_figures, slowdown
@@ -158,26 +158,6 @@ def _map_achieved_cores(phase: PhaseEvidence) -> Mapping[float | None, float]:
     """Map requested cores to achieved cores, where those were much fewer."""
     per_step = [measure_busy_cores(step) for step in phase.steps]
     return {busy.requested: busy.achieved for busy in per_step if busy.is_starved and busy.achieved is not None}
-
-
-def get_ramp_latencies_s(result: PhaseResult) -> tuple[tuple[float, float], ...]:
-    """Return (busy cores, client latency) from a ramp's measurements, in ascending order."""
-    points = []
-    for measurement in result.measurements:
-        cores = parse_cores(measurement.name, READYZ_MEDIAN.name)
-        if cores is not None and measurement.value is not None:
-            points.append((cores, measurement.value))
-    return tuple(sorted(points))
-
-
-def list_unmeasured_cores(result: PhaseResult) -> list[float]:
-    """Return the busy cores of a ramp's levels whose client latency is unknown."""
-    unmeasured = []
-    for measurement in result.measurements:
-        cores = parse_cores(measurement.name, READYZ_MEDIAN.name)
-        if cores is not None and measurement.value is None:
-            unmeasured.append(cores)
-    return unmeasured
 
 
 def _measure_signals(phase: PhaseEvidence, achieved: Mapping[float | None, float]) -> Iterator[Measurement]:

@@ -3,7 +3,7 @@
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
 from stressor.measure.workloads.base.probe_latency import PROBE_MEDIAN
 from stressor.measure.workloads.base.readyz_figures import KNEE_CORES, READYZ_MEDIAN
-from stressor.measure.workloads.base.workload import Tracking, Workload
+from stressor.measure.workloads.base.workload import Analysis, Planning, Tracking, Workload
 from stressor.measure.workloads.cpu import analysis, leader_effect, placement, planning, search, spec
 
 _METRICS = (
@@ -29,13 +29,17 @@ WORKLOAD = Workload(
     writes_to_etcd=False,
     scale=spec.SCALE,
     search=search.SEARCH,
-    validate_plan=search.validate_plan,
-    describe_risks=search.describe_risks,
-    divide_load=spec.divide_workers,
-    find_evidence_gaps=planning.find_evidence_gaps,
-    evaluate=analysis.evaluate_cpu_phase,
-    gains_from_time=True,
-    evaluates_api_recovery=analysis.is_ramp,
-    needs_verb_latencies=True,
+    planning=Planning(
+        divide_load=spec.divide_workers,
+        validate_plan=search.validate_plan,
+        find_evidence_gaps=planning.find_evidence_gaps,
+        describe_risks=search.describe_risks,
+    ),
+    analysis=Analysis(
+        evaluate=analysis.evaluate_cpu_phase,
+        evaluates_api_recovery=analysis.is_ramp,
+        needs_verb_latencies=True,
+        gains_from_time=True,
+    ),
     tracking=Tracking(metrics=_METRICS, tools=("stress-ng",)),
 )

@@ -4,7 +4,7 @@ from stressor.engine.controller.traits import KindTraits, LoadOrigin
 from stressor.measure.workloads.base.paced_pods import build_sleep_command
 from stressor.measure.workloads.base.readiness import READ_MEDIAN, WRITE_MEDIAN
 from stressor.measure.workloads.base.start_metrics import START_TIME
-from stressor.measure.workloads.base.workload import Tracking, Workload
+from stressor.measure.workloads.base.workload import Analysis, Planning, Tracking, Workload
 from stressor.measure.workloads.density import analysis, burst, spec
 
 WORKLOAD = Workload(
@@ -18,11 +18,9 @@ WORKLOAD = Workload(
     traits=KindTraits(origin=LoadOrigin.PODS),
     touches_storage=False,
     writes_to_etcd=False,
-    needs_node_memory=True,
     scale=spec.SCALE,
-    startup_allowance_s=spec.STARTUP_ALLOWANCE_S,
-    evaluate=analysis.evaluate_density_phase,
-    measures_pod_startup=True,
+    planning=Planning(needs_node_memory=True, startup_allowance_s=spec.STARTUP_ALLOWANCE_S),
+    analysis=Analysis(evaluate=analysis.evaluate_density_phase, measures_pod_startup=True),
     tracking=Tracking(
         metrics=(START_TIME, READ_MEDIAN, WRITE_MEDIAN, *burst.STAGE_QUANTILES.values()), merges_steps=True
     ),

@@ -22,9 +22,9 @@ from stressor.measure.workloads.base.analysis import (
 )
 from stressor.measure.workloads.base.metric import HIGHER, LOWER, PERCENTILE, TIME, Metric
 from stressor.measure.workloads.base.requests import describe_first_outage
+from stressor.measure.workloads.base.spec import ETCD_FSYNC_P99_LIMIT_S
 from stressor.measure.workloads.disk.spec import (
     BUSY_COMMITS_PER_S,
-    ETCD_FSYNC_P99_LIMIT_S,
     MAX_PROBE_PER_S,
     MAX_PROBE_SHARE,
     MIN_COMMITS_PER_S,

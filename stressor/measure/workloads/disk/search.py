@@ -20,7 +20,7 @@ from stressor.measure.workloads.base.limiting_component import LimitingComponent
 from stressor.measure.workloads.base.scaling import LoadScale
 from stressor.measure.workloads.base.search_result import find_limit_trial, set_scope, withdraw_answer
 from stressor.measure.workloads.base.search_spec import SearchSpec
-from stressor.measure.workloads.base.spec import parse_int_param
+from stressor.measure.workloads.base.spec import ETCD_FSYNC_P99_LIMIT_S, STORAGE_GATES, parse_int_param
 from stressor.measure.workloads.disk import spec
 from stressor.measure.workloads.disk.analysis import LATENCIES, MIN_IOPS_RATIO, report_etcd_slowdowns
 from stressor.measure.workloads.disk.fio import SYNC_TAIL_METRIC
@@ -33,7 +33,7 @@ _DEFAULT_START, _DEFAULT_CEILING = 20, 1000
 # Too low a rate is a miss, not a shortfall: fio falls behind because the disk does.
 _LIMITS = (
     LoadLimit(_IOPS_METRIC, "synced writes a second", Comparison.BELOW, MIN_IOPS_RATIO, is_share_of_level=True),
-    LoadLimit(SYNC_TAIL_METRIC, "sync p99", Comparison.ABOVE, spec.ETCD_FSYNC_P99_LIMIT_S),
+    LoadLimit(SYNC_TAIL_METRIC, "sync p99", Comparison.ABOVE, ETCD_FSYNC_P99_LIMIT_S),
 )
 _SLOW_DISK_ADVICE = "keep etcd and other software that syncs its writes off this disk, or use a faster one"
 
@@ -114,7 +114,7 @@ def _list_slow_disk_nodes(phase: PhaseEvidence, limit: SearchTrial | None) -> li
 def _is_limited_by_disk(load: LoadResult, offered_iops: float) -> bool:
     if load.verdict is not Verdict.PASS:
         return False
-    if load.metrics.get(SYNC_TAIL_METRIC, 0.0) > spec.ETCD_FSYNC_P99_LIMIT_S:
+    if load.metrics.get(SYNC_TAIL_METRIC, 0.0) > ETCD_FSYNC_P99_LIMIT_S:
         return True
     iops = load.metrics.get(_IOPS_METRIC, 0.0)
     waiting_share = iops * load.metrics.get(_MEAN_METRIC, 0.0)
@@ -140,7 +140,7 @@ SEARCH = SearchSpec(
     # A level passes with 90% of its rate, so the level itself may be above what the disk can do.
     achieved_metric=_IOPS_METRIC,
     is_rate=True,
-    margins=spec.DISK_GATES,
+    margins=STORAGE_GATES,
     find_component=find_slow_disk,
     complete_result=complete_result,
 )

@@ -15,9 +15,9 @@ from enum import StrEnum
 from stressor.access.kube.job import MARK_MOUNT, MIB, SCRATCH_MOUNT, LoadRequirements
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import ParamValue
-from stressor.base.model.signals import Comparison, Gate, GateAction
 from stressor.base.stats.histogram import P99_MIN_COUNT
 from stressor.measure.workloads.base.spec import (
+    ETCD_FSYNC_P99_LIMIT_S,
     ParamError,
     Params,
     ParamValidator,
@@ -28,8 +28,6 @@ from stressor.measure.workloads.base.spec import (
     require_range,
 )
 
-ETCD_FSYNC_P99_LIMIT_S = 0.010
-"""The etcd FAQ's limit for the p99 of WAL fsyncs."""
 MIN_COMMITS_PER_S = 50.0
 """Sequential writes per second that every cluster needs (etcd's hardware guide)."""
 BUSY_COMMITS_PER_S = 500.0
@@ -85,8 +83,6 @@ class DiskProfile(StrEnum):
 KIND = "disk"
 MAX_RATE_IOPS = 1_000_000
 DEFAULTS: Params = {"profile": "sync", "size": "64MiB", "block": "4KiB", "jobs": 1}
-DISK_GATES = (Gate("etcd_wal_fsync_p99_s", Comparison.ABOVE, 0.016, hold_s=10.0, action=GateAction.WARN),)
-"""Warn above 16 ms, the bucket bound above the 10 ms that the etcd FAQ requires."""
 
 PROBE_BLOCK_BYTES = 2300
 """The mean size of a WAL write, from etcd's advice on benchmarking disks."""

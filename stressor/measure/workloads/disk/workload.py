@@ -1,7 +1,7 @@
 """The definition of the `disk` workload."""
 
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
-from stressor.measure.workloads.base.workload import Tracking, Workload
+from stressor.measure.workloads.base.workload import Analysis, Planning, Tracking, Workload
 from stressor.measure.workloads.disk import analysis, fio, planning, search, spec
 
 WORKLOAD = Workload(
@@ -14,11 +14,9 @@ WORKLOAD = Workload(
     traits=KindTraits(origin=LoadOrigin.PODS),
     touches_storage=True,
     writes_to_etcd=False,
-    gates=spec.DISK_GATES,
     scale=search.SCALE,
     search=search.SEARCH,
-    validate_plan=search.validate_plan,
-    find_evidence_gaps=planning.find_evidence_gaps,
-    evaluate=analysis.evaluate_disk_phase,
+    planning=Planning(validate_plan=search.validate_plan, find_evidence_gaps=planning.find_evidence_gaps),
+    analysis=Analysis(evaluate=analysis.evaluate_disk_phase),
     tracking=Tracking(metrics=analysis.METRICS, tools=("fio",), merges_steps=True),
 )

@@ -1,9 +1,8 @@
 """The definition of the `isolation` workload."""
 
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
-from stressor.measure.workloads.base.workload import Tracking, Workload
+from stressor.measure.workloads.base.workload import Analysis, Planning, Tracking, Workload
 from stressor.measure.workloads.disk import fio
-from stressor.measure.workloads.disk.spec import DISK_GATES
 from stressor.measure.workloads.isolation import analysis, planning, spec
 
 WORKLOAD = Workload(
@@ -16,9 +15,7 @@ WORKLOAD = Workload(
     traits=KindTraits(origin=LoadOrigin.PODS),
     touches_storage=True,
     writes_to_etcd=False,
-    gates=DISK_GATES,
-    measures_etcd_fsyncs=True,
-    find_evidence_gaps=planning.find_evidence_gaps,
-    evaluate=analysis.evaluate_isolation_phase,
+    planning=Planning(measures_etcd_fsyncs=True, find_evidence_gaps=planning.find_evidence_gaps),
+    analysis=Analysis(evaluate=analysis.evaluate_isolation_phase),
     tracking=Tracking(tools=("fio",)),
 )

@@ -1,7 +1,7 @@
 """The definition of the `memory` workload."""
 
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
-from stressor.measure.workloads.base.workload import Tracking, Workload
+from stressor.measure.workloads.base.workload import Analysis, Planning, Tracking, Workload
 from stressor.measure.workloads.memory import analysis, planning, search, spec
 
 # No gate on memory pressure: many kernels have PSI off, and a stopping gate would refuse their nodes. The safety gates
@@ -16,12 +16,11 @@ WORKLOAD = Workload(
     traits=KindTraits(origin=LoadOrigin.PODS),
     touches_storage=False,
     writes_to_etcd=False,
-    needs_node_memory=True,
     scale=spec.SCALE,
     search=search.SEARCH,
-    find_evidence_gaps=planning.find_evidence_gaps,
-    evaluate=analysis.evaluate_memory_phase,
-    gains_from_time=True,
-    evaluates_api_recovery=analysis.is_latency_judged,
+    planning=Planning(needs_node_memory=True, find_evidence_gaps=planning.find_evidence_gaps),
+    analysis=Analysis(
+        evaluate=analysis.evaluate_memory_phase, evaluates_api_recovery=analysis.is_latency_judged, gains_from_time=True
+    ),
     tracking=Tracking(metrics=analysis.METRICS, tools=("stress-ng",)),
 )

@@ -1,7 +1,7 @@
 """The definition of the `network` workload."""
 
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
-from stressor.measure.workloads.base.workload import Tracking, Workload
+from stressor.measure.workloads.base.workload import Analysis, Planning, Tracking, Workload
 from stressor.measure.workloads.network import analysis, capacity, host_port, planning, spec
 
 WORKLOAD = Workload(
@@ -19,9 +19,11 @@ WORKLOAD = Workload(
     ),
     touches_storage=False,
     writes_to_etcd=False,
-    judges_written_objective=lambda params: True,
-    find_evidence_gaps=planning.find_evidence_gaps,
-    has_bottleneck_only_on_failure=True,
-    evaluate=capacity.evaluate_phase,
+    planning=Planning(find_evidence_gaps=planning.find_evidence_gaps),
+    analysis=Analysis(
+        evaluate=capacity.evaluate_phase,
+        judges_written_objective=lambda params: True,
+        has_bottleneck_only_on_failure=True,
+    ),
     tracking=Tracking(metrics=analysis.METRICS, tools=("iperf3",)),
 )

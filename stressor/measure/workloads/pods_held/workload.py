@@ -5,7 +5,7 @@ from dataclasses import replace
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
 from stressor.measure.workloads.base import fill_rules, paced_pods
 from stressor.measure.workloads.base.search_spec import SearchSpec
-from stressor.measure.workloads.base.workload import Workload
+from stressor.measure.workloads.base.workload import Analysis, Pacing, Planning, Workload
 from stressor.measure.workloads.pod_rate import fill, fill_timings, start_rate
 from stressor.measure.workloads.pods_held import analysis, spec
 
@@ -24,14 +24,9 @@ WORKLOAD = Workload(
     get_requirements=spec.get_requirements,
     build_command=paced_pods.build_sleep_command,
     parse_result=paced_pods.parse_sleep_result,
-    pacing=fill_rules.PACING,
-    choose_fill_pacing=lambda params: _TIMED_PACING if paced_pods.is_self_paced(params) else None,
     traits=KindTraits(origin=LoadOrigin.PODS, schedule_pods=spec.build_schedule),
     touches_storage=False,
     writes_to_etcd=False,
-    needs_node_memory=True,
-    planned_params=(fill.LIMIT_PARAM,),
-    startup_allowance_s=paced_pods.STARTUP_ALLOWANCE_S,
     scale=spec.SCALE,
     search=SearchSpec(
         resource="Pods held",
@@ -43,7 +38,13 @@ WORKLOAD = Workload(
         achieved_metric=fill_rules.READY_METRIC,
         complete_result=analysis.complete_result,
     ),
-    validate_plan=spec.validate_plan,
-    describe_step=spec.describe_step,
-    evaluate=analysis.evaluate_pods_held_phase,
+    pacing=Pacing(choose_rules=lambda params: _TIMED_PACING if paced_pods.is_self_paced(params) else fill_rules.PACING),
+    planning=Planning(
+        needs_node_memory=True,
+        startup_allowance_s=paced_pods.STARTUP_ALLOWANCE_S,
+        planned_params=(fill.LIMIT_PARAM,),
+        validate_plan=spec.validate_plan,
+        describe_step=spec.describe_step,
+    ),
+    analysis=Analysis(evaluate=analysis.evaluate_pods_held_phase),
 )

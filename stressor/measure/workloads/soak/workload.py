@@ -1,7 +1,7 @@
 """The definition of the `soak` workload."""
 
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
-from stressor.measure.workloads.base.workload import Tracking, Workload
+from stressor.measure.workloads.base.workload import Analysis, Planning, Tracking, Workload
 from stressor.measure.workloads.soak import analysis, parts, planning, spec, stage_parts, stages, trends
 
 WORKLOAD = Workload(
@@ -14,17 +14,21 @@ WORKLOAD = Workload(
     traits=KindTraits(origin=LoadOrigin.PODS, is_soak=True),
     touches_storage=False,
     writes_to_etcd=False,
-    needs_node_memory=True,
-    planned_params=stages.PLANNED_PARAMS,
-    needs_addresses=lambda phase: stages.get_highest_api_rate(phase) > 0,
-    choose_addresses=stage_parts.choose_api_addresses,
-    plan_parts=parts.plan_parts,
-    validate_plan=parts.validate_parts,
-    find_evidence_gaps=planning.find_evidence_gaps,
-    evaluate=analysis.evaluate_soak_phase,
-    gains_from_time=True,
-    param_advice={"soak-requests-failed": ("requests_per_s", 0.5), "soak-throughput-low": ("network_mbps", 0.5)},
-    evaluates_api_recovery=lambda phase: True,
+    planning=Planning(
+        needs_node_memory=True,
+        needs_addresses=lambda phase: stages.get_highest_api_rate(phase) > 0,
+        choose_addresses=stage_parts.choose_api_addresses,
+        planned_params=stages.PLANNED_PARAMS,
+        plan_parts=parts.plan_parts,
+        validate_plan=parts.validate_parts,
+        find_evidence_gaps=planning.find_evidence_gaps,
+    ),
+    analysis=Analysis(
+        evaluate=analysis.evaluate_soak_phase,
+        evaluates_api_recovery=lambda phase: True,
+        gains_from_time=True,
+        param_advice={"soak-requests-failed": ("requests_per_s", 0.5), "soak-throughput-low": ("network_mbps", 0.5)},
+    ),
     tracking=Tracking(
         metrics=(trends.DRIFT, trends.LAST_MEDIAN, trends.LAST_TIME, *trends.RESIDENT_MEMORY.values()),
         tools=("fio", "iperf3", "stress-ng"),

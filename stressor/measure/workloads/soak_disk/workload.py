@@ -2,7 +2,6 @@
 
 from dataclasses import replace
 
-from stressor.measure.workloads.disk.spec import DISK_GATES
 from stressor.measure.workloads.soak import workload as soak
 from stressor.measure.workloads.soak_disk import spec
 
@@ -15,5 +14,4 @@ WORKLOAD = replace(
     build_command=spec.build_command,
     parse_result=spec.parse_result,
     touches_storage=True,
-    gates=DISK_GATES,
 )

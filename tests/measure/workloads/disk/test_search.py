@@ -13,6 +13,7 @@ from stressor.engine.controller.capacity.rule import NextTrial, choose_next_tria
 from stressor.engine.controller.gate_margin import build_margin_monitors, check_margins
 from stressor.measure.report.results.search.headline import build_resource_line
 from stressor.measure.workloads.base.search_result import find_limit_trial
+from stressor.measure.workloads.base.spec import STORAGE_GATES
 from stressor.measure.workloads.disk import fio, search, spec
 from stressor.measure.workloads.registry import evaluate_phase
 from tests.load.plan.test_levels import plan_phase  # noqa: F401
@@ -128,7 +129,7 @@ def test_io_error_is_no_limit():
 
 @pytest.mark.parametrize(("idle_p99_s", "is_ended"), [(0.064, False), (0.008, True)])
 def test_etcd_that_is_slow_at_idle_lets_fio_finish(plan_phase, idle_p99_s, is_ended):  # noqa: F811
-    plan, signal = plan_phase(f"{PHASE}, ramp: true")[1], spec.DISK_GATES[0].signal
+    plan, signal = plan_phase(f"{PHASE}, ramp: true")[1], STORAGE_GATES[0].signal
     plan = replace(plan, sources={signal: ("cp",)})
     margins = build_margin_monitors(plan, plan.steps[0], (), {(signal, "cp"): (idle_p99_s,)})
     for second in range(1, 16):

@@ -7,6 +7,7 @@ from dataclasses import replace
 from itertools import pairwise
 
 from stressor.base.common.results import Capacity, CurveGap, CurvePoint, Measurement, PhaseResult
+from stressor.base.common.series_names import parse_cores
 from stressor.base.common.text import format_compact, format_elapsed, format_name_list, format_signal_value
 from stressor.base.common.units import format_amount, format_duration, format_number
 from stressor.base.model.outcomes import Verdict
@@ -25,9 +26,8 @@ from stressor.measure.report.formats.html.plots import (
 from stressor.measure.report.formats.html.search import build_search_charts
 from stressor.measure.report.formats.html.soak import list_loaded_segments
 from stressor.measure.report.results.capacity import describe_capacity
-from stressor.measure.workloads.base.readyz_figures import KNEE_CORES
-from stressor.measure.workloads.cpu.analysis import get_ramp_latencies_s, list_unmeasured_cores
-from stressor.measure.workloads.disk.spec import ETCD_FSYNC_P99_LIMIT_S
+from stressor.measure.workloads.base.readyz_figures import KNEE_CORES, READYZ_MEDIAN
+from stressor.measure.workloads.base.spec import ETCD_FSYNC_P99_LIMIT_S
 from stressor.measure.workloads.registry import POD_STARTUP_KINDS, SOAK_KINDS
 
 _CONTRAST = re.compile(r"(without_load_)?(\w+)_against_(\w+)_ratio")
@@ -145,10 +145,18 @@ def _read_readyz_ramp(phase: PhaseResult) -> PhaseResult:
     series = "slowest API server, /readyz"
     knee = next((item for item in phase.measurements if item.name == KNEE_CORES.name and item.value), None)
     bounds = (knee.low, knee.value) if knee else (None, None)
+    points, gaps = [], []
+    for measurement in phase.measurements:
+        if (cores := parse_cores(measurement.name, READYZ_MEDIAN.name)) is None:
+            continue
+        if measurement.value is None:
+            gaps.append(CurveGap(series, cores))
+        else:
+            points.append((cores, measurement.value))
     return replace(
         phase,
-        curve=tuple(CurvePoint(series, *point) for point in get_ramp_latencies_s(phase)),
-        curve_gaps=tuple(CurveGap(series, cores) for cores in list_unmeasured_cores(phase)),
+        curve=tuple(CurvePoint(series, *point) for point in sorted(points)),
+        curve_gaps=tuple(gaps),
         capacity=phase.capacity or Capacity("CPU", "cores", "per node", *bounds),
     )
 

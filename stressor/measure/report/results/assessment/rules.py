@@ -340,7 +340,7 @@ def _evaluate_rate(name: str, resource: str, need: float, evidence: Evidence) ->
 
 
 def _evaluate_burst(count: int, evidence: Evidence) -> Answer:
-    kinds = [kind for kind, workload in WORKLOADS_BY_KIND.items() if workload.measures_pod_startup]
+    kinds = [kind for kind, workload in WORKLOADS_BY_KIND.items() if workload.analysis.measures_pod_startup]
     bursts = [phase for phase in evidence.phases if phase.result.kind in kinds]
     # A smoke test has a looser limit, and must not hide an earlier answer.
     comparable = [phase for phase in bursts if not phase.result.burst or phase.result.burst.limit_s == START_LIMIT_S]

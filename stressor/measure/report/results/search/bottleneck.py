@@ -20,8 +20,7 @@ from stressor.measure.report.replay import records
 from stressor.measure.report.replay.stop_evidence import FSYNC_P99_SIGNAL, get_breach
 from stressor.measure.report.results.capacity import select_fixes
 from stressor.measure.workloads.base.analysis import FSYNC_MEAN_SIGNAL
-from stressor.measure.workloads.base.spec import FSYNC_P99_LIMIT_S
-from stressor.measure.workloads.disk.spec import ETCD_FSYNC_P99_LIMIT_S
+from stressor.measure.workloads.base.spec import ETCD_FSYNC_P99_LIMIT_S, FSYNC_P99_LIMIT_S
 
 FSYNC_GUIDELINE = f"guideline: p99 < {format_duration(ETCD_FSYNC_P99_LIMIT_S)}"
 _DISK_ADVICE = f"{FASTER_DISK_ADVICE.capitalize()}."
