@@ -5,11 +5,12 @@ import re
 import tomllib
 from collections import Counter
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from scripts import ROOT
 from stressor.base.common.markup import render_markdown_table
+from stressor.base.common.results import KINDS_BY_CODE, Code, Trait
 from stressor.load.preflight.checks.ssh import _LOGIN_FAILURES
 
 PAGE = ROOT / "docs" / "reference" / "findings.md"
@@ -70,7 +71,12 @@ def parse_table(text: str) -> CodeTable:
 
 
 def load_table() -> CodeTable:
-    return parse_table(TABLE.read_text())
+    """Return findings.toml, with the notes of phases added: the source says which those are."""
+    table = parse_table(TABLE.read_text())
+    notes = {code for code, kind in KINDS_BY_CODE.items() if Trait.NOTE in kind.traits}
+    for source in read_sources():
+        notes |= find_notes(source)
+    return replace(table, never_fails=[*table.never_fails, *notes])
 
 
 def read_sources() -> Iterator[str]:
@@ -82,7 +88,7 @@ def read_sources() -> Iterator[str]:
 
 
 def collect_codes() -> set[str]:
-    codes = set()
+    codes = set(KINDS_BY_CODE)
     for source in read_sources():
         codes |= find_codes(source)
     # Each reason for a failed login needs another action.
@@ -106,10 +112,24 @@ def find_codes(source: str) -> set[str]:
                 check_names.add(node.value)
             case ast.keyword(arg="code") | ast.Assign(targets=[ast.Name("code")]):
                 codes.update(_list_patterns(node.value))
+            case ast.Attribute(value=ast.Name("Code"), attr=name):
+                codes.add(getattr(Code, name))
             # The walk visits a parent first, so a check's name is known by now.
             case ast.Constant(str(text)) if node not in check_names:
                 codes.add(text)
     return {code for code in codes if _CODE_FORMAT.fullmatch(code) and not _NOT_CODES.fullmatch(code)}
+
+
+def find_notes(source: str) -> set[str]:
+    """Return the codes that are spelled out in a phase's finding with the severity PASS."""
+    notes = set()
+    for node in ast.walk(ast.parse(source)):
+        match node:
+            case ast.Call(func=ast.Name("Finding"), args=[ast.Attribute(attr="PASS"), *_]):
+                for keyword in node.keywords:
+                    if keyword.arg == "code" and isinstance(keyword.value, ast.Constant):
+                        notes.add(str(keyword.value.value))
+    return notes
 
 
 def _list_patterns(expression: ast.expr) -> Iterator[str]:
@@ -140,7 +160,7 @@ def _validate_table(table: CodeTable, codes: set[str]) -> None:
     for area in table.areas:
         for row_codes in area.explained:
             listed.update(row_codes)
-    # The scan cannot tell a code's severity, so a new code is never assumed to be harmless.
+    # A code whose severity the source does not spell out is never assumed to be harmless.
     if missing := sorted(codes - set(listed)):
         raise ValueError(
             f"{TABLE.name} lacks {', '.join(missing)}. Add a meaning and an action, or list a warning in never_fails."

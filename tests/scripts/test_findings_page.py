@@ -7,6 +7,7 @@ import pytest
 
 from scripts.pages import findings
 from scripts.pages.findings import find_codes, parse_table, render_findings
+from stressor.base.common.results import KINDS_BY_CODE
 
 TABLE = """
 not_codes = ["kube-system"]
@@ -81,3 +82,14 @@ def test_code_of_a_failure_is_not_listed_as_a_warning():
                 failing_codes |= find_codes(ast.unparse(node))
     assert failing_codes >= {"drill-missing", "host-locked", "memory-leak", "soak-gaps-too-long"}
     assert failing_codes & set(findings.load_table().never_fails) == set()
+
+
+def test_only_a_finding_that_spells_out_pass_is_a_note():
+    source = "Finding(Verdict.PASS, text, code='a-b'); Finding(severity, text, code='c-d')"
+    assert findings.find_notes(source) == {"a-b"}
+
+
+def test_declared_code_is_not_spelled_out_again():
+    for path in (findings.SOURCE / "measure").rglob("*.py"):
+        spelled = set(re.findall(r'"([a-z0-9-]+)"', path.read_text()))
+        assert spelled & KINDS_BY_CODE.keys() == set(), f"use `Code` in {path}"

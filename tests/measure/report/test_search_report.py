@@ -7,7 +7,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from stressor.base.common.results import STOP_FINDING, Finding
+from stressor.base.common.results import Code, Finding
 from stressor.base.common.search_results import SearchLimit, TrialOutcome
 from stressor.base.model.outcomes import HostState, Verdict
 from stressor.engine.controller.dependencies import ResumedRun
@@ -175,7 +175,8 @@ def test_no_new_load_is_suggested_while_a_host_is_unproven():
     report = build_search_report("gate")
     proofs = (replace(report.proofs[0], state=HostState.UNVERIFIED), *report.proofs[1:])
     phases = tuple(
-        replace(phase, findings=tuple(f for f in phase.findings if f.code == STOP_FINDING)) for phase in report.phases
+        replace(phase, findings=tuple(f for f in phase.findings if f.code == Code.LOAD_STOPPED))
+        for phase in report.phases
     )
     unproven = add_search_advice(
         replace(report, exit_code=98, proofs=proofs, phases=phases), build_search_journal("gate")

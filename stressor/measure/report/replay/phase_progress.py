@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
-from stressor.base.common.results import NOT_RUN, Finding, PhaseResult
+from stressor.base.common.results import NOT_RUN, Code, Finding, PhaseResult
 from stressor.base.common.search_results import IDLE_LEVEL, TrialPurpose
 from stressor.base.common.verdict import merge_verdicts
 from stressor.base.model.outcomes import Verdict
@@ -81,7 +81,9 @@ class _PlanProgress:
         if self.is_next_checking_idle and not is_breach:
             self.last = ""
         severity = Verdict.FAIL if is_breach else Verdict.UNKNOWN
-        self.stopped = Finding(severity, f"load was stopped: {records.get_text(data, 'detail')}", code="load-stopped")
+        self.stopped = Finding(
+            severity, f"load was stopped: {records.get_text(data, 'detail')}", code=Code.LOAD_STOPPED
+        )
 
     def on_decision(self, data: RecordData) -> None:
         """Spare steps that were not needed are not missing. A good idle check ends the phase before it."""
@@ -125,7 +127,7 @@ def _read_progress(journal: Journal) -> _PlanProgress:
 
 
 def _add_level_notes(phase: PhaseResult, levels: Mapping[str, tuple[str, ...]]) -> PhaseResult:
-    notes = (Finding(Verdict.PASS, text, code="soak-level-derived") for text in levels.get(phase.phase, ()))
+    notes = (Finding(Verdict.PASS, text, code=Code.SOAK_LEVEL_DERIVED) for text in levels.get(phase.phase, ()))
     return replace(phase, findings=(*phase.findings, *notes))
 
 
@@ -144,7 +146,7 @@ def _list_deferred_phases(progress: _PlanProgress, own_results: tuple[PhaseResul
 def _complete_result(name: str, result: PhaseResult | None, progress: _PlanProgress) -> PhaseResult:
     if result is None and name in progress.failed_at_idle:
         advice = "run `stressor diagnose`, and check admission webhooks and the API servers' logs"
-        finding = Finding(Verdict.FAIL, progress.skipped[name], advice, code="idle-objective-missed")
+        finding = Finding(Verdict.FAIL, progress.skipped[name], advice, code=Code.IDLE_OBJECTIVE_MISSED)
         summary = f"{_SKIPPED_PREFIX}{progress.skipped[name]}"
         return PhaseResult(name, progress.kinds[name], Verdict.FAIL, summary, findings=(finding,))
     if result is None:
@@ -160,6 +162,6 @@ def _complete_result(name: str, result: PhaseResult | None, progress: _PlanProgr
     if progress.stopped is None or name != progress.last:
         return result
     verdict = merge_verdicts((result.verdict, progress.stopped.severity))
-    if any(finding.code == progress.stopped.code for finding in result.findings):
+    if result.has_finding(progress.stopped.code):
         return replace(result, verdict=verdict)  # A part of a soak reports its own breach.
     return replace(result, verdict=verdict, findings=(progress.stopped, *result.findings))

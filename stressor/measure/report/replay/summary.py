@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from stressor.base.common.results import PhaseResult
+from stressor.base.common.results import Code, PhaseResult
 from stressor.base.common.verdict import merge_verdicts
 from stressor.base.errors import COMPLETED_CODES, ExitCode
 from stressor.base.model.outcomes import HostState, Verdict
@@ -347,7 +347,7 @@ def _finish_report(
     analysed_phases = set(builder.ramp_phases)
     for phase in phases:
         # A closed host port is a result too. That phase passes only if every other step is valid.
-        if any(finding.code == "host-port-closed" for finding in phase.findings):
+        if phase.has_finding(Code.HOST_PORT_CLOSED):
             analysed_phases.add(phase.phase)
     evidence = _list_evidence(tuple(step for step in steps if step.phase not in analysed_phases), proofs)
     computed = builder.finish

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from stressor.base.common.phase_change import PhaseChange
-from stressor.base.common.results import Finding, PhaseResult
+from stressor.base.common.results import Code, Finding, PhaseResult, Trait, get_finding_kind
 from stressor.base.common.run_command import build_rerun_command, drop_option, split_operands
 from stressor.base.common.text import format_name_list
 from stressor.base.common.units import format_duration_literal
@@ -22,7 +22,7 @@ from stressor.measure.report.replay import records
 from stressor.measure.report.results.next_step import get_run_args
 from stressor.measure.workloads.base.spec import Params
 from stressor.measure.workloads.disk.fio import is_out_of_space
-from stressor.measure.workloads.registry import SOAK_KINDS, WORKLOADS, get_workload
+from stressor.measure.workloads.registry import SOAK_KINDS, WORKLOADS, WORKLOADS_BY_KIND
 from stressor.measure.workloads.soak.parts import list_node_changes
 from stressor.measure.workloads.soak.trends import MIN_LEAK_HOLD_S
 
@@ -30,32 +30,13 @@ _MEASURE_LONGER = Finding(
     Verdict.UNKNOWN,
     "the load ran, but its measurements gave no answer",
     "if they were too few or too noisy, measure for longer",
-    code="measurement-inconclusive",
+    code=Code.MEASUREMENT_INCONCLUSIVE,
 )
 _KINDS_THAT_GAIN_FROM_TIME = frozenset(workload.kind for workload in WORKLOADS if workload.analysis.gains_from_time)
 """These compare latencies, whose intervals narrow with more samples."""
-_LONGER_HOLD_CODES = frozenset(
-    {
-        _MEASURE_LONGER.code,
-        "latency-drift-minor",
-        "latency-drift-undecided",
-        "memory-growth-minor",
-        "memory-growth-undecided",
-        "pressure-rise-unconfirmed",
-        "ramp-level-undecided",
-        "soak-drift-resolution",
-        "soak-leak-resolution",
-        "soak-too-short",
-    }
-)
-_LOST_CONTACT_CODES = ("soak-host-rebooted", "soak-boot-id-unknown", "soak-part-stopped", "soak-gaps-too-long")
 _SOAK_LENGTHS_S = (3600.0, 8 * 3600.0, 23 * 3600.0)
 """The last leaves time to start and end the load within the 24h deadline."""
 _HOLD_LENGTHS_S = (60.0, 120.0, 300.0)
-_PARAM_FACTORS = {
-    (workload.kind, code): change for workload in WORKLOADS for code, change in workload.analysis.param_advice.items()
-}
-"""By kind and finding code: a parameter, and the factor to change it by."""
 _DEFAULT_PARAMS: Mapping[str, Params] = {workload.kind: workload.defaults for workload in WORKLOADS}
 
 
@@ -104,7 +85,7 @@ def _needs_more_time(phase: PhaseResult, report: RunReport) -> bool:
         return False
     step_verdicts = {step.verdict for step in report.steps if step.phase == phase.phase}
     is_inconclusive = phase.verdict is Verdict.UNKNOWN and step_verdicts == {Verdict.PASS}
-    if any(finding.code in (*_LOST_CONTACT_CODES, "latency-not-judged") for finding in phase.findings):
+    if phase.has_trait(Trait.NO_GAIN_FROM_TIME):
         return False
     return is_inconclusive and phase.kind in _KINDS_THAT_GAIN_FROM_TIME
 
@@ -113,23 +94,24 @@ def choose_change(finding: Finding, phase: PhaseResult, steps: Sequence[Step]) -
     """Return the change that a finding advises; None if it advises none, or if the value is at its limit."""
     if not steps:
         return None
-    if phase.stages and finding.code not in _LONGER_HOLD_CODES:
+    if phase.stages and not finding.has_trait(Trait.LONGER_HOLD):
         return None  # The shares set its levels, so --set cannot change them.
-    if finding.code == "soak-too-short":
+    if finding.code == Code.SOAK_TOO_SHORT:
         # Leaks are looked for under one load, so each step needs that time.
         return PhaseChange(phase.phase, soak_for_s=MIN_LEAK_HOLD_S * len(phase.stages or steps))
     if finding.settings:
         return PhaseChange(phase.phase, finding.settings)
-    if finding.code in _LONGER_HOLD_CODES:
+    if finding.has_trait(Trait.LONGER_HOLD):
         return _lengthen_soak(phase, steps) if phase.kind in SOAK_KINDS else _lengthen_hold(steps[-1])
-    if finding.code == "api-recovery-unconfirmed":
+    if finding.code == Code.API_RECOVERY_UNCONFIRMED:
         return _lengthen_cool_down(steps[-1])
-    if finding.code == "soak-part-left-out":
+    if finding.code == Code.SOAK_PART_LEFT_OUT:
         return next(list_node_changes(steps), None)
-    if finding.code == "overlay-share-uncertain":
+    if finding.code == Code.OVERLAY_SHARE_UNCERTAIN:
         return _repeat_steps(steps)
-    if (phase.kind, finding.code) in _PARAM_FACTORS:
-        return _scale_param(steps[-1], *_PARAM_FACTORS[phase.kind, finding.code])
+    for name, factor in (get_finding_kind(finding.code).factors or {}).items():
+        if change := _scale_param(steps[-1], name, factor):
+            return change
     return None
 
 
@@ -165,11 +147,12 @@ def _lengthen_cool_down(step: Step) -> PhaseChange | None:
 
 
 def _scale_param(step: Step, name: str, factor: float) -> PhaseChange | None:
-    current = records.get_number({**_DEFAULT_PARAMS.get(step.kind, {}), **step.params}, name)
+    if (workload := WORKLOADS_BY_KIND.get(step.kind)) is None:
+        return None
+    current = records.get_number({**workload.defaults, **step.params}, name)
     if current is None or not math.isfinite(current * factor):
         return None
     value = math.ceil(current * factor)
-    workload = get_workload(step.kind)
     written = {key: param for key, param in step.params.items() if key not in workload.planning.planned_params}
     if value == current or workload.validate_params({**written, name: value}):
         return None

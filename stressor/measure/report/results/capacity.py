@@ -6,32 +6,15 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from stressor.base.common.request_results import RequestType
-from stressor.base.common.results import STOP_FINDING, Capacity, Finding, PhaseResult
+from stressor.base.common.results import Capacity, Code, Finding, PhaseResult, Trait
 from stressor.base.common.units import format_amount, format_number
 from stressor.base.model.outcomes import Verdict
 from stressor.measure.report.model import CapacityLine, Fix
 from stressor.measure.workloads.base.capacity import describe_latency_bounds
-from stressor.measure.workloads.base.slowdown import SLOWDOWN_CODES, append_latency_change
+from stressor.measure.workloads.base.slowdown import append_latency_change
 from stressor.measure.workloads.registry import SOAK_KINDS, WORKLOADS_BY_KIND
 
 MAX_FIXES = 3
-_CLUSTER_NOTES = frozenset(
-    {
-        *SLOWDOWN_CODES,
-        "api-flow-control-throttled",
-        "cpu-limit-found",
-        "disk-iops-below-target",
-        "node-eviction-config",
-        "soak-cpu-low",
-        "streams-do-not-scale",
-    }
-)
-"""The notes whose advice improves the cluster. The advice of other notes only improves the test."""
-_SOAK_CAVEATS = frozenset(
-    {"control-plane-not-watched", "cpu-pressure-jump", "memory-growth-minor", "soak-light-load", "soak-too-short"}
-)
-_COST_CAVEATS = frozenset({"fill-limited", "functions-not-checked", "process-combined", "process-not-found"})
-"""With these notes, a phase measured less than it was asked to (I12)."""
 
 
 def describe_capacity(capacity: Capacity) -> str:
@@ -122,9 +105,8 @@ def _is_harmless_slowdown(phase: PhaseResult) -> bool:
     """Return whether all that the phase found is a latency ratio, far from the objective. That is no bottleneck."""
     if phase.verdict is not Verdict.PASS or phase.requests is None or not phase.requests.has_wide_margin:
         return False
-    codes = {finding.code for finding in phase.findings}
     # The probe can stay fast while the load's own requests fail at a higher rate, and no failure may be hidden (I12).
-    return bool(codes & SLOWDOWN_CODES) and "api-rate-not-sustained" not in codes
+    return phase.has_trait(Trait.SLOWDOWN) and not phase.has_finding(Code.API_RATE_NOT_SUSTAINED)
 
 
 def select_fixes(phases: Sequence[PhaseResult], first: Sequence[Fix] = ()) -> tuple[Fix, ...]:
@@ -154,13 +136,13 @@ def _rank_fix(phase: PhaseResult, finding: Finding) -> int | None:
     if finding.severity is Verdict.FAIL:
         # A bad setting on a node does not fail its phase, and must not displace what failed the run.
         rank = 1 if phase.verdict is Verdict.PASS else 0
-        return None if finding.code == STOP_FINDING else rank
+        return None if finding.code == Code.LOAD_STOPPED else rank
     # With these notes a soak proves less by passing, which its reader must know (I12). A failed one needs no more load.
-    if finding.code in _SOAK_CAVEATS | _COST_CAVEATS and phase.verdict is Verdict.PASS:
+    if finding.has_trait(Trait.CAVEAT) and phase.verdict is Verdict.PASS:
         return 3
     if not finding.advice:
         return None
-    if finding.code in _CLUSTER_NOTES:
+    if finding.has_trait(Trait.CLUSTER_ADVICE):
         return 1
     # A soak can have a verdict although one of its checks could not be made.
     shows_unknowns = phase.verdict is Verdict.UNKNOWN or phase.kind in SOAK_KINDS

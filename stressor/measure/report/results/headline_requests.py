@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Sequence
 
 from stressor.base.common.request_results import RequestSummary, RequestType
-from stressor.base.common.results import PhaseResult
+from stressor.base.common.results import Code, PhaseResult, Trait
 from stressor.base.common.soak_results import EventKind, TimelineEvent
 from stressor.base.common.text import format_name_list
 from stressor.base.model.outcomes import Verdict
@@ -21,7 +21,7 @@ _MAX_OBJECTIVES = 2
 
 
 def has_light_load(phase: PhaseResult) -> bool:
-    return any(finding.code == "soak-light-load" for finding in phase.findings)
+    return phase.has_finding(Code.SOAK_LIGHT_LOAD)
 
 
 def _is_judged_by_objective(phase: PhaseResult) -> bool:
@@ -101,10 +101,10 @@ def _describe_soak(phase: PhaseResult, with_load: bool) -> list[str]:
     if phase.soak is not None:
         sentences = [*describe_soak_load(phase.soak), *sentences, *describe_soak_parts(phase.soak, _MAX_PART_SENTENCES)]
     for finding in phase.findings:
-        if finding.code in ("soak-gaps", "soak-silence-tolerated", "soak-churn"):
+        if finding.has_trait(Trait.HEADLINE):
             sentences.append(finding.text)
     # There is nothing to fix in these, but a pass must say what it could not compare (I12).
-    undecided = [finding.text for finding in phase.findings if finding.code == "latency-drift-undecided"]
+    undecided = [finding.text for finding in phase.findings if finding.code == Code.LATENCY_DRIFT_UNDECIDED]
     if undecided and phase.verdict is Verdict.PASS:
         more = f" (and {len(undecided) - 1} more)" if len(undecided) > 1 else ""
         sentences.append(f"latency drift not checked: {undecided[0]}{more}")

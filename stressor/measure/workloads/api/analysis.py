@@ -5,7 +5,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from stressor.base.common.results import Finding, Measurement, PhaseResult
+from stressor.base.common.results import Code, Finding, Measurement, PhaseResult
 from stressor.base.common.series_names import format_step, format_step_reason, format_step_source
 from stressor.base.common.units import format_duration
 from stressor.base.common.verdict import merge_verdicts
@@ -215,7 +215,7 @@ def _report_limits(phase: PhaseEvidence, valid_steps: Sequence[ApiStep], bounds:
     if bounds.exceeded is not None and not bounds.exceeded.level.failure:
         rate = f"{_format_rate(bounds.exceeded.level.load)} {_describe_scope(phase)}"
         text = f"latency is higher at {rate}; {bounds.describe_limit()}"
-        yield review_slowdown_advice(phase, Finding(Verdict.PASS, text, _RATE_ADVICE, code="api-load-slows-api"))
+        yield review_slowdown_advice(phase, Finding(Verdict.PASS, text, _RATE_ADVICE, code=Code.API_LOAD_SLOWS_API))
     limited = [entry for entry in valid_steps if rates.is_limited_by_clients(entry.step)]
     if limited:
         lowest = min(limited, key=lambda entry: entry.rate_per_s)
@@ -224,7 +224,7 @@ def _report_limits(phase: PhaseEvidence, valid_steps: Sequence[ApiStep], bounds:
             " kept up, so no higher rate was tested"
         )
         advice = "use more clients, or run stressor on a faster machine"
-        yield Finding(Verdict.PASS, text, advice, code="api-load-generator-limit")
+        yield Finding(Verdict.PASS, text, advice, code=Code.API_LOAD_GENERATOR_LIMIT)
     else:
         yield from capacity.report_capacity_notes(phase, bounds, _format_rate)
     yield from report_long_round_trip(phase, bounds.servers)
@@ -329,7 +329,9 @@ def _report_failures(phase: PhaseEvidence, steps: Sequence[ApiStep], bounds: Cap
         has_lower_rate = any(not r.level.failure and r.level.load < entry.rate_per_s for r in bounds.results)
         is_failure = not has_lower_rate or (phase.ramp is None and any(_describe_failures(entry)))
         text = f"{entry.rate_per_s} requests/s per API server was not sustained: {'; '.join(lines)}"
-        yield Finding(Verdict.FAIL if is_failure else Verdict.PASS, text, _RATE_ADVICE, code="api-rate-not-sustained")
+        yield Finding(
+            Verdict.FAIL if is_failure else Verdict.PASS, text, _RATE_ADVICE, code=Code.API_RATE_NOT_SUSTAINED
+        )
 
 
 def _report_exemption(api_steps: Sequence[ApiStep]) -> Iterator[Finding]:
@@ -366,4 +368,4 @@ def _report_throttling(phase: PhaseEvidence, api_steps: Sequence[ApiStep]) -> It
             advice = ""
         for description in describe_throttling(api_step.server_stats):
             text = f"at {api_step.rate_per_s} requests/s flow control throttled requests: {description}"
-            yield Finding(Verdict.PASS, text, advice, code="api-flow-control-throttled")
+            yield Finding(Verdict.PASS, text, advice, code=Code.API_FLOW_CONTROL_THROTTLED)

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from stressor.base.common.results import Finding, Measurement, PhaseResult
+from stressor.base.common.results import Code, Finding, Measurement, PhaseResult
 from stressor.base.common.units import format_duration
 from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.api import rates, spec, work_analysis
@@ -29,7 +29,7 @@ def evaluate_phase(phase: PhaseEvidence) -> PhaseResult:
     result = replace(result, capacity=None)
     if phase.workers_only:
         text = "the provider runs the API servers and etcd, so their CPU time was not measured"
-        result = process_costs.add_findings(result, (Finding(Verdict.PASS, text, code="process-not-found"),))
+        result = process_costs.add_findings(result, (Finding(Verdict.PASS, text, code=Code.PROCESS_NOT_FOUND),))
     else:
         result = _add_costs(result, step, plan)
     if plan.counts_work:

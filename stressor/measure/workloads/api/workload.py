@@ -38,7 +38,6 @@ WORKLOAD = Workload(
         plan_costs=spec.plan_costs,
         needs_verb_latencies=True,
         gains_from_time=True,
-        param_advice={"api-load-generator-limit": ("clients", 1.5)},
     ),
     tracking=Tracking(metrics=_METRICS),
 )

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import cast
 
-from stressor.base.common.results import Finding, Measurement, PhaseResult
+from stressor.base.common.results import Code, Finding, Measurement, PhaseResult
 from stressor.base.common.series_names import format_step_source
 from stressor.base.common.units import format_duration
 from stressor.base.common.verdict import merge_verdicts
@@ -178,10 +178,10 @@ def _report_step(totals: StepTotals) -> Iterator[Finding]:
         yield Finding(Verdict.FAIL, f"{level}, {errors}{first}", advice, code="api-distributed-errors")
     elif waiting := _describe_waiting(totals):
         advice = "if the API servers have CPU left, use more connections"
-        yield Finding(Verdict.PASS, waiting, advice, code="api-distributed-saturated")
+        yield Finding(Verdict.PASS, waiting, advice, code=Code.API_DISTRIBUTED_SATURATED)
     elif totals.is_short:
         text = f"{level}, the pods sent only {totals.offered_per_s:.0f}, although the servers kept up"
-        yield Finding(Verdict.PASS, text, "use more pods or more nodes", code="api-load-generator-limit")
+        yield Finding(Verdict.PASS, text, "use more pods or more nodes", code=Code.API_LOAD_GENERATOR_LIMIT)
 
 
 def _measure_step(totals: StepTotals) -> Iterator[Measurement]:

@@ -99,7 +99,7 @@ def _blame_generator(result: PhaseResult) -> PhaseResult:
     if capacity.carried is not None:
         summary = replace(capacity.search, ended_by=SearchLimit.GENERATOR, component="")
         return replace(result, capacity=replace(capacity, exceeded=None, search=summary))
-    if any(finding.code == BELOW_LOWEST_LEVEL for finding in result.findings):
+    if result.has_finding(BELOW_LOWEST_LEVEL):
         return replace(result, verdict=Verdict.UNKNOWN, bottleneck="", findings=(), reasons=(result.bottleneck,))
     return result
 

@@ -31,7 +31,6 @@ WORKLOAD = Workload(
     analysis=Analysis(
         evaluate=analysis.evaluate_phase,
         gains_from_time=True,
-        param_advice={"api-load-generator-limit": ("pods", 2.0), "api-distributed-saturated": ("connections", 2.0)},
     ),
     tracking=Tracking(metrics=analysis.METRICS, tools=("vegeta",)),
 )

@@ -9,7 +9,7 @@ from itertools import pairwise
 from statistics import median
 from typing import Any
 
-from stressor.base.common.results import Finding, Measurement, PhaseResult
+from stressor.base.common.results import Code, Finding, Measurement, PhaseResult
 from stressor.base.common.units import format_number
 from stressor.base.model.outcomes import Verdict
 from stressor.base.stats import histogram
@@ -218,7 +218,7 @@ def report_unconfirmed_recovery(recoveries: Mapping[str, LatencyRecovery]) -> It
     if reasons:
         text = f"could not confirm that API latency returned to baseline: {'; '.join(reasons)}"
         advice = "to see whether it does, lengthen the cool-down"
-        yield Finding(Verdict.PASS, text, advice, code="api-recovery-unconfirmed")
+        yield Finding(Verdict.PASS, text, advice, code=Code.API_RECOVERY_UNCONFIRMED)
 
 
 def measure_recovery_time(recoveries: Mapping[str, LatencyRecovery]) -> Iterator[Measurement]:

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import accumulate, takewhile
 
-from stressor.base.common.results import Capacity, CurveGap, CurvePoint, Finding, LatencyChange
+from stressor.base.common.results import Capacity, Code, CurveGap, CurvePoint, Finding, LatencyChange
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import RampStopReason
 from stressor.base.objective.misses import count_misses
@@ -315,7 +315,7 @@ def report_capacity_notes(phase: PhaseEvidence, bounds: CapacityRange, format_lo
     if bounds.exceeded is not None:
         return
     for text in describe_undecided_levels(bounds.results[position + 1 :], format_load):
-        yield Finding(Verdict.PASS, f"undecided at {text}", "measure for longer", code="ramp-level-undecided")
+        yield Finding(Verdict.PASS, f"undecided at {text}", "measure for longer", code=Code.RAMP_LEVEL_UNDECIDED)
     if phase.ramp_stop is not None and phase.ramp_stop.reason is RampStopReason.CEILING:
         ceiling = format_load(bounds.results[-1].level.load)
         text = f"the ramp reached its ceiling at {ceiling}: no higher load was tested"

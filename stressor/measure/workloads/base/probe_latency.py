@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from operator import attrgetter
 
-from stressor.base.common.results import MIN_READINGS_RATIO, Finding, Measurement
+from stressor.base.common.results import MIN_READINGS_RATIO, Code, Finding, Measurement
 from stressor.base.common.units import format_duration
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.signals import ProbeVerb, ProbeWindow
@@ -109,7 +109,7 @@ def drop_unbounded(value: float | None) -> float | None:
 def report_unjudged_latency(severity: Verdict) -> Finding:
     text = "API latency was not judged, because the latency probe did not measure it"
     advice = "remove `probe: off`, or apply the role from `stressor manifests rbac --profile run`"
-    return Finding(severity, text, advice, code="latency-not-judged")
+    return Finding(severity, text, advice, code=Code.LATENCY_NOT_JUDGED)
 
 
 def report_long_round_trip(phase: PhaseEvidence, servers: Sequence[ProbedServer]) -> Iterator[Finding]:

@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from stressor.base import wire
-from stressor.base.common.results import Finding, PhaseResult
+from stressor.base.common.results import Code, Finding, PhaseResult
 from stressor.base.common.verdict import merge_verdicts
 from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base.analysis import StepEvidence, sort_findings
@@ -15,7 +15,6 @@ COUNTERS_TOPIC, PROFILE_TOPIC = "process_counters", "cpu_profile"
 PROFILE_PARAM, COUNT_PARAM = "cpu_profile", "count_work"
 COUNTERS_SOURCE = "the process's counters"
 """It identifies a series in the history, so it names no host."""
-FUNCTIONS_NOT_CHECKED = "functions-not-checked"
 TITLES: Mapping[Program, str] = {
     Program.KUBELET: "the kubelet",
     Program.RUNTIME: "the container runtime",
@@ -105,7 +104,7 @@ def measure_process_cost(step: StepEvidence, program: Program) -> ProcessCost:
         combined |= {process.name for process in after} & COMBINED_PROCESSES
     if not sizes_bytes:
         text = f"no process of {TITLES[program]} was found, so its CPU time and memory were not measured"
-        return ProcessCost(findings=(Finding(Verdict.PASS, text, code="process-not-found"),))
+        return ProcessCost(findings=(Finding(Verdict.PASS, text, code=Code.PROCESS_NOT_FOUND),))
     memory_bytes = None if None in sizes_bytes else sum(size or 0 for size in sizes_bytes)
     return ProcessCost(cpu_s, cores, memory_bytes, tuple(_report_combined(program, sorted(combined))))
 
@@ -118,7 +117,7 @@ def _report_unread(problem: str) -> ProcessCost:
 def _report_combined(program: Program, names: Sequence[str]) -> Iterator[Finding]:
     for name in names:
         text = f"the figures of {TITLES[program]} are those of {name}, which runs several components in one process"
-        yield Finding(Verdict.PASS, text, code="process-combined")
+        yield Finding(Verdict.PASS, text, code=Code.PROCESS_COMBINED)
 
 
 def report_missing_profile(step: StepEvidence, program: Program | None) -> Iterator[Finding]:
@@ -128,11 +127,11 @@ def report_missing_profile(step: StepEvidence, program: Program | None) -> Itera
     outcomes = step.decode_facts(PROFILE_TOPIC, ProfileOutcome) or [ProfileOutcome("", "no profile was stored")]
     if outcomes[-1].problem:
         text = f"the functions of {TITLES[program]} were not checked: {outcomes[-1].problem}"
-        yield Finding(Verdict.PASS, text, outcomes[-1].remedy, code=FUNCTIONS_NOT_CHECKED)
+        yield Finding(Verdict.PASS, text, outcomes[-1].remedy, code=Code.FUNCTIONS_NOT_CHECKED)
 
 
 def has_unchecked_functions(result: PhaseResult) -> bool:
-    return any(finding.code == FUNCTIONS_NOT_CHECKED for finding in result.findings)
+    return result.has_finding(Code.FUNCTIONS_NOT_CHECKED)
 
 
 def add_findings(result: PhaseResult, findings: Sequence[Finding]) -> PhaseResult:

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import groupby
 
-from stressor.base.common.results import Finding, Measurement
+from stressor.base.common.results import Code, Finding, Measurement
 from stressor.base.common.units import format_duration
 from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base.analysis import (
@@ -171,7 +171,7 @@ def _report_flaps(phase: PhaseEvidence, load_flaps: Sequence[ReadinessFlap]) -> 
             f"API servers reported not ready: {'; '.join(map(_describe_flap, reported))}"
             f"{_describe_restarts(phase)}{_describe_baseline_flaps(phase)}",
             "clients lose the server for that long: give etcd faster disks, or reduce write bursts",
-            code="apiserver-not-ready",
+            code=Code.APISERVER_NOT_READY,
         )
     timeouts = [flap for flap in load_flaps if not flap.is_reported and flap.timeout_count >= OUTAGE_POLL_COUNT]
     if timeouts:

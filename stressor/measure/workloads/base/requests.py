@@ -12,7 +12,7 @@ from stressor.base.common.request_results import (
     RequestType,
     ServerRequests,
 )
-from stressor.base.common.results import Finding, PhaseResult
+from stressor.base.common.results import Code, Finding, PhaseResult
 from stressor.base.common.series_names import format_step_reason
 from stressor.base.common.text import format_name_list
 from stressor.base.common.verdict import merge_verdicts
@@ -218,7 +218,7 @@ def _report_unprobed_servers(names: Sequence[str]) -> Finding:
         f"{MAX_PROBED_SERVERS} API servers, and only those that accept the kubeconfig's identity"
     )
     advice = "run `stressor preflight` to see how each API server is reached"
-    return Finding(Verdict.PASS, text, advice, code="api-servers-not-probed")
+    return Finding(Verdict.PASS, text, advice, code=Code.API_SERVERS_NOT_PROBED)
 
 
 def _is_failed_by_outage(phase: PhaseEvidence, result: PhaseResult) -> bool:
@@ -233,7 +233,7 @@ def _is_failed_by_outage(phase: PhaseEvidence, result: PhaseResult) -> bool:
 def _fail_phase(result: PhaseResult, outages: Sequence[MissPeriod]) -> PhaseResult:
     """The outage leads the summary, because the workload's own numbers may look healthy."""
     advice = build_log_advice(min(outage.outage_from_unix_s for outage in outages))
-    finding = Finding(Verdict.FAIL, _describe_longest(outages), advice, code="api-outage")
+    finding = Finding(Verdict.FAIL, _describe_longest(outages), advice, code=Code.API_OUTAGE)
     longest_s = max(outage.outage_s for outage in outages)
     cause = f"API outage of {format_length(longest_s)}"
     return replace(

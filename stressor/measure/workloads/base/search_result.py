@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import cast
 
 from stressor.base.common.request_results import RequestType
-from stressor.base.common.results import Capacity, CurveGap, CurvePoint, Finding, Measurement, PhaseResult
+from stressor.base.common.results import Capacity, Code, CurveGap, CurvePoint, Finding, Measurement, PhaseResult
 from stressor.base.common.search_results import (
     IDLE_LEVEL,
     SearchLimit,
@@ -56,12 +56,12 @@ _FAILURE_CODES = {
     RampStopReason.BRACKETED: BELOW_LOWEST_LEVEL,
     RampStopReason.NEAR_GATE: BELOW_LOWEST_LEVEL,
     RampStopReason.SATURATED: BELOW_LOWEST_LEVEL,
-    RampStopReason.OUT_OF_MEMORY: "capacity-out-of-memory",
+    RampStopReason.OUT_OF_MEMORY: Code.CAPACITY_OUT_OF_MEMORY,
 }
 """Without an answer, these ends fail the phase. Every other leaves it inconclusive."""
 _FAILURE_ADVICE = {
     BELOW_LOWEST_LEVEL: "run `stressor diagnose`, and remove the cause before you measure again",
-    "capacity-out-of-memory": "check that the node and its pods have recovered before you run the phase again",
+    Code.CAPACITY_OUT_OF_MEMORY: "check that the node and its pods have recovered before you run the phase again",
 }
 
 

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from stressor.base.common.request_results import RequestType
-from stressor.base.common.results import Finding, LatencyChange
+from stressor.base.common.results import Finding, LatencyChange, Trait
 from stressor.base.common.units import format_duration
 from stressor.base.model.signals import ProbeVerb
 from stressor.base.stats.sequential import estimate_median
@@ -13,22 +13,10 @@ from stressor.measure.workloads.base.analysis import PhaseEvidence, TimeWindow
 from stressor.measure.workloads.base.probe_latency import ProbedServer, list_probed_servers
 from stressor.measure.workloads.base.requests import summarize_requests
 
-SLOWDOWN_CODES = frozenset(
-    {
-        "api-load-slows-api",
-        "cpu-knee-found",
-        "cpu-leader-slows-other-servers",
-        "cpu-leader-vs-follower",
-        "cpu-leader-vs-spread",
-        "memory-load-slows-api",
-    }
-)
-"""The findings that rest on a ratio of latencies, and on no failure."""
-
 
 def review_slowdown_advice(phase: PhaseEvidence, finding: Finding) -> Finding:
     """Return the finding without its advice, and with the reason, if a slowdown alone does not justify that advice."""
-    if finding.code not in SLOWDOWN_CODES or not finding.advice:
+    if not finding.has_trait(Trait.SLOWDOWN) or not finding.advice:
         return finding
     servers = list_probed_servers(phase)
     if not servers or servers[0].verb is not ProbeVerb.WRITE:

@@ -1,7 +1,7 @@
 """The definition of a workload kind: everything that plan, run, report and regression detection know about it."""
 
 from collections.abc import Callable, Collection, Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 from stressor.access.kube.job import LoadRequirements
 from stressor.access.kube.model import NodeFacts
@@ -100,8 +100,6 @@ class Analysis:
     """Whether a phase that passed names a cost that every cluster has, such as its overlay."""
     gains_from_time: bool = False
     """Whether more samples narrow its intervals, so that an inconclusive result advises measuring for longer."""
-    param_advice: Mapping[str, tuple[str, float]] = field(default_factory=dict)
-    """By finding code: the parameter that the report's command changes, and the factor to change it by."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

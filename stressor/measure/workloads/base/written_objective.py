@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, replace
 
-from stressor.base.common.results import Finding, PhaseResult
+from stressor.base.common.results import Code, Finding, PhaseResult
 from stressor.base.common.units import format_duration
 from stressor.base.common.verdict import merge_verdicts
 from stressor.base.model.outcomes import Verdict
@@ -23,7 +23,7 @@ class ObjectiveCheck:
 
 
 def check_objective(
-    phase: PhaseEvidence, load: str, advice: str = _ADVICE, *, code: str = "phase-objective-missed"
+    phase: PhaseEvidence, load: str, advice: str = _ADVICE, *, code: str = Code.PHASE_OBJECTIVE_MISSED
 ) -> ObjectiveCheck:
     """Judge the probe's requests while the phase's steps held their load."""
     summary = summarize_requests(phase)

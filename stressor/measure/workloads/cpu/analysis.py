@@ -8,7 +8,7 @@ from dataclasses import replace
 from functools import partial
 from statistics import median
 
-from stressor.base.common.results import Capacity, Finding, Measurement, PhaseResult
+from stressor.base.common.results import Capacity, Code, Finding, Measurement, PhaseResult
 from stressor.base.common.series_names import format_cores_prefix
 from stressor.base.common.units import format_number
 from stressor.base.model.outcomes import Verdict
@@ -195,7 +195,7 @@ def _report_achieved_load(phase: PhaseEvidence) -> Iterator[Finding]:
     if any(busy.is_starved for busy in per_step):
         cores = f"{format_number(min(achieved), 2)} to {format_number(max(achieved), 2)}"
         text = f"the load got {cores} of the {format_number(per_step[0].requested, 2)} requested cores per node"
-        yield Finding(Verdict.PASS, text, code="cpu-load-starved")
+        yield Finding(Verdict.PASS, text, code=Code.CPU_LOAD_STARVED)
 
 
 def _report_starvation(phase: PhaseEvidence) -> Iterator[Finding]:
@@ -213,7 +213,7 @@ def _report_starvation(phase: PhaseEvidence) -> Iterator[Finding]:
         yield Finding(
             Verdict.PASS,
             f"step {step.index}: {busy}; {_explain_starvation(busy, pressure)}",
-            code="cpu-load-starved",
+            code=Code.CPU_LOAD_STARVED,
         )
 
 

@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from statistics import fmean
 
-from stressor.base.common.results import Capacity, Finding, Measurement, PhaseResult
+from stressor.base.common.results import Capacity, Code, Finding, Measurement, PhaseResult
 from stressor.base.common.units import format_number
 from stressor.base.model.outcomes import Verdict
 from stressor.base.stats.knee import SLO_RATIO
@@ -180,4 +180,4 @@ def _report_knee(phase: PhaseEvidence, bounds: CapacityRange, knee: KneeEstimate
     subject = f"{knee.server.requests} through {knee.server.name}"
     text = f"{subject} reach {SLO_RATIO:g} times their idle latency at about {format_cores(knee.load)}; {evidence}"
     advice = f"keep pod CPU usage on {', '.join(phase.steps[0].nodes)} below that, with CPU limits, a quota or a taint"
-    yield Finding(Verdict.PASS, text, advice, code="cpu-knee-found")
+    yield Finding(Verdict.PASS, text, advice, code=Code.CPU_KNEE_FOUND)

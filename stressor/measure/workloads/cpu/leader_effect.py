@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from statistics import fmean, geometric_mean, stdev
 
-from stressor.base.common.results import Finding, Measurement, PhaseResult
+from stressor.base.common.results import Code, Finding, Measurement, PhaseResult
 from stressor.base.common.units import format_duration
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.signals import API_ENDPOINT_SOURCE, ProbeWindow
@@ -220,7 +220,7 @@ def _report_effect(effect: _Effect, requests: str) -> Finding:
     )
     if effect.is_slowdown:
         text = f"CPU load beside the etcd leader slows {requests} through the other API servers: {latencies}"
-        return Finding(Verdict.PASS, text, PLACEMENT_ADVICE, code="cpu-leader-slows-other-servers")
+        return Finding(Verdict.PASS, text, PLACEMENT_ADVICE, code=Code.CPU_LEADER_SLOWS_OTHER_SERVERS)
     text = f"no slowdown of {requests} through the other API servers was found: {latencies}"
     return Finding(Verdict.PASS, text, code="cpu-leader-effect-not-found")
 

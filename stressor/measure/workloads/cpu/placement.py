@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from statistics import fmean, median
 
-from stressor.base.common.results import Finding, Measurement, PhaseResult
+from stressor.base.common.results import Code, Finding, Measurement, PhaseResult
 from stressor.base.common.series_names import format_step_reason
 from stressor.base.model.outcomes import Verdict
 from stressor.base.stats.inference import count_pairs_needed
@@ -207,12 +207,12 @@ def _report_node_rotation(spread: ArmComparison, follower: ArmComparison) -> Ite
         Verdict.PASS,
         format_arm_comparison(spread),
         PLACEMENT_ADVICE if is_significantly_slower(spread) else "",
-        code="cpu-leader-vs-spread",
+        code=Code.CPU_LEADER_VS_SPREAD,
     )
     yield Finding(
         Verdict.PASS if has_enough_blocks(follower) else Verdict.UNKNOWN,
         format_arm_comparison(follower),
-        code="cpu-leader-vs-follower",
+        code=Code.CPU_LEADER_VS_FOLLOWER,
     )
 
 
@@ -285,7 +285,7 @@ def _report_leader_rotation(phase: PhaseEvidence, loaded: ArmComparison, idle: A
     method = f"the load stayed on {', '.join(nodes)} while leadership moved to {', '.join(others)}"
     advice = PLACEMENT_ADVICE if is_significantly_slower(loaded) and _has_equal_idle_latency(idle) else ""
     yield Finding(
-        Verdict.PASS, f"{format_arm_comparison(loaded)}; {method} and back", advice, code="cpu-leader-vs-follower"
+        Verdict.PASS, f"{format_arm_comparison(loaded)}; {method} and back", advice, code=Code.CPU_LEADER_VS_FOLLOWER
     )
     text = f"without load, {format_arm_comparison(idle)}"
     if is_significantly_slower(loaded) and not _has_equal_idle_latency(idle):

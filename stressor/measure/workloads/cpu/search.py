@@ -4,7 +4,7 @@ import math
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from stressor.base.common.results import Finding, PhaseResult
+from stressor.base.common.results import Code, Finding, PhaseResult
 from stressor.base.common.text import format_name_list
 from stressor.base.common.units import format_number
 from stressor.base.model.hosts import Inventory
@@ -80,7 +80,7 @@ def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
         f"keep pod CPU usage there below {format_number(capacity.carried, 3)} cores, "
         "with CPU limits, a quota or a taint"
     )
-    return replace(result, findings=(*result.findings, Finding(Verdict.PASS, text, advice, code="cpu-limit-found")))
+    return replace(result, findings=(*result.findings, Finding(Verdict.PASS, text, advice, code=Code.CPU_LIMIT_FOUND)))
 
 
 def _find_former_leader(phase: PhaseEvidence) -> str:

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from math import comb
 from statistics import median
 
-from stressor.base.common.results import Capacity, Finding, Measurement, PhaseResult
+from stressor.base.common.results import Capacity, Code, Finding, Measurement, PhaseResult
 from stressor.base.common.units import format_duration, format_number
 from stressor.base.common.verdict import merge_verdicts
 from stressor.base.model.outcomes import LoadResult, Verdict
@@ -131,13 +131,13 @@ def _report_etcd_suitability(
             Verdict.FAIL,
             f"{subject} storage-bound: {latency}, so {commits} ({minimum}){confirmation}",
             _SLOW_DISK_ADVICE,
-            code="fsync-rate-below-minimum",
+            code=Code.FSYNC_RATE_BELOW_MINIMUM,
         )
     elif verdict is Verdict.FAIL:
         text = (
             f"intermittently too slow for etcd: {latency}; the p99 limit is {format_duration(ETCD_FSYNC_P99_LIMIT_S)}"
         )
-        yield Finding(Verdict.FAIL, text, _SLOW_DISK_ADVICE, code="fsync-p99-above-limit")
+        yield Finding(Verdict.FAIL, text, _SLOW_DISK_ADVICE, code=Code.FSYNC_P99_ABOVE_LIMIT)
     elif verdict is Verdict.PASS:
         busy = "" if per_s >= BUSY_COMMITS_PER_S else f"; a busy cluster needs {BUSY_COMMITS_PER_S:g}"
         yield Finding(Verdict.PASS, f"{latency}: {commits}{busy}", code="fsync-within-limits")
@@ -149,7 +149,7 @@ def _report_probe_impact(per_s: float | None, etcd_mean_s: Mapping[str, float]) 
     if impact is None:
         text = "the probe's impact on etcd's disk is unknown: too few baseline fsync readings"
         advice = "check that etcd's metrics can be read, with at least 10s of idle time before the phase"
-        yield Finding(Verdict.PASS, text, advice, code="fsync-probe-impact-unknown")
+        yield Finding(Verdict.PASS, text, advice, code=Code.FSYNC_PROBE_IMPACT_UNKNOWN)
     elif impact[1] >= MAX_PROBE_SHARE:
         host, used = impact
         safe_rate = max(1, compute_safe_probe_rate(etcd_mean_s[host]))
@@ -240,7 +240,7 @@ def _build_slowdown_finding(comparison: _FsyncComparison) -> Finding:
         f"fsyncs of etcd on {comparison.host} took {comparison.slowdown:.1f} times as long during "
         f"step {comparison.step.index} ({latencies}): it shares the load's disk, or other work was running",
         "run the `isolation` suite to find out; until then, keep storage load away from this etcd",
-        code="etcd-fsync-slowed",
+        code=Code.ETCD_FSYNC_SLOWED,
     )
 
 
@@ -265,7 +265,7 @@ def evaluate_disk_phase(phase: PhaseEvidence) -> PhaseResult:
     findings = dict.fromkeys([*(finding for part in parts for finding in part.findings), *slowdowns])
     if phase.workers_only and not phase.get_series(FSYNC_MEAN_SIGNAL):
         # No baseline would help: there is no etcd to read.
-        findings = dict.fromkeys(finding for finding in findings if finding.code != "fsync-probe-impact-unknown")
+        findings = dict.fromkeys(finding for finding in findings if finding.code != Code.FSYNC_PROBE_IMPACT_UNKNOWN)
     verdict = merge_verdicts(
         [
             *(part.verdict for part in parts),
@@ -354,7 +354,7 @@ def _get_target_iops(step: StepEvidence) -> int | None:
 def _report_low_iops(profile: str, per_s: float, target: int | None, node: str) -> Iterator[Finding]:
     if target is not None and per_s < MIN_IOPS_RATIO * target:
         text = f"{node} reached {_format_rate(per_s)} of the requested {target} {profile} IOPS"
-        yield Finding(Verdict.PASS, f"{text}: the disk is the limit", code="disk-iops-below-target")
+        yield Finding(Verdict.PASS, f"{text}: the disk is the limit", code=Code.DISK_IOPS_BELOW_TARGET)
 
 
 def _summarize_profiles(parts: Sequence[NodeStepResult]) -> Iterator[str]:

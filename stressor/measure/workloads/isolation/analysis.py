@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
-from stressor.base.common.results import Finding, PhaseResult
+from stressor.base.common.results import Code, Finding, PhaseResult
 from stressor.base.model.outcomes import Verdict
 from stressor.base.stats.inference import ALPHA, PairedRatio, compare_pairs, count_pairs_needed
 from stressor.measure.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence, find_invalid_reasons
@@ -129,7 +129,7 @@ def _report_isolation(phase: PhaseEvidence, by_host: Mapping[str, IsolationVerdi
         if result.isolation is Isolation.SHARED:
             text = f"shared disk: load on {nodes} and etcd on {host}: {result.reason}"
             advice = "do not run storage load there; give etcd a dedicated disk"
-            yield Finding(Verdict.FAIL, text, advice, code="disk-shared-with-etcd")
+            yield Finding(Verdict.FAIL, text, advice, code=Code.DISK_SHARED_WITH_ETCD)
         elif result.isolation is Isolation.DISJOINT:
             text = f"no pulse on {nodes} slowed etcd on {host}, and their storage is disjoint {result.reason}"
             yield Finding(Verdict.PASS, text, code="disk-isolated-from-etcd")

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
-from stressor.base.common.results import Finding, Measurement, PhaseResult
+from stressor.base.common.results import Code, Finding, Measurement, PhaseResult
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import RampStopReason
 from stressor.base.stats.knee import SLO_RATIO
@@ -34,7 +34,6 @@ LIMIT_WITHOUT_LATENCY = "no OOM kill or eviction"
 LIMIT_WITH_LATENCY = f"no OOM kill or eviction, API below {SLO_RATIO:g}x"
 _SETUP_KEYS = ("severity", "reason", "fix")
 _MIB = 2**20
-_OUT_OF_MEMORY = "node-out-of-memory"
 HOLD_TIME, WRITTEN_BYTES = Metric("held_s", EITHER, TIME), Metric("written_bytes", EITHER, OTHER)
 """The load's duration and volume should stay as requested."""
 OOM_KILLS = Metric("oom_kills_count", HIGHER, OTHER, decides=True)
@@ -58,7 +57,7 @@ def evaluate_memory_phase(phase: PhaseEvidence) -> PhaseResult:
     """FAIL if memory ran out, or if the API slowed down at a written step; in a search, a slowdown only bounds the
     capacity. UNKNOWN if the load was incomplete, or kills and evictions could not be determined."""
     failures = list(report_node_failures(phase))
-    is_exhausted = any(finding.code == _OUT_OF_MEMORY for finding in failures)
+    is_exhausted = any(finding.code == Code.NODE_OUT_OF_MEMORY for finding in failures)
     invalid = {
         step.index: find_invalid_reasons(phase, step) or tuple(_find_incomplete_reasons(step)) for step in phase.steps
     }
@@ -203,16 +202,16 @@ def report_node_failures(phase: PhaseEvidence) -> Iterator[Finding]:
         unready = set(parse.describe_unready_nodes(step))
         for reason in parse.describe_memory_exhaustion(step):
             if reason in unready:
-                advice, code = "read the kubelet's log to find the cause", "node-not-ready"
+                advice, code = "read the kubelet's log to find the cause", Code.NODE_NOT_READY
             else:
-                advice, code = "schedule less on this node, or give it more memory", _OUT_OF_MEMORY
+                advice, code = "schedule less on this node, or give it more memory", Code.NODE_OUT_OF_MEMORY
             yield Finding(Verdict.FAIL, f"step {step.index}: {reason}", advice, code=code)
 
 
 def _collect_findings(phase: PhaseEvidence, slow: Iterable[str]) -> Iterator[Finding]:
     for text in slow:
         advice = "keep workloads that use this much memory off control-plane nodes"
-        finding = Finding(Verdict.PASS if phase.ramp else Verdict.FAIL, text, advice, code="memory-load-slows-api")
+        finding = Finding(Verdict.PASS if phase.ramp else Verdict.FAIL, text, advice, code=Code.MEMORY_LOAD_SLOWS_API)
         yield review_slowdown_advice(phase, finding)
     yield from report_notes(phase)
 
@@ -226,7 +225,7 @@ def report_notes(phase: PhaseEvidence) -> Iterator[Finding]:
                 limit, process = parse.parse_oom_victim(victim)
                 if limit is OomLimit.OWN:
                     text = f"{node}: {process} was OOM-killed at its memory limit"
-                    yield Finding(Verdict.PASS, text, "raise the limit if the pod is yours", code="cgroup-oom-kill")
+                    yield Finding(Verdict.PASS, text, "raise the limit if the pod is yours", code=Code.CGROUP_OOM_KILL)
 
 
 def _report_eviction_config(phase: PhaseEvidence) -> Iterator[Finding]:
@@ -239,4 +238,4 @@ def _report_eviction_config(phase: PhaseEvidence) -> Iterator[Finding]:
     for (severity, reason, fix), names in nodes.items():
         level = Verdict.FAIL if severity == "serious" else Verdict.PASS
         prefix = "could not determine the out-of-memory behaviour: " if severity == "unknown" else ""
-        yield Finding(level, f"{', '.join(names)}: {prefix}{reason}", fix, code="node-eviction-config")
+        yield Finding(level, f"{', '.join(names)}: {prefix}{reason}", fix, code=Code.NODE_EVICTION_CONFIG)

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from statistics import median
 
-from stressor.base.common.results import Capacity, Finding, Measurement, PhaseResult
+from stressor.base.common.results import Capacity, Code, Finding, Measurement, PhaseResult
 from stressor.base.common.verdict import merge_verdicts
 from stressor.base.decoding import decode_record
 from stressor.base.model.outcomes import Verdict
@@ -328,7 +328,7 @@ def _collect_findings(
     for result in results:
         if result.reason and result.verdict is Verdict.PASS:
             text, advice = f"{result.variant.name}: {result.reason}", "measure more pairs of host and pod steps"
-            yield Finding(Verdict.PASS, text, advice, code="overlay-share-uncertain")
+            yield Finding(Verdict.PASS, text, advice, code=Code.OVERLAY_SHARE_UNCERTAIN)
     if fabric_result.measured:
         yield Finding(
             Verdict.PASS, f"the fabric was measured: {'; '.join(fabric_result.evidence)}", code="fabric-measured"
@@ -367,7 +367,7 @@ def _report_stream_scaling(variants: Sequence[NetworkVariant]) -> Iterator[Findi
             f" {format_gbit(with_few.median_bps)} Gbit/s;"
             " the cost is per packet, not per connection"
         )
-        yield Finding(Verdict.PASS, text, code="streams-do-not-scale")
+        yield Finding(Verdict.PASS, text, code=Code.STREAMS_DO_NOT_SCALE)
 
 
 def _collect_measurements(results: Iterable[VariantResult]) -> Iterator[Measurement]:

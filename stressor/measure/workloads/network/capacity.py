@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from itertools import pairwise
 
-from stressor.base.common.results import Capacity, Finding, Measurement, PhaseResult
+from stressor.base.common.results import Capacity, Code, Finding, Measurement, PhaseResult
 from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence, find_invalid_reasons, sort_findings
 from stressor.measure.workloads.base.metric import CAPACITY
@@ -56,7 +56,7 @@ def _evaluate_capacity(phase: PhaseEvidence, blocked: Sequence[StepEvidence]) ->
     variants = tuple(map(_accept_most_pairs, analysis.evaluate_variants(compared)))
     result = analysis.build_result(compared, variants)
     result = replace(result, capacity=Capacity(RESOURCE, UNIT, "between pods", None, None))
-    check = check_objective(loaded, "network load", _SHARED_LINK_ADVICE, code="network-load-misses-objective")
+    check = check_objective(loaded, "network load", _SHARED_LINK_ADVICE, code=Code.NETWORK_LOAD_MISSES_OBJECTIVE)
     stops = [reason for step in phase.steps if step.stopped for reason in find_invalid_reasons(phase, step)]
     check = replace(check, gaps=(*stops, *check.gaps))
     result = apply_objective(result, check)

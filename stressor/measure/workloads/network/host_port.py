@@ -6,7 +6,7 @@ timeout. It is only the reference for the pod steps, whose throughput is valid w
 
 from collections.abc import Iterable, Sequence
 
-from stressor.base.common.results import Finding
+from stressor.base.common.results import Code, Finding
 from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.base.model.plans import Plan, Step
 from stressor.measure.workloads.base.analysis import StepEvidence
@@ -43,4 +43,4 @@ def build_finding(phase: str, blocked: Sequence[StepEvidence], severity: Verdict
     server, client, ports = blocked[0].nodes[0], blocked[0].nodes[-1], format_ports(blocked)
     text = f"the share of host throughput is unknown: {client} could not connect to TCP {ports} on {server}"
     advice = f"allow {ports} between the nodes, or choose an open port with --set {phase}.params.port=PORT"
-    return Finding(severity, text, advice, code="host-port-closed")
+    return Finding(severity, text, advice, code=Code.HOST_PORT_CLOSED)

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from stressor.base.common.results import Finding, Measurement, PhaseResult
+from stressor.base.common.results import Code, Finding, Measurement, PhaseResult
 from stressor.base.common.units import format_duration
 from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base import process_costs
@@ -45,7 +45,7 @@ METRICS = (START_TIME, START_RATE, FILL_REACHED, KUBELET_CPU, KUBELET_MEMORY, RU
 
 def evaluate_fill_phase(phase: PhaseEvidence) -> PhaseResult:
     step = phase.steps[0]
-    result = evaluate_fixed_levels(phase, "pods-not-held", lambda _step: iter(()))
+    result = evaluate_fixed_levels(phase, Code.PODS_NOT_HELD, lambda _step: iter(()))
     is_valid = not find_invalid_reasons(phase, step)
     if is_valid:
         result = _add_measurements(result, step)
@@ -103,14 +103,14 @@ def _report_fewer_pods(step: StepEvidence, pods: int, planned: int) -> Iterator[
     node = step.nodes[0]
     if limit := step.params.get(fill.LIMIT_PARAM):
         text = f"the fill added only {planned} pods to {node}, because of {limit}"
-        yield Finding(Verdict.PASS, text, code="fill-limited")
+        yield Finding(Verdict.PASS, text, code=Code.FILL_LIMITED)
     for outcome in list_outcomes(step):
         if not outcome.shortfall:
             continue
         # Unless the node is known to be full, its runtime or network plug-in may be broken or very slow.
         severity = Verdict.PASS if outcome.is_node_full else Verdict.UNKNOWN
         text = f"{node} started only {pods} of {planned} pods: {outcome.reason or outcome.shortfall}"
-        yield Finding(severity, text, "check the node with `kubectl describe node`", code="fill-limited")
+        yield Finding(severity, text, "check the node with `kubectl describe node`", code=Code.FILL_LIMITED)
 
 
 def _describe_fill(step: StepEvidence, pods: int, measurements: Sequence[Measurement]) -> str:

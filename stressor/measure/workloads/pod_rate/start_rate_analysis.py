@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import replace
 
-from stressor.base.common.results import Capacity, Finding, PhaseResult
+from stressor.base.common.results import Capacity, Code, Finding, PhaseResult
 from stressor.base.common.search_results import SearchLimit, SearchTrial, StartTimes
 from stressor.base.common.units import format_duration
 from stressor.base.model.outcomes import Verdict
@@ -71,7 +71,9 @@ def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
     for outcome in outcomes:
         if outcome.reason:
             text = f"a pod on {outcome.node} did not start: {outcome.reason}"
-            findings.append(Finding(Verdict.PASS, text, "check it with `kubectl describe node`", code="fill-limited"))
+            findings.append(
+                Finding(Verdict.PASS, text, "check it with `kubectl describe node`", code=Code.FILL_LIMITED)
+            )
     measured = f"{starts} pods started, {capacity.carried:g} a second"
     return replace(result, measured=measured, capacity=capacity, findings=tuple(findings))
 

@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import cast
 
 from stressor.access.kube.job import MIB
-from stressor.base.common.results import Capacity, Finding, PhaseResult
+from stressor.base.common.results import Capacity, Code, Finding, PhaseResult
 from stressor.base.common.search_results import SearchLimit
 from stressor.base.common.text import format_name_list
 from stressor.base.model.outcomes import Verdict
@@ -27,7 +27,7 @@ from stressor.measure.workloads.pod_rate.fill import LIMIT_PARAM
 
 
 def evaluate_pods_held_phase(phase: PhaseEvidence) -> PhaseResult:
-    result = evaluate_fixed_levels(phase, "pods-not-held", _judge_shortfall)
+    result = evaluate_fixed_levels(phase, Code.PODS_NOT_HELD, _judge_shortfall)
     counts = []
     for step in phase.steps:
         pods_by_node = {outcome.node: outcome.pods for outcome in list_outcomes(step)}

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain
 
-from stressor.base.common.results import Finding, Measurement, PhaseResult
+from stressor.base.common.results import Code, Finding, Measurement, PhaseResult
 from stressor.base.common.verdict import merge_verdicts
 from stressor.base.model.outcomes import Verdict
 from stressor.base.objective.render import format_length
@@ -168,8 +168,8 @@ def _report_latency_doubts(
         slow = list(api_latency.describe_unrecovered_servers(recoveries))
         if probed or phase.has_readyz_figures:
             return [], [*undecided, *slow]
-        return [Finding(Verdict.PASS, text, code="api-slower-after-load") for text in slow], undecided
-    notes = [Finding(Verdict.PASS, text, code="latency-drift-undecided") for text in undecided]
+        return [Finding(Verdict.PASS, text, code=Code.API_SLOWER_AFTER_LOAD) for text in slow], undecided
+    notes = [Finding(Verdict.PASS, text, code=Code.LATENCY_DRIFT_UNDECIDED) for text in undecided]
     reasons = []
     for server, recovery in recoveries.items():
         for text in api_latency.describe_unrecovered_servers({server: recovery}):
@@ -177,7 +177,7 @@ def _report_latency_doubts(
             if recovery.ratio == math.inf:
                 reasons.append(text)
             else:
-                notes.append(Finding(Verdict.PASS, text, code="api-slower-after-load"))
+                notes.append(Finding(Verdict.PASS, text, code=Code.API_SLOWER_AFTER_LOAD))
     return notes, reasons
 
 
@@ -259,17 +259,17 @@ def _report_instability(phase: PhaseEvidence, drifts: Sequence[_SignalDrift]) ->
         if signal_drift.drift.verdict is Verdict.FAIL:
             limit = trends.describe_drift_limit(signal_drift.drift.harmless_s)
             text = f"{signal_drift.describe()}, under the same load ({limit})"
-            yield Finding(Verdict.FAIL, text, trends.DRIFT_ADVICE, code="latency-drift")
+            yield Finding(Verdict.FAIL, text, trends.DRIFT_ADVICE, code=Code.LATENCY_DRIFT)
     for step in phase.steps:
         if step.held is not None and (leader_change := describe_leader_change(phase, step.held)):
             text = f"step {step.index}: {leader_change} under load{describe_election_times(phase, step)}"
             advice = "unless it was moved on purpose, members missed its heartbeats: check disk and CPU"
-            yield Finding(Verdict.FAIL, text, advice, code="etcd-leader-changed")
+            yield Finding(Verdict.FAIL, text, advice, code=Code.ETCD_LEADER_CHANGED)
     yield from memory_analysis.report_node_failures(phase)
     if servers := find_restarted_servers(phase):
         text = f"API servers were restarted: {', '.join(sorted(servers))}"
         yield Finding(
-            Verdict.FAIL, text, "to find the cause, run `kubectl logs --previous`", code="apiserver-restarted"
+            Verdict.FAIL, text, "to find the cause, run `kubectl logs --previous`", code=Code.APISERVER_RESTARTED
         )
 
 
@@ -277,12 +277,12 @@ def _collect_notes(phase: PhaseEvidence, drifts: Sequence[_SignalDrift]) -> Iter
     """Report drifts within the limit, and what could not be observed."""
     if phase.workers_only:
         text = "the provider's etcd, and restarts and memory leaks of its API servers, were not checked"
-        yield Finding(Verdict.PASS, text, "see the provider's monitoring", code="control-plane-not-watched")
+        yield Finding(Verdict.PASS, text, "see the provider's monitoring", code=Code.CONTROL_PLANE_NOT_WATCHED)
     for entry in drifts:
         if entry.drift.has_increased and entry.drift.source in phase.context_hosts:
             yield report_bystander(entry.describe())
         elif entry.drift.has_increased and (entry.drift.verdict is Verdict.PASS or not entry.is_judged):
-            yield Finding(Verdict.PASS, entry.describe(), trends.LONGER_HOLD_ADVICE, code="latency-drift-minor")
+            yield Finding(Verdict.PASS, entry.describe(), trends.LONGER_HOLD_ADVICE, code=Code.LATENCY_DRIFT_MINOR)
     if any(entry.held and entry.held.length_s > EVENT_TTL_S and not has_polls(entry) for entry in phase.steps):
         text = "evictions are known only for the last hour, because older events expire"
         yield Finding(

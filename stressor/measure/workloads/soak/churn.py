@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from statistics import median
 
-from stressor.base.common.results import Finding, Measurement
+from stressor.base.common.results import Code, Finding, Measurement
 from stressor.base.common.soak_results import MIN_DELIVERED_RATIO
 from stressor.base.common.units import format_duration
 from stressor.base.model.outcomes import Verdict
@@ -43,7 +43,7 @@ def evaluate_churn(phase: PhaseEvidence) -> ChurnResult:
             continue
         records = step.decode_facts(CHURN_TOPIC, ChurnRecord)
         window = TimeWindow(step.held.from_s, min(step.held.to_s, step.held.from_s + part.duration_s))
-        findings.append(Finding(Verdict.PASS, _describe_churn(records, window), code="soak-churn"))
+        findings.append(Finding(Verdict.PASS, _describe_churn(records, window), code=Code.SOAK_CHURN))
         findings += _report_shortfall(phase, step, part, records)
         for node in part.nodes:
             on_node = [record for record in records if record.node == node]
@@ -115,12 +115,12 @@ def _report_drift(drift: trends.LatencyDrift) -> Iterator[Finding]:
     if drift.verdict is Verdict.FAIL:
         text += f", under the same load ({trends.describe_drift_limit(drift.harmless_s)})"
         advice = "read the logs of that node's kubelet and runtime, and look for what ended pods have left"
-        yield Finding(Verdict.FAIL, text, advice, code="latency-drift")
+        yield Finding(Verdict.FAIL, text, advice, code=Code.LATENCY_DRIFT)
     elif drift.verdict is Verdict.UNKNOWN:
         text = f"pod starts on {drift.source}: {trends.explain_unknown_drift(drift)}"
-        yield Finding(Verdict.PASS, text, code="latency-drift-undecided")
+        yield Finding(Verdict.PASS, text, code=Code.LATENCY_DRIFT_UNDECIDED)
     elif drift.has_increased:
-        yield Finding(Verdict.PASS, text, trends.LONGER_HOLD_ADVICE, code="latency-drift-minor")
+        yield Finding(Verdict.PASS, text, trends.LONGER_HOLD_ADVICE, code=Code.LATENCY_DRIFT_MINOR)
 
 
 def _list_measurements(drift: trends.LatencyDrift, records: Sequence[ChurnRecord]) -> Iterator[Measurement]:

@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from stressor.base.common.results import Finding
+from stressor.base.common.results import Code, Finding
 from stressor.base.common.soak_results import EventKind, TimelineEvent
 from stressor.base.common.text import format_name_list
 from stressor.base.decoding import decode_record
@@ -25,40 +25,44 @@ _SUBJECTS = {model.API_POLL_TOPIC: "evictions and node conditions", model.HOST_P
 
 # Templates: the events are appended to the text.
 _OUT_OF_MEMORY = Finding(
-    Verdict.FAIL, "memory ran out", "hold less memory, or give the node more memory", code="node-out-of-memory"
+    Verdict.FAIL, "memory ran out", "hold less memory, or give the node more memory", code=Code.NODE_OUT_OF_MEMORY
 )
 _OTHER_PRESSURE = Finding(
     Verdict.FAIL, "disk space or PIDs ran out", "check the node with `kubectl describe node`", code="node-pressure"
 )
 _NOT_READY = Finding(
-    Verdict.FAIL, "a node lost readiness", "read the kubelet's log for that time", code="node-not-ready"
+    Verdict.FAIL, "a node lost readiness", "read the kubelet's log for that time", code=Code.NODE_NOT_READY
 )
 _CONTROL_PLANE_KILL = Finding(
-    Verdict.FAIL, "a control-plane process was killed", "raise its memory limit", code="control-plane-oom-kill"
+    Verdict.FAIL, "a control-plane process was killed", "raise its memory limit", code=Code.CONTROL_PLANE_OOM_KILL
 )
 _RESTART = Finding(
     Verdict.FAIL,
     "API servers were restarted",
     "to find the cause, run `kubectl logs --previous`",
-    code="apiserver-restarted",
+    code=Code.APISERVER_RESTARTED,
 )
 _NODE_RESTART = Finding(
     Verdict.FAIL,
     "a kubelet or container runtime was restarted",
     "to find the cause, read its log with `journalctl` on that node",
-    code="node-program-restarted",
+    code=Code.NODE_PROGRAM_RESTARTED,
 )
 _UNIDENTIFIED = Finding(
-    Verdict.UNKNOWN, "OOM kills have an unknown cause", "run `journalctl -k` on the host", code="soak-events-unknown"
+    Verdict.UNKNOWN, "OOM kills have an unknown cause", "run `journalctl -k` on the host", code=Code.SOAK_EVENTS_UNKNOWN
 )
 _UNLOCATED = Finding(
     Verdict.UNKNOWN,
     "events may have been on a loaded or control-plane node",
     "find the node with `kubectl get pods -A -o wide`",
-    code="soak-events-unknown",
+    code=Code.SOAK_EVENTS_UNKNOWN,
 )
-_UNLOADED = Finding(Verdict.PASS, "events on unloaded workers and bystanders do not count", code="soak-events-context")
-_UNRELATED = Finding(Verdict.PASS, "events that show no new fault of a node do not count", code="soak-events-context")
+_UNLOADED = Finding(
+    Verdict.PASS, "events on unloaded workers and bystanders do not count", code=Code.SOAK_EVENTS_CONTEXT
+)
+_UNRELATED = Finding(
+    Verdict.PASS, "events that show no new fault of a node do not count", code=Code.SOAK_EVENTS_CONTEXT
+)
 _RULES = {
     Cause.MEMORY_EVICTION: (EventKind.EVICTION, _OUT_OF_MEMORY),
     Cause.PRESSURE_EVICTION: (EventKind.EVICTION, _OTHER_PRESSURE),
@@ -235,4 +239,4 @@ def _report_gaps(gaps: Sequence[tuple[CoverageGap, Verdict]], anchor_unix_s: flo
             yield Finding(severity, text, code="soak-events-before-stop")
         else:
             advice = "run `stressor preflight` to check access to events and hosts"
-            yield Finding(severity, text, advice, code="soak-events-unknown")
+            yield Finding(severity, text, advice, code=Code.SOAK_EVENTS_UNKNOWN)

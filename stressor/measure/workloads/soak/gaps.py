@@ -3,7 +3,7 @@
 from collections import defaultdict
 from dataclasses import replace
 
-from stressor.base.common.results import Finding
+from stressor.base.common.results import Code, Finding
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.signals import ProbeWindow
 from stressor.base.objective.misses import count_misses
@@ -41,9 +41,9 @@ def report_gaps(phase: PhaseEvidence, excused: list[ProbeWindow]) -> list[Findin
     findings = _report_long_gaps(phase, excused)
     if phase.silences:
         dropped_requests = sum(window.timeouts + window.skipped for window in excused)
-        findings.append(Finding(Verdict.PASS, _describe_gaps(phase, dropped_requests), code="soak-gaps"))
+        findings.append(Finding(Verdict.PASS, _describe_gaps(phase, dropped_requests), code=Code.SOAK_GAPS))
     if phase.silence_note:
-        findings.append(Finding(Verdict.PASS, phase.silence_note, code="soak-silence-tolerated"))
+        findings.append(Finding(Verdict.PASS, phase.silence_note, code=Code.SOAK_SILENCE_TOLERATED))
     return findings
 
 
@@ -81,5 +81,5 @@ def _report_long_gaps(phase: PhaseEvidence, excused: list[ProbeWindow]) -> list[
         if total_s > limit_s and host not in phase.context_hosts:
             text = f"{host} was silent for {total_s:.1f} s of the load (limit {limit_s:.1f} s)"
             advice = "check that host's load and the network path to it, then start a new soak"
-            findings.append(Finding(Verdict.UNKNOWN, text, advice, code="soak-gaps-too-long"))
+            findings.append(Finding(Verdict.UNKNOWN, text, advice, code=Code.SOAK_GAPS_TOO_LONG))
     return findings

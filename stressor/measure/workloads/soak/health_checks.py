@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from stressor.base.common.results import Finding
+from stressor.base.common.results import Code, Finding
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.signals import API_ENDPOINT_SOURCE, HEALTH_SIGNAL
 from stressor.base.objective.render import format_time
@@ -42,5 +42,5 @@ def _find_bad_window(phase: PhaseEvidence, series: SignalSeries, windows: list[T
                 f"{failed} of {len(results)} health checks (limit {1 - MIN_GOOD_SHARE:.0%})"
             )
             advice = "read that service's log for that time, or lower the load"
-            return Finding(Verdict.FAIL, text, advice, code="health-check-missed")
+            return Finding(Verdict.FAIL, text, advice, code=Code.HEALTH_CHECK_MISSED)
     return None

@@ -8,7 +8,7 @@ from dataclasses import replace
 from itertools import chain
 
 from stressor.base.common.request_results import RequestSummary, RequestType, ServerRequests
-from stressor.base.common.results import Finding, Measurement, PhaseResult, SoakPart
+from stressor.base.common.results import Code, Finding, Measurement, PhaseResult, SoakPart
 from stressor.base.common.soak_results import SoakSummary, TimelineEvent
 from stressor.base.common.verdict import merge_verdicts
 from stressor.base.model.outcomes import Verdict
@@ -23,9 +23,9 @@ from stressor.measure.workloads.soak.stage_results import conclude_stage, descri
 from stressor.measure.workloads.soak.trends import MIN_LEAK_HOLD_S
 
 _SCOPE_BY_FINDING = {
-    "api-servers-not-probed": UNPROBED_SCOPE,
-    "soak-light-load": "light load",
-    "soak-load-unknown": "node sizes unknown",
+    Code.API_SERVERS_NOT_PROBED: UNPROBED_SCOPE,
+    Code.SOAK_LIGHT_LOAD: "light load",
+    Code.SOAK_LOAD_UNKNOWN: "node sizes unknown",
 }
 
 
@@ -87,7 +87,7 @@ def _drop_lower_load_notes(results: Sequence[PhaseResult]) -> list[PhaseResult]:
     remaining = []
     for result in results:
         if result is not highest:
-            findings = tuple(finding for finding in result.findings if finding.code != "soak-light-load")
+            findings = tuple(finding for finding in result.findings if finding.code != Code.SOAK_LIGHT_LOAD)
             result = replace(result, findings=findings)
         remaining.append(result)
     return remaining
@@ -95,7 +95,7 @@ def _drop_lower_load_notes(results: Sequence[PhaseResult]) -> list[PhaseResult]:
 
 def _rank_missing_checks(result: PhaseResult) -> tuple[bool, int]:
     """The stage that checked the least says what the soak may claim to have checked (I12)."""
-    is_too_short = any(finding.code == "soak-too-short" for finding in result.findings)
+    is_too_short = result.has_finding(Code.SOAK_TOO_SHORT)
     return is_too_short, sum(finding.severity is Verdict.UNKNOWN for finding in result.findings)
 
 
@@ -137,11 +137,11 @@ def _label_finding(finding: Finding, label: str, results: Sequence[PhaseResult],
     if all(finding in other.findings for other in results):
         return finding
     has_long_part = any(other.soak and other.soak.longest_s >= MIN_LEAK_HOLD_S for other in results)
-    if finding.code == "soak-too-short" and has_long_part:
+    if finding.code == Code.SOAK_TOO_SHORT and has_long_part:
         # Without the advice to soak for longer.
         return Finding(finding.severity, f"{label}: {finding.text}", code="soak-part-too-short")
     # `load-stopped` would say that the latest run was stopped.
-    code = "soak-part-stopped" if finding.code == "load-stopped" and not is_last else finding.code
+    code = Code.SOAK_PART_STOPPED if finding.code == Code.LOAD_STOPPED and not is_last else finding.code
     return replace(finding, text=f"{label}: {finding.text}", code=code)
 
 

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from statistics import median
 
 from stressor.base.common.request_results import LatencyPoint, RequestSummary, RequestType
-from stressor.base.common.results import Finding, SoakPart
+from stressor.base.common.results import Code, Finding, SoakPart
 from stressor.base.common.text import format_name_list
 from stressor.base.common.units import format_duration, format_number
 from stressor.base.model.outcomes import Verdict
@@ -77,7 +77,7 @@ def report_drift_across_parts(parts: Sequence[SoakPart]) -> Iterator[Finding]:
         return
     if parts[0].planned_steps > 1 and not parts[0].result.stages:
         text = "drift was judged only within each part, because the soak's steps have different loads"
-        yield Finding(Verdict.PASS, text, code="latency-drift-undecided")
+        yield Finding(Verdict.PASS, text, code=Code.LATENCY_DRIFT_UNDECIDED)
         return
     undecided = []
     for drift in _measure_drifts(loaded, parts[-1].harmless_latencies_s):
@@ -90,12 +90,12 @@ def report_drift_across_parts(parts: Sequence[SoakPart]) -> Iterator[Finding]:
                 f"{describe_drift_limit(drift.harmless_s)})"
             )
             if drift.verdict is Verdict.FAIL:
-                yield Finding(Verdict.FAIL, text, DRIFT_ADVICE, code="latency-drift")
+                yield Finding(Verdict.FAIL, text, DRIFT_ADVICE, code=Code.LATENCY_DRIFT)
             else:
-                yield Finding(Verdict.PASS, text, code="latency-drift-minor")
+                yield Finding(Verdict.PASS, text, code=Code.LATENCY_DRIFT_MINOR)
     if undecided:
         text = f"drift across the parts is undecided for {format_name_list(undecided)}"
-        yield Finding(Verdict.PASS, text, code="latency-drift-undecided")
+        yield Finding(Verdict.PASS, text, code=Code.LATENCY_DRIFT_UNDECIDED)
 
 
 def _measure_drifts(parts: Sequence[SoakPart], harmless_s: Mapping[str, float]) -> Iterator[LatencyDrift]:

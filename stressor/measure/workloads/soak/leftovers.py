@@ -10,7 +10,7 @@ from enum import StrEnum
 
 from stressor.base import wire
 from stressor.base.common.framing import ScriptFacts
-from stressor.base.common.results import Finding, Measurement
+from stressor.base.common.results import Code, Finding, Measurement
 from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base.analysis import StepEvidence
 
@@ -198,10 +198,10 @@ def report_leftovers(step: StepEvidence, node: str) -> Iterator[Finding]:
         if _is_growing([entry.count for entry in counts]):
             text = f"ended pods keep leaving {title} on {node}: {counts[-1].count} so far, such as {counts[-1].example}"
             advice = "compare it with `crictl pods` on that node, and read the logs of its kubelet and runtime"
-            yield Finding(Verdict.FAIL, text, advice, code="pod-leftovers-growing")
+            yield Finding(Verdict.FAIL, text, advice, code=Code.POD_LEFTOVERS_GROWING)
     if is_too_short:
         text = f"the soak was too short to show what ended pods leave on {node}"
-        yield Finding(Verdict.PASS, text, f"soak for at least {MIN_HOLD_S:g} s", code="soak-too-short")
+        yield Finding(Verdict.PASS, text, f"soak for at least {MIN_HOLD_S:g} s", code=Code.SOAK_TOO_SHORT)
         return
     text = f"left by ended pods on {node} for over {MIN_AGE_S:g} s: {', '.join(totals)}"
     yield Finding(Verdict.PASS, text, code="pod-leftovers")

@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
 from stressor.access.kube.model import NodeFacts
-from stressor.base.common.results import Finding
+from stressor.base.common.results import Code, Finding
 from stressor.base.common.units import format_number
 from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence, get_number
@@ -65,7 +65,7 @@ def evaluate_load_size(phase: PhaseEvidence) -> LoadNote:
     if len(measured) < len(steps):
         text = "the nodes' sizes are unknown, so the load may have been a small share of them"
         advice = "compare it with Allocatable in `kubectl describe nodes`"
-        return LoadNote("node sizes unknown", (Finding(Verdict.PASS, text, advice, code="soak-load-unknown"),))
+        return LoadNote("node sizes unknown", (Finding(Verdict.PASS, text, advice, code=Code.SOAK_LOAD_UNKNOWN),))
     heaviest = max(measured, key=lambda shares: shares.highest)
     return LoadNote("light load", (_report_light_load(heaviest),))
 
@@ -95,4 +95,4 @@ def _report_light_load(shares: _LoadShares) -> Finding:
     if shares.loaded_count / shares.node_count / 2 < LIGHT_SHARE:
         # Even half of each loaded node would be light.
         advice = f"add workers to the inventory and the placement, then {advice}"
-    return Finding(Verdict.PASS, text, advice, code="soak-light-load", settings=HEAVIER_LOAD)
+    return Finding(Verdict.PASS, text, advice, code=Code.SOAK_LIGHT_LOAD, settings=HEAVIER_LOAD)

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 
 from stressor.base.common.request_results import ObjectiveWindow, RequestSummary, RequestType, ServerRequests
-from stressor.base.common.results import Finding
+from stressor.base.common.results import Code, Finding
 from stressor.base.common.text import format_name_list
 from stressor.base.model.outcomes import Verdict
 from stressor.base.objective.render import describe_objective, format_time
@@ -76,7 +76,7 @@ def _report_missed_window(phase: PhaseEvidence, requests: RequestSummary, window
         if period.server in names and period.to_unix_s > window.from_unix_s:
             first_miss_unix_s = period.from_unix_s
             break
-    return Finding(Verdict.FAIL, text, build_log_advice(first_miss_unix_s), code="objective-missed")
+    return Finding(Verdict.FAIL, text, build_log_advice(first_miss_unix_s), code=Code.OBJECTIVE_MISSED)
 
 
 def _explain_unknown_window(phase: PhaseEvidence, requests: RequestSummary, window: ObjectiveWindow) -> str:

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from stressor.base.common.results import Finding
+from stressor.base.common.results import Code, Finding
 from stressor.base.common.soak_results import MIN_DELIVERED_RATIO
 from stressor.base.common.text import format_name_list
 from stressor.base.common.units import format_number
@@ -46,7 +46,7 @@ def report_parts(step: StepEvidence) -> Iterator[Finding]:
     yield from _report_low_cpu(step)
     for part in step.parts:
         if not part.nodes:
-            yield Finding(Verdict.PASS, describe_part(part), code="soak-part-left-out")
+            yield Finding(Verdict.PASS, describe_part(part), code=Code.SOAK_PART_LEFT_OUT)
     for part, node, result in _iter_results(step):
         if result is not None and result.verdict is Verdict.PASS:
             yield from _report_failed_requests("the API" if part.kind == generator_spec.KIND else node, result)
@@ -103,7 +103,7 @@ def _report_low_cpu(step: StepEvidence) -> Iterator[Finding]:
             f"{format_number(min(low_cores.values()), 2)} of {levels.cores:g} cores (limit {MIN_DELIVERED_RATIO:.0%})"
         )
         advice = "check for other work on those nodes or on their hypervisor, or plan for the cores that they got"
-        yield Finding(Verdict.PASS, text, advice, code="soak-cpu-low")
+        yield Finding(Verdict.PASS, text, advice, code=Code.SOAK_CPU_LOW)
 
 
 def _report_saturated_api(part: StepPart, result: LoadResult) -> Iterator[Finding]:
@@ -116,7 +116,7 @@ def _report_saturated_api(part: StepPart, result: LoadResult) -> Iterator[Findin
             f"(limit {MIN_DELIVERED_RATIO:.0%}), and the others had to wait"
         )
         advice = "check etcd's disk, the admission webhooks and the API servers' CPU, or lower the stages"
-        yield Finding(Verdict.FAIL, text, advice, code="soak-api-saturated")
+        yield Finding(Verdict.FAIL, text, advice, code=Code.SOAK_API_SATURATED)
 
 
 def _report_failed_requests(server: str, result: LoadResult) -> Iterator[Finding]:
@@ -128,7 +128,7 @@ def _report_failed_requests(server: str, result: LoadResult) -> Iterator[Finding
             f"(limit {MAX_FAILED_REQUEST_RATIO:.0%})"
         )
         advice = "read that API server's log, or send fewer requests"
-        yield Finding(Verdict.FAIL, text, advice, code="soak-requests-failed")
+        yield Finding(Verdict.FAIL, text, advice, code=Code.SOAK_REQUESTS_FAILED)
     if denied := result.metrics.get("requests_denied_count"):
         text = f"{denied:.0f} of {sent:.0f} requests to {server} were denied (401 or 403) or had no credential"
         yield Finding(Verdict.PASS, text, "check that the credential renews in time", code="soak-requests-denied")
@@ -139,4 +139,4 @@ def _report_low_throughput(part: StepPart, result: LoadResult) -> Iterator[Findi
     if planned_mbps and received_bps is not None and received_bps < MIN_DELIVERED_RATIO * planned_mbps * 1e6:
         text = f"the pod network carried {format_number(received_bps / 1e6, 3)} of {planned_mbps:g} Mbit/s"
         advice = "run the `network` suite to find the limit, or send less traffic"
-        yield Finding(Verdict.FAIL, text, advice, code="soak-throughput-low")
+        yield Finding(Verdict.FAIL, text, advice, code=Code.SOAK_THROUGHPUT_LOW)

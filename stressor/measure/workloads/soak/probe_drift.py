@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 
-from stressor.base.common.results import CurveGap, CurvePoint, Finding, Measurement
+from stressor.base.common.results import Code, CurveGap, CurvePoint, Finding, Measurement
 from stressor.base.common.units import format_duration, format_number
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import Objective
@@ -87,9 +87,9 @@ def report_probe_drifts(drifts: Sequence[ProbeDrift]) -> Iterator[Finding]:
     for drift in drifts:
         if drift.is_above_limit:
             text = f"{_describe_drift(drift)}, under the same load ({describe_drift_limit(drift.harmless_s)})"
-            yield Finding(Verdict.FAIL, text, DRIFT_ADVICE, code="latency-drift")
+            yield Finding(Verdict.FAIL, text, DRIFT_ADVICE, code=Code.LATENCY_DRIFT)
         elif drift.is_decided and drift.comparison.low > 1:
-            yield Finding(Verdict.PASS, _describe_drift(drift), LONGER_HOLD_ADVICE, code="latency-drift-minor")
+            yield Finding(Verdict.PASS, _describe_drift(drift), LONGER_HOLD_ADVICE, code=Code.LATENCY_DRIFT_MINOR)
 
 
 def explain_undecided_drifts(drifts: Sequence[ProbeDrift]) -> Iterator[str]:
@@ -125,7 +125,7 @@ def report_smallest_visible_drift(drifts: Sequence[ProbeDrift]) -> Iterator[Find
             f"this soak could not have seen latency rise by less than {rise:.0%} in {apart_s:.0f} s, "
             f"which is {rise * 3600 / apart_s:.0%} an hour"
         )
-        yield Finding(Verdict.PASS, text, "soak for longer to see slower drift", code="soak-drift-resolution")
+        yield Finding(Verdict.PASS, text, "soak for longer to see slower drift", code=Code.SOAK_DRIFT_RESOLUTION)
 
 
 def list_drift_measurements(drifts: Sequence[ProbeDrift]) -> Iterator[Measurement]:

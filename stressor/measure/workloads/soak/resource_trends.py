@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from stressor.base.common.results import Finding, Measurement
+from stressor.base.common.results import Code, Finding, Measurement
 from stressor.base.model.outcomes import Verdict
 from stressor.base.objective.render import format_length
 from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence, TimeWindow
@@ -67,7 +67,7 @@ def _evaluate_short_hold(
     findings = (
         *map(trends.report_fast_leak, leaks),
         *trends.report_pressure_rises(pressure_rises, long_enough=False),
-        Finding(Verdict.PASS, text, f"hold each level for at least {needed}", code="soak-too-short"),
+        Finding(Verdict.PASS, text, f"hold each level for at least {needed}", code=Code.SOAK_TOO_SHORT),
     )
     limit = (
         "no fast leak in an API server" if leaks else f"{trends.LEAKS_NOT_CHECKED}: that needs {needed} at one level"
@@ -89,7 +89,9 @@ def _evaluate_long_hold(
     findings = [*growth, *unread_memory, *pressure, *unread_pressure]
     if not unread_memory and phase.probe and not phase.workers_only:
         text = f"this soak could not have seen {trends.describe_invisible_leaks(memory_trends, held, is_long=True)}"
-        findings.append(Finding(Verdict.PASS, text, "soak for longer to see slower leaks", code="soak-leak-resolution"))
+        findings.append(
+            Finding(Verdict.PASS, text, "soak for longer to see slower leaks", code=Code.SOAK_LEAK_RESOLUTION)
+        )
     limit = trends.describe_checked_programs(memory_trends)
     if not unread_pressure:
         limit += ", no rising pressure"

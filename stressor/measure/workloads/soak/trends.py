@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 from statistics import linear_regression, median
 
-from stressor.base.common.results import Finding, Measurement
+from stressor.base.common.results import Code, Finding, Measurement
 from stressor.base.common.units import format_duration, format_number
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.signals import API_ENDPOINT_SOURCE
@@ -200,12 +200,12 @@ def report_pressure_rises(pressure_rises: Sequence[PressureRise], *, long_enough
         if rise.is_cpu_jump:
             text = f"{rise}. It rose in one jump, as when a pod starts that is throttled at its CPU limit"
             advice = "look for a throttled pod on that host, and check its CPU limits"
-            yield Finding(Verdict.PASS, text, advice, code="cpu-pressure-jump")
+            yield Finding(Verdict.PASS, text, advice, code=Code.CPU_PRESSURE_JUMP)
         elif long_enough and rise.is_failure:
             advice = "find the growing consumer on that host: `kubectl top pods -A`, `systemd-cgtop`"
             yield Finding(Verdict.FAIL, f"{rise}, under the same load", advice, code="pressure-rising")
         else:
-            yield Finding(Verdict.PASS, str(rise), LONGER_HOLD_ADVICE, code="pressure-rise-unconfirmed")
+            yield Finding(Verdict.PASS, str(rise), LONGER_HOLD_ADVICE, code=Code.PRESSURE_RISE_UNCONFIRMED)
 
 
 def report_unknown_pressure(phase: PhaseEvidence, nodes: Sequence[str], held: TimeWindow) -> Iterator[Finding]:
@@ -463,9 +463,9 @@ def report_memory_growth(trends: Sequence[MemoryTrend]) -> Iterator[Finding]:
         elif trend.verdict is Verdict.UNKNOWN:
             doubt = "it was as high before" if trend.was_as_high_before else "its readings vary too much"
             text = f"{describe_growth(trend)} and is still rising; that may be a leak, but {doubt}"
-            yield Finding(Verdict.UNKNOWN, text, LONGER_HOLD_ADVICE, code="memory-growth-undecided")
+            yield Finding(Verdict.UNKNOWN, text, LONGER_HOLD_ADVICE, code=Code.MEMORY_GROWTH_UNDECIDED)
         elif trend.has_grown:
-            yield Finding(Verdict.PASS, describe_growth(trend), LONGER_HOLD_ADVICE, code="memory-growth-minor")
+            yield Finding(Verdict.PASS, describe_growth(trend), LONGER_HOLD_ADVICE, code=Code.MEMORY_GROWTH_MINOR)
 
 
 def report_unread_memory(trends: Sequence[MemoryTrend], *, needs_all_programs: bool) -> Iterator[Finding]:
@@ -495,7 +495,7 @@ def report_leak(trend: MemoryTrend, limit_bytes: float) -> Finding:
     advice = "take a heap profile, and look for a known leak in its release notes"
     if trend.program in _CONTROL_PLANE_PROGRAMS:
         advice = "find what accumulates (objects, watches, etcd's database), or take a heap profile"
-    return Finding(Verdict.FAIL, text, advice, code="memory-leak")
+    return Finding(Verdict.FAIL, text, advice, code=Code.MEMORY_LEAK)
 
 
 def report_fast_leak(trend: MemoryTrend) -> Finding:

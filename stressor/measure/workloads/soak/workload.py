@@ -27,7 +27,6 @@ WORKLOAD = Workload(
         evaluate=analysis.evaluate_soak_phase,
         evaluates_api_recovery=lambda phase: True,
         gains_from_time=True,
-        param_advice={"soak-requests-failed": ("requests_per_s", 0.5), "soak-throughput-low": ("network_mbps", 0.5)},
     ),
     tracking=Tracking(
         metrics=(trends.DRIFT, trends.LAST_MEDIAN, trends.LAST_TIME, *trends.RESIDENT_MEMORY.values()),

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.base.common.results import Finding, PhaseResult
+from stressor.base.common.results import Finding, PhaseResult, Trait
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import Objective
 from stressor.base.model.signals import ProbeVerb, ProbeWindow
@@ -21,7 +21,6 @@ from stressor.measure.report.replay.records import parse_phase_result
 from stressor.measure.report.results.capacity import build_capacity_line, find_first_bottleneck, select_fixes
 from stressor.measure.workloads.api.parse import PriorityLevelStats
 from stressor.measure.workloads.base.analysis import PhaseEvidence
-from stressor.measure.workloads.base.slowdown import SLOWDOWN_CODES
 from stressor.measure.workloads.registry import evaluate_phase
 from tests.measure.workloads.api import test_analysis as api_tests
 from tests.measure.workloads.cpu.test_knee import build_ramp
@@ -70,7 +69,7 @@ def plant(phase: PhaseEvidence, idle_s: float, loaded_s: float, verb: ProbeVerb 
 
 
 def get_slowdown(result: PhaseResult) -> Finding:
-    (finding,) = [finding for finding in result.findings if finding.code in SLOWDOWN_CODES]
+    (finding,) = [finding for finding in result.findings if finding.has_trait(Trait.SLOWDOWN)]
     return finding
 
 

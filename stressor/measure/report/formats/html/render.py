@@ -17,7 +17,7 @@ import jinja2
 
 from stressor import __version__
 from stressor.base.common.request_results import MissPeriod
-from stressor.base.common.results import STOP_FINDING
+from stressor.base.common.results import Code
 from stressor.base.common.text import (
     format_compact,
     format_elapsed,
@@ -166,7 +166,7 @@ def load_environment() -> jinja2.Environment:
         "MARK_LABELS": charts.MARK_LABELS,
         "format_verdict": format_verdict,
         "get_verdict_tone": get_verdict_tone,
-        "STOP_FINDING": STOP_FINDING,
+        "Code": Code,
         "format_measurement": figures.format_measurement,
         "format_value": format_signal_value,
         "format_count": format_sample_count,

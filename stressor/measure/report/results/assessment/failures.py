@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from dataclasses import replace
 
-from stressor.base.common.results import STOP_FINDING, Finding, PhaseResult
+from stressor.base.common.results import Code, Finding, PhaseResult, Trait, get_finding_kind
 from stressor.base.common.search_results import TrialOutcome
 from stressor.base.common.soak_results import SoakStage
 from stressor.base.common.units import try_parse_percent
@@ -13,42 +13,9 @@ from stressor.measure.report.results.assessment.model import ClusterFix
 from stressor.measure.report.results.search.advice import LOWER_CEILING_CODE
 from stressor.measure.report.results.search.phases import get_resource_name
 from stressor.measure.workloads.base.search_result import BELOW_LOWEST_LEVEL
-from stressor.measure.workloads.base.slowdown import SLOWDOWN_CODES
 from stressor.measure.workloads.registry import SOAK_KINDS, WORKLOADS_BY_KIND
 
 HALF = 0.5
-SLOW_WRITES, _OVERLAY, _EVICTION = "slow-writes", "overlay-cost", "node-eviction-config"
-_WRITE_CODES = ("idle-objective-missed", "objective-missed", "phase-objective-missed", "network-load-misses-objective")
-_SPEED_PROBLEMS = {
-    _OVERLAY: "The network between pods is much slower than that between their nodes",
-    "kubelet-startup-slow": "In a burst, pods wait too long for their nodes (the kubelet)",
-    "scheduler-startup-slow": "In a burst, pods wait too long for the scheduler",
-    "fsync-rate-below-minimum": "A node's disk completes too few writes for etcd",
-    "fsync-p99-above-limit": "A node's disk is too slow for etcd",
-    "etcd-fsync-slowed": "Disk load on a node slows etcd down",
-    "disk-shared-with-etcd": "Disk load on a node slows etcd down",
-}
-"""These are limits of speed, which only the user's own requirements make a reason for NOT READY."""
-_PROBLEMS = {
-    **_SPEED_PROBLEMS,
-    **dict.fromkeys(SLOWDOWN_CODES, "Load on a node slows the API down"),
-    **dict.fromkeys(("node-out-of-memory", "capacity-out-of-memory"), "A node ran out of memory"),
-    **dict.fromkeys(("control-plane-oom-kill", "cgroup-oom-kill"), "A program was killed for lack of memory"),
-    **dict.fromkeys(("api-outage", "apiserver-not-ready"), "An API server stopped answering for a time"),
-    **dict.fromkeys(("apiserver-restarted", "node-program-restarted"), "A part of Kubernetes restarted under load"),
-    SLOW_WRITES: "Changes to the cluster fail or take too long",
-    _EVICTION: "Nodes are not set up to survive a lack of memory",
-    "soak-cpu-low": "Under a combined load, pods get less CPU than they ask for",
-    "soak-api-saturated": "Under a combined load, the API cannot keep up with its requests",
-    "memory-leak": "A program's memory keeps growing under a steady load",
-    "pod-leftovers-growing": "Ended pods leave more and more behind on their nodes",
-    "latency-drift": "The cluster gets slower and slower under a steady load",
-    "etcd-leader-changed": "etcd, the cluster's database, lost its leader under load",
-    "node-not-ready": "A node stopped working under load",
-    "health-check-missed": "A service failed its health check under load",
-}
-_NOTED_CODES = {*SLOWDOWN_CODES, "apiserver-not-ready", "cgroup-oom-kill", "soak-cpu-low"}
-"""With advice, these are problems of the cluster even where they do not fail their phase."""
 
 
 def get_share(stage: SoakStage) -> float:
@@ -66,8 +33,8 @@ def list_failures(evidence: Evidence) -> list[ClusterFix]:
     ranked = []
     for run, phase in evidence.phases:
         for finding in _list_cluster_findings(phase):
-            is_listed_stop = finding.code in (STOP_FINDING, LOWER_CEILING_CODE) and run in stopped_runs
-            is_listed_by_preflight = finding.code == _EVICTION and evidence.facts is not None
+            is_listed_stop = finding.code in (Code.LOAD_STOPPED, LOWER_CEILING_CODE) and run in stopped_runs
+            is_listed_by_preflight = finding.code == Code.NODE_EVICTION_CONFIG and evidence.facts is not None
             if not is_listed_stop and not is_listed_by_preflight:
                 ranked.append((finding.severity is not Verdict.FAIL, _build_fix(run, phase, finding)))
     fixes: dict[tuple[str, bool], ClusterFix] = {}
@@ -87,13 +54,15 @@ def list_remarks(evidence: Evidence) -> Iterator[str]:
 
 
 def _is_cluster_problem(finding: Finding) -> bool:
-    return finding.severity is Verdict.FAIL or (finding.code in _NOTED_CODES and bool(finding.advice))
+    return finding.severity is Verdict.FAIL or (finding.has_trait(Trait.CLUSTER_PROBLEM) and bool(finding.advice))
 
 
 def _list_cluster_findings(phase: PhaseResult) -> list[Finding]:
     findings = list(filter(_is_cluster_problem, phase.findings))
     # A phase can fail without a finding, and no failure may be left out (I12).
-    has_cause = any(finding.severity is Verdict.FAIL and finding.code != _EVICTION for finding in findings)
+    has_cause = any(
+        finding.severity is Verdict.FAIL and finding.code != Code.NODE_EVICTION_CONFIG for finding in findings
+    )
     if phase.verdict is Verdict.FAIL and not has_cause:
         advice = "read the phase in `stressor report --verbose`"
         findings.append(Finding(Verdict.FAIL, phase.bottleneck or phase.first_cause, advice, "phase-failed"))
@@ -103,12 +72,13 @@ def _list_cluster_findings(phase: PhaseResult) -> list[Finding]:
 def _build_fix(run: str, phase: PhaseResult, finding: Finding) -> ClusterFix:
     code = _classify_finding(phase, finding)
     test = "sustained load" if phase.kind in SOAK_KINDS else f"the test '{get_resource_name(phase.kind)}'"
-    problem, evidence = _PROBLEMS.get(code, f"The cluster failed under {test}"), finding.text
-    if code == "kubelet-startup-slow" and phase.burst and phase.burst.scheduler.verdict is Verdict.PASS:
+    kind = get_finding_kind(code)
+    problem, evidence = kind.problem or f"The cluster failed under {test}", finding.text
+    if code == Code.KUBELET_STARTUP_SLOW and phase.burst and phase.burst.scheduler.verdict is Verdict.PASS:
         problem, evidence = f"{problem}, not for the scheduler", f"{evidence}; {phase.measured}"
     # Whatever is not known to be only a limit of speed rules out READY (I11).
     is_slow_disk = code == BELOW_LOWEST_LEVEL and is_disk_load(phase)
-    is_blocking = finding.severity is Verdict.FAIL and code not in _SPEED_PROBLEMS and not is_slow_disk
+    is_blocking = finding.severity is Verdict.FAIL and Trait.SPEED_LIMIT not in kind.traits and not is_slow_disk
     # A stage that does not pass ends the soak, so every failure belongs to the one stage that failed.
     failed = [stage for stage in phase.stages if stage.verdict is Verdict.FAIL]
     if failed and finding.severity is Verdict.FAIL:
@@ -121,7 +91,7 @@ def _classify_finding(phase: PhaseResult, finding: Finding) -> str:
     search = phase.search
     if finding.code == BELOW_LOWEST_LEVEL and search and not is_disk_load(phase):
         has_slow_writes = any(trial.outcome is TrialOutcome.MISSED and trial.missed for trial in search.trials)
-        return SLOW_WRITES if has_slow_writes else finding.code
+        return Code.SLOW_WRITES if has_slow_writes else finding.code
     if finding.code.startswith("overlay-cause-"):
-        return _OVERLAY
-    return SLOW_WRITES if finding.code in _WRITE_CODES else finding.code
+        return Code.OVERLAY_COST
+    return Code.SLOW_WRITES if finding.has_trait(Trait.SLOW_WRITES) else finding.code

@@ -7,7 +7,7 @@ from functools import partial
 
 from stressor.access.kube.capacity import compute_pod_capacity
 from stressor.base.common.request_results import RequestSummary, RequestType
-from stressor.base.common.results import PhaseResult
+from stressor.base.common.results import Code, PhaseResult
 from stressor.base.common.search_results import SearchSummary
 from stressor.base.common.text import format_name_list
 from stressor.base.common.units import format_amount, format_duration
@@ -19,7 +19,7 @@ from stressor.engine.signals.etcd import QUANTILE_MIN_COUNT
 from stressor.measure.report.model import ClusterTopic, FindingState, HealthFact, PodRequirement, Requirements
 from stressor.measure.report.replay.health_checks import describe_health_checks
 from stressor.measure.report.results.assessment.evidence import Evidence, RunPhase
-from stressor.measure.report.results.assessment.failures import HALF, SLOW_WRITES, get_share, is_disk_load
+from stressor.measure.report.results.assessment.failures import HALF, get_share, is_disk_load
 from stressor.measure.report.results.assessment.model import ClusterFix, Status
 from stressor.measure.report.results.cluster_text import describe_finding
 from stressor.measure.report.results.search.bottleneck import describe_idle_fsyncs, find_cluster_limit
@@ -211,7 +211,7 @@ def evaluate_setting(topic: ClusterTopic, evidence: Evidence) -> Answer:
 
 def _evaluate_writes(failures: Sequence[ClusterFix], evidence: Evidence) -> Answer:
     for failure in failures:
-        if failure.is_blocking and failure.code in (SLOW_WRITES, "api-outage"):
+        if failure.is_blocking and failure.code in (Code.SLOW_WRITES, Code.API_OUTAGE):
             return Answer(Status.NOT_MET, "too many failed or took longer", failure.run)
     searches = [phase for phase in evidence.phases if phase.result.search and not is_disk_load(phase.result)]
     for run, phase in searches:
@@ -233,7 +233,7 @@ def _evaluate_half_load(evidence: Evidence) -> Answer:
         if stage.verdict is Verdict.FAIL and get_share(stage) <= HALF:
             return Answer(Status.NOT_MET, f"does not hold at {stage.share}", run)
     # Without levels from searches, a stage is a share of the nodes, and has no API load.
-    if all(finding.code != "soak-level-derived" for finding in phase.findings):
+    if not phase.has_finding(Code.SOAK_LEVEL_DERIVED):
         return Answer(Status.NOT_MEASURED, "the load was not a share of the measured capacity", run, _FULL_RUN)
     for count, stage in enumerate(phase.stages, start=1):
         if stage.verdict is not Verdict.PASS or not _has_published_objective(phase.requests):

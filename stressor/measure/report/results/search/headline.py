@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from stressor.base.common.request_results import RequestType
-from stressor.base.common.results import NOT_RUN, STOP_FINDING, Capacity, PhaseResult
+from stressor.base.common.results import NOT_RUN, Capacity, Code, PhaseResult
 from stressor.base.common.search_results import SearchSummary, TrialOutcome, TrialPurpose
 from stressor.base.common.text import format_name_list
 from stressor.base.common.units import format_amount, format_duration, format_number
@@ -142,7 +142,7 @@ def _get_throughput(phase: PhaseResult) -> float | None:
 def is_explained_by_stop(phase: PhaseResult) -> bool:
     """Return whether the reason in the phase's line is the run's stop."""
     failure = phase.first_failure
-    return failure is not None and failure.code == STOP_FINDING
+    return failure is not None and failure.code == Code.LOAD_STOPPED
 
 
 def _build_unmeasured_line(entry: UnmeasuredFact) -> CapacityLine:

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from stressor.base.common.request_results import MissPeriod, RequestSummary
-from stressor.base.common.results import Finding
+from stressor.base.common.results import Code, Finding
 from stressor.base.common.text import format_name_list
 from stressor.base.common.verdict import is_operator_request
 from stressor.base.model.outcomes import StopReason, Verdict
@@ -183,4 +183,4 @@ def _find_last_ack_s(journal: Journal) -> float:
 
 
 def _report_stop(severity: Verdict, detail: str) -> Finding:
-    return Finding(severity, f"load was stopped: {detail}", code="load-stopped")
+    return Finding(severity, f"load was stopped: {detail}", code=Code.LOAD_STOPPED)

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import replace
 
-from stressor.base.common.results import Finding, SoakPart
+from stressor.base.common.results import Code, Finding, SoakPart
 from stressor.base.common.text import format_name_list
 from stressor.base.common.verdict import merge_verdicts
 from stressor.base.model.outcomes import Verdict
@@ -52,9 +52,9 @@ def report_reboots(part: SoakPart, boot_ids: Mapping[str, str]) -> SoakPart:
             unchecked[host] = earlier_id
             continue
         if _UNKNOWN_BOOT_ID in (earlier_id, boot_ids[host]):
-            text, code = f"{host} lost contact and may have rebooted: its boot ID is unknown", "soak-boot-id-unknown"
+            text, code = f"{host} lost contact and may have rebooted: its boot ID is unknown", Code.SOAK_BOOT_ID_UNKNOWN
         elif earlier_id != boot_ids[host]:
-            text, code = f"{host} lost contact and rebooted: its boot ID has changed", "soak-host-rebooted"
+            text, code = f"{host} lost contact and rebooted: its boot ID has changed", Code.SOAK_HOST_REBOOTED
         else:
             continue
         # The load may have crashed the host, so this is no PASS. A person may have rebooted it, so it is no FAIL.
