@@ -1,12 +1,13 @@
 """Query a node's container runtime over SSH, and stream an image archive into it."""
 
+import json
 import queue
 import select
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from stressor.access.kube.images import normalize_image_name
@@ -15,9 +16,10 @@ from stressor.access.ssh.command import get_last_line
 from stressor.access.ssh.query import QueryFailure, run_query
 from stressor.base.common.concurrency import Deadline, DeadlineExceeded
 from stressor.base.common.framing import HostQuery
+from stressor.base.common.fs import write_atomically
 from stressor.base.common.host_scripts import load_scripts
 from stressor.base.errors import ChannelClosed
-from stressor.load.image.model import ImageError, ImportAborted, RuntimeState, RuntimeUnknown
+from stressor.load.image.model import TOOLS, ImageError, ImportAborted, RuntimeState, RuntimeUnknown
 from stressor.load.image.parse import MIB, parse_runtime_state
 
 QUERY_DEADLINE_S = 20.0
@@ -34,6 +36,8 @@ sync -d "$2"/ingest/*/data 2>/dev/null || true
 """
 """Descriptor 3 keeps the open from blocking if the importer has exited. Flushing containerd's partial blobs after each
 chunk avoids one large flush, which would delay etcd's fsyncs."""
+CACHE_FILE = "image-tools.json"
+MAX_CACHED_IMAGES = 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -155,3 +159,31 @@ def _describe_failure(outcome: CommandOutcome) -> str:
     if isinstance(outcome, TimedOut):
         return f"no answer over SSH within {outcome.after_s:.0f} s"
     return get_last_line(outcome.stderr) or f"exit code {outcome.returncode}"
+
+
+def read_tool_versions(
+    runtime: NodeRuntime, image: str, state_dir: Path, *, may_start_container: bool
+) -> RuntimeState | RuntimeUnknown:
+    """Query the runtime for the image, with `tool_versions` from a short-lived container, cached by image ID."""
+    path = state_dir / CACHE_FILE
+    cache = _read_cache(path)
+    state = runtime.query_image(image, read_tools=may_start_container, known_ids=tuple(cache))
+    if isinstance(state, RuntimeUnknown):
+        return state
+    if state.image_id in cache:
+        return replace(state, tool_versions=cache[state.image_id])
+    # A tool without output may have timed out, so only complete answers are kept.
+    if all(state.tool_versions.get(tool) for tool in (*TOOLS, *state.tool_versions)):
+        entries = [*cache.items(), (state.image_id, state.tool_versions)][-MAX_CACHED_IMAGES:]
+        with suppress(OSError):
+            write_atomically(path, json.dumps(dict(entries)).encode())
+    return state
+
+
+def _read_cache(path: Path) -> dict[str, Mapping[str, str]]:
+    """A missing or damaged cache is empty."""
+    try:
+        entries = json.loads(path.read_bytes()).items()
+        return {image_id: {tool: str(versions[tool]) for tool in (*TOOLS, *versions)} for image_id, versions in entries}
+    except OSError, ValueError, AttributeError, LookupError, TypeError:
+        return {}

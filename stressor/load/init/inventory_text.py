@@ -11,7 +11,7 @@ from stressor.access.inventory.routes import ALL_HOST_VARIABLES
 from stressor.base.errors import ConfigError
 from stressor.load.init.destinations import DestinationResolver
 from stressor.load.init.discovery import read_known_hosts_files
-from stressor.load.init.yaml_insert import insert_entries, render_nested_entry
+from stressor.load.init.yaml_edit import insert_entries, render_nested_entry
 
 
 def add_entries(path: Path, text: str, parent: Sequence[str], entries: Mapping[str, object]) -> str:

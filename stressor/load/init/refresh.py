@@ -36,7 +36,7 @@ from stressor.load.init.render import guess_apiserver_url
 from stressor.load.init.service import parse_new_host_login
 from stressor.load.init.summary import list_host_key_notes, list_host_notes
 from stressor.load.init.survey import HostSurvey, SurveyedHost
-from stressor.load.init.yaml_comment_out import comment_out_entries
+from stressor.load.init.yaml_edit import comment_out_entries
 from stressor.safety.cluster.checks import PIN_REMEDY, check_cluster_uid
 
 _EDIT_BY_HAND = "edit its hosts yourself; stressor preflight names the nodes that differ"

@@ -52,12 +52,12 @@ from stressor.engine.controller.traits import LoadOrigin
 from stressor.engine.signals.registry import SIGNALS
 from stressor.load.plan.includes import expand_includes
 from stressor.load.plan.levels import validate_level_params
-from stressor.load.plan.optional_phases import describe_missing_hosts
 from stressor.load.plan.overrides import NO_OVERRIDES, SuiteOverrides, apply_overrides
 from stressor.load.plan.placement import (
     LOAD_ROLES,
     PLACEMENT_ROLES,
     build_node_choice,
+    describe_missing_hosts,
     get_node_selection,
     limit_to_one_etcd_host,
     list_available_hosts,

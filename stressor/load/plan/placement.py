@@ -5,12 +5,14 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from stressor.access.config.schema import NodeSelectionEntry, PlacementEntry
 from stressor.access.kube.taints import EFFECTS, NODE_CONDITION_PREFIX, find_blocking_taints, is_node_condition
+from stressor.base.common.excluded_nodes import describe_excluded_nodes
 from stressor.base.common.text import format_name_list
 from stressor.base.model.hosts import Host, Inventory, Role
 from stressor.base.model.plans import NodeChoice, NodeRule, RampRange
 from stressor.base.model.signals import Toleration
 from stressor.engine.controller.quorum import list_etcd_hosts
 from stressor.engine.controller.traits import LoadOrigin
+from stressor.load.plan.workers_only import describe_unsupported_phase
 
 ANY_ROLE = "any"
 LOAD_ROLES = (Role.CONTROL_PLANE, Role.WORKER)
@@ -183,3 +185,24 @@ def validate_ramp_hosts(ramp: RampRange, nodes: Sequence[str], hosts: Iterable[H
             f"the ramp would load {len(etcd_hosts)} etcd hosts at once ({format_name_list(etcd_hosts)}), which can "
             "cost the quorum: place it on one of them, or set `all_etcd_hosts: true` under `ramp`"
         )
+
+
+def describe_missing_hosts(kind: str, placement: PlacementEntry, inventory: Inventory) -> str:
+    """Return why an optional phase cannot be placed, or "". An unknown role or node name stays an error in the file."""
+    selection = get_node_selection(placement, inventory)
+    is_unsupported = describe_unsupported_phase(kind, inventory, has_turns=placement.turns is not None)
+    if is_unsupported or (inventory.workers_only and selection.role == Role.CONTROL_PLANE):
+        return "it needs the control plane, which the provider runs (workers-only mode)"
+    if selection.role is None or selection.role not in PLACEMENT_ROLES:
+        return ""
+    available = len(list_available_hosts(selection.role, inventory, avoid_etcd=selection.avoid_etcd))
+    listed = len(list_hosts(selection.role, inventory))
+    needed = selection.count or (1 if placement.turns is None else 2)
+    if available >= needed:
+        return ""
+    group = "control_plane" if selection.role == Role.CONTROL_PLANE else "workers"
+    hosts = "1 host" if needed == 1 else f"{needed} hosts"
+    if listed >= needed:
+        excluded = describe_excluded_nodes(inventory.excluded_nodes)
+        return f"it needs {hosts} of the group `{group}`, and {available} can take load: {excluded}"
+    return f"it needs {hosts} in the inventory's group `{group}`, which has {listed}: add a node there"

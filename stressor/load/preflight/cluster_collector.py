@@ -4,21 +4,24 @@ The cluster's identity is read first. If that fails or differs from the pinned U
 cause gives one finding.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from typing import Any
 
 from stressor.access.config.load_image import select_load_image
 from stressor.access.kube import openshift, scheduling
 from stressor.access.kube.api_reader_role import needs_reader_role, needs_writer_role
 from stressor.access.kube.capacity import compute_free_capacity
 from stressor.access.kube.client import connect_cluster
+from stressor.access.kube.job import ENFORCE_LABEL, PHASE_ANNOTATION
 from stressor.access.kube.model import (
     CALICO_GROUP,
     OPENSHIFT_QUOTA_GROUP,
     RANCHER_GROUP,
     THROTTLED_REMEDY,
+    AccessQuery,
     CredentialError,
     Kube,
     KubeRefused,
@@ -26,22 +29,26 @@ from stressor.access.kube.model import (
     NodeFacts,
 )
 from stressor.access.kube.nodes import match_nodes
+from stressor.access.kube.parse import get_annotations, get_labels
+from stressor.access.kube.pod_admission import PodAdmission, build_pod_manifest
 from stressor.access.ssh.base import Remote
 from stressor.access.ssh.connect import connect_with_fallback
 from stressor.base.common.checks import Check, CheckFinding, CheckLevel
 from stressor.base.common.workers_only import ETCD_NOT_WATCHED
 from stressor.base.errors import ConfigError, KubeError
-from stressor.base.model.hosts import Host, Inventory, Role
+from stressor.base.model.hosts import Host, Inventory, Role, Taint
 from stressor.base.model.plans import Plan, Suite
 from stressor.engine.controller.parts import expand_parts
 from stressor.engine.controller.rate_limit import is_apiserver_load
-from stressor.load.plan.service import API_DEADLINE_S, list_pod_placements, list_storage_kinds
-from stressor.load.preflight.admission_collector import check_plan_admission
+from stressor.load.plan.service import list_pod_placements, list_storage_kinds
 from stressor.load.preflight.checks import admission, capacity, images, rbac, routes, storage
+from stressor.load.preflight.checks.admission import SUBSTITUTE_NAMESPACE
+from stressor.load.preflight.checks.capacity import build_dry_run_manifests, list_step_demands
 from stressor.load.preflight.checks.storage import NO_PROVISIONER
 from stressor.load.preflight.image_collector import RuntimeInspector, check_load_image
 from stressor.load.preflight.readings import ClusterReadings
 from stressor.measure.probe.planning import list_needed_permissions
+from stressor.measure.probe.spec import build_config_map
 from stressor.measure.workloads.network import spec as network_spec
 from stressor.measure.workloads.registry import (
     POD_STARTUP_KINDS,
@@ -53,7 +60,7 @@ from stressor.measure.workloads.registry import (
 from stressor.safety.cluster import api_checks
 from stressor.safety.cluster import checks as cluster_checks
 from stressor.safety.cluster.config_collector import ConfigCollector
-from stressor.safety.cluster.connect import load_inventory_credentials, open_cluster
+from stressor.safety.cluster.connect import API_DEADLINE_S, load_inventory_credentials, open_cluster
 from stressor.safety.storage import collector as storage_collector
 from stressor.safety.storage import isolation
 from stressor.safety.storage.mount_collector import read_etcd_mounts, read_load_mounts
@@ -447,3 +454,37 @@ def _query_backends(load: tuple[isolation.StorageLocation, ...], inventory: Inve
 
 def _default_to_kubelet_dir(locations: tuple[isolation.StorageLocation, ...]) -> Iterator[isolation.StorageLocation]:
     return (replace(location, path=location.path or KUBELET_DIR) for location in locations)
+
+
+def check_plan_admission(plan: Plan, taints: Mapping[str, tuple[Taint, ...]], kube: Kube) -> tuple[CheckFinding, ...]:
+    """Dry-run the namespace, a Job per step, a pod per phase and a ConfigMap of the latency probe. Raises KubeError.
+
+    `taints` are those of each host's node.
+    """
+    namespace, *planned_jobs = build_dry_run_manifests(plan, SUBSTITUTE_NAMESPACE, taints)
+    jobs = list(map(PodAdmission(kube, API_DEADLINE_S).adapt_job, planned_jobs))
+    results = kube.dry_run((namespace, *jobs), deadline_s=API_DEADLINE_S)
+    untested: tuple[CheckFinding, ...] = ()
+    if jobs and _is_creation_denied(kube, "pods"):
+        untested = (admission.report_untested_pods(),)
+    else:
+        results += kube.dry_run(_build_phase_pods(jobs), deadline_s=API_DEADLINE_S)
+    # The rbac check reports a role that may not create the probe's objects.
+    if plan.probe_rate_per_s and not _is_creation_denied(kube, "configmaps"):
+        results += kube.dry_run((build_config_map(plan.run, SUBSTITUTE_NAMESPACE, 0, 0),), deadline_s=API_DEADLINE_S)
+    findings = admission.check_admission(get_labels(namespace)[ENFORCE_LABEL], results)
+    waiting_phases = sorted({demand.phase for demand in list_step_demands(plan) if demand.may_wait})
+    return (*findings, *admission.check_waiting_pods(waiting_phases, results), *untested)
+
+
+def _build_phase_pods(jobs: Sequence[Mapping[str, Any]]) -> list[Mapping[str, object]]:
+    """Build the pod of each phase's last Job. A ramp has dozens of steps that differ only in size."""
+    last_jobs = {get_annotations(job)[PHASE_ANNOTATION]: job for job in jobs}
+    return [build_pod_manifest(job) for job in last_jobs.values()]
+
+
+def _is_creation_denied(kube: Kube, resource: str) -> bool:
+    """RBAC and admission both answer 403, so ask the authorizer."""
+    query = AccessQuery("create", resource, namespace=SUBSTITUTE_NAMESPACE)
+    (review,) = kube.review_access((query,), deadline_s=API_DEADLINE_S)
+    return review.allowed is False

@@ -46,7 +46,6 @@ from stressor.base.model.hosts import Host, Inventory, Route, Transport
 from stressor.base.model.signals import TripLimit
 from stressor.engine.controller.election_timeout import DEFAULT_TIMEOUT_S
 from stressor.load.preflight.checks import clock_skew, etcd_metrics, guard, routes, scan, ssh
-from stressor.load.preflight.checks.etcd_limits import check_etcd_limits
 from stressor.load.preflight.checks.registry import HOST_CHECKS
 from stressor.load.preflight.checks.routes import (
     LocalMachine,
@@ -539,4 +538,4 @@ class EtcdMetricsCheck:
         discovery = self.discoveries.get(host.name)
         problem = "" if discovery is None else discovery.problem
         coverage = etcd_metrics.check_etcd_metrics_url(host, self.inventory, parse_etcd_servers(reading.facts), problem)
-        return (coverage, *check_etcd_limits(host, discovery, self.election_timeout_s))
+        return (coverage, *etcd_metrics.check_etcd_limits(host, discovery, self.election_timeout_s))

@@ -12,7 +12,7 @@ from stressor.base.model.hosts import Inventory
 from stressor.base.model.plans import Plan
 from stressor.load.image.load import open_runtime, query_runtimes
 from stressor.load.image.model import OPTIONAL_TOOL, RuntimeState, RuntimeUnknown
-from stressor.load.image.tools import read_tool_versions
+from stressor.load.image.runtime import read_tool_versions
 from stressor.load.preflight.checks import image_tools
 from stressor.load.preflight.checks.images import IMAGES_CHECK, check_images
 from stressor.safety.cluster.config_collector import ConfigCollector

@@ -86,9 +86,8 @@ from stressor.load.preflight.host_collector import (
 from stressor.load.preflight.host_discovery import DiscoverySession
 from stressor.load.preflight.image_collector import RuntimeInspector
 from stressor.load.preflight.login_collector import LoginCollector
-from stressor.load.preflight.next_step import Invocation
+from stressor.load.preflight.next_step import Invocation, list_refused_phases
 from stressor.load.preflight.readings import ClusterReadings
-from stressor.load.preflight.refused_phases import list_refused_phases
 from stressor.load.preflight.render import PreflightResult, format_host_line, render_refusal, render_run_notice
 from stressor.load.preflight.summary import Topic
 from stressor.load.preflight.unused_workers import downgrade_failures

@@ -141,7 +141,7 @@ def _get_due_point(state: RunState, at_s: float) -> ReadingPoint | None:
 
 
 def _get_due_idle_point(state: RunState, index: int, at_s: float) -> ReadingPoint | None:
-    """The plan leaves the node of that step without load for this long (`plan.idle_time`)."""
+    """The plan leaves the node of that step without load for this long (`allow_idle_time`)."""
     steps, remaining = state.plan.steps, estimate_remaining_time(state, at_s)
     is_ahead = state.stage is Stage.BASELINE or state.step_index < index
     is_pause = state.stage in (Stage.BASELINE, Stage.COOLING)

@@ -24,6 +24,7 @@ from stressor.access.net.tunnel import FetchedPage, FetchFailed, HostEndpoint, T
 from stressor.access.ssh.base import CommandOutcome, Connect, Remote, Stream, TimedOut, Unreachable
 from stressor.access.ssh.query import (
     QueryFailure,
+    connect_first_route,
     run_query,
 )
 from stressor.base.common.concurrency import Deadline
@@ -36,7 +37,6 @@ from stressor.measure.profiling import model
 from stressor.measure.profiling.model import KubeComponent, ProfileKind, ProfileProblem, explain_http_error
 from stressor.measure.profiling.pprof import MAX_GZIP_BYTES
 from stressor.safety.cluster.api_servers import ApiServers
-from stressor.safety.cluster.routes import connect_first_route
 from stressor.safety.etcd.diagnose.collector import EtcdDiagnoser
 from stressor.safety.etcd.model.facts import MemberFacts
 from stressor.safety.etcd.tls import load_client_tls, resolve_host_paths

@@ -11,7 +11,7 @@ from stressor.load.image import runtime
 from stressor.load.image.etcd_watch import GateBreached
 from stressor.load.image.model import ImageError, RuntimeState, RuntimeUnknown
 from stressor.load.image.parse import MIB, describe_space_shortage, parse_runtime_state
-from stressor.load.image.tools import CACHE_FILE, read_tool_versions
+from stressor.load.image.runtime import CACHE_FILE, read_tool_versions
 from tests.load.image.fake_node import IMAGE, LAYOUTS, FakeNode
 
 pytestmark = pytest.mark.usefixtures("isolated_path")

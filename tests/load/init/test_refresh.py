@@ -6,7 +6,7 @@ import pytest
 
 from stressor.base.errors import ConfigError
 from stressor.base.model.hosts import Role
-from stressor.load.init.yaml_comment_out import comment_out_entries
+from stressor.load.init.yaml_edit import comment_out_entries
 from tests.load.init.test_bystanders import INVENTORY, hosts, run_init  # noqa: F401 - `hosts` is a fixture
 from tests.load.init.test_cli import OTHER_UID, UID
 from tests.load.init.test_survey import MEMBER, site  # noqa: F401 - `site` is a fixture

@@ -11,8 +11,8 @@ from stressor.engine.controller.effects import StopLoad
 from stressor.engine.controller.parts import list_part_steps
 from stressor.load.plan.obstacles import FitOptions
 from stressor.load.plan.part_rows import render_stages
+from stressor.load.plan.resume import plan_remainder
 from stressor.load.plan.service import PlanOptions, load_plan_source, replace_suite
-from stressor.load.plan.soak_remainder import plan_remainder
 from stressor.load.plan.soak_runs import collect_soak_inputs
 from stressor.load.plan.suites import resolve_phase_file
 from stressor.load.preflight import fit_service

@@ -10,8 +10,8 @@ from click.testing import CliRunner
 from stressor.base.common.checks import Check, CheckLevel
 from stressor.base.errors import Refused
 from stressor.load.preflight import service as preflight_service
-from stressor.load.preflight.admission_collector import check_plan_admission
 from stressor.load.preflight.checks.capacity import build_dry_run_manifests
+from stressor.load.preflight.cluster_collector import check_plan_admission
 from stressor.load.run import preparation
 from stressor.load.run import service as run_service
 from stressor.load.run.storage_check import check_storage_isolation

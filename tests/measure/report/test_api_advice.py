@@ -20,7 +20,7 @@ from stressor.lab.simulation.capacity_cluster import CapacityCluster
 from stressor.lab.simulation.capacity_runs import CONTROL_PLANE, make_capacity_plan
 from stressor.lab.simulation.incident import to_journal_records
 from stressor.load.plan.levels import resolve_levels
-from stressor.load.preflight.admission_collector import check_plan_admission
+from stressor.load.preflight.cluster_collector import check_plan_admission
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.formats.screen import render_screen_report
 from stressor.measure.report.replay.verdict import RULES_VERSION

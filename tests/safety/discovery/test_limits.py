@@ -16,7 +16,7 @@ from stressor.engine.controller.election_timeout import adjust_gate, adjust_limi
 from stressor.engine.controller.thresholds import apply_sample, build_monitors, detect_breach
 from stressor.engine.journal.writer import encode_value
 from stressor.load.plan.service import make_plan
-from stressor.load.preflight.checks.etcd_limits import check_etcd_limits
+from stressor.load.preflight.checks.etcd_metrics import check_etcd_limits
 from stressor.load.run import monitors
 from stressor.measure.report.replay.records import parse_plan
 from stressor.safety.discovery.render import describe_member_limits

@@ -42,8 +42,7 @@ def crossover(
         render_crossover_json,
         render_crossover_text,
     )
-    from stressor.track.psi.crossover.series import check_series
-    from stressor.track.psi.crossover.table import parse_experiment
+    from stressor.track.psi.crossover.table import check_series, parse_experiment
 
     experiment = parse_experiment(file, read_table_text(file), baseline, decimal, labels)
     result = analyze_crossover(experiment.pairs)

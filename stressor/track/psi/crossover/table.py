@@ -15,9 +15,11 @@ from dataclasses import dataclass, field, replace
 from statistics import fmean
 
 from stressor.access.config.yaml_loader import FileError, did_you_mean, raise_if_errors
-from stressor.track.psi.crossover.analysis import CrossoverData, PeriodPair
+from stressor.base.errors import ConfigError
+from stressor.base.stats.inference import ALPHA
+from stressor.track.psi.crossover.analysis import CrossoverData, CrossoverResult, PeriodPair, analyze_crossover
 from stressor.track.tables.formulas import unescape_formula
-from stressor.track.tables.model import DecimalMark, Record, Table, TableError, quote_value
+from stressor.track.tables.model import DecimalMark, Record, Table, TableError, normalize_name, quote_value
 from stressor.track.tables.numbers import parse_numbers
 from stressor.track.tables.parse import parse_table
 from stressor.track.tables.records import convert_labelled_units, find_unit_label
@@ -30,6 +32,8 @@ _MAX_VALUE = 1e100
 """Sums of squares of smaller values stay finite."""
 _MAX_ERRORS = 20
 _MAX_CELL_CHARS = 40
+_MEASUREMENT_NAMES = ("metric", "metricname", "measurement", "test", "benchmark", "workload")
+"""The average over such a column means nothing, even if all of its series agree."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -278,3 +282,30 @@ def _format_cell(value: object) -> str:
     scalar = isinstance(value, str | int | float)
     text = ascii(str(value))[1:-1] if scalar else type(value).__name__
     return text if len(text) <= _MAX_CELL_CHARS else f"{text[:_MAX_CELL_CHARS]}..."
+
+
+def check_series(file_name: str, experiment: CrossoverData, result: CrossoverResult | None) -> None:
+    """Refuse a table whose average would hide an effect in one of its series.
+
+    Raises ConfigError if a column names different measurements, or one of its values has another result.
+    """
+    for column, pairs_by_value in experiment.series.items():
+        advice = f"Use one file for each of its values, or pass --label {column} to average them"
+        if normalize_name(column) in _MEASUREMENT_NAMES:
+            raise ConfigError((f"{file_name}: column {quote_value(column)} tells series apart. {advice}",))
+        # Among many series, some would differ by chance.
+        max_p = ALPHA / len(pairs_by_value)
+        for value, pairs in pairs_by_value.items():
+            direction = _find_direction(analyze_crossover(pairs), max_p)
+            if direction and direction != _find_direction(result, ALPHA):
+                problem = f"where {quote_value(column)} is {quote_value(value)}, the result differs from the average's"
+                raise ConfigError((f"{file_name}: {problem}. {advice}",))
+
+
+def _find_direction(result: CrossoverResult | None, max_p: float) -> int:
+    """Return the sign of the treatment's effect, or 0 if the t-test does not show one."""
+    if result is None or not result.can_detect_effect or result.treatment.test is None:
+        return 0
+    if result.treatment.test.p > max_p:
+        return 0
+    return 1 if result.treatment.value > 0 else -1

@@ -22,6 +22,7 @@ from stressor.access.ssh.base import (
 from stressor.access.ssh.command import get_last_line
 from stressor.access.ssh.query import (
     QueryFailure,
+    connect_first_route,
     parse_outcome,
     query_host,
 )
@@ -34,7 +35,6 @@ from stressor.engine.controller.quorum import list_etcd_hosts
 from stressor.engine.journal.records import RecordKind
 from stressor.engine.journal.writer import JournalWriter
 from stressor.safety.cluster.lock import API_DEADLINE_S, ClusterLock
-from stressor.safety.cluster.routes import connect_first_route
 from stressor.safety.etcd.model.diagnosis import Diagnosis
 from stressor.safety.etcd.model.facts import MemberFacts
 from stressor.safety.etcd.recover.ansible import AnsibleTransport, parse_playbook_outcomes

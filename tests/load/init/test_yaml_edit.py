@@ -2,7 +2,7 @@
 
 import pytest
 
-from stressor.load.init.yaml_insert import insert_entries
+from stressor.load.init.yaml_edit import insert_entries
 
 
 @pytest.mark.parametrize(
