@@ -15,9 +15,8 @@ from stressor.measure.report.replay.health_checks import summarize_health_checks
 from stressor.measure.report.replay.records import parse_cluster_facts
 from stressor.measure.report.replay.stop_evidence import add_stop_evidence
 from stressor.measure.report.replay.summary import summarize_run
-from stressor.measure.report.results.advice import add_advice_commands
+from stressor.measure.report.results.advice import add_advice
 from stressor.measure.report.results.phases import evaluate_phases
-from stressor.measure.report.results.search.advice import add_search_advice
 from stressor.measure.report.results.search.bottleneck import measure_idle_fsyncs
 
 
@@ -29,7 +28,7 @@ def build_report(journal: Journal) -> RunReport:
         report = replace(report, cluster_facts=parse_cluster_facts(record.data))
     # Stored results are those of a report, and have their advice already.
     if not any(journal.filter_records((RecordKind.RESULTS,))):
-        report = add_search_advice(add_advice_commands(report, journal), journal)
+        report = add_advice(report, journal)
     report = replace(report, idle_fsyncs=measure_idle_fsyncs(journal))
     is_saved_plan = journal.header is not None and bool(journal.header.saved_plan_args)
     return replace(report, stop=report.stop and add_stop_evidence(report.stop, journal), is_saved_plan=is_saved_plan)

@@ -535,6 +535,11 @@ class RunReport:
         return inherited if self.plan is None else (*inherited, *self.plan.unmeasured)
 
     @property
+    def is_capacity(self) -> bool:
+        """Whether the report lists resources: the run has searches, or its plan left some out."""
+        return any(phase.search for phase in self.all_phases) or bool(self.unmeasured)
+
+    @property
     def excluded_nodes(self) -> tuple[ExcludedNode, ...]:
         """The nodes that placement by role passed over, also in the resumed runs, whose phases the report includes."""
         earlier = () if self.continued is None else self.continued.excluded_nodes

@@ -17,7 +17,7 @@ from stressor.load.plan.suites import resolve_phase_file
 from stressor.main import stressor
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.formats.screen import render_screen_report
-from stressor.measure.report.results.advice import add_advice_commands, add_inherited_options, choose_change
+from stressor.measure.report.results.advice import add_advice, add_inherited_options, choose_change
 from stressor.measure.report.results.next_step import get_run_args
 from stressor.measure.workloads.disk import fio
 from stressor.measure.workloads.soak.light_load import HEAVIER_LOAD
@@ -98,7 +98,7 @@ def test_only_a_completed_run_is_advised_to_run_for_longer(build):
     journal = journals.build_journal(build())
     too_short = Finding(Verdict.PASS, "too short", "soak for longer", code="soak-too-short")
     soak = PhaseResult(journals.STEP.phase, "soak", Verdict.PASS, "stable", findings=(too_short,))
-    report = add_advice_commands(replace(build_report(journal), phases=(soak,)), journal)
+    report = add_advice(replace(build_report(journal), phases=(soak,)), journal)
     assert ("--for 30m" in render_screen_report(report)) == (build is journals.build_passed_run)
 
 
@@ -108,7 +108,7 @@ def test_phase_without_the_probe_is_not_advised_to_measure_for_longer(code, is_a
     cpu = PhaseResult(
         journals.STEP.phase, "cpu", Verdict.UNKNOWN, "", findings=(Finding(Verdict.UNKNOWN, "", "", code),)
     )
-    (phase,) = add_advice_commands(replace(build_report(journal), phases=(cpu,)), journal).phases
+    (phase,) = add_advice(replace(build_report(journal), phases=(cpu,)), journal).phases
     assert (phase.findings[0].code == "measurement-inconclusive") is is_advised
 
 
@@ -122,7 +122,7 @@ def test_full_storage_is_advised_a_smaller_file(suite, name, kind, monkeypatch):
     (step,) = report.steps
     step = replace(step, results=(replace(step.results[0], metrics=full.metrics),))
     phase = PhaseResult(step.phase, kind, Verdict.UNKNOWN, "no valid measurement")
-    report = add_advice_commands(replace(report, steps=(step,), phases=(phase,)), journal)
+    report = add_advice(replace(report, steps=(step,), phases=(phase,)), journal)
     command = next(f.command for f in report.phases[0].findings if f.code == "fio-out-of-space")
     setting = f"{step.phase}.params.size=SIZE"
     assert setting in render_screen_report(report)
@@ -148,5 +148,5 @@ def test_advice_uses_the_parameters_and_parts_that_the_journal_has(code, expecte
     plan = (0.0, "note.Plan", replace(journals.PLAN, steps=(step,)))
     journal = journals.build_journal([plan, *journals.build_passed_run()[1:]])
     soak = PhaseResult(step.phase, "soak", Verdict.PASS, "", findings=(Finding(Verdict.PASS, "", code=code),))
-    (phase,) = add_advice_commands(replace(build_report(journal), phases=(soak,)), journal).phases
+    (phase,) = add_advice(replace(build_report(journal), phases=(soak,)), journal).phases
     assert expected in phase.findings[0].command

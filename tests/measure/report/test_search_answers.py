@@ -13,7 +13,7 @@ from stressor.engine.journal.writer import encode_value
 from stressor.measure.report.formats.headline_text import render_resource
 from stressor.measure.report.formats.markdown import render_markdown_report
 from stressor.measure.report.formats.screen import render_screen_report
-from stressor.measure.report.results.search.advice import add_search_advice
+from stressor.measure.report.results.advice import add_advice
 from stressor.measure.report.results.search.headline import build_resource_line
 from stressor.measure.report.results.search.text import describe_trial
 from stressor.measure.workloads.base.pod_fill import MAX_JOBS_PER_S
@@ -105,7 +105,7 @@ def build_report_at_ceilings(plan):
         answer = build_answer(ramp.unit, ramp.levels[-1].value, None, ended_by)
         phases.append(replace(answer, phase=name, kind=kinds[name]))
     journal = build_search_journal("reads", records=[JournalRecord(0.0, RecordKind.PLAN, encode_value(plan))])
-    return add_search_advice(replace(build_search_report("reads"), phases=tuple(phases)), journal)
+    return add_advice(replace(build_search_report("reads"), phases=tuple(phases)), journal)
 
 
 def list_advised_settings(plan):
@@ -152,5 +152,5 @@ def test_search_without_an_answer_names_the_problem_of_a_probe_that_never_measur
     records = [*(build_search_journal("reads").records if has_measured else ()), note]
     unanswered = replace(build_answer("cores", None, None, None), verdict=Verdict.UNKNOWN)
     report = replace(build_search_report("reads"), phases=(unanswered,))
-    (phase,) = add_search_advice(report, build_search_journal("reads", records=records)).phases
+    (phase,) = add_advice(report, build_search_journal("reads", records=records)).phases
     assert ("cannot create its ConfigMaps" in phase.findings[-1].advice) != has_measured

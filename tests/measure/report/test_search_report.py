@@ -23,8 +23,8 @@ from stressor.measure.report.formats.markdown import render_markdown_report
 from stressor.measure.report.formats.screen import MAX_LINES, render_screen_report
 from stressor.measure.report.formats.text import render_text_report
 from stressor.measure.report.replay import records
+from stressor.measure.report.results.advice import add_advice
 from stressor.measure.report.results.headline import build_headline
-from stressor.measure.report.results.search.advice import add_search_advice
 from stressor.measure.report.results.search.text import describe_confirmation
 from tests.support.search_runs import NO_DISK, build_search_journal, build_search_report, list_records, replace_search
 
@@ -178,9 +178,7 @@ def test_no_new_load_is_suggested_while_a_host_is_unproven():
         replace(phase, findings=tuple(f for f in phase.findings if f.code == Code.LOAD_STOPPED))
         for phase in report.phases
     )
-    unproven = add_search_advice(
-        replace(report, exit_code=98, proofs=proofs, phases=phases), build_search_journal("gate")
-    )
+    unproven = add_advice(replace(report, exit_code=98, proofs=proofs, phases=phases), build_search_journal("gate"))
     assert "ramp.to" not in render_screen_report(unproven)
     assert build_headline(unproven).sentences[0].startswith("There is no proof")
     assert build_headline(unproven).sentences[1].startswith("STOPPED at")

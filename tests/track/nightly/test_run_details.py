@@ -13,7 +13,7 @@ from stressor.base.model.outcomes import Verdict
 from stressor.measure.notify.messages import render_json_notification, render_slack_messages
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.formats.json import render_json_report
-from stressor.measure.report.results.advice import add_advice_commands
+from stressor.measure.report.results.advice import add_advice
 from stressor.track.nightly.cli import nightly_command
 from stressor.track.nightly.notifications import build_notifications
 from stressor.track.nightly.notifier import build_source
@@ -147,7 +147,7 @@ def test_advised_change_reaches_nightly_through_the_json_report(saved_plan_args,
     name = journals.STEP.phase
     finding = Finding(Verdict.UNKNOWN, "too few samples", "measure for longer", settings=("hold=2m",))
     phase = PhaseResult(name, journals.STEP.kind, Verdict.UNKNOWN, "no answer", findings=(finding,))
-    report = add_advice_commands(replace(build_report(journal), phases=(phase,)), journal)
+    report = add_advice(replace(build_report(journal), phases=(phase,)), journal)
     document = json.loads(render_json_report(report))
 
     assert parse_phases(document)[0].findings[-1].change == PhaseChange(name, ("hold=2m",))

@@ -44,14 +44,14 @@ from stressor.measure.report.formats.scorecard import (
     summarize_overrides,
     truncate_lines,
 )
-from stressor.measure.report.formats.screen_headline import build_screen_headline
 from stressor.measure.report.model import BreachFact, CapacityLine, Headline, NextAction, Outcome, RunReport
 from stressor.measure.report.replay.stop_evidence import get_breach
 from stressor.measure.report.results.assessment.model import Assessment
 from stressor.measure.report.results.capacity import rank_fixes
+from stressor.measure.report.results.headline import build_headline
 from stressor.measure.report.results.headline_requests import MAX_MISS_SENTENCES, describe_phase_misses, has_light_load
 from stressor.measure.report.results.next_step import find_most_urgent_run
-from stressor.measure.report.results.run_end import UNFINISHED_NOTE, describe_safety, render_recovery_outcome
+from stressor.measure.report.results.run_end import UNFINISHED_NOTE, render_recovery_outcome
 from stressor.measure.report.results.search.headline import NOT_MEASURED, list_advisable_phases
 from stressor.measure.report.results.signal_text import describe_breach
 from stressor.measure.workloads.registry import SOAK_KINDS
@@ -75,7 +75,7 @@ class _Section:
 
 def render_screen_report(report: RunReport, run_argument: str = "") -> str:
     """Render the summary of a journal. `run_argument` selects that journal in a command; by default, the run's ID."""
-    headline = replace(build_screen_headline(report), safety=describe_safety(report))
+    headline = build_headline(report, is_short=True)
     commands = _render_next_steps(report, report.next_action, run_argument)
     return _render_summary(report, headline, _choose_note(report), commands)
 
@@ -87,7 +87,7 @@ def render_screen_assessment(
     urgent = find_most_urgent_run(reports)
     lines = format_row("VERDICT", f"{assessment.verdict}  exit code {assessment.exit_code}")
     # A warning that load may be alive precedes the answer.
-    lines += _render_title(build_screen_headline(urgent))
+    lines += _render_title(build_headline(urgent, is_short=True))
     lines += wrap_hanging(assessment.sentence, 0)
     lines += render_rows("SCOPE", [assessment.scope], MAX_LINES)
     lines += render_rows("CHANGED", assessment.changes, MAX_LINES)
@@ -116,7 +116,7 @@ def _render_requirements(assessment: Assessment) -> Iterator[str]:
 
 
 def _render_assessed_run(report: RunReport, *, with_title: bool) -> Iterator[str]:
-    headline, overrides = build_screen_headline(report), summarize_overrides(report)
+    headline, overrides = build_headline(report, is_short=True), summarize_overrides(report)
     yield from _render_run(report)
     yield from _render_title(headline) if with_title else ()
     yield from _render_first("WARNING", _describe_warnings(report), 3)
@@ -127,7 +127,7 @@ def _render_assessed_run(report: RunReport, *, with_title: bool) -> Iterator[str
     yield from _render_journal_notes(report)
     yield from _render_layout(list(_list_scope_rows(report, ())))
     yield from _render_overrides(overrides, len(overrides))
-    yield from render_rows("SAFETY", [describe_safety(report)])
+    yield from render_rows("SAFETY", [headline.safety])
     yield from _render_unproven(report, len(report.proofs))
     yield from _render_recovery(report)
 

@@ -20,6 +20,7 @@ from stressor.engine.journal.records import RecordKind
 from stressor.measure.report.model import RecordData, RunReport
 from stressor.measure.report.replay import records
 from stressor.measure.report.results.next_step import get_run_args
+from stressor.measure.report.results.search.advice import advise_on_search
 from stressor.measure.workloads.base.spec import Params
 from stressor.measure.workloads.disk.fio import is_out_of_space
 from stressor.measure.workloads.registry import SOAK_KINDS, WORKLOADS, WORKLOADS_BY_KIND
@@ -40,30 +41,39 @@ _HOLD_LENGTHS_S = (60.0, 120.0, 300.0)
 _DEFAULT_PARAMS: Mapping[str, Params] = {workload.kind: workload.defaults for workload in WORKLOADS}
 
 
-def add_advice_commands(report: RunReport, journal: Journal) -> RunReport:
-    """Return the report with a command on each finding that advises a change to its phase."""
-    # More load is never suggested while this run's may be alive, or before the cause of a stop is known.
-    has_completed = report.exit_code is not None and report.stop is None
-    if journal.header is None or not has_completed or not all(proof.proven for proof in report.proofs):
+def add_advice(report: RunReport, journal: Journal) -> RunReport:
+    """Return the report with advice on its searches, and a command on each finding that advises a change."""
+    # More load is never suggested while this run's may be alive.
+    if journal.header is None or report.exit_code is None or not all(proof.proven for proof in report.proofs):
         return report
-    run_args = get_run_args(journal.header)
+    run_args = soak_args = get_run_args(journal.header)
     if run_args:
         for record in journal.filter_records({RecordKind.SOAK}):
-            run_args = add_inherited_options(run_args, record.data)
-    steps: list[Step] = []
+            soak_args = add_inherited_options(soak_args, record.data)
+    plan: RecordData = {}
     for record in journal.filter_records({RecordKind.PLAN}):
-        steps = [records.parse_step(step) for step in records.get_mappings(record.data, "steps")]
+        plan = record.data
+    steps = [records.parse_step(step) for step in records.get_mappings(plan, "steps")]
     phases = []
     for phase in report.phases:
-        own_steps = [step for step in steps if step.phase == phase.phase]
-        findings = [*_report_full_storage(phase, report), *phase.findings]
-        if _needs_more_time(phase, report):
-            findings.insert(0, _MEASURE_LONGER)
-        for index, finding in enumerate(findings):
-            if run_args and (change := choose_change(finding, phase, own_steps)):
-                findings[index] = replace(finding, command=build_rerun_command(run_args, change), change=change)
-        phases.append(replace(phase, findings=tuple(findings)))
+        # Nor is it suggested before the cause of a stop is known.
+        findings = phase.findings if report.stop else _list_advised_findings(phase, report, steps, soak_args)
+        search_advice = advise_on_search(phase, findings, report, journal, plan, run_args)
+        phases.append(replace(phase, findings=(*findings, *search_advice)))
     return replace(report, phases=tuple(phases))
+
+
+def _list_advised_findings(
+    phase: PhaseResult, report: RunReport, steps: Sequence[Step], run_args: Sequence[str]
+) -> list[Finding]:
+    own_steps = [step for step in steps if step.phase == phase.phase]
+    findings = [*_report_full_storage(phase, report), *phase.findings]
+    if _needs_more_time(phase, report):
+        findings.insert(0, _MEASURE_LONGER)
+    for index, finding in enumerate(findings):
+        if run_args and (change := choose_change(finding, phase, own_steps)):
+            findings[index] = replace(finding, command=build_rerun_command(run_args, change), change=change)
+    return findings
 
 
 def _report_full_storage(phase: PhaseResult, report: RunReport) -> list[Finding]:

@@ -33,11 +33,26 @@ from stressor.measure.report.results.headline_requests import (
 )
 from stressor.measure.report.results.run_end import (
     describe_earlier_problems,
+    describe_failed_phases,
     describe_later_proof,
     describe_proof_delay,
+    describe_safety,
 )
-from stressor.measure.report.results.search.bottleneck import add_cluster_limit
-from stressor.measure.report.results.search.headline import add_search_answers, is_capacity_run
+from stressor.measure.report.results.search.bottleneck import (
+    describe_cluster_limit,
+    explain_missing_answers,
+    find_cluster_limit,
+)
+from stressor.measure.report.results.search.headline import (
+    build_resource_lines,
+    describe_expected_misses,
+    describe_idle_checks,
+    describe_limit,
+    describe_measured_resources,
+    describe_search_objective,
+    describe_stopped_level,
+    select_search_fixes,
+)
 from stressor.measure.report.results.signal_text import describe_breach, describe_breached_component
 from stressor.measure.workloads.base.process_costs import has_unchecked_functions
 from stressor.measure.workloads.registry import SOAK_KINDS
@@ -67,30 +82,91 @@ _LEADER_SENTENCES = {
 }
 
 
-def build_headline(report: RunReport, *, is_provisional: bool = False) -> Headline:
+def build_headline(report: RunReport, *, is_short: bool = False, is_provisional: bool = False) -> Headline:
     """Build the headline of a run, including the phases of the runs that it resumes.
 
+    `is_short`: it is for the one-screen summary, which gives each fact once.
     `is_provisional`: the run is cleaning up, and has not stored its profiles yet.
     """
-    phases = report.all_phases
-    headline = replace(
-        _build_answers(report, phases),
-        objective=describe_objectives(phases),
-        request_limit=describe_request_limits(phases),
+    phases, outcome, is_capacity = report.all_phases, _classify_run(report), report.is_capacity
+    is_completed = outcome is Outcome.COMPLETED
+    measured = phases if is_completed else [phase for phase in phases if _has_result(phase)]
+    bottleneck, breach_fixes = ("", ()) if is_completed else _explain_breach(report)
+
+    cluster_limit, slow_disk = None, ""
+    # Nothing may come before load that is still alive.
+    if outcome is not Outcome.NOT_PROVEN_DEAD:
+        cluster_limit = find_cluster_limit(phases if is_completed else (), report.idle_fsyncs)
+        slow_disk = explain_missing_answers(report, phases) if is_capacity else ""
+    first_limit = slow_disk or ("" if cluster_limit is None else describe_cluster_limit(cluster_limit))
+
+    if is_capacity:
+        capacities, bottleneck = build_resource_lines(report, is_short=is_short), first_limit
+        fixes = select_search_fixes(phases, breach_fixes)
+        if slow_disk:
+            # The searches' own advice is to lower the load or to try again, which cannot help.
+            fixes = select_fixes([phase for phase in phases if phase.search is None])
+    else:
+        capacities, fixes = build_capacity_lines(measured), select_fixes(measured, breach_fixes)
+        if is_short and not _is_bottleneck_needed(outcome, phases):
+            bottleneck = ""
+        elif not bottleneck and (measured or is_completed):
+            bottleneck = find_first_bottleneck(measured)
+
+    search_objective = describe_search_objective(phases)
+    return Headline(
+        outcome=outcome,
+        title=_choose_title(report, outcome, is_provisional=is_provisional),
+        sentences=tuple(_describe_end_shortly(report, outcome) if is_short else _describe_end(report, outcome)),
+        capacities=capacities,
+        bottleneck=bottleneck,
+        fixes=fixes,
+        operator_stop=report.operator_stop,
+        objective=search_objective or describe_objectives(phases),
         misses=describe_phase_misses(phases),
-        soak=describe_soaks(phases),
-        stages=tuple(stage for phase in phases for stage in phase.stages),
+        soak=_describe_soaks_shortly(report, outcome) if is_short else describe_soaks(phases),
         is_soak=_is_soak(phases),
+        is_capacity=is_capacity,
+        limits=tuple(filter(None, (describe_limit(phase, with_level=not is_short) for phase in phases))),
+        expected_misses=describe_expected_misses(phases),
+        idle=describe_idle_checks(phases, only_problems=is_short),
+        safety=_describe_safety_row(report, is_short=is_short),
+        next_command=report.next_command if is_capacity else "",
+        cluster_limit=cluster_limit,
+        request_limit=search_objective or describe_request_limits(phases),
         health=describe_health_checks(report.health_checks),
+        first_limit=first_limit,
         etcd_growth=_describe_etcd_growth(report),
+        stages=tuple(stage for phase in phases for stage in phase.stages),
     )
-    if is_capacity_run(report, phases):
-        headline = add_search_answers(headline, report, phases)
-    headline = add_cluster_limit(headline, report, phases)
+
+
+def _choose_title(report: RunReport, outcome: Outcome, *, is_provisional: bool) -> str:
+    if report.operator_stop is not None:
+        return _OPERATOR_TITLE
+    if outcome is not Outcome.COMPLETED:
+        return _TITLES[outcome] if report.verified_unix_s is None else _VERIFIED_TITLE
+    phases = report.all_phases
+    title = describe_measured_resources(report) if report.is_capacity else _describe_phases(phases, report.verdict)
     unchecked = [phase.phase for phase in phases if has_unchecked_functions(phase)]
-    if unchecked and headline.outcome is Outcome.COMPLETED and not is_provisional:
-        return replace(headline, title=f"{headline.title}; functions were not checked in {format_name_list(unchecked)}")
-    return headline
+    if unchecked and not is_provisional:
+        title += f"; functions were not checked in {format_name_list(unchecked)}"
+    return title
+
+
+def _describe_safety_row(report: RunReport, *, is_short: bool) -> str:
+    """The long formats have a section on safety, so their headline has this row only in a capacity run."""
+    if is_short or (report.is_capacity and report.proofs):
+        return describe_safety(report)
+    return "no load was started" if report.is_capacity else ""
+
+
+def _describe_soaks_shortly(report: RunReport, outcome: Outcome) -> tuple[str, ...]:
+    if report.stop is not None:
+        return describe_soaks([_drop_stop_reason(phase, report.run) for phase in report.all_phases])
+    # The answer of a soak with a verdict already says that its load was light.
+    has_verdict = outcome is Outcome.COMPLETED and report.verdict is not Verdict.UNKNOWN
+    return describe_soaks(report.all_phases, with_load=not has_verdict)
 
 
 def _describe_etcd_growth(report: RunReport) -> str:
@@ -120,29 +196,6 @@ def _has_defragmented(phase: PhaseResult) -> bool:
 
 def _is_soak(phases: Sequence[PhaseResult]) -> bool:
     return bool(phases) and all(phase.kind in SOAK_KINDS for phase in phases)
-
-
-def _build_answers(report: RunReport, phases: Sequence[PhaseResult]) -> Headline:
-    outcome = _classify_run(report)
-    if outcome is Outcome.COMPLETED:
-        title = _describe_phases(phases, report.verdict)
-        lines = build_capacity_lines(phases)
-        return Headline(outcome, title, (), lines, find_first_bottleneck(phases), select_fixes(phases))
-    measured = [phase for phase in phases if _has_result(phase)]
-    bottleneck, fixes = _explain_breach(report)
-    operator_stop = report.operator_stop
-    stages = [phase.stages for phase in phases if phase.stages]
-    stage_answers = [f"The cluster {describe_stage_answer(entry, with_cause=False)}." for entry in stages]
-    title = _TITLES[outcome] if report.verified_unix_s is None else _VERIFIED_TITLE
-    return Headline(
-        outcome,
-        title if operator_stop is None else _OPERATOR_TITLE,
-        (*_describe_end(report, outcome), *stage_answers),
-        build_capacity_lines(measured),
-        bottleneck or (find_first_bottleneck(measured) if measured else ""),
-        select_fixes(measured, fixes),
-        operator_stop,
-    )
 
 
 def build_brief_headline(finish: Finish) -> Headline:
@@ -222,19 +275,26 @@ def _explain_breach(report: RunReport) -> tuple[str, tuple[Fix, ...]]:
 
 
 def _describe_end(report: RunReport, outcome: Outcome) -> Iterator[str]:
-    stop = report.stop
+    if outcome is Outcome.COMPLETED:
+        return
     if report.verified_unix_s is not None:
         yield f"{describe_later_proof(report)}."
     elif outcome is Outcome.NOT_PROVEN_DEAD:
         hosts = format_name_list(proof.host for proof in report.proofs if not proof.proven) or "every host"
         yield f"There is no proof that the load is dead on {hosts}."
-    if stop is None:
-        if report.exit_code is None:
-            yield "The run's process was killed or is still running."
-        elif report.summary:
-            yield describe_cause(report)
-        return
-    yield describe_cause(report)
+    if report.stop is not None:
+        yield from _describe_stop(report, report.stop, outcome)
+    elif report.exit_code is None:
+        yield "The run's process was killed or is still running."
+    elif report.summary:
+        yield describe_cause(report)
+    for phase in report.all_phases:
+        if phase.stages:
+            yield f"The cluster {describe_stage_answer(phase.stages, with_cause=False)}."
+
+
+def _describe_stop(report: RunReport, stop: StopFact, outcome: Outcome) -> Iterator[str]:
+    yield describe_stopped_level(report) or describe_cause(report)
     if outcome is Outcome.ABORTED:
         yield from describe_earlier_problems(report)
     if outcome not in (Outcome.NOT_PROVEN_DEAD, Outcome.NO_LOAD, Outcome.UNFINISHED):
@@ -242,7 +302,7 @@ def _describe_end(report: RunReport, outcome: Outcome) -> Iterator[str]:
     if report.recovery is not None:
         result = f" Recovery: {report.recovery.verdict}." if report.recovery.verdict else ""
         yield f"etcd's quorum at the end of the run: {report.recovery.quorum or 'unknown'}.{result}"
-    yield from describe_leader(report, stop)
+    yield from _describe_leader(report, stop)
 
 
 def describe_cause(report: RunReport) -> str:
@@ -253,7 +313,7 @@ def describe_cause(report: RunReport) -> str:
     return _to_sentence(describe_breach(breach, stop.slow_fsync) if breach else stop.detail or stop.reason)
 
 
-def describe_leader(report: RunReport, stop: StopFact) -> Iterator[str]:
+def _describe_leader(report: RunReport, stop: StopFact) -> Iterator[str]:
     if report.recovery is None or stop.leader in (LeaderOutcome.LOST, LeaderOutcome.CHANGED):
         yield _LEADER_SENTENCES[stop.leader]
 
@@ -267,3 +327,37 @@ def _to_sentence(text: str) -> str:
     """Any other first word may be a name, such as etcd or a host."""
     capitalised = text[0].upper() + text[1:] if text.startswith(("the ", "lost ", "no ", "nothing ")) else text
     return f"{capitalised.rstrip('.')}."
+
+
+def _describe_end_shortly(report: RunReport, outcome: Outcome) -> Iterator[str]:
+    """Say why the run ended early. Proofs, warnings and recovery have rows of their own."""
+    if report.stop is None:
+        if report.exit_code is not None and report.exit_code not in COMPLETED_CODES:
+            yield describe_cause(report)
+        return
+    # The row of the resource has the level that held.
+    yield describe_stopped_level(report, with_unconfirmed=False) or describe_cause(report)
+    if outcome is Outcome.ABORTED:
+        yield from describe_failed_phases(report)
+    yield from _describe_leader(report, report.stop)
+
+
+def _drop_stop_reason(phase: PhaseResult, run: str) -> PhaseResult:
+    """The title says why this run was stopped, so its part of a soak does not."""
+    if phase.soak is None or phase.soak.has_required_time:
+        return phase
+    segments = []
+    for segment in phase.soak.segments:
+        segments.append(replace(segment, end_text="stopped") if segment.run == run else segment)
+    return replace(phase, soak=replace(phase.soak, segments=tuple(segments)))
+
+
+def _is_bottleneck_needed(outcome: Outcome, phases: Sequence[PhaseResult]) -> bool:
+    """A stop names its cause in the title, and a finding in FIX. A pass below every limit has no bottleneck."""
+    if outcome is not Outcome.COMPLETED or _is_soak(phases):
+        return False
+    for phase in phases:
+        if phase.verdict is Verdict.FAIL:
+            return not any(finding.severity is Verdict.FAIL for finding in phase.findings)
+    passed = [phase for phase in phases if phase.verdict is Verdict.PASS]
+    return any(phase.capacity and phase.capacity.exceeded is not None for phase in passed)

@@ -1,9 +1,7 @@
 """The capacity search of the `api` workload, whose generator ends at a low rate."""
 
-from dataclasses import replace
 from typing import cast
 
-from stressor.base.common.results import PhaseResult
 from stressor.base.common.search_results import SearchLimit
 from stressor.base.common.text import format_name_list
 from stressor.base.model.plans import LoadLimit, Objective
@@ -12,9 +10,8 @@ from stressor.measure.workloads.api import rates, spec
 from stressor.measure.workloads.api.step_stats import API_SERVED_TOPIC
 from stressor.measure.workloads.base import api_rate
 from stressor.measure.workloads.base.analysis import PhaseEvidence
-from stressor.measure.workloads.base.api_answer import add_write_rates
-from stressor.measure.workloads.base.search_result import set_node
-from stressor.measure.workloads.base.search_spec import SearchSpec
+from stressor.measure.workloads.base.api_answer import measure_write_rates
+from stressor.measure.workloads.base.search_spec import Answer, AnswerDetails, AnswerLimit, SearchSpec
 from stressor.measure.workloads.base.spec import Params
 
 
@@ -29,25 +26,20 @@ def build_limits(params: Params, objective: Objective) -> tuple[LoadLimit, ...]:
     return (*api_rate.build_request_limits(objective, has_writes=spec.get_write_percent(params) > 0), blocked)
 
 
-def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
-    """Add the scope. At the generator's cap no higher ceiling can be set, so the generator ended the search."""
-    write_percent = spec.get_write_percent(cast(Params, phase.steps[0].params))
-    result = add_write_rates(phase, result, write_percent * len(phase.steps[0].nodes))
-    if _is_through_endpoint(phase):
-        result = set_node(result, "")
+def find_details(phase: PhaseEvidence, answer: Answer | None) -> AnswerDetails:
+    """At the generator's cap no higher ceiling can be set, so the generator ended the search."""
     assert phase.ramp is not None
-    assert result.capacity is not None
-    assert result.capacity.search is not None
-    writes = api_rate.describe_writes(write_percent)
-    capacity = replace(result.capacity, scope=f"{_describe_target(phase)}, {writes}")
-    summary = result.capacity.search
-    if summary.ended_by is SearchLimit.CEILING and phase.ramp.levels[-1].value >= spec.MAX_RATE_PER_S:
-        capacity = replace(
-            capacity,
-            limited_by=f"stressor itself sends at most {spec.MAX_RATE_PER_S} requests/s",
-            search=replace(summary, ended_by=SearchLimit.GENERATOR),
-        )
-    return replace(result, capacity=capacity)
+    write_percent = spec.get_write_percent(cast(Params, phase.steps[0].params))
+    limit = None
+    if answer and answer.limit.ended_by is SearchLimit.CEILING and phase.ramp.levels[-1].value >= spec.MAX_RATE_PER_S:
+        cause = f"stressor itself sends at most {spec.MAX_RATE_PER_S} requests/s"
+        limit = AnswerLimit(SearchLimit.GENERATOR, cause, answer.limit.component)
+    return AnswerDetails(
+        scope=f"{_describe_target(phase)}, {api_rate.describe_writes(write_percent)}",
+        node="" if _is_through_endpoint(phase) else None,
+        limit=limit,
+        writes=measure_write_rates(phase, answer, write_percent * len(phase.steps[0].nodes)),
+    )
 
 
 def _is_through_endpoint(phase: PhaseEvidence) -> bool:
@@ -72,5 +64,5 @@ SEARCH = SearchSpec(
     achieved_metric=api_rate.OFFERED,
     is_rate=True,
     is_write_rate=lambda params: spec.get_write_percent(params) > 0,
-    complete_result=complete_result,
+    find_details=find_details,
 )

@@ -1,27 +1,20 @@
 """The capacity search of the `api_distributed` workload. The pods of one node share each level equally."""
 
-from dataclasses import replace
 from typing import cast
 
-from stressor.base.common.results import PhaseResult
 from stressor.base.common.search_results import SearchLimit, TrialOutcome
-from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import LoadLimit, Objective
 from stressor.base.model.signals import Comparison
 from stressor.engine.controller.capacity.trial import MIN_HELD_SHARE
 from stressor.measure.workloads.api_distributed import budget, parse, planning, spec
 from stressor.measure.workloads.base import api_rate
 from stressor.measure.workloads.base.analysis import PhaseEvidence
-from stressor.measure.workloads.base.api_answer import add_write_rates
+from stressor.measure.workloads.base.api_answer import measure_write_rates
 from stressor.measure.workloads.base.search_result import (
-    BELOW_LOWEST_LEVEL,
     find_limit_trial,
     list_confirmations,
-    set_node,
-    set_scope,
-    withdraw_answer,
 )
-from stressor.measure.workloads.base.search_spec import SearchSpec
+from stressor.measure.workloads.base.search_spec import Answer, AnswerDetails, AnswerLimit, SearchSpec
 from stressor.measure.workloads.base.spec import Params
 
 
@@ -31,7 +24,7 @@ def build_limits(params: Params, objective: Objective) -> tuple[LoadLimit, ...]:
     return (*api_rate.build_request_limits(objective, has_writes=spec.get_write_percent(params) > 0), reads)
 
 
-def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
+def find_details(phase: PhaseEvidence, answer: Answer | None) -> AnswerDetails:
     """Name the API servers in the scope, instead of the generator's node."""
     params = cast(Params, phase.steps[0].params)
     target = f"on {params.get(spec.SERVER_NAMES) or ', '.join(spec.list_servers(params))}"
@@ -39,27 +32,28 @@ def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
     if len(spec.list_servers(params)) > 1:
         target, node = f"{target} together", ""
     scope = f"{target}, {api_rate.describe_writes(spec.get_write_percent(params))}"
-    result = set_node(set_scope(result, scope), node)
-    result = add_write_rates(phase, result, spec.get_write_percent(params))
     if late_start := _describe_late_start(phase):
-        return withdraw_answer(result, late_start)
-    result = _drop_staggered_throughput(phase, result)
-    if _is_generator_terminated(phase):
-        return _blame_generator(result)
-    return result
+        return AnswerDetails(scope=scope, withdrawal=late_start)
+    # The controller treated such a level as a margin, so that it was not repeated. It says nothing about the API.
+    is_terminated = _is_generator_terminated(phase)
+    return AnswerDetails(
+        scope=scope,
+        node=node,
+        limit=AnswerLimit(SearchLimit.GENERATOR, answer.limit.limited_by, "") if answer and is_terminated else None,
+        has_generator_failed=is_terminated,
+        has_throughput=not _has_staggered_trial(phase),
+        writes=measure_write_rates(phase, answer, spec.get_write_percent(params)),
+    )
 
 
-def _drop_staggered_throughput(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
+def _has_staggered_trial(phase: PhaseEvidence) -> bool:
     """Pods that ran together for under half of a short trial do not show that the server reached their sum (I12)."""
-    assert result.capacity is not None
-    assert result.capacity.search is not None
     held_by_step_s = {trial.step: trial.held_s for trial in phase.trials if trial.is_good}
     for step in phase.steps:
         spread_s = max((load.metrics.get(parse.START_SPREAD, 0.0) for load in step.results), default=0.0)
         if step.index in held_by_step_s and spread_s > held_by_step_s[step.index] / 2:
-            summary = replace(result.capacity.search, reached_before=None, reached_after=None)
-            return replace(result, capacity=replace(result.capacity, search=summary))
-    return result
+            return True
+    return False
 
 
 def _describe_late_start(phase: PhaseEvidence) -> str:
@@ -91,19 +85,6 @@ def _is_generator_terminated(phase: PhaseEvidence) -> bool:
     return any(result.termination for result in results)
 
 
-def _blame_generator(result: PhaseResult) -> PhaseResult:
-    """The controller treated the level as a margin, so that it was not repeated. It says nothing about the API."""
-    capacity = result.capacity
-    assert capacity is not None
-    assert capacity.search is not None
-    if capacity.carried is not None:
-        summary = replace(capacity.search, ended_by=SearchLimit.GENERATOR, component="")
-        return replace(result, capacity=replace(capacity, exceeded=None, search=summary))
-    if result.has_finding(BELOW_LOWEST_LEVEL):
-        return replace(result, verdict=Verdict.UNKNOWN, bottleneck="", findings=(), reasons=(result.bottleneck,))
-    return result
-
-
 SEARCH = SearchSpec(
     resource=api_rate.RESOURCE,
     measurement=api_rate.MEASUREMENT,
@@ -121,5 +102,5 @@ SEARCH = SearchSpec(
     fit_to_etcd_space=budget.fit_to_etcd_space,
     build_fallback_phase=budget.build_fallback_phase,
     compute_default_budget=budget.compute_default_budget,
-    complete_result=complete_result,
+    find_details=find_details,
 )

@@ -1,30 +1,19 @@
-"""Add to the answer of an API search what the cluster served besides its load."""
+"""Measure what the cluster served besides the load of an API search."""
 
-from dataclasses import replace
-
-from stressor.base.common.results import PhaseResult
 from stressor.measure.workloads.base.analysis import PhaseEvidence
 from stressor.measure.workloads.base.api_rate import WRITE_P99
 from stressor.measure.workloads.base.search_result import list_confirmations
+from stressor.measure.workloads.base.search_spec import Answer, WriteRates
 
 
-def add_write_rates(phase: PhaseEvidence, result: PhaseResult, write_percent: int) -> PhaseResult:
+def measure_write_rates(phase: PhaseEvidence, answer: Answer | None, write_percent: int) -> WriteRates:
     """The probe's writes use capacity that the load then lacks. The load wrote `write_percent` of the answer."""
-    capacity = result.capacity
-    if capacity is None or capacity.search is None or capacity.carried is None:
-        return result
-    summary = capacity.search
-    if summary.total_sent is None or not summary.confirmed_s:
-        return result
-    probe_writes = summary.total_sent - (summary.total_missed or 0) if phase.has_probe_writes else 0
-    probe_per_s = probe_writes / summary.confirmed_s
-    summary = replace(
-        summary,
-        probe_writes_per_s=round(probe_per_s, 2),
-        total_writes_per_s=round(probe_per_s + capacity.carried * write_percent / 100, 2),
-        load_p99_s=_find_load_p99_s(phase),
-    )
-    return replace(result, capacity=replace(capacity, search=summary))
+    if answer is None or answer.total_sent is None or not answer.confirmed_s:
+        return WriteRates()
+    probe_writes = answer.total_sent - (answer.total_missed or 0) if phase.has_probe_writes else 0
+    probe_per_s = probe_writes / answer.confirmed_s
+    total_per_s = probe_per_s + answer.carried * write_percent / 100
+    return WriteRates(round(probe_per_s, 2), round(total_per_s, 2), _find_load_p99_s(phase))
 
 
 def _find_load_p99_s(phase: PhaseEvidence) -> float | None:

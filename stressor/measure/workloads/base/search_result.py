@@ -19,7 +19,7 @@ from stressor.base.common.search_results import (
 )
 from stressor.base.common.text import format_name_list
 from stressor.base.model.outcomes import Verdict
-from stressor.base.model.plans import Ramp, RampStop, RampStopReason
+from stressor.base.model.plans import Ramp, RampStopReason
 from stressor.base.model.signals import HEALTH_SIGNAL
 from stressor.engine.controller.capacity.levels import format_level
 from stressor.engine.controller.capacity.rule import is_fill, list_good_rises
@@ -28,14 +28,14 @@ from stressor.engine.controller.capacity.trial_limits import (
     count_needed_requests,
     get_provable_share,
 )
-from stressor.measure.workloads.base.analysis import PhaseEvidence
+from stressor.measure.workloads.base.analysis import PhaseEvidence, sort_findings
 from stressor.measure.workloads.base.limiting_component import (
     LimitingComponent,
     find_limiting_component,
     list_limit_tries,
 )
 from stressor.measure.workloads.base.requests import describe_first_outage, describe_outage_during
-from stressor.measure.workloads.base.search_spec import SearchSpec
+from stressor.measure.workloads.base.search_spec import Answer, AnswerDetails, AnswerLimit, SearchSpec
 from stressor.measure.workloads.base.spec import Params
 
 SEARCH_SOURCE = "capacity search"
@@ -66,23 +66,55 @@ _FAILURE_ADVICE = {
 
 
 def evaluate_search(phase: PhaseEvidence, spec: SearchSpec) -> PhaseResult:
+    """Build a search's result from its trials and from the details that its kind adds."""
     assert phase.ramp is not None
-    ramp, stop = phase.ramp, phase.ramp_stop
-    judged = RequestType.WRITES if phase.has_probe_writes else RequestType.READS
-    nodes = phase.steps[0].nodes
-    summary = SearchSummary(None, judged, phase.trials, node=nodes[0] if len(nodes) == 1 else "")
-    scope = f"on {format_name_list(nodes)}"
-    capacity = Capacity(spec.resource, ramp.unit, scope, None, None, ramp.available, search=summary)
-    curve, gaps = _build_curve(phase.trials)
-    result = PhaseResult(phase.phase, phase.kind, Verdict.UNKNOWN, "", capacity=capacity, curve=curve, curve_gaps=gaps)
-    if damage := _describe_damage(phase, ramp, spec):
-        return spec.complete_result(phase, withdraw_answer(result, damage))
-    if stop is None or stop.confirmed_level is None or _describe_refutation(phase):
-        result = _add_missing_answer(phase, ramp, result)
+    ramp, nodes = phase.ramp, phase.steps[0].nodes
+    damage = _describe_damage(phase, ramp, spec)
+    component = LimitingComponent() if damage else _find_component(phase, spec)
+    answer = None if damage else _find_answer(phase, component)
+    details = spec.find_details(phase, answer)
+    failure, reasons = None, [damage] if damage else []
+    if not damage and answer is None:
+        failure, reasons = _explain_missing_answer(phase, component, details)
+    failures = (failure,) if failure else details.faults
+    findings, measurements = (*failures, *details.findings), details.measurements
+
+    verdict, measured = Verdict.FAIL if failures else Verdict.UNKNOWN, "no answer"
+    carried, exceeded, limited_by = None, None, ""
+    if damage or details.withdrawal or (details.faults and not failure):
+        # Nothing that rests on the trials' outcome may remain.
+        summary = SearchSummary(None, _get_judged_type(phase), phase.trials, node=details.node or "")
+    elif answer is None:
+        best = _find_highest_unrefuted(phase.trials)
+        summary = _summarize_missing_answer(phase, best, component, details)
+        if best is not None:
+            measured += f"; {format_level(ramp, best.level)} held for {best.held_s:.0f} s, unconfirmed"
     else:
-        result = _add_answer(phase, ramp, stop, spec, result)
-    result = _set_component(result, _find_component(phase, spec))
-    return _note_few_requests(phase, spec.complete_result(phase, result))
+        limit = details.limit or answer.limit
+        summary = _summarize_answer(phase, ramp, answer, component, details)
+        verdict = Verdict.PASS
+        measured = details.measured or f"confirmed {format_level(ramp, list_confirmations(phase)[0].level)}"
+        carried, exceeded, limited_by = answer.carried, limit.exceeded, limit.limited_by
+        measurements = (Measurement(spec.measurement, carried, SEARCH_SOURCE, n=summary.sent), *measurements)
+        findings = (*findings, *_report_few_requests(phase, summary))
+
+    scope = details.scope or f"on {format_name_list(nodes)}"
+    curve, gaps = _build_curve(phase.trials)
+    return PhaseResult(
+        phase.phase,
+        phase.kind,
+        verdict,
+        measured,
+        bottleneck=failures[0].text if failures else "",
+        measurements=measurements,
+        reasons=(details.withdrawal, *reasons) if details.withdrawal else tuple(reasons),
+        findings=sort_findings(findings),
+        capacity=Capacity(
+            spec.resource, ramp.unit, scope, carried, exceeded, ramp.available, limited_by, search=summary
+        ),
+        curve=curve,
+        curve_gaps=gaps,
+    )
 
 
 def _find_component(phase: PhaseEvidence, spec: SearchSpec) -> LimitingComponent:
@@ -98,51 +130,6 @@ def _find_component(phase: PhaseEvidence, spec: SearchSpec) -> LimitingComponent
     from_signals = find_limiting_component(phase, limit, confirmed, is_write_rate=is_write_rate)
     from_load = spec.find_component(phase)
     return replace(from_signals, names=(*from_load.names, *from_signals.names), advice=from_load.advice)
-
-
-def set_scope(result: PhaseResult, scope: str) -> PhaseResult:
-    assert result.capacity is not None
-    return replace(result, capacity=replace(result.capacity, scope=scope))
-
-
-def set_node(result: PhaseResult, node: str) -> PhaseResult:
-    """Name the node that the answer is about, if that is not the load's. An empty name means none or several."""
-    assert result.capacity is not None
-    assert result.capacity.search is not None
-    return replace(result, capacity=replace(result.capacity, search=replace(result.capacity.search, node=node)))
-
-
-def _set_component(result: PhaseResult, component: LimitingComponent) -> PhaseResult:
-    """Record what limited the search. Without an answer the report has no LIMIT line, so the advice names it."""
-    assert result.capacity is not None
-    assert result.capacity.search is not None
-    names = "; ".join(component.names)
-    summary = replace(result.capacity.search, component=names, etcd_fsync_s=component.etcd_fsync_s)
-    summary = replace(summary, has_several_components=len(component.names) > 1)
-    if component.includes_etcd:
-        advice = f"run `stressor diagnose` to check what limited it ({names}), then measure again"
-    else:
-        advice = component.advice or f"check what limited it ({names}), then measure again"
-    findings = list(result.findings)
-    for index, finding in enumerate(findings):
-        if names and finding.code == BELOW_LOWEST_LEVEL:
-            findings[index] = replace(finding, advice=advice)
-    return replace(result, capacity=replace(result.capacity, search=summary), findings=tuple(findings))
-
-
-def withdraw_answer(result: PhaseResult, *reasons: str) -> PhaseResult:
-    """Return the result as inconclusive, and without anything that rests on its answer. A FAIL stays one."""
-    assert result.capacity is not None
-    assert result.capacity.search is not None
-    summary = SearchSummary(None, result.capacity.search.judged, result.capacity.search.trials)
-    return replace(
-        result,
-        verdict=Verdict.FAIL if result.verdict is Verdict.FAIL else Verdict.UNKNOWN,
-        measured="no answer",
-        capacity=replace(result.capacity, carried=None, exceeded=None, limited_by="", search=summary),
-        measurements=(),
-        reasons=(*reasons, *result.reasons),
-    )
 
 
 def _describe_damage(phase: PhaseEvidence, ramp: Ramp, spec: SearchSpec) -> str:
@@ -227,101 +214,141 @@ def _can_chance_explain_stalls(phase: PhaseEvidence, limit: SearchTrial) -> bool
     return total_s <= 0 or (at_limit_s / total_s) ** len(stalled) > MAX_STALL_CHANCE
 
 
-def _add_totals(summary: SearchSummary, confirmations: Sequence[SearchTrial]) -> SearchSummary:
-    """Add the requests to all servers, which the journals of 0.2 lack."""
-    sent = missed = 0
-    for trial in confirmations:
-        if trial.total_sent is None or trial.total_missed is None:
-            return summary
-        sent += trial.total_sent
-        missed += trial.total_missed
-    return replace(summary, total_sent=sent, total_missed=missed)
-
-
-def _add_throughputs(summary: SearchSummary) -> SearchSummary:
-    served = [trial.achieved for trial in list_good_rises(summary.trials) if trial.achieved is not None]
-    reached_after = None
-    for trial in summary.trials:
-        if trial.purpose is TrialPurpose.RECHECK and trial.is_good:
-            reached_after = trial.achieved
-    return replace(summary, reached_before=max(served, default=None), reached_after=reached_after)
-
-
-def _add_answer(phase: PhaseEvidence, ramp: Ramp, stop: RampStop, spec: SearchSpec, result: PhaseResult) -> PhaseResult:
-    confirmations = list_confirmations(phase)
-    achieved = [trial.achieved for trial in confirmations if trial.achieved is not None]
-    carried = min((confirmations[0].value, *achieved))
+def _find_answer(phase: PhaseEvidence, component: LimitingComponent) -> Answer | None:
+    stop = phase.ramp_stop
+    if stop is None or stop.confirmed_level is None or _describe_refutation(phase):
+        return None
     ended_by, limit_trial = _LIMITS[stop.reason], find_limit_trial(phase)
     is_bounded = ended_by in CLUSTER_LIMITS and not _is_limit_a_disturbance(phase)
     exceeded = limit_trial.value if limit_trial is not None and is_bounded else None
+    limited_by = "" if limit_trial is None else limit_trial.detail or limit_trial.shortfall
+    confirmations = list_confirmations(phase)
+    achieved = [trial.achieved for trial in confirmations if trial.achieved is not None]
+    has_totals = all(trial.total_sent is not None and trial.total_missed is not None for trial in confirmations)
+    return Answer(
+        carried=min((confirmations[0].value, *achieved)),
+        limit=AnswerLimit(ended_by, limited_by, "; ".join(component.names), exceeded),
+        confirmed_s=sum(trial.held_s for trial in confirmations),
+        total_sent=sum(trial.total_sent or 0 for trial in confirmations) if has_totals else None,
+        total_missed=sum(trial.total_missed or 0 for trial in confirmations) if has_totals else None,
+    )
+
+
+def _summarize_answer(
+    phase: PhaseEvidence, ramp: Ramp, answer: Answer, component: LimitingComponent, details: AnswerDetails
+) -> SearchSummary:
+    confirmations, limit = list_confirmations(phase), details.limit or answer.limit
     p99s_s = [trial.p99_s for trial in confirmations if trial.p99_s is not None]
     # 0.2 called a search disturbed only after its long hold. Its trials have no totals.
     counts_stalls = any(trial.total_sent or trial.purpose is TrialPurpose.OUTLAST_STALLS for trial in confirmations)
     has_stall = any(trial.has_stall and trial.level <= confirmations[0].level for trial in phase.trials)
-    assert result.capacity is not None
-    assert result.capacity.search is not None
-    summary = replace(
-        result.capacity.search,
-        ended_by=ended_by,
-        confirmed_s=sum(trial.held_s for trial in confirmations),
+    reached_before, reached_after = None, None
+    if (
+        ramp.rules
+        and ramp.rules.is_rate
+        and details.has_throughput
+        and answer.limit.ended_by is not SearchLimit.CEILING
+    ):
+        reached_before, reached_after = _find_throughputs(phase.trials)
+    return SearchSummary(
+        limit.ended_by,
+        _get_judged_type(phase),
+        phase.trials,
+        confirmed_s=answer.confirmed_s,
         sent=sum(trial.sent for trial in confirmations),
         missed=sum(trial.missed for trial in confirmations),
         p99_s=max(p99s_s) if len(p99s_s) == len(confirmations) else None,
         is_disturbed=counts_stalls and has_stall,
-    )
-    summary = _add_totals(summary, confirmations)
-    if ramp.rules is not None and ramp.rules.is_rate and ended_by is not SearchLimit.CEILING:
-        summary = _add_throughputs(summary)
-    limited_by = "" if limit_trial is None else limit_trial.detail or limit_trial.shortfall
-    capacity = replace(result.capacity, carried=carried, exceeded=exceeded, limited_by=limited_by, search=summary)
-    return replace(
-        result,
-        verdict=Verdict.PASS,
-        measured=f"confirmed {format_level(ramp, confirmations[0].level)}",
-        capacity=capacity,
-        measurements=(Measurement(spec.measurement, carried, SEARCH_SOURCE, n=summary.sent),),
+        component=limit.component,
+        total_sent=answer.total_sent,
+        total_missed=answer.total_missed,
+        reached_before=reached_before,
+        reached_after=reached_after,
+        probe_writes_per_s=details.writes.probe_per_s,
+        total_writes_per_s=details.writes.total_per_s,
+        load_p99_s=details.writes.load_p99_s,
+        pod_starts=details.pod_starts,
+        etcd_fsync_s=component.etcd_fsync_s,
+        has_several_components=len(component.names) > 1,
+        start_times=details.start_times,
+        node=_get_node(phase, details),
     )
 
 
-def _note_few_requests(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
+def _summarize_missing_answer(
+    phase: PhaseEvidence, best: SearchTrial | None, component: LimitingComponent, details: AnswerDetails
+) -> SearchSummary:
+    return SearchSummary(
+        None,
+        _get_judged_type(phase),
+        phase.trials,
+        unconfirmed=None if best is None else best.value,
+        component="; ".join(component.names),
+        etcd_fsync_s=component.etcd_fsync_s,
+        has_several_components=len(component.names) > 1,
+        node=_get_node(phase, details),
+    )
+
+
+def _get_judged_type(phase: PhaseEvidence) -> RequestType:
+    return RequestType.WRITES if phase.has_probe_writes else RequestType.READS
+
+
+def _get_node(phase: PhaseEvidence, details: AnswerDetails) -> str:
+    if details.node is not None:
+        return details.node
+    nodes = phase.steps[0].nodes
+    return nodes[0] if len(nodes) == 1 else ""
+
+
+def _find_throughputs(trials: Sequence[SearchTrial]) -> tuple[float | None, float | None]:
+    """Return what short trials reached before and after the confirmation."""
+    served = [trial.achieved for trial in list_good_rises(trials) if trial.achieved is not None]
+    rechecks = [trial for trial in trials if trial.purpose is TrialPurpose.RECHECK and trial.is_good]
+    return max(served, default=None), rechecks[-1].achieved if rechecks else None
+
+
+def _report_few_requests(phase: PhaseEvidence, summary: SearchSummary) -> list[Finding]:
     """The plan warns of a short `hold` too, but an operator may see only the report."""
-    capacity = result.capacity
-    if capacity is None or capacity.search is None or capacity.carried is None:
-        return result
     share = get_provable_share(phase.objective)
-    sent, needed = capacity.search.total_sent or capacity.search.sent, count_needed_requests(share)
+    sent, needed = summary.total_sent or summary.sent, count_needed_requests(share)
     # Without any request the probe was off, and a longer hold would not help.
     if sent == 0 or sent >= needed:
-        return result
+        return []
     text = f"the answer rests on {sent} requests; a claim of {share * 100:g}% needs {needed}"
     # A node that is full ends a self-paced fill, whatever the hold.
-    advice = "" if capacity.search.start_times else "raise the phase's `hold`"
-    note = Finding(Verdict.PASS, text, advice, code=FEW_REQUESTS)
-    return replace(result, findings=(*result.findings, note))
+    advice = "" if summary.start_times else "raise the phase's `hold`"
+    return [Finding(Verdict.PASS, text, advice, code=FEW_REQUESTS)]
 
 
-def _add_missing_answer(phase: PhaseEvidence, ramp: Ramp, result: PhaseResult) -> PhaseResult:
+def _explain_missing_answer(
+    phase: PhaseEvidence, component: LimitingComponent, details: AnswerDetails
+) -> tuple[Finding | None, list[str]]:
+    """Return the finding that fails the phase, or else the reason why it is inconclusive."""
     stop = phase.ramp_stop
-    assert result.capacity is not None
-    assert result.capacity.search is not None
-    best = _find_highest_unrefuted(phase.trials)
-    summary = replace(result.capacity.search, unconfirmed=None if best is None else best.value)
-    measured = "no answer"
-    if best is not None:
-        measured += f"; {format_level(ramp, best.level)} held for {best.held_s:.0f} s, unconfirmed"
-    result = replace(result, measured=measured, capacity=replace(result.capacity, search=summary))
     if stop is None:
-        return replace(result, reasons=("the run ended before the search did",))
+        return None, ["the run ended before the search did"]
     if stop.confirmed_level is not None:
-        return replace(result, reasons=(_describe_refutation(phase),))
+        return None, [_describe_refutation(phase)]
     if stop.reason not in _FAILURE_CODES:
-        return replace(result, reasons=(stop.detail,))
-    code = _FAILURE_CODES[stop.reason]
-    cause, limit = stop.detail, find_limit_trial(phase)
+        return None, [stop.detail]
+    code, cause, limit = _FAILURE_CODES[stop.reason], stop.detail, find_limit_trial(phase)
     if limit is not None and _can_chance_explain_stalls(phase, limit):
         cause = f"the API stalled even at the lowest level, so the load need not be the cause: {limit.detail}"
-    finding = Finding(Verdict.FAIL, cause, _FAILURE_ADVICE[code], code=code)
-    return replace(result, verdict=Verdict.FAIL, bottleneck=cause, findings=(finding,))
+    if code == BELOW_LOWEST_LEVEL and details.has_generator_failed:
+        return None, [cause]
+    # Without an answer the report has no LIMIT line, so the advice names the component.
+    advice = (
+        _advise_on_component(component) if code == BELOW_LOWEST_LEVEL and component.names else _FAILURE_ADVICE[code]
+    )
+    return Finding(Verdict.FAIL, cause, advice, code=code), []
+
+
+def _advise_on_component(component: LimitingComponent) -> str:
+    names = "; ".join(component.names)
+    if component.includes_etcd:
+        return f"run `stressor diagnose` to check what limited it ({names}), then measure again"
+    return component.advice or f"check what limited it ({names}), then measure again"
 
 
 def _find_highest_unrefuted(trials: Sequence[SearchTrial]) -> SearchTrial | None:

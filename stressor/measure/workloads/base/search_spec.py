@@ -3,7 +3,8 @@
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from stressor.base.common.results import PhaseResult
+from stressor.base.common.results import Finding, Measurement
+from stressor.base.common.search_results import SearchLimit, StartTimes
 from stressor.base.model.hosts import Inventory
 from stressor.base.model.plans import LoadLimit, Objective, ParamValue, Phase
 from stressor.base.model.signals import Gate
@@ -11,6 +12,59 @@ from stressor.measure.workloads.base.analysis import PhaseEvidence
 from stressor.measure.workloads.base.limiting_component import LimitingComponent
 from stressor.measure.workloads.base.scaling import LoadScale, UsableResources
 from stressor.measure.workloads.base.spec import Params
+
+
+@dataclass(frozen=True, slots=True)
+class AnswerLimit:
+    """What kept a search from going higher. The fields become those of `Capacity` and `SearchSummary`."""
+
+    ended_by: SearchLimit
+    limited_by: str
+    component: str
+    exceeded: float | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Answer:
+    """The load that the trials confirmed. `total_sent` and `total_missed` are None in the journals of 0.2."""
+
+    carried: float
+    limit: AnswerLimit
+    confirmed_s: float
+    total_sent: int | None
+    total_missed: int | None
+
+
+@dataclass(frozen=True, slots=True)
+class WriteRates:
+    """The writes during the confirmation of an API rate. None is unknown."""
+
+    probe_per_s: float | None = None
+    total_per_s: float | None = None
+    load_p99_s: float | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AnswerDetails:
+    """What only a kind knows about its search. An empty `scope`, `measured` or `limit` keeps the usual one."""
+
+    scope: str = ""
+    node: str | None = None
+    """The node that the answer is about, if that is not the load's. An empty name means none or several."""
+    measured: str = ""
+    limit: AnswerLimit | None = None
+    withdrawal: str = ""
+    """Why the trials give no answer after all."""
+    faults: tuple[Finding, ...] = ()
+    """These withdraw the answer and fail the phase, unless the search has failed already."""
+    has_generator_failed: bool = False
+    """The generator's own failure ended the search, so a miss at the lowest level is not the cluster's."""
+    has_throughput: bool = True
+    findings: tuple[Finding, ...] = ()
+    measurements: tuple[Measurement, ...] = ()
+    writes: WriteRates = WriteRates()
+    pod_starts: int | None = None
+    start_times: StartTimes | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -56,5 +110,5 @@ class SearchSpec:
     """Returns the same search with requests from this machine, for an optional phase that cannot run as written."""
     find_component: Callable[[PhaseEvidence], LimitingComponent] = lambda phase: LimitingComponent()
     """Returns the limit that the load's own results show. It is named before those that the signals show."""
-    complete_result: Callable[[PhaseEvidence, PhaseResult], PhaseResult] = lambda phase, result: result
-    """Adds what only this kind knows, such as the answer's scope. The result may have no answer."""
+    find_details: Callable[[PhaseEvidence, Answer | None], AnswerDetails] = lambda phase, answer: AnswerDetails()
+    """Returns what only this kind knows, such as the answer's scope. The search may have no answer."""

@@ -2,9 +2,8 @@
 
 import math
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 
-from stressor.base.common.results import Code, Finding, PhaseResult
+from stressor.base.common.results import Code, Finding
 from stressor.base.common.text import format_name_list
 from stressor.base.common.units import format_number
 from stressor.base.model.hosts import Inventory
@@ -18,8 +17,8 @@ from stressor.measure.workloads.base.analysis import (
     describe_missing_readings,
 )
 from stressor.measure.workloads.base.scaling import UsableResources
-from stressor.measure.workloads.base.search_result import list_confirmations, set_scope, withdraw_answer
-from stressor.measure.workloads.base.search_spec import SearchSpec
+from stressor.measure.workloads.base.search_result import list_confirmations
+from stressor.measure.workloads.base.search_spec import Answer, AnswerDetails, SearchSpec
 from stressor.measure.workloads.base.spec import Params
 from stressor.measure.workloads.cpu import spec
 
@@ -63,24 +62,21 @@ def describe_risks(step: Step) -> Iterator[str]:
         yield "the load requests as much CPU as it uses, so it takes CPU from other pods, and new ones may not fit"
 
 
-def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
+def find_details(phase: PhaseEvidence, answer: Answer | None) -> AnswerDetails:
     nodes = phase.steps[0].nodes
     locations = format_name_list(_describe_node(phase, node) for node in nodes)
-    result = set_scope(result, f"on {locations}, with a request of {_format_request(phase)}")
-    capacity = result.capacity
-    if capacity is not None and capacity.carried is not None and (node := _find_former_leader(phase)):
-        return _withdraw_followers_answer(result, node, capacity.carried)
+    scope = f"on {locations}, with a request of {_format_request(phase)}"
+    if answer is not None and (node := _find_former_leader(phase)):
+        finding = _report_followers_answer(node, answer.carried)
+        return AnswerDetails(scope=scope, withdrawal=finding.text, findings=(finding,))
     # The objective is about writes, and reads say little about etcd's write path.
-    if capacity is None or capacity.carried is None or capacity.exceeded is None or not phase.has_probe_writes:
-        return result
+    if answer is None or answer.limit.exceeded is None or not phase.has_probe_writes:
+        return AnswerDetails(scope=scope)
     # `exceeded` is the offered load. Pods on a saturated node get less.
-    offered = format_number(capacity.exceeded, 3)
-    text = f"when pods on {format_name_list(nodes)} tried to use {offered} cores, {capacity.limited_by}"
-    advice = (
-        f"keep pod CPU usage there below {format_number(capacity.carried, 3)} cores, "
-        "with CPU limits, a quota or a taint"
-    )
-    return replace(result, findings=(*result.findings, Finding(Verdict.PASS, text, advice, code=Code.CPU_LIMIT_FOUND)))
+    offered, carried = format_number(answer.limit.exceeded, 3), format_number(answer.carried, 3)
+    text = f"when pods on {format_name_list(nodes)} tried to use {offered} cores, {answer.limit.limited_by}"
+    advice = f"keep pod CPU usage there below {carried} cores, with CPU limits, a quota or a taint"
+    return AnswerDetails(scope=scope, findings=(Finding(Verdict.PASS, text, advice, code=Code.CPU_LIMIT_FOUND),))
 
 
 def _find_former_leader(phase: PhaseEvidence) -> str:
@@ -96,13 +92,12 @@ def _find_former_leader(phase: PhaseEvidence) -> str:
     return ""
 
 
-def _withdraw_followers_answer(result: PhaseResult, node: str, cores: float) -> PhaseResult:
+def _report_followers_answer(node: str, cores: float) -> Finding:
     """A busy follower slows no write, so its load says nothing about the leader's node (I12)."""
     ceiling = format_number(cores, 3)
     text = f"etcd's leader moved away from {node}, so {ceiling} cores were confirmed only on a follower"
     advice = "search on the new leader, below the load at which the leader moved"
-    finding = Finding(Verdict.UNKNOWN, text, advice, "cpu-leader-moved", settings=(f"ramp.to={ceiling}",))
-    return replace(withdraw_answer(result, text), findings=(*result.findings, finding))
+    return Finding(Verdict.UNKNOWN, text, advice, "cpu-leader-moved", settings=(f"ramp.to={ceiling}",))
 
 
 def _describe_node(phase: PhaseEvidence, node: str) -> str:
@@ -136,5 +131,5 @@ SEARCH = SearchSpec(
     has_large_rises=True,
     achieved_metric=spec.BUSY_CORES_METRIC,
     fit_params=fit_request,
-    complete_result=complete_result,
+    find_details=find_details,
 )

@@ -7,7 +7,7 @@ even on a device that would serve more writers in parallel.
 from collections.abc import Iterator
 from dataclasses import replace
 
-from stressor.base.common.results import Measurement, PhaseResult
+from stressor.base.common.results import Measurement
 from stressor.base.common.search_results import SearchTrial, TrialOutcome
 from stressor.base.common.series_names import format_step_reason
 from stressor.base.common.text import format_name_list
@@ -15,11 +15,11 @@ from stressor.base.model.hosts import Inventory
 from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.base.model.plans import LoadLimit, Plan
 from stressor.base.model.signals import Comparison
-from stressor.measure.workloads.base.analysis import PhaseEvidence, sort_findings
+from stressor.measure.workloads.base.analysis import PhaseEvidence
 from stressor.measure.workloads.base.limiting_component import LimitingComponent
 from stressor.measure.workloads.base.scaling import LoadScale
-from stressor.measure.workloads.base.search_result import find_limit_trial, set_scope, withdraw_answer
-from stressor.measure.workloads.base.search_spec import SearchSpec
+from stressor.measure.workloads.base.search_result import find_limit_trial
+from stressor.measure.workloads.base.search_spec import Answer, AnswerDetails, SearchSpec
 from stressor.measure.workloads.base.spec import ETCD_FSYNC_P99_LIMIT_S, STORAGE_GATES, parse_int_param
 from stressor.measure.workloads.disk import spec
 from stressor.measure.workloads.disk.analysis import LATENCIES, MIN_IOPS_RATIO, report_etcd_slowdowns
@@ -52,19 +52,18 @@ def validate_plan(plan: Plan, _inventory: Inventory) -> Iterator[str]:
                 )
 
 
-def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
+def find_details(phase: PhaseEvidence, answer: Answer | None) -> AnswerDetails:
     first = phase.steps[0]
     block = first.params.get("block", spec.DEFAULTS["block"])
-    result = set_scope(result, f"on {format_name_list(first.nodes)}, synced {block} writes by one writer")
-    # The margin already judges etcd's fsyncs, so a smaller slowdown is a note.
-    findings = [replace(finding, severity=Verdict.PASS) for finding in report_etcd_slowdowns(phase)]
-    result = replace(result, findings=sort_findings((*result.findings, *findings)))
-    if error := _describe_io_error(phase):
-        # The controller counts a failed load as a miss, but a full or broken disk says nothing about its speed.
-        return withdraw_answer(result, error)
-    if result.verdict is not Verdict.PASS:
-        return replace(result, measurements=(*result.measurements, *_measure_syncs(phase)))
-    return result
+    # The controller counts a failed load as a miss, but a full or broken disk says nothing about its speed.
+    error = _describe_io_error(phase)
+    return AnswerDetails(
+        scope=f"on {format_name_list(first.nodes)}, synced {block} writes by one writer",
+        withdrawal=error,
+        # The margin already judges etcd's fsyncs, so a smaller slowdown is a note.
+        findings=tuple(replace(finding, severity=Verdict.PASS) for finding in report_etcd_slowdowns(phase)),
+        measurements=() if answer or error else _measure_syncs(phase),
+    )
 
 
 def _measure_syncs(phase: PhaseEvidence) -> tuple[Measurement, ...]:
@@ -142,5 +141,5 @@ SEARCH = SearchSpec(
     is_rate=True,
     margins=STORAGE_GATES,
     find_component=find_slow_disk,
-    complete_result=complete_result,
+    find_details=find_details,
 )

@@ -3,13 +3,10 @@
 import math
 from dataclasses import replace
 
-from stressor.base.common.results import PhaseResult
-from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import LoadLimit
 from stressor.base.model.signals import Comparison
-from stressor.measure.workloads.base.analysis import PhaseEvidence, sort_findings
-from stressor.measure.workloads.base.search_result import withdraw_answer
-from stressor.measure.workloads.base.search_spec import SearchSpec
+from stressor.measure.workloads.base.analysis import PhaseEvidence
+from stressor.measure.workloads.base.search_spec import Answer, AnswerDetails, SearchSpec
 from stressor.measure.workloads.base.spec import Params
 from stressor.measure.workloads.memory import analysis, spec
 
@@ -37,12 +34,11 @@ def _estimate_fill_s(size_bytes: float) -> float:
     return spec.SCALE.estimate_warm_up_s(share_bytes)
 
 
-def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
+def find_details(phase: PhaseEvidence, _answer: Answer | None) -> AnswerDetails:
     """The steps' facts also show faults that the polls leave out, or that came just before a stop (I12)."""
-    failures = () if result.verdict is Verdict.FAIL else tuple(analysis.report_node_failures(phase))
-    if failures:
-        result = replace(withdraw_answer(result), verdict=Verdict.FAIL, bottleneck=failures[0].text)
-    return replace(result, findings=sort_findings((*result.findings, *failures, *analysis.report_notes(phase))))
+    return AnswerDetails(
+        faults=tuple(analysis.report_node_failures(phase)), findings=tuple(analysis.report_notes(phase))
+    )
 
 
 SEARCH = SearchSpec(
@@ -54,5 +50,5 @@ SEARCH = SearchSpec(
     build_limits=lambda params, objective: (_FILL_LIMIT,),
     # stress-ng also exits with 0 if its time ends before the memory is filled.
     achieved_metric=_WRITTEN_METRIC,
-    complete_result=complete_result,
+    find_details=find_details,
 )

@@ -1,17 +1,19 @@
-"""Complete the answer of a search for the pod start rate: how long the starts took, and what limited their rate."""
+"""The details of a search for the pod start rate: how long the starts took, and what limited their rate."""
 
 from collections.abc import Mapping
 from dataclasses import replace
 
-from stressor.base.common.results import Capacity, Code, Finding, PhaseResult
+from stressor.base.common.results import Code, Finding
 from stressor.base.common.search_results import SearchLimit, SearchTrial, StartTimes
+from stressor.base.common.text import format_name_list
 from stressor.base.common.units import format_duration
 from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base import pod_fill
 from stressor.measure.workloads.base.analysis import PhaseEvidence
 from stressor.measure.workloads.base.limiting_component import LimitingComponent
 from stressor.measure.workloads.base.paced_pods import NODE_COMPONENT, SCHEDULER, is_self_paced, list_step_outcomes
-from stressor.measure.workloads.base.search_result import find_limit_trial, list_confirmations, withdraw_answer
+from stressor.measure.workloads.base.search_result import find_limit_trial, list_confirmations
+from stressor.measure.workloads.base.search_spec import Answer, AnswerDetails, AnswerLimit
 from stressor.measure.workloads.pod_rate import start_rate
 from stressor.measure.workloads.pod_rate.fill_timings import MEDIAN_METRIC, NEAR_RATE_LIMIT, SLOWEST_METRIC
 
@@ -41,41 +43,42 @@ def find_component(phase: PhaseEvidence) -> LimitingComponent:
     return LimitingComponent(tuple(stages[:1]))
 
 
-def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
-    capacity = result.capacity
-    if capacity is None or capacity.search is None or capacity.carried is None:
-        return result
+def find_details(phase: PhaseEvidence, answer: Answer | None) -> AnswerDetails:
+    if answer is None:
+        return AnswerDetails()
     confirmations = list_confirmations(phase)
     starts = sum(outcome.pods for trial in confirmations for outcome in list_step_outcomes(phase, trial.step))
-    summary = replace(capacity.search, pod_starts=starts)
     limit_s = start_rate.get_start_limit_s(phase.steps[0].params)
     if not is_self_paced(phase.steps[0].params):
         # Up to release 0.3, a search rose until one pod was late.
-        scope = f"{capacity.scope}, each within {limit_s:g} s"
-        return replace(result, capacity=replace(capacity, scope=scope, search=summary))
+        scope = f"on {format_name_list(phase.steps[0].nodes)}, each within {limit_s:g} s"
+        return AnswerDetails(scope=scope, pod_starts=starts)
 
     # The slowest fill is the answer.
     trial = min(confirmations, key=lambda confirmation: confirmation.achieved or 0.0)
     outcomes = list_step_outcomes(phase, trial.step)
     if not outcomes or not outcomes[0].metrics.keys() >= _NEEDED_METRICS:
-        return withdraw_answer(result, f"the journal lacks the start times of step {trial.step}")
-    metrics = outcomes[0].metrics
-    capacity = replace(capacity, search=replace(summary, start_times=_build_start_times(metrics, limit_s)))
-    limit = find_limit_trial(phase)
-    if limit is None:
-        capacity = _add_limit_of_fill(capacity, trial, metrics)
-    elif capacity.exceeded is not None and limit.achieved:
+        return AnswerDetails(withdrawal=f"the journal lacks the start times of step {trial.step}")
+    metrics, limit_trial, limit = outcomes[0].metrics, find_limit_trial(phase), None
+    if limit_trial is None:
+        limit = _find_limit_of_fill(answer.carried, trial, metrics)
+    elif answer.limit.exceeded is not None and limit_trial.achieved:
         # The level of that fill was only its cap.
-        capacity = replace(capacity, exceeded=max(limit.achieved, capacity.carried or 0.0))
-    findings = list(result.findings)
+        limit = replace(answer.limit, exceeded=max(limit_trial.achieved, answer.carried))
+    findings = []
     for outcome in outcomes:
         if outcome.reason:
             text = f"a pod on {outcome.node} did not start: {outcome.reason}"
             findings.append(
                 Finding(Verdict.PASS, text, "check it with `kubectl describe node`", code=Code.FILL_LIMITED)
             )
-    measured = f"{starts} pods started, {capacity.carried:g} a second"
-    return replace(result, measured=measured, capacity=capacity, findings=tuple(findings))
+    return AnswerDetails(
+        measured=f"{starts} pods started, {answer.carried:g} a second",
+        limit=limit,
+        findings=tuple(findings),
+        pod_starts=starts,
+        start_times=_build_start_times(metrics, limit_s),
+    )
 
 
 def _build_start_times(metrics: Mapping[str, float], limit_s: float) -> StartTimes:
@@ -89,14 +92,12 @@ def _build_start_times(metrics: Mapping[str, float], limit_s: float) -> StartTim
     )
 
 
-def _add_limit_of_fill(capacity: Capacity, trial: SearchTrial, metrics: Mapping[str, float]) -> Capacity:
+def _find_limit_of_fill(carried: float, trial: SearchTrial, metrics: Mapping[str, float]) -> AnswerLimit | None:
     """Say what set the pace of a fill that met the objective. Only a queue shows that it was the node (I12)."""
-    assert capacity.search is not None
-    assert capacity.carried is not None
     together_s, alone_s = metrics[MEDIAN_METRIC], metrics[start_rate.LONE_METRIC]
     creation_s = metrics[start_rate.CREATION_METRIC]
-    if capacity.carried >= NEAR_RATE_LIMIT * trial.value:
-        return capacity  # The search's own ceiling set the pace.
+    if carried >= NEAR_RATE_LIMIT * trial.value:
+        return None  # The search's own ceiling set the pace.
     took = format_duration(together_s)
     scheduling_s = metrics.get(start_rate.SCHEDULING_METRIC)
     if scheduling_s is not None:
@@ -104,8 +105,7 @@ def _add_limit_of_fill(capacity: Capacity, trial: SearchTrial, metrics: Mapping[
     waits_for_scheduler = scheduling_s is not None and scheduling_s > together_s / 2
     if together_s >= QUEUED_RATIO * alone_s and not waits_for_scheduler:
         cause = f"a start took {took} among others, and {format_duration(alone_s)} alone"
-        summary = replace(capacity.search, ended_by=SearchLimit.SATURATED, component=NODE_COMPONENT)
-        return replace(capacity, exceeded=capacity.carried, limited_by=cause, search=summary)
+        return AnswerLimit(SearchLimit.SATURATED, cause, NODE_COMPONENT, exceeded=carried)
     if waits_for_scheduler:
         cause, component = f"a start took {took}", SCHEDULER
     elif creation_s > MAX_CREATION_S:
@@ -117,5 +117,4 @@ def _add_limit_of_fill(capacity: Capacity, trial: SearchTrial, metrics: Mapping[
     else:
         cause = f"no queue formed with up to {pod_fill.MAX_PODS_IN_PROGRESS} of them; a slow node gets fewer"
         component = "the pods in flight"
-    summary = replace(capacity.search, ended_by=SearchLimit.GENERATOR, component=component)
-    return replace(capacity, limited_by=cause, search=summary)
+    return AnswerLimit(SearchLimit.GENERATOR, cause, component)

@@ -50,7 +50,7 @@ WORKLOAD = Workload(
         achieved_metric=fill_timings.RATE_METRIC,
         fit_to_etcd_space=spec.fit_to_etcd_space,
         find_component=start_rate_analysis.find_component,
-        complete_result=start_rate_analysis.complete_result,
+        find_details=start_rate_analysis.find_details,
     ),
     pacing=Pacing(
         choose_rules=_choose_rules,

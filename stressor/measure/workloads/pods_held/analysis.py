@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import cast
 
 from stressor.access.kube.job import MIB
-from stressor.base.common.results import Capacity, Code, Finding, PhaseResult
+from stressor.base.common.results import Code, Finding, PhaseResult
 from stressor.base.common.search_results import SearchLimit
 from stressor.base.common.text import format_name_list
 from stressor.base.model.outcomes import Verdict
@@ -22,6 +22,7 @@ from stressor.measure.workloads.base.paced_pods import (
     size_idle_pod,
 )
 from stressor.measure.workloads.base.search_result import find_limit_trial, list_confirmations
+from stressor.measure.workloads.base.search_spec import Answer, AnswerDetails, AnswerLimit
 from stressor.measure.workloads.base.spec import Params
 from stressor.measure.workloads.pod_rate.fill import LIMIT_PARAM
 
@@ -55,20 +56,20 @@ def _describe_shortfall(outcome: NodeOutcome) -> str:
     return f"{outcome.node} got only {outcome.pods} pods: {outcome.shortfall}"
 
 
-def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
-    """Add the scope, and what kept a node from holding more."""
-    assert result.capacity is not None
-    capacity = replace(result.capacity, scope=_describe_scope(phase.steps[0], result.capacity.available))
-    trial = find_limit_trial(phase)
-    if trial is None or not trial.shortfall or capacity.carried is None:
-        return replace(result, capacity=capacity)
+def find_details(phase: PhaseEvidence, answer: Answer | None) -> AnswerDetails:
+    """Return the scope, and what kept a node from holding more."""
+    assert phase.ramp is not None
+    scope, trial = _describe_scope(phase.steps[0], phase.ramp.available), find_limit_trial(phase)
+    if trial is None or not trial.shortfall or answer is None:
+        return AnswerDetails(scope=scope)
     outcomes = list_step_outcomes(phase, trial.step)
     # The answer is the lowest count of any node, so only such a node explains it.
-    limiting = [outcome for outcome in outcomes if outcome.shortfall and outcome.pods == capacity.carried]
+    limiting = [outcome for outcome in outcomes if outcome.shortfall and outcome.pods == answer.carried]
+    limit = None
     # A shortfall that the confirmation did not repeat was no limit.
     if limiting and trial in list_confirmations(phase):
-        capacity = _add_limit(capacity, max(limiting, key=lambda outcome: bool(outcome.reason)))
-    return replace(result, capacity=capacity, measured=f"confirmed {capacity.carried:g} Ready pods per worker")
+        limit = _find_node_limit(answer, max(limiting, key=lambda outcome: bool(outcome.reason)))
+    return AnswerDetails(scope=scope, limit=limit, measured=f"confirmed {answer.carried:g} Ready pods per worker")
 
 
 def _describe_scope(step: StepEvidence, fitting_pods: float | None) -> str:
@@ -80,10 +81,7 @@ def _describe_scope(step: StepEvidence, fitting_pods: float | None) -> str:
     return scope
 
 
-def _add_limit(capacity: Capacity, outcome: NodeOutcome) -> Capacity:
-    capacity = replace(capacity, limited_by=_describe_shortfall(outcome))
+def _find_node_limit(answer: Answer, outcome: NodeOutcome) -> AnswerLimit:
     if not outcome.reason:
-        return capacity
-    assert capacity.search is not None
-    summary = replace(capacity.search, ended_by=SearchLimit.OBJECTIVE, component=outcome.component)
-    return replace(capacity, exceeded=float(outcome.pods + 1), search=summary)
+        return replace(answer.limit, limited_by=_describe_shortfall(outcome))
+    return AnswerLimit(SearchLimit.OBJECTIVE, _describe_shortfall(outcome), outcome.component, float(outcome.pods + 1))

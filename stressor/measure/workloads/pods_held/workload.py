@@ -36,7 +36,7 @@ WORKLOAD = Workload(
         fit_params=spec.name_limiting_resource,
         build_limits=spec.build_limits,
         achieved_metric=fill_rules.READY_METRIC,
-        complete_result=analysis.complete_result,
+        find_details=analysis.find_details,
     ),
     pacing=Pacing(choose_rules=lambda params: _TIMED_PACING if paced_pods.is_self_paced(params) else fill_rules.PACING),
     planning=Planning(

@@ -2,7 +2,6 @@
 
 import math
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 
 from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import Finding, PhaseResult
@@ -20,9 +19,7 @@ from stressor.measure.report.replay.ramp_records import parse_ramps
 from stressor.measure.report.replay.stop_evidence import get_breach
 from stressor.measure.report.results.next_step import (
     build_repeat_command,
-    get_run_args,
     is_refused_before_trials,
-    list_searches,
 )
 from stressor.measure.report.results.search.api_advice import (
     MIN_GAIN_FACTOR,
@@ -33,6 +30,7 @@ from stressor.measure.report.results.search.api_advice import (
 )
 from stressor.measure.report.results.search.text import describe_search_end
 from stressor.measure.workloads.base.scaling import LoadScale
+from stressor.measure.workloads.base.workload import Workload
 from stressor.measure.workloads.registry import WORKLOADS_BY_KIND
 
 LOWER_CEILING_CODE, NO_ANSWER_CODE = "capacity-lower-ceiling", "capacity-no-answer"
@@ -53,36 +51,37 @@ _ADVICE_BY_STOP_REASON = {
 _OTHER_ADVICE = "find the cause in the trials of `stressor report --verbose`, remove it, and measure again"
 
 
-def add_search_advice(report: RunReport, journal: Journal) -> RunReport:
-    """Return the report with advice on each search that a gate stopped, was inconclusive or reached its ceiling."""
-    # More load is never suggested while this run's may be alive.
-    is_over = report.exit_code is not None and all(proof.proven for proof in report.proofs)
-    if journal.header is None or not is_over or not any(phase.search for phase in report.phases):
-        return report
-    run_args = get_run_args(journal.header)
-    plan: RecordData = {}
-    for record in journal.filter_records((RecordKind.PLAN,)):
-        plan = record.data
-    ramps = parse_ramps(plan)
-    if report.stop is None:
-        return _advise_after_completion(_advise_higher_ceilings(report, journal, plan, run_args), journal, run_args)
-    breach = get_breach(report.stop)
-    if breach is None or breach.stale or not report.steps:
-        return report  # The load is not known to have caused this stop.
-    phases = []
-    for phase in report.phases:
-        is_stopped_search = phase.was_stopped and phase.phase in ramps
-        phases.append(_advise_lower_ceiling(phase, ramps[phase.phase], run_args) if is_stopped_search else phase)
-    return replace(report, phases=tuple(phases))
-
-
-def _advise_after_completion(report: RunReport, journal: Journal, run_args: tuple[str, ...]) -> RunReport:
-    if is_refused_before_trials(report):
-        return report
-    unanswered, command = list_searches(report, Verdict.UNKNOWN), build_repeat_command(report, run_args)
-    other = _advise_on_failed_probe(journal) or _OTHER_ADVICE
-    phases = tuple(_advise_retry(phase, other, command) if phase in unanswered else phase for phase in report.phases)
-    return replace(report, phases=phases)
+def advise_on_search(
+    phase: PhaseResult,
+    findings: Sequence[Finding],
+    report: RunReport,
+    journal: Journal,
+    plan: RecordData,
+    run_args: tuple[str, ...],
+) -> list[Finding]:
+    """Advise on a search that a gate stopped, was inconclusive or reached its ceiling. It has `findings` already."""
+    search = phase.search
+    if search is None:
+        return []
+    ramp, workload = parse_ramps(plan).get(phase.phase), WORKLOADS_BY_KIND.get(phase.kind)
+    advice: list[Finding] = []
+    if report.stop is not None:
+        breach = get_breach(report.stop)
+        is_caused_by_load = breach is not None and not breach.stale and bool(report.steps)
+        if is_caused_by_load and phase.was_stopped and ramp and workload:
+            advice += _advise_lower_ceiling(phase.phase, search, ramp, workload, run_args)
+        return advice
+    # More load is not suggested for a cluster that has just failed.
+    if report.verdict is not Verdict.FAIL and ramp and workload:
+        if workload.has_generator_pods:
+            advice += _advise_on_api_rate(phase, ramp, journal, plan, run_args)
+        elif phase.verdict is Verdict.PASS and search.ended_by is SearchLimit.CEILING:
+            advice += _advise_higher_ceiling(phase.phase, ramp, workload, plan, run_args)
+    # After other advice, the same search would end in the same way.
+    is_advised = any(finding.settings or finding.code == NO_ANSWER_CODE for finding in (*findings, *advice))
+    if phase.verdict is Verdict.UNKNOWN and not is_advised and not is_refused_before_trials(report):
+        advice.append(_advise_retry(search, journal, build_repeat_command(report, run_args)))
+    return advice
 
 
 def _advise_on_failed_probe(journal: Journal) -> str:
@@ -95,27 +94,11 @@ def _advise_on_failed_probe(journal: Journal) -> str:
     return ""
 
 
-def _advise_higher_ceilings(
-    report: RunReport, journal: Journal, plan: RecordData, run_args: Sequence[str]
-) -> RunReport:
-    if report.verdict is Verdict.FAIL:
-        return report  # More load is not suggested for a cluster that has just failed.
-    phases = []
-    for phase in report.phases:
-        workload = WORKLOADS_BY_KIND.get(phase.kind)
-        if workload and workload.has_generator_pods:
-            findings = _advise_on_api_rate(phase, journal, plan, run_args)
-            phases.append(replace(phase, findings=(*phase.findings, *findings)))
-        else:
-            phases.append(_advise_higher_ceiling(phase, plan, run_args))
-    return replace(report, phases=tuple(phases))
-
-
 def _advise_on_api_rate(
-    phase: PhaseResult, journal: Journal, plan: RecordData, run_args: Sequence[str]
+    phase: PhaseResult, ramp: Ramp, journal: Journal, plan: RecordData, run_args: Sequence[str]
 ) -> Iterator[Finding]:
-    search, ramp = phase.search, parse_ramps(plan).get(phase.phase)
-    if phase.capacity is None or search is None or ramp is None:
+    search = phase.search
+    if phase.capacity is None or search is None:
         return
     limit, held_per_s = search.api_limit, phase.capacity.carried
     step = find_planned_step(plan, phase.phase)
@@ -147,22 +130,17 @@ def _build_higher_finding(
     return Finding(Verdict.PASS, text, f"to search higher, set {', '.join(clauses)}", code, settings, command, change)
 
 
-def _advise_higher_ceiling(phase: PhaseResult, plan: RecordData, run_args: Sequence[str]) -> PhaseResult:
-    search, workload = phase.search, WORKLOADS_BY_KIND.get(phase.kind)
-    if phase.verdict is not Verdict.PASS or search is None or search.ended_by is not SearchLimit.CEILING:
-        return phase
-    ramp = parse_ramps(plan).get(phase.phase)
-    if ramp is None or workload is None or workload.search is None or workload.scale is None:
-        return phase
+def _advise_higher_ceiling(
+    phase: str, ramp: Ramp, workload: Workload, plan: RecordData, run_args: Sequence[str]
+) -> Iterator[Finding]:
+    if workload.search is None or workload.scale is None:
+        return
     is_storage_separate = records.get_mapping(plan, "storage_apart") and not plan.get("storage_overrides")
     if workload.touches_storage and not is_storage_separate:
-        return phase  # etcd may be on that disk, so only the operator chooses its ceiling.
-    ceiling = _choose_higher_ceiling(ramp, workload.search.scale or workload.scale)
-    if not ceiling:
-        return phase
-    text = f"the objective held at the ceiling of {format_amount(ramp.levels[-1].value, ramp.unit)}"
-    finding = _build_higher_finding(phase.phase, text, AT_CEILING_CODE, (f"ramp.to={ceiling}",), run_args)
-    return replace(phase, findings=(*phase.findings, finding))
+        return  # etcd may be on that disk, so only the operator chooses its ceiling.
+    if ceiling := _choose_higher_ceiling(ramp, workload.search.scale or workload.scale):
+        text = f"the objective held at the ceiling of {format_amount(ramp.levels[-1].value, ramp.unit)}"
+        yield _build_higher_finding(phase, text, AT_CEILING_CODE, (f"ramp.to={ceiling}",), run_args)
 
 
 def _choose_higher_ceiling(ramp: Ramp, scale: LoadScale) -> str:
@@ -178,18 +156,13 @@ def _choose_higher_ceiling(ramp: Ramp, scale: LoadScale) -> str:
     return _format_setting(higher, ramp.unit) if higher >= MIN_GAIN_FACTOR * current else ""
 
 
-def _advise_retry(phase: PhaseResult, other_advice: str, command: str) -> PhaseResult:
-    search = phase.search
-    assert search is not None
-    if any(finding.settings or finding.code == NO_ANSWER_CODE for finding in phase.findings):
-        return phase  # The same search would end in the same way.
-    advice = other_advice
-    if _has_bad_idle_check_after(search):
-        advice = _ADVICE_BY_STOP_REASON[RampStopReason.NOT_RECOVERED]
-    elif search.stop_reason is not None:
-        advice = _ADVICE_BY_STOP_REASON.get(search.stop_reason, other_advice)
-    finding = Finding(Verdict.UNKNOWN, "the search gave no answer", advice, NO_ANSWER_CODE, command=command)
-    return replace(phase, findings=(*phase.findings, finding))
+def _advise_retry(search: SearchSummary, journal: Journal, command: str) -> Finding:
+    reason = RampStopReason.NOT_RECOVERED if _has_bad_idle_check_after(search) else search.stop_reason
+    if reason in _ADVICE_BY_STOP_REASON:
+        advice = _ADVICE_BY_STOP_REASON[reason]
+    else:
+        advice = _advise_on_failed_probe(journal) or _OTHER_ADVICE
+    return Finding(Verdict.UNKNOWN, "the search gave no answer", advice, NO_ANSWER_CODE, command=command)
 
 
 def _has_bad_idle_check_after(search: SearchSummary) -> bool:
@@ -197,13 +170,14 @@ def _has_bad_idle_check_after(search: SearchSummary) -> bool:
     return bool(checks) and not checks[-1].is_good
 
 
-def _advise_lower_ceiling(phase: PhaseResult, ramp: Ramp, run_args: Sequence[str]) -> PhaseResult:
+def _advise_lower_ceiling(
+    phase: str, search: SearchSummary, ramp: Ramp, workload: Workload, run_args: Sequence[str]
+) -> Iterator[Finding]:
     """Advise the highest good level below the one that was stopped, or else half of that one."""
-    search, workload = phase.search, WORKLOADS_BY_KIND.get(phase.kind)
-    if search is None or search.last_load is None or ramp.rules is None or not workload or not workload.scale:
-        return phase
+    if search.last_load is None or ramp.rules is None or not workload.scale:
+        return
     if search.ended_by is not None:
-        return phase  # The gate fired after the search, while the cluster was idle.
+        return  # The gate fired after the search, while the cluster was idle.
     scale, stopped_at = workload.scale, search.last_load
 
     def halve_load(amount: float) -> float:
@@ -213,19 +187,18 @@ def _advise_lower_ceiling(phase: PhaseResult, ramp: Ramp, run_args: Sequence[str
     good = [trial.value for trial in served if 0 < trial.value <= (search.unconfirmed or 0.0)]
     ceiling = max((amount for amount in good if amount < stopped_at), default=halve_load(stopped_at))
     if ceiling >= stopped_at:
-        return phase
+        return
     settings = [f"ramp.to={_format_setting(ceiling, ramp.unit)}"]
     first_level = min(ramp.rules.first_level, len(ramp.levels) - 1)
     has_start = workload.search is not None and workload.search.start is not None
     if has_start and first_level > 0 and ceiling < ramp.levels[first_level].value:
         # The phase may set its own start, which must not be above the ceiling.
         settings.append(f"ramp.from={_format_setting(halve_load(ceiling), ramp.unit)}")
-    change = PhaseChange(phase.phase, tuple(settings)) if run_args else None
+    change = PhaseChange(phase, tuple(settings)) if run_args else None
     command = "" if change is None else build_rerun_command(run_args, change)
     advice = f"when the cluster is healthy again, search up to {format_amount(ceiling, ramp.unit)} in a new run"
     text = f"a gate stopped the search at {format_amount(stopped_at, ramp.unit)}"
-    finding = Finding(Verdict.FAIL, text, advice, LOWER_CEILING_CODE, tuple(settings), command, change)
-    return replace(phase, findings=(*phase.findings, finding))
+    yield Finding(Verdict.FAIL, text, advice, LOWER_CEILING_CODE, tuple(settings), command, change)
 
 
 def _format_setting(amount: float, unit: str) -> str:

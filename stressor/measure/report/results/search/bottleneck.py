@@ -15,30 +15,14 @@ from stressor.engine.controller.gate_margin import MIN_SLOW_SCRAPES
 from stressor.engine.controller.slow_disk import FASTER_DISK_ADVICE, describe_too_slow_disk
 from stressor.engine.journal.reader import Journal
 from stressor.engine.journal.records import RecordKind
-from stressor.measure.report.model import ClusterLimit, Headline, IdleFsyncFact, Outcome, RunReport
+from stressor.measure.report.model import ClusterLimit, IdleFsyncFact, RunReport
 from stressor.measure.report.replay import records
 from stressor.measure.report.replay.stop_evidence import FSYNC_P99_SIGNAL, get_breach
-from stressor.measure.report.results.capacity import select_fixes
 from stressor.measure.workloads.base.analysis import FSYNC_MEAN_SIGNAL
 from stressor.measure.workloads.base.spec import ETCD_FSYNC_P99_LIMIT_S, FSYNC_P99_LIMIT_S
 
 FSYNC_GUIDELINE = f"guideline: p99 < {format_duration(ETCD_FSYNC_P99_LIMIT_S)}"
 _DISK_ADVICE = f"{FASTER_DISK_ADVICE.capitalize()}."
-
-
-def add_cluster_limit(headline: Headline, report: RunReport, phases: Sequence[PhaseResult]) -> Headline:
-    """Return the headline with the limit that every format puts before the answers."""
-    if headline.outcome is Outcome.NOT_PROVEN_DEAD:
-        return headline  # Nothing may come before the load that is still alive.
-    limit = find_cluster_limit(phases if headline.outcome is Outcome.COMPLETED else (), report.idle_fsyncs)
-    text = "" if limit is None else describe_cluster_limit(limit)
-    if not headline.is_capacity:
-        return replace(headline, cluster_limit=limit, first_limit=text)
-    if cause := explain_missing_answers(report, phases):
-        # The searches' own advice is to lower the load or to try again, which cannot help.
-        other_phases = [phase for phase in phases if phase.search is None]
-        headline, text = replace(headline, fixes=select_fixes(other_phases)), cause
-    return replace(headline, cluster_limit=limit, first_limit=text, bottleneck=text)
 
 
 def measure_idle_fsyncs(journal: Journal) -> tuple[IdleFsyncFact, ...]:

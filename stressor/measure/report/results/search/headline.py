@@ -10,10 +10,9 @@ from stressor.base.common.text import format_name_list
 from stressor.base.common.units import format_amount, format_duration, format_number
 from stressor.base.model.outcomes import Verdict
 from stressor.base.objective.render import format_objective
-from stressor.measure.report.model import CapacityLine, Fix, Headline, Outcome, RunReport, UnmeasuredFact
+from stressor.measure.report.model import CapacityLine, Fix, RunReport
 from stressor.measure.report.replay.stop_evidence import get_breach
 from stressor.measure.report.results.capacity import build_capacity_line, name_shared_resources, select_fixes
-from stressor.measure.report.results.run_end import describe_safety
 from stressor.measure.report.results.search.advice import (
     GO_HIGHER_CODES,
     LOWER_CEILING_CODE,
@@ -30,6 +29,7 @@ from stressor.measure.report.results.search.text import (
     describe_unconfirmed,
     format_answer,
     is_ended_by_disturbance,
+    list_answer_caveats,
 )
 from stressor.measure.report.results.signal_text import describe_breach
 from stressor.measure.workloads.base.search_result import FEW_REQUESTS
@@ -41,39 +41,34 @@ NOT_MEASURED = "not measured"
 _THROUGHPUT_UNIT = "Gbit/s"
 
 
-def is_capacity_run(report: RunReport, phases: Sequence[PhaseResult]) -> bool:
-    return any(phase.search for phase in phases) or bool(report.unmeasured)
+def build_resource_lines(report: RunReport, *, is_short: bool) -> tuple[CapacityLine, ...]:
+    """List every resource, also those without an answer (I12)."""
+    lines: list[CapacityLine] = []
+    for phase in report.all_phases:
+        line = build_resource_line(phase, is_short=is_short)
+        # The summary says once how to go higher, and its title says why this run was stopped.
+        has_shown_command = is_short and any(other.command for other in lines)
+        has_shown_cause = is_short and _is_explained_by_stop(phase) and phase in report.phases
+        command, evidence = "" if has_shown_command else line.command, "" if has_shown_cause else line.evidence
+        lines.append(replace(line, evidence=evidence, command=command, note=_describe_etcd_disk(phase.kind, report)))
+    for entry in report.unmeasured:
+        resource, note = get_resource_name(entry.kind), _describe_etcd_disk(entry.kind, report)
+        lines.append(
+            CapacityLine(entry.name, resource, Verdict.UNKNOWN, NOT_MEASURED, entry.reason, "", entry.command, note)
+        )
+    return name_shared_resources(lines)
 
 
-def add_search_answers(headline: Headline, report: RunReport, phases: Sequence[PhaseResult]) -> Headline:
-    """Return the headline with every resource listed, also those without an answer (I12)."""
-    unmeasured = report.unmeasured
-    lines = [*map(build_resource_line, phases), *map(_build_unmeasured_line, unmeasured)]
-    kinds = [phase.kind for phase in phases] + [entry.kind for entry in unmeasured]
-    for index, kind in enumerate(kinds):
-        workload = WORKLOADS_BY_KIND.get(kind)
-        if workload and workload.touches_storage and workload.search:
-            lines[index] = replace(lines[index], note=describe_idle_fsyncs(report.idle_fsyncs))
-    headline = replace(
-        headline,
-        is_capacity=True,
-        bottleneck="",
-        objective=_describe_objective(phases) or headline.objective,
-        request_limit=_describe_objective(phases) or headline.request_limit,
-        capacities=name_shared_resources(lines),
-        limits=tuple(filter(None, map(describe_limit, phases))),
-        expected_misses=_describe_expected_misses(phases),
-        idle=_describe_idle_checks(phases),
-        safety=describe_safety(report) if report.proofs else "no load was started",
-        fixes=_select_fixes(headline, phases),
-        next_command=report.next_command,
-    )
-    if headline.outcome is Outcome.COMPLETED:
-        return replace(headline, title=_describe_scope(phases, len(unmeasured)))
-    return replace(headline, sentences=_add_stopped_level(headline, report))
+def _describe_etcd_disk(kind: str, report: RunReport) -> str:
+    workload = WORKLOADS_BY_KIND.get(kind)
+    return describe_idle_fsyncs(report.idle_fsyncs) if workload and workload.touches_storage and workload.search else ""
 
 
-def build_resource_line(phase: PhaseResult) -> CapacityLine:
+def _is_explained_by_stop(phase: PhaseResult) -> bool:
+    return phase.first_failure is not None and phase.first_failure.code == Code.LOAD_STOPPED
+
+
+def build_resource_line(phase: PhaseResult, *, is_short: bool = False) -> CapacityLine:
     """Only a search that passed shows a number as its answer."""
     capacity, search = phase.capacity, phase.search
     if phase.is_pending:
@@ -81,14 +76,18 @@ def build_resource_line(phase: PhaseResult) -> CapacityLine:
     if capacity is None or search is None:
         return _build_line_without_search(phase)
     if phase.verdict is Verdict.PASS:
-        clauses = (
+        clauses = [
             describe_scope(capacity, search),
             describe_search_end(capacity, search),
             describe_start_times(search),
-        )
-        detail = "; ".join(filter(None, clauses))
-        amount = format_answer(capacity)
-        evidence = "; ".join((describe_confirmation(capacity, search), *list_finding_caveats(phase)))
+        ]
+        evidence = ""
+        if is_short:
+            # Leave out the confirmation's counts, but nothing that weakens the answer (I12).
+            clauses += [*list_answer_caveats(search), *_list_finding_caveats(phase)]
+        else:
+            evidence = "; ".join((describe_confirmation(capacity, search), *_list_finding_caveats(phase)))
+        amount, detail = format_answer(capacity), "; ".join(filter(None, clauses))
         command = next((finding.command for finding in phase.findings if finding.code in GO_HIGHER_CODES), "")
         return CapacityLine(phase.phase, capacity.resource, phase.verdict, amount, detail, evidence, command)
     unconfirmed = describe_unconfirmed(capacity, search)
@@ -98,7 +97,7 @@ def build_resource_line(phase: PhaseResult) -> CapacityLine:
     return CapacityLine(phase.phase, capacity.resource, phase.verdict, "no answer", detail, phase.first_cause)
 
 
-def list_finding_caveats(phase: PhaseResult) -> list[str]:
+def _list_finding_caveats(phase: PhaseResult) -> list[str]:
     """Notes appear only with --verbose, but these weaken the answer itself."""
     codes = {finding.code for finding in phase.findings}
     search = phase.search
@@ -139,17 +138,6 @@ def _get_throughput(phase: PhaseResult) -> float | None:
     return phase.capacity.carried
 
 
-def is_explained_by_stop(phase: PhaseResult) -> bool:
-    """Return whether the reason in the phase's line is the run's stop."""
-    failure = phase.first_failure
-    return failure is not None and failure.code == Code.LOAD_STOPPED
-
-
-def _build_unmeasured_line(entry: UnmeasuredFact) -> CapacityLine:
-    resource = get_resource_name(entry.kind)
-    return CapacityLine(entry.name, resource, Verdict.UNKNOWN, NOT_MEASURED, entry.reason, command=entry.command)
-
-
 def describe_limit(phase: PhaseResult, *, with_level: bool = True) -> str:
     """Say what happened at the level that ended a search with an answer; "" if that was its ceiling."""
     capacity, search = phase.capacity, phase.search
@@ -169,7 +157,7 @@ def _list_searches(phases: Sequence[PhaseResult]) -> list[tuple[Capacity, Search
     return [(phase.capacity, phase.capacity.search) for phase in phases if phase.capacity and phase.capacity.search]
 
 
-def _describe_objective(phases: Sequence[PhaseResult]) -> str:
+def describe_search_objective(phases: Sequence[PhaseResult]) -> str:
     """Name the objective of most searches, and then the resources that have another."""
     resources_by_objective: dict[str, list[str]] = {}
     for capacity, search in _list_searches(phases):
@@ -181,10 +169,11 @@ def _describe_objective(phases: Sequence[PhaseResult]) -> str:
     return "; ".join(clauses)
 
 
-def _describe_scope(phases: Sequence[PhaseResult], unmeasured_count: int) -> str:
+def describe_measured_resources(report: RunReport) -> str:
+    phases = report.all_phases
     resources = [phase for phase in phases if phase.kind not in SOAK_KINDS]
     measured = sum(phase.verdict is Verdict.PASS or bool(_get_throughput(phase)) for phase in resources)
-    total = len(resources) + unmeasured_count
+    total = len(resources) + len(report.unmeasured)
     title = f"{measured} of {total} {'resource' if total == 1 else 'resources'} measured"
     for verdict, state in ((Verdict.FAIL, "failed"), (Verdict.UNKNOWN, "gave no answer")):
         if count := sum(phase.verdict is verdict for phase in phases):
@@ -192,7 +181,7 @@ def _describe_scope(phases: Sequence[PhaseResult], unmeasured_count: int) -> str
     return title
 
 
-def _describe_expected_misses(phases: Sequence[PhaseResult]) -> str:
+def describe_expected_misses(phases: Sequence[PhaseResult]) -> str:
     missed = 0
     for phase in phases:
         if phase.requests is not None:
@@ -202,7 +191,7 @@ def _describe_expected_misses(phases: Sequence[PhaseResult]) -> str:
     return f"{missed:,} {'request' if missed == 1 else 'requests'} missed under the trials' load, as a search expects"
 
 
-def _describe_idle_checks(phases: Sequence[PhaseResult]) -> str:
+def describe_idle_checks(phases: Sequence[PhaseResult], *, only_problems: bool) -> str:
     """Claim a healthy idle cluster only where it was checked (I12)."""
     resources_by_problem: dict[str, list[str]] = {}
     searches = [(capacity, search) for capacity, search in _list_searches(phases) if search.trials]
@@ -210,15 +199,11 @@ def _describe_idle_checks(phases: Sequence[PhaseResult]) -> str:
         if problem := _find_idle_problem(search):
             resources_by_problem.setdefault(problem, []).append(capacity.resource)
     if not resources_by_problem:
-        return "met the objective at every check" if searches else ""
+        return "met the objective at every check" if searches and not only_problems else ""
     clauses = [f"{problem} {format_name_list(resources)}" for problem, resources in resources_by_problem.items()]
     if sum(map(len, resources_by_problem.values())) < len(searches):
         clauses.append("met the objective at the other checks")
     return "; ".join(clauses)
-
-
-def has_idle_problem(phases: Sequence[PhaseResult]) -> bool:
-    return any(_find_idle_problem(search) for _, search in _list_searches(phases) if search.trials)
 
 
 def _find_idle_problem(search: SearchSummary) -> str:
@@ -234,9 +219,8 @@ def _find_idle_problem(search: SearchSummary) -> str:
     return ""
 
 
-def _select_fixes(headline: Headline, phases: Sequence[PhaseResult]) -> tuple[Fix, ...]:
+def select_search_fixes(phases: Sequence[PhaseResult], breach_fixes: Sequence[Fix]) -> tuple[Fix, ...]:
     """Keep the advice about a breach first. A resource's line already says what its problem is."""
-    breach_fixes = [fix for fix in headline.fixes if not fix.problem]
     advisable = list_advisable_phases(phases)
     shown_problems = set()
     for phase in advisable:
@@ -257,16 +241,6 @@ def list_advisable_phases(phases: Sequence[PhaseResult]) -> list[PhaseResult]:
         if search is None or search.judged is RequestType.WRITES or phase.verdict is not Verdict.PASS:
             advisable.append(phase)
     return advisable
-
-
-def _add_stopped_level(headline: Headline, report: RunReport) -> tuple[str, ...]:
-    """Replace the sentence about a breach by one that also has the load at which it happened."""
-    sentences, stopped = headline.sentences, describe_stopped_level(report)
-    if not stopped:
-        return sentences
-    # Where load may be alive, the sentence that says so stays first.
-    position = 1 if headline.outcome is Outcome.NOT_PROVEN_DEAD else 0
-    return (*sentences[:position], stopped, *sentences[position + 1 :])
 
 
 def describe_stopped_level(report: RunReport, *, with_unconfirmed: bool = True) -> str:

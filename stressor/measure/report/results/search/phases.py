@@ -38,57 +38,57 @@ def complete_search_results(journal: Journal, phases: Sequence[PhaseResult]) -> 
     snapshot = snapshots[0] if snapshots else ()
     results = []
     listed: list[MissPeriod] = []
-    for measured in phases:
-        phase = _drop_listed_misses(measured, listed)
-        search = tracker.searches.get(phase.phase)
-        if search is None:
-            results.append(phase)
-            continue
-        if phase.requests is not None and search.trials:
-            end_unix_s = anchor_unix_s + search.trials[-1].to_s
-            listed += [period for period in phase.requests.periods if period.from_unix_s <= end_unix_s]
-        result = _set_aside_expected_misses(_add_summary(phase, search, snapshot), search, anchor_unix_s)
-        if lacks_requests and search.trials:
-            result = replace(result, requests=_summarize_idle_requests(journal, search, anchor_unix_s))
-        results.append(result)
+    for phase in phases:
+        requests, capacity = _drop_listed_misses(phase.requests, listed), phase.capacity
+        if search := tracker.searches.get(phase.phase):
+            capacity = _complete_capacity(phase, search, snapshot)
+            if lacks_requests and search.trials:
+                requests = _summarize_idle_requests(journal, search, anchor_unix_s)
+            elif requests is not None and search.trials:
+                end_unix_s = anchor_unix_s + search.trials[-1].to_s
+                listed += [period for period in requests.periods if period.from_unix_s <= end_unix_s]
+                requests = _set_aside_expected_misses(requests, search, anchor_unix_s)
+        results.append(replace(phase, capacity=capacity, requests=requests))
     return tuple(results)
 
 
-def _drop_listed_misses(phase: PhaseResult, listed: Sequence[MissPeriod]) -> PhaseResult:
+def _drop_listed_misses(requests: RequestSummary | None, listed: Sequence[MissPeriod]) -> RequestSummary | None:
     """The idle check after a search is also the next phase's baseline, but its misses belong to the search."""
-    if phase.requests is None:
-        return phase
+    if requests is None:
+        return None
     periods = []
-    for period in phase.requests.periods:
+    for period in requests.periods:
         if not any(other.from_unix_s <= period.from_unix_s and period.to_unix_s <= other.to_unix_s for other in listed):
             periods.append(period)
-    return replace(phase, requests=replace(phase.requests, periods=tuple(periods)))
+    return replace(requests, periods=tuple(periods))
 
 
-def _add_summary(phase: PhaseResult, search: SearchProgress, snapshot: ConfigSnapshot) -> PhaseResult:
+def _complete_capacity(phase: PhaseResult, search: SearchProgress, snapshot: ConfigSnapshot) -> Capacity:
     ramp = search.ramp
     capacity = phase.capacity or Capacity(get_resource_name(phase.kind), ramp.unit, "", None, None, ramp.available)
+    measured = capacity.search or SearchSummary(None, search.judged, tuple(search.trials))
     summary = replace(
-        capacity.search or SearchSummary(None, search.judged, tuple(search.trials)),
+        measured,
         objective=search.objective,
         stop_reason=None if search.stop is None else search.stop.reason,
         last_load=search.get_size(search.loaded_level),
+        like_nodes=count_like_nodes(snapshot, measured.node) if measured.node else None,
     )
-    if summary.node:
-        summary = replace(summary, like_nodes=count_like_nodes(snapshot, summary.node))
     if capacity.resource == api_rate.RESOURCE:
         summary = replace(summary, api_limit=find_api_limit(capacity, summary, ramp, search.step))
-    return replace(phase, capacity=replace(capacity, search=summary))
+    return replace(capacity, search=summary)
 
 
-def _set_aside_expected_misses(phase: PhaseResult, search: SearchProgress, anchor_unix_s: float) -> PhaseResult:
+def _set_aside_expected_misses(
+    requests: RequestSummary, search: SearchProgress, anchor_unix_s: float
+) -> RequestSummary:
     """Misses under a judged trial are the search's evidence. Without any good level, they are what went wrong.
 
     A stall at a load that the cluster carried was not caused on purpose either, nor was a miss in the idle check.
     """
     loaded = [trial for trial in search.trials if trial.step is not None]
-    if phase.requests is None or not any(trial.is_good for trial in loaded):
-        return phase
+    if not any(trial.is_good for trial in loaded):
+        return requests
     latest = {trial.level: trial for trial in loaded}
     highest_good = max((level for level, trial in latest.items() if trial.is_good), default=-1)
     if search.stop is not None and search.stop.confirmed_level is not None:
@@ -100,12 +100,12 @@ def _set_aside_expected_misses(phase: PhaseResult, search: SearchProgress, ancho
     checks_s = [trial.from_s for trial in search.trials if trial.purpose is TrialPurpose.IDLE_AFTER]
     idle_from_unix_s = anchor_unix_s + min(checks_s, default=math.inf)
     expected, others = [], []
-    for period in phase.requests.periods:
+    for period in requests.periods:
         if period.to_unix_s <= idle_from_unix_s and is_caused_by_search(period, spans):
             expected.append(period)
         else:
             others.append(period)
-    return replace(phase, requests=replace(phase.requests, periods=tuple(others), expected_periods=tuple(expected)))
+    return replace(requests, periods=tuple(others), expected_periods=tuple(expected))
 
 
 def _summarize_idle_requests(journal: Journal, search: SearchProgress, anchor_unix_s: float) -> RequestSummary:
