@@ -10,8 +10,8 @@ from stressor.engine.controller.pod_schedule import PodSchedule
 from stressor.engine.controller.traits import TraitsByKind
 from stressor.measure.workloads.base.analysis import PhaseEvidence, evaluate_load_only_phase
 from stressor.measure.workloads.base.api_latency import add_api_recovery
+from stressor.measure.workloads.base.capacity import add_ramp_stop
 from stressor.measure.workloads.base.process_costs import CostPlan
-from stressor.measure.workloads.base.ramp_stop import add_ramp_stop
 from stressor.measure.workloads.base.requests import add_requests, summarize_requests
 from stressor.measure.workloads.base.search_result import evaluate_search
 from stressor.measure.workloads.base.workload import Workload

@@ -1,7 +1,7 @@
 """The definition of the `api` workload."""
 
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
-from stressor.measure.workloads.api import analysis, cpu_cost, planning, search, spec, step_stats, work_analysis
+from stressor.measure.workloads.api import analysis, costs, planning, search, spec, step_stats
 from stressor.measure.workloads.base.probe_latency import PROBE_MEDIAN
 from stressor.measure.workloads.base.workload import Analysis, Planning, Tracking, Workload
 
@@ -10,8 +10,7 @@ _METRICS = (
     analysis.KNEE_RATE,
     step_stats.REQUESTS_MADE,
     *step_stats.CLIENT_MEDIANS.values(),
-    *cpu_cost.CPU_PER_REQUEST.values(),
-    *work_analysis.METRICS,
+    *costs.METRICS,
 )
 
 # It needs no storage isolation: writes go through etcd, and no faster than it accepts them.
@@ -33,7 +32,7 @@ WORKLOAD = Workload(
         list_objects=planning.list_config_maps,
     ),
     analysis=Analysis(
-        evaluate=cpu_cost.evaluate_phase,
+        evaluate=costs.evaluate_phase,
         judges_written_objective=spec.measures_cpu,
         plan_costs=spec.plan_costs,
         needs_verb_latencies=True,

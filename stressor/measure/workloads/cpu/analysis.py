@@ -8,10 +8,12 @@ from dataclasses import replace
 from functools import partial
 from statistics import median
 
+from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import Capacity, Code, Finding, Measurement, PhaseResult
 from stressor.base.common.series_names import format_cores_prefix
 from stressor.base.common.units import format_number
 from stressor.base.model.outcomes import Verdict
+from stressor.base.stats.inference import count_pairs_needed
 from stressor.measure.workloads.base import api_latency, readyz_figures, slowdown
 from stressor.measure.workloads.base.analysis import (
     READYZ_LATENCY_SIGNAL,
@@ -25,6 +27,7 @@ from stressor.measure.workloads.base.analysis import (
     format_step_reasons,
 )
 from stressor.measure.workloads.base.capacity import describe_latency_bounds, describe_node_scope
+from stressor.measure.workloads.base.evidence_gaps import EvidenceGap, PlannedEvidence, find_latency_gaps
 from stressor.measure.workloads.base.probe_latency import (
     UNJUDGED_SCOPE,
     ProbedServer,
@@ -33,7 +36,7 @@ from stressor.measure.workloads.base.probe_latency import (
 )
 from stressor.measure.workloads.base.readyz_figures import READYZ_MEDIAN
 from stressor.measure.workloads.base.requests import describe_first_outage
-from stressor.measure.workloads.cpu import knee, leader_effect, placement
+from stressor.measure.workloads.cpu import knee, leader_effect, placement, spec
 from stressor.measure.workloads.cpu.cores import (
     BusyCores,
     find_ramp_invalid_reasons,
@@ -224,3 +227,23 @@ def _explain_starvation(busy: BusyCores, pressure: Sequence[float]) -> str:
     if median(pressure) < (1 - busy.achieved / busy.requested) / 2:
         return f"{detail}, so it was not other work: stress-ng itself fell short"
     return f"{detail}: other work used the rest"
+
+
+def find_evidence_gaps(planned: PlannedEvidence) -> Iterator[EvidenceGap]:
+    """A phase with a single load is only checked for having run, so it has no gaps."""
+    phase = planned.phase
+    loads = {(params.get("cpu"), spec.build_cpu_options(params)) for params in planned.list_step_params()}
+    if not planned.probe_per_s and (phase.turns is not None or len(loads) > 1):
+        yield EvidenceGap("it compares latencies, but the latency probe is off; see `stressor docs capacity-method`")
+    if phase.turns is not None:
+        needed = count_pairs_needed() if phase.turns.spread else leader_effect.MIN_BLOCKS
+        if not phase.turns.spread and 0 < len(phase.nodes) < leader_effect.MIN_NODES:
+            yield EvidenceGap(
+                f"it has {len(phase.nodes)} nodes, but `spread: false` needs {leader_effect.MIN_NODES} etcd hosts"
+            )
+        if phase.turns.blocks < needed:
+            text = f"`turns` is {phase.turns.blocks}, too few blocks to show a difference: use {needed} or more"
+            yield EvidenceGap(text, PhaseChange(phase.name, (f"placement.turns={needed}",)))
+        return
+    if len(loads) > 1:
+        yield from find_latency_gaps(planned)

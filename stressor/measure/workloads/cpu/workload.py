@@ -4,7 +4,7 @@ from stressor.engine.controller.traits import KindTraits, LoadOrigin
 from stressor.measure.workloads.base.probe_latency import PROBE_MEDIAN
 from stressor.measure.workloads.base.readyz_figures import KNEE_CORES, READYZ_MEDIAN
 from stressor.measure.workloads.base.workload import Analysis, Planning, Tracking, Workload
-from stressor.measure.workloads.cpu import analysis, leader_effect, placement, planning, search, spec
+from stressor.measure.workloads.cpu import analysis, leader_effect, placement, search, spec
 
 _METRICS = (
     PROBE_MEDIAN,
@@ -32,7 +32,7 @@ WORKLOAD = Workload(
     planning=Planning(
         divide_load=spec.divide_workers,
         validate_plan=search.validate_plan,
-        find_evidence_gaps=planning.find_evidence_gaps,
+        find_evidence_gaps=analysis.find_evidence_gaps,
         describe_risks=search.describe_risks,
     ),
     analysis=Analysis(

@@ -1,5 +1,6 @@
 """Evaluate a disk phase: whether the disk suits etcd, the I/O that pods get, and whether an etcd slowed down."""
 
+import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from math import comb
@@ -20,9 +21,11 @@ from stressor.measure.workloads.base.analysis import (
     format_step_reasons,
     sort_findings,
 )
+from stressor.measure.workloads.base.evidence_gaps import EvidenceGap, PlannedEvidence, describe_short_span
 from stressor.measure.workloads.base.metric import HIGHER, LOWER, PERCENTILE, TIME, Metric
 from stressor.measure.workloads.base.requests import describe_first_outage
-from stressor.measure.workloads.base.spec import ETCD_FSYNC_P99_LIMIT_S
+from stressor.measure.workloads.base.spec import ETCD_FSYNC_P99_LIMIT_S, parse_int_param
+from stressor.measure.workloads.disk import spec
 from stressor.measure.workloads.disk.spec import (
     BUSY_COMMITS_PER_S,
     MAX_PROBE_PER_S,
@@ -384,3 +387,13 @@ def _format_confidence(parts: Iterable[NodeStepResult]) -> str:
     """Format the number of fsyncs behind the probe's verdict."""
     counts = [part.measurements[0].n for part in parts if part.label == "fsync" and part.measurements]
     return f"{min(n or 0 for n in counts)} fsyncs" if counts else ""
+
+
+def find_evidence_gaps(planned: PlannedEvidence) -> Iterator[EvidenceGap]:
+    """fio also counts the fsyncs of the warm-up."""
+    phase = planned.phase
+    for params in planned.list_step_params():
+        if params.get("profile") == spec.DiskProfile.FSYNC:
+            rate_per_s = parse_int_param(params.get("rate_iops", spec.MAX_PROBE_PER_S))
+            needed_s = math.ceil(spec.MIN_FSYNC_COUNT / rate_per_s) - phase.warm_up_s
+            yield from describe_short_span(planned, "hold", phase.hold_s, needed_s, "fsyncs")

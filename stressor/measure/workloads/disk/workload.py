@@ -2,7 +2,7 @@
 
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
 from stressor.measure.workloads.base.workload import Analysis, Planning, Tracking, Workload
-from stressor.measure.workloads.disk import analysis, fio, planning, search, spec
+from stressor.measure.workloads.disk import analysis, fio, search, spec
 
 WORKLOAD = Workload(
     kind=spec.KIND,
@@ -16,7 +16,7 @@ WORKLOAD = Workload(
     writes_to_etcd=False,
     scale=search.SCALE,
     search=search.SEARCH,
-    planning=Planning(validate_plan=search.validate_plan, find_evidence_gaps=planning.find_evidence_gaps),
+    planning=Planning(validate_plan=search.validate_plan, find_evidence_gaps=analysis.find_evidence_gaps),
     analysis=Analysis(evaluate=analysis.evaluate_disk_phase),
     tracking=Tracking(metrics=analysis.METRICS, tools=("fio",), merges_steps=True),
 )

@@ -4,9 +4,12 @@ A step is a pulse, a sham (the same with fio's null engine) or a rest. All three
 differ. A pulse's writers sync at the same moments, so an etcd on the same disk has to wait for them.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from itertools import cycle, islice, permutations
 
 from stressor.access.kube.job import LoadRequirements
+from stressor.base.common.phase_change import PhaseChange
+from stressor.measure.workloads.base.evidence_gaps import EvidenceGap, PlannedEvidence
 from stressor.measure.workloads.base.spec import (
     ParamError,
     Params,
@@ -17,7 +20,7 @@ from stressor.measure.workloads.base.spec import (
     require_range,
 )
 from stressor.measure.workloads.disk import spec as disk_spec
-from stressor.measure.workloads.isolation.analysis import PulseArm
+from stressor.measure.workloads.isolation.analysis import MIN_ROUNDS, PulseArm
 
 KIND = "isolation"
 DEFAULTS: Params = {"arm": "rest", "rate_iops": 2}
@@ -61,3 +64,23 @@ def _to_disk_params(params: Params) -> Params:
 
 def _get_arm(params: Params) -> PulseArm:
     return PulseArm(str({**DEFAULTS, **params}["arm"]))
+
+
+def find_evidence_gaps(planned: PlannedEvidence) -> Iterator[EvidenceGap]:
+    rounds = _count_rounds(planned.list_step_params())
+    if rounds < MIN_ROUNDS:
+        text = f"it has too few rounds of pulse, sham and rest ({rounds}, minimum {MIN_ROUNDS}): run more"
+        yield EvidenceGap(text, PhaseChange(planned.phase.name, (_format_enough_rounds(),)))
+
+
+def _format_enough_rounds() -> str:
+    """Return the setting for the fewest rounds that can decide. The order varies by round."""
+    steps: list[str] = []
+    for order in islice(cycle(permutations(PulseArm)), MIN_ROUNDS):
+        steps += [f"{{arm: {arm.value}}}" for arm in order]
+    return f"steps=[{', '.join(steps)}]"
+
+
+def _count_rounds(step_params: Iterable[Params]) -> int:
+    arms = [{**DEFAULTS, **params}["arm"] for params in step_params]
+    return min(map(arms.count, PulseArm))

@@ -3,7 +3,7 @@
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
 from stressor.measure.workloads.base.workload import Analysis, Planning, Tracking, Workload
 from stressor.measure.workloads.disk import fio
-from stressor.measure.workloads.isolation import analysis, planning, spec
+from stressor.measure.workloads.isolation import analysis, spec
 
 WORKLOAD = Workload(
     kind=spec.KIND,
@@ -15,7 +15,7 @@ WORKLOAD = Workload(
     traits=KindTraits(origin=LoadOrigin.PODS),
     touches_storage=True,
     writes_to_etcd=False,
-    planning=Planning(measures_etcd_fsyncs=True, find_evidence_gaps=planning.find_evidence_gaps),
+    planning=Planning(measures_etcd_fsyncs=True, find_evidence_gaps=spec.find_evidence_gaps),
     analysis=Analysis(evaluate=analysis.evaluate_isolation_phase),
     tracking=Tracking(tools=("fio",)),
 )

@@ -16,6 +16,7 @@ from stressor.measure.workloads.base.analysis import (
     get_number,
     sort_findings,
 )
+from stressor.measure.workloads.base.evidence_gaps import EvidenceGap, PlannedEvidence, find_latency_gaps
 from stressor.measure.workloads.base.metric import EITHER, HIGHER, LOWER, OTHER, TIME, Metric
 from stressor.measure.workloads.base.probe_latency import (
     PROBE_MEDIAN,
@@ -239,3 +240,8 @@ def _report_eviction_config(phase: PhaseEvidence) -> Iterator[Finding]:
         level = Verdict.FAIL if severity == "serious" else Verdict.PASS
         prefix = "could not determine the out-of-memory behaviour: " if severity == "unknown" else ""
         yield Finding(level, f"{', '.join(names)}: {prefix}{reason}", fix, code=Code.NODE_EVICTION_CONFIG)
+
+
+def find_evidence_gaps(planned: PlannedEvidence) -> Iterator[EvidenceGap]:
+    if any(params.get("compare_latency", True) for params in planned.list_step_params()):
+        yield from find_latency_gaps(planned)

@@ -4,6 +4,7 @@ Steps that differ only in `path` form a variant. Adjacent steps with different p
 pod, host cancels a steady drift.
 """
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from statistics import median
@@ -20,8 +21,10 @@ from stressor.measure.workloads.base.analysis import (
     format_step_reasons,
     sort_findings,
 )
+from stressor.measure.workloads.base.evidence_gaps import EvidenceGap, PlannedEvidence
 from stressor.measure.workloads.base.metric import HIGHER, LOSS, LOWER, OTHER, TIME, Metric
 from stressor.measure.workloads.base.requests import describe_first_outage
+from stressor.measure.workloads.network import spec
 from stressor.measure.workloads.network.overlay import (
     MIN_OVERLAY_RATIO,
     FabricResult,
@@ -411,3 +414,19 @@ def _measure_pod_share(variant: NetworkVariant, share: PairedRatio) -> Measureme
         share.low if has_interval else None,
         share.high if has_interval else None,
     )
+
+
+def find_evidence_gaps(planned: PlannedEvidence) -> Iterator[EvidenceGap]:
+    """Steps that differ only in `path` are compared in adjacent pairs."""
+    paths_by_load = defaultdict(list)
+    for params in planned.list_step_params():
+        load = {**spec.DEFAULTS, **params}
+        path = load.pop("path")
+        paths_by_load[frozenset(load.items())].append(path)
+    for paths in paths_by_load.values():
+        pairs = sum(first != second for first, second in zip(paths[::2], paths[1::2], strict=False))
+        if len(set(paths)) > 1 and pairs < MIN_PAIRS:
+            yield EvidenceGap(
+                f"a load has too few pairs of pod and host steps ({pairs}, minimum {MIN_PAIRS}): "
+                "order its steps host, pod, pod, host"
+            )

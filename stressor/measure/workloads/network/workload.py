@@ -2,7 +2,7 @@
 
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
 from stressor.measure.workloads.base.workload import Analysis, Planning, Tracking, Workload
-from stressor.measure.workloads.network import analysis, capacity, host_port, planning, spec
+from stressor.measure.workloads.network import analysis, capacity, host_port, spec
 
 WORKLOAD = Workload(
     kind=spec.KIND,
@@ -19,7 +19,7 @@ WORKLOAD = Workload(
     ),
     touches_storage=False,
     writes_to_etcd=False,
-    planning=Planning(find_evidence_gaps=planning.find_evidence_gaps),
+    planning=Planning(find_evidence_gaps=analysis.find_evidence_gaps),
     analysis=Analysis(
         evaluate=capacity.evaluate_phase,
         judges_written_objective=lambda params: True,

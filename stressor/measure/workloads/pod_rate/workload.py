@@ -11,13 +11,11 @@ from stressor.measure.workloads.base.workload import Analysis, Pacing, Planning,
 from stressor.measure.workloads.pod_rate import (
     analysis,
     fill,
-    fill_analysis,
     fill_timings,
     rules,
     spec,
     start_rate,
     start_rate_analysis,
-    work_analysis,
 )
 
 
@@ -67,5 +65,5 @@ WORKLOAD = Workload(
     analysis=Analysis(
         evaluate=analysis.evaluate_pod_rate_phase, judges_written_objective=fill.is_fill, plan_costs=fill.plan_costs
     ),
-    tracking=Tracking(metrics=(*fill_analysis.METRICS, *work_analysis.METRICS, START_TIME_RATIO, KUBELET_CPU_RATIO)),
+    tracking=Tracking(metrics=(*analysis.METRICS, START_TIME_RATIO, KUBELET_CPU_RATIO)),
 )

@@ -9,10 +9,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain
 
+from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import Code, Finding, Measurement, PhaseResult
 from stressor.base.common.verdict import merge_verdicts
 from stressor.base.model.outcomes import Verdict
 from stressor.base.objective.render import format_length
+from stressor.base.stats.inference import count_pairs_needed
 from stressor.measure.workloads.base import api_latency
 from stressor.measure.workloads.base.analysis import (
     FSYNC_MEAN_SIGNAL,
@@ -25,6 +27,7 @@ from stressor.measure.workloads.base.analysis import (
     format_step_reasons,
     sort_findings,
 )
+from stressor.measure.workloads.base.evidence_gaps import EvidenceGap, PlannedEvidence, describe_short_span
 from stressor.measure.workloads.base.probe_latency import list_probed_servers
 from stressor.measure.workloads.base.readiness import (
     ApiReadiness,
@@ -41,9 +44,8 @@ from stressor.measure.workloads.soak.events import SoakEvents, evaluate_events, 
 from stressor.measure.workloads.soak.events_model import EVENT_TTL_S
 from stressor.measure.workloads.soak.events_signals import describe_election_times
 from stressor.measure.workloads.soak.gaps import drop_unanswered_in_gaps, report_gaps
-from stressor.measure.workloads.soak.health_checks import report_failing_services
 from stressor.measure.workloads.soak.light_load import evaluate_load_size
-from stressor.measure.workloads.soak.objective import evaluate_objective
+from stressor.measure.workloads.soak.objective import evaluate_objective, report_failing_services
 from stressor.measure.workloads.soak.resource_trends import evaluate_resource_trends, report_bystander
 from stressor.measure.workloads.soak.stages import STAGE
 from stressor.measure.workloads.soak.trends import LatencyDrift, get_outer_thirds, measure_drift
@@ -327,3 +329,13 @@ def _collect_measurements(
                     host, value, count = find_highest_median(series, window)
                     yield Measurement(f"{third} third: {signal}", value, f"the kernel of {host}", count)
     yield from ready.measurements
+
+
+def find_evidence_gaps(planned: PlannedEvidence) -> Iterator[EvidenceGap]:
+    """Without the probe, the verdict rests on the drift of etcd's fsyncs: the hold's first third against its last."""
+    if planned.probe_per_s:
+        return  # The objective decides, and an undecided drift is only a note.
+    phase, needed_s = planned.phase, 3 * trends.MIN_GROUP_SIZE * count_pairs_needed()
+    for gap in describe_short_span(planned, "hold", phase.hold_s, needed_s, "latency samples to show drift"):
+        # The command may already have --for, which refuses a `hold` beside it.
+        yield EvidenceGap(gap.text, PhaseChange(phase.name, soak_for_s=needed_s * len(phase.steps)))

@@ -2,7 +2,7 @@
 
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
 from stressor.measure.workloads.base.workload import Analysis, Planning, Tracking, Workload
-from stressor.measure.workloads.soak import analysis, parts, planning, spec, stage_parts, stages, trends
+from stressor.measure.workloads.soak import analysis, parts, spec, stage_parts, stages, trends
 
 WORKLOAD = Workload(
     kind=spec.KIND,
@@ -21,7 +21,7 @@ WORKLOAD = Workload(
         planned_params=stages.PLANNED_PARAMS,
         plan_parts=parts.plan_parts,
         validate_plan=parts.validate_parts,
-        find_evidence_gaps=planning.find_evidence_gaps,
+        find_evidence_gaps=analysis.find_evidence_gaps,
     ),
     analysis=Analysis(
         evaluate=analysis.evaluate_soak_phase,

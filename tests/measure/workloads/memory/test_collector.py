@@ -19,7 +19,7 @@ from stressor.engine.journal.writer import encode_value
 from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.measure.workloads.base.analysis import StepFact
 from stressor.measure.workloads.base.collector_threads import wait_for_collectors
-from stressor.measure.workloads.memory import poller
+from stressor.measure.workloads.memory import collector
 from stressor.measure.workloads.memory.collector import MAX_EVENTS, MemoryCollector
 from stressor.measure.workloads.memory.parse import CollectionPoint
 from stressor.measure.workloads.registry import evaluate_phase, get_workload
@@ -263,7 +263,7 @@ def test_victims_of_a_stopped_step_are_read_without_the_api(harness):
 
 @pytest.mark.parametrize("ramp", [RAMP, None])
 def test_oom_kill_is_reported_while_the_load_runs(harness, monkeypatch, ramp):
-    monkeypatch.setattr(poller, "HOST_POLL_PERIOD_S", 0.01)
+    monkeypatch.setattr(collector, "HOST_POLL_PERIOD_S", 0.01)
     observe = observe_ramp(harness, Stage.STARTING, ramp=ramp)
     wait_for_first_readings(harness)
     assert harness.events.empty()

@@ -11,8 +11,8 @@ from stressor.base.model.plans import StepPart
 from stressor.base.model.signals import HEALTH_SIGNAL
 from stressor.measure.workloads.base.analysis import Silence, TimeWindow
 from stressor.measure.workloads.registry import evaluate_phase
-from stressor.measure.workloads.soak.health_checks import report_failing_services
 from stressor.measure.workloads.soak.leftovers import LeftoverCount, LeftoverKind, report_leftovers
+from stressor.measure.workloads.soak.objective import report_failing_services
 from tests.measure.workloads.soak.test_analysis import build_soak
 from tests.measure.workloads.soak.test_events import START_S, UPTIME_S, soak
 from tests.measure.workloads.soak.test_leftovers_script import get_uid
