@@ -2,7 +2,7 @@
 
 from importlib.resources import files
 
-from stressor.measure.report.formats.html.render import hash_for_csp, load_environment, read_asset
+from stressor.measure.report.formats.html.render import render_static_page
 from stressor.track.regression import render
 from stressor.track.regression.model import RunHistory
 from stressor.track.regression.render import Evaluations, RegressionContext
@@ -12,18 +12,13 @@ from stressor.track.regression.trends import TrendState, build_trends
 
 def render_trends_page(history: RunHistory, evaluations: Evaluations, since: int, context: RegressionContext) -> str:
     """Regressions come first, and metrics without a change are folded away."""
-    trends, style = build_trends(history, evaluations, since, context), read_asset("page.css")
+    trends = build_trends(history, evaluations, since, context)
     source = files(__package__).joinpath("trends.html.j2").read_text(encoding="utf-8")
-    return (
-        load_environment()
-        .from_string(source)
-        .render(
-            context=context,
-            runs=history.runs,
-            verdict=render.get_history_verdict(evaluations, since),
-            trends={state.name.lower(): [trend for trend in trends if trend.state is state] for state in TrendState},
-            input_rows=list(describe_input(history, context.input)) if context.input else [],
-            style=style,
-            policy=f"style-src '{hash_for_csp(style)}'",
-        )
+    return render_static_page(
+        source,
+        context=context,
+        runs=history.runs,
+        verdict=render.get_history_verdict(evaluations, since),
+        trends={state.name.lower(): [trend for trend in trends if trend.state is state] for state in TrendState},
+        input_rows=list(describe_input(history, context.input)) if context.input else [],
     )

@@ -1,13 +1,22 @@
-"""The headline as terminal text."""
+"""The headline as terminal text, and the wording that several formats of an assessment share. Nothing is escaped."""
 
 from collections.abc import Iterable, Iterator, Sequence
 
 from stressor.base.common.soak_results import SoakStage
 from stressor.base.common.table import render_table
 from stressor.base.common.text import WIDTH, escape_unprintable, format_command, format_item, format_row, wrap_hanging
+from stressor.base.common.workers_only import describe_unwatched_etcd
 from stressor.base.model.outcomes import Verdict
-from stressor.measure.report.formats.scorecard import MAX_FINDING_LINES, truncate_lines
-from stressor.measure.report.model import CapacityLine, Fix, Headline
+from stressor.measure.report.formats.scorecard import (
+    MAX_FINDING_LINES,
+    describe_exclusions,
+    summarize_overrides,
+    truncate_lines,
+)
+from stressor.measure.report.model import CapacityLine, Fix, Headline, Outcome, RunReport
+from stressor.measure.report.results.assessment.model import RequirementRow
+from stressor.measure.report.results.headline import build_headline
+from stressor.measure.report.results.run_end import describe_safety
 from stressor.measure.report.results.soak.loads import STAGE_TABLE_CAPTION, build_stage_table
 
 _RESOURCE_WIDTH = 11
@@ -104,3 +113,21 @@ def render_fix(number: int, fix: Fix) -> Iterator[str]:
 def format_capacity(line: CapacityLine) -> str:
     detail = f" ({line.detail})" if line.detail else ""
     return f"{line.resource}: {'FAIL, ' if line.verdict is Verdict.FAIL else ''}{line.amount}{detail}"
+
+
+def describe_requirement(row: RequirementRow) -> str:
+    source = f"; source: {row.source}" if row.source else ""
+    return f"needed: {row.needed}; found: {row.found}{source}"
+
+
+def list_run_notes(reports: Sequence[RunReport]) -> list[str]:
+    """Return a sentence or a few for each run. A stop, an exclusion and an override are never left out (I12)."""
+    notes = []
+    for report in reports:
+        headline = build_headline(report)
+        clauses = [describe_safety(report), describe_exclusions(report), *summarize_overrides(report)]
+        if report.plan is not None and report.plan.workers_only:
+            clauses.append(describe_unwatched_etcd(report.plan.omitted_gates))
+        ending = [] if headline.outcome is Outcome.COMPLETED else [f"{headline.title}.", *headline.sentences]
+        notes.append(" ".join((f"Run {report.run} ({report.suite}):", *ending, "; ".join(filter(None, clauses)))))
+    return notes

@@ -11,8 +11,7 @@ from stressor.base.common.verdict import exit_code_to_verdict, format_verdict
 from stressor.base.common.workers_only import ETCD_NOT_WATCHED
 from stressor.base.errors import ExitCode
 from stressor.base.model.outcomes import Verdict
-from stressor.measure.report.formats.assessment_text import describe_requirement, list_run_notes
-from stressor.measure.report.formats.headline_text import format_capacity
+from stressor.measure.report.formats.headline_text import describe_requirement, format_capacity, list_run_notes
 from stressor.measure.report.formats.scorecard import describe_exclusions
 from stressor.measure.report.model import RunReport
 from stressor.measure.report.results.assessment.model import Assessment, Status

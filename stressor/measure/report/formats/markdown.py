@@ -7,7 +7,7 @@ from stressor.base.common.results import Measurement, PhaseResult
 from stressor.base.common.text import escape_unprintable, format_compact, format_sample_count, format_timestamp
 from stressor.base.common.workers_only import describe_unwatched_etcd
 from stressor.base.model.outcomes import Verdict
-from stressor.measure.report.formats.assessment_text import list_run_notes
+from stressor.measure.report.formats.headline_text import list_run_notes
 from stressor.measure.report.formats.scorecard import (
     SCORECARD_COLUMNS,
     SEVERITY_LABELS,

@@ -27,8 +27,8 @@ from stressor.base.common.workers_only import describe_unwatched_etcd
 from stressor.base.errors import COMPLETED_CODES, ExitCode
 from stressor.base.model.outcomes import Verdict
 from stressor.base.objective.render import format_time
-from stressor.measure.report.formats.assessment_text import describe_requirement
 from stressor.measure.report.formats.headline_text import (
+    describe_requirement,
     format_capacity,
     render_fix,
     render_limits,

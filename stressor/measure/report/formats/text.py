@@ -27,14 +27,7 @@ from stressor.base.objective.render import describe_misses, describe_objective, 
 from stressor.measure.report.formats.headline_text import render_headline
 from stressor.measure.report.formats.scorecard import describe_exclusions, describe_measured, render_scorecard
 from stressor.measure.report.formats.screen import render_screen_report
-from stressor.measure.report.model import (
-    BreachFact,
-    GuardFact,
-    ProofFact,
-    RunReport,
-    StepFact,
-    StopFact,
-)
+from stressor.measure.report.model import BreachFact, GuardFact, ProofFact, RunReport, StepFact, StopFact
 from stressor.measure.report.results.cluster_text import list_cluster_lines
 from stressor.measure.report.results.headline import build_headline
 from stressor.measure.report.results.headline_requests import describe_event
@@ -60,8 +53,8 @@ def _render_report_lines(report: RunReport, width: float) -> Iterator[str]:
     yield from _render_steps(report)
     yield from _render_phase_details(report)
     for phase in report.all_phases:
-        yield from render_trials(phase)
-        yield from render_request_details(phase)
+        yield from _render_trials(phase)
+        yield from _render_request_details(phase)
     yield from _render_stop(report.stop)
     yield from _render_hosts(report)
     yield from _render_signals(report)
@@ -248,14 +241,14 @@ def _render_manual_abort(report: RunReport) -> Iterator[str]:
         yield format_command(line)
 
 
-def render_trials(phase: PhaseResult) -> Iterator[str]:
+def _render_trials(phase: PhaseResult) -> Iterator[str]:
     capacity = phase.capacity
     if capacity is not None and capacity.search is not None:
         trials = [describe_trial(trial, capacity.unit) for trial in capacity.search.trials]
         yield from _render_list("TRIALS", phase.phase, trials)
 
 
-def render_request_details(phase: PhaseResult) -> Iterator[str]:
+def _render_request_details(phase: PhaseResult) -> Iterator[str]:
     if (requests := phase.requests) is not None:
         title = f"{phase.phase}: {describe_objective(requests)}"
         yield from _render_list("REQUESTS", title, [_describe_server(server) for server in requests.servers])

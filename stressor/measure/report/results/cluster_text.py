@@ -49,15 +49,6 @@ def describe_finding(finding: ClusterFinding) -> str:
     return f"{finding.text} (on {format_name_list(finding.hosts, _MAX_NAMES)})" if finding.hosts else finding.text
 
 
-def summarize_findings(facts: ClusterFacts) -> str:
-    """Name the topics that are faulty or unknown. Empty if all are fine."""
-    parts = []
-    for state in (FindingState.FAULTY, FindingState.UNKNOWN):
-        if names := [name for topic, name in TOPIC_NAMES.items() if facts.get_state(topic) is state]:
-            parts.append(f"{state}: {', '.join(names)}")
-    return "; ".join(parts)
-
-
 def _describe_node_sizes(nodes: Sequence[ClusterNodeFacts]) -> list[str]:
     """Describe the largest groups of equal nodes, the control plane first, and count the other nodes."""
     counts = Counter((node.is_control_plane, _describe_size(node)) for node in nodes)

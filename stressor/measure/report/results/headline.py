@@ -13,14 +13,7 @@ from stressor.base.model.outcomes import OperatorStop, StopReason, Verdict
 from stressor.base.model.signals import HEALTH_SIGNAL
 from stressor.engine.controller.effects import Finish
 from stressor.engine.signals.etcd import DB_SIZE_SIGNAL
-from stressor.measure.report.model import (
-    Fix,
-    Headline,
-    LeaderOutcome,
-    Outcome,
-    RunReport,
-    StopFact,
-)
+from stressor.measure.report.model import Fix, Headline, LeaderOutcome, Outcome, RunReport, StopFact
 from stressor.measure.report.replay.health_checks import describe_health_checks
 from stressor.measure.report.replay.stop_evidence import get_breach
 from stressor.measure.report.results.capacity import build_capacity_lines, find_first_bottleneck, select_fixes

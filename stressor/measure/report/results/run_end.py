@@ -2,12 +2,7 @@
 
 from collections.abc import Iterator
 
-from stressor.base.common.text import (
-    format_item,
-    format_name_list,
-    format_row,
-    format_timestamp,
-)
+from stressor.base.common.text import format_item, format_name_list, format_row, format_timestamp
 from stressor.base.common.units import format_duration
 from stressor.base.common.verdict import format_verdict
 from stressor.base.errors import COMPLETED_CODES, ExitCode
@@ -79,9 +74,8 @@ def describe_earlier_problems(report: RunReport) -> Iterator[str]:
 
 
 def describe_failed_phases(report: RunReport) -> Iterator[str]:
-    failed_phases = report.failed_phases
-    if failed_phases:
-        yield f"Phases that failed before the stop: {format_name_list(failed_phases)}."
+    if report.failed_phases:
+        yield f"Phases that failed before the stop: {format_name_list(report.failed_phases)}."
 
 
 def render_recovery_outcome(fact: RecoveryFact) -> Iterator[str]:

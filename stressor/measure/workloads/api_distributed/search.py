@@ -10,10 +10,7 @@ from stressor.measure.workloads.api_distributed import budget, parse, planning, 
 from stressor.measure.workloads.base import api_rate
 from stressor.measure.workloads.base.analysis import PhaseEvidence
 from stressor.measure.workloads.base.api_answer import measure_write_rates
-from stressor.measure.workloads.base.search_result import (
-    find_limit_trial,
-    list_confirmations,
-)
+from stressor.measure.workloads.base.search_result import find_limit_trial, list_confirmations
 from stressor.measure.workloads.base.search_spec import Answer, AnswerDetails, AnswerLimit, SearchSpec
 from stressor.measure.workloads.base.spec import Params
 

@@ -32,7 +32,6 @@ from stressor.base.objective.render import describe_misses, describe_objective, 
 from stressor.engine.journal.reader import Journal
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.formats import scorecard
-from stressor.measure.report.formats.assessment_text import find_newest_facts
 from stressor.measure.report.formats.html import charts, figures, misses, plots, soak
 from stressor.measure.report.formats.html.charts import Timeline
 from stressor.measure.report.formats.json import render_json_assessment, render_json_report
@@ -76,7 +75,7 @@ def render_html_assessment(runs: ReportedRuns, *, verbose: bool) -> str:
         assessment=runs.assessment,
         runs=contexts,
         urgent=find_most_urgent_run(runs.reports),
-        cluster_facts=find_newest_facts(runs.reports),
+        cluster_facts=next((report.cluster_facts for report in reversed(runs.reports) if report.cluster_facts), None),
         verbose=verbose,
         data=json.loads(render_json_assessment(runs.assessment, runs.reports, runs.named.report)),
     )
@@ -118,9 +117,15 @@ def render_page(template: str, **context: object) -> str:
     return load_environment().get_template(template).render(assets=assets, **context)
 
 
+def render_static_page(source: str, **context: object) -> str:
+    """Render a page without a script from another package's template, which may import those of this package."""
+    style = read_asset("page.css")
+    template = load_environment().from_string(source)
+    return template.render(style=style, policy=f"style-src '{hash_for_csp(style)}'", **context)
+
+
 @cache
 def load_environment() -> jinja2.Environment:
-    """Return the environment with this package's templates, which other pages may import."""
     environment = jinja2.Environment(
         loader=jinja2.FunctionLoader(read_asset),
         autoescape=True,
