@@ -159,6 +159,14 @@ def test_a_server_error_is_retried_once():
     assert len(chat.requests) == 2
 
 
+@pytest.mark.parametrize(("budget_s", "expected_waits"), [(60.0, [1, 2, 4, 8, 15, 15]), (7.0, [1, 2, 4])])
+def test_reconnects_double_their_wait_while_it_fits_the_budget(budget_s, expected_waits, waits):
+    with serve_recorder(lambda box, _: b"" if len(box.requests) <= 6 else build_response(200)) as chat:
+        failures = deliver_batches((replace(build_batch(chat.url), reconnects=True),), budget_s)
+    assert waits == expected_waits
+    assert [failure.is_unreachable for failure in failures] == ([] if budget_s == 60.0 else [True])
+
+
 def test_messages_are_paced(waits):
     with serve_recorder() as chat:
         assert post_batches((replace(build_batch(chat.url, b"1", b"2", b"3"), interval_s=1.0),), 10.0) == ()
