@@ -116,6 +116,16 @@ class Code:
     PROCESS_NOT_FOUND = _declare("process-not-found", Trait.NOTE | Trait.CAVEAT)
     PODS_NOT_HELD = _declare("pods-not-held")
 
+    # Capacity searches
+    CAPACITY_AT_CEILING = _declare("capacity-at-ceiling", Trait.NOTE)
+    CAPACITY_AT_GENERATOR_LIMIT = _declare("capacity-at-generator-limit", Trait.NOTE)
+    CAPACITY_BELOW_LOWEST_LEVEL = _declare("capacity-below-lowest-level")
+    CAPACITY_HIGHER_RATE_BLOCKED = _declare("capacity-higher-rate-blocked", Trait.NOTE)
+    CAPACITY_LOWER_CEILING = _declare("capacity-lower-ceiling")
+    CAPACITY_NO_ANSWER = _declare("capacity-no-answer")
+    CAPACITY_REQUESTS_FEW = _declare("capacity-requests-few", Trait.NOTE)
+    CAPACITY_OUT_OF_MEMORY = _declare("capacity-out-of-memory", problem=_NO_MEMORY)
+
     # API load
     API_LOAD_SLOWS_API = _declare("api-load-slows-api", Trait.NOTE | _SLOWDOWN, _API_SLOWER)
     API_FLOW_CONTROL_THROTTLED = _declare("api-flow-control-throttled", Trait.NOTE | Trait.CLUSTER_ADVICE)
@@ -132,7 +142,6 @@ class Code:
     CPU_LOAD_STARVED = _declare("cpu-load-starved", Trait.NOTE)
     MEMORY_LOAD_SLOWS_API = _declare("memory-load-slows-api", _SLOWDOWN, _API_SLOWER)
     NODE_OUT_OF_MEMORY = _declare("node-out-of-memory", problem=_NO_MEMORY)
-    CAPACITY_OUT_OF_MEMORY = _declare("capacity-out-of-memory", problem=_NO_MEMORY)
     CGROUP_OOM_KILL = _declare("cgroup-oom-kill", Trait.NOTE | Trait.CLUSTER_PROBLEM, _OOM_KILL)
     CONTROL_PLANE_OOM_KILL = _declare("control-plane-oom-kill", problem=_OOM_KILL)
     NODE_EVICTION_CONFIG = _declare(

@@ -56,7 +56,7 @@ def _describe_target(phase: PhaseEvidence) -> str:
 
 SEARCH = SearchSpec(
     resource=api_rate.RESOURCE,
-    measurement=api_rate.MEASUREMENT,
+    metric_unit=api_rate.METRIC_UNIT,
     start=api_rate.START_PER_S,
     ceiling=spec.MAX_RATE_PER_S,
     has_large_rises=True,

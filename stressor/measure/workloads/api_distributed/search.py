@@ -84,7 +84,7 @@ def _is_generator_terminated(phase: PhaseEvidence) -> bool:
 
 SEARCH = SearchSpec(
     resource=api_rate.RESOURCE,
-    measurement=api_rate.MEASUREMENT,
+    metric_unit=api_rate.METRIC_UNIT,
     start=api_rate.START_PER_S,
     ceiling=spec.DEFAULT_CEILING_PER_S,
     # The bound on its backlog keeps a level above the limit from building a queue.

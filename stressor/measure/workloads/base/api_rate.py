@@ -3,7 +3,7 @@
 from stressor.base.model.plans import LoadLimit, Objective
 from stressor.base.model.signals import Comparison
 
-RESOURCE, MEASUREMENT = "API rate", "capacity_requests_per_s"
+RESOURCE, METRIC_UNIT = "API rate", "requests_per_s"
 START_PER_S = 50
 MAX_ERROR_RATIO = 0.01
 MIN_OFFERED_SHARE = 0.95

@@ -34,13 +34,12 @@ from stressor.measure.workloads.base.limiting_component import (
     find_limiting_component,
     list_limit_tries,
 )
+from stressor.measure.workloads.base.metric import CAPACITY
 from stressor.measure.workloads.base.requests import describe_first_outage, describe_outage_during
 from stressor.measure.workloads.base.search_spec import Answer, AnswerDetails, AnswerLimit, SearchSpec
 from stressor.measure.workloads.base.spec import Params
 
 SEARCH_SOURCE = "capacity search"
-BELOW_LOWEST_LEVEL = "capacity-below-lowest-level"
-FEW_REQUESTS = "capacity-requests-few"
 MAX_STALL_CHANCE = 0.01
 """Stalls follow the level if those at random times would all fall into its trials less often than this."""
 _LIMITS = {
@@ -53,14 +52,14 @@ _LIMITS = {
 }
 CLUSTER_LIMITS = (SearchLimit.OBJECTIVE, SearchLimit.MARGIN, SearchLimit.SATURATED)
 _FAILURE_CODES = {
-    RampStopReason.BRACKETED: BELOW_LOWEST_LEVEL,
-    RampStopReason.NEAR_GATE: BELOW_LOWEST_LEVEL,
-    RampStopReason.SATURATED: BELOW_LOWEST_LEVEL,
+    RampStopReason.BRACKETED: Code.CAPACITY_BELOW_LOWEST_LEVEL,
+    RampStopReason.NEAR_GATE: Code.CAPACITY_BELOW_LOWEST_LEVEL,
+    RampStopReason.SATURATED: Code.CAPACITY_BELOW_LOWEST_LEVEL,
     RampStopReason.OUT_OF_MEMORY: Code.CAPACITY_OUT_OF_MEMORY,
 }
 """Without an answer, these ends fail the phase. Every other leaves it inconclusive."""
 _FAILURE_ADVICE = {
-    BELOW_LOWEST_LEVEL: "run `stressor diagnose`, and remove the cause before you measure again",
+    Code.CAPACITY_BELOW_LOWEST_LEVEL: "run `stressor diagnose`, and remove the cause before you measure again",
     Code.CAPACITY_OUT_OF_MEMORY: "check that the node and its pods have recovered before you run the phase again",
 }
 
@@ -95,7 +94,8 @@ def evaluate_search(phase: PhaseEvidence, spec: SearchSpec) -> PhaseResult:
         verdict = Verdict.PASS
         measured = details.measured or f"confirmed {format_level(ramp, list_confirmations(phase)[0].level)}"
         carried, exceeded, limited_by = answer.carried, limit.exceeded, limit.limited_by
-        measurements = (Measurement(spec.measurement, carried, SEARCH_SOURCE, n=summary.sent), *measurements)
+        name = CAPACITY.name.format(unit=spec.metric_unit)
+        measurements = (Measurement(name, carried, SEARCH_SOURCE, n=summary.sent), *measurements)
         findings = (*findings, *_report_few_requests(phase, summary))
 
     scope = details.scope or f"on {format_name_list(nodes)}"
@@ -318,7 +318,7 @@ def _report_few_requests(phase: PhaseEvidence, summary: SearchSummary) -> list[F
     text = f"the answer rests on {sent} requests; a claim of {share * 100:g}% needs {needed}"
     # A node that is full ends a self-paced fill, whatever the hold.
     advice = "" if summary.start_times else "raise the phase's `hold`"
-    return [Finding(Verdict.PASS, text, advice, code=FEW_REQUESTS)]
+    return [Finding(Verdict.PASS, text, advice, code=Code.CAPACITY_REQUESTS_FEW)]
 
 
 def _explain_missing_answer(
@@ -335,11 +335,13 @@ def _explain_missing_answer(
     code, cause, limit = _FAILURE_CODES[stop.reason], stop.detail, find_limit_trial(phase)
     if limit is not None and _can_chance_explain_stalls(phase, limit):
         cause = f"the API stalled even at the lowest level, so the load need not be the cause: {limit.detail}"
-    if code == BELOW_LOWEST_LEVEL and details.has_generator_failed:
+    if code == Code.CAPACITY_BELOW_LOWEST_LEVEL and details.has_generator_failed:
         return None, [cause]
     # Without an answer the report has no LIMIT line, so the advice names the component.
     advice = (
-        _advise_on_component(component) if code == BELOW_LOWEST_LEVEL and component.names else _FAILURE_ADVICE[code]
+        _advise_on_component(component)
+        if code == Code.CAPACITY_BELOW_LOWEST_LEVEL and component.names
+        else _FAILURE_ADVICE[code]
     )
     return Finding(Verdict.FAIL, cause, advice, code=code), []
 

@@ -73,8 +73,8 @@ class SearchSpec:
 
     resource: str
     """The name of the answer in reports, such as "API rate"."""
-    measurement: str
-    """The name of the answer in the history. It ends in the unit."""
+    metric_unit: str
+    """Completes the name of the metric `CAPACITY`, under which the history has the answer."""
     start: ParamValue | None
     """None: the search fills the node up to the ceiling. After a miss, its levels are quarters of that."""
     ceiling: ParamValue

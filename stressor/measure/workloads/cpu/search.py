@@ -124,7 +124,7 @@ def _format_request(phase: PhaseEvidence) -> str:
 
 SEARCH = SearchSpec(
     resource="CPU",
-    measurement="capacity_cores",
+    metric_unit="cores",
     start="25%",
     ceiling="100%",
     skipped_rises=2,

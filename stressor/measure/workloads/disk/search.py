@@ -132,7 +132,7 @@ SCALE = LoadScale(
 )
 SEARCH = SearchSpec(
     resource="Disk",
-    measurement="capacity_iops",
+    metric_unit="iops",
     start=_DEFAULT_START,
     ceiling=_DEFAULT_CEILING,
     build_limits=lambda params, objective: _LIMITS,

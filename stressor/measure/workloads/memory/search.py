@@ -43,7 +43,7 @@ def find_details(phase: PhaseEvidence, _answer: Answer | None) -> AnswerDetails:
 
 SEARCH = SearchSpec(
     resource="Memory",
-    measurement="capacity_bytes",
+    metric_unit="bytes",
     start=None,
     ceiling="75%",
     scale=replace(spec.SCALE, build_params=_build_level_params, estimate_warm_up_s=_estimate_fill_s),

@@ -10,9 +10,7 @@ from stressor.base.common.units import try_parse_percent
 from stressor.base.model.outcomes import Verdict
 from stressor.measure.report.results.assessment.evidence import Evidence
 from stressor.measure.report.results.assessment.model import ClusterFix
-from stressor.measure.report.results.search.advice import LOWER_CEILING_CODE
 from stressor.measure.report.results.search.phases import get_resource_name
-from stressor.measure.workloads.base.search_result import BELOW_LOWEST_LEVEL
 from stressor.measure.workloads.registry import SOAK_KINDS, WORKLOADS_BY_KIND
 
 HALF = 0.5
@@ -33,7 +31,7 @@ def list_failures(evidence: Evidence) -> list[ClusterFix]:
     ranked = []
     for run, phase in evidence.phases:
         for finding in _list_cluster_findings(phase):
-            is_listed_stop = finding.code in (Code.LOAD_STOPPED, LOWER_CEILING_CODE) and run in stopped_runs
+            is_listed_stop = finding.code in (Code.LOAD_STOPPED, Code.CAPACITY_LOWER_CEILING) and run in stopped_runs
             is_listed_by_preflight = finding.code == Code.NODE_EVICTION_CONFIG and evidence.facts is not None
             if not is_listed_stop and not is_listed_by_preflight:
                 ranked.append((finding.severity is not Verdict.FAIL, _build_fix(run, phase, finding)))
@@ -77,7 +75,7 @@ def _build_fix(run: str, phase: PhaseResult, finding: Finding) -> ClusterFix:
     if code == Code.KUBELET_STARTUP_SLOW and phase.burst and phase.burst.scheduler.verdict is Verdict.PASS:
         problem, evidence = f"{problem}, not for the scheduler", f"{evidence}; {phase.measured}"
     # Whatever is not known to be only a limit of speed rules out READY (I11).
-    is_slow_disk = code == BELOW_LOWEST_LEVEL and is_disk_load(phase)
+    is_slow_disk = code == Code.CAPACITY_BELOW_LOWEST_LEVEL and is_disk_load(phase)
     is_blocking = finding.severity is Verdict.FAIL and Trait.SPEED_LIMIT not in kind.traits and not is_slow_disk
     # A stage that does not pass ends the soak, so every failure belongs to the one stage that failed.
     failed = [stage for stage in phase.stages if stage.verdict is Verdict.FAIL]
@@ -89,7 +87,7 @@ def _build_fix(run: str, phase: PhaseResult, finding: Finding) -> ClusterFix:
 
 def _classify_finding(phase: PhaseResult, finding: Finding) -> str:
     search = phase.search
-    if finding.code == BELOW_LOWEST_LEVEL and search and not is_disk_load(phase):
+    if finding.code == Code.CAPACITY_BELOW_LOWEST_LEVEL and search and not is_disk_load(phase):
         has_slow_writes = any(trial.outcome is TrialOutcome.MISSED and trial.missed for trial in search.trials)
         return Code.SLOW_WRITES if has_slow_writes else finding.code
     if finding.code.startswith("overlay-cause-"):

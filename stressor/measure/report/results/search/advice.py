@@ -4,7 +4,7 @@ import math
 from collections.abc import Iterator, Sequence
 
 from stressor.base.common.phase_change import PhaseChange
-from stressor.base.common.results import Finding, PhaseResult
+from stressor.base.common.results import Code, Finding, PhaseResult
 from stressor.base.common.run_command import build_rerun_command, select_phases
 from stressor.base.common.search_results import ApiLimit, SearchLimit, SearchSummary, TrialPurpose
 from stressor.base.common.units import format_amount, format_number
@@ -33,10 +33,7 @@ from stressor.measure.workloads.base.scaling import LoadScale
 from stressor.measure.workloads.base.workload import Workload
 from stressor.measure.workloads.registry import WORKLOADS_BY_KIND
 
-LOWER_CEILING_CODE, NO_ANSWER_CODE = "capacity-lower-ceiling", "capacity-no-answer"
-AT_CEILING_CODE = "capacity-at-ceiling"
-AT_GENERATOR_LIMIT_CODE, OBSTACLE_CODE = "capacity-at-generator-limit", "capacity-higher-rate-blocked"
-GO_HIGHER_CODES = (AT_CEILING_CODE, AT_GENERATOR_LIMIT_CODE)
+GO_HIGHER_CODES = (Code.CAPACITY_AT_CEILING, Code.CAPACITY_AT_GENERATOR_LIMIT)
 _CEILING_FACTOR = 2.0
 _MAX_FILL_PERCENT = 90
 """Of spare memory or free pod slots. Unlike CPU, the load does not give these up when another pod needs them."""
@@ -78,7 +75,7 @@ def advise_on_search(
         elif phase.verdict is Verdict.PASS and search.ended_by is SearchLimit.CEILING:
             advice += _advise_higher_ceiling(phase.phase, ramp, workload, plan, run_args)
     # After other advice, the same search would end in the same way.
-    is_advised = any(finding.settings or finding.code == NO_ANSWER_CODE for finding in (*findings, *advice))
+    is_advised = any(finding.settings or finding.code == Code.CAPACITY_NO_ANSWER for finding in (*findings, *advice))
     if phase.verdict is Verdict.UNKNOWN and not is_advised and not is_refused_before_trials(report):
         advice.append(_advise_retry(search, journal, build_repeat_command(report, run_args)))
     return advice
@@ -107,15 +104,15 @@ def _advise_on_api_rate(
     if phase.verdict is not Verdict.PASS or not held_per_s:
         if search.ended_by is None and (space := read_etcd_space(ramp, step, journal)):
             remedy = describe_etcd_space(space, step, ramp.levels[-1].value)
-            yield Finding(Verdict.UNKNOWN, "etcd's quota ended the search", remedy, NO_ANSWER_CODE)
+            yield Finding(Verdict.UNKNOWN, "etcd's quota ended the search", remedy, Code.CAPACITY_NO_ANSWER)
         return
     advice = advise_higher_rate(limit, held_per_s, ramp, step, journal)
     text = f"the search ended: {describe_search_end(phase.capacity, search)}"
     if advice.settings:
-        code = AT_GENERATOR_LIMIT_CODE if limit is ApiLimit.GENERATOR else AT_CEILING_CODE
+        code = Code.CAPACITY_AT_GENERATOR_LIMIT if limit is ApiLimit.GENERATOR else Code.CAPACITY_AT_CEILING
         yield _build_higher_finding(phase.phase, text, code, advice.settings, run_args)
     if advice.obstacle:
-        yield Finding(Verdict.PASS, text, advice.obstacle, OBSTACLE_CODE)
+        yield Finding(Verdict.PASS, text, advice.obstacle, Code.CAPACITY_HIGHER_RATE_BLOCKED)
 
 
 def _build_higher_finding(
@@ -140,7 +137,7 @@ def _advise_higher_ceiling(
         return  # etcd may be on that disk, so only the operator chooses its ceiling.
     if ceiling := _choose_higher_ceiling(ramp, workload.search.scale or workload.scale):
         text = f"the objective held at the ceiling of {format_amount(ramp.levels[-1].value, ramp.unit)}"
-        yield _build_higher_finding(phase, text, AT_CEILING_CODE, (f"ramp.to={ceiling}",), run_args)
+        yield _build_higher_finding(phase, text, Code.CAPACITY_AT_CEILING, (f"ramp.to={ceiling}",), run_args)
 
 
 def _choose_higher_ceiling(ramp: Ramp, scale: LoadScale) -> str:
@@ -162,7 +159,7 @@ def _advise_retry(search: SearchSummary, journal: Journal, command: str) -> Find
         advice = _ADVICE_BY_STOP_REASON[reason]
     else:
         advice = _advise_on_failed_probe(journal) or _OTHER_ADVICE
-    return Finding(Verdict.UNKNOWN, "the search gave no answer", advice, NO_ANSWER_CODE, command=command)
+    return Finding(Verdict.UNKNOWN, "the search gave no answer", advice, Code.CAPACITY_NO_ANSWER, command=command)
 
 
 def _has_bad_idle_check_after(search: SearchSummary) -> bool:
@@ -198,7 +195,7 @@ def _advise_lower_ceiling(
     command = "" if change is None else build_rerun_command(run_args, change)
     advice = f"when the cluster is healthy again, search up to {format_amount(ceiling, ramp.unit)} in a new run"
     text = f"a gate stopped the search at {format_amount(stopped_at, ramp.unit)}"
-    yield Finding(Verdict.FAIL, text, advice, LOWER_CEILING_CODE, tuple(settings), command, change)
+    yield Finding(Verdict.FAIL, text, advice, Code.CAPACITY_LOWER_CEILING, tuple(settings), command, change)
 
 
 def _format_setting(amount: float, unit: str) -> str:

@@ -13,12 +13,7 @@ from stressor.base.objective.render import format_objective
 from stressor.measure.report.model import CapacityLine, Fix, RunReport
 from stressor.measure.report.replay.stop_evidence import get_breach
 from stressor.measure.report.results.capacity import build_capacity_line, name_shared_resources, select_fixes
-from stressor.measure.report.results.search.advice import (
-    GO_HIGHER_CODES,
-    LOWER_CEILING_CODE,
-    NO_ANSWER_CODE,
-    OBSTACLE_CODE,
-)
+from stressor.measure.report.results.search.advice import GO_HIGHER_CODES
 from stressor.measure.report.results.search.bottleneck import FSYNC_GUIDELINE, describe_idle_fsyncs
 from stressor.measure.report.results.search.phases import get_resource_name
 from stressor.measure.report.results.search.text import (
@@ -32,7 +27,6 @@ from stressor.measure.report.results.search.text import (
     list_answer_caveats,
 )
 from stressor.measure.report.results.signal_text import describe_breach
-from stressor.measure.workloads.base.search_result import FEW_REQUESTS
 from stressor.measure.workloads.disk import spec as disk_spec
 from stressor.measure.workloads.disk.search import SYNC_MEAN, SYNC_P99
 from stressor.measure.workloads.registry import SOAK_KINDS, WORKLOADS_BY_KIND
@@ -104,8 +98,8 @@ def _list_finding_caveats(phase: PhaseResult) -> list[str]:
     # A fast node is full within a minute. That weakens nothing but the claim about the API.
     is_fill = search is not None and search.start_times is not None
     few_requests = "too short to prove the API's objective" if is_fill else "too few requests"
-    caveats = [few_requests] if FEW_REQUESTS in codes else []
-    return caveats + [finding.advice for finding in phase.findings if finding.code == OBSTACLE_CODE]
+    caveats = [few_requests] if Code.CAPACITY_REQUESTS_FEW in codes else []
+    return caveats + [finding.advice for finding in phase.findings if finding.code == Code.CAPACITY_HIGHER_RATE_BLOCKED]
 
 
 def _describe_syncs(phase: PhaseResult) -> str:
@@ -226,7 +220,9 @@ def select_search_fixes(phases: Sequence[PhaseResult], breach_fixes: Sequence[Fi
     for phase in advisable:
         if phase.verdict is not Verdict.PASS and not _get_throughput(phase):
             shown_problems.add(phase.first_cause)
-        shown_problems.update(f.text for f in phase.findings if f.code in (LOWER_CEILING_CODE, NO_ANSWER_CODE))
+        shown_problems.update(
+            f.text for f in phase.findings if f.code in (Code.CAPACITY_LOWER_CEILING, Code.CAPACITY_NO_ANSWER)
+        )
     fixes = []
     for fix in select_fixes(advisable, breach_fixes):
         fixes.append(replace(fix, problem="") if fix.action and fix.problem in shown_problems else fix)
