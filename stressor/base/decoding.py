@@ -114,7 +114,9 @@ def _compile_mapping(key_type: Any, item_type: Any, lenient: LenientDecoder | No
             except ValueError:
                 if lenient is None:
                     raise
-                if stand_in is not MISSING:
+                if str in get_args(item_type) and get_origin(item_type) is Union:
+                    items[key] = str(item)  # A parameter that is left out would read as its default.
+                elif stand_in is not MISSING:
                     items[key] = stand_in
         return items
 

@@ -49,6 +49,11 @@ def test_damaged_item_loses_only_itself_and_a_damaged_name_still_counts():
     assert result == LoadResult("", Verdict.UNKNOWN, {"iops": 2.0}, ("late", "None"))
 
 
+def test_damaged_parameter_does_not_read_as_its_default():
+    data = wire.to_dict(PART) | {"params": {"workers": None}}
+    assert LenientDecoder({}).decode_fields(StepPart, data).params == {"workers": "None"}
+
+
 def test_i4_damaged_number_or_state_needs_a_declared_stand_in():
     damaged = wire.to_dict(PART) | {"duration_s": "long"}
     for cls, data in ((StepPart, damaged), (HostProof, {"host": "node1", "state": "FINE"})):

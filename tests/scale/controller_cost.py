@@ -20,6 +20,7 @@ from stressor.engine.controller import events as ev
 from stressor.engine.controller.effects import SendHeartbeat
 from stressor.engine.controller.machine import handle_event, start_run
 from stressor.engine.controller.state import Stage
+from stressor.engine.journal.notes import RunVerdict
 from stressor.engine.journal.packing import PackingJournal
 from stressor.engine.journal.reader import PACKED_SCHEMA
 from stressor.engine.journal.records import RecordKind
@@ -27,7 +28,7 @@ from stressor.engine.journal.summarizing import SoakHold
 from stressor.engine.journal.writer import JournalWriter, get_record_kind
 from stressor.load.plan.service import make_plan
 from stressor.measure.report.live.requests import LiveRequests
-from stressor.measure.report.replay.verdict import RULES_VERSION, RunVerdict
+from stressor.measure.report.replay.verdict import RULES_VERSION
 from stressor.measure.workloads.registry import SOAK_KINDS, TRAITS_BY_KIND
 from tests.support.journals import HEADER
 

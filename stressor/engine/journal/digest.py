@@ -139,10 +139,9 @@ class DigestBuilder:
 
     def _add_sample(self, record: JournalRecord) -> None:
         sample = record.data.get("sample")
-        data = sample if isinstance(sample, dict) else {}
-        readings = self._digest.series[_to_text(data.get("signal")), _to_text(data.get("source"))]
+        readings = self._digest.series[record.series]
         readings.times_s.append(record.t)
-        readings.values.append(_to_value(data.get("value")))
+        readings.values.append(_to_value(sample.get("value") if isinstance(sample, dict) else None))
 
     def _add_acknowledgement(self, record: JournalRecord) -> None:
         host = _to_text(record.data.get("host"))

@@ -9,9 +9,9 @@ import re
 import sys
 import tempfile
 import zlib
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
-from functools import cache, cached_property
+from functools import cache, cached_property, wraps
 from pathlib import Path
 from typing import Any, BinaryIO, NoReturn, cast
 
@@ -90,6 +90,7 @@ class Journal:
     records: Sequence[JournalRecord]
     is_truncated: bool
     known_digest: JournalDigest | None = field(default=None, compare=False)
+    _derived: dict[object, Any] = field(default_factory=dict, init=False, repr=False, compare=False)
 
     @classmethod
     def from_digest(cls, header: JournalHeader, digest: JournalDigest, is_truncated: bool) -> Journal:
@@ -124,6 +125,18 @@ class Journal:
         if isinstance(self.records, _StoredRecords):
             return self.records.read_records(kinds, use_summaries=self.records.may_use_summaries)
         return self.filter_records(kinds)
+
+
+def cache_per_journal[T](derive: Callable[[Journal], T]) -> Callable[[Journal], T]:
+    """Compute a result once for each journal, and keep it as long as the journal."""
+
+    @wraps(derive)
+    def get_derived(journal: Journal) -> T:
+        if derive not in journal._derived:
+            journal._derived[derive] = derive(journal)
+        return cast(T, journal._derived[derive])
+
+    return get_derived
 
 
 def read_journal(path: Path, max_in_memory_bytes: int = MAX_IN_MEMORY_BYTES, *, use_summaries: bool = True) -> Journal:

@@ -3,6 +3,10 @@
 from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import StrEnum
+from functools import cached_property
+
+# Lazy, because a journal is also written, and read in emergencies, without decoding any record.
+lazy from stressor.engine.journal.values import decode_value
 
 MISSES_TOPIC = "missed"
 """The topic of the journal notes in which a run records its progress lines about misses."""
@@ -113,7 +117,7 @@ FREQUENT_KINDS = REPEATED_KINDS | {RecordKind.SAMPLE_TAKEN, RecordKind.PROBE_MEA
 PACKED_KINDS = (RecordKind.PACKED_ROWS, RecordKind.CHECKPOINT)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class JournalRecord:
     """One event, effect or note. `t` is in seconds since the anchor.
 
@@ -123,6 +127,18 @@ class JournalRecord:
     t: float
     kind: str
     data: Mapping[str, object]
+
+    @cached_property
+    def value(self) -> object:
+        """The event, effect, plan or note that `data` stands for, or None (see `decode_value`)."""
+        return decode_value(self.kind, self.data)
+
+    @property
+    def series(self) -> tuple[str, str]:
+        """A sample's signal and source. A reader can skip most samples by these, without decoding them."""
+        sample = self.data.get("sample")
+        signal, source = (sample.get("signal"), sample.get("source")) if isinstance(sample, dict) else ("", "")
+        return signal if isinstance(signal, str) else "", source if isinstance(source, str) else ""
 
 
 def is_event(kind: str) -> bool:

@@ -17,12 +17,12 @@ from stressor.base.common.text import render_json_document
 from stressor.base.common.verdict import exit_code_to_verdict
 from stressor.base.errors import COMPLETED_CODES, ExitCode, StressorError
 from stressor.engine.controller.effects import Finish
+from stressor.engine.journal.notes import RunVerdict
 from stressor.engine.journal.records import RecordKind
 from stressor.engine.journal.writer import encode_value
 from stressor.load.run.subcommand import SubcommandRunner, run_subcommand
 from stressor.measure.report.model import Headline
 from stressor.measure.report.replay import records
-from stressor.measure.report.replay.verdict import RunVerdict
 
 RECORD_LIMIT_S = 5.0
 REPORT_ERRORS = (StressorError, DeadlineExceeded, OSError, RuntimeError, ValueError, LookupError, TypeError)

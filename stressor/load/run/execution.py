@@ -17,6 +17,7 @@ from stressor.base.common.clock import BootClock
 from stressor.base.errors import COMPLETED_CODES, ExitCode, StressorError
 from stressor.engine.controller.effects import Finish
 from stressor.engine.controller.parts import expand_parts
+from stressor.engine.journal.notes import ManualAbort, RunVerdict
 from stressor.engine.journal.reader import PACKED_SCHEMA, JournalHeader
 from stressor.engine.journal.records import RecordKind
 from stressor.engine.journal.writer import JournalWriter
@@ -34,7 +35,7 @@ from stressor.load.run.recorder import RunRecorder
 from stressor.load.run.soak_resume import build_soak_resume_command
 from stressor.load.run.step_profiler import StepProfiler
 from stressor.measure.report.model import RecoveryFact
-from stressor.measure.report.replay.verdict import RULES_VERSION, RunVerdict
+from stressor.measure.report.replay.verdict import RULES_VERSION
 from stressor.measure.workloads.registry import TRAITS_BY_KIND
 from stressor.safety.abort.control_client import get_socket_path
 from stressor.safety.abort.factory import describe_origin
@@ -134,7 +135,7 @@ def _record_inputs(request: RunRequest, clock: BootClock, journal: JournalWriter
     if request.requirements is not None:
         journal.append(RecordKind.REQUIREMENTS, clock.now_s(), request.requirements)
     commands = [line for host in request.inventory.hosts for line in list_manual_abort_commands(host)]
-    journal.append(RecordKind.MANUAL_ABORT, clock.now_s(), {"commands": commands})
+    journal.append(RecordKind.MANUAL_ABORT, clock.now_s(), ManualAbort(tuple(commands)))
 
 
 def _register_for_abort(

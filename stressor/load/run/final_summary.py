@@ -20,17 +20,16 @@ from stressor.base.model.outcomes import OperatorStop, Verdict
 from stressor.base.model.plans import Plan
 from stressor.engine.controller.effects import Finish
 from stressor.engine.journal.reader import Journal
-from stressor.engine.journal.writer import encode_value
 from stressor.load.run.evaluation import REPORT_ERRORS, RunEvaluation, compute_report_limit_s
 from stressor.load.run.subcommand import SubcommandRunner, run_subcommand
 from stressor.measure.report.formats.render import render_runs
 from stressor.measure.report.formats.screen import render_brief_report
 from stressor.measure.report.model import RecoveryFact
 from stressor.measure.report.replay import records
-from stressor.measure.report.replay.summary import summarize_run
 from stressor.measure.report.results.headline import build_brief_headline
 from stressor.measure.report.results.headline_requests import describe_phase_misses
 from stressor.measure.report.results.next_step import add_next_step
+from stressor.measure.report.results.summary import summarize_run
 from stressor.measure.report.runs import ReportedRuns, load_reported_runs
 
 STOPPED_LIMIT_S = 10.0
@@ -90,14 +89,12 @@ def _choose_limit_s(finish: Finish, plan: Plan) -> float:
 
 def _render_from_memory(run: EndedRun) -> tuple[str, OperatorStop | None]:
     finish, phases, headline = run.evaluation
-    plan_data = encode_value(run.plan)
-    assert isinstance(plan_data, dict)
     report = replace(
         summarize_run(Journal(None, (), is_truncated=False), phases),
         run=run.plan.run,
         cluster=run.plan.cluster,
         suite=run.plan.suite,
-        plan=records.parse_plan_summary(plan_data),
+        plan=records.summarize_plan(run.plan),
         verdict=exit_code_to_verdict(finish.exit_code),
         exit_code=finish.exit_code,
         summary=finish.summary,

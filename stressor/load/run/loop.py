@@ -23,6 +23,7 @@ from stressor.engine.controller import events as ev
 from stressor.engine.controller.events import EventQueue
 from stressor.engine.controller.machine import handle_event, start_run
 from stressor.engine.controller.silence import suggest_option
+from stressor.engine.journal.notes import TextNote
 from stressor.engine.journal.records import RecordKind
 from stressor.engine.journal.writer import get_record_kind
 from stressor.measure.workloads.base.driver import RunObserver
@@ -98,7 +99,7 @@ class EventLoop:
     def _record_traceback(self, error: Exception) -> None:
         text = "".join(traceback.format_exception(error))
         with contextlib.suppress(StressorError):
-            self.journal.append(RecordKind.TEXT, self.clock.now_s(), {"topic": "bug", "text": text})
+            self.journal.append(RecordKind.TEXT, self.clock.now_s(), TextNote("bug", text))
 
     def _take_event(self) -> ev.Event:
         """Return a tick if one is due, else the next event. Take one queued event between ticks, so that slow

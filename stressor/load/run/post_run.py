@@ -127,11 +127,11 @@ class PostRunRecovery:
             "next_command": f"stressor {command} --cluster {self.plan.cluster}",
         }
         self.append_record(RecordKind.RECOVERY_BEGUN, data)
-        return records.parse_recovery_start(data)
+        return records.decode_fields(RecoveryFact, data)
 
     def _record_end(self, fact: RecoveryFact, data: Mapping[str, object]) -> RecoveryFact:
         self.append_record(RecordKind.RECOVERY_ENDED, data)
-        return records.parse_recovery_end(fact, data)
+        return records.add_recovery_end(fact, data)
 
     def _run_recover(self, fact: RecoveryFact) -> Mapping[str, object]:
         budget_s = fact.budget_s

@@ -31,7 +31,8 @@ from stressor.engine.controller.thresholds import GateState, evaluate_gate
 from stressor.engine.controller.trip_reasons import describe_trip_reason
 from stressor.load.run.pacing.slow_cleanup import has_paced_pods
 from stressor.measure.report.model import BreachFact
-from stressor.measure.report.results.search.progress import SearchTracker
+from stressor.measure.report.replay.searches import SearchTracker
+from stressor.measure.report.results.search.progress import describe_activity, describe_answer
 from stressor.measure.report.results.signal_text import describe_breach, describe_proof_detail, get_signal_title
 from stressor.measure.workloads.registry import count_step_jobs
 from stressor.measure.workloads.soak.stages import STAGE
@@ -170,7 +171,7 @@ class ProgressPrinter:
         search = self._searches.searches[decision.phase]
         if search.is_over and search.stop is not None and search.stop.confirmed_level is not None:
             for answered in filter(None, (search, search.sharer)):
-                self.print_line(at_s, f"ANSWER {answered.step.phase} (provisional): {answered.describe_answer()}")
+                self.print_line(at_s, f"ANSWER {answered.step.phase} (provisional): {describe_answer(answered)}")
 
     def _is_searching(self, state: RunState) -> bool:
         return self._searches.current is not None and state.stop is None
@@ -262,7 +263,7 @@ def _format_progress(state: RunState, searches: SearchTracker, at_s: float) -> s
     if searches.searches:
         # Most of a search's planned steps are never needed, so the steps are not counted.
         search = searches.current
-        activity = "" if search is None else f"; {search.describe_activity()}"
+        activity = "" if search is None else f"; {describe_activity(search)}"
         phase = state.step.phase if search is None else search.step.phase
         phase_left = f"about {format_elapsed(remaining.phase_s)} left in {phase}"
         return f"{activity}; {phase_left}, {format_elapsed(remaining.run_s)} in total"

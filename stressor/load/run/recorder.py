@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 
 from stressor.base.common.clock import BootClock
 from stressor.base.common.log import Logger
+from stressor.engine.journal.notes import FactNote, TextNote
 from stressor.engine.journal.records import MISSES_TOPIC, RecordKind
 from stressor.engine.journal.writer import JournalWriter
 from stressor.load.run.progress import ProgressPrinter
@@ -19,11 +20,11 @@ class RunRecorder:
     log: Logger
 
     def record_note(self, topic: str, text: str) -> None:
-        self.journal.append(RecordKind.TEXT, self.clock.now_s(), {"topic": topic, "text": text})
+        self.journal.append(RecordKind.TEXT, self.clock.now_s(), TextNote(topic, text))
         self.log.info("note recorded", topic=topic, text=text)
 
     def record_fact(self, step: int, topic: str, data: Mapping[str, object]) -> None:
-        self.journal.append(RecordKind.FACT, self.clock.now_s(), {"step": step, "topic": topic, "data": data})
+        self.journal.append(RecordKind.FACT, self.clock.now_s(), FactNote(step, topic, data))
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,10 +16,9 @@ from stressor.access.net.client import WebClient
 from stressor.base.common.text import escape_unprintable, format_timestamp
 from stressor.base.errors import JournalError, RemoteError
 from stressor.engine.journal.reader import JournalHeader, read_journal
-from stressor.engine.journal.records import RecordKind
 from stressor.measure.notify import silence_rules
 from stressor.measure.notify.silence_rules import AlertMatcher
-from stressor.measure.report.replay import records
+from stressor.measure.report.replay.run import replay_journal
 
 POLL_INTERVAL_S = 0.5
 REQUEST_TIMEOUT_S = 5.0
@@ -152,9 +151,8 @@ def read_started_run(journal: Path) -> SilencedRun | None:
         contents = read_journal(journal)
     except JournalError:
         return None
-    plans = (record.data for record in contents.filter_records((RecordKind.PLAN,)))
-    deadline_s = records.get_number(next(plans, {}), "deadline_s")
-    if contents.header is None or deadline_s is None:
+    deadline_s = replay_journal(contents).plan.deadline_s
+    if contents.header is None or not deadline_s:
         return None
     return SilencedRun(contents.header, contents.header.anchor_unix_s + deadline_s)
 

@@ -8,18 +8,18 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 
 from stressor import __version__
-from stressor.base import wire
 from stressor.base.common.ci import CiJob
 from stressor.base.common.results import Measurement, PhaseResult
 from stressor.base.common.series_names import STEP_REFERENCE, format_step
 from stressor.base.errors import COMPLETED_CODES, JournalError
 from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import Plan, Step
 from stressor.engine.journal.reader import Journal
 from stressor.engine.journal.records import RecordKind
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.model import RecordData, RunReport
 from stressor.measure.report.replay import records
-from stressor.measure.report.replay.ramp_records import parse_ramps
+from stressor.measure.report.replay.run import replay_journal
 from stressor.safety.cluster.config_snapshot import ConfigSnapshot, ConfigTopic, deserialize_snapshot
 from stressor.track.history.measurements import (
     has_sound_measurements,
@@ -63,45 +63,41 @@ counters adds no load."""
 
 def build_stored_run(journal: Journal, report: RunReport | None = None) -> StoredRun:
     """Evaluate a journal unless its `report` is given. Raises JournalError if it has no run ID."""
-    header = {} if journal.header is None else wire.to_shallow_dict(journal.header)
-    run, started_unix_s = records.get_text(header, "run"), records.get_number(header, "anchor_unix_s")
-    if not run or started_unix_s is None:
+    header = journal.header
+    if header is None or not header.run:
         raise JournalError("the journal header is missing or damaged; the run may have died at startup")
     report = report or build_report(journal)
-    plan = _get_first_record_data(journal, RecordKind.PLAN)
+    replay = replay_journal(journal)
+    plan, plan_data = replay.plan, replay.note_data.get(RecordKind.PLAN, {})
     mask_hosts = _build_host_masker(plan)
-    snapshot = deserialize_snapshot(_get_first_record_data(journal, RecordKind.CONFIG_SNAPSHOT))
-    starts = journal.filter_records((RecordKind.START_LOAD,))
-    started = [records.get_mapping(record.data, "step") for record in starts]
-    versions = tuple(_parse_versions(_get_first_record_data(journal, RecordKind.VERSIONS)))
+    snapshot = deserialize_snapshot(replay.note_data.get(RecordKind.CONFIG_SNAPSHOT, {}))
     return StoredRun(
-        run=run,
-        cluster=records.get_text(header, "cluster"),
-        suite=records.get_text(header, "suite"),
-        started_unix_s=started_unix_s,
+        run=header.run,
+        cluster=header.cluster,
+        suite=header.suite,
+        started_unix_s=float(header.anchor_unix_s),
         verdict=report.verdict,
         exit_code=report.exit_code,
-        plan=hash_plan(plan) if plan else "",
-        version=records.get_text(header, "version"),
+        plan=hash_plan(plan_data) if plan_data else "",
+        version=header.version,
         evaluator_version=__version__,
-        job=CiJob(records.get_text(header, "revision"), records.get_text(header, "build_url")),
+        job=CiJob(header.revision, header.build_url),
         config_snapshot=snapshot,
-        versions=versions,
-        phases=tuple(build_stored_phase(phase, plan, report, mask_hosts, started) for phase in report.phases),
+        versions=tuple(_parse_versions(replay.note_data.get(RecordKind.VERSIONS, {}))),
+        phases=tuple(build_stored_phase(phase, plan, report, mask_hosts, replay.started) for phase in report.phases),
         workers_only=report.plan is not None and report.plan.workers_only,
-        conditions=_read_conditions(plan, snapshot, report.phases),
+        conditions=_read_conditions(plan, plan_data, snapshot, report.phases),
         operator_stop=report.operator_stop,
-        has_recorded_code=report.exit_code not in COMPLETED_CODES or any(journal.filter_records((RecordKind.VERDICT,))),
+        has_recorded_code=report.exit_code not in COMPLETED_CODES or RecordKind.VERDICT in replay.note_data,
     )
 
 
-def list_profiled_phases(journal: Journal) -> dict[str, RecordData]:
+def list_profiled_phases(journal: Journal) -> dict[str, Step]:
     """Return the phases of which the plan asked for a CPU or an allocation profile, each with that step."""
     phases = {}
-    for step in records.get_mappings(_get_first_record_data(journal, RecordKind.PLAN), "steps"):
-        params = records.get_mapping(step, "params")
-        if params.get("cpu_profile") or params.get("count_work"):
-            phases[records.get_text(step, "phase")] = step
+    for step in replay_journal(journal).plan.steps:
+        if step.params.get("cpu_profile") or step.params.get("count_work"):
+            phases[step.phase] = step
     return phases
 
 
@@ -116,13 +112,16 @@ def hash_plan(plan: RecordData) -> str:
     return hashlib.sha256(json.dumps(stable, sort_keys=True).encode("ascii")).hexdigest()
 
 
-def _read_conditions(plan: RecordData, snapshot: ConfigSnapshot, phases: Sequence[PhaseResult]) -> RunConditions:
+def _read_conditions(
+    plan: Plan, plan_data: RecordData, snapshot: ConfigSnapshot, phases: Sequence[PhaseResult]
+) -> RunConditions:
     loads: dict[str, list[object]] = {}
     nodes: dict[str, set[str]] = {}
     fills: dict[str, FillConditions] = {}
-    for step in records.get_mappings(plan, "steps"):
+    # The hashes are of the data as stored, so that a field which a later release adds does not change them.
+    for step in records.get_mappings(plan_data, "steps"):
         phase = records.get_text(step, "phase")
-        load = loads.setdefault(phase, [records.get_mapping(plan, "ramps").get(phase)])
+        load = loads.setdefault(phase, [records.get_mapping(plan_data, "ramps").get(phase)])
         params = records.get_mapping(step, "params")
         load_fields = {**step, "params": {name: params[name] for name in params if name not in _IGNORED_PARAMS}}
         if "fill_pods" in params:
@@ -134,8 +133,8 @@ def _read_conditions(plan: RecordData, snapshot: ConfigSnapshot, phases: Sequenc
         load.append([len(records.get_texts(step, "nodes")), *map(load_fields.get, _LOAD_KEYS)])
         nodes.setdefault(phase, set()).update(records.get_texts(step, "nodes"))
     return RunConditions(
-        probe_rate_per_s=records.get_number(plan, "probe_rate_per_s") or 0.0,
-        image=records.get_text(plan, "image"),
+        probe_rate_per_s=plan.probe_rate_per_s,
+        image=plan.image,
         tools=dict(pair for group in snapshot if group.topic is ConfigTopic.LOAD_TOOLS for pair in group.settings),
         loads={phase: hash_plan({"load": load})[:16] for phase, load in loads.items()},
         searches=_read_search_conditions(plan, phases),
@@ -144,14 +143,14 @@ def _read_conditions(plan: RecordData, snapshot: ConfigSnapshot, phases: Sequenc
     )
 
 
-def _read_search_conditions(plan: RecordData, phases: Sequence[PhaseResult]) -> dict[str, SearchConditions]:
-    ramps, by_phase = parse_ramps(plan), {}
-    steps = {records.get_text(step, "phase"): step for step in records.get_mappings(plan, "steps")}
+def _read_search_conditions(plan: Plan, phases: Sequence[PhaseResult]) -> dict[str, SearchConditions]:
+    ramps, by_phase = plan.ramps, {}
+    steps = {step.phase: step for step in plan.steps}
     for phase in phases:
         search = phase.search
         if phase.capacity is None or search is None or phase.phase not in ramps or phase.phase not in steps:
             continue
-        step, ramp = records.parse_step(steps[phase.phase]), ramps[phase.phase]
+        step, ramp = steps[phase.phase], ramps[phase.phase]
         ceiling = ramp.levels[-1]
         conditions = SearchConditions(
             kind=step.kind,
@@ -163,14 +162,10 @@ def _read_search_conditions(plan: RecordData, phases: Sequence[PhaseResult]) -> 
             judged=search.judged,
             ended_by=search.ended_by,
             is_disturbed=search.is_disturbed,
-            probe_rate_per_s=records.get_number(plan, "search_probe_rate_per_s") or 0.0,
+            probe_rate_per_s=plan.search_probe_rate_per_s,
         )
         by_phase[phase.phase] = add_search_result(conditions, phase.capacity, search)
     return by_phase
-
-
-def _get_first_record_data(journal: Journal, kind: str) -> RecordData:
-    return next((record.data for record in journal.filter_records((kind,))), {})
 
 
 def _parse_versions(data: RecordData) -> Iterator[ComponentVersion]:
@@ -181,11 +176,9 @@ def _parse_versions(data: RecordData) -> Iterator[ComponentVersion]:
         yield from (ComponentVersion(node, component, version) for component, version in versions if version)
 
 
-def _build_host_masker(plan: RecordData) -> Callable[[str], str]:
+def _build_host_masker(plan: Plan) -> Callable[[str], str]:
     """Return a function that replaces the plan's host names with `*`."""
-    steps = records.get_mappings(plan, "steps")
-    loaded = (node for step in steps for node in records.get_texts(step, "nodes"))
-    names = {*records.get_texts(plan, "guarded"), *loaded} - {""}
+    names = {*plan.guarded, *(node for step in plan.steps for node in step.nodes)} - {""}
     if not names:
         return str
     alternatives = "|".join(map(re.escape, sorted(names)))
@@ -195,18 +188,18 @@ def _build_host_masker(plan: RecordData) -> Callable[[str], str]:
 
 def build_stored_phase(
     result: PhaseResult,
-    plan: RecordData,
+    plan: Plan,
     report: RunReport,
     mask_hosts: Callable[[str], str],
-    started: Sequence[RecordData],
+    started: Sequence[Step],
 ) -> StoredPhase:
     """`started` has the steps that ran."""
-    steps = [step for step in records.get_mappings(plan, "steps") if records.get_text(step, "phase") == result.phase]
-    own = [step for step in started if records.get_text(step, "phase") == result.phase]
-    ramp = records.get_mapping(records.get_mapping(plan, "ramps"), result.phase)
+    steps = [step for step in plan.steps if step.phase == result.phase]
+    own = [step for step in started if step.phase == result.phase]
+    ramp = plan.ramps.get(result.phase)
     is_sound = has_sound_measurements(result, own, 0 if ramp else len(steps))
     result = name_ramp_levels(replace(result, measurements=tuple(list_sound_measurements(result))), ramp, own)
-    phase = _renumber_steps(result, records.get_int(steps[0], "index") or 0) if steps else result
+    phase = _renumber_steps(result, steps[0].index) if steps else result
     return StoredPhase(
         phase=phase.phase,
         kind=phase.kind,

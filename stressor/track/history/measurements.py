@@ -7,8 +7,7 @@ from dataclasses import replace
 from stressor.base.common.results import MIN_READINGS_RATIO, Measurement, PhaseResult
 from stressor.base.common.series_names import STEP_REFERENCE, find_step
 from stressor.base.model.outcomes import Verdict
-from stressor.measure.report.model import RecordData
-from stressor.measure.report.replay import records
+from stressor.base.model.plans import Ramp, Step
 from stressor.measure.workloads.base.metric import CAPACITY
 from stressor.measure.workloads.registry import WORKLOADS_BY_KIND
 from stressor.track.history.search_answers import is_search_answer
@@ -16,14 +15,14 @@ from stressor.track.history.search_answers import is_search_answer
 CAPACITY_SOURCE = "the highest level carried"
 
 
-def has_sound_measurements(phase: PhaseResult, started: Sequence[RecordData], planned: int) -> bool:
+def has_sound_measurements(phase: PhaseResult, started: Sequence[Step], planned: int) -> bool:
     """Return whether the phase measured something under the load that its series stand for.
 
     An undecided verdict does not matter. In a kind that `merges_steps`, a step of the same `profile` would take the
     place of an invalid or missing one.
     """
     invalid = set(map(find_step, phase.reasons))
-    profiles = {records.get_int(step, "index"): records.get_mapping(step, "params").get("profile") for step in started}
+    profiles = {step.index: step.params.get("profile") for step in started}
     valid = {index: profile for index, profile in profiles.items() if index not in invalid}
     workload = WORKLOADS_BY_KIND.get(phase.kind)
     if workload and workload.tracking.merges_steps and phase.reasons:
@@ -59,17 +58,15 @@ def _measure_capacity(phase: PhaseResult) -> Iterator[Measurement]:
     yield Measurement(name, value, CAPACITY_SOURCE, low=value, high=capacity.exceeded)
 
 
-def name_ramp_levels(phase: PhaseResult, ramp: RecordData, started: Sequence[RecordData]) -> PhaseResult:
+def name_ramp_levels(phase: PhaseResult, ramp: Ramp | None, started: Sequence[Step]) -> PhaseResult:
     """Replace step numbers in sources by levels: a search runs another level as its third step each night."""
-    levels = [
-        (level.get("params"), records.get_number(level, "value")) for level in records.get_mappings(ramp, "levels")
-    ]
-    labels = {
-        records.get_int(step, "index"): f"at {value:g} {records.get_text(ramp, 'unit')}"
-        for step in started
-        for params, value in levels
-        if value is not None and params == step.get("params")
-    }
+    if ramp is None:
+        return phase
+    labels = {}
+    for step in started:
+        for level in ramp.levels:
+            if level.params == step.params:
+                labels[step.index] = f"at {level.value:g} {ramp.unit}"
 
     def name_level(match: re.Match[str]) -> str:
         return match[1] + labels[int(match[2])] if int(match[2]) in labels else match[0]

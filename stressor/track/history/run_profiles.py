@@ -5,6 +5,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from stressor.base.errors import ProfileError
+from stressor.base.model.plans import Step
 from stressor.measure.profiling.allocations import subtract_allocations
 from stressor.measure.profiling.model import (
     KubeComponent,
@@ -23,14 +24,12 @@ from stressor.measure.profiling.store import (
     read_profiles,
     read_raw_profile,
 )
-from stressor.measure.report.model import RecordData
-from stressor.measure.report.replay import records
 from stressor.measure.workloads.base.process_costs import PROFILE_PARAM, ReadingPoint
 from stressor.measure.workloads.registry import WORKLOADS_BY_KIND
 from stressor.track.history.model import ALLOCATIONS_SUFFIX, StoredPhase, StoredProfile, StoredRun
 
 
-def add_run_profiles(run: StoredRun, journal: Path, profiled_phases: Mapping[str, RecordData]) -> StoredRun:
+def add_run_profiles(run: StoredRun, journal: Path, profiled_phases: Mapping[str, Step]) -> StoredRun:
     """Give each of `profiled_phases` its shares, or the reason why it has none. A bad profile never loses the run."""
     phases = []
     for phase in run.phases:
@@ -40,16 +39,14 @@ def add_run_profiles(run: StoredRun, journal: Path, profiled_phases: Mapping[str
     return replace(run, phases=tuple(phases))
 
 
-def _read_planned_profiles(journal: Path, phase: StoredPhase, step: RecordData) -> Iterator[StoredProfile]:
+def _read_planned_profiles(journal: Path, phase: StoredPhase, step: Step) -> Iterator[StoredProfile]:
     """The profiles of an invalid phase show another load than those of the other runs, so they are not read."""
-    stored = records.get_mapping(step, "params")
-    params = {name: value for name, value in stored.items() if isinstance(value, str | int | float)}
-    if params.get(PROFILE_PARAM) and phase.invalid_reason:
+    if step.params.get(PROFILE_PARAM) and phase.invalid_reason:
         yield StoredProfile("", reason=phase.invalid_reason)
-    elif params.get(PROFILE_PARAM):
+    elif step.params.get(PROFILE_PARAM):
         yield from _read_phase_profiles(get_run_profiles_dir(journal, phase.phase))
-    workload = WORKLOADS_BY_KIND.get(records.get_text(step, "kind"))
-    costs = None if workload is None else workload.analysis.plan_costs(params)
+    workload = WORKLOADS_BY_KIND.get(step.kind)
+    costs = None if workload is None else workload.analysis.plan_costs(step.params)
     if component := find_profiled_component(costs, ProfileKind.ALLOCATIONS):
         yield _read_allocations(journal, phase, component)
 

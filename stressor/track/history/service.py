@@ -17,11 +17,11 @@ from stressor.base.common.results import Measurement
 from stressor.base.common.text import escape_unprintable
 from stressor.base.errors import ConfigError, JournalError
 from stressor.engine.journal.reader import read_journal
-from stressor.engine.journal.records import RecordKind
 from stressor.engine.journal.unpacking import DAMAGE_ERRORS
 from stressor.engine.journal.writer import encode_value
 from stressor.measure.report.model import RecordData
 from stressor.measure.report.replay import records
+from stressor.measure.report.replay.run import replay_journal
 from stressor.safety.cluster.reservation import derive_follow_up_name
 from stressor.track.history.ingest import build_stored_run, list_profiled_phases
 from stressor.track.history.merging import join_runs
@@ -119,11 +119,9 @@ def load_run_from_journal(path: Path, store: HistoryStore | None = None) -> Stor
     except DAMAGE_ERRORS as error:
         # Valid JSON can still hold a value that no run writes, and that must not end the import of other journals.
         raise JournalError(f"{path}: damaged: its records cannot be evaluated: {error!r}") from error
-    for record in journal.filter_records((RecordKind.CONTINUED,)):
-        previous = records.get_text(record.data, "run")
-        previous_path = _get_neighbour_journal(path, previous)
-        if derive_follow_up_name(previous) != run.run:
-            continue
+    continued = replay_journal(journal).continued
+    if continued is not None and derive_follow_up_name(continued.run) == run.run:
+        previous_path = _get_neighbour_journal(path, continued.run)
         try:
             if os.path.isfile(previous_path):
                 return join_runs(load_run_from_journal(previous_path, store), run)
@@ -131,7 +129,7 @@ def load_run_from_journal(path: Path, store: HistoryStore | None = None) -> Stor
             # That journal's own import reports its damage, which must not cost this run.
             if store is None:
                 raise
-        if store is not None and (stored := store.get_run(previous)):
+        if store is not None and (stored := store.get_run(continued.run)):
             return join_runs(stored, run)
     return run
 

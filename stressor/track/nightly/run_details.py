@@ -82,9 +82,11 @@ def _get_nightly_args(argv: Sequence[str], run_args: Sequence[str]) -> Sequence[
 
 def list_excluded_nodes(report: Mapping[str, object]) -> tuple[ExcludedNode, ...]:
     """Return the nodes that the run, or the one that it follows, passed over."""
-    earlier = records.parse_excluded_nodes(records.get_mapping(report, "continued"))
-    latest = records.parse_excluded_nodes(records.get_mapping(report, "plan"))
-    return tuple(dict.fromkeys((*earlier, *latest)))
+    nodes = []
+    for key in ("continued", "plan"):
+        for data in records.get_mappings(records.get_mapping(report, key), "excluded_nodes"):
+            nodes.append(records.decode_fields(ExcludedNode, data))
+    return tuple(dict.fromkeys(nodes))
 
 
 def describe_stop(report: Mapping[str, object]) -> Iterator[str]:

@@ -8,8 +8,6 @@ from stressor.base.errors import ExitCode
 from stressor.base.model.hosts import Host
 from stressor.base.model.outcomes import HostProof, HostState, Survivor
 from stressor.engine.controller import events as ev
-from stressor.engine.journal.records import JournalRecord
-from stressor.engine.journal.writer import encode_value
 from stressor.measure.report.replay.proofs import ProofTracker
 from stressor.safety.abort.control_client import ControlClosed, RelayedProof
 from stressor.safety.abort.kill import KillProgress
@@ -44,7 +42,7 @@ def stop_with_reports(*proofs):
 def fold_reports(*proofs):
     folded = ProofTracker()
     for at_s, proof in enumerate(proofs, 10):
-        folded.record_proof(JournalRecord(at_s, "event.HostProven", encode_value(ev.HostProven(at_s, proof))))
+        folded.record_proof(ev.HostProven(at_s, proof), at_s)
     return folded.by_host["n1"]
 
 

@@ -9,13 +9,13 @@ import pytest
 from stressor.base.common.results import PhaseResult
 from stressor.base.errors import ConfigError, Refused
 from stressor.base.model.outcomes import Verdict
+from stressor.engine.journal.values import decode_value
 from stressor.engine.journal.writer import encode_value
 from stressor.load.plan.resume import resume_from_report
 from stressor.load.plan.service import PlanOptions, PlanSource, load_plan_source
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.formats.junit import render_junit_report
 from stressor.measure.report.model import RunReport, StepFact, UnmeasuredFact
-from stressor.measure.report.replay.records import parse_resumed_run
 from tests.load.plan.test_cli import make_inventory_without_bystanders
 from tests.load.plan.test_overview import INVENTORY
 from tests.support.child_process import run_isolated
@@ -73,7 +73,8 @@ def test_i12_resumed_run_still_lists_what_was_not_measured(source: PlanSource) -
     first = make_report("ab", a=Verdict.PASS)
     _, continued = resume_from_report(replace(first, plan=replace(first.plan, unmeasured=(disk,))), source)
     second = replace(
-        make_report("abc", a=Verdict.PASS, c=Verdict.PASS), continued=parse_resumed_run(encode_value(continued))
+        make_report("abc", a=Verdict.PASS, c=Verdict.PASS),
+        continued=decode_value("note.Continued", encode_value(continued)),
     )
     assert second.unmeasured == (disk,)
     assert "storage separation is not proven" in render_junit_report(second)

@@ -9,6 +9,7 @@ import pytest
 from stressor.access.kube.model import NodeFacts, StorageClassFacts
 from stressor.access.kube.parse import sum_node_requests
 from stressor.access.state.lifeline import Lifeline
+from stressor.base.decoding import try_decode_record
 from stressor.base.model.hosts import Host, Inventory, Role, Taint, Transport
 from stressor.engine.journal.reader import parse_journal
 from stressor.engine.journal.writer import encode_value
@@ -23,7 +24,6 @@ from stressor.measure.report.formats.json import render_json_report
 from stressor.measure.report.formats.markdown import render_markdown_report
 from stressor.measure.report.formats.text import render_text_report
 from stressor.measure.report.model import ClusterTopic, FindingState
-from stressor.measure.report.replay.records import parse_cluster_facts
 from stressor.measure.report.results.cluster_text import describe_cluster, list_cluster_lines
 from stressor.safety.cluster.config_collector import ConfigCollector
 from stressor.safety.cluster.config_snapshot import ConfigTopic, SettingsGroup
@@ -186,9 +186,9 @@ def test_no_secret_reaches_the_record(pair):
 def test_the_record_is_read_back_whole_or_not_at_all():
     facts = build_facts(storage_classes=())
     data = json.loads(json.dumps(encode_value(facts)))
-    assert parse_cluster_facts(data) == facts
+    assert try_decode_record(type(facts), data) == facts
     data["findings"][-1]["state"] = 7
-    assert parse_cluster_facts(data) is None
+    assert try_decode_record(type(facts), data) is None
 
 
 @pytest.mark.parametrize("render", [render_text_report, render_markdown_report, render_json_report])

@@ -19,7 +19,8 @@ from stressor.measure.report.live.requests import LiveRequests
 from stressor.measure.report.live.status import render_status_text
 from stressor.measure.report.live.tui.render import Viewport, render_frame
 from stressor.measure.report.live.tui.state import DashboardState
-from stressor.measure.report.results.search.progress import SearchTracker
+from stressor.measure.report.replay.searches import SearchTracker
+from stressor.measure.report.results.search.progress import describe_answer
 from stressor.measure.workloads.registry import TRAITS_BY_KIND
 from stressor.track.exporter.families import MetricFamilies
 from stressor.track.exporter.request_metrics import add_live_request_metrics, add_phase_request_metrics
@@ -121,7 +122,7 @@ def test_every_kind_has_a_provisional_answer_from_its_journal_records(tmp_path, 
         tracker.apply_effect(fx.RecordDecision(phase, "", trial=idle), 2.0)
         is_capped = phase == "api" and not has_vegeta
         at_ceiling = "all the CPU that was free" if phase == "cpu" else "stressor's ceiling ended the search"
-        assert ("could not produce more" if is_capped else at_ceiling) in search.describe_answer()
+        assert ("could not produce more" if is_capped else at_ceiling) in describe_answer(search)
 
 
 def test_status_shows_the_trial_and_not_the_spare_steps():

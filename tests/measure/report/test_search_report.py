@@ -12,6 +12,7 @@ from stressor.base.common.search_results import SearchLimit, TrialOutcome
 from stressor.base.model.outcomes import HostState, Verdict
 from stressor.engine.controller.dependencies import ResumedRun
 from stressor.engine.controller.effects import Finish
+from stressor.engine.journal.values import decode_value
 from stressor.engine.journal.writer import encode_value
 from stressor.load.run.notifications import build_end_notification
 from stressor.measure.report.builder import build_report
@@ -22,7 +23,6 @@ from stressor.measure.report.formats.junit import render_junit_report
 from stressor.measure.report.formats.markdown import render_markdown_report
 from stressor.measure.report.formats.screen import MAX_LINES, render_screen_report
 from stressor.measure.report.formats.text import render_text_report
-from stressor.measure.report.replay import records
 from stressor.measure.report.results.advice import add_advice
 from stressor.measure.report.results.headline import build_headline
 from stressor.measure.report.results.search.text import describe_confirmation
@@ -223,7 +223,7 @@ def test_i12_unmeasured_resource_narrows_the_pass_in_every_format():
 def test_resumed_run_keeps_the_searches_of_the_earlier_run():
     phases = build_search_report("limited").phases
     stored = json.loads(json.dumps(encode_value(ResumedRun("r1", phases))))
-    restored = records.parse_resumed_run(stored).phases
+    restored = decode_value("note.Continued", stored).phases
     assert restored[0].capacity.search.ended_by is phases[0].capacity.search.ended_by is not None
     assert [len(phase.capacity.search.trials) for phase in restored] == [len(p.capacity.search.trials) for p in phases]
 

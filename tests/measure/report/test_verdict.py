@@ -15,6 +15,7 @@ from stressor.base.common.results import PhaseResult
 from stressor.base.model.outcomes import HostState, LoadResult, StopReason, Verdict
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
+from stressor.engine.journal.notes import RunVerdict
 from stressor.engine.journal.reader import read_journal
 from stressor.load.run import cli as run_cli
 from stressor.load.run import service as run_service
@@ -24,7 +25,7 @@ from stressor.load.run.watch.cli import watch
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.cli import report_command, status_command
 from stressor.measure.report.live.state import CompactedJournal
-from stressor.measure.report.replay.verdict import RunVerdict, evaluate_run
+from stressor.measure.report.replay.verdict import evaluate_run
 from stressor.track.exporter.collector import add_live_metrics
 from stressor.track.exporter.families import MetricFamilies
 from stressor.track.history.ingest import build_stored_run

@@ -14,11 +14,11 @@ from stressor.base.model.plans import Phase, Suite
 from stressor.base.model.signals import Trip, TripLimit
 from stressor.engine.controller.election_timeout import adjust_gate, adjust_limits, resolve_member_timeout_s
 from stressor.engine.controller.thresholds import apply_sample, build_monitors, detect_breach
+from stressor.engine.journal.values import decode_value
 from stressor.engine.journal.writer import encode_value
 from stressor.load.plan.service import make_plan
 from stressor.load.preflight.checks.etcd_metrics import check_etcd_limits
 from stressor.load.run import monitors
-from stressor.measure.report.replay.records import parse_plan
 from stressor.safety.discovery.render import describe_member_limits
 from stressor.safety.guard.protocol import format_etcd_source, format_limit_args
 
@@ -95,7 +95,7 @@ def test_guard_limit_and_leader_gate_follow_the_member():
     fsync_args = [format_limit_args(adjust_limits(plan.limits, h, 5.0), DEFAULT_URL)[-1] for h in inventory.hosts]
     assert fsync_args == [f"etcd_fsync=4.096:30:{DEFAULT_URL}", f"etcd_fsync=0.512:30:{DEFAULT_URL}"]
     (leader,) = (gate for gate in plan.steps[0].gates if gate.signal == "etcd_has_leader")
-    for version in (plan, parse_plan(encode_value(plan))):
+    for version in (plan, decode_value("note.Plan", encode_value(plan))):
         assert [adjust_gate(version, leader, name).hold_s for name in ("cp1", "mgmt1")] == [7.0, 3.0]
     assert describe_member_limits(plan, inventory) == (
         "mgmt1: limits use an election timeout of 1 s (discovered), not 5 s",

@@ -16,6 +16,7 @@ from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.base.model.plans import AcceptedFailure
 from stressor.engine.controller import events as ev
 from stressor.engine.journal.reader import Journal, parse_journal
+from stressor.engine.journal.values import decode_value
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.replay import records
 from stressor.track.history.ingest import build_stored_phase, build_stored_run
@@ -97,7 +98,8 @@ def test_steps_are_numbered_within_their_phase() -> None:
             Measurement("api_429_count", 0.0, f"clients of step 7, step {first + index}") for index in range(2)
         )
         phase_result = PhaseResult("api", "api", Verdict.PASS, "", measurements=measurements)
-        stored = build_stored_phase(phase_result, {"steps": steps}, build_report(build_journal([])), str, steps)
+        plan = decode_value("note.Plan", {"steps": steps})
+        stored = build_stored_phase(phase_result, plan, build_report(build_journal([])), str, plan.steps)
         return [item.measurement.source for item in stored.measurements]
 
     assert list_sources(0) == list_sources(3) == ["clients of step 7, step 0", "clients of step 7, step 1"]

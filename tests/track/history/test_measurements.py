@@ -7,6 +7,7 @@ import pytest
 from stressor.base.common.results import Capacity, Measurement, PhaseResult
 from stressor.base.model.outcomes import Verdict
 from stressor.base.stats.changepoint import WorseDirection
+from stressor.engine.journal.values import decode_value
 from stressor.measure.report.builder import build_report
 from stressor.track.history.ingest import build_stored_phase, build_stored_run
 from stressor.track.regression.metrics import find_metric
@@ -18,7 +19,8 @@ REPORT = build_report(build_journal([]))
 def store_phase(kind, measurements, reasons=(), params=({}, {}), ramp=None, **fields):
     steps = [{"phase": "p", "index": index, "params": item} for index, item in enumerate(params)]
     result = PhaseResult("p", kind, Verdict.UNKNOWN, "undecided", measurements=tuple(measurements), reasons=reasons)
-    return build_stored_phase(replace(result, **fields), {"steps": steps, "ramps": {"p": ramp}}, REPORT, str, steps)
+    plan = decode_value("note.Plan", {"steps": steps, "ramps": {"p": ramp}})
+    return build_stored_phase(replace(result, **fields), plan, REPORT, str, plan.steps)
 
 
 def list_values(phase):

@@ -11,6 +11,7 @@ import pytest
 
 from stressor.base.common.results import Measurement
 from stressor.base.model.outcomes import Verdict
+from stressor.engine.journal.values import decode_value
 from stressor.measure.workloads.density.timeline import PodTiming
 from stressor.track.history.ingest import build_stored_phase
 from stressor.track.history.model import StoredMeasurement, StoredPhase
@@ -38,7 +39,8 @@ def simulate_density(rng, delay_s, nodes, bursts, pods):
         merged = {key: sum((getattr(part, key) for part in parts), ()) for key in ("nodes", "facts", "results")}
         steps.append(replace(parts[0], **merged, seen=dict.fromkeys(merged["nodes"], 1)))
     started = [{"phase": "density", "index": step.index} for step in steps]
-    return build_stored_phase(evaluate(*steps), {"steps": started}, REPORT, str, started)
+    plan = decode_value("note.Plan", {"steps": started})
+    return build_stored_phase(evaluate(*steps), plan, REPORT, str, plan.steps)
 
 
 def simulate_other_series(rng):

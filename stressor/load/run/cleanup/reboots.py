@@ -10,10 +10,11 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from stressor.engine.journal.append import append_late_note, is_closed
+from stressor.engine.journal.notes import HostsVerified, HostUptime
 from stressor.engine.journal.reader import Journal, read_journal
 from stressor.engine.journal.records import RecordKind
 from stressor.measure.report.model import JOURNAL_SILENCE_S
-from stressor.measure.report.replay.summary import summarize_run
+from stressor.measure.report.results.summary import summarize_run
 
 
 def record_uptimes(journal_path: Path, boots_unix_s: Mapping[str, float]) -> None:
@@ -27,8 +28,7 @@ def record_uptimes(journal_path: Path, boots_unix_s: Mapping[str, float]) -> Non
         if proof.proven or proof.host in rebooted or proof.host not in boots_unix_s:
             continue
         uptime_s, read_s = now_unix_s - boots_unix_s[proof.host], now_unix_s - journal.header.anchor_unix_s
-        data = {"host": proof.host, "uptime_s": uptime_s, "read_s": read_s}
-        append_late_note(journal_path, journal, RecordKind.HOST_UPTIME, data)
+        append_late_note(journal_path, journal, RecordKind.HOST_UPTIME, HostUptime(proof.host, uptime_s, read_s))
 
 
 def record_verified_hosts(journal_path: Path, hosts: Sequence[str]) -> None:
@@ -38,8 +38,7 @@ def record_verified_hosts(journal_path: Path, hosts: Sequence[str]) -> None:
         return
     report = summarize_run(journal, (), is_analysed=False)
     if report.has_unproven_load and report.verified_unix_s is None:
-        data = {"hosts": list(hosts), "at_unix_s": time.time()}
-        append_late_note(journal_path, journal, RecordKind.HOSTS_VERIFIED, data)
+        append_late_note(journal_path, journal, RecordKind.HOSTS_VERIFIED, HostsVerified(tuple(hosts), time.time()))
 
 
 def _was_killed(journal: Journal, path: Path) -> bool:

@@ -12,10 +12,9 @@ from stressor.base.objective.render import SAME_TIME_S, describe_misses
 from stressor.base.objective.windows import Span, is_caused_by_search
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller.capacity.trial import find_capacity_ramp
-from stressor.engine.journal.records import JournalRecord, RecordKind
-from stressor.measure.report.replay import records
-from stressor.measure.report.replay.probe_windows import parse_probe_record
-from stressor.measure.report.replay.ramp_records import parse_ramps
+from stressor.engine.controller.events import ProbeMeasured
+from stressor.engine.journal.records import JournalRecord
+from stressor.engine.journal.values import EMPTY_PLAN
 
 MAX_PERIODS = 20
 """Of the periods that have ended, this many of the worst and of the latest are retained."""
@@ -47,52 +46,37 @@ class LiveRequests:
 
     def __init__(self) -> None:
         self._totals: dict[StreamKey, RequestTotals] = {}
-        self._search_phases: set[str] = set()
+        self._plan = EMPTY_PLAN
         self._search_spans: list[Span] = []
         self._tracker = MissTracker()
         self._ended: list[MissPeriod] = []
         self._objective = DEFAULT_OBJECTIVE
-        self._objectives: dict[str, Objective] = {}
         self._lowest_missed_objective: Objective | None = None
 
     def apply_record(self, record: JournalRecord) -> None:
-        if record.kind == RecordKind.PROBE_MEASURED:
-            self.add_windows(parse_probe_record(record), self._objective)
-        elif record.kind == RecordKind.PLAN:
-            self._objectives = records.parse_objectives(record.data)
-            self._search_phases = {phase for phase, ramp in parse_ramps(record.data).items() if ramp.rules}
-            if steps := records.get_mappings(record.data, "steps"):
-                self._select_objective(records.get_text(steps[0], "phase"))
-        elif record.kind == RecordKind.START_LOAD:
-            phase = records.get_text(records.get_mapping(record.data, "step"), "phase")
-            self._select_objective(phase)
-            if phase in self._search_phases:
-                self._search_spans.append((record.t, math.inf))
-        elif record.kind in (RecordKind.END_STEP, RecordKind.PROVE_CLEAN):
-            self._end_search_load(record.t)
-        elif record.kind == RecordKind.STOP_LOAD:
-            self._drop_last_search_load()
+        match value := record.value:
+            case ProbeMeasured(windows=windows):
+                self.add_windows(windows, self._objective)
+            case Plan(steps=steps):
+                self._plan, self._objective = value, value.get_objective(steps[0].phase if steps else "")
+            case _:
+                self.apply_effect(value, self._plan, record.t)
 
-    def apply_effect(self, effect: fx.Effect, plan: Plan, at_s: float) -> None:
-        """Follow the searches' load as `apply_record` does, for a caller that adds the windows itself."""
-        if isinstance(effect, fx.StartLoad) and find_capacity_ramp(plan, effect.step.phase) is not None:
-            self._search_spans.append((at_s, math.inf))
-        elif isinstance(effect, fx.EndStep | fx.ProveClean):
-            self._end_search_load(at_s)
-        elif isinstance(effect, fx.StopLoad):
-            self._drop_last_search_load()
-
-    def _end_search_load(self, at_s: float) -> None:
-        if self._search_spans:
-            from_s, to_s = self._search_spans[-1]
-            self._search_spans[-1] = (from_s, min(to_s, at_s))
-
-    def _drop_last_search_load(self) -> None:
-        """The misses that lead up to a stop are no expected result."""
-        del self._search_spans[-1:]
-
-    def _select_objective(self, phase: str) -> None:
-        self._objective = self._objectives.get(phase, DEFAULT_OBJECTIVE)
+    def apply_effect(self, effect: object, plan: Plan, at_s: float) -> None:
+        """Follow the searches' load. A caller without a journal adds the windows itself."""
+        match effect:
+            case fx.StartLoad(step):
+                self._objective = plan.get_objective(step.phase)
+                if find_capacity_ramp(plan, step.phase) is not None:
+                    self._search_spans.append((at_s, math.inf))
+            case fx.EndStep() | fx.ProveClean() if self._search_spans:
+                from_s, to_s = self._search_spans[-1]
+                self._search_spans[-1] = (from_s, min(to_s, at_s))
+            case fx.StopLoad():
+                # The misses that lead up to a stop are no expected result.
+                del self._search_spans[-1:]
+            case _:
+                pass
 
     def add_windows(self, windows: Sequence[ProbeWindow], objective: Objective) -> None:
         for window in windows:

@@ -1,39 +1,26 @@
 """The current state of a run from a compacted journal."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from types import MappingProxyType
 
 from stressor.base.errors import ExitCode
+from stressor.engine.controller.events import GuardAcknowledged, LoadSeen
 from stressor.engine.controller.state import Stage
 from stressor.engine.journal.reader import Journal, JournalHeader
-from stressor.engine.journal.records import JournalRecord, RecordKind
+from stressor.engine.journal.records import FREQUENT_KINDS, JournalRecord, RecordKind
 from stressor.engine.journal.tail import JournalTail
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.live.requests import LiveRequests
-from stressor.measure.report.model import RecordData, RunReport
-from stressor.measure.report.replay.records import get_mapping, get_text
+from stressor.measure.report.model import RunReport
+from stressor.measure.report.replay.run import replay_journal
 from stressor.measure.report.replay.stages import CREATED, StageTracker
-from stressor.measure.report.replay.verdict import prefer_recorded, read_verdict
+from stressor.measure.report.replay.verdict import prefer_recorded
 
 STAGES = (CREATED, *(stage.value for stage in Stage))
 """Every stage that a report can have."""
-_COMPACTION_KEYS: Mapping[str, tuple[tuple[str, ...], ...]] = MappingProxyType(
-    {
-        RecordKind.SAMPLE_TAKEN: (("sample", "signal"), ("sample", "source")),
-        RecordKind.GUARD_ACKNOWLEDGED: (("host",), ("verb",)),
-        RecordKind.LOAD_SEEN: (("host",),),
-        RecordKind.PROBE_MEASURED: (),
-        RecordKind.GRANT_REQUESTS: (),
-        RecordKind.WATCH_LOAD: (),
-        RecordKind.TICK: (),
-        RecordKind.TEXT: (),
-        RecordKind.FACT: (),
-    }
-)
-"""Frequent record kinds, and the paths of the fields that identify their subject. Only the latest record per subject is
-kept."""
+_COMPACTED_KINDS = FREQUENT_KINDS | {RecordKind.TICK, RecordKind.TEXT, RecordKind.FACT}
+"""Of these, only the latest record per subject is kept."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,10 +51,13 @@ class CompactedJournal:
     def apply_records(self, records: Iterable[JournalRecord]) -> None:
         for record in records:
             self._count += 1
-            self._requests.apply_record(record)
-            self._stages.apply_record(record)
-            key_paths = _COMPACTION_KEYS.get(record.kind)
-            key = (self._count,) if key_paths is None else (record.kind, *_extract_key(record.data, key_paths))
+            key: tuple[object, ...]
+            if record.kind == RecordKind.SAMPLE_TAKEN:
+                key = record.series
+            else:
+                self._requests.apply_record(record)
+                self._stages.apply_record(record)
+                key = _identify_subject(record) if record.kind in _COMPACTED_KINDS else (self._count,)
             # Re-insert to keep the journal's order.
             self._records.pop(key, None)
             self._records[key] = record
@@ -78,26 +68,24 @@ class CompactedJournal:
         return tuple(self._records.values())
 
     def build_status(self, header: JournalHeader) -> LiveRunStatus:
-        records = self.records
-        by_kind = {record.kind: record for record in records}
-        finish, recorded = (
-            read_verdict(by_kind[kind]) if kind in by_kind else None for kind in (RecordKind.FINISH, RecordKind.VERDICT)
-        )
-        end = prefer_recorded(recorded, finish)
+        journal = Journal(header, self.records, is_truncated=False)
+        report, replay = build_report(journal), replay_journal(journal)
+        end = prefer_recorded(replay.recorded, replay.finish)
         code = None if end is None else end.exit_code
-        is_final = recorded is not None or code not in (ExitCode.PASS, ExitCode.INCONCLUSIVE)
-        report = build_report(Journal(header, records, is_truncated=False))
+        is_final = replay.recorded is not None or code not in (ExitCode.PASS, ExitCode.INCONCLUSIVE)
         # The compacted records lack the scans that first saw the load.
         report = replace(report, stage=self._stages.name)
         return LiveRunStatus(header, report, code, is_final, self._requests)
 
 
-def _extract_key(data: RecordData, key_paths: tuple[tuple[str, ...], ...]) -> Iterable[str]:
-    for *parents, name in key_paths:
-        part = data
-        for parent in parents:
-            part = get_mapping(part, parent)
-        yield get_text(part, name)
+def _identify_subject(record: JournalRecord) -> tuple[str, ...]:
+    match record.value:
+        case GuardAcknowledged(host=host, command=command):
+            return record.kind, host, command
+        case LoadSeen(host=host):
+            return record.kind, host
+        case _:
+            return (record.kind,)
 
 
 @dataclass(slots=True)

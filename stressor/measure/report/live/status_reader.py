@@ -10,8 +10,8 @@ from stressor.engine.journal.reader import Journal, JournalHeader, read_journal
 from stressor.engine.journal.records import MISSES_TOPIC, RecordKind
 from stressor.measure.report.model import RunReport
 from stressor.measure.report.replay.phase_progress import list_phase_results
-from stressor.measure.report.replay.records import get_mapping, get_text
-from stressor.measure.report.replay.summary import summarize_run
+from stressor.measure.report.replay.run import replay_journal
+from stressor.measure.report.results.summary import summarize_run
 
 MAX_MISS_NOTES = 3
 
@@ -35,8 +35,7 @@ def read_status(path: Path) -> tuple[JournalHeader | None, RunReport, list[str]]
 
 def _list_miss_notes(journal: Journal) -> list[str]:
     """Return the run's last progress lines about misses. They include its totals, so no probe data is read."""
-    notes = [record.data for record in journal.filter_records((RecordKind.TEXT,))]
-    texts = [get_text(note, "text") for note in notes if get_text(note, "topic") == MISSES_TOPIC]
+    texts = [note.text for _, note in replay_journal(journal).texts if note.topic == MISSES_TOPIC]
     return texts[-MAX_MISS_NOTES:]
 
 
@@ -46,6 +45,6 @@ def _summarize_without_analysis(recent: RecentJournal) -> RunReport | None:
     kinds = {record.kind for record in journal.records}
     if RecordKind.VERDICT not in kinds and not kinds.isdisjoint((RecordKind.LOAD_FINISHED, RecordKind.STOP_LOAD)):
         return None
-    steps = (get_mapping(record.data, "step") for record in journal.filter_records((RecordKind.START_LOAD,)))
-    started = (PhaseResult(get_text(step, "phase"), get_text(step, "kind"), Verdict.UNKNOWN, "") for step in steps)
-    return summarize_run(journal, list_phase_results(journal, started), recent.totals, is_analysed=False)
+    replay = replay_journal(journal)
+    started = (PhaseResult(step.phase, step.kind, Verdict.UNKNOWN, "") for step in replay.started)
+    return summarize_run(journal, list_phase_results(replay.progress, started), recent.totals, is_analysed=False)

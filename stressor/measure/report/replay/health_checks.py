@@ -9,21 +9,19 @@ from stressor.base.model.signals import HEALTH_SIGNAL
 from stressor.base.objective.render import format_time
 from stressor.engine.journal.reader import Journal
 from stressor.engine.journal.readings import Readings
-from stressor.engine.journal.records import RecordKind
 from stressor.engine.signals.health_checks import STATUS_SIGNAL
 from stressor.measure.report.model import HealthFact, HealthFailure
-from stressor.measure.report.replay import records
+from stressor.measure.report.replay.run import replay_journal
 
 
 def summarize_health_checks(journal: Journal) -> Iterator[HealthFact]:
     anchor_unix_s = journal.header.anchor_unix_s if journal.header else 0.0
-    for plan in journal.filter_records((RecordKind.PLAN,)):
-        for name in records.get_texts(records.get_mapping(plan.data, "sources"), HEALTH_SIGNAL):
-            results = journal.digest.series.get((HEALTH_SIGNAL, name), Readings())
-            statuses = journal.digest.series.get((STATUS_SIGNAL, name), Readings())
-            failures = _list_failures(results, statuses, anchor_unix_s)
-            longest = max(failures, key=lambda failure: failure.requests, default=None)
-            yield HealthFact(name, len(results), sum(failure.requests for failure in failures), longest)
+    for name in replay_journal(journal).plan.sources.get(HEALTH_SIGNAL, ()):
+        results = journal.digest.series.get((HEALTH_SIGNAL, name), Readings())
+        statuses = journal.digest.series.get((STATUS_SIGNAL, name), Readings())
+        failures = _list_failures(results, statuses, anchor_unix_s)
+        longest = max(failures, key=lambda failure: failure.requests, default=None)
+        yield HealthFact(name, len(results), sum(failure.requests for failure in failures), longest)
 
 
 def _list_failures(results: Readings, statuses: Readings, anchor_unix_s: float) -> list[HealthFailure]:

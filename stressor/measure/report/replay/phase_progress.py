@@ -1,31 +1,26 @@
 """How far each planned phase got: complete, partly run, stopped, skipped or deferred. Needs no workload."""
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from stressor.base.common.results import NOT_RUN, Code, Finding, PhaseResult
 from stressor.base.common.search_results import IDLE_LEVEL, TrialPurpose
 from stressor.base.common.verdict import merge_verdicts
 from stressor.base.model.outcomes import Verdict
-from stressor.base.model.plans import DeferredPhase
-from stressor.engine.controller.dependencies import select_runnable_phases
-from stressor.engine.controller.effects import SkipPhase
-from stressor.engine.journal.reader import Journal
-from stressor.engine.journal.records import RecordKind
-from stressor.measure.report.model import RecordData
-from stressor.measure.report.replay import records
-from stressor.measure.report.replay.ramp_records import parse_decision
+from stressor.base.model.plans import DeferredPhase, Plan
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller.dependencies import ResumedRun, select_runnable_phases
+from stressor.engine.journal.records import JournalRecord
 
 _SKIPPED_PREFIX = "skipped: "
 
 
-def list_phase_results(journal: Journal, results: Iterable[PhaseResult]) -> tuple[PhaseResult, ...]:
+def list_phase_results(progress: PlanProgress, results: Iterable[PhaseResult]) -> tuple[PhaseResult, ...]:
     """Return the planned phases in order, then those skipped after an earlier run, then those deferred.
 
     `results` are the analyses of those that started. A phase that started only some of its steps is at best UNKNOWN.
     One that breached a limit is FAIL.
     """
-    progress = _read_progress(journal)
     evaluated = {result.phase: result for result in results}
     names = dict.fromkeys((*progress.steps, *evaluated, *progress.skipped))
     own_results = tuple(
@@ -35,7 +30,7 @@ def list_phase_results(journal: Journal, results: Iterable[PhaseResult]) -> tupl
 
 
 @dataclass(slots=True)
-class _PlanProgress:
+class PlanProgress:
     """How far each phase got.
 
     `steps` and `begun` count planned and started steps. `skipped` has the reason for skipping all or part of a phase.
@@ -52,42 +47,46 @@ class _PlanProgress:
     is_next_checking_idle: bool = False
     stopped: Finding | None = None
     deferred: tuple[DeferredPhase, ...] = ()
-    levels: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    levels: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     inherited: dict[str, Verdict] = field(default_factory=dict)
     has_ended: bool = False
 
-    def on_end(self, _: RecordData) -> None:
-        self.has_ended = True
+    def apply_record(self, record: JournalRecord) -> None:
+        match record.value:
+            case Plan() as plan:
+                self.deferred, self.levels = plan.deferred, plan.levels
+                for step in plan.steps:
+                    self.steps[step.phase] = self.steps.get(step.phase, 0) + 1
+                    self.kinds[step.phase] = step.kind
+            case ResumedRun(phases=phases, skipped=skipped):
+                self.inherited = {entry.phase: entry.verdict for entry in phases}
+                for skip in skipped:
+                    self._skip_phase(skip)
+            case fx.StartLoad(step):
+                self.begun[step.phase] = self.begun.get(step.phase, 0) + 1
+                self.last, self.is_next_checking_idle = step.phase, False
+            case fx.RecordDecision() as decision:
+                self._apply_decision(decision)
+            case fx.SkipPhase() as skip:
+                self._skip_phase(skip)
+            case fx.StopLoad() as stop:
+                self._apply_stop(stop)
+            case fx.Finish():
+                self.has_ended = True
+            case _:
+                pass
 
-    def on_plan(self, data: RecordData) -> None:
-        self.deferred = records.decode_list(DeferredPhase, data, "later")
-        levels = records.get_mapping(data, "levels")
-        self.levels = {phase: records.get_texts(levels, phase) for phase in levels}
-        for step in records.get_mappings(data, "steps"):
-            phase = records.get_text(step, "phase")
-            self.steps[phase] = self.steps.get(phase, 0) + 1
-            self.kinds[phase] = records.get_text(step, "kind")
-
-    def on_start(self, data: RecordData) -> None:
-        phase = records.get_text(records.get_mapping(data, "step"), "phase")
-        self.begun[phase] = self.begun.get(phase, 0) + 1
-        self.last, self.is_next_checking_idle = phase, False
-
-    def on_stop(self, data: RecordData) -> None:
+    def _apply_stop(self, stop: fx.StopLoad) -> None:
         """A breached limit is FAIL; a stale signal or a manual stop is UNKNOWN."""
-        breach = records.parse_breach(records.get_mapping(data, "breach"))
-        is_breach = breach is not None and not breach.stale
+        is_breach = stop.breach is not None and not stop.breach.stale
         # Until the idle cluster has passed a check, a breach may still come from the last load (I12).
         if self.is_next_checking_idle and not is_breach:
             self.last = ""
         severity = Verdict.FAIL if is_breach else Verdict.UNKNOWN
-        self.stopped = Finding(
-            severity, f"load was stopped: {records.get_text(data, 'detail')}", code=Code.LOAD_STOPPED
-        )
+        self.stopped = Finding(severity, f"load was stopped: {stop.detail}", code=Code.LOAD_STOPPED)
 
-    def on_decision(self, data: RecordData) -> None:
+    def _apply_decision(self, decision: fx.RecordDecision) -> None:
         """Spare steps that were not needed are not missing. A good idle check ends the phase before it."""
-        decision = parse_decision(data)
         if decision.phase in self.steps:
             self.steps[decision.phase] -= decision.dropped_steps
         if decision.next_purpose is TrialPurpose.IDLE_BEFORE:
@@ -95,35 +94,11 @@ class _PlanProgress:
         if decision.trial is not None and decision.trial.level == IDLE_LEVEL and decision.trial.is_good:
             self.last = ""
 
-    def on_skip(self, data: RecordData) -> None:
-        skip = records.decode_fields(SkipPhase, data)
+    def _skip_phase(self, skip: fx.SkipPhase) -> None:
         self.skipped[skip.phase], self.kinds[skip.phase] = skip.reason, skip.kind
         self.deferred = tuple(phase for phase in self.deferred if phase.name != skip.phase)
         if skip.has_failed:
             self.failed_at_idle.add(skip.phase)
-
-    def on_continued(self, data: RecordData) -> None:
-        self.inherited = {entry.phase: entry.verdict for entry in records.parse_resumed_run(data).phases}
-        for entry in records.get_mappings(data, "skipped"):
-            self.on_skip(entry)
-
-
-_PROGRESS_HANDLERS: dict[str, Callable[[_PlanProgress, RecordData], None]] = {
-    RecordKind.PLAN: _PlanProgress.on_plan,
-    RecordKind.CONTINUED: _PlanProgress.on_continued,
-    RecordKind.START_LOAD: _PlanProgress.on_start,
-    RecordKind.RECORD_DECISION: _PlanProgress.on_decision,
-    RecordKind.SKIP_PHASE: _PlanProgress.on_skip,
-    RecordKind.STOP_LOAD: _PlanProgress.on_stop,
-    RecordKind.FINISH: _PlanProgress.on_end,
-}
-
-
-def _read_progress(journal: Journal) -> _PlanProgress:
-    progress = _PlanProgress()
-    for record in journal.filter_records(_PROGRESS_HANDLERS):
-        _PROGRESS_HANDLERS[record.kind](progress, record.data)
-    return progress
 
 
 def _add_level_notes(phase: PhaseResult, levels: Mapping[str, tuple[str, ...]]) -> PhaseResult:
@@ -131,7 +106,7 @@ def _add_level_notes(phase: PhaseResult, levels: Mapping[str, tuple[str, ...]]) 
     return replace(phase, findings=(*phase.findings, *notes))
 
 
-def _list_deferred_phases(progress: _PlanProgress, own_results: tuple[PhaseResult, ...]) -> Iterator[PhaseResult]:
+def _list_deferred_phases(progress: PlanProgress, own_results: tuple[PhaseResult, ...]) -> Iterator[PhaseResult]:
     """Yield the deferred phases, as skipped if the finished run already rules them out."""
     verdicts = {entry.phase: entry.verdict for entry in own_results if progress.has_ended and not entry.is_pending}
     skip_reasons = {
@@ -143,7 +118,7 @@ def _list_deferred_phases(progress: _PlanProgress, own_results: tuple[PhaseResul
         yield PhaseResult(entry.name, entry.kind, Verdict.UNKNOWN, summary)
 
 
-def _complete_result(name: str, result: PhaseResult | None, progress: _PlanProgress) -> PhaseResult:
+def _complete_result(name: str, result: PhaseResult | None, progress: PlanProgress) -> PhaseResult:
     if result is None and name in progress.failed_at_idle:
         advice = "run `stressor diagnose`, and check admission webhooks and the API servers' logs"
         finding = Finding(Verdict.FAIL, progress.skipped[name], advice, code=Code.IDLE_OBJECTIVE_MISSED)

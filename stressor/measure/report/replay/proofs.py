@@ -5,9 +5,10 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
 from stressor.base.model.outcomes import PROVEN, HostState
+from stressor.engine.controller.effects import KillOverSsh
+from stressor.engine.controller.events import HostProven
 from stressor.engine.controller.proof_order import ScanTime
 from stressor.engine.controller.state import PROOF_ROUNDING_S
-from stressor.engine.journal.records import JournalRecord
 from stressor.measure.report.model import ProofFact
 from stressor.measure.report.replay import records
 
@@ -33,24 +34,22 @@ class ProofTracker:
     survived_s: dict[str, float] = field(default_factory=dict)
     unseen_load: dict[str, str] = field(default_factory=dict)
 
-    def record_fallback_kill(self, record: JournalRecord) -> None:
+    def record_fallback_kill(self, kill: KillOverSsh) -> None:
         """Note a host that may have load which its scans do not find."""
-        if reason := records.get_text(record.data, "unseen_load"):
-            self.unseen_load[records.get_text(record.data, "host")] = reason
+        if kill.unseen_load:
+            self.unseen_load[kill.host] = kill.unseen_load
 
     def record_request(self, hosts: Iterable[str], at_s: float) -> None:
         """Record a new request; answers to earlier ones no longer count."""
         self.requested_s |= dict.fromkeys(hosts, at_s)
 
-    def record_proof(self, record: JournalRecord) -> ProofFact:
+    def record_proof(self, event: HostProven, at_s: float) -> ProofFact:
         """Apply a proof and return it, or the host's current one if it predates a report of survivors.
 
         A missing answer never replaces a proof, and an empty scan never replaces the first kill's count.
         """
-        data = records.get_mapping(record.data, "proof")
-        proof = records.parse_host_proof(data, record.t, via_new_connection=record.data.get("cold") is True)
-        ordered_s = record.t - (records.get_number(data, "took_s") or 0.0)
-        scan = ScanTime(ordered_s, record.t, records.get_number(data, "uptime_s"))
+        proof, ordered_s = records.summarize_proof(event, at_s), at_s - (event.proof.took_s or 0.0)
+        scan = ScanTime(ordered_s, at_s, event.proof.uptime_s)
         if proof.proven and self._is_outdated(proof.host, scan):
             return self.by_host[proof.host]
         has_survivors = self._track_survivors(proof, scan)

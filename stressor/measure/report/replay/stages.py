@@ -3,16 +3,17 @@
 The simulator compares this tracker with the controller after every event (tests/support/simulations.py).
 """
 
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 
 from stressor.base.model.outcomes import PROVEN
-from stressor.base.model.plans import Step
+from stressor.base.model.plans import Plan, Step
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller import events as ev
 from stressor.engine.controller.parts import list_result_sources
 from stressor.engine.controller.rate_limit import is_gateway_client
 from stressor.engine.controller.state import PROOF_ROUNDING_S, STOPPED_STAGES, Stage
-from stressor.engine.journal.records import JournalRecord, RecordKind
-from stressor.measure.report.replay import records
+from stressor.engine.journal.notes import RunVerdict
+from stressor.engine.journal.records import JournalRecord
 from stressor.measure.report.replay.proofs import ProofTracker
 
 CREATED = "created"
@@ -44,140 +45,95 @@ class StageTracker:
         return self.stage.value if self._has_begun else CREATED
 
     def apply_record(self, record: JournalRecord) -> None:
-        if handler := _HANDLERS.get(record.kind):
-            handler(self, record)
-
-    def _enter(self, stage: Stage, record: JournalRecord) -> None:
-        """A run that has stopped its load never returns to it (I3)."""
+        if (stage := self._find_next_stage(record.value, record.t)) is None:
+            return
+        # A run that has stopped its load never returns to it (I3).
         if self.stage not in STOPPED_STAGES or stage in STOPPED_STAGES:
             self.stage, self.since_s, self._has_begun = stage, record.t, True
 
-    def on_plan(self, record: JournalRecord) -> None:
-        self._guarded = frozenset(records.get_texts(record.data, "guarded"))
+    def _find_next_stage(self, value: object, at_s: float) -> Stage | None:
+        """Take note of a record's value, and return the stage that it starts, if any."""
+        step = self._step
+        match value:
+            case Plan(guarded=hosts):
+                self._guarded = frozenset(hosts)
+            case fx.ArmGuards(hosts):
+                self._guarded = self._guarded or frozenset(hosts)
+                return Stage.ARMING
+            case ev.GuardArmed(host=host):
+                self._armed.add(host)
+                return Stage.BASELINE if self.stage is Stage.ARMING and self._armed >= self._guarded else None
+            case fx.SkipPhase() if self.stage is Stage.BASELINE:
+                return Stage.COOLING  # A phase that fails its idle check ends without load.
+            case fx.StartLoad():
+                self._step, self._is_fill_pending = value.step, value.step.has_fill
+                self._nodes_with_load, self._finished_sources, self._proven = set(), set(), set()
+                self.proofs, self._proofs_requested_s = ProofTracker(), None
+                return Stage.STARTING
+            case fx.AddLoad():
+                self._is_fill_pending = False
+                return Stage.STARTING
+            # These two may be late records of an earlier step.
+            case ev.LoadCreated() if step and value.step == step.index and self.stage is Stage.STARTING:
+                return self._find_stage_after_creation(step)
+            case ev.LoadFinished() if step and value.step == step.index:
+                self._finished_sources.add(value.result.node)
+                has_load = self.stage in (Stage.APPEARING, Stage.LOADING)
+                return Stage.PROVING if has_load and self._has_all_results(step) else None
+            case ev.LoadSeen() if step and value.processes and self.stage is Stage.APPEARING:
+                self._nodes_with_load.add(value.host)
+                return Stage.LOADING if self._nodes_with_load.issuperset(step.nodes) else None
+            # Without hosts, the step's pods are deleted in turn, and its load goes on meanwhile.
+            case fx.EndStep() if value.hosts and self.stage is not Stage.ENDING:
+                return Stage.ENDING
+            case _:
+                return self._find_stage_after_load(value, at_s)
+        return None
 
-    def on_arm(self, record: JournalRecord) -> None:
-        self._guarded = self._guarded or frozenset(records.get_texts(record.data, "hosts"))
-        self._enter(Stage.ARMING, record)
+    def _find_stage_after_load(self, value: object, at_s: float) -> Stage | None:
+        match value:
+            case fx.ProveClean(hosts, is_interim):
+                self.proofs.record_request(hosts, at_s)
+                # While a pod may still start, a clean host proves nothing (I5).
+                if self._guarded.issubset(hosts) and not is_interim and self._proofs_requested_s is None:
+                    self._proofs_requested_s = at_s
+                return None if self.stage is Stage.PROVING else Stage.PROVING
+            case ev.HostProven():
+                return self._add_proof(value, at_s)
+            case fx.KillOverSsh():
+                self._has_abort_advanced = True
+                self.proofs.record_fallback_kill(value)
+            case fx.StopLoad():
+                self.proofs, self._has_abort_advanced = ProofTracker(), False
+                self.proofs.record_request(sorted(self._guarded), at_s)
+                return Stage.ABORTING
+            # An abort suspends the Jobs at once if they may still start pods. Its proofs are yet to come.
+            case fx.CleanUp() if self.stage is not Stage.ABORTING or self._has_abort_advanced:
+                return Stage.CLEANING
+            case fx.Finish() | RunVerdict():
+                return Stage.ENDED
+            case _:
+                pass
+        return None
 
-    def on_armed(self, record: JournalRecord) -> None:
-        self._armed.add(records.get_text(record.data, "host"))
-        if self.stage is Stage.ARMING and self._armed >= self._guarded:
-            self._enter(Stage.BASELINE, record)
-
-    def on_skip(self, record: JournalRecord) -> None:
-        """A phase that fails its idle check ends without load."""
-        if self.stage is Stage.BASELINE:
-            self._enter(Stage.COOLING, record)
-
-    def on_start(self, record: JournalRecord) -> None:
-        data = records.get_mapping(record.data, "step")
-        parts = tuple(records.parse_step_part(part) for part in records.get_mappings(data, "parts"))
-        self._step = replace(records.parse_step(data), parts=parts)
-        self._nodes_with_load, self._finished_sources, self._proven = set(), set(), set()
-        self.proofs, self._proofs_requested_s = ProofTracker(), None
-        self._is_fill_pending = self._step.has_fill
-        self._enter(Stage.STARTING, record)
-
-    def on_load_added(self, record: JournalRecord) -> None:
-        self._is_fill_pending = False
-        self._enter(Stage.STARTING, record)
-
-    def on_created(self, record: JournalRecord) -> None:
-        step = self._find_current_step(record)
-        if step is None or self.stage is not Stage.STARTING:
-            return
+    def _find_stage_after_creation(self, step: Step) -> Stage:
         if self._is_fill_pending:
-            self._enter(Stage.FILLING, record)
-            return
+            return Stage.FILLING
+        if self._has_all_results(step):
+            return Stage.PROVING
         # Requests start no process on a host, so there is no load to wait for.
-        sends_requests = step.kind == _API_KIND or is_gateway_client(step.params)
-        self._enter(Stage.LOADING if sends_requests else Stage.APPEARING, record)
-        self._check_results(step, record)
+        return Stage.LOADING if step.kind == _API_KIND or is_gateway_client(step.params) else Stage.APPEARING
 
-    def on_seen(self, record: JournalRecord) -> None:
-        if self._step is None or self.stage is not Stage.APPEARING or not records.get_int(record.data, "processes"):
-            return
-        self._nodes_with_load.add(records.get_text(record.data, "host"))
-        if self._nodes_with_load.issuperset(self._step.nodes):
-            self._enter(Stage.LOADING, record)
+    def _has_all_results(self, step: Step) -> bool:
+        return self._finished_sources.issuperset(list_result_sources(step))
 
-    def on_finished(self, record: JournalRecord) -> None:
-        if (step := self._find_current_step(record)) is not None:
-            self._finished_sources.add(records.get_text(records.get_mapping(record.data, "result"), "node"))
-            self._check_results(step, record)
-
-    def _find_current_step(self, record: JournalRecord) -> Step | None:
-        """Return the current step, unless the record is a late one of an earlier step."""
-        is_current = self._step is not None and records.get_int(record.data, "step") == self._step.index
-        return self._step if is_current else None
-
-    def _check_results(self, step: Step, record: JournalRecord) -> None:
-        has_load = self.stage in (Stage.APPEARING, Stage.LOADING)
-        if has_load and self._finished_sources.issuperset(list_result_sources(step)):
-            self._enter(Stage.PROVING, record)
-
-    def on_step_ended(self, record: JournalRecord) -> None:
-        # Without hosts, the step's pods are deleted in turn, and its load goes on meanwhile.
-        if records.get_texts(record.data, "hosts") and self.stage is not Stage.ENDING:
-            self._enter(Stage.ENDING, record)
-
-    def on_prove(self, record: JournalRecord) -> None:
-        hosts = records.get_texts(record.data, "hosts")
-        self.proofs.record_request(hosts, record.t)
-        # While a pod may still start, a clean host proves nothing (I5).
-        is_final = self._guarded.issubset(hosts) and record.data.get("is_interim") is not True
-        if is_final and self._proofs_requested_s is None:
-            self._proofs_requested_s = record.t
-        if self.stage is not Stage.PROVING:
-            self._enter(Stage.PROVING, record)
-
-    def on_proven(self, record: JournalRecord) -> None:
+    def _add_proof(self, event: ev.HostProven, at_s: float) -> Stage | None:
         self._has_abort_advanced = True
-        proof = self.proofs.record_proof(record)
+        proof, took_s = self.proofs.record_proof(event, at_s), event.proof.took_s
         if self.stage is not Stage.PROVING or self._proofs_requested_s is None:
-            return
-        took_s = records.get_number(records.get_mapping(record.data, "proof"), "took_s")
+            return None
         if proof.state not in PROVEN:
             self._proven.discard(proof.host)
-        elif took_s is not None and record.t - took_s >= self._proofs_requested_s - PROOF_ROUNDING_S:
+        elif took_s is not None and at_s - took_s >= self._proofs_requested_s - PROOF_ROUNDING_S:
             self._proven.add(proof.host)
-        if self._proven >= self._guarded:
-            self._enter(Stage.COOLING, record)
-
-    def on_fallback_kill(self, record: JournalRecord) -> None:
-        self._has_abort_advanced = True
-        self.proofs.record_fallback_kill(record)
-
-    def on_stop(self, record: JournalRecord) -> None:
-        self.proofs, self._has_abort_advanced = ProofTracker(), False
-        self.proofs.record_request(sorted(self._guarded), record.t)
-        self._enter(Stage.ABORTING, record)
-
-    def on_cleaning(self, record: JournalRecord) -> None:
-        """An abort suspends the Jobs at once if they may still start pods. Its proofs are yet to come."""
-        if self.stage is not Stage.ABORTING or self._has_abort_advanced:
-            self._enter(Stage.CLEANING, record)
-
-    def on_end(self, record: JournalRecord) -> None:
-        self._enter(Stage.ENDED, record)
-
-
-_HANDLERS: Mapping[str, Callable[[StageTracker, JournalRecord], None]] = {
-    RecordKind.PLAN: StageTracker.on_plan,
-    RecordKind.ARM_GUARDS: StageTracker.on_arm,
-    RecordKind.GUARD_ARMED: StageTracker.on_armed,
-    RecordKind.SKIP_PHASE: StageTracker.on_skip,
-    RecordKind.START_LOAD: StageTracker.on_start,
-    RecordKind.ADD_LOAD: StageTracker.on_load_added,
-    RecordKind.LOAD_CREATED: StageTracker.on_created,
-    RecordKind.LOAD_SEEN: StageTracker.on_seen,
-    RecordKind.LOAD_FINISHED: StageTracker.on_finished,
-    RecordKind.END_STEP: StageTracker.on_step_ended,
-    RecordKind.PROVE_CLEAN: StageTracker.on_prove,
-    RecordKind.HOST_PROVEN: StageTracker.on_proven,
-    RecordKind.KILL_OVER_SSH: StageTracker.on_fallback_kill,
-    RecordKind.STOP_LOAD: StageTracker.on_stop,
-    RecordKind.CLEAN_UP: StageTracker.on_cleaning,
-    RecordKind.FINISH: StageTracker.on_end,
-    RecordKind.VERDICT: StageTracker.on_end,
-}
+        return Stage.COOLING if self._proven >= self._guarded else None

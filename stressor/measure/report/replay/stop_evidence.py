@@ -2,25 +2,27 @@
 
 import math
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
 from stressor.base.model.outcomes import StopReason
 from stressor.base.model.plans import Plan
 from stressor.base.model.signals import Sample
 from stressor.engine.controller.election_timeout import compute_slow_fsync_s
+from stressor.engine.controller.events import GuardTripped, SampleTaken
 from stressor.engine.controller.quorum import LEADER_CHANGES_SIGNAL
 from stressor.engine.controller.trip_reasons import count_slow_fsyncs
 from stressor.engine.journal.reader import Journal
 from stressor.engine.journal.records import JournalRecord, RecordKind
+from stressor.engine.journal.values import DEFAULT_PERIOD_S
 from stressor.engine.signals.etcd import QUANTILE_MIN_COUNT
 from stressor.measure.report.model import BreachFact, LeaderOutcome, SlowFsyncFact, StopFact
-from stressor.measure.report.replay import records
+from stressor.measure.report.replay.run import replay_journal
 
 SLOW_FSYNC_SIGNAL, FSYNC_P99_SIGNAL = "etcd_wal_fsync_slow_count", "etcd_wal_fsync_p99_s"
 HAS_LEADER_SIGNAL = "etcd_has_leader"
 _SIGNALS = frozenset({SLOW_FSYNC_SIGNAL, FSYNC_P99_SIGNAL, HAS_LEADER_SIGNAL, LEADER_CHANGES_SIGNAL})
-_RECORD_KINDS = (RecordKind.PLAN, RecordKind.START_LOAD, RecordKind.MOVE_LEADER, RecordKind.SAMPLE_TAKEN)
+_RECORD_KINDS = (RecordKind.START_LOAD, RecordKind.MOVE_LEADER, RecordKind.SAMPLE_TAKEN)
 _SAME_SCRAPE_S = 0.5
 
 
@@ -28,36 +30,28 @@ _SAME_SCRAPE_S = 0.5
 class _LastStep:
     """The samples since the last step started, by signal and source, and the leader moves requested since."""
 
-    plan: Plan = field(default_factory=lambda: records.parse_plan({}))
+    plan: Plan
     samples: dict[tuple[str, str], list[Sample]] = field(default_factory=lambda: defaultdict(list))
     requested_moves: int = 0
 
     def apply_record(self, record: JournalRecord) -> None:
-        if record.kind == RecordKind.PLAN:
-            self.plan = records.parse_plan(record.data)
-        elif record.kind == RecordKind.START_LOAD:
+        if record.kind == RecordKind.START_LOAD:
             self.samples.clear()
             self.requested_moves = 0
         elif record.kind == RecordKind.MOVE_LEADER:
             self.requested_moves += 1
-        else:
-            self._add_sample(records.get_mapping(record.data, "sample"), record.t)
-
-    def _add_sample(self, data: Mapping[str, object], arrived_s: float) -> None:
-        signal, source = records.get_text(data, "signal"), records.get_text(data, "source")
-        if signal in _SIGNALS:
-            at_s, value = records.get_number(data, "at_s") or arrived_s, records.get_number(data, "value")
-            count, detail = records.get_int(data, "n"), records.get_text(data, "detail")
-            threshold = records.get_number(data, "threshold")
-            self.samples[signal, source].append(Sample(at_s, signal, source, value, count, detail, threshold))
+        elif record.series[0] in _SIGNALS and isinstance(record.value, SampleTaken):
+            sample = record.value.sample
+            self.samples[record.series].append(sample if sample.at_s else replace(sample, at_s=record.t))
 
 
 def add_stop_evidence(stop: StopFact, journal: Journal) -> StopFact:
     """Return `stop` with its `leader`, `slow_fsync` and `guard_breach`."""
-    step = _LastStep()
+    replay = replay_journal(journal)
+    step = _LastStep(replay.plan)
     for record in journal.read_summarized(_RECORD_KINDS):
         step.apply_record(record)
-    guard_breach = _find_fsync_trip(stop, journal)
+    guard_breach = _find_fsync_trip(stop, replay.trip_before_stop)
     slow_fsync = _find_slow_fsync(step, stop, stop.breach or guard_breach)
     if slow_fsync is None:
         # No sample confirms the guard's count, so the report quotes the guard instead.
@@ -72,20 +66,14 @@ def get_breach(stop: StopFact | None) -> BreachFact | None:
     return stop.breach or stop.guard_breach
 
 
-def _find_fsync_trip(stop: StopFact, journal: Journal) -> BreachFact | None:
+def _find_fsync_trip(stop: StopFact, trip: GuardTripped | None) -> BreachFact | None:
     """Return the guard's trip that stopped the run, if slow fsyncs caused it."""
-    if stop.reason != StopReason.GUARD_TRIPPED:
+    if stop.reason != StopReason.GUARD_TRIPPED or trip is None:
         return None
-    # An event is journaled directly before its effects, so the last trip before the stop is its cause.
-    host, reason = "", ""
-    for record in journal.filter_records((RecordKind.GUARD_TRIPPED, RecordKind.STOP_LOAD)):
-        if record.kind == RecordKind.STOP_LOAD:
-            break
-        host, reason = records.get_text(record.data, "host"), records.get_text(record.data, "reason")
-    count = count_slow_fsyncs(reason)
+    count = count_slow_fsyncs(trip.reason)
     if count is None:
         return None
-    return BreachFact(stop.ordered_s, SLOW_FSYNC_SIGNAL, host, float(count), "above", 0.0, None, False, "stop")
+    return BreachFact(stop.ordered_s, SLOW_FSYNC_SIGNAL, trip.host, float(count), "above", 0.0, None, False, "stop")
 
 
 def _evaluate_leader(step: _LastStep, stop: StopFact) -> LeaderOutcome:
@@ -103,7 +91,7 @@ def _evaluate_leader(step: _LastStep, stop: StopFact) -> LeaderOutcome:
     last_s = min(map(_find_counted_until_s, has_leader, changes, strict=True))
     if last_s > stop.ordered_s:
         return LeaderOutcome.KEPT
-    period_s = step.plan.periods_s.get(HAS_LEADER_SIGNAL, records.DEFAULT_PERIOD_S)
+    period_s = step.plan.periods_s.get(HAS_LEADER_SIGNAL, DEFAULT_PERIOD_S)
     return LeaderOutcome.KEPT_UNTIL_STOP if stop.ordered_s - last_s <= period_s else LeaderOutcome.UNKNOWN
 
 

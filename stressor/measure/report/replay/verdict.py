@@ -5,39 +5,25 @@ record, it is computed from the controller's exit code and the results of the ph
 """
 
 from collections.abc import Iterable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
-from stressor.base import wire
 from stressor.base.common.results import PhaseResult
-from stressor.base.common.verdict import exit_code_to_verdict, merge_verdicts, verdict_to_exit_code
+from stressor.base.common.verdict import merge_verdicts, verdict_to_exit_code
 from stressor.base.errors import COMPLETED_CODES, ExitCode
 from stressor.base.model.outcomes import Verdict
 from stressor.engine.controller.dependencies import ResumedRun
-from stressor.engine.journal.records import JournalRecord
+from stressor.engine.controller.effects import Finish
+from stressor.engine.journal.notes import RunVerdict
+from stressor.engine.journal.values import UNKNOWN_INT
 from stressor.measure.report.model import list_inherited_phases
-from stressor.measure.report.replay import records
 
 RULES_VERSION = 4
 """A run records this for releases up to 0.4, which choose their rules by it. This version has one set of rules."""
 
 
-@wire.names()
-@dataclass(frozen=True, slots=True)
-class RunVerdict:
-    """How a run ended."""
-
-    exit_code: int
-    summary: str
-
-    @property
-    def verdict(self) -> Verdict:
-        return exit_code_to_verdict(self.exit_code)
-
-
-def read_verdict(record: JournalRecord) -> RunVerdict | None:
-    """The verdict in an `effect.Finish` or `note.Verdict` record; None if it has no exit code."""
-    code = records.get_int(record.data, "exit_code")
-    return None if code is None else RunVerdict(code, records.get_text(record.data, "summary"))
+def read_verdict(end: Finish | RunVerdict) -> RunVerdict | None:
+    """Return None if the record's exit code is damaged."""
+    return None if end.exit_code == UNKNOWN_INT else RunVerdict(end.exit_code, end.summary)
 
 
 def evaluate_run(

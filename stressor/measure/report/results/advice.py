@@ -5,20 +5,22 @@ A finding's code selects the change, and the recorded plan has the values to sta
 
 import math
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
+from stressor.base import wire
 from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import Code, Finding, PhaseResult, Trait, get_finding_kind
 from stressor.base.common.run_command import build_rerun_command, drop_option, split_operands
 from stressor.base.common.text import format_name_list
 from stressor.base.common.units import format_duration_literal
-from stressor.base.model.hosts import ExclusionReason
+from stressor.base.model.hosts import ExcludedNode, ExclusionReason
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import Step
 from stressor.engine.journal.reader import Journal
 from stressor.engine.journal.records import RecordKind
 from stressor.measure.report.model import RecordData, RunReport
 from stressor.measure.report.replay import records
+from stressor.measure.report.replay.run import replay_journal
 from stressor.measure.report.results.next_step import get_run_args
 from stressor.measure.report.results.search.advice import advise_on_search
 from stressor.measure.workloads.base.spec import Params
@@ -47,13 +49,10 @@ def add_advice(report: RunReport, journal: Journal) -> RunReport:
     if journal.header is None or report.exit_code is None or not all(proof.proven for proof in report.proofs):
         return report
     run_args = soak_args = get_run_args(journal.header)
+    replay = replay_journal(journal)
     if run_args:
-        for record in journal.filter_records({RecordKind.SOAK}):
-            soak_args = add_inherited_options(soak_args, record.data)
-    plan: RecordData = {}
-    for record in journal.filter_records({RecordKind.PLAN}):
-        plan = record.data
-    steps = [records.parse_step(step) for step in records.get_mappings(plan, "steps")]
+        soak_args = add_inherited_options(run_args, replay.note_data.get(RecordKind.SOAK, {}))
+    plan, steps = replay.plan, replay.plan.steps
     phases = []
     for phase in report.phases:
         # Nor is it suggested before the cause of a stop is known.
@@ -169,19 +168,31 @@ def _scale_param(step: Step, name: str, factor: float) -> PhaseChange | None:
     return PhaseChange(step.phase, (f"params.{name}={value}",))
 
 
+@wire.names()
+@dataclass(frozen=True, slots=True)
+class SoakOptions:
+    """The fields of `SoakInputs` that come from the command line."""
+
+    for_s: float | None
+    tolerate_silence_s: float | None
+    selected: str
+    levels_from: tuple[str, ...]
+    overrides: tuple[str, ...]
+    excluded_nodes: tuple[ExcludedNode, ...]
+
+
 def add_inherited_options(run_args: Sequence[str], soak: RecordData) -> tuple[str, ...]:
     """Add the options of a `note.Soak` record, which a resumed soak uses even if its command line omits them."""
     args, operands = split_operands(run_args)
-    for_s = records.get_number(soak, "for_s")
-    silence_s = records.get_number(soak, "tolerate_silence_s")
-    selected = records.get_text(soak, "selected")
-    excluded = [node.name for node in records.parse_excluded_nodes(soak) if node.reason is ExclusionReason.OPERATOR]
+    options = records.decode_fields(SoakOptions, soak)
+    for_s, silence_s = options.for_s, options.tolerate_silence_s
+    excluded = [node.name for node in options.excluded_nodes if node.reason is ExclusionReason.OPERATOR]
     inherited = {
         "--for": (format_duration_literal(for_s),) if for_s else (),
         "--tolerate-silence": (format_duration_literal(silence_s),) if silence_s else (),
-        "--phases": (selected,) if selected else (),
-        "--levels-from": records.get_texts(soak, "levels_from"),
-        "--set": records.get_texts(soak, "overrides"),
+        "--phases": (options.selected,) if options.selected else (),
+        "--levels-from": options.levels_from,
+        "--set": options.overrides,
         "--exclude-node": tuple(excluded),
     }
     if inherited["--set"]:

@@ -1,9 +1,8 @@
 """Derive each phase's result, evidence, load times and sustained load from a journal."""
 
 import math
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import NamedTuple
 
 from stressor.access.prometheus.query import TimeSpan
 from stressor.base.common.results import PhaseResult
@@ -11,16 +10,20 @@ from stressor.base.common.search_results import SearchTrial
 from stressor.base.common.soak_results import SoakStage, describe_tolerated_silence
 from stressor.base.common.units import format_number, try_parse_size
 from stressor.base.model.outcomes import LoadResult, Verdict
-from stressor.base.model.plans import DEFAULT_OBJECTIVE, Objective, Ramp, RampStop
+from stressor.base.model.plans import Plan, RampStop, Step
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller import events as ev
 from stressor.engine.controller.dependencies import SustainedLoad
 from stressor.engine.controller.parts import format_result_source, is_part_source
+from stressor.engine.journal import notes
 from stressor.engine.journal.reader import Journal
 from stressor.engine.journal.records import JournalRecord, RecordKind
+from stressor.engine.journal.values import DEFAULT_PERIOD_S, UNKNOWN_INT
 from stressor.measure.report.model import RunReport, StepFact
 from stressor.measure.report.replay import records
 from stressor.measure.report.replay.phase_progress import list_phase_results
 from stressor.measure.report.replay.probe_windows import add_probe_evidence
-from stressor.measure.report.replay.ramp_records import parse_ramp_stop, parse_ramps, parse_trial
+from stressor.measure.report.replay.run import replay_journal
 from stressor.measure.report.results.search.phases import complete_search_results
 from stressor.measure.report.results.soak.end import find_early_end
 from stressor.measure.report.results.soak.parts import evaluate_in_parts, evaluate_started_phases
@@ -34,18 +37,20 @@ from stressor.measure.workloads.soak.inherited_levels import CPU, CPU_SHARE, MEM
 from stressor.measure.workloads.soak.levels import derive_capacity_share, derive_search_load
 from stressor.measure.workloads.soak.stage_results import get_share
 
+_StepRecord = notes.FactNote | fx.GrantRequests | fx.EndStep | ev.PodsFilled | ev.LoadMissed | ev.LoadFinished
+"""These name their step by its index."""
+
 
 def collect_evidence(journal: Journal) -> tuple[PhaseEvidence, ...]:
     """Return the evidence of each phase that started, in order."""
-    builder = _EvidenceBuilder(anchor_unix_s=journal.header.anchor_unix_s if journal.header else 0.0)
+    builder = _EvidenceBuilder(replay_journal(journal).plan, journal.header.anchor_unix_s if journal.header else 0.0)
     for record in journal.digest.records:
-        if record.kind in _EVIDENCE_HANDLERS:
-            _EVIDENCE_HANDLERS[record.kind](builder, record)
+        builder.apply_record(record)
     if builder.is_soaking and (early_end := find_early_end(journal)):
         builder.end_soak_early(early_end.measured_until_s)
-    end_s = journal.digest.end_s
+    end_s, periods_s = journal.digest.end_s, builder.plan.periods_s
     series = {
-        (signal, source): SignalSeries(signal, source, builder.periods_s.get(signal, 1.0), readings.at_s, readings)
+        (signal, source): SignalSeries(signal, source, periods_s.get(signal, DEFAULT_PERIOD_S), readings.at_s, readings)
         for (signal, source), readings in journal.digest.series.items()
     }
     phases = dict.fromkeys((info.phase, info.kind) for info in builder.step_info.values())
@@ -56,13 +61,6 @@ def collect_evidence(journal: Journal) -> tuple[PhaseEvidence, ...]:
     return add_probe_evidence(journal, evidence)
 
 
-class _StepInfo(NamedTuple):
-    phase: str
-    kind: str
-    warm_up_s: float
-    hold_s: float
-
-
 @dataclass(slots=True)
 class _EvidenceBuilder:
     """The evidence so far. `until_s`: when each step's earliest load is due to end.
@@ -71,12 +69,10 @@ class _EvidenceBuilder:
     over. `cleaning_s`: when the last cool-down ended. `baseline_from_s`: by phase, a later start of its baseline.
     """
 
-    periods_s: dict[str, float] = field(default_factory=dict)
-    kinds: dict[str, str] = field(default_factory=dict)
-    storage_isolation: dict[str, str] = field(default_factory=dict)
-    workers_only: bool = False
+    plan: Plan
+    anchor_unix_s: float
     steps: dict[int, StepEvidence] = field(default_factory=dict)
-    step_info: dict[int, _StepInfo] = field(default_factory=dict)
+    step_info: dict[int, Step] = field(default_factory=dict)
     until_s: dict[int, float] = field(default_factory=dict)
     idle_before: dict[int, TimeWindow] = field(default_factory=dict)
     current_step: int | None = None
@@ -86,166 +82,136 @@ class _EvidenceBuilder:
     stopped_s: float | None = None
     leader_moved_s: float | None = None
     cleaning_s: float = math.inf
-    ramps: dict[str, Ramp] = field(default_factory=dict)
     ramp_stops: dict[str, RampStop] = field(default_factory=dict)
     trials: dict[str, list[SearchTrial]] = field(default_factory=dict)
-    probe_write_phases: tuple[str, ...] = ()
     baseline_from_s: dict[str, float] = field(default_factory=dict)
-    objectives: Mapping[str, Objective] = field(default_factory=dict)
-    shared_probe_phases: tuple[str, ...] = ()
-    is_probe_planned: bool = False
     has_readyz_figures: bool = False
-    etcd_members: tuple[str, ...] = ()
-    etcd_sources: tuple[str, ...] = ()
     silences: list[Silence] = field(default_factory=list)
-    silence_note: str = ""
-    anchor_unix_s: float = 0.0
 
-    def on_plan(self, record: JournalRecord) -> None:
-        periods_s = records.get_mapping(record.data, "periods_s")
-        periods = {name: records.get_number(periods_s, name) for name in periods_s}
-        self.periods_s = {name: value for name, value in periods.items() if value}
-        isolation = records.get_mapping(record.data, "storage_apart")
-        self.storage_isolation = {host: records.get_text(isolation, host) for host in isolation}
-        self.workers_only = record.data.get("workers_only") is True
-        self.etcd_members = records.parse_etcd_members(record.data)
-        self.etcd_sources = records.get_texts(records.get_mapping(record.data, "sources"), analysis.FSYNC_MEAN_SIGNAL)
-        self.ramps = parse_ramps(record.data)
-        for step in records.get_mappings(record.data, "steps"):
-            self.kinds[records.get_text(step, "phase")] = records.get_text(step, "kind")
-        self.objectives = records.parse_objectives(record.data)
-        self.shared_probe_phases = records.get_texts(record.data, "shared_probe_phases")
-        self.is_probe_planned = bool(records.get_number(record.data, "probe_rate_per_s"))
-        self.has_readyz_figures = record.data.get("has_readyz_figures") is True
-        self.probe_write_phases = records.get_texts(record.data, "probe_write_phases")
-        tolerated_s = records.get_number(record.data, "tolerate_silence_s")
-        if tolerated_s and (timeout_s := records.get_number(record.data, "beat_timeout_s")):
-            self.silence_note = describe_tolerated_silence(tolerated_s, timeout_s)
+    def apply_record(self, record: JournalRecord) -> None:
+        at_s = record.t
+        match value := record.value:
+            case Plan():
+                self.has_readyz_figures = record.data.get("has_readyz_figures") is True
+            case fx.RecordSilence(host, from_s, to_s) if from_s < to_s:
+                self.silences.append(Silence(host, from_s, to_s))
+            case fx.RecordDecision(phase=phase, stop=stop, trial=trial):
+                if stop is not None:
+                    self.ramp_stops[phase] = stop
+                if trial is not None:
+                    self.trials.setdefault(phase, []).append(trial)
+            case notes.SetBaseline(phase, from_s):
+                self.baseline_from_s[phase] = from_s
+            case notes.LeaderMoved(problem=problem):
+                self.leader_moved_s = None if problem else at_s
+            case _ if isinstance(value, _StepRecord) and value.step in self.steps:
+                self._apply_step_record(value, self.steps[value.step], at_s)
+            case _:
+                self._follow_load(value, at_s)
 
-    def on_silence(self, record: JournalRecord) -> None:
-        from_s, to_s = records.get_number(record.data, "from_s"), records.get_number(record.data, "to_s")
-        if from_s is not None and to_s is not None and from_s < to_s:
-            self.silences.append(Silence(records.get_text(record.data, "host"), from_s, to_s))
+    def _follow_load(self, value: object, at_s: float) -> None:
+        match value:
+            case ev.GuardArmed() if self.current_step is None:
+                self.clean_s = at_s
+            case fx.StartLoad(step) if step.index != UNKNOWN_INT:
+                self._start_step(step, at_s)
+            case fx.AddLoad():
+                self.is_filling = False
+            case ev.LoadSeen(host=host, processes=count):
+                self._add_scan(host, count, at_s)
+            case ev.HostProven():
+                self._add_proof(at_s)
+            case fx.StopLoad():
+                self._stop_step(at_s)
+            case fx.CleanUp():
+                self.cleaning_s = min(self.cleaning_s, at_s)
+            case _:
+                pass
 
-    def on_decision(self, record: JournalRecord) -> None:
-        phase = records.get_text(record.data, "phase")
-        if (stop := parse_ramp_stop(record.data)) is not None:
-            self.ramp_stops[phase] = stop
-        if (trial := parse_trial(record.data)) is not None:
-            self.trials.setdefault(phase, []).append(trial)
+    def _apply_step_record(self, value: _StepRecord, step: StepEvidence, at_s: float) -> None:
+        index, is_running = step.index, not step.stopped and not step.is_cut_short
+        match value:
+            case notes.FactNote(topic=topic, data=data):
+                self.steps[index] = replace(step, facts=(*step.facts, analysis.StepFact(at_s, topic, data)))
+            case fx.GrantRequests(is_churn=False) if step.held is None:
+                self._start_granted_load(step, at_s)
+            case ev.PodsFilled() if is_running and not self.is_filling:
+                self._start_hold_after_fill(step, at_s)
+            case ev.LoadMissed(detail=detail) if is_running:
+                self._fail_fill(step, detail, at_s)
+            case ev.LoadFinished(result=result):
+                if not is_part_source(result.node):
+                    self._end_step(index, at_s)
+                self.steps[index] = replace(self.steps[index], results=(*step.results, result))
+            case fx.EndStep():
+                self._end_step(index, at_s)
+                self.steps[index] = replace(self.steps[index], is_cut_short=True)
+            case _:
+                pass
 
-    def on_baseline(self, record: JournalRecord) -> None:
-        self.baseline_from_s[records.get_text(record.data, "phase")] = records.get_number(record.data, "from_s") or 0.0
-
-    def on_armed(self, record: JournalRecord) -> None:
-        if self.current_step is None:
-            self.clean_s = record.t
-
-    def on_start(self, record: JournalRecord) -> None:
-        step = records.get_mapping(record.data, "step")
-        index = records.get_int(step, "index")
-        if index is None:
-            return
+    def _start_step(self, step: Step, at_s: float) -> None:
         if self.clean_s is not None:
-            self.idle_before[index] = TimeWindow(self.clean_s, record.t)
-        self.current_step, self.clean_s = index, None
-        warm_up_s, hold_s = records.get_number(step, "warm_up_s"), records.get_number(step, "hold_s")
-        spans_s = (warm_up_s or 0.0, math.inf if hold_s is None else hold_s)
-        self.step_info[index] = _StepInfo(records.get_text(step, "phase"), records.get_text(step, "kind"), *spans_s)
-        nodes, params = records.get_texts(step, "nodes"), records.get_mapping(step, "params")
-        leader = records.get_text(step, "leader")
-        parts = tuple(map(records.parse_step_part, records.get_mappings(step, "parts")))
-        self.is_filling = any(part.fill_s for part in parts)
-        baseline = TimeWindow(self.leader_moved_s, record.t) if leader and self.leader_moved_s is not None else None
-        self.steps[index] = StepEvidence(
-            index,
-            nodes,
-            params,
-            record.t,
+            self.idle_before[step.index] = TimeWindow(self.clean_s, at_s)
+        self.current_step, self.clean_s, self.is_filling = step.index, None, step.has_fill
+        # A step whose hold is damaged is measured until its load ends.
+        self.step_info[step.index] = replace(step, hold_s=step.hold_s or math.inf)
+        baseline = TimeWindow(self.leader_moved_s, at_s) if step.leader and self.leader_moved_s is not None else None
+        self.steps[step.index] = StepEvidence(
+            step.index,
+            step.nodes,
+            step.params,
+            at_s,
             None,
-            leader=leader,
+            leader=step.leader,
             idle=baseline,
-            parts=parts,
-            is_repeat=step.get("spare") is True,
-            before=self.idle_before.get(index),
+            parts=step.parts,
+            is_repeat=step.is_spare,
+            before=self.idle_before.get(step.index),
         )
 
-    def on_load_added(self, _: JournalRecord) -> None:
-        self.is_filling = False
-
-    def on_leader_moved(self, record: JournalRecord) -> None:
-        self.leader_moved_s = None if records.get_text(record.data, "problem") else record.t
-
-    def on_seen(self, record: JournalRecord) -> None:
+    def _add_scan(self, host: str, count: int, at_s: float) -> None:
         """The measured window starts when the last node shows its load."""
-        count = records.get_int(record.data, "processes")
         if self.current_step is None or not count or self.is_filling:
             return
-        step, host = self.steps[self.current_step], records.get_text(record.data, "host")
-        seen = {**step.seen, host: max(count, step.seen.get(host, 0))}
-        held, (_, kind, warm_up_s, hold_s) = step.held, self.step_info[self.current_step]
-        self.until_s.setdefault(self.current_step, record.t + warm_up_s + hold_s)
+        step, info = self.steps[self.current_step], self.step_info[self.current_step]
+        seen, held = {**step.seen, host: max(count, step.seen.get(host, 0))}, step.held
+        self.until_s.setdefault(step.index, at_s + info.warm_up_s + info.hold_s)
         if held is None and not set(step.nodes) - set(seen):
-            from_s = record.t + warm_up_s
+            from_s = at_s + info.warm_up_s
             held = TimeWindow(from_s, from_s)
-            workload = WORKLOADS_BY_KIND.get(kind)
+            workload = WORKLOADS_BY_KIND.get(info.kind)
             if workload and workload.traits.is_client_server:
                 # The server starts first, waits for its client and ends with it.
-                self.until_s[self.current_step] = from_s + hold_s
-        self.steps[self.current_step] = replace(step, seen=seen, held=held)
+                self.until_s[step.index] = from_s + info.hold_s
+        self.steps[step.index] = replace(step, seen=seen, held=held)
 
-    def on_granted(self, record: JournalRecord) -> None:
+    def _start_granted_load(self, step: StepEvidence, at_s: float) -> None:
         """API load starts with its first request; guards cannot see it."""
-        index = records.get_int(record.data, "step")
-        step = None if index is None else self.steps.get(index)
-        if index is None or step is None or step.held is not None or record.data.get("is_churn") is True:
-            return
-        if any(part.fill_s for part in step.parts):
+        info = self.step_info[step.index]
+        if info.has_fill:
             return  # The grant is for a stage's idle pods.
-        info = self.step_info[index]
         workload = WORKLOADS_BY_KIND.get(info.kind)
         # Paced pods are granted too, from the start of their warm-up.
-        from_s = record.t + (info.warm_up_s if workload and workload.pacing else 0.0)
-        self.until_s[index] = from_s + info.hold_s
-        self.steps[index] = replace(step, held=TimeWindow(from_s, from_s))
+        from_s = at_s + (info.warm_up_s if workload and workload.pacing else 0.0)
+        self.until_s[step.index] = from_s + info.hold_s
+        self.steps[step.index] = replace(step, held=TimeWindow(from_s, from_s))
 
-    def on_filled(self, record: JournalRecord) -> None:
+    def _start_hold_after_fill(self, step: StepEvidence, at_s: float) -> None:
         """The hold of a fill begins when its pods are Ready. The warm-up is only the limit for that."""
-        index = records.get_int(record.data, "step")
-        if index is None or index not in self.steps or self.steps[index].stopped or self.steps[index].is_cut_short:
+        workload = WORKLOADS_BY_KIND.get(self.step_info[step.index].kind)
+        if is_self_paced(step.params) and workload and workload.search and workload.search.is_self_paced:
+            self.until_s[step.index] = at_s  # The fill itself is measured, from its first grant on.
             return
-        if self.is_filling:
-            return
-        workload = WORKLOADS_BY_KIND.get(self.step_info[index].kind)
-        if is_self_paced(self.steps[index].params) and workload and workload.search and workload.search.is_self_paced:
-            self.until_s[index] = record.t  # The fill itself is measured, from its first grant on.
-            return
-        self.until_s[index] = record.t + self.step_info[index].hold_s
-        self.steps[index] = replace(self.steps[index], held=TimeWindow(record.t, record.t))
+        self.until_s[step.index] = at_s + self.step_info[step.index].hold_s
+        self.steps[step.index] = replace(step, held=TimeWindow(at_s, at_s))
 
-    def on_finished(self, record: JournalRecord) -> None:
-        index = records.get_int(record.data, "step")
-        if index is None or index not in self.steps:
-            return
-        data = records.get_mapping(record.data, "result")
-        fact = records.parse_load_result(data)
-        result = LoadResult(fact.node, fact.verdict, fact.metrics, fact.problems, records.parse_termination(data))
-        if not is_part_source(result.node):
-            self._end_step(index, record.t)
-        step = self.steps[index]
-        self.steps[index] = replace(step, results=(*step.results, result))
-
-    def on_missed(self, record: JournalRecord) -> None:
+    def _fail_fill(self, step: StepEvidence, problem: str, at_s: float) -> None:
         """A stage fails as soon as its idle pods do. Their own results follow the drain, which a stop can cut short."""
-        index = records.get_int(record.data, "step")
-        if index is None or index not in self.steps or self.steps[index].stopped or self.steps[index].is_cut_short:
-            return
-        step, problems = self.steps[index], (records.get_text(record.data, "detail"),)
         sources = [format_result_source(node, part.kind) for part in step.parts if part.fill_s for node in part.nodes]
         if sources:
-            failures = (LoadResult(source, Verdict.FAIL, {}, problems) for source in sources)
-            self.steps[index] = replace(step, results=(*step.results, *failures))
-            self.until_s[index] = min(record.t, self.until_s.get(index, math.inf))
+            failures = (LoadResult(source, Verdict.FAIL, {}, (problem,)) for source in sources)
+            self.steps[step.index] = replace(step, results=(*step.results, *failures))
+            self.until_s[step.index] = min(at_s, self.until_s.get(step.index, math.inf))
 
     def _end_step(self, index: int, at_s: float) -> None:
         """Close the step's window at its first end. Load that ends in its warm-up has no window.
@@ -259,15 +225,6 @@ class _EvidenceBuilder:
             to_s = min(at_s, self.until_s[index])
             held = TimeWindow(from_s, to_s) if to_s > from_s else None
             self.steps[index] = replace(step, held=held)
-
-    def on_step_ended(self, record: JournalRecord) -> None:
-        index = records.get_int(record.data, "step")
-        if index is not None and index in self.steps:
-            self._end_step(index, record.t)
-            self.steps[index] = replace(self.steps[index], is_cut_short=True)
-
-    def on_stop(self, record: JournalRecord) -> None:
-        self._stop_step(record.t)
 
     def _stop_step(self, at_s: float) -> None:
         self.stopped_s = at_s
@@ -295,52 +252,19 @@ class _EvidenceBuilder:
         if self.clean_s is not None:
             self.cleaning_s = min(self.cleaning_s, max(self.clean_s, until_s))
 
-    def on_proven(self, record: JournalRecord) -> None:
+    def _add_proof(self, at_s: float) -> None:
         """Ignore proofs from the cleanup: they belong to no step."""
-        is_running = self.stopped_s is None and record.t <= self.cleaning_s
+        is_running = self.stopped_s is None and at_s <= self.cleaning_s
         step = None if self.current_step is None else self.steps[self.current_step]
         if step is not None and (step.results or step.is_cut_short) and is_running:
-            self.clean_s = record.t
-
-    def on_cleaning(self, record: JournalRecord) -> None:
-        self.cleaning_s = min(self.cleaning_s, record.t)
-
-    def on_fact(self, record: JournalRecord) -> None:
-        index = records.get_int(record.data, "step")
-        if index in self.steps:
-            topic, data = records.get_text(record.data, "topic"), records.get_mapping(record.data, "data")
-            step = self.steps[index]
-            self.steps[index] = replace(step, facts=(*step.facts, analysis.StepFact(record.t, topic, data)))
-
-
-_EVIDENCE_HANDLERS: Mapping[str, Callable[[_EvidenceBuilder, JournalRecord], None]] = {
-    RecordKind.PLAN: _EvidenceBuilder.on_plan,
-    RecordKind.FACT: _EvidenceBuilder.on_fact,
-    RecordKind.GUARD_ARMED: _EvidenceBuilder.on_armed,
-    RecordKind.LEADER_MOVED: _EvidenceBuilder.on_leader_moved,
-    RecordKind.LOAD_SEEN: _EvidenceBuilder.on_seen,
-    RecordKind.PODS_FILLED: _EvidenceBuilder.on_filled,
-    RecordKind.GRANT_REQUESTS: _EvidenceBuilder.on_granted,
-    RecordKind.LOAD_FINISHED: _EvidenceBuilder.on_finished,
-    RecordKind.LOAD_MISSED: _EvidenceBuilder.on_missed,
-    RecordKind.HOST_PROVEN: _EvidenceBuilder.on_proven,
-    RecordKind.START_LOAD: _EvidenceBuilder.on_start,
-    RecordKind.ADD_LOAD: _EvidenceBuilder.on_load_added,
-    RecordKind.RECORD_DECISION: _EvidenceBuilder.on_decision,
-    RecordKind.RECORD_SILENCE: _EvidenceBuilder.on_silence,
-    RecordKind.SET_BASELINE: _EvidenceBuilder.on_baseline,
-    RecordKind.END_STEP: _EvidenceBuilder.on_step_ended,
-    RecordKind.STOP_LOAD: _EvidenceBuilder.on_stop,
-    RecordKind.CLEAN_UP: _EvidenceBuilder.on_cleaning,
-}
+            self.clean_s = at_s
 
 
 def _build_phase_evidence(
     builder: _EvidenceBuilder, name: str, kind: str, series: Mapping[tuple[str, str], SignalSeries], end_s: float
 ) -> PhaseEvidence:
-    steps = tuple(
-        _drop_open_window(step) for index, step in builder.steps.items() if builder.step_info[index][:2] == (name, kind)
-    )
+    plan, indexes = builder.plan, [s.index for s in builder.step_info.values() if (s.phase, s.kind) == (name, kind)]
+    steps = tuple(_drop_open_window(builder.steps[index]) for index in indexes)
     first, last = steps[0].index, steps[-1].index
     # Steps that were dropped or skipped leave gaps in the indexes.
     after = builder.idle_before.get(min((index for index in builder.steps if index > last), default=-1))
@@ -353,54 +277,57 @@ def _build_phase_evidence(
     to_s = math.inf if after is None else after.to_s
     last_start_s = steps[-1].ordered_s
     later_trials = [trial for other, trials in builder.trials.items() if other != name for trial in trials]
-    evidence = PhaseEvidence(name, kind, steps, series, before, after, builder.storage_isolation, builder.workers_only)
+    silence_note = ""
+    if plan.tolerate_silence_s and plan.beat_timeout_s:
+        silence_note = describe_tolerated_silence(plan.tolerate_silence_s, plan.beat_timeout_s)
+    evidence = PhaseEvidence(name, kind, steps, series, before, after, plan.storage_apart, plan.workers_only)
     return replace(
         evidence,
-        ramp=builder.ramps.get(name),
+        ramp=plan.ramps.get(name),
         ramp_stop=builder.ramp_stops.get(name),
-        objective=builder.objectives.get(name, DEFAULT_OBJECTIVE),
-        is_objective_written=name in builder.objectives,
-        is_probe_shared=name in builder.shared_probe_phases,
-        context_hosts=_find_context_hosts(builder, kind, steps),
+        objective=plan.get_objective(name),
+        is_objective_written=name in plan.objectives,
+        is_probe_shared=name in plan.shared_probe_phases,
+        context_hosts=_find_context_hosts(plan, kind, steps),
         anchor_unix_s=builder.anchor_unix_s,
-        is_probe_planned=builder.is_probe_planned,
+        is_probe_planned=bool(plan.probe_rate_per_s),
         has_readyz_figures=builder.has_readyz_figures,
         trials=tuple(builder.trials.get(name, ())),
         has_later_good_trial=any(trial.is_good and trial.from_s > last_start_s for trial in later_trials),
-        etcd_members=builder.etcd_members,
-        has_probe_writes=name in builder.probe_write_phases,
+        etcd_members=records.get_etcd_members(plan),
+        has_probe_writes=name in plan.probe_write_phases,
         silences=tuple(silence for silence in builder.silences if silence.to_s > from_s and silence.from_s < to_s),
-        silence_note=builder.silence_note,
+        silence_note=silence_note,
     )
 
 
 def _build_shared_fill_evidence(builder: _EvidenceBuilder, held: PhaseEvidence) -> list[PhaseEvidence]:
     """Return the evidence of a search that has no step of its own, because the fill of `held` answered it."""
-    step = held.steps[0]
+    step, ramps = held.steps[0], builder.plan.ramps
+    kinds = {planned.phase: planned.kind for planned in builder.plan.steps}
     for name, trials in builder.trials.items():
         has_own_step = any(info.phase == name for info in builder.step_info.values())
-        if not has_own_step and name in builder.kinds and trials[0].step == step.index:
+        if not has_own_step and name in kinds and trials[0].step == step.index:
             filled = replace(step, held=TimeWindow(trials[0].from_s, trials[0].to_s))
             # The idle checks around that step count for both answers.
             around = [trial for trial in held.trials if trial.step in (None, step.index)]
             shared = tuple(trials[0] if trial.step == step.index else trial for trial in around)
             # What missed after the fill belongs to the hold, or to a later phase.
             after = TimeWindow(trials[0].to_s, trials[0].to_s)
-            evidence = replace(held, phase=name, kind=builder.kinds[name], steps=(filled,), before=None, after=after)
-            return [
-                replace(evidence, ramp=builder.ramps.get(name), ramp_stop=builder.ramp_stops.get(name), trials=shared)
-            ]
+            evidence = replace(held, phase=name, kind=kinds[name], steps=(filled,), before=None, after=after)
+            return [replace(evidence, ramp=ramps.get(name), ramp_stop=builder.ramp_stops.get(name), trials=shared)]
     return []
 
 
-def _find_context_hosts(builder: _EvidenceBuilder, kind: str, steps: Sequence[StepEvidence]) -> frozenset[str]:
+def _find_context_hosts(plan: Plan, kind: str, steps: Sequence[StepEvidence]) -> frozenset[str]:
     """Return the bystanders that have an etcd. Under disk load they count, because they may share the storage."""
     workload = WORKLOADS_BY_KIND.get(kind)
     if workload is None or workload.touches_storage:
         return frozenset()
-    if not builder.etcd_members and not builder.workers_only:
+    members = records.get_etcd_members(plan)
+    if not members and not plan.workers_only:
         return frozenset()  # An old inventory may list the cluster's external etcd as bystanders.
-    hosts = set(builder.etcd_sources) - set(builder.etcd_members)
+    hosts = set(plan.sources.get(analysis.FSYNC_MEAN_SIGNAL, ())) - set(members)
     for step in steps:
         hosts.difference_update(step.nodes, *(part.nodes for part in step.parts))
     return frozenset(hosts)
@@ -413,11 +340,11 @@ def _drop_open_window(step: StepEvidence) -> StepEvidence:
 
 def evaluate_phases(journal: Journal) -> tuple[PhaseResult, ...]:
     """Return a result for every phase of the suite: the one that the run stored, or else its analysis."""
-    note = next(journal.filter_records((RecordKind.RESULTS,)), None)
-    stored, is_whole = records.parse_stored_results(note.data if note else {})
+    replay = replay_journal(journal)
+    stored, is_whole = records.parse_stored_results(replay.note_data.get(RecordKind.RESULTS, {}))
     if is_whole:
         return tuple(stored.values())
-    results = list_phase_results(journal, evaluate_started_phases(journal, collect_evidence(journal)))
+    results = list_phase_results(replay.progress, evaluate_started_phases(journal, collect_evidence(journal)))
     return tuple(stored.get(result.phase, result) for result in complete_search_results(journal, results))
 
 

@@ -10,8 +10,9 @@ from stressor.base.common.search_results import SearchLimit, TrialOutcome
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import RampRange
 from stressor.engine.controller.schedule import validate_plan
+from stressor.measure.report.replay.searches import SearchTracker
 from stressor.measure.report.results.search.headline import build_resource_line, describe_limit
-from stressor.measure.report.results.search.progress import SearchTracker
+from stressor.measure.report.results.search.progress import describe_answer
 from stressor.measure.workloads.registry import TRAITS_BY_KIND
 from tests.support.journals import build_journal
 from tests.support.paced_cluster import ClusterModel, PacedRun, plan_paced_phase
@@ -113,7 +114,7 @@ def test_provisional_answer_is_that_of_the_report():
     capacity, tracker = finish(run).capacity, SearchTracker()
     for record in build_journal(run.items).digest.records:
         tracker.apply_record(record)
-    assert tracker.searches["p"].describe_answer().startswith(f"{capacity.carried:g} pods/s; the node starts no more")
+    assert describe_answer(tracker.searches["p"]).startswith(f"{capacity.carried:g} pods/s; the node starts no more")
 
 
 def test_one_stuck_pod_decides_nothing():

@@ -17,8 +17,9 @@ from stressor.engine.controller.capacity.duration import estimate_trial_s
 from stressor.engine.controller.machine import start_run
 from stressor.load.plan.cli import plan as plan_command
 from stressor.load.run.progress import ProgressPrinter
+from stressor.measure.report.replay.searches import SearchTracker
 from stressor.measure.report.results.phases import collect_evidence
-from stressor.measure.report.results.search.progress import SearchTracker
+from stressor.measure.report.results.search.progress import describe_answer
 from stressor.measure.report.results.search.text import describe_search_end
 from stressor.measure.workloads.base import pod_fill
 from stressor.measure.workloads.base.pod_fill import MAX_PODS_IN_PROGRESS
@@ -246,7 +247,7 @@ def test_provisional_answer_is_that_of_the_report():
     tracker = SearchTracker()
     for record in build_journal(run.items).digest.records:
         tracker.apply_record(record)
-    answer = tracker.searches["p"].describe_answer()
+    answer = describe_answer(tracker.searches["p"])
     assert answer.startswith(f"3 pods; {describe_search_end(capacity, capacity.search)};")
     assert "4 pods not confirmed" in answer
 

@@ -12,8 +12,9 @@ from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.capacity.shared_fill import find_rate_step
 from stressor.engine.signals.etcd import DB_SIZE_SIGNAL
+from stressor.measure.report.replay.searches import SearchTracker
 from stressor.measure.report.results.phases import evaluate_phases
-from stressor.measure.report.results.search.progress import SearchTracker
+from stressor.measure.report.results.search.progress import build_answer
 from stressor.measure.workloads.pod_rate.spec import fit_to_etcd_space
 from stressor.measure.workloads.registry import TRAITS_BY_KIND
 from tests.support.journals import build_journal
@@ -42,7 +43,7 @@ class SharedRun(PacedRun):
         tracker = SearchTracker()
         for record in build_journal(self.items).digest.records:
             tracker.apply_record(record)
-        return [search.build_answer().carried for search in tracker.searches.values()]
+        return [build_answer(search).carried for search in tracker.searches.values()]
 
     def run_with_slow_writes(self, count, is_reached, took_s=MISS_S):
         healthy_s = self.writes_s

@@ -12,25 +12,20 @@ from itertools import groupby
 
 from stressor.base.common.text import format_signal_value
 from stressor.base.model.plans import Plan
-from stressor.base.model.signals import Comparison, Gate
+from stressor.base.model.signals import Breach, Comparison, Gate
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller.events import SampleTaken
 from stressor.engine.controller.quorum import LEADER_CHANGES_SIGNAL
 from stressor.engine.controller.thresholds import STALE_PERIODS
 from stressor.engine.journal.digest import JournalDigest
-from stressor.engine.journal.records import JournalRecord, RecordKind, is_note
+from stressor.engine.journal.records import JournalRecord, is_note
 from stressor.engine.journal.unpacking import SampleGroup
+from stressor.engine.journal.values import DEFAULT_PERIOD_S, EMPTY_PLAN, list_known_gates
 from stressor.engine.signals.registry import SIGNALS
 from stressor.measure.report.formats.html.plots import QUIET_SHARE
 from stressor.measure.report.live.record_text import describe_record
 from stressor.measure.report.model import BreachFact, StopFact
-from stressor.measure.report.replay.records import (
-    DEFAULT_PERIOD_S,
-    get_mapping,
-    get_number,
-    get_text,
-    parse_breach,
-    parse_plan,
-    parse_step,
-)
+from stressor.measure.report.replay.records import summarize_breach
 from stressor.measure.report.replay.stop_evidence import FSYNC_P99_SIGNAL, get_breach
 from stressor.measure.report.results.signal_text import describe_breach, get_signal_title
 
@@ -93,7 +88,7 @@ class Bucket:
 class Timeline:
     """Buckets of `bucket_s` by signal, source and number. Times are seconds since the run's anchor."""
 
-    plan: Plan = field(default_factory=lambda: parse_plan({}))
+    plan: Plan = EMPTY_PLAN
     bucket_s: float = 0.25
     end_s: float = 1.0
     series: dict[str, dict[str, dict[int, Bucket]]] = field(default_factory=dict)
@@ -127,25 +122,25 @@ class Timeline:
         return tuple(StepBand(b.phase, b.from_s, s) for b, s in zip(firsts, ends_s, strict=False))
 
     def _apply_record(self, record: JournalRecord) -> None:
-        match record.kind:
-            case RecordKind.SAMPLE_TAKEN:
-                self._add_sample(record)
-            case RecordKind.PLAN:
-                self.plan = parse_plan(record.data)
-            case RecordKind.START_LOAD:
-                self.bands.append(StepBand(parse_step(get_mapping(record.data, "step")).phase, record.t))
-            case RecordKind.END_STEP | RecordKind.PROVE_CLEAN:
+        match record.value:
+            case SampleTaken(sample=sample):
+                self._add_reading(sample.signal, sample.source, record.t, sample.value)
+            case Plan() as plan:
+                self.plan = plan
+            case fx.StartLoad(step):
+                self.bands.append(StepBand(step.phase, record.t))
+            case fx.EndStep() | fx.ProveClean():
                 self._end_band(record.t)
-            case RecordKind.STOP_LOAD:
+            case fx.StopLoad(breach=breach):
                 self._end_band(record.t)
-                self._add_mark(record, MarkKind.ABORT)
-            case RecordKind.WARN_OPERATOR:
-                self._add_mark(record, MarkKind.WARNING)
+                self._add_mark(record, MarkKind.ABORT, breach)
+            case fx.WarnOperator(breach):
+                self._add_mark(record, MarkKind.WARNING, breach)
             case _:
                 pass
 
-    def _add_mark(self, record: JournalRecord, kind: MarkKind) -> None:
-        breach = parse_breach(get_mapping(record.data, "breach"))
+    def _add_mark(self, record: JournalRecord, kind: MarkKind, fired: Breach | None) -> None:
+        breach = None if fired is None else summarize_breach(fired)
         signal = breach.signal if breach is not None and kind is MarkKind.WARNING else ""
         if breach is None:
             text = describe_record(record) or ""
@@ -158,10 +153,6 @@ class Timeline:
     def _end_band(self, at_s: float) -> None:
         if self.bands and self.bands[-1].to_s is None:
             self.bands[-1] = StepBand(self.bands[-1].phase, self.bands[-1].from_s, at_s)
-
-    def _add_sample(self, record: JournalRecord) -> None:
-        sample = get_mapping(record.data, "sample")
-        self._add_reading(get_text(sample, "signal"), get_text(sample, "source"), record.t, get_number(sample, "value"))
 
     def _add_group(self, signal: str, source: str, group: SampleGroup) -> None:
         """A summary's group has no gap inside, and its extremes may lie anywhere in it."""
@@ -319,7 +310,7 @@ def _is_far_from_limits(highest: float, series: Iterable[Mapping[int, Bucket]], 
 def _find_gate_phases(plan: Plan, signal: str) -> dict[Gate, tuple[str, ...]]:
     phases: dict[Gate, dict[str, None]] = {}
     for step in plan.steps:
-        for gate in (gate for gate in step.gates if gate.signal == signal):
+        for gate in (gate for gate in list_known_gates(step) if gate.signal == signal):
             phases.setdefault(gate, {})[step.phase] = None
     all_phases = {step.phase for step in plan.steps}
     return {gate: () if set(names) == all_phases else tuple(names) for gate, names in phases.items()}

@@ -30,6 +30,7 @@ from stressor.measure.report.live.tui.state import (
     DashboardState,
     format_step_params,
 )
+from stressor.measure.report.results.search.progress import build_answer, describe_activity, describe_range
 from stressor.measure.report.results.search.text import format_answer
 
 # Gate rows, with the last minute as a sparkline.
@@ -248,7 +249,7 @@ def _render_header(header: JournalHeader, dashboard: DashboardState, now_s: floa
     current = dashboard.step.phase if dashboard.step else None
     if (search := dashboard.searches.current) is not None:
         current = search.step.phase
-        yield ScreenLine(f"range {search.describe_range()}")
+        yield ScreenLine(f"range {describe_range(search)}")
     yield from _render_requests(header, dashboard, now_s, width)
     if done := _describe_done_phases(dashboard, current):
         yield ScreenLine(f"done  {_join_latest(done, width - 6)}")
@@ -263,7 +264,7 @@ def _describe_done_phases(dashboard: DashboardState, current: str | None) -> lis
     for phase in dict.fromkeys(step.phase for step in dashboard.plan.steps):
         search = dashboard.searches.searches.get(phase)
         if search is not None and search.is_over:
-            answer = search.build_answer()
+            answer = build_answer(search)
             texts.append(f"{phase} {'no answer' if answer is None else format_answer(answer)}")
         elif phase != current and phase in dashboard.timings.took_s:
             texts.append(f"{phase} {format_elapsed(dashboard.timings.took_s[phase])}")
@@ -297,7 +298,7 @@ def _format_phase(dashboard: DashboardState) -> str:
     phases = list(dict.fromkeys(step.phase for step in dashboard.plan.steps))
     if (search := dashboard.searches.current) is not None and search.step.phase in phases:
         phase = search.step.phase
-        return f"PHASE {phases.index(phase) + 1}/{len(phases)} {phase}  {search.describe_activity()}"
+        return f"PHASE {phases.index(phase) + 1}/{len(phases)} {phase}  {describe_activity(search)}"
     if dashboard.step is None or dashboard.step.phase not in phases:
         return str(dashboard.stage).upper()
     position = f"{phases.index(dashboard.step.phase) + 1}/{len(phases)} {dashboard.step.phase}"

@@ -4,7 +4,7 @@ It makes no decisions. Gates are evaluated with the controller's functions, on t
 """
 
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from functools import partial
 
@@ -13,33 +13,25 @@ from stressor.base.errors import ExitCode
 from stressor.base.model.outcomes import PROVEN
 from stressor.base.model.plans import Plan, Step
 from stressor.base.model.signals import Gate, Sample
-from stressor.engine.controller.effects import Finish
+from stressor.engine.controller import effects as fx
+from stressor.engine.controller import events as ev
 from stressor.engine.controller.election_timeout import adjust_gate
 from stressor.engine.controller.machine import ARMING_LIMIT_S
 from stressor.engine.controller.state import LOAD_STAGES, RemainingTime, RunState, Stage
 from stressor.engine.controller.thresholds import GateMonitor, apply_sample, build_monitors
+from stressor.engine.journal.notes import RunVerdict
 from stressor.engine.journal.records import JournalRecord, RecordKind
+from stressor.engine.journal.values import EMPTY_PLAN, UNKNOWN_INT, get_known, list_known_gates
 from stressor.measure.report.live.record_text import describe_record
 from stressor.measure.report.live.requests import LiveRequests
 from stressor.measure.report.model import JOURNAL_SILENCE_S, BreachFact, ProofFact
-from stressor.measure.report.replay.records import (
-    get_int,
-    get_mapping,
-    get_number,
-    get_text,
-    parse_breach,
-    parse_plan,
-    parse_step,
-)
+from stressor.measure.report.replay.records import summarize_breach
+from stressor.measure.report.replay.searches import SearchTracker
 from stressor.measure.report.replay.stages import StageTracker
-from stressor.measure.report.results.search.progress import SearchTracker
+from stressor.measure.report.results.search.progress import build_answer, describe_answer
 from stressor.measure.workloads.registry import TRAITS_BY_KIND
 
-_GUARD_PROBLEM_LABELS: dict[str, str] = {
-    RecordKind.GUARD_REFUSED: "REFUSED",
-    RecordKind.GUARD_LOST: "LOST",
-    RecordKind.GUARD_TRIPPED: "TRIPPED",
-}
+_GUARD_PROBLEM_LABELS = {ev.GuardRefused: "REFUSED", ev.GuardLost: "LOST", ev.GuardTripped: "TRIPPED"}
 
 
 @dataclass(slots=True)
@@ -97,11 +89,11 @@ class DashboardState:
     of the last response, and `load` the step's state. `event_count` includes events that were dropped from `events`.
     """
 
-    plan: Plan = field(default_factory=lambda: parse_plan({}))
+    plan: Plan = EMPTY_PLAN
     stages: StageTracker = field(default_factory=StageTracker)
     last_s: float | None = None
     step: Step | None = None
-    finish: Finish | None = None
+    finish: fx.Finish | None = None
     cause: BreachFact | None = None
     is_operator_stop: bool = False
     watched: dict[tuple[str, str], list[GateMonitor]] = field(default_factory=dict)
@@ -127,11 +119,14 @@ class DashboardState:
     def apply_records(self, records: Iterable[JournalRecord]) -> None:
         for record in records:
             self.last_s = record.t
+            if record.kind == RecordKind.SAMPLE_TAKEN:
+                self._add_sample(record)
+                continue
             self.requests.apply_record(record)
             self.searches.apply_record(record)
             self._follow_stage(record)
-            if handler := _HANDLERS.get(record.kind):
-                handler(self, record)
+            self._follow_guards(record.value, record.t)
+            self._follow_load(record.value, record.t)
             if self.finish is None and (text := self._describe_event(record)) and self._is_new_event(text):
                 self.events.append(DashboardEvent(record.t, text, record.kind))
                 self.event_count += 1
@@ -175,26 +170,23 @@ class DashboardState:
     def _describe_event(self, record: JournalRecord) -> str | None:
         """During cleanup a guard may stop responding; that does not revoke its proof."""
         text = describe_record(record)
-        if self._is_routine_trial_record(record):
-            return None
-        if record.kind == RecordKind.RECORD_DECISION:
-            search = self.searches.searches.get(get_text(record.data, "phase"))
-            if search is not None and search.is_over and search.build_answer() is not None:
-                return f"ANSWER {search.step.phase}: {search.describe_answer()}"
-        if record.kind == RecordKind.HOST_PROVEN and self.stage is Stage.CLEANING:
-            proof = self.stages.proofs.by_host[get_text(get_mapping(record.data, "proof"), "host")]
-            return text if proof.at_s == record.t else None
-        if record.kind == RecordKind.START_LOAD and self.step is not None:
-            return f"{text}  {format_step_params(self.plan, self.step, only_varying=True)}".rstrip()
+        # In a capacity search, the decision after each trial says what its other records would.
+        is_in_search = self.searches.current is not None
+        match record.value:
+            case fx.StartLoad() | ev.LoadFinished() if is_in_search:
+                return None
+            case ev.HostProven(proof=proof) if is_in_search and proof.state in PROVEN:
+                return None
+            case ev.HostProven(proof=proof) if self.stage is Stage.CLEANING:
+                return text if self.stages.proofs.by_host[proof.host].at_s == record.t else None
+            case fx.RecordDecision(phase) if search := self.searches.searches.get(phase):
+                if search.is_over and build_answer(search) is not None:
+                    return f"ANSWER {phase}: {describe_answer(search)}"
+            case fx.StartLoad(step):
+                return f"{text}  {format_step_params(self.plan, step, only_varying=True)}".rstrip()
+            case _:
+                pass
         return text
-
-    def _is_routine_trial_record(self, record: JournalRecord) -> bool:
-        """In a capacity search, the decision after each trial says what these records would."""
-        if self.searches.current is None:
-            return False
-        if record.kind == RecordKind.HOST_PROVEN:
-            return get_text(get_mapping(record.data, "proof"), "state") in PROVEN
-        return record.kind in (RecordKind.START_LOAD, RecordKind.LOAD_FINISHED)
 
     def _is_new_event(self, text: str) -> bool:
         return not self.events or self.events[-1].text != text
@@ -208,90 +200,67 @@ class DashboardState:
             self._watch_gates((*finished, *self.upcoming[:1]), record.t)
 
     def _watch_gates(self, steps: Iterable[Step], at_s: float) -> None:
-        gates: dict[Gate, None] = dict.fromkeys(gate for step in steps for gate in step.gates)
+        gates: dict[Gate, None] = dict.fromkeys(gate for step in steps for gate in list_known_gates(step))
         existing = tuple(watch for group in self.watched.values() for watch in group)
         self.watched = {}
         sources, periods_s = dict(self.plan.sources), dict(self.plan.periods_s)
         for gate_watch in build_monitors(gates, sources, periods_s, at_s, existing, partial(adjust_gate, self.plan)):
             self.watched.setdefault((gate_watch.gate.signal, gate_watch.source), []).append(gate_watch)
 
-    def on_plan(self, record: JournalRecord) -> None:
-        self.plan = parse_plan(record.data)
+    def _follow_guards(self, value: object, at_s: float) -> None:
+        match value:
+            case ev.GuardArmed(host=host):
+                self.guard_responses[host] = (at_s, None)
+            case ev.GuardAcknowledged(host=host, round_trip_s=round_trip_s):
+                self.guard_responses[host] = (at_s, get_known(round_trip_s))
+            case ev.GuardRefused() | ev.GuardLost() | ev.GuardTripped():
+                # The cleanup trips every guard.
+                if self.stage not in (Stage.CLEANING, Stage.ENDED):
+                    self.guard_problems[value.host] = _GUARD_PROBLEM_LABELS[type(value)]
+            case _:
+                pass
 
-    def on_guard_response(self, record: JournalRecord) -> None:
-        took_s = get_number(record.data, "round_trip_s")
-        self.guard_responses[get_text(record.data, "host")] = (record.t, took_s)
+    def _follow_load(self, value: object, at_s: float) -> None:
+        match value:
+            case Plan():
+                self.plan = value
+            case fx.StartLoad(step):
+                self.step, self.load = step, {}
+                self.timings.record_start(step, at_s)
+                self._watch_gates((step,), at_s)
+            case ev.LoadSeen(host=host, processes=count) if self.stage in LOAD_STAGES and (count or host in self.load):
+                self.load[host] = f"{count} running"
+            case fx.GrantRequests(is_churn=False) if self.step is not None:
+                self.load |= dict.fromkeys(self.step.nodes, "sending")
+            case ev.LoadFinished(result=result):
+                self.load[result.node] = "ended"
+            case fx.SkipPhase(phase):
+                self.skipped.add(phase)
+            case fx.RecordDecision(dropped_steps=count):
+                self._drop_steps(count, at_s)
+            case fx.StopLoad(reason=reason, breach=breach, is_automatic=is_automatic):
+                self.cause = None if breach is None else summarize_breach(breach)
+                self.is_operator_stop = is_operator_request(reason, is_automatic=is_automatic)
+            case fx.Finish() | RunVerdict() if value.exit_code != UNKNOWN_INT and not self.ended_unproven:
+                self.finish = value if isinstance(value, fx.Finish) else fx.Finish(value.exit_code, value.summary)
 
-    def on_guard_problem(self, record: JournalRecord) -> None:
-        """Ignore problems during cleanup, which trips every guard."""
-        if self.stage not in (Stage.CLEANING, Stage.ENDED):
-            self.guard_problems[get_text(record.data, "host")] = _GUARD_PROBLEM_LABELS[record.kind]
-
-    def on_sample(self, record: JournalRecord) -> None:
-        data = get_mapping(record.data, "sample")
-        key, value = (get_text(data, "signal"), get_text(data, "source")), get_number(data, "value")
-        if key not in self.watched or value is None:
+    def _add_sample(self, record: JournalRecord) -> None:
+        key = record.series
+        if key not in self.watched or not isinstance(record.value, ev.SampleTaken):
             return
-        sample = Sample(get_number(data, "at_s") or record.t, *key, value)
+        if (value := record.value.sample.value) is None:
+            return
+        sample = Sample(record.value.sample.at_s or record.t, *key, value)
         self.watched[key] = [apply_sample(watch, sample) for watch in self.watched[key]]
         recent = self.recent_values.setdefault(key, deque())
         recent.append((record.t, value))
         while record.t - recent[0][0] > SPARKLINE_WINDOW_S:
             recent.popleft()
 
-    def on_start(self, record: JournalRecord) -> None:
-        self.step, self.load = parse_step(get_mapping(record.data, "step")), {}
-        self.timings.record_start(self.step, record.t)
-        self._watch_gates((self.step,), record.t)
-
-    def on_seen(self, record: JournalRecord) -> None:
-        host, count = get_text(record.data, "host"), get_int(record.data, "processes")
-        if self.stage in LOAD_STAGES and (count or host in self.load):
-            self.load[host] = f"{count} running"
-
-    def on_granted(self, record: JournalRecord) -> None:
-        if record.data.get("is_churn") is not True:
-            self.load |= dict.fromkeys(self.step.nodes if self.step else (), "sending")
-
-    def on_finished(self, record: JournalRecord) -> None:
-        self.load[get_text(get_mapping(record.data, "result"), "node")] = "ended"
-
-    def on_skip(self, record: JournalRecord) -> None:
-        self.skipped.add(get_text(record.data, "phase"))
-
-    def on_decision(self, record: JournalRecord) -> None:
+    def _drop_steps(self, count: int, at_s: float) -> None:
         """Remove the steps that a search does not need. The current step takes over the last one's cool-down."""
-        if self.step is None or not (dropped := self.upcoming[: get_int(record.data, "dropped_steps") or 0]):
+        if self.step is None or not (dropped := self.upcoming[:count]):
             return
         self.plan = replace(self.plan, steps=tuple(step for step in self.plan.steps if step not in dropped))
         self.step = replace(self.step, cool_down_s=dropped[-1].cool_down_s)
-        self._watch_gates((self.step, *self.upcoming[:1]), record.t)
-
-    def on_stop(self, record: JournalRecord) -> None:
-        self.cause = parse_breach(get_mapping(record.data, "breach"))
-        is_automatic = record.data.get("is_automatic") is True
-        self.is_operator_stop = is_operator_request(get_text(record.data, "reason"), is_automatic=is_automatic)
-
-    def on_end(self, record: JournalRecord) -> None:
-        if (code := get_int(record.data, "exit_code")) is not None and not self.ended_unproven:
-            self.finish = Finish(code, get_text(record.data, "summary"), record.data.get("by_operator") is True)
-
-
-_HANDLERS: Mapping[str, Callable[[DashboardState, JournalRecord], None]] = {
-    RecordKind.PLAN: DashboardState.on_plan,
-    RecordKind.GUARD_ARMED: DashboardState.on_guard_response,
-    RecordKind.GUARD_ACKNOWLEDGED: DashboardState.on_guard_response,
-    RecordKind.GUARD_REFUSED: DashboardState.on_guard_problem,
-    RecordKind.GUARD_LOST: DashboardState.on_guard_problem,
-    RecordKind.GUARD_TRIPPED: DashboardState.on_guard_problem,
-    RecordKind.SAMPLE_TAKEN: DashboardState.on_sample,
-    RecordKind.LOAD_SEEN: DashboardState.on_seen,
-    RecordKind.LOAD_FINISHED: DashboardState.on_finished,
-    RecordKind.START_LOAD: DashboardState.on_start,
-    RecordKind.GRANT_REQUESTS: DashboardState.on_granted,
-    RecordKind.SKIP_PHASE: DashboardState.on_skip,
-    RecordKind.RECORD_DECISION: DashboardState.on_decision,
-    RecordKind.STOP_LOAD: DashboardState.on_stop,
-    RecordKind.FINISH: DashboardState.on_end,
-    RecordKind.VERDICT: DashboardState.on_end,
-}
+        self._watch_gates((self.step, *self.upcoming[:1]), at_s)

@@ -9,13 +9,11 @@ from stressor.base.common.run_command import build_rerun_command, select_phases
 from stressor.base.common.search_results import ApiLimit, SearchLimit, SearchSummary, TrialPurpose
 from stressor.base.common.units import format_amount, format_number
 from stressor.base.model.outcomes import Verdict
-from stressor.base.model.plans import Ramp, RampStopReason
+from stressor.base.model.plans import Plan, Ramp, RampStopReason
 from stressor.engine.journal.reader import Journal
-from stressor.engine.journal.records import RecordKind
-from stressor.measure.report.model import RecordData, RunReport
-from stressor.measure.report.replay import records
+from stressor.measure.report.model import RunReport
 from stressor.measure.report.replay.probe_windows import read_probe_windows
-from stressor.measure.report.replay.ramp_records import parse_ramps
+from stressor.measure.report.replay.run import replay_journal
 from stressor.measure.report.replay.stop_evidence import get_breach
 from stressor.measure.report.results.next_step import (
     build_repeat_command,
@@ -53,14 +51,14 @@ def advise_on_search(
     findings: Sequence[Finding],
     report: RunReport,
     journal: Journal,
-    plan: RecordData,
+    plan: Plan,
     run_args: tuple[str, ...],
 ) -> list[Finding]:
     """Advise on a search that a gate stopped, was inconclusive or reached its ceiling. It has `findings` already."""
     search = phase.search
     if search is None:
         return []
-    ramp, workload = parse_ramps(plan).get(phase.phase), WORKLOADS_BY_KIND.get(phase.kind)
+    ramp, workload = plan.ramps.get(phase.phase), WORKLOADS_BY_KIND.get(phase.kind)
     advice: list[Finding] = []
     if report.stop is not None:
         breach = get_breach(report.stop)
@@ -85,14 +83,14 @@ def _advise_on_failed_probe(journal: Journal) -> str:
     """Return the problem of a latency probe that never measured, which no trial shows. Otherwise it is empty."""
     if read_probe_windows(journal):
         return ""
-    for note in reversed(list(journal.filter_records((RecordKind.TEXT,)))):
-        if records.get_text(note.data, "topic") == "probe":
-            return f"first solve the latency probe's problem: {records.get_text(note.data, 'text')}"
+    for _, note in reversed(replay_journal(journal).texts):
+        if note.topic == "probe":
+            return f"first solve the latency probe's problem: {note.text}"
     return ""
 
 
 def _advise_on_api_rate(
-    phase: PhaseResult, ramp: Ramp, journal: Journal, plan: RecordData, run_args: Sequence[str]
+    phase: PhaseResult, ramp: Ramp, journal: Journal, plan: Plan, run_args: Sequence[str]
 ) -> Iterator[Finding]:
     search = phase.search
     if phase.capacity is None or search is None:
@@ -128,11 +126,11 @@ def _build_higher_finding(
 
 
 def _advise_higher_ceiling(
-    phase: str, ramp: Ramp, workload: Workload, plan: RecordData, run_args: Sequence[str]
+    phase: str, ramp: Ramp, workload: Workload, plan: Plan, run_args: Sequence[str]
 ) -> Iterator[Finding]:
     if workload.search is None or workload.scale is None:
         return
-    is_storage_separate = records.get_mapping(plan, "storage_apart") and not plan.get("storage_overrides")
+    is_storage_separate = plan.storage_apart and not plan.storage_overrides
     if workload.touches_storage and not is_storage_separate:
         return  # etcd may be on that disk, so only the operator chooses its ceiling.
     if ceiling := _choose_higher_ceiling(ramp, workload.search.scale or workload.scale):

@@ -6,13 +6,12 @@ from dataclasses import dataclass, replace
 from stressor.base.common.results import Capacity
 from stressor.base.common.search_results import ApiLimit, SearchLimit, SearchSummary
 from stressor.base.common.units import format_amount, parse_quantity, try_parse_size
-from stressor.base.model.plans import Ramp, RampStopReason, Step
+from stressor.base.model.plans import Plan, Ramp, RampStopReason, Step
 from stressor.engine.controller.capacity.trial_limits import compute_trial_s
 from stressor.engine.journal.reader import Journal
 from stressor.engine.journal.records import RecordKind
 from stressor.engine.signals.etcd import DB_SIZE_SIGNAL
-from stressor.measure.report.model import RecordData
-from stressor.measure.report.replay import records
+from stressor.measure.report.replay.run import replay_journal
 from stressor.measure.workloads.api_distributed import budget, spec
 from stressor.safety.cluster.config_snapshot import ConfigTopic, deserialize_snapshot
 
@@ -51,16 +50,12 @@ def find_api_limit(capacity: Capacity, search: SearchSummary, ramp: Ramp, step: 
     return None
 
 
-def find_planned_step(plan: RecordData, phase: str) -> Step | None:
+def find_planned_step(plan: Plan, phase: str) -> Step | None:
     """Return the phase's first step with the parameters that the advice needs, or None if they are damaged."""
-    for data in records.get_mappings(plan, "steps"):
-        if records.get_text(data, "phase") != phase:
-            continue
-        params = {}
-        for name, value in records.get_mapping(data, "params").items():
-            if name in ("pods", "writes") and isinstance(value, str | int | float):
-                params[name] = value
-        return None if spec.validate_params(params) else replace(records.parse_step(data), params=params)
+    for step in plan.steps:
+        if step.phase == phase:
+            params = {name: value for name, value in step.params.items() if name in ("pods", "writes")}
+            return None if spec.validate_params(params) else replace(step, params=params)
     return None
 
 
@@ -133,10 +128,9 @@ def read_etcd_space(ramp: Ramp, step: Step, journal: Journal) -> EtcdSpace | Non
     if ramp.rules is None or ramp.rules.load_budget is None or not write_percent or not step.hold_s:
         return None
     sizes_bytes = {}
-    for record in journal.read_summarized((RecordKind.SAMPLE_TAKEN,)):
-        sample = records.get_mapping(record.data, "sample")
-        if sample.get("signal") == DB_SIZE_SIGNAL and (size_bytes := records.get_number(sample, "value")):
-            sizes_bytes[records.get_text(sample, "source")] = size_bytes
+    for (signal, source), readings in journal.digest.series.items():
+        if signal == DB_SIZE_SIGNAL and (known_bytes := list(filter(None, readings))):
+            sizes_bytes[source] = known_bytes[-1]
     quotas_bytes = []
     for host, quota in _read_setting(journal, ConfigTopic.ETCD, "quota").items():
         if host in sizes_bytes and (quota_bytes := try_parse_size(quota)):
@@ -169,9 +163,8 @@ def describe_etcd_space(space: EtcdSpace, step: Step, wanted_per_s: float) -> st
 def _read_setting(journal: Journal, topic: ConfigTopic, name: str) -> dict[str, str]:
     """Return a setting's value by node, as recorded at the start of the run."""
     values: dict[str, str] = {}
-    for record in journal.filter_records((RecordKind.CONFIG_SNAPSHOT,)):
-        for group in deserialize_snapshot(record.data):
-            settings = dict(group.settings)
-            if group.topic is topic and name in settings:
-                values.update(dict.fromkeys(group.nodes, settings[name]))
+    for group in deserialize_snapshot(replay_journal(journal).note_data.get(RecordKind.CONFIG_SNAPSHOT, {})):
+        settings = dict(group.settings)
+        if group.topic is topic and name in settings:
+            values.update(dict.fromkeys(group.nodes, settings[name]))
     return values

@@ -11,12 +11,14 @@ from stressor.base.common.search_results import SearchSummary, find_idle_check
 from stressor.base.common.text import format_name_list
 from stressor.base.common.units import format_duration
 from stressor.base.model.outcomes import Verdict
+from stressor.engine.controller.events import SampleTaken
 from stressor.engine.controller.gate_margin import MIN_SLOW_SCRAPES
 from stressor.engine.controller.slow_disk import FASTER_DISK_ADVICE, describe_too_slow_disk
 from stressor.engine.journal.reader import Journal
 from stressor.engine.journal.records import RecordKind
 from stressor.measure.report.model import ClusterLimit, IdleFsyncFact, RunReport
 from stressor.measure.report.replay import records
+from stressor.measure.report.replay.run import replay_journal
 from stressor.measure.report.replay.stop_evidence import FSYNC_P99_SIGNAL, get_breach
 from stressor.measure.workloads.base.analysis import FSYNC_MEAN_SIGNAL
 from stressor.measure.workloads.base.spec import ETCD_FSYNC_P99_LIMIT_S, FSYNC_P99_LIMIT_S
@@ -27,31 +29,29 @@ _DISK_ADVICE = f"{FASTER_DISK_ADVICE.capitalize()}."
 
 def measure_idle_fsyncs(journal: Journal) -> tuple[IdleFsyncFact, ...]:
     """Return the mean of each etcd member's fsyncs before the run's first load."""
-    members: tuple[str, ...] = ()
     counts: Counter[str] = Counter()
     slow_counts: Counter[str] = Counter()
     totals_s: defaultdict[str, float] = defaultdict(float)
     scrapes_s: defaultdict[str, list[float]] = defaultdict(list)
     p99s: defaultdict[str, list[tuple[float, int]]] = defaultdict(list)
-    for record in journal.filter_records((RecordKind.PLAN, RecordKind.START_LOAD, RecordKind.SAMPLE_TAKEN)):
+    for record in journal.filter_records((RecordKind.START_LOAD, RecordKind.SAMPLE_TAKEN)):
         if record.kind == RecordKind.START_LOAD:
             break
-        if record.kind == RecordKind.PLAN:
-            members = records.parse_etcd_members(record.data)
-        sample = records.get_mapping(record.data, "sample")
-        value_s, count = records.get_number(sample, "value"), records.get_int(sample, "n")
+        signal, source = record.series
+        if signal not in (FSYNC_MEAN_SIGNAL, FSYNC_P99_SIGNAL) or not isinstance(record.value, SampleTaken):
+            continue
+        value_s, count = record.value.sample.value, record.value.sample.n
         if value_s is None or not count:
             continue
-        signal, source = records.get_text(sample, "signal"), records.get_text(sample, "source")
         if signal == FSYNC_MEAN_SIGNAL:
             counts[source] += count
             totals_s[source] += value_s * count
             scrapes_s[source].append(value_s)
-        elif signal == FSYNC_P99_SIGNAL:
+        else:
             slow_counts[source] += value_s > FSYNC_P99_LIMIT_S
             p99s[source].append((value_s, count))
     facts = []
-    for member in members:
+    for member in records.get_etcd_members(replay_journal(journal).plan):
         mean_s = totals_s[member] / counts[member] if counts[member] else None
         median_s = median_low(scrapes_s[member]) if counts[member] else None
         p99_s = _find_p99_s(p99s[member], counts[member])

@@ -12,8 +12,9 @@ from stressor.base.objective.windows import is_caused_by_search, select_started_
 from stressor.engine.journal.reader import Journal
 from stressor.engine.journal.records import RecordKind
 from stressor.measure.report.replay.probe_windows import read_probe_windows
+from stressor.measure.report.replay.run import replay_journal
+from stressor.measure.report.replay.searches import SearchProgress
 from stressor.measure.report.results.search.api_advice import find_api_limit
-from stressor.measure.report.results.search.progress import RECORD_KINDS, SearchProgress, SearchTracker
 from stressor.measure.workloads.base import api_rate
 from stressor.measure.workloads.registry import WORKLOADS_BY_KIND
 from stressor.safety.cluster.config_snapshot import ConfigSnapshot, deserialize_snapshot
@@ -28,19 +29,16 @@ def get_resource_name(kind: str) -> str:
 
 def complete_search_results(journal: Journal, phases: Sequence[PhaseResult]) -> tuple[PhaseResult, ...]:
     """Give every planned search a summary, also one that started no load. Other phases are unchanged."""
-    tracker = SearchTracker()
-    for record in journal.filter_records(RECORD_KINDS):
-        tracker.apply_record(record)
+    replay = replay_journal(journal)
     anchor_unix_s = journal.header.anchor_unix_s if journal.header else 0.0
     # A phase that started lists the misses of the idle time around it. Without one, no phase would list them (I12).
     lacks_requests = all(phase.requests is None for phase in phases)
-    snapshots = [deserialize_snapshot(record.data) for record in journal.filter_records((RecordKind.CONFIG_SNAPSHOT,))]
-    snapshot = snapshots[0] if snapshots else ()
+    snapshot = deserialize_snapshot(replay.note_data.get(RecordKind.CONFIG_SNAPSHOT, {}))
     results = []
     listed: list[MissPeriod] = []
     for phase in phases:
         requests, capacity = _drop_listed_misses(phase.requests, listed), phase.capacity
-        if search := tracker.searches.get(phase.phase):
+        if search := replay.searches.searches.get(phase.phase):
             capacity = _complete_capacity(phase, search, snapshot)
             if lacks_requests and search.trials:
                 requests = _summarize_idle_requests(journal, search, anchor_unix_s)

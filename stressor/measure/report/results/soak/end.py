@@ -9,13 +9,14 @@ from stressor.base.common.results import Code, Finding
 from stressor.base.common.text import format_name_list
 from stressor.base.common.verdict import is_operator_request
 from stressor.base.model.outcomes import StopReason, Verdict
+from stressor.base.model.plans import Plan
 from stressor.base.model.signals import HEALTH_SIGNAL
 from stressor.base.objective.render import format_time
 from stressor.base.objective.windows import WINDOW_S
+from stressor.engine.controller.effects import Finish, StopLoad
 from stressor.engine.controller.trip_reasons import describe_trip_reason, is_contact_trip, is_limit_trip
 from stressor.engine.journal.reader import Journal
-from stressor.engine.journal.records import JournalRecord, RecordKind
-from stressor.measure.report.replay import records
+from stressor.measure.report.replay.run import RunReplay, replay_journal
 
 CONTACT_MARGIN_S = 2.0
 """Requests that were due shortly before the last contact were still in flight, and the probe counts by the second."""
@@ -51,79 +52,66 @@ class EarlyEnd:
 
 def find_early_end(journal: Journal) -> EarlyEnd | None:
     """Return None if the run completed its steps."""
-    trips = list(journal.filter_records((RecordKind.GUARD_TRIPPED,)))
-    end = next(journal.filter_records((RecordKind.STOP_LOAD, RecordKind.CLEAN_UP, RecordKind.FINISH)), None)
-    if end is None:
-        early_end = EarlyEnd(
-            "its process ended early or is still running", _find_last_ack_s(journal) - CONTACT_MARGIN_S
-        )
-    elif end.kind == RecordKind.STOP_LOAD:
-        early_end = _classify_stop(journal, end, trips)
-    elif end.kind == RecordKind.FINISH:
-        early_end = EarlyEnd(records.get_text(end.data, "summary"))
-    else:
-        return None
+    replay = replay_journal(journal)
+    match replay.load_end:
+        case None:
+            until_s = _find_last_ack_s(replay) - CONTACT_MARGIN_S
+            early_end = EarlyEnd("its process ended early or is still running", until_s)
+        case (at_s, StopLoad() as stop):
+            early_end = _classify_stop(replay, stop, at_s)
+        case (_, Finish(summary=summary)):
+            early_end = EarlyEnd(summary)
+        case _:
+            return None
     # A host at its limit may fall silent first, and report its trip only after the stop.
-    for trip in trips:
-        reason = records.get_text(trip.data, "reason")
-        if is_limit_trip(reason):
-            text = f"the guard of {records.get_text(trip.data, 'host')} killed the load: {describe_trip_reason(reason)}"
+    for trip in replay.trips:
+        if is_limit_trip(trip.reason):
+            text = f"the guard of {trip.host} killed the load: {describe_trip_reason(trip.reason)}"
             return replace(early_end, text=text, finding=_report_stop(Verdict.FAIL, text), is_crash_suspected=False)
     return early_end
 
 
-def _classify_stop(journal: Journal, stop: JournalRecord, trips: list[JournalRecord]) -> EarlyEnd:
-    reason, detail = records.get_text(stop.data, "reason"), records.get_text(stop.data, "detail")
-    last_contact_s = records.get_number(stop.data, "last_contact_s")
-    contact_end_s = (stop.t if last_contact_s is None else last_contact_s) - CONTACT_MARGIN_S
-    if _is_contact_lost(journal, stop, trips):
-        return _classify_lost_contact(journal, stop, EarlyEnd(f"lost contact: {detail}", contact_end_s))
+def _classify_stop(replay: RunReplay, stop: StopLoad, at_s: float) -> EarlyEnd:
+    reason, detail, last_contact_s = stop.reason, stop.detail, stop.last_contact_s
+    contact_end_s = (at_s if last_contact_s is None else last_contact_s) - CONTACT_MARGIN_S
+    if _is_contact_lost(replay, stop):
+        return _classify_lost_contact(replay, stop, at_s, EarlyEnd(f"lost contact: {detail}", contact_end_s))
     if reason == StopReason.THRESHOLD or _is_health_check_stop(stop):
         # Some host was in reach, so a service that gives no answer has failed too.
         return EarlyEnd(f"a gate fired: {detail}", finding=_report_stop(Verdict.FAIL, detail))
     # Whatever the reason, the time in which a guard was silent is not known to be loaded (I4).
     until_s = math.inf if last_contact_s is None else contact_end_s
-    if reason in _CONTROLLER_REASONS or is_operator_request(reason, is_automatic=stop.data.get("is_automatic") is True):
-        silent_hosts = frozenset(records.get_texts(stop.data, "silent_hosts"))
-        return EarlyEnd(f"stopped: {detail}", until_s, lost_hosts=silent_hosts)
+    if reason in _CONTROLLER_REASONS or is_operator_request(reason, is_automatic=stop.is_automatic):
+        return EarlyEnd(f"stopped: {detail}", until_s, lost_hosts=frozenset(stop.silent_hosts))
     # For example, etcd fell silent while its host still answered. No later part can clear that (I11).
     return EarlyEnd(f"stopped: {detail}", until_s, _report_stop(Verdict.UNKNOWN, detail))
 
 
-def _is_health_check_stop(stop: JournalRecord) -> bool:
-    return records.get_mapping(records.get_mapping(stop.data, "breach"), "gate").get("signal") == HEALTH_SIGNAL
+def _is_health_check_stop(stop: StopLoad) -> bool:
+    return stop.breach is not None and stop.breach.gate.signal == HEALTH_SIGNAL
 
 
-def _is_contact_lost(journal: Journal, stop: JournalRecord, trips: list[JournalRecord]) -> bool:
-    reason = records.get_text(stop.data, "reason")
-    if reason == StopReason.GUARD_TRIPPED:
-        return bool(trips) and is_contact_trip(records.get_text(trips[0].data, "reason"))
+def _is_contact_lost(replay: RunReplay, stop: StopLoad) -> bool:
+    if stop.reason == StopReason.GUARD_TRIPPED:
+        return bool(replay.trips) and is_contact_trip(replay.trips[0].reason)
     # A lost connection gives no value, so it cannot cross a limit. But it can fail a health check at once.
-    if reason != StopReason.STALE and not _is_health_check_stop(stop):
-        return reason in _CONTACT_REASONS
-    silent_hosts = set(records.get_texts(stop.data, "silent_hosts"))
-    source = records.get_text(records.get_mapping(stop.data, "breach"), "source")
-    guarded = _find_guarded_hosts(journal)
+    if stop.reason != StopReason.STALE and not _is_health_check_stop(stop):
+        return stop.reason in _CONTACT_REASONS
+    source, guarded = stop.breach.source if stop.breach else "", _list_armed_hosts(replay)
     # A source without a guard, such as the API endpoint, was out of reach only if every guard was too.
-    return source in silent_hosts or (bool(guarded) and guarded <= silent_hosts)
+    return source in stop.silent_hosts or (bool(guarded) and guarded.issubset(stop.silent_hosts))
 
 
-def _classify_lost_contact(journal: Journal, stop: JournalRecord, end: EarlyEnd) -> EarlyEnd:
+def _classify_lost_contact(replay: RunReplay, stop: StopLoad, at_s: float, end: EarlyEnd) -> EarlyEnd:
     """If some hosts still answered, the operator's network was up, and a silent host may have crashed (I11)."""
-    lost_hosts = set(records.get_texts(stop.data, "silent_hosts"))
-    acked_hosts = set()
-    for record in journal.digest.records:
-        if record.kind == RecordKind.GUARD_LOST and record.t <= stop.t:
-            lost_hosts.add(records.get_text(record.data, "host"))
-        is_kill_ack = record.kind == RecordKind.GUARD_ACKNOWLEDGED and records.get_text(record.data, "verb") == "kill"
-        if is_kill_ack and stop.t <= record.t <= stop.t + _KILL_ANSWER_S:
-            acked_hosts.add(records.get_text(record.data, "host"))
+    lost_hosts = {*stop.silent_hosts, *(host for host, lost_s in replay.lost_s.items() if lost_s <= at_s)}
+    acked_hosts = {host for host, acked_s in replay.acked_s.items() if at_s <= acked_s <= at_s + _KILL_ANSWER_S}
     answering_hosts = frozenset(acked_hosts - lost_hosts)
-    end = replace(end, lost_hosts=_find_guarded_hosts(journal) - answering_hosts)
+    end = replace(end, lost_hosts=_list_armed_hosts(replay) - answering_hosts)
     # A stalled controller has not yet read the heartbeats, so its list of silent hosts says nothing about them.
-    if not answering_hosts or records.get_text(stop.data, "reason") == StopReason.LATE_TICK:
+    if not answering_hosts or stop.reason == StopReason.LATE_TICK:
         return end
-    lost_control_plane = sorted(lost_hosts & find_control_plane_hosts(journal))
+    lost_control_plane = sorted(lost_hosts & find_control_plane_hosts(replay.plan))
     if not lost_control_plane:
         return replace(end, answering_hosts=answering_hosts)
     names = format_name_list(lost_control_plane)
@@ -131,18 +119,12 @@ def _classify_lost_contact(journal: Journal, stop: JournalRecord, end: EarlyEnd)
     return replace(end, finding=_report_stop(Verdict.UNKNOWN, text), is_crash_suspected=True)
 
 
-def _find_guarded_hosts(journal: Journal) -> frozenset[str]:
-    return frozenset(
-        records.get_text(record.data, "host") for record in journal.filter_records((RecordKind.GUARD_ARMED,))
-    )
+def _list_armed_hosts(replay: RunReplay) -> frozenset[str]:
+    return frozenset(host for host, guard in replay.guards.items() if guard.armed_s is not None)
 
 
-def find_control_plane_hosts(journal: Journal) -> set[str]:
-    hosts: set[str] = set()
-    for plan in journal.filter_records((RecordKind.PLAN,)):
-        for signal in _CONTROL_PLANE_SIGNALS:
-            hosts.update(records.get_texts(records.get_mapping(plan.data, "sources"), signal))
-    return hosts
+def find_control_plane_hosts(plan: Plan) -> set[str]:
+    return {host for signal in _CONTROL_PLANE_SIGNALS for host in plan.sources.get(signal, ())}
 
 
 def add_late_misses(end: EarlyEnd, periods: Sequence[MissPeriod], anchor_unix_s: float) -> EarlyEnd:
@@ -173,13 +155,10 @@ def has_unexplained_misses(end: EarlyEnd, requests: RequestSummary, anchor_unix_
     return False
 
 
-def _find_last_ack_s(journal: Journal) -> float:
+def _find_last_ack_s(replay: RunReplay) -> float:
     """Return the last time at which every guard still answered."""
-    acked_s: dict[str, float] = {}
-    for record in journal.digest.records:
-        if record.kind in (RecordKind.GUARD_ACKNOWLEDGED, RecordKind.GUARD_ARMED):
-            acked_s[records.get_text(record.data, "host")] = record.t
-    return min(acked_s.values(), default=0.0)
+    answers_s = [guard.last_ack_s or guard.armed_s for guard in replay.guards.values()]
+    return min((at_s for at_s in answers_s if at_s is not None), default=0.0)
 
 
 def _report_stop(severity: Verdict, detail: str) -> Finding:

@@ -6,12 +6,15 @@ from dataclasses import replace
 from stressor.base.common.results import Finding, PhaseResult, SoakPart
 from stressor.base.common.soak_results import SoakSegment, SoakStage, SoakSummary
 from stressor.base.common.verdict import merge_verdicts
+from stressor.base.decoding import try_decode_record
 from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import Step
 from stressor.base.objective.windows import WINDOW_S
-from stressor.engine.journal.reader import Journal
+from stressor.engine.journal.reader import Journal, cache_per_journal
 from stressor.engine.journal.records import RecordKind
 from stressor.measure.report.model import RecordData
 from stressor.measure.report.replay import records
+from stressor.measure.report.replay.run import replay_journal
 from stressor.measure.report.results.soak.end import EarlyEnd, add_late_misses, find_early_end, has_unexplained_misses
 from stressor.measure.report.results.soak.reboots import find_lost_boot_ids, read_boot_ids, report_reboots
 from stressor.measure.workloads.base.analysis import PhaseEvidence
@@ -75,7 +78,7 @@ def _list_parts(journal: Journal, phase: PhaseEvidence, end: EarlyEnd | None) ->
         if end is None and not earlier_parts:
             phase = replace(phase, full_window_s=0.0)
         return (*earlier_parts, _evaluate_part(journal, phase, end, required_s, len(steps)))
-    planned = [SoakStage(phase.phase, get_share(records.get_mapping(step, "params"))) for step in steps]
+    planned = [SoakStage(phase.phase, get_share(step.params)) for step in steps]
     parts = []
     for index, stage in enumerate(split_into_stages(phase)):
         is_last = stage.steps[0] is phase.steps[-1]
@@ -85,28 +88,38 @@ def _list_parts(journal: Journal, phase: PhaseEvidence, end: EarlyEnd | None) ->
     return (*earlier_parts, *parts)
 
 
+@cache_per_journal
 def _read_earlier_parts(journal: Journal) -> tuple[SoakPart, ...]:
-    parts = records.parse_soak_parts(_get_note(journal, RecordKind.CONTINUED))
+    continued = replay_journal(journal).note_data.get(RecordKind.CONTINUED, {})
+    parts = [
+        _decode_part(data, records.get_text(continued, "run")) for data in records.get_mappings(continued, "soak_parts")
+    ]
     boot_ids = read_boot_ids(journal)
     return tuple(report_reboots(part, boot_ids) for part in parts)
 
 
-def _get_note(journal: Journal, kind: str) -> RecordData:
-    return next((record.data for record in journal.filter_records((kind,))), {})
+def _decode_part(data: RecordData, run: str) -> SoakPart:
+    """A damaged part is inconclusive: it may have failed (I11)."""
+    part = try_decode_record(SoakPart, data)
+    if part is not None and part.result.soak is not None and part.result.soak.segments:
+        return part
+    reason = "the journal's record of this part is damaged"
+    result = records.decode_fields(PhaseResult, data.get("result"))
+    summary = SoakSummary(0.0, (SoakSegment(run, 0.0, 0.0, reason),), is_resumable=True)
+    verdict = Verdict.FAIL if result.verdict is Verdict.FAIL else Verdict.UNKNOWN
+    return SoakPart(replace(result, verdict=verdict, reasons=(reason,), soak=summary), 1, {})
 
 
 def _get_duration_s(journal: Journal) -> float | None:
-    return records.get_number(_get_note(journal, RecordKind.PLAN), "soak_for_s")
+    return replay_journal(journal).plan.soak_for_s
 
 
-def _list_planned_steps(journal: Journal, phase: str) -> list[RecordData]:
-    steps = records.get_mappings(_get_note(journal, RecordKind.PLAN), "steps")
-    return [step for step in steps if records.get_text(step, "phase") == phase and step.get("spare") is not True]
+def _list_planned_steps(journal: Journal, phase: str) -> list[Step]:
+    return [step for step in replay_journal(journal).plan.steps if step.phase == phase and not step.is_spare]
 
 
 def _get_required_s(journal: Journal, phase: str) -> float:
-    holds_s = [records.get_number(step, "hold_s") or 0.0 for step in _list_planned_steps(journal, phase)]
-    return _get_duration_s(journal) or sum(holds_s)
+    return _get_duration_s(journal) or sum(step.hold_s for step in _list_planned_steps(journal, phase))
 
 
 def _evaluate_part(

@@ -8,8 +8,7 @@ from stressor.base.common.text import format_name_list
 from stressor.base.common.verdict import merge_verdicts
 from stressor.base.model.outcomes import Verdict
 from stressor.engine.journal.reader import Journal
-from stressor.engine.journal.records import RecordKind
-from stressor.measure.report.replay import records
+from stressor.measure.report.replay.run import replay_journal
 from stressor.measure.report.results.soak.end import EarlyEnd, find_control_plane_hosts
 
 _UNKNOWN_BOOT_ID = "-"
@@ -18,10 +17,10 @@ _UNKNOWN_BOOT_ID = "-"
 def read_boot_ids(journal: Journal) -> dict[str, str]:
     """Return the boot ID that each guard reported when it was armed."""
     boot_ids = {}
-    for record in journal.filter_records((RecordKind.GUARD_ARMED,)):
-        host = records.get_text(record.data, "host")
-        boot_ids[host] = _UNKNOWN_BOOT_ID
-        for fact in records.get_texts(record.data, "facts"):
+    for host, guard in replay_journal(journal).guards.items():
+        if guard.armed_s is not None:
+            boot_ids[host] = _UNKNOWN_BOOT_ID
+        for fact in guard.facts:
             name, _, value = fact.partition("=")
             if name == "boot_id" and value:
                 boot_ids[host] = value
@@ -30,12 +29,11 @@ def read_boot_ids(journal: Journal) -> dict[str, str]:
 
 def find_lost_boot_ids(journal: Journal, phase: str, end: EarlyEnd) -> dict[str, str]:
     """Return the boot IDs of the loaded, control-plane and etcd hosts that lost contact."""
-    hosts = find_control_plane_hosts(journal)
-    for plan in journal.filter_records((RecordKind.PLAN,)):
-        for step in records.get_mappings(plan.data, "steps"):
-            if records.get_text(step, "phase") == phase:
-                for load in (step, *records.get_mappings(step, "parts")):
-                    hosts.update(records.get_texts(load, "nodes"))
+    plan = replay_journal(journal).plan
+    hosts = find_control_plane_hosts(plan)
+    for step in plan.steps:
+        if step.phase == phase:
+            hosts.update(step.nodes, *(part.nodes for part in step.parts))
     boot_ids = read_boot_ids(journal)
     return {host: boot_ids.get(host, _UNKNOWN_BOOT_ID) for host in sorted(hosts & end.lost_hosts)}
 
