@@ -24,6 +24,7 @@ from bench.abort.hosts import BenchCluster, run_hosts
 from bench.abort.processes import clean_up, prioritize_client, read_cpu_s
 from bench.abort.trees import count_processes, run_trees
 from stressor.access.state.lifeline import get_journal_path
+from stressor.base.common.lenient_json import get_mapping
 from stressor.base.model.hosts import Inventory, Role, Transport
 from stressor.base.model.outcomes import StopReason
 from stressor.base.model.plans import Phase, Plan, Suite
@@ -31,7 +32,6 @@ from stressor.engine.journal.reader import Journal, read_journal
 from stressor.load.plan.service import make_plan
 from stressor.load.preflight.checks.capacity import estimate_journal_bytes
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.replay.records import get_mapping
 from stressor.safety.cluster.lifeline_update import publish_lifeline
 from tests.e2e.harness import wait_for
 from tests.scale.control_plane import LocalControlPlane, run_control_plane

@@ -13,9 +13,9 @@ from stressor.lab.simulation.api_models import ApiModel, Curve
 from stressor.lab.simulation.capacity_cluster import CapacityCluster
 from stressor.lab.simulation.capacity_runs import make_capacity_plan, make_cpu_search, make_memory_search
 from stressor.lab.simulation.incident import to_journal_records
+from stressor.load.run.execution import RULES_VERSION
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.model import RunReport
-from stressor.measure.report.replay.verdict import RULES_VERSION
 from tests.support.journals import HEADER
 
 CORES, HOLD_S = 8, 24.0

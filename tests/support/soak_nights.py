@@ -18,8 +18,8 @@ from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.journal.reader import PACKED_SCHEMA, read_journal
 from stressor.engine.journal.records import RecordKind
+from stressor.load.run.execution import RULES_VERSION
 from stressor.load.run.monitors import MAX_MEMORY_RECORDS
-from stressor.measure.report.replay.verdict import RULES_VERSION
 from stressor.measure.report.results.phases import evaluate_phases
 from stressor.measure.workloads.soak import events_model as polls
 from stressor.measure.workloads.soak import trends

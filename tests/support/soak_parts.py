@@ -19,9 +19,9 @@ from stressor.engine.journal.writer import JournalWriter
 from stressor.load.plan.resume import resume_soak
 from stressor.load.plan.service import PlanOptions, apply_usable_resources, load_plan_source
 from stressor.load.plan.soak_runs import inherit_options
+from stressor.load.run.execution import RULES_VERSION
 from stressor.load.run.soak_resume import build_soak_inputs, find_stopped_soak
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.replay.verdict import RULES_VERSION
 from stressor.measure.workloads.base.scaling import UsableResources
 from stressor.measure.workloads.registry import SOAK_KINDS
 from stressor.measure.workloads.soak.events_model import API_POLL_TOPIC, HOST_POLL_TOPIC, HOSTS_TOPIC, Poll

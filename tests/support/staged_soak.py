@@ -10,8 +10,7 @@ from stressor.engine.controller import events as ev
 from stressor.engine.controller.dependencies import ResumedRun
 from stressor.engine.journal.reader import PACKED_SCHEMA, read_journal
 from stressor.engine.journal.records import RecordKind
-from stressor.measure.report.results.phases import collect_evidence
-from stressor.measure.report.results.soak.parts import list_soak_parts
+from stressor.measure.report.results.phases import list_resumable_parts
 from stressor.measure.workloads.soak.events_model import API_POLL_TOPIC, HOST_POLL_TOPIC, HOSTS_TOPIC, Poll
 from tests.support.journals import HEADER, build_effect_item, build_event_item, build_proof_item
 from tests.support.soak_parts import ImitatedSoak, _measure_second, _write_journal
@@ -49,7 +48,7 @@ def write_staged_soak(
     Writes time out in the `slow` seconds of the run, and the shop fails in the `failing` ones. `earlier` is the journal
     of the run that this one resumes. Unless it `ends`, the journal is that of a run in its last cool-down.
     """
-    parts = list_soak_parts(earlier, collect_evidence(earlier)) if earlier else ()
+    parts = list_resumable_parts(earlier) if earlier else ()
     shares = SHARES[-parts[-1].planned_steps :] if parts else SHARES
     number = len({part.run for part in parts}) + 1
     plan = ImitatedSoak(folder).plan(soak_for="15m")[0].plan

@@ -23,8 +23,8 @@ from stressor.lab.simulation.api_models import SIGMA, SLOT_S, SLOTS_PER_S, ApiMo
 from stressor.lab.simulation.capacity_cluster import ProbeSchedule
 from stressor.lab.simulation.capacity_invariants import find_step_level
 from stressor.lab.simulation.cluster import READYZ_SIGNAL
+from stressor.load.run.execution import RULES_VERSION
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.replay.verdict import RULES_VERSION
 from stressor.measure.workloads.api_distributed import spec as api_spec
 from stressor.measure.workloads.disk.fio import SYNC_TAIL_METRIC
 from stressor.measure.workloads.network.overlay import MachineIdentity, NodeNetwork

@@ -29,8 +29,7 @@ from stressor.load.plan.service import PlanSource, build_plan_args, restrict_to_
 from stressor.load.plan.soak_runs import SoakInputs, SoakRun
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.model import RunReport
-from stressor.measure.report.results.phases import collect_evidence, list_sustained_loads
-from stressor.measure.report.results.soak.parts import list_soak_parts
+from stressor.measure.report.results.phases import list_resumable_parts, list_sustained_loads
 from stressor.measure.workloads.registry import SOAK_KINDS
 from stressor.measure.workloads.soak.inherited_levels import apply_sustained_levels
 from stressor.measure.workloads.soak.stages import has_stages
@@ -49,7 +48,7 @@ def resume_run(run: str | None, source: PlanSource) -> tuple[PlanSource, Resumed
 def resume_soak(run: SoakRun, source: PlanSource) -> tuple[PlanSource, ResumedRun]:
     """Resume a run that was started with --for. If it stopped in a soak, begin with the rest of that."""
     journal = read_journal(run.path)
-    parts = list_soak_parts(journal, collect_evidence(journal))
+    parts = list_resumable_parts(journal)
     source, continued = resume_from_report(build_report(journal), source, parts)
     if continued.soak_parts:
         source = plan_remainder(source, run.inputs, parts)

@@ -16,7 +16,10 @@ from stressor.base.common.fs import create_memory_file
 from stressor.base.common.lenient_json import parse_json_object
 from stressor.base.common.process import handle_signals, print_stderr
 from stressor.base.errors import COMPLETED_CODES, SIGNAL_EXIT_BASE
-from stressor.measure.report.replay import records
+from stressor.load.run.child_output import (
+    RunOutput,
+    decode_output,
+)
 
 FORWARDED_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGQUIT)
 _POLL_S = 0.2
@@ -34,7 +37,7 @@ class ChildRunResult:
     pid: int = 0
     was_signalled: bool = False
     refusal_code: str | None = None
-    report: Mapping[str, object] = field(default_factory=dict)
+    report: RunOutput = field(default_factory=RunOutput)
 
 
 @contextmanager
@@ -58,11 +61,10 @@ def supervise_run(
             child = subprocess.Popen(argv, env=env, stdout=out, start_new_session=True)
             code = forwarder.wait(child, should_stop)
             out.seek(0)
-            document = parse_json_object(out.read())
+            report = decode_output(RunOutput, parse_json_object(out.read()))
         code, took_s = SIGNAL_EXIT_BASE - code if code < 0 else code, time.monotonic() - began_s
         forwarder.is_finished = True
-        name, refusal_code = records.get_text(document, "run"), records.get_text(document, "code") or None
-        yield ChildRunResult(code, name, took_s, child.pid, forwarder.has_forwarded, refusal_code, document)
+        yield ChildRunResult(code, report.run, took_s, child.pid, forwarder.has_forwarded, report.code or None, report)
 
 
 @contextmanager

@@ -6,7 +6,10 @@ import sys
 
 from stressor.base.common.lenient_json import parse_json_object
 from stressor.base.common.text import escape_unprintable
-from stressor.measure.report.replay import records
+from stressor.load.run.child_output import (
+    CleanupOutput,
+    decode_output,
+)
 
 CLEANUP_TIMEOUT_S = 30.0
 
@@ -47,14 +50,10 @@ def run_cleanup_process(argv: tuple[str, ...], budget_s: float) -> tuple[bool, s
 
 def describe_cleanup_output(output: bytes) -> str:
     """Return the first thing that remains and the command that removes it, or "" if `output` is no JSON result."""
-    document = parse_json_object(output)
-    if "objects_left" not in document:
+    cleanup = decode_output(CleanupOutput, parse_json_object(output))
+    if cleanup.objects_left is None:
         return ""
-    problems = []
-    for host in records.get_mappings(document, "hosts"):
-        if host.get("tidied") is not True:
-            problems.append(records.get_text(host, "detail"))
-    problems.extend(records.get_texts(document, "objects_left"))
+    problems = [*(host.detail for host in cleanup.hosts if not host.is_clean), *cleanup.objects_left]
     if not problems:
-        return f"CLEAN  nothing of run {records.get_text(document, 'run')} is left"
-    return f"LEFT   {escape_unprintable(problems[0])}; NEXT   {records.get_text(document, 'next_command')}"
+        return f"CLEAN  nothing of run {cleanup.run} is left"
+    return f"LEFT   {escape_unprintable(problems[0])}; NEXT   {cleanup.next_command}"

@@ -20,9 +20,12 @@ from stressor.engine.controller.effects import Finish
 from stressor.engine.journal.notes import RunVerdict
 from stressor.engine.journal.records import RecordKind
 from stressor.engine.journal.writer import encode_value
+from stressor.load.run.child_output import (
+    RunOutput,
+    decode_output,
+)
 from stressor.load.run.subcommand import SubcommandRunner, run_subcommand
 from stressor.measure.report.model import Headline
-from stressor.measure.report.replay import records
 
 RECORD_LIMIT_S = 5.0
 REPORT_ERRORS = (StressorError, DeadlineExceeded, OSError, RuntimeError, ValueError, LookupError, TypeError)
@@ -51,11 +54,12 @@ def evaluate_run(
     if finish.exit_code not in COMPLETED_CODES:
         return RunEvaluation(finish)
     try:
-        report = json.loads(_fetch_report(run, run_child, length_s))
-        code, phases = int(report["exit_code"]), tuple(map(records.parse_phase_result, report["phases"]))
-        summary = records.get_text(report, "summary") or finish.summary
-        headline = records.parse_headline(records.get_mapping(report, "headline"))
-        return RunEvaluation(replace(finish, exit_code=code, summary=summary), phases, headline)
+        document = json.loads(_fetch_report(run, run_child, length_s))
+        code, report = int(document["exit_code"]), decode_output(RunOutput, document)
+        if "phases" not in document:
+            raise KeyError("phases")  # It is an error's document, whose exit code is not the run's.
+        finish = replace(finish, exit_code=code, summary=report.summary or finish.summary)
+        return RunEvaluation(finish, report.phases, report.headline)
     except REPORT_ERRORS as error:
         detail = f"{finish.summary}; not evaluated: {type(error).__name__} {error}"
         failed = finish.exit_code == ExitCode.FAILED

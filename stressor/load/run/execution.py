@@ -35,7 +35,6 @@ from stressor.load.run.recorder import RunRecorder
 from stressor.load.run.soak_resume import build_soak_resume_command
 from stressor.load.run.step_profiler import StepProfiler
 from stressor.measure.report.model import RecoveryFact
-from stressor.measure.report.replay.verdict import RULES_VERSION
 from stressor.measure.workloads.registry import TRAITS_BY_KIND
 from stressor.safety.abort.control_client import get_socket_path
 from stressor.safety.abort.factory import describe_origin
@@ -45,6 +44,8 @@ from stressor.safety.cluster.lock import ClusterLock, get_lock_holder_id
 
 JOURNAL_CLOSE_S = 5.0
 CONTROL_CLOSE_S = 0.5
+RULES_VERSION = 4
+"""A run records this for releases up to 0.4, which choose their rules by it. This version has one set of rules."""
 
 
 def execute_run(request: RunRequest) -> tuple[Finish, RecoveryFact | None]:

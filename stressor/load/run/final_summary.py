@@ -8,7 +8,7 @@ import contextlib
 import json
 import sys
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
@@ -19,17 +19,13 @@ from stressor.base.errors import COMPLETED_CODES, ExitCode
 from stressor.base.model.outcomes import OperatorStop, Verdict
 from stressor.base.model.plans import Plan
 from stressor.engine.controller.effects import Finish
-from stressor.engine.journal.reader import Journal
 from stressor.load.run.evaluation import REPORT_ERRORS, RunEvaluation, compute_report_limit_s
 from stressor.load.run.subcommand import SubcommandRunner, run_subcommand
 from stressor.measure.report.formats.render import render_runs
 from stressor.measure.report.formats.screen import render_brief_report
 from stressor.measure.report.model import RecoveryFact
-from stressor.measure.report.replay import records
 from stressor.measure.report.results.headline import build_brief_headline
-from stressor.measure.report.results.headline_requests import describe_phase_misses
-from stressor.measure.report.results.next_step import add_next_step
-from stressor.measure.report.results.summary import summarize_run
+from stressor.measure.report.results.summary import summarize_unread_run
 from stressor.measure.report.runs import ReportedRuns, load_reported_runs
 
 STOPPED_LIMIT_S = 10.0
@@ -77,7 +73,7 @@ def _fetch_summary(run: EndedRun, run_child: SubcommandRunner) -> tuple[str, Ope
         # It could also hide that etcd has lost its quorum (I12).
         has_recovery = run.recovery is None or document["recovery_verdict"] == run.recovery.verdict
         if document["exit_code"] == finish.exit_code and has_recovery:
-            return document["text"], records.parse_operator_stop(document["operator_stop"])
+            return document["text"], OperatorStop(document["operator_stop"]) if document["operator_stop"] else None
     return None
 
 
@@ -89,22 +85,10 @@ def _choose_limit_s(finish: Finish, plan: Plan) -> float:
 
 def _render_from_memory(run: EndedRun) -> tuple[str, OperatorStop | None]:
     finish, phases, headline = run.evaluation
-    report = replace(
-        summarize_run(Journal(None, (), is_truncated=False), phases),
-        run=run.plan.run,
-        cluster=run.plan.cluster,
-        suite=run.plan.suite,
-        plan=records.summarize_plan(run.plan),
-        verdict=exit_code_to_verdict(finish.exit_code),
-        exit_code=finish.exit_code,
-        summary=finish.summary,
-        recovery=run.recovery,
-    )
-    if headline is None:
-        # After a stop, `phases` has only those of the run that this one followed.
-        headline = replace(build_brief_headline(finish), misses=(*describe_phase_misses(phases), *run.live_misses))
     is_proven_stop = finish.exit_code in _PROVEN_STOP_CODES
-    report = add_next_step(report, None, needs_cleanup=is_proven_stop)
+    report = summarize_unread_run(run.plan, finish, phases, run.recovery, needs_cleanup=is_proven_stop)
+    # After a stop, `phases` has only those of the run that this one followed.
+    headline = headline or build_brief_headline(finish, phases, run.live_misses)
     resume_command = run.resume_command if is_proven_stop else ""
     text = render_brief_report(report, headline, resume_command, format_run_argument(run.journal))
     return text, headline.operator_stop

@@ -9,6 +9,7 @@ import sys
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 
+from stressor.base import wire
 from stressor.base.common.concurrency import DeadlineExceeded
 from stressor.base.common.lenient_json import parse_json_object
 from stressor.base.errors import ExitCode, StressorError
@@ -28,9 +29,14 @@ from stressor.engine.controller.quorum import (
 )
 from stressor.engine.controller.state import RunState
 from stressor.engine.journal.records import RecordKind
+from stressor.load.run.child_output import (
+    EtcdStatusOutput,
+    PerformedLevel,
+    RecoverOutput,
+    decode_output,
+)
 from stressor.load.run.subcommand import SubcommandResult, SubcommandRunner, run_subcommand
 from stressor.measure.report.model import RecoveryFact
-from stressor.measure.report.replay import records
 from stressor.measure.workloads.base.driver import FactRecorder
 from stressor.measure.workloads.control_plane.analysis import DB_RECLAIMED_TOPIC
 from stressor.measure.workloads.control_plane.planning import list_etcd_write_steps
@@ -127,11 +133,11 @@ class PostRunRecovery:
             "next_command": f"stressor {command} --cluster {self.plan.cluster}",
         }
         self.append_record(RecordKind.RECOVERY_BEGUN, data)
-        return records.decode_fields(RecoveryFact, data)
+        return decode_output(RecoveryFact, data)
 
     def _record_end(self, fact: RecoveryFact, data: Mapping[str, object]) -> RecoveryFact:
         self.append_record(RecordKind.RECOVERY_ENDED, data)
-        return records.add_recovery_end(fact, data)
+        return decode_output(RecoveryFact, {**wire.to_dict(fact), **data})
 
     def _run_recover(self, fact: RecoveryFact) -> Mapping[str, object]:
         budget_s = fact.budget_s
@@ -140,9 +146,9 @@ class PostRunRecovery:
         self.print_line(f"{action}; the load has stopped, Ctrl-C cancels this step")
         limit_s = DIAGNOSE_LIMIT_S if budget_s is None else budget_s + RECOVERY_OVERRUN_S
         result = self.run_child(build_recover_command(self.plan.cluster, budget_s), limit_s, self._relay_line)
-        document = parse_json_object(result.stdout)
-        self.print_text(f"\n{records.get_text(document, 'text')}\n" if "text" in document else "")
-        return summarize_recovery(result, document)
+        output = decode_output(RecoverOutput, parse_json_object(result.stdout))
+        self.print_text("" if output.text is None else f"\n{output.text}\n")
+        return summarize_recovery(result, output)
 
     def _relay_line(self, line: str) -> None:
         self.append_record(RecordKind.RECOVERY_MESSAGE, {"text": line})
@@ -160,28 +166,24 @@ def build_recover_command(cluster: str, budget_s: float | None) -> tuple[str, ..
     return (*argv, "--confirm", cluster, *limits)
 
 
-def summarize_recovery(result: SubcommandResult, document: Mapping[str, object]) -> dict[str, object]:
+def summarize_recovery(result: SubcommandResult, output: RecoverOutput) -> dict[str, object]:
     """Return the journal record. Without JSON output, the child's last line serves as the verdict."""
-    if document.get("verdict") == "refused":
+    if output.verdict == "refused":
         # The recovery did not start, and its last line says why.
-        document = {}
-    members = records.get_mapping(document, "members")
+        output = RecoverOutput()
     fallback = "interrupted" if result.interrupted else result.last_line or "no output"
     data: dict[str, object] = {
         "exit_code": result.exit_code,
-        "verdict": records.get_text(document, "verdict") or fallback,
-        "members": [f"{host}: {state}" for host, state in members.items()],
-        "rungs": [_describe_recovery_step(step) for step in records.get_mappings(document, "performed")],
+        "verdict": output.verdict or fallback,
+        "members": [f"{host}: {state}" for host, state in output.members.items()],
+        "rungs": [_describe_recovery_step(step) for step in output.performed],
     }
     # If the recovery did not finish, the command suggested at its start still applies.
-    return {**data, "next_command": document["next_command"]} if "next_command" in document else data
+    return {**data, "next_command": output.next_command} if output.verdict else data
 
 
-def _describe_recovery_step(performed: Mapping[str, object]) -> str:
-    plan = records.get_mapping(performed, "plan")
-    hosts = ", ".join(records.get_texts(plan, "hosts"))
-    status = "done" if performed.get("whole") is True else "incomplete"
-    return f"{records.get_text(plan, 'rung')} {hosts}: {status}"
+def _describe_recovery_step(step: PerformedLevel) -> str:
+    return f"{step.plan.level} {', '.join(step.plan.hosts)}: {'done' if step.is_complete else 'incomplete'}"
 
 
 MAINTENANCE_LIMIT_S = 900.0
@@ -228,9 +230,5 @@ class SpaceReclaimer:
 
 def _parse_db_sizes(stdout: bytes) -> Iterator[dict[str, object]]:
     """Yield each member's sizes from the output of `stressor etcd status`."""
-    for member in records.get_mappings(parse_json_object(stdout), "members"):
-        yield {
-            "member": records.get_text(member, "host"),
-            "size_bytes": records.get_int(member, "db_size_bytes"),
-            "in_use_bytes": records.get_int(member, "db_in_use_bytes"),
-        }
+    for member in decode_output(EtcdStatusOutput, parse_json_object(stdout)).members:
+        yield {"member": member.host, "size_bytes": member.db_size_bytes, "in_use_bytes": member.db_in_use_bytes}

@@ -30,7 +30,7 @@ from stressor.engine.controller.state import RunState, Stage
 from stressor.engine.controller.thresholds import GateState, evaluate_gate
 from stressor.engine.controller.trip_reasons import describe_trip_reason
 from stressor.load.run.pacing.slow_cleanup import has_paced_pods
-from stressor.measure.report.model import BreachFact
+from stressor.measure.report.model import summarize_breach
 from stressor.measure.report.replay.searches import SearchTracker
 from stressor.measure.report.results.search.progress import describe_activity, describe_answer
 from stressor.measure.report.results.signal_text import describe_breach, describe_proof_detail, get_signal_title
@@ -108,7 +108,7 @@ class ProgressPrinter:
         self.muted = True
 
     def print_warning(self, breach: Breach) -> None:
-        self.print_line(breach.at_s, f"WARN   {_format_breach(breach)}")
+        self.print_line(breach.at_s, f"WARN   {describe_breach(summarize_breach(breach))}")
 
     def observe_event(self, state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
         """Print what changed with `event`."""
@@ -303,21 +303,6 @@ def _describe_worst_gate(state: RunState, at_s: float) -> str:
     return "all gates ok" if state.monitors else "no active gate"
 
 
-def _format_breach(breach: Breach) -> str:
-    fact = BreachFact(
-        at_s=breach.at_s,
-        signal=breach.gate.signal,
-        source=breach.source,
-        value=breach.value,
-        comparison=breach.gate.comparison,
-        limit=breach.gate.limit,
-        since_s=breach.since_s,
-        stale=breach.stale,
-        action=breach.gate.action,
-    )
-    return describe_breach(fact)
-
-
 def _format_event(event: ev.Event, *, verbose: bool) -> str | None:
     match event:
         case ev.GuardArmed():
@@ -377,7 +362,7 @@ def _format_effect(effect: fx.Effect) -> str | None:
             action = "killing" if effect.hosts else "draining"
             return f"END    {action} this step's load: {effect.reason}"
         case fx.StopLoad():
-            detail = effect.detail if effect.breach is None else _format_breach(effect.breach)
+            detail = effect.detail if effect.breach is None else describe_breach(summarize_breach(effect.breach))
             return f"ABORT  {effect.reason}: {detail}"
         case fx.KillOverSsh():
             detail = effect.unseen_load or "no proof yet, killing over a new SSH connection"

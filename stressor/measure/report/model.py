@@ -17,7 +17,9 @@ from stressor.base.errors import ExitCode
 from stressor.base.model.hosts import ExcludedNode
 from stressor.base.model.outcomes import PROVEN, HostState, OperatorStop, Verdict
 from stressor.base.model.plans import AcceptedFailure
+from stressor.base.model.signals import Breach
 from stressor.engine.controller.dependencies import ResumedRun
+from stressor.engine.journal.values import get_known
 
 RecordData = Mapping[str, object]
 JOURNAL_SILENCE_S = 5.0
@@ -129,6 +131,11 @@ class StopFact:
     slow_fsync: SlowFsyncFact | None = None
     is_automatic: bool = False
     guard_breach: BreachFact | None = None
+
+    @property
+    def cause(self) -> BreachFact | None:
+        """The breach that stopped the run. A guard may see a slow fsync before the controller does."""
+        return self.breach or self.guard_breach
 
     @property
     def last_proven_s(self) -> float | None:
@@ -515,6 +522,10 @@ class RunReport:
         return self.exit_code == ExitCode.NOT_PROVEN_DEAD or (self.has_started_load and not is_proven)
 
     @property
+    def breach(self) -> BreachFact | None:
+        return None if self.stop is None else self.stop.cause
+
+    @property
     def inherited_phases(self) -> tuple[PhaseResult, ...]:
         return list_inherited_phases(self.continued, self.phases)
 
@@ -541,10 +552,7 @@ class RunReport:
 
     @property
     def excluded_nodes(self) -> tuple[ExcludedNode, ...]:
-        """The nodes that placement by role passed over, also in the resumed runs, whose phases the report includes."""
-        earlier = () if self.continued is None else self.continued.excluded_nodes
-        latest = () if self.plan is None else self.plan.excluded_nodes
-        return tuple(dict.fromkeys((*earlier, *latest)))
+        return list_excluded_nodes(self.continued, self.plan)
 
     @property
     def operator_stop(self) -> OperatorStop | None:
@@ -703,3 +711,24 @@ def list_inherited_phases(
     """Return the phases of resumed runs that this run did not repeat."""
     names = {phase.phase for phase in own_results}
     return tuple(result for result in (continued.phases if continued else ()) if result.phase not in names)
+
+
+def list_excluded_nodes(continued: ResumedRun | None, plan: PlanFact | None) -> tuple[ExcludedNode, ...]:
+    """Return the nodes that placement by role passed over, also in the resumed runs, whose phases a report includes."""
+    earlier = () if continued is None else continued.excluded_nodes
+    latest = () if plan is None else plan.excluded_nodes
+    return tuple(dict.fromkeys((*earlier, *latest)))
+
+
+def summarize_breach(breach: Breach) -> BreachFact:
+    return BreachFact(
+        at_s=get_known(breach.at_s),
+        signal=breach.gate.signal,
+        source=breach.source,
+        value=breach.value,
+        comparison=str(breach.gate.comparison),
+        limit=get_known(breach.gate.limit),
+        since_s=get_known(breach.since_s),
+        stale=breach.stale,
+        action=str(breach.gate.action),
+    )

@@ -9,6 +9,7 @@ from dataclasses import replace
 
 from stressor import __version__
 from stressor.base.common.ci import CiJob
+from stressor.base.common.lenient_json import get_int, get_mapping, get_mappings, get_number, get_text, get_texts
 from stressor.base.common.results import Measurement, PhaseResult
 from stressor.base.common.series_names import STEP_REFERENCE, format_step
 from stressor.base.errors import COMPLETED_CODES, JournalError
@@ -18,7 +19,6 @@ from stressor.engine.journal.reader import Journal
 from stressor.engine.journal.records import RecordKind
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.model import RecordData, RunReport
-from stressor.measure.report.replay import records
 from stressor.measure.report.replay.run import replay_journal
 from stressor.safety.cluster.config_snapshot import ConfigSnapshot, ConfigTopic, deserialize_snapshot
 from stressor.track.history.measurements import (
@@ -107,7 +107,7 @@ def hash_plan(plan: RecordData) -> str:
     Tolerations are left out: they do not change the load, so runs with and without them stay comparable.
     """
     stable = {name: value for name, value in plan.items() if name not in RUN_SPECIFIC_KEYS}
-    if steps := records.get_mappings(plan, "steps"):
+    if steps := get_mappings(plan, "steps"):
         stable["steps"] = [{key: value for key, value in step.items() if key not in _TOLERATION_KEYS} for step in steps]
     return hashlib.sha256(json.dumps(stable, sort_keys=True).encode("ascii")).hexdigest()
 
@@ -119,19 +119,17 @@ def _read_conditions(
     nodes: dict[str, set[str]] = {}
     fills: dict[str, FillConditions] = {}
     # The hashes are of the data as stored, so that a field which a later release adds does not change them.
-    for step in records.get_mappings(plan_data, "steps"):
-        phase = records.get_text(step, "phase")
-        load = loads.setdefault(phase, [records.get_mapping(plan_data, "ramps").get(phase)])
-        params = records.get_mapping(step, "params")
+    for step in get_mappings(plan_data, "steps"):
+        phase = get_text(step, "phase")
+        load = loads.setdefault(phase, [get_mapping(plan_data, "ramps").get(phase)])
+        params = get_mapping(step, "params")
         load_fields = {**step, "params": {name: params[name] for name in params if name not in _IGNORED_PARAMS}}
         if "fill_pods" in params:
-            fills[phase] = FillConditions(
-                records.get_int(params, "max_pods"), records.get_number(params, "starts_per_s")
-            )
+            fills[phase] = FillConditions(get_int(params, "max_pods"), get_number(params, "starts_per_s"))
             # The warm-up follows from the number of pods.
             load_fields["warm_up_s"] = None
-        load.append([len(records.get_texts(step, "nodes")), *map(load_fields.get, _LOAD_KEYS)])
-        nodes.setdefault(phase, set()).update(records.get_texts(step, "nodes"))
+        load.append([len(get_texts(step, "nodes")), *map(load_fields.get, _LOAD_KEYS)])
+        nodes.setdefault(phase, set()).update(get_texts(step, "nodes"))
     return RunConditions(
         probe_rate_per_s=plan.probe_rate_per_s,
         image=plan.image,
@@ -169,10 +167,10 @@ def _read_search_conditions(plan: Plan, phases: Sequence[PhaseResult]) -> dict[s
 
 
 def _parse_versions(data: RecordData) -> Iterator[ComponentVersion]:
-    nodes = records.get_mapping(data, "nodes")
+    nodes = get_mapping(data, "nodes")
     for node in filter(None, nodes):
-        components = records.get_mapping(nodes, node)
-        versions = ((component, records.get_text(components, component)) for component in components)
+        components = get_mapping(nodes, node)
+        versions = ((component, get_text(components, component)) for component in components)
         yield from (ComponentVersion(node, component, version) for component, version in versions if version)
 
 

@@ -13,6 +13,7 @@ from stressor.access.state.lifeline import get_journal_path, get_runs_dir, get_s
 from stressor.base import wire
 from stressor.base.common.ci import CiJob
 from stressor.base.common.fs import path_exists, write_atomically
+from stressor.base.common.lenient_json import get_int, get_mapping, get_mappings, get_number, get_text
 from stressor.base.common.results import Measurement
 from stressor.base.common.text import escape_unprintable
 from stressor.base.errors import ConfigError, JournalError
@@ -20,7 +21,6 @@ from stressor.engine.journal.reader import read_journal
 from stressor.engine.journal.unpacking import DAMAGE_ERRORS
 from stressor.engine.journal.writer import encode_value
 from stressor.measure.report.model import RecordData
-from stressor.measure.report.replay import records
 from stressor.measure.report.replay.run import replay_journal
 from stressor.safety.cluster.reservation import derive_follow_up_name
 from stressor.track.history.ingest import build_stored_run, list_profiled_phases
@@ -59,19 +59,15 @@ def load_query_results(journal: Path, run: str) -> tuple[PhaseQueryResult, ...]:
         raise JournalError(f"cannot read {QUERY_RESULTS_FILE} next to the journal: {type(error).__name__}") from error
     if not isinstance(document, dict) or document.get("schema") != QUERY_RESULTS_SCHEMA:
         raise JournalError(f"{QUERY_RESULTS_FILE} next to the journal is damaged or from another stressor version")
-    return (
-        tuple(map(_parse_query_result, records.get_mappings(document, "queries"))) if document.get("run") == run else ()
-    )
+    return tuple(map(_parse_query_result, get_mappings(document, "queries"))) if document.get("run") == run else ()
 
 
 def _parse_query_result(data: RecordData) -> PhaseQueryResult:
-    raw = records.get_mapping(data, "figure")
-    counts = records.get_int(raw, "n"), records.get_int(raw, "expected")
-    measurement = Measurement(
-        records.get_text(raw, "name"), records.get_number(raw, "value"), PROMETHEUS_SOURCE, *counts
-    )
-    details = records.get_text(data, "asked"), records.get_text(data, "problem")
-    return PhaseQueryResult(records.get_text(data, "phase"), measurement, *details)
+    raw = get_mapping(data, "figure")
+    counts = get_int(raw, "n"), get_int(raw, "expected")
+    measurement = Measurement(get_text(raw, "name"), get_number(raw, "value"), PROMETHEUS_SOURCE, *counts)
+    details = get_text(data, "asked"), get_text(data, "problem")
+    return PhaseQueryResult(get_text(data, "phase"), measurement, *details)
 
 
 def resolve_store_location(option: str | None) -> str:

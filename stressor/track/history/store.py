@@ -29,9 +29,8 @@ from sqlalchemy import (
 from stressor.base import wire
 from stressor.base.common.ci import CiJob
 from stressor.base.common.results import Measurement
-from stressor.base.model.outcomes import Verdict
+from stressor.base.model.outcomes import OperatorStop, Verdict
 from stressor.measure.profiling.shares import ProfileShares
-from stressor.measure.report.replay.records import parse_operator_stop
 from stressor.safety.cluster.config_snapshot import ConfigSnapshot, deserialize_snapshot, serialize_snapshot
 from stressor.track.history.db import (
     EVALUATION_CACHE,
@@ -151,7 +150,7 @@ class HistoryStore:
             query = select(RUNS, marker.exists().label("workers_only"), stop.scalar_subquery().label("operator_stop"))
             runs = []
             for row in connection.execute(query.order_by(RUNS.c.started_unix_s, RUNS.c.run)):
-                operator_stop = parse_operator_stop(row.operator_stop)
+                operator_stop = _parse_operator_stop(row.operator_stop)
                 runs.append(replace(_row_to_run(row), workers_only=bool(row.workers_only), operator_stop=operator_stop))
             return tuple(runs)
 
@@ -271,7 +270,7 @@ def _read_run(connection: Connection, row: Row[tuple[object, ...]]) -> StoredRun
     config_snapshot = _parse_config_snapshot(versions.pop(_CONFIG_SNAPSHOT_KEY, ""))
     workers_only = versions.pop(_WORKERS_ONLY_KEY, None) is not None
     conditions = _parse_conditions(versions.pop(_CONDITIONS_KEY, ""))
-    operator_stop = parse_operator_stop(versions.pop(_OPERATOR_STOP_KEY, None))
+    operator_stop = _parse_operator_stop(versions.pop(_OPERATOR_STOP_KEY, None))
     return replace(
         _row_to_run(row),
         phases=tuple(phases),
@@ -472,3 +471,8 @@ def _row_to_point(row: Row[tuple[object, ...]]) -> HistoryPoint:
         row._mapping["doubt"] or missing,
         row.plan,
     )
+
+
+def _parse_operator_stop(value: str | None) -> OperatorStop | None:
+    """Return None for a missing value, or one from a later version. The plain verdict is shown then."""
+    return OperatorStop(value) if value is not None and value in tuple(OperatorStop) else None

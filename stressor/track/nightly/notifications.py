@@ -20,7 +20,6 @@ from stressor.track.nightly.result import (
     is_load_possibly_alive,
     suggest_next_command,
 )
-from stressor.track.nightly.run_details import get_operator_stop, parse_phases
 from stressor.track.regression.verdict_render import describe_gaps
 
 
@@ -54,14 +53,14 @@ def build_exit_notifications(
         first = _build_run_notification(unrecorded_rerun, command_line, build_url)
     else:
         details = [f"arguments: {command_line}"]
-        first = build_end_notification(nightly.run_id, finish, parse_phases(nightly.report), details)
+        first = build_end_notification(nightly.run_id, finish, nightly.report.all_phases, details)
     return [replace(first, link=build_url), *build_regression_notifications(nightly, build_url)]
 
 
 def _build_run_notification(nightly: NightlyResult, command_line: str, build_url: str) -> Notification:
     """The next command comes before the details, because a chat message is cut at its end."""
     event = NotificationEvent.LOAD_MAY_BE_ALIVE if is_load_possibly_alive(nightly) else NotificationEvent.UNMEASURED
-    phases = parse_phases(nightly.report)
+    phases = nightly.report.all_phases
     if nightly.run_exit_code == ExitCode.FAILED:
         event = NotificationEvent.REQUESTS_MISSED if has_failed_with_misses(phases) else NotificationEvent.RUN_FAILED
     command = qualify_command(suggest_next_command(nightly))
@@ -73,7 +72,7 @@ def _build_run_notification(nightly: NightlyResult, command_line: str, build_url
         title = "Nightly run was inconclusive"
         lines += _describe_unevaluated_metrics(nightly)
     lines.append(f"arguments: {command_line}")
-    if get_operator_stop(nightly.report) is not None and not is_load_possibly_alive(nightly):
+    if nightly.report.operator_stop is not None and not is_load_possibly_alive(nightly):
         title = "Nightly run was stopped by the operator"
     return Notification(event, mask_url_credentials(filter(None, lines)), build_url, custom_title=title)
 

@@ -19,10 +19,13 @@ from stressor.base.common.text import (
 )
 from stressor.base.common.verdict import exit_code_to_verdict, format_verdict
 from stressor.base.errors import COMPLETED_CODES, NOT_STARTED_CODES, SIGNAL_EXIT_BASE, ExitCode
-from stressor.base.model.outcomes import Verdict
+from stressor.base.model.outcomes import StopReason, Verdict
 from stressor.base.objective.render import describe_phase_misses
 from stressor.base.stats.changepoint import ChangeStatus
 from stressor.load.plan.advised_options import render_advised_command, render_other_phases_command
+from stressor.load.run.child_output import (
+    RunOutput,
+)
 from stressor.track.history.model import StoredRun
 from stressor.track.history.render import count_valid_measurements
 from stressor.track.nightly import run_details
@@ -93,7 +96,7 @@ class NightlyResult:
     rerun_checks: Mapping[str, RerunCheck] = field(default_factory=dict)
     unmeasured: Mapping[str, str] = field(default_factory=dict)
     refusal_code: str | None = None
-    report: Mapping[str, object] = field(default_factory=dict)
+    report: RunOutput = field(default_factory=RunOutput)
     plan_args: Sequence[str] = ()
     pass_while_learning: bool = False
     other_phases_command: str = ""
@@ -145,9 +148,9 @@ class NightlyResult:
 def format_nightly_verdict(nightly: NightlyResult) -> str:
     """Return the verdict as people read it. A stopped rerun does not hide what the first run found (I12)."""
     verdict = exit_code_to_verdict(nightly.exit_code)
-    rerun_stop = None if nightly.rerun is None else run_details.get_operator_stop(nightly.rerun.report)
+    rerun_stop = None if nightly.rerun is None else nightly.rerun.report.operator_stop
     if rerun_stop is None:
-        return format_verdict(verdict, run_details.get_operator_stop(nightly.report))
+        return format_verdict(verdict, nightly.report.operator_stop)
     rerun_label = format_verdict(verdict, rerun_stop)
     first_verdict = exit_code_to_verdict(replace(nightly, rerun=None).exit_code)
     return f"FAIL; rerun {rerun_label}" if first_verdict is Verdict.FAIL else rerun_label
@@ -159,10 +162,11 @@ def describe_run_problem(nightly: NightlyResult) -> str:
         return "the run was killed, and its load is not proven dead"
     if nightly.refusal_code == "follow-up-aborted":
         return "an abort arrived after the first run started; nothing more was started"
-    operator_stop = run_details.get_operator_stop(nightly.report)
+    operator_stop = nightly.report.operator_stop
     if operator_stop is not None:
         return f"the run was {format_verdict(exit_code_to_verdict(nightly.run_exit_code), operator_stop).lower()}"
-    if nightly.run_exit_code == ExitCode.BREACH and run_details.is_aborted(nightly.report):
+    stop = nightly.report.stop
+    if nightly.run_exit_code == ExitCode.BREACH and stop and stop.reason == StopReason.ABORTED_ELSEWHERE:
         return "the run was aborted and the load was stopped"
     if nightly.run_exit_code not in COMPLETED_CODES:
         return _EXIT_REASONS.get(nightly.run_exit_code, "the run ended with an error")
@@ -175,14 +179,14 @@ def describe_run_problem(nightly: NightlyResult) -> str:
 
 def describe_run_details(nightly: NightlyResult) -> Iterator[str]:
     """Yield why the run was refused, or how it was stopped and what became of etcd."""
-    if nightly.run_exit_code in NOT_STARTED_CODES or "message" in nightly.report:
+    if nightly.run_exit_code in NOT_STARTED_CODES or nightly.report.message is not None:
         return run_details.describe_refusal(nightly.report)
     return run_details.describe_stop(nightly.report)
 
 
 def describe_missed_requests(nightly: NightlyResult) -> list[str]:
     """Describe the failed and slow requests of the run and of its rerun."""
-    lines = describe_phase_misses(run_details.parse_phases(nightly.report))
+    lines = describe_phase_misses(nightly.report.all_phases)
     if nightly.rerun is not None:
         lines += [f"rerun of {line}" for line in describe_missed_requests(nightly.rerun)]
     return lines
@@ -209,7 +213,7 @@ def format_run_headline(nightly: NightlyResult) -> str:
     summary = f"{valid} of {total} measurements valid" if valid else "nothing measured"
     if nightly.run is not None and nightly.run.workers_only:
         summary += ", etcd not watched (workers-only mode)"
-    if exclusions := describe_excluded_nodes(run_details.list_excluded_nodes(nightly.report)):
+    if exclusions := describe_excluded_nodes(nightly.report.excluded_nodes):
         summary += f", {exclusions}"
     return _format_headline(nightly, summary)
 
@@ -272,8 +276,8 @@ def suggest_next_command(nightly: NightlyResult) -> str:
     if nightly.rerun and is_load_possibly_alive(nightly.rerun):
         return suggest_next_command(nightly.rerun)
     for run in (nightly, nightly.rerun):
-        if run is not None and (command := run_details.get_recovery_command(run.report)):
-            return command
+        if run is not None and run.report.recovery and run.report.recovery.next_command:
+            return run.report.recovery.next_command
     regression = _find_main_regression(nightly)
     if regression is not None and nightly.combined_run_code == ExitCode.PASS:
         # The run's own report says PASS, because it knows nothing of the history.
@@ -319,7 +323,7 @@ def render_nightly_json(nightly: NightlyResult) -> str:
     }
     if missed := describe_missed_requests(nightly):
         payload["missed_requests"] = missed
-    if excluded_nodes := run_details.list_excluded_nodes(nightly.report):
+    if excluded_nodes := nightly.report.excluded_nodes:
         payload["excluded_nodes"] = [wire.to_dict(node) for node in excluded_nodes]
     if nightly.other_phases_command:
         payload["other_phases_command"] = nightly.other_phases_command

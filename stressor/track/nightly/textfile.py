@@ -15,7 +15,6 @@ from stressor.track.exporter.metrics import build_finished_run_metrics
 from stressor.track.exporter.textfile import write_textfile
 from stressor.track.history.model import StoredRun
 from stressor.track.nightly.result import NightlyResult
-from stressor.track.nightly.run_details import parse_phases
 
 
 def export_nightly_metrics(path: Path, outcome: ChildRunResult, nightly: NightlyResult, ended_unix_s: float) -> None:
@@ -49,7 +48,7 @@ def _build_nightly_metrics(
         version=header.version,
     )
     is_open = is_run_open(run.run, run.cluster)
-    return build_finished_run_metrics(run, ended_unix_s, is_open, nightly.history, parse_phases(nightly.report))
+    return build_finished_run_metrics(run, ended_unix_s, is_open, nightly.history, nightly.report.all_phases)
 
 
 def _find_run_header(outcome: ChildRunResult, ended_unix_s: float) -> JournalHeader | None:

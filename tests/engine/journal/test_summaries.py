@@ -15,10 +15,10 @@ from stressor.engine.journal.packing import PackingJournal
 from stressor.engine.journal.reader import PACKED_SCHEMA, read_journal
 from stressor.engine.journal.records import RecordKind
 from stressor.engine.journal.writer import JournalWriter, get_record_kind
+from stressor.load.run.execution import RULES_VERSION
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.formats.html.charts import Timeline
 from stressor.measure.report.model import LeaderOutcome
-from stressor.measure.report.replay.verdict import RULES_VERSION
 from stressor.measure.report.results.phases import collect_evidence
 from stressor.measure.workloads.base.readiness import find_flaps
 from tests.scale.controller_cost import build_plan, build_probe_event, generate_events, list_scrapes

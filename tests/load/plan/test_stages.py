@@ -17,8 +17,7 @@ from stressor.load.plan.soak_runs import collect_soak_inputs
 from stressor.load.plan.suites import resolve_phase_file
 from stressor.load.preflight import fit_service
 from stressor.load.preflight.checks.capacity import build_memory_check
-from stressor.measure.report.results.phases import collect_evidence
-from stressor.measure.report.results.soak.parts import list_soak_parts
+from stressor.measure.report.results.phases import list_resumable_parts
 from stressor.measure.workloads.base.analysis import StepEvidence
 from stressor.measure.workloads.registry import list_unmet_requirements
 from stressor.measure.workloads.soak import part_results
@@ -240,9 +239,7 @@ def test_a_resume_never_begins_above_the_stage_that_started_last(cluster, starte
     inputs = collect_soak_inputs(fitted, "r1", "uid", None)
     (folder := cluster.folder / "run").mkdir()
     journal = write_staged_soak(folder, started=started, stop=StopLoad(StopReason.OPERATOR, "^C"), stop_s=stop_s)
-    resumed = fit_soak(
-        cluster, plan_remainder(load_soak(), inputs, list_soak_parts(journal, collect_evidence(journal)))
-    )
+    resumed = fit_soak(cluster, plan_remainder(load_soak(), inputs, list_resumable_parts(journal)))
     assert list_levels(resumed.plan) == [levels for levels in list_levels(fitted.plan) if levels[0] in remaining]
     assert resumed.plan.steps[-1].deadline_s == fitted.plan.steps[-1].deadline_s - (stop_s if started == 3 else 0)
     assert len(list_size_limits_mib(resumed)) == 1

@@ -26,6 +26,7 @@ from stressor.engine.journal.writer import JournalWriter
 from stressor.lab.simulation.scenarios import HOSTS, make_plan
 from stressor.load.run import execution
 from stressor.load.run import factory as run_factory
+from stressor.load.run.child_output import RecoverOutput
 from stressor.load.run.post_run import EtcdHealthObserver, PostRunRecovery, build_recover_command, summarize_recovery
 from stressor.load.run.subcommand import SubcommandResult, run_subcommand
 from stressor.measure.report.builder import build_report
@@ -232,7 +233,7 @@ def test_i7_recovery_never_goes_beyond_r4() -> None:
     ],
 )
 def test_last_line_is_the_verdict_without_json_output(result: SubcommandResult, verdict: str) -> None:
-    record = summarize_recovery(result, {})
+    record = summarize_recovery(result, RecoverOutput())
     assert (record["verdict"], record["exit_code"]) == (verdict, result.exit_code)
     assert "next_command" not in record
 

@@ -11,8 +11,7 @@ from stressor.base.model.signals import HEALTH_GATE, Breach
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.journal.reader import read_journal
-from stressor.measure.report.results.phases import collect_evidence
-from stressor.measure.report.results.soak.parts import list_soak_parts
+from stressor.measure.report.results.phases import list_resumable_parts
 from stressor.measure.workloads.soak.events import MAX_TIMELINE_EVENTS
 from stressor.measure.workloads.soak.join import join_parts
 from tests.support.journals import build_event_item
@@ -36,7 +35,7 @@ def soak(tmp_path, monkeypatch):
 def part(soak):
     soak.run(soak_for="3m", end=CUT, after_s=30)
     journal = read_journal(find_journal("r1"))
-    return list_soak_parts(journal, collect_evidence(journal))[0]
+    return list_resumable_parts(journal)[0]
 
 
 @pytest.mark.parametrize(

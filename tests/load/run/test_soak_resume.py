@@ -28,7 +28,7 @@ from stressor.load.run.options import RunOptions
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.formats.scorecard import get_resume_hint
 from stressor.measure.report.formats.screen import render_screen_report
-from stressor.measure.report.results.soak.text import describe_soak_parts
+from stressor.measure.report.results.soak.loads import describe_soak_parts
 from stressor.measure.workloads.registry import TRAITS_BY_KIND
 from stressor.track.history.ingest import build_stored_run
 from tests.support.fake_kube import FakeKube

@@ -21,9 +21,9 @@ from stressor.lab.simulation.capacity_runs import CONTROL_PLANE, make_capacity_p
 from stressor.lab.simulation.incident import to_journal_records
 from stressor.load.plan.levels import resolve_levels
 from stressor.load.preflight.cluster_collector import check_plan_admission
+from stressor.load.run.execution import RULES_VERSION
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.formats.screen import render_screen_report
-from stressor.measure.report.replay.verdict import RULES_VERSION
 from stressor.measure.report.results.search.api_advice import find_api_limit
 from stressor.measure.workloads.api_distributed import spec
 from stressor.measure.workloads.registry import list_unmet_requirements

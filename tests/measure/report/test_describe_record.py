@@ -3,7 +3,7 @@
 import pytest
 
 from stressor.engine.journal.records import JournalRecord
-from stressor.measure.report.live.record_text import describe_record
+from stressor.measure.report.formats.record_text import describe_record
 
 
 @pytest.mark.parametrize(

@@ -9,9 +9,10 @@ from stressor.base.model.hosts import ExcludedNode, ExclusionReason
 from stressor.engine.controller.dependencies import ResumedRun
 from stressor.engine.controller.effects import Finish
 from stressor.engine.journal.records import RecordKind
+from stressor.load.run.child_output import RunOutput, decode_output
+from stressor.load.run.execution import RULES_VERSION
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.formats.json import render_json_report
-from stressor.measure.report.replay.verdict import RULES_VERSION
 from stressor.track.history.ingest import build_stored_run
 from stressor.track.nightly.result import NightlyResult, render_nightly_json, render_nightly_text
 from tests.measure.report.test_workers_only import VIEWS
@@ -37,7 +38,9 @@ def test_i12_report_lists_the_excluded_nodes_of_a_resumed_run():
 
 def test_i12_final_summary_and_nightly_list_excluded_nodes():
     assert f"EXCLUDED  {TEXT}" in render_without_journal(Finish(0, "done"), plan=RUN[0][2])
-    nightly = NightlyResult(0, 1.0, "r1", report=json.loads(render_json_report(build_report(build_journal(RUN)))))
+    nightly = NightlyResult(
+        0, 1.0, "r1", report=decode_output(RunOutput, json.loads(render_json_report(build_report(build_journal(RUN)))))
+    )
     assert TEXT in " ".join(render_nightly_text(nightly).split())
     assert json.loads(render_nightly_json(nightly))["excluded_nodes"][0] == {"name": "w3", "reason": "not_ready"}
 

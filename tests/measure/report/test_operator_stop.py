@@ -11,6 +11,7 @@ from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.dependencies import ResumedRun
 from stressor.lab.simulation.scenarios import make_plan
+from stressor.load.run.child_output import RunOutput, decode_output
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.formats.html.render import render_html_report
 from stressor.measure.report.formats.json import render_json_report
@@ -62,7 +63,7 @@ def stop_run(*events, earlier=(), is_proven=True):
 def render_outputs(journal, finish):
     report = build_report(journal)
     document = render_json_report(report)
-    nightly = NightlyResult(finish.exit_code, 1.0, "r1", report=json.loads(document))
+    nightly = NightlyResult(finish.exit_code, 1.0, "r1", report=decode_output(RunOutput, json.loads(document)))
     (notification,) = build_notifications(nightly, "", "")
     dashboard = DashboardState()
     dashboard.apply_records(journal.records)
@@ -146,7 +147,9 @@ def test_i12_status_and_last_lines_name_their_scope():
 @pytest.mark.parametrize(("first_code", "prefix"), [(0, ""), (7, "FAIL; rerun ")])
 def test_i12_aborted_rerun_does_not_hide_a_failed_first_run(first_code, prefix):
     journal, _ = stop_run(ABORT)
-    rerun = NightlyResult(99, 1.0, "r2", report=json.loads(render_json_report(build_report(journal))))
+    rerun = NightlyResult(
+        99, 1.0, "r2", report=decode_output(RunOutput, json.loads(render_json_report(build_report(journal))))
+    )
     assert format_nightly_verdict(NightlyResult(first_code, 1.0, rerun=rerun)) == f"{prefix}STOPPED by the operator"
 
 

@@ -24,7 +24,7 @@ from stressor.measure.report.formats.scorecard import (
 )
 from stressor.measure.report.formats.screen import render_screen_report
 from stressor.measure.report.model import RunReport
-from stressor.measure.report.replay.records import parse_phase_result
+from stressor.measure.report.replay.records import decode_fields
 from stressor.safety.storage.isolation import Isolation, IsolationFinding, decide_storage_load
 from tests.support.journals import (
     PLAN,
@@ -170,7 +170,7 @@ def summarize_phases(report: RunReport) -> list[tuple[str, Verdict, str]]:
 
 @pytest.mark.parametrize(("measured", "is_pending"), [("not run", True), ("skipped: cpu failed", False), ("", False)])
 def test_pending_phase_is_recognised_in_a_released_record(measured: str, is_pending: bool) -> None:
-    phase = parse_phase_result({"phase": "soak", "kind": "soak", "verdict": "unknown", "measured": measured})
+    phase = decode_fields(PhaseResult, {"phase": "soak", "kind": "soak", "verdict": "unknown", "measured": measured})
     assert phase.is_pending is is_pending
 
 

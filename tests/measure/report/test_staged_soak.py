@@ -12,17 +12,17 @@ from stressor.base.model.outcomes import LoadResult, StopReason, Verdict
 from stressor.base.model.plans import StepPart
 from stressor.base.model.signals import HEALTH_GATE, Breach
 from stressor.engine.controller import effects as fx
+from stressor.load.run.child_output import RunOutput, decode_output
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.formats.html.render import render_html_report
 from stressor.measure.report.formats.json import render_json_report
 from stressor.measure.report.formats.junit import render_junit_report
 from stressor.measure.report.formats.markdown import render_markdown_report
 from stressor.measure.report.formats.screen import render_screen_report
-from stressor.measure.report.replay.records import parse_headline, parse_stored_results
+from stressor.measure.report.replay.records import parse_stored_results
 from stressor.measure.report.results.headline import build_headline
-from stressor.measure.report.results.phases import collect_evidence, evaluate_latest_stage
+from stressor.measure.report.results.phases import evaluate_latest_stage, list_resumable_parts
 from stressor.measure.report.results.soak.loads import describe_soak_load
-from stressor.measure.report.results.soak.parts import list_soak_parts
 from stressor.measure.workloads.base.analysis import StepEvidence
 from stressor.measure.workloads.soak.join import join_parts
 from stressor.measure.workloads.soak.stage_results import measure_load
@@ -75,7 +75,7 @@ def test_slow_writes_fail_only_their_stage_in_every_format(tmp_path):
     assert [case[0].tag for case in cases[2:]] == ["system-out", "failure", "skipped"]
     document = json.loads(render_json_report(report))
     assert [stage["verdict"] for stage in document["phases"][0]["soak"]["stages"]] == ["pass", "fail", None]
-    assert parse_headline(document["headline"]).stages == report.phases[0].stages
+    assert decode_output(RunOutput, document).headline.stages == report.phases[0].stages
     stored, _ = parse_stored_results({"phases": document["phases"], "count": 1})
     assert stored["soak"].soak == report.phases[0].soak
 
@@ -136,7 +136,7 @@ def test_load_that_one_run_of_a_stage_lacked_is_named_in_the_answer(tmp_path):
 
 def test_damaged_part_leaves_no_stage_holding(tmp_path):
     journal = write_staged_soak(tmp_path, started=2, stop=ABORT, stop_s=100)
-    first, second = list_soak_parts(journal, collect_evidence(journal))
+    first, second = list_resumable_parts(journal)
     damaged = replace(first.result, verdict=UNKNOWN, soak=replace(first.summary, stages=()))
     result = join_parts([replace(first, result=damaged), second])
     assert (result.verdict, result.stages) == (UNKNOWN, ())
@@ -147,7 +147,7 @@ def test_answer_claims_only_the_checks_that_every_stage_made(tmp_path):
     unread = Finding(UNKNOWN, "no memory readings")
     checks = (("no leak", ()), ("leaks not checked", (unread,)), ("no leak", ()))
     parts = []
-    for part, (limit, findings) in zip(list_soak_parts(journal, collect_evidence(journal)), checks, strict=True):
+    for part, (limit, findings) in zip(list_resumable_parts(journal), checks, strict=True):
         parts.append(replace(part, result=replace(part.result, limit=limit, findings=findings)))
     assert join_parts(parts).limit == "leaks not checked"
 

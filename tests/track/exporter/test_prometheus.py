@@ -19,6 +19,7 @@ from stressor.access.state.lifeline import get_journal_path
 from stressor.base.model.signals import Sample
 from stressor.engine.controller import events as ev
 from stressor.engine.journal.writer import encode_value
+from stressor.load.run.child_output import RunOutput
 from stressor.load.run.child_process import ChildRunResult
 from stressor.track.nightly.result import NightlyResult
 from stressor.track.nightly.service import evaluate_nightly_run
@@ -98,7 +99,7 @@ def export_nightly_runs(state: Path, out: Path) -> None:
         run = f"r{day}"
         p99_s = 0.010 + 0.0001 * (day % 3) + (0.005 if day >= RUN_COUNT - 2 else 0.0)
         write_journal(state, run, now_s - (RUN_COUNT - day) * DAY_S, build_run_with_p99(p99_s), "nightly")
-        outcome = ChildRunResult(0, run, 68.0, report={"phases": [encode_value(build_soak())]})
+        outcome = ChildRunResult(0, run, 68.0, report=RunOutput(phases=(build_soak(),)))
         result = evaluate_nightly_run(
             outcome, str(state / "history.db"), RuleOverrides.from_options((), (), 0.0001), (), env
         )

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from stressor import __version__
 from stressor.base.common.ci import CiJob
+from stressor.base.common.lenient_json import get_int
 from stressor.base.common.results import Measurement, PhaseResult
 from stressor.base.errors import JournalError
 from stressor.base.model.outcomes import LoadResult, Verdict
@@ -18,7 +19,6 @@ from stressor.engine.controller import events as ev
 from stressor.engine.journal.reader import Journal, parse_journal
 from stressor.engine.journal.values import decode_value
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.replay import records
 from stressor.track.history.ingest import build_stored_phase, build_stored_run
 from stressor.track.history.measurements import CAPACITY_SOURCE
 from stressor.track.history.model import ComponentVersion
@@ -158,7 +158,7 @@ def test_deeply_nested_unused_header_field_is_ignored() -> None:
 
 @pytest.mark.parametrize("count", [float("nan"), float("-inf"), 10**400])
 def test_i4_non_finite_or_huge_number_is_unknown(count: float) -> None:
-    assert records.get_int({"processes": count}, "processes") is None
+    assert get_int({"processes": count}, "processes") is None
 
 
 ODD = st.one_of(

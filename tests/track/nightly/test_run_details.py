@@ -10,6 +10,7 @@ import pytest
 from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import Finding, PhaseResult
 from stressor.base.model.outcomes import Verdict
+from stressor.load.run.child_output import RunOutput, decode_output
 from stressor.measure.notify.messages import render_json_notification, render_slack_messages
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.formats.json import render_json_report
@@ -19,7 +20,7 @@ from stressor.track.nightly.notifications import build_notifications
 from stressor.track.nightly.notifier import build_source
 from stressor.track.nightly.rerun import list_plan_args
 from stressor.track.nightly.result import NightlyResult, format_rerun_headline, render_nightly_json, render_nightly_text
-from stressor.track.nightly.run_details import build_advised_command, build_other_phases_command, parse_phases
+from stressor.track.nightly.run_details import build_advised_command, build_other_phases_command
 from tests.support import journals
 
 
@@ -36,7 +37,7 @@ def render_notification(nightly: NightlyResult) -> dict[str, Any]:
 
 def test_notification_describes_the_stop_the_proof_and_the_recovery() -> None:
     document = build_document(journals.build_recovered_run())
-    nightly = NightlyResult(99, 60.0, "r1", report=document)
+    nightly = NightlyResult(99, 60.0, "r1", report=decode_output(RunOutput, document))
     message = render_notification(nightly)
     assert (message["event"], message["title"]) == ("not_measured", "Nightly run was stopped")
     (chat,) = render_slack_messages(build_source(nightly), build_notifications(nightly, "phases.yaml", ""))
@@ -53,13 +54,15 @@ def test_notification_describes_the_stop_the_proof_and_the_recovery() -> None:
 def test_unfinished_recovery_is_not_called_restored_and_gives_the_next_command(change: dict[str, object]) -> None:
     document = build_document(journals.build_recovered_run())
     document["recovery"] |= {**change, "next_command": "stressor recover --cluster lab"}
-    text = render_notification(NightlyResult(99, 60.0, "r1", report=document))["text"]
+    text = render_notification(NightlyResult(99, 60.0, "r1", report=decode_output(RunOutput, document)))["text"]
     assert "restored" not in text
     assert "next: stressor recover --cluster lab" in text
 
 
 def test_rerun_with_unproven_load_is_notified() -> None:
-    rerun = NightlyResult(98, 60.0, "r2", report=build_document(journals.build_unproven_run()))
+    rerun = NightlyResult(
+        98, 60.0, "r2", report=decode_output(RunOutput, build_document(journals.build_unproven_run()))
+    )
     *_, notification = build_notifications(NightlyResult(0, 60.0, "r1", rerun=rerun), "phases.yaml", "")
     assert notification.event == "load_may_be_alive"
     assert "next: stressor abort --run r2" in notification.lines
@@ -83,7 +86,7 @@ def test_cancelled_rerun_names_the_abort() -> None:
 )
 def test_refused_night_ends_with_a_command_for_its_own_suite(code: str, next_command: str, command: str) -> None:
     refused = NightlyResult(
-        3, 1.0, report={"code": code, "message": "REFUSED: the reason", "next_command": next_command}
+        3, 1.0, report=RunOutput(code=code, message="REFUSED: the reason", next_command=next_command)
     )
     refused = replace(refused, plan_args=list_plan_args(("cpu", "--inventory", "i", "--max-duration", "2h")))
     assert render_nightly_text(refused).endswith(f"NEXT      {command}\n")
@@ -99,13 +102,14 @@ def test_refused_night_ends_with_a_command_for_its_own_suite(code: str, next_com
     ],
 )
 def test_night_with_refused_phases_ends_with_a_nightly_command_for_the_others(args: str, expected: str) -> None:
-    report = {
+    document = {
         "code": "preflight-failed",
         "message": "REFUSED\nNEXT      stressor etcd snapshot",
         "problem": "REFUSED",
         "next_command": "stressor etcd snapshot",
         "other_phases": ["a", "b"],
     }
+    report = decode_output(RunOutput, document)
     command = build_other_phases_command(report, ["/bin/stressor", *args.split()], ())
     lines = render_nightly_text(NightlyResult(3, 1.0, report=report, other_phases_command=command)).splitlines()
     assert (lines[-3], lines[-1].strip()) == ("NEXT      stressor etcd snapshot", f"stressor {expected}")
@@ -113,7 +117,8 @@ def test_night_with_refused_phases_ends_with_a_nightly_command_for_the_others(ar
 
 def build_report_with_fix(verdict):
     fix = {"phase": "memory", "change": {"phase": "memory", "settings": ["hold=2m"]}}
-    return {"phases": [{"phase": "memory", "verdict": verdict}], "headline": {"fixes": [fix]}}
+    headline = {"outcome": "completed", "fixes": [fix]}
+    return decode_output(RunOutput, {"phases": [{"phase": "memory", "verdict": verdict}], "headline": headline})
 
 
 @pytest.mark.parametrize(
@@ -136,7 +141,7 @@ def test_inconclusive_night_ends_with_a_nightly_command_that_measures_for_longer
 
 @pytest.mark.parametrize(("verdict", "is_saved_plan"), [("pass", False), ("fail", False), ("unknown", True)])
 def test_no_settings_are_advised_for_a_decided_phase_or_a_saved_plan(verdict, is_saved_plan):
-    report = {**build_report_with_fix(verdict), "is_saved_plan": is_saved_plan}
+    report = replace(build_report_with_fix(verdict), is_saved_plan=is_saved_plan)
     assert build_advised_command(report, ["/bin/stressor", "nightly", "s"], ("s",)) == ""
 
 
@@ -148,12 +153,19 @@ def test_advised_change_reaches_nightly_through_the_json_report(saved_plan_args,
     finding = Finding(Verdict.UNKNOWN, "too few samples", "measure for longer", settings=("hold=2m",))
     phase = PhaseResult(name, journals.STEP.kind, Verdict.UNKNOWN, "no answer", findings=(finding,))
     report = add_advice(replace(build_report(journal), phases=(phase,)), journal)
-    document = json.loads(render_json_report(report))
+    output = decode_output(RunOutput, json.loads(render_json_report(report)))
 
-    assert parse_phases(document)[0].findings[-1].change == PhaseChange(name, ("hold=2m",))
-    command = build_advised_command(document, ["/bin/stressor", "nightly", "s"], ("s",))
+    assert output.all_phases[0].findings[-1].change == PhaseChange(name, ("hold=2m",))
+    command = build_advised_command(output, ["/bin/stressor", "nightly", "s"], ("s",))
     assert command == ("" if saved_plan_args else f"stressor nightly s -- --set {name}.hold=2m")
 
 
 def test_suggested_preflight_keeps_the_excluded_nodes() -> None:
     assert list_plan_args(("cpu", "--exclude-node", "w1")) == ("cpu", "--exclude-node", "w1")
+
+
+def test_i5_damaged_proof_is_not_left_out_of_the_notification() -> None:
+    document = build_document(journals.build_recovered_run())
+    document["proofs"][0] |= {"state": 7, "stopped": "many"}
+    text = render_notification(NightlyResult(99, 60.0, "r1", report=decode_output(RunOutput, document)))["text"]
+    assert f"load NOT proven dead on {document['proofs'][0]['host']}" in text

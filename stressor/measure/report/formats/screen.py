@@ -45,7 +45,6 @@ from stressor.measure.report.formats.scorecard import (
     truncate_lines,
 )
 from stressor.measure.report.model import BreachFact, CapacityLine, Headline, NextAction, Outcome, RunReport
-from stressor.measure.report.replay.stop_evidence import get_breach
 from stressor.measure.report.results.assessment.model import Assessment
 from stressor.measure.report.results.capacity import rank_fixes
 from stressor.measure.report.results.headline import build_headline
@@ -354,7 +353,7 @@ def _choose_note(report: RunReport) -> str:
     if not is_explained:
         return report.summary
     # The title quotes a stop without a breach, and that text names the leader.
-    is_in_title = report.stop is not None and get_breach(report.stop) is None
+    is_in_title = report.stop is not None and report.breach is None
     return "" if is_in_title else report.leader_note
 
 

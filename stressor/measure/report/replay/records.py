@@ -1,24 +1,18 @@
-"""Turn the values of journal records into the facts of a report, and read the JSON that reports consist of."""
+"""Turn the values of journal records into the facts of a report."""
 
-import sys
 from dataclasses import astuple
 
 from stressor.base import wire
+from stressor.base.common.lenient_json import get_int, get_mappings
 from stressor.base.common.results import PhaseResult
 from stressor.base.decoding import LenientDecoder, try_decode_record
-from stressor.base.model.outcomes import OperatorStop, Survivor
+from stressor.base.model.outcomes import Survivor
 from stressor.base.model.plans import AcceptedFailure, Plan
-from stressor.base.model.signals import Breach
 from stressor.engine.controller.events import HostProven
 from stressor.engine.journal.values import STAND_INS, get_known
 from stressor.engine.signals.etcd import DB_SIZE_SIGNAL
 from stressor.measure.report.model import (
-    BreachFact,
-    CapacityLine,
-    Fix,
     GateFact,
-    Headline,
-    Outcome,
     PlanFact,
     ProofFact,
     RecordData,
@@ -26,59 +20,7 @@ from stressor.measure.report.model import (
     UnmeasuredFact,
 )
 
-decode_fields = LenientDecoder({**STAND_INS, CapacityLine: {}, Fix: {}}).decode_fields
-
-
-def get_number(data: RecordData, key: str) -> float | None:
-    """Return a finite number, or None."""
-    value = data.get(key)
-    if not isinstance(value, int | float) or isinstance(value, bool):
-        return None
-    return float(value) if abs(value) <= sys.float_info.max else None
-
-
-def get_int(data: RecordData, key: str) -> int | None:
-    """Return an integer, or None."""
-    value = get_number(data, key)
-    return None if value is None else int(value)
-
-
-def get_text(data: RecordData, key: str) -> str:
-    """Return a string, or ""."""
-    value = data.get(key)
-    return value if isinstance(value, str) else ""
-
-
-def get_texts(data: RecordData, key: str) -> tuple[str, ...]:
-    """Return a list's items as strings; empty if it is no list."""
-    value = data.get(key)
-    return tuple(str(item) for item in value) if isinstance(value, list) else ()
-
-
-def get_mapping(data: RecordData, key: str) -> RecordData:
-    """Return a nested mapping, or an empty one."""
-    value = data.get(key)
-    return value if isinstance(value, dict) else {}
-
-
-def get_mappings(data: RecordData, key: str) -> tuple[RecordData, ...]:
-    """Return the mappings in a list; empty if it is no list."""
-    value = data.get(key)
-    return tuple(item for item in value if isinstance(item, dict)) if isinstance(value, list) else ()
-
-
-def summarize_breach(breach: Breach) -> BreachFact:
-    return BreachFact(
-        at_s=get_known(breach.at_s),
-        signal=breach.gate.signal,
-        source=breach.source,
-        value=breach.value,
-        comparison=str(breach.gate.comparison),
-        limit=get_known(breach.gate.limit),
-        since_s=get_known(breach.since_s),
-        stale=breach.stale,
-        action=str(breach.gate.action),
-    )
+decode_fields = LenientDecoder(STAND_INS).decode_fields
 
 
 def summarize_proof(event: HostProven, at_s: float) -> ProofFact:
@@ -127,11 +69,6 @@ def add_recovery_end(begun: RecoveryFact, data: RecordData) -> RecoveryFact:
     return decode_fields(RecoveryFact, {**wire.to_dict(begun), **data})
 
 
-def parse_phase_result(data: RecordData) -> PhaseResult:
-    """Parse a phase result from a journal or a JSON report."""
-    return decode_fields(PhaseResult, data)
-
-
 def parse_stored_results(data: RecordData) -> tuple[dict[str, PhaseResult], bool]:
     """Return the intact results of a `note.Results` record by phase, and whether these are all of them.
 
@@ -143,13 +80,3 @@ def parse_stored_results(data: RecordData) -> tuple[dict[str, PhaseResult], bool
         if result is not None and wire.to_shallow_dict(result).keys() <= entry.keys():
             results[result.phase] = result
     return results, bool(results) and len(results) == get_int(data, "count")
-
-
-def parse_headline(data: RecordData) -> Headline | None:
-    """Parse the headline of a JSON report; None if it has none."""
-    return decode_fields(Headline, data) if get_text(data, "outcome") in tuple(Outcome) else None
-
-
-def parse_operator_stop(value: str | None) -> OperatorStop | None:
-    """Return None for a missing value, or one from a later version. The plain verdict is shown then."""
-    return OperatorStop(value) if value is not None and value in tuple(OperatorStop) else None

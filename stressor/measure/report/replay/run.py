@@ -25,6 +25,7 @@ from stressor.measure.report.model import (
     ResultFact,
     StepFact,
     StopFact,
+    summarize_breach,
 )
 from stressor.measure.report.replay import records
 from stressor.measure.report.replay.phase_progress import PlanProgress
@@ -221,7 +222,7 @@ class RunReplay:
         self.steps[step.index] = StepFact(*identity, Verdict.UNKNOWN, ordered_s=at_s)
 
     def _add_breach(self, breach: Breach) -> BreachFact:
-        fact = records.summarize_breach(breach)
+        fact = summarize_breach(breach)
         self._update_step(self.step, lambda s: replace(s, breaches=(*s.breaches, fact)))
         return fact
 

@@ -59,13 +59,6 @@ def add_stop_evidence(stop: StopFact, journal: Journal) -> StopFact:
     return replace(stop, leader=_evaluate_leader(step, stop), slow_fsync=slow_fsync, guard_breach=guard_breach)
 
 
-def get_breach(stop: StopFact | None) -> BreachFact | None:
-    """Return the breach that stopped the run. A guard may see a slow fsync before the controller does."""
-    if stop is None:
-        return None
-    return stop.breach or stop.guard_breach
-
-
 def _find_fsync_trip(stop: StopFact, trip: GuardTripped | None) -> BreachFact | None:
     """Return the guard's trip that stopped the run, if slow fsyncs caused it."""
     if stop.reason != StopReason.GUARD_TRIPPED or trip is None:

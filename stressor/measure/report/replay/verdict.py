@@ -17,9 +17,6 @@ from stressor.engine.journal.notes import RunVerdict
 from stressor.engine.journal.values import UNKNOWN_INT
 from stressor.measure.report.model import list_inherited_phases
 
-RULES_VERSION = 4
-"""A run records this for releases up to 0.4, which choose their rules by it. This version has one set of rules."""
-
 
 def read_verdict(end: Finish | RunVerdict) -> RunVerdict | None:
     """Return None if the record's exit code is damaged."""

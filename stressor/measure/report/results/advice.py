@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from stressor.base import wire
+from stressor.base.common.lenient_json import get_number
 from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import Code, Finding, PhaseResult, Trait, get_finding_kind
 from stressor.base.common.run_command import build_rerun_command, drop_option, split_operands
@@ -158,7 +159,7 @@ def _lengthen_cool_down(step: Step) -> PhaseChange | None:
 def _scale_param(step: Step, name: str, factor: float) -> PhaseChange | None:
     if (workload := WORKLOADS_BY_KIND.get(step.kind)) is None:
         return None
-    current = records.get_number({**workload.defaults, **step.params}, name)
+    current = get_number({**workload.defaults, **step.params}, name)
     if current is None or not math.isfinite(current * factor):
         return None
     value = math.ceil(current * factor)

@@ -15,7 +15,6 @@ from stressor.engine.controller.effects import Finish
 from stressor.engine.signals.etcd import DB_SIZE_SIGNAL
 from stressor.measure.report.model import Fix, Headline, LeaderOutcome, Outcome, RunReport, StopFact
 from stressor.measure.report.replay.health_checks import describe_health_checks
-from stressor.measure.report.replay.stop_evidence import get_breach
 from stressor.measure.report.results.capacity import build_capacity_lines, find_first_bottleneck, select_fixes
 from stressor.measure.report.results.headline_requests import (
     describe_objectives,
@@ -191,7 +190,7 @@ def _is_soak(phases: Sequence[PhaseResult]) -> bool:
     return bool(phases) and all(phase.kind in SOAK_KINDS for phase in phases)
 
 
-def build_brief_headline(finish: Finish) -> Headline:
+def build_brief_headline(finish: Finish, phases: Sequence[PhaseResult], live_misses: Sequence[str]) -> Headline:
     """Say what the run's end alone proves, for when the journal is not read."""
     outcomes: dict[int, Outcome] = {
         **dict.fromkeys(COMPLETED_CODES, Outcome.COMPLETED),
@@ -205,9 +204,10 @@ def build_brief_headline(finish: Finish) -> Headline:
     caveat = (
         "The phases were not evaluated here. The report shows whether one failed, and whether etcd kept its leader."
     )
+    misses = (*describe_phase_misses(phases), *live_misses)
     if finish.by_operator and outcome is not Outcome.NOT_PROVEN_DEAD:
-        return Headline(Outcome.ABORTED, _OPERATOR_TITLE, (caveat,), operator_stop=OperatorStop.STOPPED)
-    return Headline(outcome, _TITLES.get(outcome, ""), () if outcome is Outcome.NO_LOAD else (caveat,))
+        return Headline(Outcome.ABORTED, _OPERATOR_TITLE, (caveat,), operator_stop=OperatorStop.STOPPED, misses=misses)
+    return Headline(outcome, _TITLES.get(outcome, ""), () if outcome is Outcome.NO_LOAD else (caveat,), misses=misses)
 
 
 def get_headline_tone(headline: Headline, exit_code: int | None) -> Verdict:
@@ -258,7 +258,7 @@ def _has_result(phase: PhaseResult) -> bool:
 
 def _explain_breach(report: RunReport) -> tuple[str, tuple[Fix, ...]]:
     """Return the bottleneck and the fix that a breach shows. A stale signal shows neither, unless a service hangs."""
-    breach = get_breach(report.stop)
+    breach = report.breach
     if breach is None or (breach.stale and breach.signal != HEALTH_SIGNAL) or not report.steps:
         return "", ()
     phase, (component, advice) = report.steps[-1].phase, describe_breached_component(breach)
@@ -300,7 +300,7 @@ def _describe_stop(report: RunReport, stop: StopFact, outcome: Outcome) -> Itera
 
 def describe_cause(report: RunReport) -> str:
     """Say in a sentence why a run ended early."""
-    stop, breach = report.stop, get_breach(report.stop)
+    stop, breach = report.stop, report.breach
     if stop is None:
         return _to_sentence(report.summary)
     return _to_sentence(describe_breach(breach, stop.slow_fsync) if breach else stop.detail or stop.reason)

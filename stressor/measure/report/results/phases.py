@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from stressor.access.prometheus.query import TimeSpan
-from stressor.base.common.results import PhaseResult
+from stressor.base.common.results import PhaseResult, SoakPart
 from stressor.base.common.search_results import SearchTrial
 from stressor.base.common.soak_results import SoakStage, describe_tolerated_silence
 from stressor.base.common.units import format_number, try_parse_size
@@ -26,7 +26,12 @@ from stressor.measure.report.replay.probe_windows import add_probe_evidence
 from stressor.measure.report.replay.run import replay_journal
 from stressor.measure.report.results.search.phases import complete_search_results
 from stressor.measure.report.results.soak.end import find_early_end
-from stressor.measure.report.results.soak.parts import evaluate_in_parts, evaluate_started_phases
+from stressor.measure.report.results.soak.parts import (
+    evaluate_in_parts,
+    evaluate_started_phases,
+    list_parts,
+    read_earlier_parts,
+)
 from stressor.measure.workloads.base import analysis
 from stressor.measure.workloads.base.analysis import PhaseEvidence, SignalSeries, Silence, StepEvidence, TimeWindow
 from stressor.measure.workloads.base.paced_pods import is_self_paced
@@ -354,6 +359,15 @@ def evaluate_latest_stage(journal: Journal) -> SoakStage:
     share = get_share(phase.steps[-1].params)
     unknown = SoakStage(phase.phase, share, Verdict.UNKNOWN, "the journal's record of an earlier part is damaged")
     return next((stage for stage in evaluate_in_parts(journal, phase, None).stages if stage.share == share), unknown)
+
+
+def list_resumable_parts(journal: Journal) -> tuple[SoakPart, ...]:
+    """Return the parts of the soak in which the run stopped, for the journal of the run that resumes it."""
+    phases = collect_evidence(journal)
+    if not phases:
+        return read_earlier_parts(journal)
+    end = find_early_end(journal)
+    return () if phases[-1].kind not in SOAK_KINDS or end is None else list_parts(journal, phases[-1], end)
 
 
 # Wall-clock load times of phases, for Prometheus queries.

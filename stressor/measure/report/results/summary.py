@@ -4,9 +4,11 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from stressor.base.common.results import Code, PhaseResult
-from stressor.base.common.verdict import merge_verdicts
+from stressor.base.common.verdict import exit_code_to_verdict, merge_verdicts
 from stressor.base.errors import COMPLETED_CODES, ExitCode
 from stressor.base.model.outcomes import HostState, Verdict
+from stressor.base.model.plans import Plan
+from stressor.engine.controller.effects import Finish
 from stressor.engine.controller.parts import is_part_source
 from stressor.engine.journal.digest import SignalTotals
 from stressor.engine.journal.notes import LeaderMoved, MoveLeader, RunVerdict
@@ -15,12 +17,14 @@ from stressor.engine.journal.records import RecordKind
 from stressor.measure.report.model import (
     HostTiming,
     ProofFact,
+    RecoveryFact,
     RunReport,
     SignalFact,
     StepFact,
     StopFact,
     list_inherited_phases,
 )
+from stressor.measure.report.replay.records import summarize_plan
 from stressor.measure.report.replay.run import RunReplay, replay_journal
 from stressor.measure.report.replay.verdict import evaluate_run, prefer_recorded
 from stressor.measure.report.results.next_step import add_next_step
@@ -97,6 +101,24 @@ def summarize_run(
     is_cleaned = replay.cleanup is not None and replay.cleanup.ok and not replay.suspend_only
     needs_cleanup = report.has_started_load and not is_cleaned and replay.verified_unix_s is None
     return add_next_step(report, header, needs_cleanup=needs_cleanup)
+
+
+def summarize_unread_run(
+    plan: Plan, finish: Finish, phases: tuple[PhaseResult, ...], recovery: RecoveryFact | None, *, needs_cleanup: bool
+) -> RunReport:
+    """Build a report from what the run's own process has in memory. It has no steps, stop or proofs."""
+    report = replace(
+        summarize_run(Journal(None, (), is_truncated=False), phases),
+        run=plan.run,
+        cluster=plan.cluster,
+        suite=plan.suite,
+        plan=summarize_plan(plan),
+        verdict=exit_code_to_verdict(finish.exit_code),
+        exit_code=finish.exit_code,
+        summary=finish.summary,
+        recovery=recovery,
+    )
+    return add_next_step(report, None, needs_cleanup=needs_cleanup)
 
 
 def _evaluate_step(step: StepFact, replay: RunReplay) -> StepFact:

@@ -18,7 +18,6 @@ from stressor.base.common.text import format_row, format_timestamp
 from stressor.base.errors import ConfigError, ExitCode, Refused
 from stressor.load.plan.phase_file import load_suite
 from stressor.load.run.child_process import ChildRunResult, build_run_command, supervise_run
-from stressor.measure.report.replay import records
 from stressor.measure.report.runs import load_phase_spans
 from stressor.track.psi.experiment import analysis
 from stressor.track.psi.experiment.render import summarize_before_after
@@ -161,8 +160,8 @@ def _observe_period(
     else:
         child = _run_load(maintenance, options.load)
         span = resolve_span(name, child.run)
-        for phase in records.get_mappings(child.report, "phases")[-1:]:
-            loads[name] = records.get_text(phase, "measured")
+        if child.report.phases:
+            loads[name] = child.report.phases[-1].measured
     session.record_note("", f"--{name} {format_timestamp(span.from_unix_s)}/{format_timestamp(span.to_unix_s)}")
     return span
 

@@ -17,7 +17,7 @@ from stressor.measure.report.formats.junit import render_junit_report
 from stressor.measure.report.formats.markdown import render_markdown_report
 from stressor.measure.report.formats.screen import MAX_LINES, render_screen_report
 from stressor.measure.report.formats.text import render_text_report
-from stressor.measure.report.replay.records import parse_phase_result
+from stressor.measure.report.replay.records import decode_fields
 from stressor.measure.report.results.capacity import build_capacity_line, find_first_bottleneck, select_fixes
 from stressor.measure.workloads.api.parse import PriorityLevelStats
 from stressor.measure.workloads.base.analysis import PhaseEvidence
@@ -196,6 +196,6 @@ def test_disk_is_called_paced_only_if_it_reached_its_pace(iops: float, amount: s
 def test_stored_results_keep_their_words() -> None:
     for phase in (plant(build_cpu(), 0.007, 0.012), plant(build_density(), 0.007, 0.012), build_disk(19.9)):
         result = evaluate_phase(phase)
-        stored = parse_phase_result(json.loads(json.dumps(encode_value(result))))
+        stored = decode_fields(PhaseResult, json.loads(json.dumps(encode_value(result))))
         assert build_capacity_line(stored) == build_capacity_line(result)
         assert find_first_bottleneck([stored]) == find_first_bottleneck([result])

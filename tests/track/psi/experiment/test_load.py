@@ -12,6 +12,7 @@ from stressor.load.plan.level_summary import render_level_rows
 from stressor.load.plan.phase_file import load_suite
 from stressor.load.plan.service import make_plan
 from stressor.load.plan.suites import resolve_phase_file
+from stressor.load.run.child_output import RunOutput, decode_output
 from stressor.load.run.child_process import ChildRunResult
 from stressor.measure.report.results.phases import get_phase_spans
 from stressor.measure.workloads.base.scaling import UsableResources
@@ -52,7 +53,9 @@ def test_total_is_held_exactly_and_the_span_begins_when_all_are_ready():
 
 
 def test_period_keeps_what_its_load_held(monkeypatch):
-    child = ChildRunResult(0, "r1", 1.0, report={"phases": [{"measured": "other"}, {"measured": "500 in total"}]})
+    child = ChildRunResult(
+        0, "r1", 1.0, report=decode_output(RunOutput, {"phases": [{"measured": "other"}, {"measured": "500 in total"}]})
+    )
     monkeypatch.setattr(service, "_run_load", lambda *_: child)
     monkeypatch.setattr(service, "resolve_span", lambda name, run: TimeSpan(name, 0.0, 1.0))
     loads = {}

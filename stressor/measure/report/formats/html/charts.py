@@ -23,10 +23,9 @@ from stressor.engine.journal.unpacking import SampleGroup
 from stressor.engine.journal.values import DEFAULT_PERIOD_S, EMPTY_PLAN, list_known_gates
 from stressor.engine.signals.registry import SIGNALS
 from stressor.measure.report.formats.html.plots import QUIET_SHARE
-from stressor.measure.report.live.record_text import describe_record
-from stressor.measure.report.model import BreachFact, StopFact
-from stressor.measure.report.replay.records import summarize_breach
-from stressor.measure.report.replay.stop_evidence import FSYNC_P99_SIGNAL, get_breach
+from stressor.measure.report.formats.record_text import describe_record
+from stressor.measure.report.model import BreachFact, StopFact, summarize_breach
+from stressor.measure.report.replay.stop_evidence import FSYNC_P99_SIGNAL
 from stressor.measure.report.results.signal_text import describe_breach, get_signal_title
 
 # Readings are downsampled into buckets. Each keeps its minimum and maximum: a mean would hide the single slow fsync
@@ -253,7 +252,7 @@ def build_signal_charts(timeline: Timeline, fired: frozenset[str]) -> list[Signa
 
 def build_breach_chart(timeline: Timeline, stop: StopFact | None) -> SignalChart | None:
     """Chart the signal that stopped the run. For a slow fsync that is the latency, which says more than the count."""
-    breach = get_breach(stop)
+    breach = None if stop is None else stop.cause
     if stop is None or breach is None:
         return None
     slow = stop.slow_fsync

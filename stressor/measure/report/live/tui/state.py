@@ -22,10 +22,9 @@ from stressor.engine.controller.thresholds import GateMonitor, apply_sample, bui
 from stressor.engine.journal.notes import RunVerdict
 from stressor.engine.journal.records import JournalRecord, RecordKind
 from stressor.engine.journal.values import EMPTY_PLAN, UNKNOWN_INT, get_known, list_known_gates
-from stressor.measure.report.live.record_text import describe_record
+from stressor.measure.report.formats.record_text import describe_record
 from stressor.measure.report.live.requests import LiveRequests
-from stressor.measure.report.model import JOURNAL_SILENCE_S, BreachFact, ProofFact
-from stressor.measure.report.replay.records import summarize_breach
+from stressor.measure.report.model import JOURNAL_SILENCE_S, BreachFact, ProofFact, summarize_breach
 from stressor.measure.report.replay.searches import SearchTracker
 from stressor.measure.report.replay.stages import StageTracker
 from stressor.measure.report.results.search.progress import build_answer, describe_answer

@@ -7,7 +7,6 @@ from stressor.base.errors import COMPLETED_CODES, ExitCode
 from stressor.base.model.outcomes import Verdict
 from stressor.measure.report.model import ClusterTopic, Requirements, RunReport
 from stressor.measure.report.replay.health_checks import describe_health_checks
-from stressor.measure.report.replay.stop_evidence import get_breach
 from stressor.measure.report.results.assessment import rules
 from stressor.measure.report.results.assessment.evidence import Evidence, select_evidence
 from stressor.measure.report.results.assessment.failures import list_failures, list_remarks
@@ -62,7 +61,7 @@ def assess_runs(reports: Sequence[RunReport], requirements: Requirements) -> Ass
 
 def _build_stop_rule(report: RunReport) -> rules.Rule:
     """Only a breach shows a fault of the cluster. Any other stop leaves the question open."""
-    breach = get_breach(report.stop)
+    breach = report.breach
     if breach is None or breach.stale:
         found = "a test was stopped, or has not finished"
         answer, problem = rules.Answer(Status.NOT_MEASURED, found, report.run, report.next_command), ""

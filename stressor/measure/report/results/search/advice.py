@@ -14,7 +14,6 @@ from stressor.engine.journal.reader import Journal
 from stressor.measure.report.model import RunReport
 from stressor.measure.report.replay.probe_windows import read_probe_windows
 from stressor.measure.report.replay.run import replay_journal
-from stressor.measure.report.replay.stop_evidence import get_breach
 from stressor.measure.report.results.next_step import (
     build_repeat_command,
     is_refused_before_trials,
@@ -61,7 +60,7 @@ def advise_on_search(
     ramp, workload = plan.ramps.get(phase.phase), WORKLOADS_BY_KIND.get(phase.kind)
     advice: list[Finding] = []
     if report.stop is not None:
-        breach = get_breach(report.stop)
+        breach = report.breach
         is_caused_by_load = breach is not None and not breach.stale and bool(report.steps)
         if is_caused_by_load and phase.was_stopped and ramp and workload:
             advice += _advise_lower_ceiling(phase.phase, search, ramp, workload, run_args)

@@ -19,7 +19,7 @@ from stressor.engine.journal.records import RecordKind
 from stressor.measure.report.model import ClusterLimit, IdleFsyncFact, RunReport
 from stressor.measure.report.replay import records
 from stressor.measure.report.replay.run import replay_journal
-from stressor.measure.report.replay.stop_evidence import FSYNC_P99_SIGNAL, get_breach
+from stressor.measure.report.replay.stop_evidence import FSYNC_P99_SIGNAL
 from stressor.measure.workloads.base.analysis import FSYNC_MEAN_SIGNAL
 from stressor.measure.workloads.base.spec import ETCD_FSYNC_P99_LIMIT_S, FSYNC_P99_LIMIT_S
 
@@ -87,7 +87,7 @@ def explain_missing_answers(report: RunReport, phases: Sequence[PhaseResult]) ->
 
     Such a disk fires the gate only now and then, so the load that happened to run would get the blame.
     """
-    breach = get_breach(report.stop)
+    breach = report.breach
     was_ended_by_disk = breach is not None and breach.signal == FSYNC_P99_SIGNAL and not breach.stale
     for phase in phases:
         if search := phase.search:

@@ -11,7 +11,6 @@ from stressor.base.common.units import format_amount, format_duration, format_nu
 from stressor.base.model.outcomes import Verdict
 from stressor.base.objective.render import format_objective
 from stressor.measure.report.model import CapacityLine, Fix, RunReport
-from stressor.measure.report.replay.stop_evidence import get_breach
 from stressor.measure.report.results.capacity import build_capacity_line, name_shared_resources, select_fixes
 from stressor.measure.report.results.search.advice import GO_HIGHER_CODES
 from stressor.measure.report.results.search.bottleneck import FSYNC_GUIDELINE, describe_idle_fsyncs
@@ -241,7 +240,7 @@ def list_advisable_phases(phases: Sequence[PhaseResult]) -> list[PhaseResult]:
 
 def describe_stopped_level(report: RunReport, *, with_unconfirmed: bool = True) -> str:
     """Describe a breach during a search, with the load at which it happened; "" for any other end."""
-    breach = get_breach(report.stop)
+    breach = report.breach
     if report.stop is None or breach is None or not report.steps:
         return ""
     for capacity, search in _list_searches([phase for phase in report.phases if phase.was_stopped]):

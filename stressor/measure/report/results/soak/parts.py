@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import replace
 
+from stressor.base.common.lenient_json import get_mappings, get_text
 from stressor.base.common.results import Finding, PhaseResult, SoakPart
 from stressor.base.common.soak_results import SoakSegment, SoakStage, SoakSummary
 from stressor.base.common.verdict import merge_verdicts
@@ -30,7 +31,7 @@ MIN_MEASURED_S = 10.0
 def evaluate_started_phases(journal: Journal, phases: Sequence[PhaseEvidence]) -> list[PhaseResult]:
     """Return the result of each phase that started in this run or, for a soak, in a run that it resumes."""
     has_duration = _get_duration_s(journal) is not None
-    earlier_parts = _read_earlier_parts(journal)
+    earlier_parts = read_earlier_parts(journal)
     results = []
     for phase in phases:
         if phase.kind not in SOAK_KINDS:
@@ -49,25 +50,15 @@ def evaluate_started_phases(journal: Journal, phases: Sequence[PhaseEvidence]) -
 
 def evaluate_in_parts(journal: Journal, phase: PhaseEvidence, end: EarlyEnd | None) -> PhaseResult:
     """Evaluate a soak that has stages or was started with --for. Only the latter can be resumed."""
-    result = join_parts(_list_parts(journal, phase, end))
+    result = join_parts(list_parts(journal, phase, end))
     if result.soak is not None and _get_duration_s(journal) is None:
         return replace(result, soak=replace(result.soak, is_resumable=False))
     return result
 
 
-def list_soak_parts(journal: Journal, phases: Sequence[PhaseEvidence]) -> tuple[SoakPart, ...]:
-    """Return the parts of the soak in which the run stopped, for the journal of the run that resumes it."""
-    if not phases:
-        return _read_earlier_parts(journal)
-    phase, end = phases[-1], find_early_end(journal)
-    if phase.kind not in SOAK_KINDS or end is None:
-        return ()
-    return _list_parts(journal, phase, end)
-
-
-def _list_parts(journal: Journal, phase: PhaseEvidence, end: EarlyEnd | None) -> tuple[SoakPart, ...]:
+def list_parts(journal: Journal, phase: PhaseEvidence, end: EarlyEnd | None) -> tuple[SoakPart, ...]:
     """Return the parts of earlier runs, then this run's: one, or one for each stage that it started."""
-    earlier_parts = [part for part in _read_earlier_parts(journal) if part.result.phase == phase.phase]
+    earlier_parts = [part for part in read_earlier_parts(journal) if part.result.phase == phase.phase]
     steps = _list_planned_steps(journal, phase.phase)
     required_s = _get_required_s(journal, phase.phase)
     # A resumed run has planned only the steps that remained.
@@ -89,11 +80,9 @@ def _list_parts(journal: Journal, phase: PhaseEvidence, end: EarlyEnd | None) ->
 
 
 @cache_per_journal
-def _read_earlier_parts(journal: Journal) -> tuple[SoakPart, ...]:
+def read_earlier_parts(journal: Journal) -> tuple[SoakPart, ...]:
     continued = replay_journal(journal).note_data.get(RecordKind.CONTINUED, {})
-    parts = [
-        _decode_part(data, records.get_text(continued, "run")) for data in records.get_mappings(continued, "soak_parts")
-    ]
+    parts = [_decode_part(data, get_text(continued, "run")) for data in get_mappings(continued, "soak_parts")]
     boot_ids = read_boot_ids(journal)
     return tuple(report_reboots(part, boot_ids) for part in parts)
 

@@ -5,7 +5,8 @@ from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.journal import notes
 from stressor.engine.journal.records import MISSES_TOPIC, JournalRecord
-from stressor.measure.report.replay.records import summarize_breach, summarize_proof
+from stressor.measure.report.model import summarize_breach
+from stressor.measure.report.replay.records import summarize_proof
 from stressor.measure.report.results.signal_text import describe_breach, describe_proof_detail
 
 _NOTE_PREFIXES = {
