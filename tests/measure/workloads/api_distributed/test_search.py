@@ -188,7 +188,7 @@ def test_pods_of_a_search_share_its_rate_and_its_requests_in_flight():
     assert list_errors(phase) == []
     assert "-rate=140000/100s -max-workers=280 " in command
     assert "-rate=60000/100s -max-workers=120 " in command
-    description = next(iter(get_workload(spec.KIND).describe_step(step)))
+    description = next(iter(get_workload(spec.KIND).planning.describe_step(step)))
     assert description == "ceiling: 8000 requests/s to the cluster, 2000 from each of 4 pods"
 
 

@@ -25,7 +25,7 @@ def build_ended_phase(kind: str, after_s: float, watched_s: float = 30.0) -> Pha
 
 def get_added_findings(evidence: PhaseEvidence) -> list[Finding]:
     """Return the findings added to the kind's analysis, and assert that nothing else changed."""
-    base, result = get_workload(evidence.kind).evaluate(evidence), evaluate_phase(evidence)
+    base, result = get_workload(evidence.kind).analysis.evaluate(evidence), evaluate_phase(evidence)
     assert replace(result, measurements=base.measurements, findings=base.findings) == base
     return [finding for finding in result.findings if finding not in base.findings]
 
@@ -72,7 +72,7 @@ def test_stopped_phase_gets_no_recovery_finding() -> None:
     ],
 )
 def test_latency_based_phases_get_no_duplicate_recovery_result(evidence: PhaseEvidence) -> None:
-    result, own = evaluate_phase(evidence), get_workload(evidence.kind).evaluate(evidence)
+    result, own = evaluate_phase(evidence), get_workload(evidence.kind).analysis.evaluate(evidence)
     assert (result.measurements, result.findings) == (own.measurements, own.findings)
 
 

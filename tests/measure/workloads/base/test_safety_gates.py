@@ -3,8 +3,7 @@
 from stressor.base.model.signals import GateAction
 from stressor.engine.controller.election_timeout import compute_slow_fsync_s
 from stressor.engine.signals.registry import SIGNALS
-from stressor.measure.workloads.base.spec import build_safety_gates
-from stressor.measure.workloads.registry import WORKLOADS
+from stressor.measure.workloads.base.spec import STORAGE_GATES, build_safety_gates
 
 
 def test_a_slow_fsync_stops_at_once() -> None:
@@ -35,6 +34,6 @@ def test_pressure_alone_only_warns() -> None:
 
 
 def test_every_gate_has_a_signal_that_a_probe_reports() -> None:
-    gates = [*build_safety_gates(1.0), *(gate for workload in WORKLOADS for gate in workload.gates)]
+    gates = [*build_safety_gates(1.0), *STORAGE_GATES]
     assert len(gates) > 7
     assert {gate.signal for gate in gates} <= {spec.name for spec in SIGNALS}
