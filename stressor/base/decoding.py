@@ -49,7 +49,7 @@ class LenientDecoder:
 
     def decode_fields[T](self, cls: type[T], data: object) -> T:
         """Return the record. Raises ValueError only if a field without a stand-in is damaged."""
-        return cast(T, _compile_fields(cast(Any, cls), self)(data if isinstance(data, Mapping) else {}))
+        return cast(T, _compile_fields(cast(Any, cls), self)(data if isinstance(data, (dict, Mapping)) else {}))
 
 
 @cache
@@ -175,7 +175,7 @@ def _find_unknown_value(annotation: Any) -> object:
 
 
 def _read_float(value: Any) -> float:
-    if not isinstance(value, int | float) or isinstance(value, bool) or not abs(value) <= sys.float_info.max:
+    if type(value) is bool or not isinstance(value, (int, float)) or not abs(value) <= sys.float_info.max:
         raise ValueError("expected a finite number")
     return float(value)
 

@@ -208,5 +208,5 @@ def _to_text(value: object) -> str:
 
 def _to_value(value: object) -> float:
     """Return NaN for anything but a finite number."""
-    is_number = isinstance(value, int | float) and not isinstance(value, bool) and abs(value) <= sys.float_info.max
+    is_number = isinstance(value, (int, float)) and not isinstance(value, bool) and abs(value) <= sys.float_info.max
     return value if is_number else math.nan  # type: ignore[return-value]

@@ -273,9 +273,12 @@ def _reject_constant(name: str) -> NoReturn:
     raise ValueError(name)
 
 
+_JSON_DECODER = json.JSONDecoder(parse_constant=_reject_constant)
+
+
 def _decode_line(line: bytes, name: object, number: int) -> dict[str, object]:
     try:
-        value = json.loads(line, parse_constant=_reject_constant)
+        value = _JSON_DECODER.decode(line.decode("utf-8-sig" if number == 1 else "utf-8", "surrogatepass"))
     except (ValueError, RecursionError) as error:
         head, mark, _ = line.partition(_RESULTS_MARK)
         if mark and len(head) < KIND_BYTES:

@@ -3,11 +3,12 @@
 import math
 from array import array
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Sequence
-from itertools import filterfalse
+from collections.abc import Iterator, Sequence
+from itertools import accumulate, chain, filterfalse, repeat
+from operator import sub
 from typing import Any
 
-from stressor.engine.journal.unpacking import SampleGroup
+from stressor.engine.journal.unpacking import GroupColumns, SampleGroup
 
 
 class Readings(Sequence[float | None]):
@@ -24,19 +25,18 @@ class Readings(Sequence[float | None]):
         self._lows, self._highs = array("d"), array("d")
         self._last_in_group: float | None = None
 
-    def add_groups(self, groups: Iterable[SampleGroup], last_value: float | None) -> None:
+    def add_groups(self, groups: GroupColumns, last_value: float | None) -> None:
         for value in self.values[len(self._lengths_s) :]:
             self._starts.append(self._starts[-1] + 1)
             self._lengths_s.append(0.0)
             self._lows.append(value)
             self._highs.append(value)
-        for from_s, to_s, samples, value, low, high in groups:
-            self.times_s.append(from_s)
-            self.values.append(value)
-            self._starts.append(self._starts[-1] + samples)
-            self._lengths_s.append(to_s - from_s)
-            self._lows.append(low)
-            self._highs.append(high)
+        self.times_s.fromlist(groups.from_s)
+        self.values += groups.values
+        self._starts.fromlist(list(accumulate(groups.samples, initial=self._starts.pop())))
+        self._lengths_s.fromlist(groups.lengths_s)
+        self._lows += groups.lows
+        self._highs += groups.highs
         self._last_in_group = last_value
 
     def iter_groups(self) -> Iterator[SampleGroup]:
@@ -62,8 +62,9 @@ class Readings(Sequence[float | None]):
 
     def list_extremes(self) -> list[float]:
         """Return the lowest and the highest value, or nothing if all are unknown."""
-        known = array("d", filterfalse(math.isnan, self.values + self._lows + self._highs))
-        return [min(known), max(known)] if known else []
+        single = self.values[len(self._lengths_s) :]
+        low = min(filterfalse(math.isnan, self._lows + single), default=None)
+        return [] if low is None else [low, max(filterfalse(math.isnan, self._highs + single))]
 
     def get_time_s(self, index: int) -> float:
         entry = self._find_entry(index)
@@ -86,24 +87,19 @@ class Readings(Sequence[float | None]):
         start, stop, step = index.indices(len(self))
         if step != 1:
             return self[:][index]
-        grouped_stop = min(stop, self._starts[-1])
-        values = self._expand_groups(start, grouped_stop)
-        single = self.values[self._find_entry(max(start, grouped_stop)) : self._find_entry(stop)]
-        if math.isnan(sum(single)):
-            values += (None if math.isnan(value) else value for value in single)
-        else:
-            values += single
-        return tuple(values)
-
-    def _expand_groups(self, start: int, stop: int) -> list[float | None]:
-        values: list[float | None] = []
-        entry, position = self._find_entry(start), start
-        while position < stop:
-            value, end = self.values[entry], self._starts[entry + 1]
-            values += [None if math.isnan(value) else value] * (end - position)
-            entry, position = entry + 1, end
-        del values[stop - start :]
-        return values
+        if start >= stop:
+            return ()
+        first, last = self._find_entry(start), self._find_entry(stop - 1)
+        entries: Sequence[Any] = self.values[first : last + 1]
+        if math.isnan(sum(entries)):
+            entries = [None if math.isnan(value) else value for value in entries]
+        if len(entries) == stop - start:
+            return tuple(entries)  # Each entry stands for one sample.
+        bounds = [start, *self._starts[first + 1 : last + 1]]
+        # The entries after the last group are single samples, and have no start of their own.
+        bounds += range(bounds[-1] + 1, bounds[-1] + 1 + len(entries) - len(bounds))
+        counts = map(sub, [*bounds[1:], stop], bounds, strict=True)
+        return tuple(chain.from_iterable(map(repeat, entries, counts, strict=True)))
 
     def _find_entry(self, index: int) -> int:
         if index >= self._starts[-1]:

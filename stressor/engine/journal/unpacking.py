@@ -1,7 +1,8 @@
 """Turn the rows and summaries that `journal.packing` wrote back into records."""
 
 import math
-from collections.abc import Container, Iterable, Iterator, Mapping
+from array import array
+from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import zip_longest
 from typing import Any, NamedTuple
@@ -28,6 +29,17 @@ class SampleGroup(NamedTuple):
     value: float
     low: float
     high: float
+
+
+class GroupColumns(NamedTuple):
+    """The groups of a series, with a column for each field."""
+
+    from_s: list[float]
+    lengths_s: list[float]
+    samples: Sequence[int]
+    values: array[float]
+    lows: array[float]
+    highs: array[float]
 
 
 @dataclass(slots=True)
@@ -107,14 +119,28 @@ class RowDecoder:
         return text_or_number or ""
 
 
-def unpack_groups(rows: Iterable[Row]) -> Iterator[SampleGroup]:
-    """Unpack one series of a summary. Raises DAMAGE_ERRORS."""
-    for from_ms, length_ms, samples, stored, *extremes in rows:
-        if not 0 < samples <= _MAX_GROUP_SAMPLES:
-            raise ValueError("invalid number of samples")
-        value = math.nan if stored is None else float(stored)
-        low, high = extremes or (value, value)
-        yield SampleGroup(from_ms / 1000, (from_ms + length_ms) / 1000, samples, value, low, high)
+def unpack_groups(rows: Sequence[Row]) -> GroupColumns:
+    """Unpack one series of a summary, by columns: a day has a million rows. Raises DAMAGE_ERRORS."""
+    if len(set(map(len, rows))) > 1:
+        # A group without extremes has only its value.
+        rows = [row if len(row) > 4 else [*row, row[3], row[3]] for row in rows]
+    from_ms, lengths_ms, samples, *numbers = zip(*rows, strict=True) if rows else ((),) * 4
+    if rows and not 0 < min(samples) <= max(samples) <= _MAX_GROUP_SAMPLES:
+        raise ValueError("invalid number of samples")
+    values, *extremes = map(_to_floats, numbers)
+    lows, highs = extremes or (values, values)
+    return GroupColumns(_to_seconds(from_ms), _to_seconds(lengths_ms), samples, values, lows, highs)
+
+
+def _to_floats(column: Sequence[Any]) -> array[float]:
+    try:
+        return array("d", column)
+    except TypeError:
+        return array("d", [math.nan if value is None else value for value in column])
+
+
+def _to_seconds(times_ms: Sequence[int]) -> list[float]:
+    return [time_ms / 1000 for time_ms in times_ms]
 
 
 def unpack_summary(checkpoint: JournalRecord, kinds: Container[str]) -> list[JournalRecord]:
@@ -126,10 +152,15 @@ def unpack_summary(checkpoint: JournalRecord, kinds: Container[str]) -> list[Jou
     records = []
     if RecordKind.SAMPLE_TAKEN in kinds:
         for signal, source, _, rows in summary["series"]:
-            for group in unpack_groups(rows):
-                value = None if math.isnan(group.value) else group.value
-                sample = {"at_s": group.from_s, "signal": signal, "source": source, "value": value}
-                records.append(JournalRecord(group.from_s, RecordKind.SAMPLE_TAKEN, {"sample": sample}))
+            groups = unpack_groups(rows)
+            for at_s, value in zip(groups.from_s, groups.values, strict=True):
+                sample = {
+                    "at_s": at_s,
+                    "signal": signal,
+                    "source": source,
+                    "value": None if math.isnan(value) else value,
+                }
+                records.append(JournalRecord(at_s, RecordKind.SAMPLE_TAKEN, {"sample": sample}))
     if RecordKind.PROBE_MEASURED in kinds:
         windows = []
         for *fields, numbers in summary["probe"]:

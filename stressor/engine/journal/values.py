@@ -6,7 +6,6 @@ A missing or mistyped field is unknown, never an error: every readable journal m
 import math
 import sys
 from collections.abc import Mapping
-from contextlib import suppress
 from dataclasses import replace
 from functools import lru_cache
 from itertools import starmap
@@ -26,6 +25,7 @@ from stressor.engine.controller import events as ev
 from stressor.engine.controller.dependencies import ResumedRun, SustainedLoad
 from stressor.engine.journal import notes
 from stressor.engine.journal.records import RecordKind
+from stressor.engine.journal.unpacking import DAMAGE_ERRORS
 
 UNKNOWN_INT = -1
 """Stands in for a damaged step index, count or exit code. NaN stands in for a damaged measurement or limit."""
@@ -151,8 +151,10 @@ def _decode_windows(entries: object) -> tuple[ProbeWindow, ...]:
     """Leave a damaged window out whole: a part of it could look fast."""
     windows = []
     for entry in entries if isinstance(entries, list) else ():
-        with suppress(ArithmeticError, LookupError, TypeError, ValueError):
+        try:
             windows.append(_decode_window(entry))
+        except DAMAGE_ERRORS:
+            continue
     return tuple(windows)
 
 
@@ -164,7 +166,7 @@ def _decode_window(data: Any) -> ProbeWindow:
     for count in misses:
         if type(count) is not int or not 0 <= count <= _MAX_COUNT:
             raise ValueError("invalid count")
-    if not isinstance(data["counts"], list | zip):
+    if not isinstance(data["counts"], (list, zip)):
         raise ValueError("invalid histogram")
     server, counts = sys.intern(_keep_text(data.get("server"))), tuple(starmap(_decode_bucket, data["counts"]))
     return ProbeWindow(server, _VERBS[data["verb"]], from_s, to_s, counts, *misses, _keep_text(data.get("first_error")))

@@ -1,7 +1,9 @@
 """A long soak's report from its summaries says what the report from its rows says. All events are synthetic."""
 
+import math
 import random
 from dataclasses import replace
+from itertools import product
 
 import pytest
 
@@ -13,7 +15,9 @@ from stressor.engine.controller import events as ev
 from stressor.engine.journal import sections, summarizing
 from stressor.engine.journal.packing import PackingJournal
 from stressor.engine.journal.reader import PACKED_SCHEMA, read_journal
+from stressor.engine.journal.readings import Readings
 from stressor.engine.journal.records import RecordKind
+from stressor.engine.journal.unpacking import DAMAGE_ERRORS, unpack_groups
 from stressor.engine.journal.writer import JournalWriter, get_record_kind
 from stressor.load.run.execution import RULES_VERSION
 from stressor.measure.report.builder import build_report
@@ -243,3 +247,22 @@ def slow_down_requests(window):
 def test_shortest_summarized_soak_shows_the_same_trends(tmp_path, change_sample, change_window, failures):
     report = compare_reports(write_soak(tmp_path / "journal", LONG_S, change_sample, change_window))
     assert list_failures(report.phases[0]) == failures
+
+
+def test_any_slice_of_grouped_and_single_samples_has_one_value_for_each_sample():
+    readings = Readings()
+    readings.add_groups(unpack_groups([[0, 2000, 3, 5], [3000, 0, 1, None], [4000, 1000, 2, 7, 6, 9]]), 9.0)
+    readings.times_s.extend((6.0, 7.0))
+    readings.values.extend((1.0, math.nan))
+    samples = (5.0, 5.0, 5.0, None, 7.0, 7.0, 1.0, None)
+    for start, stop in product(range(len(samples) + 2), repeat=2):
+        assert readings[start:stop] == samples[start:stop]
+    assert (readings.list_extremes(), readings.count_unknown()) == ([1.0, 9.0], 2)
+
+
+@pytest.mark.parametrize(
+    "rows", [[[0, 0, 0, 1]], [[0, 0, 1]], [[0, 0, 1, 1, 1]], [[0, 0, 1, 1], [0, 0, 1]], [[0, 0, 1, "x"]]]
+)
+def test_group_of_the_wrong_shape_is_damage(rows):
+    with pytest.raises(DAMAGE_ERRORS):
+        unpack_groups(rows)
