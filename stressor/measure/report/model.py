@@ -16,7 +16,7 @@ from stressor.base.common.verdict import is_operator_request
 from stressor.base.errors import ExitCode
 from stressor.base.model.hosts import ExcludedNode
 from stressor.base.model.outcomes import PROVEN, HostState, OperatorStop, Verdict
-from stressor.base.model.plans import AcceptedFailure
+from stressor.base.model.plans import AcceptedFailure, UnmeasuredPhase
 from stressor.base.model.signals import Breach
 from stressor.engine.controller.dependencies import ResumedRun
 from stressor.engine.journal.values import get_known
@@ -205,17 +205,6 @@ class GateFact:
     action: str
 
 
-@wire.names()
-@dataclass(frozen=True, slots=True)
-class UnmeasuredFact:
-    """A phase that the plan left out because this cluster cannot run it safely. `command` enables it, or is empty."""
-
-    name: str
-    kind: str
-    reason: str
-    command: str
-
-
 @wire.names(
     optional=[
         "workers_only",
@@ -246,7 +235,7 @@ class PlanFact:
     spare_steps: int = 0
     dropped_before: int = 0
     probe_note: str = ""
-    unmeasured: tuple[UnmeasuredFact, ...] = ()
+    unmeasured: tuple[UnmeasuredPhase, ...] = ()
     excluded_nodes: tuple[ExcludedNode, ...] = ()
     storage_overrides: tuple[str, ...] = ()
     accepted_failures: tuple[AcceptedFailure, ...] = ()
@@ -539,10 +528,9 @@ class RunReport:
         return [phase.phase for phase in self.all_phases if phase.verdict is Verdict.FAIL]
 
     @property
-    def unmeasured(self) -> tuple[UnmeasuredFact, ...]:
+    def unmeasured(self) -> tuple[UnmeasuredPhase, ...]:
         """What this run left out, and what the runs that it resumes did (I12)."""
-        earlier = () if self.continued is None else self.continued.unmeasured
-        inherited = tuple(UnmeasuredFact(phase.name, phase.kind, phase.reason, phase.command) for phase in earlier)
+        inherited = () if self.continued is None else self.continued.unmeasured
         return inherited if self.plan is None else (*inherited, *self.plan.unmeasured)
 
     @property

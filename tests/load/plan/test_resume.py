@@ -9,13 +9,14 @@ import pytest
 from stressor.base.common.results import PhaseResult
 from stressor.base.errors import ConfigError, Refused
 from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import UnmeasuredPhase
 from stressor.engine.journal.values import decode_value
 from stressor.engine.journal.writer import encode_value
 from stressor.load.plan.resume import resume_from_report
 from stressor.load.plan.service import PlanOptions, PlanSource, load_plan_source
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.formats.junit import render_junit_report
-from stressor.measure.report.model import RunReport, StepFact, UnmeasuredFact
+from stressor.measure.report.model import RunReport, StepFact
 from tests.load.plan.test_cli import make_inventory_without_bystanders
 from tests.load.plan.test_overview import INVENTORY
 from tests.support.child_process import run_isolated
@@ -69,7 +70,7 @@ def test_phase_that_passed_without_a_step_of_its_own_is_not_repeated(source: Pla
 
 
 def test_i12_resumed_run_still_lists_what_was_not_measured(source: PlanSource) -> None:
-    disk = UnmeasuredFact("disk", "disk", "storage separation is not proven", "stressor init")
+    disk = UnmeasuredPhase("disk", "disk", "storage separation is not proven", "stressor init")
     first = make_report("ab", a=Verdict.PASS)
     _, continued = resume_from_report(replace(first, plan=replace(first.plan, unmeasured=(disk,))), source)
     second = replace(

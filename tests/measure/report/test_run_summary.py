@@ -14,7 +14,7 @@ from click.testing import CliRunner
 from stressor.base.common.results import Capacity, Finding, PhaseResult
 from stressor.base.common.text import RULE
 from stressor.base.model.outcomes import LoadResult, Verdict
-from stressor.base.model.plans import DeferredPhase
+from stressor.base.model.plans import DeferredPhase, UnmeasuredPhase
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.dependencies import ResumedRun
 from stressor.engine.controller.effects import Finish
@@ -27,7 +27,7 @@ from stressor.load.run.subcommand import SubcommandResult, run_subcommand
 from stressor.main import stressor
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.formats.screen import render_screen_report
-from stressor.measure.report.model import RecoveryFact, UnmeasuredFact
+from stressor.measure.report.model import RecoveryFact
 from stressor.measure.report.results.headline import build_headline
 from tests.support import journals
 from tests.support.paths import ROOT
@@ -178,7 +178,7 @@ def test_i12_resumed_run_does_not_speak_for_earlier_gates():
 
 def test_i5_long_formats_of_a_capacity_run_claim_no_proof_under_exit_98():
     report = build_passed_report(exit_code=98, summary=UNPROVEN.summary)
-    report = replace(report, plan=replace(report.plan, unmeasured=(UnmeasuredFact("disk", "disk", "shared", ""),)))
+    report = replace(report, plan=replace(report.plan, unmeasured=(UnmeasuredPhase("disk", "disk", "shared", ""),)))
     assert build_headline(report).safety == UNPROVEN.summary
 
 

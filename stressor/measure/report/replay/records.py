@@ -1,7 +1,5 @@
 """Turn the values of journal records into the facts of a report."""
 
-from dataclasses import astuple
-
 from stressor.base import wire
 from stressor.base.common.lenient_json import get_int, get_mappings
 from stressor.base.common.results import PhaseResult
@@ -17,7 +15,6 @@ from stressor.measure.report.model import (
     ProofFact,
     RecordData,
     RecoveryFact,
-    UnmeasuredFact,
 )
 
 decode_fields = LenientDecoder(STAND_INS).decode_fields
@@ -52,7 +49,7 @@ def summarize_plan(plan: Plan) -> PlanFact:
         workers_only=plan.workers_only,
         omitted_gates=plan.omitted_gates,
         spare_steps=sum(step.is_spare for step in plan.steps),
-        unmeasured=tuple(UnmeasuredFact(*astuple(phase)) for phase in plan.unmeasured),
+        unmeasured=plan.unmeasured,
         excluded_nodes=plan.excluded_nodes,
         storage_overrides=plan.storage_overrides or (),
         accepted_failures=tuple(failures.get(note, AcceptedFailure("", "", note)) for note in plan.accepted),
