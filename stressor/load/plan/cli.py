@@ -4,6 +4,7 @@ import os
 import sys
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 import click
 
@@ -17,9 +18,20 @@ from stressor.base.common.options import (
     stages_option,
     tolerate_silence_option,
 )
-from stressor.base.common.parameters import Duration
+from stressor.base.common.parameters import Duration, combine_options
 from stressor.base.common.startup import announce_startup
 from stressor.load.plan.suites import PHASE_FILE
+
+load_options = combine_options(
+    soak_for_option, stages_option, churn_option, tolerate_silence_option, overrides_option, exclude_node_option
+)
+"""The options with which `plan`, `preflight` and `run` change a suite's load. Each is a field of PlanOptions."""
+election_timeout_option = click.option(
+    "--election-timeout",
+    "election_timeout_s",
+    type=Duration(),
+    help=f"etcd election timeout, in seconds or like 500ms. Default: {ELECTION_TIMEOUT_S:g}s.",
+)
 
 
 @click.command()
@@ -28,17 +40,8 @@ from stressor.load.plan.suites import PHASE_FILE
 )
 @click.option("--inventory", help="Ansible inventory (YAML). Default: $STRESSOR_INVENTORY or stressor.yaml.")
 @click.option("--image", help="Load image. Default: stressor_load_image in the inventory.")
-@click.option(
-    "--election-timeout",
-    type=Duration(),
-    help=f"etcd election timeout, in seconds or like 500ms. Default: {ELECTION_TIMEOUT_S:g}s.",
-)
-@soak_for_option
-@stages_option
-@churn_option
-@tolerate_silence_option
-@overrides_option
-@exclude_node_option
+@election_timeout_option
+@load_options
 @click.option("--phases", metavar="NAME,NAME", help="Plan only these phases, in file order.")
 @click.option("--max-duration", metavar="DURATION", help="Refuse a plan whose worst case is longer than this, like 2h.")
 @click.option("--levels-from", multiple=True, metavar="RUN", help="Set the soak load from the results of RUN.")
@@ -48,24 +51,7 @@ from stressor.load.plan.suites import PHASE_FILE
 @click.option("-v", "--verbose", is_flag=True, help="Show every step, with its command, limits, gates and objects.")
 @output_option
 def plan(
-    phasefile: Path,
-    inventory: str | None,
-    image: str | None,
-    election_timeout: float | None,
-    soak_for: str | None,
-    stages: str | None,
-    churn: float | None,
-    tolerate_silence: str | None,
-    overrides: tuple[str, ...],
-    exclude_nodes: tuple[str, ...],
-    phases: str | None,
-    max_duration: str | None,
-    levels_from: tuple[str, ...],
-    dry_run: str | None,
-    out: Path | None,
-    force: bool,
-    verbose: bool,
-    output: str,
+    phasefile: Path, dry_run: str | None, out: Path | None, force: bool, verbose: bool, output: str, **params: Any
 ) -> None:
     """Show what a run would do: its phases, nodes, risks and duration.
 
@@ -82,12 +68,7 @@ def plan(
         from stressor.load.plan.render import render_plan_json, render_plan_summary, render_plan_text
         from stressor.load.plan.service import PlanOptions, load_plan_source
 
-    options = PlanOptions(
-        inventory, image, election_timeout, phases, max_duration, levels_from, soak_for=soak_for, overrides=overrides
-    )
-    options = replace(
-        options, exclude_nodes=exclude_nodes, tolerate_silence=tolerate_silence, churn=churn, stages=stages
-    )
+    options = PlanOptions(**params)
     source = load_plan_source(phasefile, options, os.environ)
     if dry_run is None:
         preview = preview_plan(source, options, fit_to_cluster=None, out=out, force=force)

@@ -7,26 +7,20 @@ import time
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
-from stressor.access.config.settings import ELECTION_TIMEOUT_S, load_settings
+from stressor.access.config.settings import load_settings
 from stressor.base.common.options import (
-    churn_option,
-    exclude_node_option,
     image_file_option,
     output_option_with,
-    overrides_option,
     pull_secret_option,
-    soak_for_option,
-    stages_option,
-    tolerate_silence_option,
 )
-from stressor.base.common.parameters import Duration
 from stressor.base.common.startup import announce_startup
 from stressor.base.common.text import format_row
 from stressor.base.errors import ConfigError
+from stressor.load.plan.cli import election_timeout_option, load_options
 from stressor.load.plan.suites import PHASE_FILE, format_phase_file_argument, list_builtin_suites, resolve_phase_file
 
 if TYPE_CHECKING:
@@ -61,20 +55,11 @@ _print_note = partial(click.echo, err=True)
 @click.option("--image", help="Load image. Default: stressor_load_image in the inventory.")
 @image_file_option
 @pull_secret_option
-@soak_for_option
-@stages_option
-@churn_option
-@tolerate_silence_option
-@overrides_option
-@exclude_node_option
+@load_options
 @click.option("--phases", metavar="NAME,NAME", help="Check only these phases of PHASEFILE.")
 @click.option("--levels-from", multiple=True, metavar="RUN", help="Set the soak load from the results of RUN.")
 @click.option("--only", multiple=True, metavar="NAME", help="Run only this check. Can be repeated.")
-@click.option(
-    "--election-timeout",
-    type=Duration(),
-    help=f"etcd election timeout, in seconds or like 500ms. Default: {ELECTION_TIMEOUT_S:g}s.",
-)
+@election_timeout_option
 @click.option("--script", is_flag=True, hidden=True, help="Print the commands for playbooks/host-audit.yml and exit.")
 @click.option("--answers", metavar="FILE", hidden=True, help="Evaluate that playbook's output (- for stdin).")
 @output_option_with("junit")
@@ -83,24 +68,14 @@ def preflight(
     prepare: bool,
     replace_cluster: bool,
     show_all: bool,
-    inventory: str | None,
     ssh_config: str | None,
-    image: str | None,
     image_file: str | None,
     pull_secret: str | None,
-    soak_for: str | None,
-    stages: str | None,
-    churn: float | None,
-    tolerate_silence: str | None,
-    overrides: tuple[str, ...],
-    exclude_nodes: tuple[str, ...],
-    phases: str | None,
-    levels_from: tuple[str, ...],
     only: tuple[str, ...],
-    election_timeout: float | None,
     script: bool,
     answers: str | None,
     output: str,
+    **params: Any,
 ) -> None:
     """Check the hosts and the API to confirm that load can start safely and can be stopped.
 
@@ -138,18 +113,12 @@ def preflight(
         audited = audit.evaluate_playbook_output(answers)
         click.echo(render.render_audit_text(audited), nl=False)
         sys.exit(int(audited.exit_code))
-    resolve = ResolveOptions(ssh_config, probes_logins=True)
-    options = PlanOptions(
-        inventory, image, election_timeout, phases, None, levels_from, resolve, soak_for=soak_for, overrides=overrides
-    )
-    options = replace(
-        options, exclude_nodes=exclude_nodes, tolerate_silence=tolerate_silence, churn=churn, stages=stages
-    )
+    options = PlanOptions(**params, resolve=ResolveOptions(ssh_config, probes_logins=True))
     argument = None if phasefile is None else format_phase_file_argument(phasefile)
     invocation = Invocation(
         argument,
         (*options.to_args(), *(("--pull-secret", pull_secret) if pull_secret else ())),
-        inventory,
+        options.inventory,
         only,
         accepts_overrides=argument in list_builtin_suites(),
         checks_default_suite=prepare and phasefile is None,

@@ -5,20 +5,14 @@ from typing import Any
 
 import click
 
-from stressor.access.config.settings import ELECTION_TIMEOUT_S
 from stressor.base.common.options import (
-    churn_option,
-    exclude_node_option,
     output_option,
-    overrides_option,
     pull_secret_option,
     requirements_option,
-    soak_for_option,
-    stages_option,
-    tolerate_silence_option,
 )
 from stressor.base.common.parameters import Duration
 from stressor.base.common.startup import announce_startup
+from stressor.load.plan.cli import election_timeout_option, load_options
 from stressor.load.plan.suites import PHASE_FILE, format_suite_tables
 from stressor.measure.notify.options import notify_option
 
@@ -55,17 +49,8 @@ To stop the load, press Ctrl-C, or run `stressor abort` in any terminal.
 @click.option(
     "--accept", multiple=True, metavar="CHECK=REASON", help="Start although this preflight check fails. Repeatable."
 )
-@click.option(
-    "--election-timeout",
-    type=Duration(),
-    help=f"etcd election timeout, in seconds or like 500ms. Default: {ELECTION_TIMEOUT_S:g}s.",
-)
-@soak_for_option
-@stages_option
-@churn_option
-@tolerate_silence_option
-@overrides_option
-@exclude_node_option
+@election_timeout_option
+@load_options
 @click.option("--phases", metavar="NAME,NAME", help="Run only these phases, in file order.")
 @click.option(
     "--max-duration", metavar="DURATION", help="Refuse to start if the worst case is longer than this, like 2h."
@@ -91,10 +76,10 @@ To stop the load, press Ctrl-C, or run `stressor abort` in any terminal.
 def run(ctx: click.Context, /, detach: bool, verbose: bool, **params: Any) -> None:
     with announce_startup():
         from stressor.load.run.detach import run_detached
-        from stressor.load.run.options import RunOptions
+        from stressor.load.run.options import parse_run_options
         from stressor.load.run.service import run_suite
 
     if detach:
         sys.exit(run_detached(ctx, as_json=params["output"] == "json"))
     has_global_verbose = bool(ctx.find_root().params["verbose"])
-    sys.exit(run_suite(RunOptions(verbose=verbose or has_global_verbose, **params)))
+    sys.exit(run_suite(parse_run_options(verbose=verbose or has_global_verbose, **params)))

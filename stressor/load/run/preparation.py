@@ -239,7 +239,7 @@ def _run_preflight(
     log: Logger,
 ) -> _PassedPreflight:
     """Fit the suite to the cluster, then check the hosts' locks, the hosts, the cluster and the storage."""
-    fit_options = FitOptions(options.inventory, options.accept_unknown_storage, reasons, options.pull_secret)
+    fit_options = FitOptions(options.plan.inventory, options.accept_unknown_storage, reasons, options.pull_secret)
     readings = ClusterReadings()
     fitted = fit_suite(loaded.source, fit_options, discovery, readings)
     source, inventory = fitted.source, loaded.inventory

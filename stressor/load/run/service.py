@@ -65,7 +65,7 @@ def run_suite(options: RunOptions) -> int:
     """
     screen = NonBlockingStream(sys.stderr)
     with open_notifier(options.notify, screen) as notifier:
-        notifier.read_subject(options.phasefile, options.inventory)
+        notifier.read_subject(options.phasefile, options.plan.inventory)
         if options.requirements_file is not None:
             options = replace(options, requirements=load_requirements(Path(options.requirements_file)))
         return _run_and_print_verdict(replace(options, notifier=notifier), screen)

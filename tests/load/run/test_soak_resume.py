@@ -20,6 +20,7 @@ from stressor.engine.controller.machine import handle_event, start_run
 from stressor.engine.controller.state import Stage
 from stressor.engine.journal.reader import read_journal
 from stressor.load.plan.resume import resume_run
+from stressor.load.plan.service import PlanOptions
 from stressor.load.run import preparation, soak_resume
 from stressor.load.run.cleanup import service as cleanup
 from stressor.load.run.cleanup.reboots import record_verified_hosts
@@ -288,8 +289,8 @@ def test_run_command_plans_the_remainder_and_cleans_up_before_its_preflight(soak
     monkeypatch.setattr(soak_resume, "find_run_entry", lambda run: ("c", run))
     monkeypatch.setattr(soak_resume, "clean_up_run", lambda *_, **__: unproven)
     monkeypatch.setattr(preparation, "DiscoverySession", lambda: pytest.fail("the preflight began"))
-    files = (soak.folder / "soak.yaml", str(soak.folder / "inventory.yaml"))
-    options = RunOptions(*files, None, "", None, (), None, None, None, (), "r1", True, "text", None)
+    files = (soak.folder / "soak.yaml", PlanOptions(str(soak.folder / "inventory.yaml")))
+    options = RunOptions(*files, "", None, (), "r1", True, "text", None)
     with pytest.raises(Refused, match="the load of run r1 is not proven dead"):
         preparation.prepare_request(options, None, NullLogger())
 
