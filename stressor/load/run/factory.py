@@ -38,14 +38,13 @@ from stressor.load.run.job_watcher import JobWatcher
 from stressor.load.run.latency_probe import LatencyProbe
 from stressor.load.run.launcher import LoadLauncher
 from stressor.load.run.loop import EventLoop
-from stressor.load.run.miss_progress import MissReporter
 from stressor.load.run.monitors import ServerStatsRecorder
 from stressor.load.run.notifier import RunNotifier
 from stressor.load.run.pacing.paced_step import PacerContext
 from stressor.load.run.pacing.pod_pacer import PodPacer
 from stressor.load.run.pacing.slow_cleanup import CleanupObserver
 from stressor.load.run.post_run import EtcdHealthObserver
-from stressor.load.run.progress import ProgressPrinter
+from stressor.load.run.progress import MissReporter, ProgressPrinter
 from stressor.load.run.recorder import PrintingRecorder, RunRecorder
 from stressor.load.run.stage_judge import StageJudge
 from stressor.load.run.step_profiler import StepProfiler

@@ -14,7 +14,10 @@ from stressor.access.state.lifeline import Lifeline, check_file_permissions, get
 from stressor.access.state.lookup import find_journal
 from stressor.access.state.protection import refuse_protected
 from stressor.base.common.log import Logger
+from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.process import print_stderr
+from stressor.base.common.text import format_name_list, format_row, qualify_command
+from stressor.base.common.workers_only import ETCD_NOT_WATCHED
 from stressor.base.errors import ConfigError, Refused
 from stressor.base.model.hosts import Inventory
 from stressor.base.model.plans import AcceptedFailure, Plan, Suite
@@ -22,25 +25,35 @@ from stressor.engine.controller.dependencies import ResumedRun
 from stressor.engine.controller.election_timeout import compute_slow_fsync_s
 from stressor.engine.journal.reader import read_journal
 from stressor.engine.signals.health_reader import HealthReader, build_health_reader
+from stressor.load.plan.advised_options import FixableRefusal, render_advised_command
 from stressor.load.plan.level_service import refuse_unresolved_levels
-from stressor.load.plan.obstacles import FitOptions
+from stressor.load.plan.level_summary import render_level_rows
+from stressor.load.plan.obstacles import FitOptions, find_missing_ceiling
+from stressor.load.plan.overview import describe_total, render_phase_table, render_risks, render_unmeasured
+from stressor.load.plan.part_rows import render_stages
+from stressor.load.plan.render import describe_deferred_phases, describe_recovery_policy, describe_soak_levels
 from stressor.load.plan.resume import resume_run, resume_soak
 from stressor.load.plan.service import (
     PlanOptions,
     PlanSource,
     build_plan_args,
     enforce_max_duration,
+    list_storage_kinds,
     load_plan_source,
     make_plan,
     refuse_cluster_drift,
     refuse_unmet_requirements,
 )
-from stressor.load.preflight import health_checks
+from stressor.load.plan.verdict_warnings import list_verdict_warnings, list_warning_changes
+from stressor.load.plan.workers_only import UNWATCHED_ETCD_CHECK
+from stressor.load.preflight import cluster_collector, health_checks
+from stressor.load.preflight.checks.etcd import DB_SIZE_CHECK
 from stressor.load.preflight.cluster_collector import IsolationResult
 from stressor.load.preflight.cluster_facts import build_cluster_facts
 from stressor.load.preflight.etcd_access import require_etcdctls, require_gateways
 from stressor.load.preflight.fit_service import fetch_unavailable_workers
 from stressor.load.preflight.host_discovery import DiscoverySession
+from stressor.load.preflight.next_step import Invocation
 from stressor.load.preflight.readings import ClusterReadings
 from stressor.load.preflight.service import (
     ALL_CHECK_NAMES,
@@ -52,8 +65,6 @@ from stressor.load.run import follow_up
 from stressor.load.run.factory import ApiConnection, RunRequest
 from stressor.load.run.fitted_suite import fit_suite, require_runnable_plan
 from stressor.load.run.options import RunOptions, build_invocation, build_plan_options
-from stressor.load.run.plan_printer import print_plan
-from stressor.load.run.probe_plan import adapt_probe
 from stressor.load.run.progress import NonBlockingStream
 from stressor.load.run.refusal import list_phases_with_unmet_requirements, record_other_phases
 from stressor.load.run.soak_resume import (
@@ -62,7 +73,7 @@ from stressor.load.run.soak_resume import (
     clean_up_stopped_runs,
     find_stopped_soak,
 )
-from stressor.load.run.storage_check import check_storage_isolation
+from stressor.measure.probe import planning
 from stressor.measure.report.model import Requirements
 from stressor.measure.report.runs import read_requirements
 from stressor.measure.workloads.network import collector as network_collector
@@ -74,9 +85,9 @@ from stressor.safety.cluster.lifeline_update import publish_inventory
 from stressor.safety.cluster.lock import verify_hosts_unlocked
 from stressor.safety.cluster.pull_secret import load_pull_secret, override_pull_secret
 from stressor.safety.cluster.reservation import derive_follow_up_name
-from stressor.safety.storage import isolation as storage_isolation
+from stressor.safety.storage import isolation
 
-API_DEADLINE_S = 10.0
+API_DEADLINE_S, ACCESS_REVIEW_DEADLINE_S = 10.0, 5.0
 ASSESSED_SUITE = "staging-full"
 _PREFLIGHT_CHECKS = frozenset(ALL_CHECK_NAMES) - CHECKED_BY_RUN
 
@@ -314,7 +325,7 @@ def _build_plan(
         storage_notes=preflight.storage.decision.notes,
         usable=source.inputs.usable,
     )
-    isolation_proofs = storage_isolation.collect_isolation_proofs(preflight.storage.pairs)
+    isolation_proofs = isolation.collect_isolation_proofs(preflight.storage.pairs)
     plan = replace(plan, storage_apart=isolation_proofs, storage_overrides=preflight.storage.decision.overrides)
     plan = plan.add_accepted_failures(preflight.accepted_failures)
     return adapt_probe(plan, loaded.inventory, kube, reasons)
@@ -395,3 +406,87 @@ def _add_continuation(request: RunRequest, source: PlanSource) -> RunRequest:
         reservation=follow_up.plan_reservation(request.plan.run, source),
         saved_plan_args=(source.phasefile, *build_plan_args(source)) if source.is_saved_plan else (),
     )
+
+
+def print_plan(plan: Plan, source: PlanSource, resumed_from: ResumedRun | None, invocation: Invocation) -> None:
+    print_stderr(f"RUN {plan.run}  suite {plan.suite}  cluster {plan.cluster}")
+    if resumed_from is not None:
+        print_stderr(f"  continues run {resumed_from.run}")
+        for skip in resumed_from.skipped:
+            print_stderr(f"  skipped: phase {skip.phase}: {skip.reason}")
+    level_rows = (*render_stages(plan), *render_level_rows(source.planned_phases, source.inputs.usable))
+    print_stderr("\n".join((*render_phase_table(plan), *level_rows, *render_risks(plan, source.inventory))))
+    for line in render_unmeasured(plan.unmeasured):
+        print_stderr(line)
+    for text in (*describe_soak_levels(plan), *describe_deferred_phases(plan, has_follow_up=source.has_follow_up)):
+        _print_row("NOTE", text)
+    for text in list_verdict_warnings(source.planned_phases, source.inputs.usable, plan):
+        _print_row("WARN", text)
+    if command := invocation.format_changed(list_warning_changes(source.planned_phases, source.inputs.usable, plan)):
+        print_stderr("\n".join(render_advised_command(command)))
+    _print_row("guarded", format_name_list(plan.guarded))
+    if plan.workers_only:
+        _print_row("ETCD", ETCD_NOT_WATCHED)
+    if plan.recover_s is not None:
+        _print_row("RECOVER", describe_recovery_policy(plan.recover_s))
+    _print_row("TOTAL", describe_total(plan))
+    print_stderr(f"STOP      Ctrl-C, or from any terminal: {qualify_command(f'stressor abort --run {plan.run}')}")
+
+
+def _print_row(label: str, text: str) -> None:
+    print_stderr("\n".join(format_row(label, text)))
+
+
+def adapt_probe(plan: Plan, inventory: Inventory, kube: Kube, reasons: Mapping[str, str]) -> Plan:
+    """Turn the probe off without its permissions, and let it write only where an `api` phase may.
+
+    `reasons` are those of --accept, by check. Accepting etcd's lack of space lets the run start, but the probe then
+    adds no writes.
+    """
+    if not plan.probe_rate_per_s:
+        return plan
+    permissions = planning.list_needed_permissions(plan.namespace, inventory)
+    reviews = kube.review_access(permissions, deadline_s=ACCESS_REVIEW_DEADLINE_S)
+    if reason := planning.describe_missing_permission(reviews):
+        return planning.remove_probe(plan, f"{reason}; {planning.RBAC_REMEDY}")
+    read_only_reason = planning.find_read_only_reason(
+        inventory,
+        accepts_unwatched_etcd=UNWATCHED_ETCD_CHECK in reasons,
+        lacks_etcd_space=DB_SIZE_CHECK in reasons,
+    )
+    plan = planning.select_write_phases(plan, list_storage_kinds(), read_only_reason)
+    if plan.workers_only and plan.probe_write_phases:
+        reason = reasons[UNWATCHED_ETCD_CHECK]
+        note = f"cluster: {UNWATCHED_ETCD_CHECK}: the latency probe writes; accepted: {reason}"
+        return plan.add_accepted_failures((AcceptedFailure(UNWATCHED_ETCD_CHECK, reason, note),))
+    return plan
+
+
+def check_storage_isolation(
+    suite: Suite, inventory: Inventory, unknown_reason: str | None
+) -> cluster_collector.IsolationResult:
+    """Raise Refused if the suite has storage load that may share a device with etcd."""
+    if not isolation.touches_storage(suite, list_storage_kinds()):
+        return cluster_collector.IsolationResult((), isolation.StorageLoadDecision((), ()))
+    result = cluster_collector.query_storage_isolation(
+        cluster_collector.list_load_locations(suite), inventory, unknown_reason
+    )
+    for note in result.decision.notes:
+        print_stderr("\n".join(format_row("STORAGE", note)))
+    if result.decision.refusals:
+        lines = "\n".join(f"  {refusal}" for refusal in result.decision.refusals)
+        raise FixableRefusal(
+            f"REFUSED: storage load may share a device with etcd. Nothing was started.\n{lines}",
+            (),
+            code="storage-not-isolated",
+            phases=(phase.name for phase in suite.phases if phase.kind in list_storage_kinds()),
+        )
+    # The proof that kept a search in the suite must hold in this answer too, which is the one that is journaled.
+    for phase in suite.phases:
+        pairs = [pair for pair in result.pairs if pair.load_host in phase.nodes]
+        if obstacle := find_missing_ceiling(phase, pairs):
+            settings = tuple(setting.removeprefix(f"{phase.name}.") for setting in obstacle.settings)
+            message = f"REFUSED: phase {phase.name}: {obstacle.reason}. Nothing was started."
+            changes = (PhaseChange(phase.name, settings),)
+            raise FixableRefusal(message, changes, code=obstacle.refusal_code, phases=(phase.name,))
+    return result

@@ -13,14 +13,21 @@ from typing import NoReturn
 import click
 
 from stressor.access.config import cli as config_cli
-from stressor.access.state.lifeline import get_journal_path, get_state_dir
+from stressor.access.state.lifeline import get_journal_path, get_runs_dir, get_state_dir
 from stressor.base.common.ci import detect_ci_job
 from stressor.base.common.fs import write_report_file
 from stressor.base.common.process import print_stderr
+from stressor.base.common.verdict import exit_code_to_verdict
 from stressor.base.errors import COMPLETED_CODES, NOT_STARTED_CODES, ExitCode, StressorError
+from stressor.engine.journal.reader import JournalHeader
 from stressor.load.preflight.checks.cold_abort import NIGHTLY_VARIABLE
 from stressor.load.run.child_process import ChildRunResult, build_run_command, preserve_exit_code, supervise_run
 from stressor.load.run.follow_up import RESERVE_VARIABLE
+from stressor.track.exporter.collector import is_run_open, read_journal_header
+from stressor.track.exporter.families import MetricFamilies
+from stressor.track.exporter.metrics import build_finished_run_metrics
+from stressor.track.exporter.textfile import write_textfile
+from stressor.track.history.model import StoredRun
 from stressor.track.history.service import load_run_from_journal
 from stressor.track.history.store import open_store
 from stressor.track.nightly import render, run_details
@@ -34,7 +41,6 @@ from stressor.track.nightly.rerun import (
     rerun_suspects,
 )
 from stressor.track.nightly.result import NightlyResult, render_nightly_json, render_nightly_text
-from stressor.track.nightly.textfile import export_nightly_metrics
 from stressor.track.regression.ack_matching import Ack
 from stressor.track.regression.metric_view import build_metric_view
 from stressor.track.regression.overrides import RuleOverrides
@@ -152,3 +158,49 @@ def evaluate_nightly_run(
     except (StressorError, OSError) as error:
         return replace(nightly, problem=f"not evaluated: {error}")
     return replace(nightly, run=run, history=history, updates=history.updates)
+
+
+def export_nightly_metrics(path: Path, outcome: ChildRunResult, nightly: NightlyResult, ended_unix_s: float) -> None:
+    """Write the textfile collector file. A failure is only a warning."""
+    try:
+        families = _build_nightly_metrics(outcome, nightly, ended_unix_s)
+        if families is not None:
+            write_textfile(path, families)
+    except (OSError, StressorError) as error:
+        print_stderr(f"WARNING  {path}: not written: {error}")
+
+
+def _build_nightly_metrics(
+    outcome: ChildRunResult, nightly: NightlyResult, ended_unix_s: float
+) -> MetricFamilies | None:
+    """Return the metrics of a nightly run, or None if no load started.
+
+    In that case the previous file goes stale, which triggers an alert. If the run was not stored, only its end is
+    reported.
+    """
+    header = None if outcome.exit_code in NOT_STARTED_CODES else _find_run_header(outcome, ended_unix_s)
+    if header is None:
+        return None
+    run = nightly.run or StoredRun(
+        run=header.run,
+        cluster=header.cluster,
+        suite=header.suite,
+        started_unix_s=header.anchor_unix_s,
+        verdict=exit_code_to_verdict(outcome.exit_code),
+        exit_code=outcome.exit_code,
+        version=header.version,
+    )
+    is_open = is_run_open(run.run, run.cluster)
+    return build_finished_run_metrics(run, ended_unix_s, is_open, nightly.history, nightly.report.all_phases)
+
+
+def _find_run_header(outcome: ChildRunResult, ended_unix_s: float) -> JournalHeader | None:
+    """Return the run's journal header. A killed run never printed its ID, so it is matched by PID."""
+    state = get_state_dir(os.environ)
+    if outcome.run:
+        return read_journal_header(get_journal_path(state, outcome.run))
+    for path in get_runs_dir(state).glob("*/journal.jsonl"):
+        header = read_journal_header(path) if path.stat().st_mtime > ended_unix_s - outcome.took_s else None
+        if header is not None and header.pid == outcome.pid:
+            return header
+    return None

@@ -14,7 +14,7 @@ from stressor.load.preflight.checks.capacity import build_dry_run_manifests
 from stressor.load.preflight.cluster_collector import check_plan_admission
 from stressor.load.run import preparation
 from stressor.load.run import service as run_service
-from stressor.load.run.storage_check import check_storage_isolation
+from stressor.load.run.preparation import check_storage_isolation
 from stressor.main import stressor
 from stressor.measure.report.model import ClusterTopic
 from stressor.safety.storage.isolation import Isolation

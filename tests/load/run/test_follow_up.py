@@ -28,7 +28,7 @@ from stressor.load.plan.service import PlanOptions, PlanSource, load_plan_source
 from stressor.load.run import cli, evaluation, factory, follow_up, service
 from stressor.load.run.options import RunOptions
 from stressor.load.run.subcommand import SubcommandResult
-from stressor.load.run.watch.follow_up import wait_for_follow_up
+from stressor.load.run.watch.service import wait_for_follow_up
 from stressor.load.run.watch.terminal import RunFollower
 from stressor.measure.report.results.phases import evaluate_phases
 from stressor.safety.cluster.reservation import Reservation, derive_follow_up_name

@@ -21,7 +21,7 @@ from stressor.load.plan.overview import render_risks
 from stressor.load.plan.phase_file import load_suite
 from stressor.load.plan.service import make_plan
 from stressor.load.preflight.cluster_collector import ClusterChecker
-from stressor.load.run.probe_plan import adapt_probe
+from stressor.load.run.preparation import adapt_probe
 from stressor.measure.probe import spec
 from stressor.measure.report.builder import build_report
 from stressor.track.manifests.rbac import ExtraPermissions, RbacProfile, build_rbac_manifests

@@ -17,8 +17,8 @@ from stressor.engine.controller.events import ProbeMeasured
 from stressor.engine.controller.state import RunState, Stage
 from stressor.engine.journal.records import MISSES_TOPIC
 from stressor.engine.journal.writer import encode_value
-from stressor.load.run.miss_progress import MissReporter
 from stressor.load.run.notifications import build_end_notification
+from stressor.load.run.progress import MissReporter
 from stressor.measure.report.live.requests import MAX_PERIODS, LiveRequests
 from stressor.measure.report.live.state import CompactedJournal
 from stressor.measure.report.live.status import render_status_text

@@ -12,8 +12,7 @@ from stressor.engine.controller.capacity.duration import estimate_search_s, esti
 from stressor.engine.controller.machine import handle_event, start_run
 from stressor.engine.journal.records import JournalRecord
 from stressor.engine.journal.writer import encode_value
-from stressor.load.run.miss_progress import MissReporter
-from stressor.load.run.progress import ProgressPrinter
+from stressor.load.run.progress import MissReporter, ProgressPrinter
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.live.requests import LiveRequests
 from stressor.measure.report.live.status import render_status_text

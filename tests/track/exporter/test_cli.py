@@ -34,7 +34,7 @@ from stressor.track.exporter.collector import LiveRunCollector
 from stressor.track.exporter.families import MetricFamilies
 from stressor.track.exporter.textfile import write_textfile
 from stressor.track.nightly.result import NightlyResult
-from stressor.track.nightly.textfile import export_nightly_metrics
+from stressor.track.nightly.service import export_nightly_metrics
 from tests.support.child_process import ROOT
 from tests.support.exposition import Series, get_value, parse_exposition
 from tests.support.journals import (

@@ -22,8 +22,7 @@ from stressor.engine.journal.writer import encode_value
 from stressor.load.run.child_output import RunOutput
 from stressor.load.run.child_process import ChildRunResult
 from stressor.track.nightly.result import NightlyResult
-from stressor.track.nightly.service import evaluate_nightly_run
-from stressor.track.nightly.textfile import export_nightly_metrics
+from stressor.track.nightly.service import evaluate_nightly_run, export_nightly_metrics
 from stressor.track.regression.overrides import RuleOverrides
 from tests.measure.report.test_live_requests import build_soak, build_window
 from tests.support.journals import (

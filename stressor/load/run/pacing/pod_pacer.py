@@ -18,8 +18,7 @@ from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.load.run.load_creation import PacedOrder
 from stressor.load.run.pacing.churn_step import ChurnStep
-from stressor.load.run.pacing.held_step import HeldStep
-from stressor.load.run.pacing.paced_step import API_DEADLINE_S, PacedStep, PacerContext
+from stressor.load.run.pacing.paced_step import API_DEADLINE_S, HeldStep, PacedStep, PacerContext
 from stressor.load.run.pod_list_trigger import REOPEN_PAUSE_S
 from stressor.measure.workloads.base.paced_pods import EARLIER_PODS_LIMIT_S, count_free_slots
 from stressor.measure.workloads.base.pod_ledger import PodLedger

@@ -3,22 +3,23 @@
 import json
 import os
 import signal
+import socket
 import sys
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
+from pathlib import Path
 
 import click
 
 from stressor.access.state.lookup import find_journal, format_run_argument
 from stressor.base.common.text import RULE, NextStep, escape_unprintable, format_next_step, format_row
-from stressor.base.errors import ExitCode
+from stressor.base.errors import COMPLETED_CODES, ExitCode
 from stressor.engine.journal.records import RecordKind
 from stressor.load.run.evaluation import evaluate_run
 from stressor.load.run.final_summary import EndedRun, render_final_summary
 from stressor.load.run.progress import LOG_STATUS_INTERVAL_S, LONG_STAGE_S, LONG_STATUS_INTERVAL_S
-from stressor.load.run.watch.follow_up import wait_for_follow_up
 from stressor.load.run.watch.terminal import (
     FRAME_S,
     RunFollower,
@@ -30,12 +31,15 @@ from stressor.load.run.watch.terminal import (
 )
 from stressor.measure.report.live.tui.render import format_time_of_day, render_progress_line
 from stressor.measure.report.live.tui.state import DashboardEvent
+from stressor.safety.cluster.reservation import derive_follow_up_name
 
 KEY_HINTS = "to stop load: stressor abort     Ctrl-C: exit, the run continues"
 SERVE_LINGER_S = 3.0
 """How long the page is served after the run ends. An open page polls every 2 s."""
 SILENCE_LIMIT_S = 30.0
 """Give up on a run that has written nothing for this long, which is the guards' maximum heartbeat timeout."""
+START_LIMIT_S = 1800.0
+"""From the end of a run to the journal of its follow-up: defragmentation, evaluation and preflight."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,3 +163,32 @@ def _print_verdict(follower: RunFollower, *, as_json: bool) -> int:
     else:
         click.echo("\n".join(lines))
     return code
+
+
+def wait_for_follow_up(follower: RunFollower) -> RunFollower | None:
+    """Return a follower of the next run; None if there is none and the run's process has ended without starting one."""
+    header, finish = follower.header, follower.dashboard.finish
+    if header is None or finish is None or finish.exit_code not in COMPLETED_CODES:
+        return None
+    if not follower.dashboard.plan.deferred:
+        return None
+    later = RunFollower(follower.path.parent.with_name(derive_follow_up_name(header.run)) / follower.path.name)
+    give_up_unix_s = header.anchor_unix_s + follower.now_s + START_LIMIT_S
+    while True:
+        # Look at the process first: it may write the journal and exit between the two checks.
+        is_running = header.host == socket.gethostname() and _is_process_running(header.pid)
+        if later.path.exists():
+            later.poll_journal()
+        if later.header is not None:
+            return later
+        if not is_running or time.time() > give_up_unix_s:
+            return None
+        time.sleep(FRAME_S)
+
+
+def _is_process_running(pid: int) -> bool:
+    """A zombie has an empty command line."""
+    try:
+        return bool(Path(f"/proc/{pid}/cmdline").read_bytes())
+    except OSError:
+        return False

@@ -11,9 +11,8 @@ from stressor.measure.notify.messages import (
     render_json_notification,
     render_slack_messages,
 )
-from stressor.track.nightly.notifications import build_notifications
+from stressor.track.nightly.notifications import MAX_METRIC_NOTIFICATIONS, build_notifications
 from stressor.track.nightly.notifier import build_source
-from stressor.track.nightly.regression_messages import MAX_METRIC_NOTIFICATIONS
 from stressor.track.nightly.result import NightlyResult
 from stressor.track.regression.ack_matching import Ack
 from tests.support.regression_history import CPU, FIXED, READY, SLOWER
