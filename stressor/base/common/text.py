@@ -75,6 +75,11 @@ def format_name_list(names: Iterable[str], limit: int = 6) -> str:
     return ", ".join(listed[:limit]) + rest
 
 
+def format_count(count: int, noun: str) -> str:
+    """Format as `1 host` or `2 hosts`."""
+    return f"{count} {noun}{'' if count == 1 else 's'}"
+
+
 def wrap_hanging(text: str, indent: int) -> list[str]:
     """Wrap `text`, indenting continuation lines by `indent`."""
     return _wrap_text(text, "", " " * indent)

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
 
 from stressor.base.common.excluded_nodes import describe_excluded_nodes
-from stressor.base.common.text import WIDTH, escape_unprintable, format_name_list, format_row
+from stressor.base.common.text import WIDTH, escape_unprintable, format_count, format_name_list, format_row
 from stressor.base.model.hosts import Inventory, Role
 from stressor.base.model.plans import Plan, Step, UnmeasuredPhase
 from stressor.base.model.signals import HEALTH_GATE, HEALTH_SIGNAL
@@ -65,7 +65,7 @@ def _list_nodes(steps: Sequence[Step]) -> tuple[str, ...]:
 
 def _fit_nodes(nodes: Sequence[str], width: int) -> str:
     lists = (escape_unprintable(format_name_list(nodes, limit)) for limit in range(min(len(nodes), width), 0, -1))
-    return next((text for text in lists if len(text) <= width), _format_count(len(nodes), "node"))
+    return next((text for text in lists if len(text) <= width), format_count(len(nodes), "node"))
 
 
 def render_risks(plan: Plan, inventory: Inventory) -> Iterator[str]:
@@ -135,14 +135,10 @@ def describe_total(plan: Plan) -> str:
     """Describe the size of a plan, its expected duration and its worst case."""
     jobs = count_step_jobs(expand_parts(plan.steps))
     counts = (
-        _format_count(len({step.phase for step in plan.steps}), "phase"),
-        ("up to " if any(step.is_spare for step in plan.steps) else "") + _format_count(len(plan.steps), "step"),
-        _format_count(jobs, "Job"),
+        format_count(len({step.phase for step in plan.steps}), "phase"),
+        ("up to " if any(step.is_spare for step in plan.steps) else "") + format_count(len(plan.steps), "step"),
+        format_count(jobs, "Job"),
     )
     phases = (list(steps) for _, steps in groupby(add_probe_baselines(plan).steps, key=lambda step: step.phase))
     expected_s = plan.baseline_s + sum(_estimate_typical_s(plan, steps) for steps in phases)
     return f"{', '.join(counts)}; about {format_span(expected_s)}, at most {format_span(plan.deadline_s)}"
-
-
-def _format_count(count: int, noun: str) -> str:
-    return f"{count} {noun}{'' if count == 1 else 's'}"

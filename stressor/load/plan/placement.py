@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from stressor.access.config.schema import NodeSelectionEntry, PlacementEntry
 from stressor.access.kube.taints import EFFECTS, NODE_CONDITION_PREFIX, find_blocking_taints, is_node_condition
 from stressor.base.common.excluded_nodes import describe_excluded_nodes
-from stressor.base.common.text import format_name_list
+from stressor.base.common.text import format_count, format_name_list
 from stressor.base.model.hosts import Host, Inventory, Role
 from stressor.base.model.plans import NodeChoice, NodeRule, RampRange
 from stressor.base.model.signals import Toleration
@@ -201,7 +201,7 @@ def describe_missing_hosts(kind: str, placement: PlacementEntry, inventory: Inve
     if available >= needed:
         return ""
     group = "control_plane" if selection.role == Role.CONTROL_PLANE else "workers"
-    hosts = "1 host" if needed == 1 else f"{needed} hosts"
+    hosts = format_count(needed, "host")
     if listed >= needed:
         excluded = describe_excluded_nodes(inventory.excluded_nodes)
         return f"it needs {hosts} of the group `{group}`, and {available} can take load: {excluded}"

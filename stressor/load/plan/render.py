@@ -17,6 +17,7 @@ from stressor.base.common.text import (
     NextStep,
     format_command,
     format_compact,
+    format_count,
     format_item,
     format_name_list,
     format_next_step,
@@ -39,6 +40,7 @@ from stressor.load.plan.levels import UsableByHost, has_relative_level
 from stressor.load.plan.objective_rows import render_objectives
 from stressor.load.plan.overview import (
     describe_total,
+    format_span,
     render_health_checks,
     render_phase_table,
     render_risks,
@@ -265,10 +267,9 @@ def _render_lines(preview: PlanPreview) -> Iterator[str]:
         # A Job's name ends with a hash of the node's hostname label.
         yield from format_item("(Job names assume that node names match the inventory)")
     yield ""
-    steps = "step" if len(plan.steps) == 1 else "steps"
     yield from format_row(
         "END",
-        f"all load ({len(plan.steps)} {steps}) ends at most {_format_duration(plan.deadline_s)} "
+        f"all load ({format_count(len(plan.steps), 'step')}) ends at most {_format_duration(plan.deadline_s)} "
         "after the start; guards and host timers enforce this even if everything else fails",
     )
     yield from format_row("STOP", "stressor abort   (from any terminal; does not need the API)")
@@ -536,7 +537,7 @@ def _list_objects(preview: PlanPreview) -> Iterator[str]:
     yield f"Namespace stressor-RUN ({level}) with a ResourceQuota"
     yield f"ResourceQuota stressor-RUN/stressor: {pods} pods, {jobs} Jobs, nothing that restarts"
     layout = "" if any(map(schedule_paced_pods, pod_steps)) else "one per step and node, "
-    yield f"{jobs} Job{'s' if jobs != 1 else ''} in it, {layout}never restarted"
+    yield f"{format_count(jobs, 'Job')} in it, {layout}never restarted"
     for step in pod_steps:
         if _is_spare_search_step(plan, step):
             continue
@@ -603,10 +604,7 @@ def _format_duration(span_s: float) -> str:
     """Format seconds, adding minutes and hours for long durations."""
     if span_s < 120:
         return f"{format_number(span_s)} s"
-    minutes, seconds = divmod(math.ceil(span_s), 60)
-    hours, minutes = divmod(minutes, 60)
-    long = f"{hours}h{minutes:02}m" if hours else f"{minutes}m{seconds:02}s"
-    return f"{format_number(span_s)} s ({long})"
+    return f"{format_number(span_s)} s ({format_span(math.ceil(span_s))})"
 
 
 def describe_recovery_policy(recover_s: float | None, *, workers_only: bool = False) -> str:

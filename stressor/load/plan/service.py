@@ -205,7 +205,7 @@ def parse_max_duration(text: str | None) -> float | None:
 
 
 def collect_plan_inputs(
-    suite: Suite, inventory: Inventory, plan: Plan, *, election_timeout_s: float, cluster: PlannedCluster | None = None
+    suite: Suite, inventory: Inventory, plan: Plan, *, election_timeout_s: float, usable: UsableByHost = NO_NODES
 ) -> PlanInputs:
     """Collect everything that `plan` depends on. Reads known_hosts files.
 
@@ -222,7 +222,7 @@ def collect_plan_inputs(
         known_hosts=_read_known_hosts(inventory),
         suite=suite,
         steps=plan.steps,
-        cluster=cluster,
+        usable=usable,
     )
 
 
@@ -602,9 +602,7 @@ def _build_source(
         election_timeout_s=election_timeout_s,
         max_duration_s=max_duration_s,
         plan=plan,
-        inputs=replace(
-            collect_plan_inputs(suite, inventory, plan, election_timeout_s=election_timeout_s), usable=usable
-        ),
+        inputs=collect_plan_inputs(suite, inventory, plan, election_timeout_s=election_timeout_s, usable=usable),
         notes=describe_member_limits(plan, inventory),
     )
 

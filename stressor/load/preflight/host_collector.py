@@ -471,7 +471,7 @@ _MAX_DEVICE_DEPTH = 8
 """Maximum depth of stacked block devices to follow."""
 
 
-def read_local_machine(state: Path, env: Mapping[str, str], sys: Path = _SYS) -> LocalMachine:
+def read_local_machine(state: Path, env: Mapping[str, str]) -> LocalMachine:
     """Read facts about the local machine; None where unreadable, as on macOS. `sys` is the sysfs mount point."""
     mounts = _read_text_or_none(_MOUNTS)
     mount = None if mounts is None else find_mount(os.path.realpath(state), mounts)
@@ -480,7 +480,7 @@ def read_local_machine(state: Path, env: Mapping[str, str], sys: Path = _SYS) ->
         filesystem=None if mount is None else mount.filesystem,
         source=None if mount is None else mount.source,
         in_pod="KUBERNETES_SERVICE_HOST" in env,
-        disks=() if mount is None else list_backing_disks(mount.device, sys),
+        disks=() if mount is None else list_backing_disks(mount.device),
     )
 
 

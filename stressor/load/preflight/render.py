@@ -21,6 +21,7 @@ from stressor.base.common.text import (
     NextStep,
     escape_unprintable,
     format_command,
+    format_count,
     format_item,
     format_name_list,
     format_next_step,
@@ -213,7 +214,7 @@ def _count_problems(problems: Iterable[Problem]) -> str:
     """Format as `1 failure, 2 warnings`; empty if there is neither."""
     counts = Counter(problem.first.level for problem in problems)
     nouns = ((counts[CheckLevel.FAIL], "failure"), (counts[CheckLevel.WARN], "warning"))
-    return ", ".join(f"{count} {noun}{'' if count == 1 else 's'}" for count, noun in nouns if count)
+    return ", ".join(format_count(count, noun) for count, noun in nouns if count)
 
 
 def render_run_notice(result: PreflightResult) -> str:

@@ -239,13 +239,9 @@ def load_request(
     else:
         flags = {"election_timeout": options.election_timeout_s, "image": options.image}
         source, settings = None, load_settings(os.environ, inventory_flag=options.inventory, flags=flags)
-        inventory, timeout_s, notes = (
-            open_inventory(settings.inventory_path, options.resolve),
-            settings.election_timeout_s,
-            settings.notes,
-        )
+        timeout_s, notes = settings.election_timeout_s, settings.notes
+        inventory = exclude_nodes(open_inventory(settings.inventory_path, options.resolve), options.exclude_nodes)
         inventory = replace(inventory, load_image=settings.image or inventory.load_image)
-        inventory = exclude_nodes(inventory, options.exclude_nodes)
     # From here on `stressor abort` works for this cluster, whatever preflight finds. Stored routes are replaced only
     # after the checks.
     slow_fsync_s = compute_slow_fsync_s(timeout_s)
@@ -379,8 +375,7 @@ def _run_checks(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckFin
     if request.config_collector is not None and request.api_servers is not None:
         request.config_collector.query_api_servers(request.api_servers)
     with ThreadPoolExecutor(max_workers=MAX_CONCURRENT_CHECKS, thread_name_prefix="cluster") as pool:
-        is_enabled = request.is_selected(audit.NODE_CONFIG_CHECK)
-        kubelets = pool.submit(_read_live_kubelets, request.inventory, request.record_settings, is_enabled=is_enabled)
+        kubelets = pool.submit(_read_live_kubelets, request)
         node_config_check = NodeConfigCheck(
             partial(_get_live_kubelet, kubelets),
             request.record_settings,
@@ -416,10 +411,11 @@ def _run_checks(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckFin
         for host, findings in inspector.inspect_hosts(request.inventory.hosts):
             host_findings += findings
             yield host.name, findings
-        cluster_findings = (*_collect_findings(futures), *_check_snapshot(request, host_findings))
+        cluster_findings = tuple(finding for future in futures for finding in future.result())
+        cluster_findings += _check_snapshot(request, host_findings)
         cluster_findings += tuple(finding for finding in request.fit_failures if request.is_selected(finding.check))
         verified_uid = None
-        if compares_boot_ids and not _has_failed(checks.PIN_CHECK, cluster_findings):
+        if compares_boot_ids and not _list_failed_hosts(checks.PIN_CHECK, cluster_findings):
             identity_findings, verified_uid = _identify_hosts(request, inspector.route_boot_ids)
             cluster_findings = (*cluster_findings, *identity_findings)
         # A route that may lead to another machine must not replace one that leads to the node (I11).
@@ -473,10 +469,6 @@ def _identify_hosts(
     return findings, uid if levels == {CheckLevel.PASS} else None
 
 
-def _has_failed(check: str, findings: Iterable[CheckFinding]) -> bool:
-    return any(finding.check == check and finding.level is CheckLevel.FAIL for finding in findings)
-
-
 def _list_failed_hosts(check: str, findings: Iterable[CheckFinding]) -> set[str]:
     """A failure of the whole cluster has the host ""."""
     return {finding.host for finding in findings if finding.check == check and finding.level is CheckLevel.FAIL}
@@ -494,21 +486,13 @@ def _select_host_checks(request: PreflightRequest) -> frozenset[str]:
     return request.only
 
 
-def _collect_findings(futures: Iterable[Future[tuple[CheckFinding, ...]]]) -> Iterator[CheckFinding]:
-    for future in futures:
-        yield from future.result()
-
-
-def _read_live_kubelets(
-    inventory: Inventory, record_settings: SettingsRecorder | None, *, is_enabled: bool
-) -> Mapping[str, KubeletConfig]:
+def _read_live_kubelets(request: PreflightRequest) -> Mapping[str, KubeletConfig]:
     """Read live kubelet configurations. If that fails, the check uses the files on the hosts."""
+    if not request.is_selected(audit.NODE_CONFIG_CHECK):
+        return {}
     try:
-        return (
-            fetch_kubelet_configs(open_cluster(inventory), inventory, API_DEADLINE_S, record_settings)
-            if is_enabled
-            else {}
-        )
+        kube = open_cluster(request.inventory)
+        return fetch_kubelet_configs(kube, request.inventory, API_DEADLINE_S, request.record_settings)
     except ConfigError, KubeError:
         return {}
 

@@ -105,8 +105,4 @@ def compute_report_limit_s(length_s: float) -> float:
 
 def _fetch_report(run: str, run_child: SubcommandRunner, length_s: float) -> bytes:
     argv = (sys.executable, "-m", "stressor", "report", run, "--output", "json")
-    return run_child(argv, compute_report_limit_s(length_s), _ignore_line).stdout
-
-
-def _ignore_line(_: str) -> None:
-    pass
+    return run_child(argv, compute_report_limit_s(length_s), lambda _line: None).stdout

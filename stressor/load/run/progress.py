@@ -12,10 +12,10 @@ from dataclasses import dataclass, field
 from itertools import takewhile
 from typing import TextIO
 
-from stressor.base.common.clock import Clock
 from stressor.base.common.log import TextStream
 from stressor.base.common.text import (
     escape_unprintable,
+    format_count,
     format_elapsed,
     format_name_list,
     format_signal_value,
@@ -101,9 +101,6 @@ class ProgressPrinter:
             self.screen.flush()
         except OSError:
             self.muted = True
-
-    def print_now(self, clock: Clock, text: str) -> None:
-        self.print_line(clock.now_s(), text)
 
     def leave_screen(self) -> None:
         """Stop printing. The run and its verification continue."""
@@ -356,7 +353,7 @@ def _format_effect(effect: fx.Effect) -> str | None:
         case fx.StartLoad():
             step = effect.step
             jobs = count_step_jobs(expand_parts((step,)))
-            size = f"{jobs} Job{'' if jobs == 1 else 's'}" if jobs else "without pods"
+            size = format_count(jobs, "Job") if jobs else "without pods"
             stage = f" at {step.params[STAGE]}" if STAGE in step.params else ""
             return f"START  phase {step.phase} ({step.kind}){stage}, {size}"
         case fx.AddLoad():

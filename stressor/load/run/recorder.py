@@ -36,7 +36,7 @@ class PrintingRecorder:
     _unreported_topics: set[str] = field(default_factory=lambda: {"results"}, init=False)
 
     def print_line(self, text: str) -> None:
-        self.printer.print_now(self.recorder.clock, text)
+        self.printer.print_line(self.recorder.clock.now_s(), text)
 
     def record_note(self, topic: str, text: str) -> None:
         """Unreadable results are printed only once. Topics that are not named here are only recorded."""

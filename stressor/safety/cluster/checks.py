@@ -11,11 +11,12 @@ from dataclasses import dataclass
 from stressor.access.kube.model import NodeFacts
 from stressor.access.kube.nodes import is_same_node, is_windows_node, match_nodes
 from stressor.base.common.bystanders import describe_bystander_remedy
-from stressor.base.common.checks import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.base.common.checks import Check, CheckFinding, CheckLevel
 from stressor.base.model.hosts import Host, Inventory, Role
 from stressor.engine.controller.etcd_coverage import is_watched, suggest_variables
 
 PIN_CHECK = "pin"
+_PIN = Check(PIN_CHECK)
 PIN_REMEDY = "check stressor_kubeconfig, stressor_context and the API server address"
 NAME_CONFLICT_REMEDY = (
     "for a second cluster, set another stressor_cluster in its inventory;"
@@ -27,7 +28,7 @@ def report_changed_uid(uid: str, remembered: str) -> CheckFinding:
     """Report that the cluster's name already belongs to the cluster with the UID `remembered`."""
     text = f"wrong cluster: UID is {uid}, but earlier runs used {remembered} under this name"
     remedy = f"{PIN_REMEDY}; {NAME_CONFLICT_REMEDY}"
-    return CheckFinding(PIN_CHECK, "", CheckLevel.FAIL, text, remedy, code="cluster-uid-changed")
+    return _PIN.fail(text, remedy, code="cluster-uid-changed")
 
 
 def check_cluster_uid(
@@ -40,22 +41,24 @@ def check_cluster_uid(
     """
     if not actual:
         reason = problem or "the API returned no UID for kube-system"
-        return (make_unknown_finding(PIN_CHECK, "", CheckLevel.FAIL, reason, PIN_REMEDY, code="cluster-uid-unknown"),)
+        return (_PIN.fail_unknown(reason, PIN_REMEDY, code="cluster-uid-unknown"),)
     if pinned in (None, actual) and remembered is not None and remembered != actual:
         return (report_changed_uid(actual, remembered),)
     if pinned is None:
         text, remedy = f"cluster UID {actual} is not pinned", f"set stressor_cluster_uid: {actual}"
-        return (CheckFinding(PIN_CHECK, "", CheckLevel.WARN, text, remedy, code="cluster-uid-not-pinned"),)
+        return (_PIN.warn(text, remedy, code="cluster-uid-not-pinned"),)
     if actual != pinned:
         text = f"wrong cluster: UID is {actual}, but the inventory pins {pinned}"
-        return (CheckFinding(PIN_CHECK, "", CheckLevel.FAIL, text, PIN_REMEDY, code="cluster-uid-mismatch"),)
-    return (CheckFinding(PIN_CHECK, "", CheckLevel.PASS, f"cluster UID matches the pinned UID {actual}"),)
+        return (_PIN.fail(text, PIN_REMEDY, code="cluster-uid-mismatch"),)
+    return (_PIN.ok(f"cluster UID matches the pinned UID {actual}"),)
 
 
 NEWEST_TESTED_MINOR_VERSION = 37
 """Of Kubernetes: the newest on which the experiment `versions` has passed."""
 NODES_CHECK = "nodes"
+_NODES = Check(NODES_CHECK)
 BYSTANDERS_CHECK = "bystanders"
+_BYSTANDERS = Check(BYSTANDERS_CHECK)
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,11 +87,11 @@ def check_nodes(
     """
     if not nodes:
         reason, remedy = "the API lists no nodes", "kubectl get nodes"
-        return (make_unknown_finding(NODES_CHECK, "", CheckLevel.FAIL, reason, remedy, code="no-nodes"),)
+        return (_NODES.fail_unknown(reason, remedy, code="no-nodes"),)
     if inventory.workers_only and (names := [node.name for node in nodes if node.control_plane]):
         text = f"stressor_workers_only is set, but the API lists control-plane or etcd nodes: {', '.join(names)}"
         remedy = "remove stressor_workers_only and list these nodes in the group control_plane, so that etcd is watched"
-        return (CheckFinding(NODES_CHECK, "", CheckLevel.FAIL, text, remedy, code="workers-only-has-control-plane"),)
+        return (_NODES.fail(text, remedy, code="workers-only-has-control-plane"),)
     findings = (
         *_find_unlisted_nodes(inventory, nodes),
         *_find_hosts_not_in_cluster(inventory, nodes, unused_workers),
@@ -96,7 +99,7 @@ def check_nodes(
     )
     linux_count = sum(not node.is_windows for node in nodes)
     text = f"all {linux_count} {'' if linux_count == len(nodes) else 'Linux '}nodes are in the inventory and Ready"
-    return findings or (CheckFinding(NODES_CHECK, "", CheckLevel.PASS, text),)
+    return findings or (_NODES.ok(text),)
 
 
 def check_kubernetes_version(versions: Iterable[str]) -> tuple[CheckFinding, ...]:
@@ -107,7 +110,7 @@ def check_kubernetes_version(versions: Iterable[str]) -> tuple[CheckFinding, ...
         return ()
     text = f"Kubernetes 1.{newest} is newer than 1.{NEWEST_TESTED_MINOR_VERSION}, the newest tested release"
     remedy = "start with `stressor run smoke`"
-    return (CheckFinding(NODES_CHECK, "", CheckLevel.WARN, text, remedy, code="kubernetes-version-untested"),)
+    return (_NODES.warn(text, remedy, code="kubernetes-version-untested"),)
 
 
 def _find_unlisted_nodes(inventory: Inventory, nodes: Sequence[ClusterNode]) -> Iterator[CheckFinding]:
@@ -117,10 +120,10 @@ def _find_unlisted_nodes(inventory: Inventory, nodes: Sequence[ClusterNode]) -> 
             where = "the group control_plane" if hosts else "the inventory"
             text = f"control-plane node {node.name} is not in {where}"
             remedy = f"add {node.name} to the group control_plane"
-            yield CheckFinding(NODES_CHECK, "", CheckLevel.FAIL, text, remedy, code="control-plane-node-not-listed")
+            yield _NODES.fail(text, remedy, code="control-plane-node-not-listed")
         elif not hosts and not node.is_windows:
             text, remedy = f"node {node.name} is not in the inventory", f"add {node.name} to the group workers"
-            yield CheckFinding(NODES_CHECK, "", CheckLevel.WARN, text, remedy, code="node-not-listed")
+            yield _NODES.warn(text, remedy, code="node-not-listed")
 
 
 def _find_hosts_not_in_cluster(
@@ -134,7 +137,7 @@ def _find_hosts_not_in_cluster(
             if host.roles == {Role.WORKER}:
                 remedy = f"if it has left the cluster, run `stressor init --refresh`; otherwise {remedy}"
             level = CheckLevel.WARN if host.name in unused_workers else CheckLevel.FAIL
-            yield CheckFinding(NODES_CHECK, host.name, level, text, remedy, code="host-not-a-node")
+            yield _NODES.report(level, text, remedy, host.name, code="host-not-a-node")
 
 
 def _find_unusable_nodes(
@@ -149,15 +152,13 @@ def _find_unusable_nodes(
         if node.is_windows:
             if is_used:
                 text = f"node {node.name} runs Windows, which can run neither a guard nor the load image"
-                yield CheckFinding(
-                    NODES_CHECK, "", level, text, "place the load on Linux nodes", code="node-is-windows"
-                )
+                yield _NODES.report(level, text, "place the load on Linux nodes", code="node-is-windows")
         elif node.ready is None:
             text = f"readiness of node {node.name}"
-            yield make_unknown_finding(NODES_CHECK, "", level, text, remedy, code="node-readiness-unknown")
+            yield _NODES.report_unknown(level, text, remedy, code="node-readiness-unknown")
         elif not node.ready:
             text = f"node {node.name} is not ready"
-            yield CheckFinding(NODES_CHECK, "", level, text, remedy, code="node-not-ready")
+            yield _NODES.report(level, text, remedy, code="node-not-ready")
 
 
 def check_bystanders(inventory: Inventory, *, required: bool = False) -> tuple[CheckFinding, ...]:
@@ -170,24 +171,22 @@ def check_bystanders(inventory: Inventory, *, required: bool = False) -> tuple[C
         return tuple(_evaluate_listed_bystanders(bystanders))
     if inventory.bystanders_none_reason:
         text = f"none: {inventory.bystanders_none_reason}"
-        return (CheckFinding(BYSTANDERS_CHECK, "", CheckLevel.PASS, text),)
+        return (_BYSTANDERS.ok(text),)
     text = "no bystanders are configured (hosts of other clusters that may share storage)"
     remedy = describe_bystander_remedy(inventory.source_path)
     level = CheckLevel.FAIL if required else CheckLevel.WARN
-    return (CheckFinding(BYSTANDERS_CHECK, "", level, text, remedy, code="bystanders-not-configured"),)
+    return (_BYSTANDERS.report(level, text, remedy, code="bystanders-not-configured"),)
 
 
 def _evaluate_listed_bystanders(bystanders: Sequence[Host]) -> Iterator[CheckFinding]:
     """Report the inventory's view. The `etcd-metrics` check compares it with each host."""
     watched = [host.name for host in bystanders if is_watched(host)]
     if watched:
-        yield CheckFinding(BYSTANDERS_CHECK, "", CheckLevel.PASS, f"watched: {', '.join(watched)}")
+        yield _BYSTANDERS.ok(f"watched: {', '.join(watched)}")
     for host in bystanders:
         if host.no_etcd_reason is not None:
             text = f"{host.name} is declared to have no etcd: {host.no_etcd_reason}"
-            yield CheckFinding(BYSTANDERS_CHECK, "", CheckLevel.PASS, text)
+            yield _BYSTANDERS.ok(text)
         elif not is_watched(host):
             text = f"no gate reads the etcd of {host.name}: it has no usable etcd_metrics_url"
-            yield CheckFinding(
-                BYSTANDERS_CHECK, "", CheckLevel.FAIL, text, suggest_variables(host), code="bystander-etcd-not-watched"
-            )
+            yield _BYSTANDERS.fail(text, suggest_variables(host), code="bystander-etcd-not-watched")

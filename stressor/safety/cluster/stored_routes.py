@@ -2,13 +2,12 @@
 
 from collections.abc import Mapping, Sequence
 
-from stressor.base.common.checks import CheckFinding, CheckLevel
+from stressor.base.common.checks import Check, CheckFinding
 from stressor.safety.cluster.host_merge import KeepReason
 
 LIFELINE_CHECK = "lifeline"
-LIFELINE_UP_TO_DATE = CheckFinding(
-    LIFELINE_CHECK, "", CheckLevel.PASS, "the lifeline file has the routes of the inventory"
-)
+_CHECK = Check(LIFELINE_CHECK)
+LIFELINE_UP_TO_DATE = _CHECK.ok("the lifeline file has the routes of the inventory")
 
 
 def check_stored_routes(retained: Mapping[str, KeepReason], script_blockers: Sequence[str]) -> tuple[CheckFinding, ...]:
@@ -17,12 +16,7 @@ def check_stored_routes(retained: Mapping[str, KeepReason], script_blockers: Seq
     script_remedy = "correct known_hosts so that the login works, then run `stressor preflight`"
     return (
         *(_describe_retained_host(host, reason) for host, reason in retained.items()),
-        *(
-            CheckFinding(
-                LIFELINE_CHECK, host, CheckLevel.FAIL, script_text, script_remedy, code="abort-script-outdated"
-            )
-            for host in script_blockers
-        ),
+        *(_CHECK.fail(script_text, script_remedy, host, code="abort-script-outdated") for host in script_blockers),
     )
 
 
@@ -33,11 +27,11 @@ def _describe_retained_host(host: str, reason: KeepReason) -> CheckFinding:
             "wait for the run to end, or close it with `stressor abort`; "
             "if the cluster was rebuilt, move its lifeline file aside"
         )
-        return CheckFinding(LIFELINE_CHECK, host, CheckLevel.FAIL, text, remedy, code="routes-used-by-open-run")
+        return _CHECK.fail(text, remedy, host, code="routes-used-by-open-run")
     if reason is KeepReason.LOGIN_FAILED:
         text = "a changed route could not be verified, so abort keeps using the previous routes"
         remedy = "correct the inventory, then run `stressor preflight`"
-        return CheckFinding(LIFELINE_CHECK, host, CheckLevel.FAIL, text, remedy, code="changed-route-unverified")
+        return _CHECK.fail(text, remedy, host, code="changed-route-unverified")
     text = "no longer in the inventory, but kept until every inventory host can be reached"
     remedy = "fix the failed logins, then run `stressor preflight`"
-    return CheckFinding(LIFELINE_CHECK, host, CheckLevel.WARN, text, remedy, code="removed-host-retained")
+    return _CHECK.warn(text, remedy, host, code="removed-host-retained")

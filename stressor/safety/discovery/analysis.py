@@ -15,7 +15,7 @@ from stressor.safety.etcd.probes.discovery import (
     list_client_certificates,
 )
 from stressor.safety.etcd.probes.flags import EtcdFlags
-from stressor.safety.etcd.probes.host import ProcessScan, ScannedEtcd
+from stressor.safety.etcd.probes.host import ProcessScan
 
 CertificatePaths = tuple[str, str, str]
 """The CA, the client certificate and its key. The last two are empty if no certificate is sent."""
@@ -38,12 +38,12 @@ def select_member(
     """Return the etcd behind the inventory's metrics URL, or else the one that `diagnose` would examine."""
     port = parse_port(host.etcd_metrics_url)
     for process in scan.etcds:
-        if port in list_listening_ports(scan, process):
+        if port in scan.list_ports(process):
             flags = get_process_flags(process, configs, host.etcd_data_dir)
             return DiscoveredMember((process,), flags, flags.get("data-dir") or None)
     member = identify_member(scan, installation, configs, host.etcd_data_dir, metrics_port=port)
     # Of a member and its leftover predecessor, the one that holds the ports serves the metrics.
-    listening = [process for process in member.etcds or () if list_listening_ports(scan, process)]
+    listening = [process for process in member.etcds or () if scan.list_ports(process)]
     if not listening:
         return member
     return replace(member, etcds=(listening[0],), flags=get_process_flags(listening[0], configs, host.etcd_data_dir))
@@ -56,11 +56,6 @@ def parse_election_timeout_s(flags: EtcdFlags) -> float | None:
     except ValueError:
         return None
     return timeout_s if timeout_s is not None and 0 < timeout_s <= MAX_ELECTION_TIMEOUT_S else None
-
-
-def list_listening_ports(scan: ProcessScan, process: ScannedEtcd) -> frozenset[int]:
-    """Return the TCP ports on which `process` listens in the host's network."""
-    return scan.list_ports(process)
 
 
 def list_metrics_urls(flags: EtcdFlags, listening_ports: frozenset[int]) -> tuple[str, ...]:

@@ -82,7 +82,7 @@ class _HostReader:
                 return self._describe_missing_process(result, scan, installation, member, previous_data_dir)
             if not member.flags:
                 return replace(result, problem=f"the settings of process {member.main.info.pid} cannot be read")
-            ports = analysis.list_listening_ports(scan, member.main)
+            ports = scan.list_ports(member.main)
             result = replace(
                 result,
                 etcd=EtcdStatus.RUNNING,

@@ -10,9 +10,10 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
-from stressor.access.ssh.base import Completed, Remote
-from stressor.base.common.checks import build_script_argv, parse_facts
+from stressor.access.ssh.base import Remote
+from stressor.access.ssh.query import run_query
 from stressor.base.common.clock import Clock
+from stressor.base.common.framing import build_script_query
 from stressor.base.common.polling import poll_until
 from stressor.base.model.hosts import Host
 from stressor.base.model.outcomes import PROVEN
@@ -251,12 +252,8 @@ class BackstopDrill:
         return DrillVerdict.FAILED, took_s, f"the canary is still running after {took_s:.1f} s (limit {timeout_s:g} s)"
 
     def _kill_guard(self, remote: Remote, run: str) -> bool:
-        argv = build_script_argv("drill", _KILL_GUARD_SCRIPT, run)
-        outcome = remote.run(argv, deadline_s=END_DEADLINE_S)
-        if not isinstance(outcome, Completed):
-            return False
-        facts = parse_facts("drill", outcome.stdout.decode("utf-8", "replace"))
-        return facts is not None and facts.get_last("guard") in ("ended", "none")
+        query = build_script_query("drill", _KILL_GUARD_SCRIPT, run, parse=lambda facts: facts.get_last("guard"))
+        return run_query(remote, query, END_DEADLINE_S) in ("ended", "none")
 
     def _clean_up_host(self, remote: Remote, run: str, *, killed: bool) -> None:
         """Remove the test's files. Kill again unless the canary is proven dead, and keep the tombstone if that

@@ -4,7 +4,7 @@ A canary is a harmless `sleep` that carries the marks of load. Like all load out
 in a transient systemd scope with RuntimeMaxSec (I2), so it expires whatever happens to the drill.
 """
 
-from stressor.access.ssh.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable
+from stressor.access.ssh.base import Remote, TimedOut, Unreachable
 from stressor.base.common.checks import build_script_argv, parse_facts
 from stressor.safety.drill.model import CANARY_LIFETIME_S, Canary, CanaryIsolation
 
@@ -99,19 +99,11 @@ def kill_canary(remote: Remote, canary: Canary) -> bool | None:
 
 def _run_script(remote: Remote, argv: tuple[str, ...]) -> dict[str, str]:
     outcome = remote.run(argv, deadline_s=COMMAND_DEADLINE_S)
-    if not isinstance(outcome, Completed):
-        return {"problem": _describe_failure(outcome)}
+    if isinstance(outcome, TimedOut):
+        return {"problem": f"no answer within {outcome.after_s:.0f} s"}
+    if isinstance(outcome, Unreachable):
+        return {"problem": f"{outcome.reason}: {outcome.detail}"}
     facts = parse_facts("drill", outcome.stdout.decode("utf-8", "replace"))
     if facts is None:
         return {"problem": "the output was truncated"}
     return {key: facts.get_last(key) or "" for key in facts.values}
-
-
-def _describe_failure(outcome: CommandOutcome) -> str:
-    match outcome:
-        case TimedOut():
-            return f"no answer within {outcome.after_s:.0f} s"
-        case Unreachable():
-            return f"{outcome.reason}: {outcome.detail}"
-        case Completed():
-            return f"exit code {outcome.returncode}"

@@ -4,6 +4,7 @@ from collections.abc import Iterable, Sequence
 
 from stressor.access.ssh.base import list_hops
 from stressor.access.state.lifeline import DrillEntry, VerifiedMechanism, compute_access_digest, compute_route_digest
+from stressor.base.common.framing import format_host_port
 from stressor.base.model.hosts import Host, Role, Route, Transport
 from stressor.safety.drill.model import Backstop, BackstopResult, DrillVerdict, KillMethod, KillResult, get_backstop_key
 
@@ -13,11 +14,7 @@ _LOAD_HOST_BACKSTOPS = (Backstop.JOB, Backstop.ENTRY)
 
 def format_route(route: Route) -> str:
     """Format as USER@ADDRESS:PORT, preceded by any jump hosts."""
-    return " > ".join(f"{hop.user}@{_bracket_ipv6(hop.address)}:{hop.port}" for hop in list_hops(route))
-
-
-def _bracket_ipv6(address: str) -> str:
-    return f"[{address}]" if ":" in address else address
+    return " > ".join(f"{hop.user}@{format_host_port(hop.address, hop.port)}" for hop in list_hops(route))
 
 
 def list_expected_backstops(host: Host) -> tuple[tuple[str, str], ...]:

@@ -16,6 +16,7 @@ from enum import StrEnum
 from itertools import product
 
 from stressor.base.common.bystanders import describe_bystander_remedy
+from stressor.base.common.text import format_name_list
 from stressor.base.model.hosts import Inventory, Role
 from stressor.base.model.plans import Suite
 
@@ -198,7 +199,6 @@ def _compare_mount_pair(
 # Ceph pools can share OSDs, and Ceph moves placement groups wherever the CRUSH rule allows. So two pools are disjoint
 # only if their rules cannot choose a common disk or machine.
 
-MAX_NAMES_LISTED = 6
 VIRTUAL_DISK_NAMES = (
     *("qemu", "virtio", "vmware", "vbox", "msft", "microsoft", "virtual", "nutanix"),
     *("amazon", "google", "nvme_card"),
@@ -308,7 +308,7 @@ def _find_sharing(first: str, second: str, ceph: CephState) -> str | None:
     if common := first_osds & second_osds:
         return f"{pools} are both on {_format_osds(common)} (ceph pg ls-by-pool {second})"
     if disks := _collect_disks(first_osds, ceph) & _collect_disks(second_osds, ceph):
-        return f"{pools} have OSDs on one disk, {_format_names(sorted(disks))} (ceph osd metadata)"
+        return f"{pools} have OSDs on one disk, {format_name_list(sorted(disks))} (ceph osd metadata)"
     return None
 
 
@@ -342,9 +342,9 @@ def _find_sharing_risks(first: _PoolOsds, second: _PoolOsds, ceph: CephState) ->
     if nameless := {osd for osd in either if not _has_physical_disk_ids(ceph.osds.get(osd))}:
         yield f"{pools}: ceph osd metadata does not identify the disk behind {_format_osds(nameless)}"
     if disks := _collect_disks(first.possible, ceph) & _collect_disks(second.possible, ceph):
-        yield f"{pools} are separate now, but both may move to {_format_names(sorted(disks))}"
+        yield f"{pools} are separate now, but both may move to {format_name_list(sorted(disks))}"
     if machines := _collect_machines(first.possible, ceph) & _collect_machines(second.possible, ceph):
-        names = _format_names(sorted(machines))
+        names = format_name_list(sorted(machines))
         yield f"{pools} have separate disks in the same machine, {names}, and share its controller"
 
 
@@ -406,12 +406,7 @@ def _find_reachable_osds(take: CrushTake, ceph: CephState) -> frozenset[int]:
 
 
 def _format_osds(osds: Iterable[int]) -> str:
-    return _format_names([f"osd.{osd}" for osd in sorted(osds)])
-
-
-def _format_names(names: list[str]) -> str:
-    more = len(names) - MAX_NAMES_LISTED
-    return ", ".join(names[:MAX_NAMES_LISTED]) + (f" and {more} more" if more > 0 else "")
+    return format_name_list([f"osd.{osd}" for osd in sorted(osds)])
 
 
 # Answers from Ceph, Cinder and Nova refine what the hosts report. Any source can prove SHARED; only Ceph can prove

@@ -9,7 +9,7 @@ import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
-from typing import Any
+from typing import Any, Concatenate
 
 from stressor.safety.storage.isolation import CephPool, CrushNode, CrushTake, Osd, PoolPlacement
 
@@ -43,88 +43,82 @@ class ImageDefaults:
     enforced: bool = False
 
 
-def parse_json[T](text: str, parse: Callable[[Any], T]) -> T | None:
-    """Apply `parse` to a JSON document. Return None if it is invalid or has another shape."""
-    try:
-        return parse(_load_json(text))
-    except AttributeError, LookupError, OverflowError, RecursionError, TypeError, ValueError:
-        return None
+def _accept_json[**P, T](parse: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[str, P], T | None]:
+    """Let a parser of a JSON document take text. It returns None if the text is invalid or has another shape."""
+
+    def parse_text(text: str, /, *args: P.args, **kwargs: P.kwargs) -> T | None:
+        try:
+            return parse(_load_json(text), *args, **kwargs)
+        except AttributeError, LookupError, OverflowError, RecursionError, TypeError, ValueError:
+            return None
+
+    return parse_text
 
 
-def parse_fsid(text: str) -> str | None:
+@_accept_json
+def parse_fsid(document: Any) -> str:
     """Parse `ceph fsid`."""
-    return parse_json(text, lambda document: str(document["fsid"]))
+    return str(document["fsid"])
 
 
-def parse_pools(text: str) -> Mapping[str, CephPool] | None:
+@_accept_json
+def parse_pools(document: Any) -> Mapping[str, CephPool]:
     """Parse `ceph osd pool ls detail`, by pool name."""
-    return parse_json(text, lambda document: {str(entry["pool_name"]): _parse_pool(entry) for entry in document})
+    return {str(entry["pool_name"]): _parse_pool(entry) for entry in document}
 
 
-def parse_crush_rules(text: str) -> Mapping[int, tuple[CrushTake, ...]] | None:
+@_accept_json
+def parse_crush_rules(document: Any) -> Mapping[int, tuple[CrushTake, ...]]:
     """Parse `ceph osd crush rule dump` for the `take` steps of each rule."""
-    return parse_json(
-        text, lambda document: {int(entry["rule_id"]): _parse_take_steps(entry["steps"]) for entry in document}
-    )
+    return {int(entry["rule_id"]): _parse_take_steps(entry["steps"]) for entry in document}
 
 
-def parse_osd_tree(text: str) -> Mapping[int, CrushNode] | None:
+@_accept_json
+def parse_osd_tree(document: Any) -> Mapping[int, CrushNode]:
     """Parse `ceph osd tree`, including stray OSDs."""
-
-    def parse(document: Any) -> Mapping[int, CrushNode]:
-        return {
-            int(entry["id"]): _parse_crush_node(entry) for entry in (*document["nodes"], *document.get("stray", ()))
-        }
-
-    return parse_json(text, parse)
+    return {int(entry["id"]): _parse_crush_node(entry) for entry in (*document["nodes"], *document.get("stray", ()))}
 
 
-def parse_placements(text: str) -> Mapping[int, PoolPlacement] | None:
+@_accept_json
+def parse_placements(dump: Any) -> Mapping[int, PoolPlacement]:
     """Parse `ceph pg dump pgs_brief` or `ceph pg ls-by-pool POOL`, by pool id. No pool is complete until every OSD has
     reported to the manager."""
-    return parse_json(text, lambda dump: _group_by_pool(dump["pg_stats"], ready=bool(dump["pg_ready"])))
+    return _group_by_pool(dump["pg_stats"], ready=bool(dump["pg_ready"]))
 
 
-def parse_osd_metadata(text: str) -> Mapping[int, Osd] | None:
+@_accept_json
+def parse_osd_metadata(document: Any) -> Mapping[int, Osd]:
     """Parse `ceph osd metadata`."""
-    return parse_json(text, lambda document: {int(entry["id"]): _parse_osd(entry) for entry in document})
+    return {int(entry["id"]): _parse_osd(entry) for entry in document}
 
 
-def parse_cluster_defaults(text: str) -> ImageDefaults | None:
+@_accept_json
+def parse_cluster_defaults(settings: Any) -> ImageDefaults | None:
     """Parse `ceph config dump` for the settings of all clients. Nothing else is kept, because the
     dump may contain passwords."""
 
-    def parse(settings: Any) -> ImageDefaults | None:
-        def collect(name: str) -> frozenset[str]:
-            return frozenset(str(row["value"]) for row in settings if row["name"] == name) - {""}
+    def collect(name: str) -> frozenset[str]:
+        return frozenset(str(row["value"]) for row in settings if row["name"] == name) - {""}
 
-        if not isinstance(settings, list):
-            return None
-        return ImageDefaults(collect(_DATA_POOL), collect(_JOURNAL_POOL))
-
-    return parse_json(text, parse)
+    if not isinstance(settings, list):
+        return None
+    return ImageDefaults(collect(_DATA_POOL), collect(_JOURNAL_POOL))
 
 
-def parse_pool_defaults(text: str) -> ImageDefaults | None:
+@_accept_json
+def parse_pool_defaults(settings: Any) -> ImageDefaults:
     """Parse `rbd config pool list POOL`, which always lists every setting."""
-
-    def parse(settings: Any) -> ImageDefaults:
-        rows = {row["name"]: row for row in settings}
-        data, journal = (frozenset({str(rows[name]["value"])}) - {""} for name in (_DATA_POOL, _JOURNAL_POOL))
-        return ImageDefaults(data, journal, enforced=rows[_DATA_POOL]["source"] == "pool")
-
-    return parse_json(text, parse)
+    rows = {row["name"]: row for row in settings}
+    data, journal = (frozenset({str(rows[name]["value"])}) - {""} for name in (_DATA_POOL, _JOURNAL_POOL))
+    return ImageDefaults(data, journal, enforced=rows[_DATA_POOL]["source"] == "pool")
 
 
-def parse_image_info(text: str, pool: str) -> RbdImage | None:
+@_accept_json
+def parse_image_info(info: Any, pool: str) -> RbdImage:
     """Parse `rbd info` for an image in `pool`."""
-
-    def parse(info: Any) -> RbdImage:
-        parent = info.get("parent")
-        source = (str(parent["pool"]), str(parent["image"])) if parent else None
-        return RbdImage(str(info.get("data_pool") or pool), source, _find_limitation(info))
-
-    return parse_json(text, parse)
+    parent = info.get("parent")
+    source = (str(parent["pool"]), str(parent["image"])) if parent else None
+    return RbdImage(str(info.get("data_pool") or pool), source, _find_limitation(info))
 
 
 def _load_json(text: str) -> Any:
@@ -287,47 +281,39 @@ class RbdPool:
     pool: str
 
 
-def parse_server(text: str, cloud: str) -> NovaServer | None:
+@_accept_json
+def parse_server(document: Any, cloud: str) -> NovaServer:
     """Parse `openstack server show ID` from `cloud`."""
-
-    def parse(document: Any) -> NovaServer:
-        volumes = tuple(str(attachment["id"]) for attachment in document["volumes_attached"])
-        return NovaServer(dict(_parse_hypervisors(document, cloud)), volumes, _has_local_disks(document))
-
-    return parse_json(text, parse)
+    volumes = tuple(str(attachment["id"]) for attachment in document["volumes_attached"])
+    return NovaServer(dict(_parse_hypervisors(document, cloud)), volumes, _has_local_disks(document))
 
 
-def parse_volume(text: str) -> CinderVolume | None:
+@_accept_json
+def parse_volume(document: Any) -> CinderVolume:
     """Parse `openstack volume show ID`. A migrated volume keeps the name of its copy."""
-
-    def parse(document: Any) -> CinderVolume:
-        volume_id = document.get("os-vol-mig-status-attr:name_id") or document["id"]
-        return CinderVolume(str(document.get("os-vol-host-attr:host") or ""), f"volume-{volume_id}")
-
-    return parse_json(text, parse)
+    volume_id = document.get("os-vol-mig-status-attr:name_id") or document["id"]
+    return CinderVolume(str(document.get("os-vol-host-attr:host") or ""), f"volume-{volume_id}")
 
 
-def parse_rbd_backends(text: str) -> Mapping[str, RbdPool | None] | None:
+@_accept_json
+def parse_rbd_backends(rows: Any) -> Mapping[str, RbdPool | None]:
     """Parse `openstack volume backend pool list --long`, by the name that volumes refer to. A
     backend that is not Ceph maps to None. One that does not report where it is is left out."""
-
-    def parse(rows: Any) -> Mapping[str, RbdPool | None]:
-        backends = dict[str, RbdPool | None]()
-        for row in rows:
-            name, capabilities = str(row["Name"]), row["Capabilities"] or {}
-            protocol = str(capabilities.get("storage_protocol") or "").lower()
-            if protocol and protocol != "ceph":
-                backends[name] = None
-            elif protocol and (pool := _parse_location(capabilities)):
-                backends[name] = pool
-        return backends
-
-    return parse_json(text, parse)
+    backends = dict[str, RbdPool | None]()
+    for row in rows:
+        name, capabilities = str(row["Name"]), row["Capabilities"] or {}
+        protocol = str(capabilities.get("storage_protocol") or "").lower()
+        if protocol and protocol != "ceph":
+            backends[name] = None
+        elif protocol and (pool := _parse_location(capabilities)):
+            backends[name] = pool
+    return backends
 
 
-def is_from_old_client(text: str) -> bool:
+@_accept_json
+def is_from_old_client(rows: Any) -> bool:
     """Return whether a list of backend pools lacks the `Capabilities` column."""
-    return bool(parse_json(text, lambda rows: any(row["Name"] and "Capabilities" not in row for row in rows)))
+    return any(row["Name"] and "Capabilities" not in row for row in rows)
 
 
 def _parse_hypervisors(document: Mapping[str, Any], cloud: str) -> Mapping[str, str]:

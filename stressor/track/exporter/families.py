@@ -11,7 +11,6 @@ from types import MappingProxyType
 from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, Metric
 
 from stressor.base.errors import ExitCode
-from stressor.base.model.outcomes import Verdict
 
 MAX_LABEL_CHARS = 200
 """Host and phase names are far shorter."""
@@ -132,10 +131,6 @@ def add_run_info(
     """Add the series that every started run has."""
     families.add("stressor_run_info", 1, run=run, version=version, **run_labels)
     families.add("stressor_run_start_timestamp_seconds", started_unix_s, **run_labels)
-
-
-def add_verdict(families: MetricFamilies, name: str, verdict: Verdict, labels: Mapping[str, str]) -> None:
-    families.add_state_set(name, verdict, Verdict, "verdict", **labels)
 
 
 def _create_family(name: str, labels: list[str]) -> CounterMetricFamily | GaugeMetricFamily:

@@ -5,13 +5,13 @@ from collections.abc import Mapping, Sequence
 
 from stressor.base.common.results import PhaseResult
 from stressor.base.common.series_names import split_condition
+from stressor.base.model.outcomes import Verdict
 from stressor.base.stats.changepoint import ChangeStatus
 from stressor.track.exporter.families import (
     MEASUREMENT_PREFIX,
     MetricFamilies,
     add_in_base_units,
     add_run_info,
-    add_verdict,
     is_load_unproven,
 )
 from stressor.track.exporter.request_metrics import add_phase_request_metrics
@@ -42,7 +42,7 @@ def build_finished_run_metrics(
     families.add("stressor_run_exit_code", run.exit_code, **run_labels)
     unproven = is_load_unproven(run.exit_code, is_open)
     families.add("stressor_run_load_unproven", unproven, **run_labels)
-    add_verdict(families, "stressor_run_verdict", run.verdict, run_labels)
+    families.add_state_set("stressor_run_verdict", run.verdict, Verdict, "verdict", **run_labels)
     states = Counter[str]()
     for phase in run.phases:
         states += _add_phase(families, run_labels, phase)
@@ -87,7 +87,7 @@ def _strip_source(metric: str) -> str:
 def _add_phase(families: MetricFamilies, run_labels: Mapping[str, str], phase: StoredPhase) -> Counter[str]:
     """Add the phase's metrics. Return the counts of valid, invalid and omitted measurements."""
     labels = {"phase": phase.phase, **run_labels}
-    add_verdict(families, "stressor_phase_verdict", phase.verdict, labels)
+    families.add_state_set("stressor_phase_verdict", phase.verdict, Verdict, "verdict", **labels)
     valid = [
         stored for stored in phase.measurements if stored.measurement.value is not None and not phase.invalid_reason
     ]

@@ -6,6 +6,7 @@ import shlex
 import sys
 from collections.abc import Iterable, Sequence
 from itertools import pairwise
+from typing import Any
 
 import click
 import yaml
@@ -79,7 +80,7 @@ def manifests() -> None:
     is_flag=True,
     help="Add permissions for the profiles of the suite regression. Allows commands in every container.",
 )
-@click.option("--api-distributed", is_flag=True, help="Add permissions for phases of kind api_distributed.")
+@click.option("--api-distributed", "api_pods", is_flag=True, help="Add permissions for phases of kind api_distributed.")
 @click.option("--ceph", is_flag=True, help="Add permissions to query Ceph for the placement of volumes.")
 @click.option(
     "--openshift",
@@ -88,16 +89,7 @@ def manifests() -> None:
 )
 @click.option("--rancher", is_flag=True, help="Add Rancher's permission to set a namespace's Pod Security level.")
 @click.option("--pull-secret", metavar="SOURCE", help="Add permissions for this pull secret: NAMESPACE/NAME or a file.")
-def print_rbac(
-    profile: str,
-    namespace: str | None,
-    profiling: bool,
-    api_distributed: bool,
-    ceph: bool,
-    openshift: bool,
-    rancher: bool,
-    pull_secret: str | None,
-) -> None:
+def print_rbac(profile: str, namespace: str | None, **options: Any) -> None:
     """Print a service account with least-privilege roles.
 
     The `run` profile is close to administrator access. The header of the output explains why.
@@ -108,18 +100,11 @@ def print_rbac(
     """
     if namespace is not None:
         _validate_namespace(namespace)
-    extras = ExtraPermissions(
-        ceph=ceph,
-        openshift=openshift,
-        rancher=rancher,
-        pull_secret=pull_secret,
-        api_pods=api_distributed,
-        profiling=profiling,
-    )
+    extras = ExtraPermissions(**options)
     rbac_profile = RbacProfile(profile)
-    if profiling and rbac_profile is not RbacProfile.RUN:
+    if extras.profiling and rbac_profile is not RbacProfile.RUN:
         raise ConfigError((f"--profiling extends the profile run, not {profile}: add --profile run",))
-    header = _RBAC_HEADERS[rbac_profile] + (_PROFILING_WARNING if profiling else "")
+    header = _RBAC_HEADERS[rbac_profile] + (_PROFILING_WARNING if extras.profiling else "")
     click.echo(header + dump_manifests(rbac.build_rbac_manifests(rbac_profile, extras, namespace)), nl=False)
 
 

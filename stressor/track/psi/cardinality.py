@@ -1,4 +1,4 @@
-"""Estimate the Prometheus series and memory that container pressure (PSI) costs, and how to drop some.
+"""Estimate the Prometheus series and memory that container pressure (PSI) costs.
 
 A kubelet exposes SERIES_PER_CGROUP container_pressure_* series for each cgroup. Memory per series varies between
 installations, so there are three estimates, each with its formula and source.
@@ -105,18 +105,3 @@ class PsiCost:
 def estimate_node_cgroups(node: str, pods: int, containers: int, problem: str) -> NodeCgroups:
     """Estimate a lower bound, never zero, for a kubelet that could not be queried."""
     return NodeCgroups(node, NODE_CGROUPS + POD_LEVEL_CGROUPS * pods + containers, POD_LEVEL_CGROUPS * pods, problem)
-
-
-@dataclass(frozen=True, slots=True)
-class RelabelRule:
-    """A Prometheus relabeling rule: `regex` must match all of the values of `labels`, joined by `;`."""
-
-    labels: tuple[str, ...]
-    regex: str
-    action: str
-
-
-DROP_POD_LEVEL_RULE = RelabelRule(("__name__", "container", "pod"), "container_pressure_.*;(POD|);.+", "drop")
-"""Drops the series of pod cgroups and sandboxes, which leaves a third of a small pod's. CRI-O names the sandbox POD;
-containerd gives it no name. The `pod` label must not be empty: the node, its slices and its services also have an empty
-`container`, and no other series reports their pressure."""

@@ -270,8 +270,9 @@ def estimate_command(
     elif stored is not None:
         counts = SeriesCounts(metrics, stored=stored)
     else:
-        from stressor.track.psi.collector import ClusterSelection, count_cluster_cgroups
+        from stressor.track.psi.collector import count_node_cgroups, open_selected_cluster
 
-        counts = SeriesCounts(metrics, count_cluster_cgroups(ClusterSelection(inventory, kubeconfig, context), timeout))
+        kube = open_selected_cluster(inventory, kubeconfig, context)
+        counts = SeriesCounts(metrics, count_node_cgroups(kube, timeout))
     render = render_estimate_json if output == "json" else render_estimate_text
     sys.stdout.write(render(counts, PsiCost(counts.series, churned)))

@@ -5,7 +5,6 @@ import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
-from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -217,20 +216,6 @@ def query_stored_counts(server: PrometheusServer, timeout_s: float) -> tuple[int
     return cgroups, head_series
 
 
-@dataclass(frozen=True, slots=True)
-class ClusterSelection:
-    """The options that select a cluster."""
-
-    inventory: str | None = None
-    kubeconfig: str | None = None
-    context: str | None = None
-
-
-def count_cluster_cgroups(selection: ClusterSelection, timeout_s: float) -> tuple[NodeCgroups, ...]:
-    """Count the cgroups of the selected cluster. Raises ConfigError, or KubeError if the API does not respond."""
-    return count_node_cgroups(_open_selected_cluster(selection), timeout_s)
-
-
 def collect_inventory_statuses(inventory: str | None, timeout_s: float) -> tuple[NodePsiStatus, ...]:
     """Return the PSI status of the inventory's nodes. Raises ConfigError.
 
@@ -246,10 +231,9 @@ def collect_inventory_statuses(inventory: str | None, timeout_s: float) -> tuple
     return collect_psi_statuses(node_hosts, connect_host, kube, timeout_s)
 
 
-def _open_selected_cluster(selection: ClusterSelection) -> Kube:
-    """Use an explicit kubeconfig, else the inventory's, else kubectl's default."""
-    path = resolve_settings(os.environ, flags={"inventory": selection.inventory}).get_effective("inventory").value
-    if selection.kubeconfig or selection.context or path is None:
-        kubeconfig = load_kubeconfig(selection.kubeconfig, os.environ, context=selection.context)
-        return connect_cluster(build_login(kubeconfig))
+def open_selected_cluster(inventory: str | None, kubeconfig: str | None, context: str | None) -> Kube:
+    """Use an explicit kubeconfig, else the inventory's, else kubectl's default. Raises ConfigError or KubeError."""
+    path = resolve_settings(os.environ, flags={"inventory": inventory}).get_effective("inventory").value
+    if kubeconfig or context or path is None:
+        return connect_cluster(build_login(load_kubeconfig(kubeconfig, os.environ, context=context)))
     return open_pinned_cluster(open_inventory(Path(str(path))))

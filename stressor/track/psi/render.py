@@ -16,13 +16,11 @@ from stressor.base.common.text import (
 from stressor.base.common.units import format_number
 from stressor.base.errors import ExitCode
 from stressor.track.psi.cardinality import (
-    DROP_POD_LEVEL_RULE,
     MAX_SERIES_BYTES,
     SERIES_PER_CGROUP,
     MemoryEstimate,
     NodeCgroups,
     PsiCost,
-    RelabelRule,
 )
 from stressor.track.psi.reboot.policy import SET_PSI_SCRIPTS, BootLoader
 from stressor.track.psi.status import ENABLE_COMMAND, NodePsiStatus, PsiState
@@ -309,16 +307,21 @@ class ScrapeSetup(StrEnum):
 def render_relabel_snippet(setup: ScrapeSetup) -> str:
     """Render the rule as YAML to paste, with comments on where it belongs."""
     if setup is ScrapeSetup.PROMETHEUS:
-        return _PROMETHEUS_HEADER + _format_rule(DROP_POD_LEVEL_RULE, "source_labels", 2)
+        return _PROMETHEUS_HEADER + _format_drop_rule("source_labels", 2)
     if setup is ScrapeSetup.SERVICE_MONITOR:
-        return _SERVICE_MONITOR_HEADER + _format_rule(DROP_POD_LEVEL_RULE, "sourceLabels", 2)
-    return _REMOTE_WRITE_HEADER + _format_rule(DROP_POD_LEVEL_RULE, "sourceLabels", 8)
+        return _SERVICE_MONITOR_HEADER + _format_drop_rule("sourceLabels", 2)
+    return _REMOTE_WRITE_HEADER + _format_drop_rule("sourceLabels", 8)
 
 
-def _format_rule(rule: RelabelRule, labels_key: str, indent: int) -> str:
+def _format_drop_rule(labels_key: str, indent: int) -> str:
+    """Format the rule that drops the series of pod cgroups and sandboxes, which leaves a third of a small pod's.
+
+    CRI-O names the sandbox POD; containerd gives it no name. The `pod` label must not be empty: the node, its slices
+    and its services also have an empty `container`, and no other series reports their pressure.
+    """
     padding = " " * indent
     return (
-        f"{padding}- {labels_key}: [{', '.join(rule.labels)}]\n"
-        f"{padding}  regex: '{rule.regex}'\n"
-        f"{padding}  action: {rule.action}\n"
+        f"{padding}- {labels_key}: [__name__, container, pod]\n"
+        f"{padding}  regex: 'container_pressure_.*;(POD|);.+'\n"
+        f"{padding}  action: drop\n"
     )

@@ -55,19 +55,6 @@ _DESCRIBE_COMMANDS = {"quota": "kubectl describe quota --all-namespaces", "range
 
 
 @dataclass(frozen=True, slots=True)
-class PodDemand:
-    """Requests and limits of one load pod, in cores and bytes. `claim_bytes` is 0 without a volume claim."""
-
-    cpu_request_cores: float
-    cpu_limit_cores: float
-    memory_request_bytes: int
-    memory_limit_bytes: int
-    ephemeral_limit_bytes: int
-    claim_bytes: int = 0
-    storage_class: str = ""
-
-
-@dataclass(frozen=True, slots=True)
 class StepDemand:
     """One step's `pods` on each of `nodes` (inventory names). `may_wait` allows more pods than fit.
 
@@ -77,7 +64,7 @@ class StepDemand:
 
     index: int
     nodes: tuple[str, ...]
-    pod: PodDemand
+    pod: LoadRequirements
     pods: int = 1
     may_wait: bool = False
     phase: str = "PHASE"
@@ -223,7 +210,7 @@ def _compute_peak_usage(steps: Sequence[StepDemand]) -> Mapping[str, float]:
     return {**peak, **total}
 
 
-def _get_compute_usage(pod: PodDemand) -> Mapping[str, float]:
+def _get_compute_usage(pod: LoadRequirements) -> Mapping[str, float]:
     return {
         "pods": 1.0,
         "cpu": pod.cpu_request_cores,
@@ -233,17 +220,17 @@ def _get_compute_usage(pod: PodDemand) -> Mapping[str, float]:
         "requests.memory": pod.memory_request_bytes,
         "limits.memory": pod.memory_limit_bytes,
         # A limit without a request also sets the request.
-        "ephemeral-storage": pod.ephemeral_limit_bytes,
-        "requests.ephemeral-storage": pod.ephemeral_limit_bytes,
-        "limits.ephemeral-storage": pod.ephemeral_limit_bytes,
+        "ephemeral-storage": get_ephemeral_limit_bytes(pod),
+        "requests.ephemeral-storage": get_ephemeral_limit_bytes(pod),
+        "limits.ephemeral-storage": get_ephemeral_limit_bytes(pod),
     }
 
 
-def _get_object_usage(pod: PodDemand) -> Mapping[str, float]:
+def _get_object_usage(pod: LoadRequirements) -> Mapping[str, float]:
     pods = {"count/pods": 1.0}
     if not pod.claim_bytes:
         return pods
-    class_prefix = f"{pod.storage_class}.storageclass.storage.k8s.io/"
+    class_prefix = f"{pod.storage_class or ''}.storageclass.storage.k8s.io/"
     count, size = 1.0, float(pod.claim_bytes)
     return pods | {
         "persistentvolumeclaims": count,
@@ -308,11 +295,11 @@ def _compare_with_bound(
         yield _Violation(f"{prefix} {format_number(bound)}")
 
 
-def _get_requests_and_limits(kind: str, pod: PodDemand) -> Mapping[str, tuple[float, float]]:
+def _get_requests_and_limits(kind: str, pod: LoadRequirements) -> Mapping[str, tuple[float, float]]:
     """Return (request, limit) by resource. A load pod has one container."""
     if kind == "PersistentVolumeClaim":
         return {"storage": (pod.claim_bytes, pod.claim_bytes)} if pod.claim_bytes else {}
-    ephemeral = pod.ephemeral_limit_bytes
+    ephemeral = get_ephemeral_limit_bytes(pod)
     return {
         "cpu": (pod.cpu_request_cores, pod.cpu_limit_cores),
         "memory": (pod.memory_request_bytes, pod.memory_limit_bytes),
@@ -514,24 +501,12 @@ def list_step_demands(plan: Plan) -> tuple[StepDemand, ...]:
 
 def _build_step_demand(step: Step, plan: Plan) -> StepDemand:
     needs = get_step_requirements(step)
-    demand = StepDemand(step.index, step.nodes, _build_pod_demand(needs), needs.pods, needs.may_wait, step.phase)
+    demand = StepDemand(step.index, step.nodes, needs, needs.pods, needs.may_wait, step.phase)
     workload = get_workload(step.kind)
     if workload.pacing is not None and workload.scale is not None:
         scale = workload.pacing.fill_scale if workload.pacing.fill_scale and needs.pods > 1 else workload.scale
         demand = replace(demand, paced_param=scale.param)
     return replace(demand, is_ramp=step.phase in plan.ramps, is_soak_part=bool(step.part), is_spare=step.is_spare)
-
-
-def _build_pod_demand(needs: LoadRequirements) -> PodDemand:
-    return PodDemand(
-        cpu_request_cores=needs.cpu_request_cores,
-        cpu_limit_cores=needs.cpu_limit_cores,
-        memory_request_bytes=needs.memory_request_bytes,
-        memory_limit_bytes=needs.memory_limit_bytes,
-        ephemeral_limit_bytes=get_ephemeral_limit_bytes(needs),
-        claim_bytes=needs.claim_bytes,
-        storage_class=needs.storage_class or "",
-    )
 
 
 def list_required_storage_classes(plan: Plan) -> tuple[str, ...]:

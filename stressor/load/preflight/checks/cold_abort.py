@@ -24,17 +24,14 @@ def describe_dependencies(validities: Sequence[RouteValidity]) -> tuple[CheckFin
         "the jump host": (jump.name or jump.host_key_alias or jump.address for jump in jumps),
     }
     parts = ["the SSH agent"] if any(hop.agent_socket for hop in hops) else []
-    parts += [f"{label} {text}" for label, names in groups.items() if (text := _format_names(names))]
+    for label, names in groups.items():
+        if text := format_name_list(dict.fromkeys(filter(None, names))):
+            parts.append(f"{label} {text}")
     if expiries := [validity.ends_unix_s for validity in validities if validity.ends_unix_s is not None]:
         # Certificates can name a year that datetime cannot represent.
         expiry = datetime.fromtimestamp(min(*expiries, datetime(9999, 1, 1, tzinfo=UTC).timestamp()), UTC)
         parts.append(f"a certificate that expires {expiry:%Y-%m-%d %H:%M} UTC")
     return (Check(NAME).ok(f"a cold abort needs {'; '.join(parts)}"),) if parts else ()
-
-
-def _format_names(names: Iterable[str | None]) -> str:
-    distinct = tuple(dict.fromkeys(filter(None, names)))
-    return format_name_list(distinct) if distinct else ""
 
 
 def _name_proxy_program(argv: Sequence[str]) -> str:

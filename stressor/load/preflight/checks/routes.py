@@ -1,12 +1,12 @@
 """Check the routes to hosts and to the API: key lifetimes, single points of failure, and dependencies on the cluster
 under test."""
 
-import ipaddress
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from types import MappingProxyType
 from urllib.parse import SplitResult, urlsplit
 
+from stressor.base.common.addresses import is_ip_address
 from stressor.base.common.checks import Check, CheckFinding, CheckLevel, HostReading, build_script_argv
 from stressor.base.model.hosts import Host, Role, Route
 from stressor.base.model.plans import Plan
@@ -442,9 +442,7 @@ def _check_for_proxy(server: SplitResult) -> Iterator[CheckFinding]:
 
 
 def _check_for_dns_name(host: str) -> Iterator[CheckFinding]:
-    try:
-        ipaddress.ip_address(host)
-    except ValueError:
+    if not is_ip_address(host):
         text = f"{host} is a DNS name: start, results and clean-up need DNS; abort does not"
         remedy = f"add {host} to /etc/hosts, or use an IP address that is in the certificate"
         yield _ACCESS_PATH.warn(text, remedy, code="api-needs-dns")

@@ -9,6 +9,7 @@ from stressor.access.kube.taints import find_blocking_taints
 from stressor.base.common.bystanders import describe_bystander_remedy
 from stressor.base.common.checks import Check, CheckFinding, CheckLevel
 from stressor.base.common.phase_change import format_set_options
+from stressor.base.common.text import format_name_list
 from stressor.base.common.workers_only import ETCD_NOT_WATCHED
 from stressor.base.model.hosts import Host, Inventory, Taint
 from stressor.base.model.plans import Plan
@@ -146,7 +147,8 @@ def _report_by_cause(
 ) -> Iterator[CheckFinding]:
     for isolation, reason in dict.fromkeys((pair.isolation, pair.reason) for pair in pairs):
         group = [pair for pair in pairs if (pair.isolation, pair.reason) == (isolation, reason)]
-        load, etcd = _format_hosts(p.load_host for p in group), _format_hosts(p.etcd_host for p in group)
+        load = format_name_list(dict.fromkeys(pair.load_host for pair in group), _MAX_LISTED_HOSTS)
+        etcd = format_name_list(dict.fromkeys(pair.etcd_host for pair in group), _MAX_LISTED_HOSTS)
         text = f"load on {load}, etcd on {etcd}: {isolation} ({reason})"
         if isolation is Isolation.DISJOINT:
             yield _ISOLATION.ok(text)
@@ -165,12 +167,6 @@ def _report_by_cause(
             )
         else:
             yield _ISOLATION.report(level, text, remedy, code=code, unknown=is_unknown)
-
-
-def _format_hosts(hosts: Iterator[str]) -> str:
-    names = tuple(dict.fromkeys(hosts))
-    more = len(names) - _MAX_LISTED_HOSTS
-    return ", ".join(names[:_MAX_LISTED_HOSTS]) + (f" and {more} more" if more > 0 else "")
 
 
 # Kubernetes cannot see hypervisors, so failure domains come from the inventory. Losing a machine that hosts most of

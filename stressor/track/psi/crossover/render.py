@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from stressor.base.common.table import render_table
-from stressor.base.common.text import format_compact, format_row, render_json_document
+from stressor.base.common.text import format_compact, format_count, format_name_list, format_row, render_json_document
 from stressor.base.common.verdict import exit_code_to_verdict
 from stressor.base.errors import ExitCode
 from stressor.base.stats import inference
@@ -115,8 +115,8 @@ def _format_p(p: float) -> str:
 def _describe_sample(experiment: CrossoverData, result: CrossoverResult | None) -> str:
     pairs = experiment.pairs if result is None else result.pairs
     hosts, blocks = _count_distinct(pair.host for pair in pairs), _count_distinct(pair.block for pair in pairs)
-    values = _format_count(experiment.values, "value") + (f" in {experiment.unit}" if experiment.unit else "")
-    return f"{_format_count(hosts, 'host')}, {_format_count(blocks, 'block')}, {values}"
+    values = format_count(experiment.values, "value") + (f" in {experiment.unit}" if experiment.unit else "")
+    return f"{format_count(hosts, 'host')}, {format_count(blocks, 'block')}, {values}"
 
 
 def _describe_carry_over(result: CrossoverResult) -> str:
@@ -135,7 +135,7 @@ def _describe_exclusions(experiment: CrossoverData, result: CrossoverResult | No
     if unused:
         yield "EXCLUDED", f"no host with the opposite order, or not in every block: {_format_host_blocks(unused)}"
     if experiment.ignored:
-        yield "IGNORED", f"columns {_format_names(experiment.ignored)}"
+        yield "IGNORED", f"columns {format_name_list(experiment.ignored, _MAX_NAMES)}"
 
 
 def _find_unused_pairs(experiment: CrossoverData, result: CrossoverResult | None) -> list[tuple[str, str]]:
@@ -190,16 +190,7 @@ def _describe_small_design(result: CrossoverResult) -> str:
 
 
 def _format_host_blocks(cells: Sequence[tuple[str, str]]) -> str:
-    return _format_names([f"{host} in block {block}" for host, block in cells])
-
-
-def _format_names(names: Sequence[str]) -> str:
-    more = f" and {len(names) - _MAX_NAMES} more" if len(names) > _MAX_NAMES else ""
-    return f"{', '.join(names[:_MAX_NAMES])}{more}"
-
-
-def _format_count(count: int, noun: str) -> str:
-    return f"{count} {noun}{'' if count == 1 else 's'}"
+    return format_name_list((f"{host} in block {block}" for host, block in cells), _MAX_NAMES)
 
 
 def _count_distinct(names: Iterable[str]) -> int:

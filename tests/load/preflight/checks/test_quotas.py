@@ -6,11 +6,11 @@ from dataclasses import replace
 import pytest
 
 from stressor.access.kube.capacity import FreeResources
+from stressor.access.kube.job import LoadRequirements
 from stressor.access.kube.model import LimitFacts, LimitRangeFacts, QuotaFacts
 from stressor.base.common.checks import CheckFinding, CheckLevel
 from stressor.load.preflight.checks.capacity import (
     NodeCapacity,
-    PodDemand,
     StepDemand,
     check_node_capacity,
     check_quotas,
@@ -20,12 +20,12 @@ from stressor.load.preflight.checks.capacity import (
 GIB = 1 << 30
 RUN_NAMESPACE = "stressor-r1"
 Rules = Mapping[str, Mapping[str, float | None]]
-POD = PodDemand(
+POD = LoadRequirements(
     cpu_request_cores=0.05,
     cpu_limit_cores=2.0,
     memory_request_bytes=GIB // 32,
     memory_limit_bytes=GIB // 4,
-    ephemeral_limit_bytes=GIB // 8,
+    scratch_bytes=GIB // 16,
 )
 CLAIM = replace(POD, claim_bytes=2 * GIB, storage_class="fast")
 PLAN = (StepDemand(0, ("a", "b", "c"), POD), StepDemand(1, ("a",), POD))
