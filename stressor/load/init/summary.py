@@ -7,7 +7,7 @@ from stressor.access.inventory.route_settings import DEFAULT_SSH_CONFIG, NO_SSH_
 from stressor.access.kube.model import NodeFacts
 from stressor.access.kube.nodes import detect_provider
 from stressor.access.ssh.base import list_hops
-from stressor.base.common.text import format_name_list
+from stressor.base.common.text import format_count, format_name_list
 from stressor.base.model.hosts import Role
 from stressor.load.init.discovery import ApiDiscovery
 from stressor.load.init.distros import ETCD_DEFAULTS, detect_unsupported_distro
@@ -118,8 +118,9 @@ def _describe_cluster(draft: InventoryDraft, api: ApiDiscovery) -> str:
     version = versions.most_common(1)[0][0] if versions else ""
     access = "through Rancher" if api.is_rancher_proxy else ""
     description = ", ".join(filter(None, (product, version, access)))
-    counts = (_format_count(len(draft.filter_by_role(role)), noun) for role, noun in _ROLE_NOUNS.items())
-    return f"{draft.cluster}{description and f' ({description})'}: {', '.join(filter(None, counts))}"
+    counts = {noun: len(draft.filter_by_role(role)) for role, noun in _ROLE_NOUNS.items()}
+    hosts = ", ".join(format_count(count, noun) for noun, count in counts.items() if count)
+    return f"{draft.cluster}{description and f' ({description})'}: {hosts}"
 
 
 def _describe_product(draft: InventoryDraft, nodes: Sequence[NodeFacts]) -> str:
@@ -129,10 +130,6 @@ def _describe_product(draft: InventoryDraft, nodes: Sequence[NodeFacts]) -> str:
         return ETCD_DEFAULTS[draft.distro].name if draft.distro else ""
     provider = detect_provider(nodes)
     return f"managed cluster, probably {provider}" if provider else "workers only, as declared"
-
-
-def _format_count(count: int, noun: str) -> str:
-    return f"{count} {noun}{'s' * (count > 1)}" if count else ""
 
 
 def _describe_ssh(draft: InventoryDraft, hosts: Sequence[SurveyedHost]) -> str:

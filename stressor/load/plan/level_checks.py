@@ -13,12 +13,8 @@ USAGE_TOLERANCE = 0.1
 """Free memory and pod slots change all the time, so only a larger change is drift. Every change of CPU is."""
 
 
-def list_level_problems(phases: Sequence[Phase], usable: UsableByHost, errors: Mapping[str, str]) -> tuple[str, ...]:
-    """Return the reasons why levels cannot be resolved. `errors` say why hosts could not be read."""
-    return tuple(text for phase in phases for text in _list_phase_problems(phase, usable, errors))
-
-
-def _list_phase_problems(phase: Phase, usable: UsableByHost, errors: Mapping[str, str]) -> Iterator[str]:
+def list_level_problems(phase: Phase, usable: UsableByHost, errors: Mapping[str, str]) -> Iterator[str]:
+    """Yield the reasons why the phase's levels cannot be resolved. `errors` say why hosts could not be read."""
     for scale in list_sized_scales(phase):
         for node, amount in map_usable_amounts(phase, scale, usable).items():
             if amount is None:

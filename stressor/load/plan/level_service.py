@@ -55,7 +55,7 @@ def resolve_phase_levels(source: PlanSource, connect: Connect) -> tuple[PlanSour
         return source, {}
     hosts = {node for phase, _ in scales for node in phase.nodes}
     usable, errors = fetch_usable_resources(source.inventory, hosts, connect)
-    problems = {phase.name: list_level_problems((phase,), usable, errors) for phase in phases}
+    problems = {phase.name: tuple(list_level_problems(phase, usable, errors)) for phase in phases}
     if source.is_saved_plan and source.inputs.usable:
         sized_phases = [phase for phase in phases if not problems[phase.name]]
         refuse_differences(source, detect_size_drift(sized_phases, source.inputs.usable, usable))

@@ -32,12 +32,9 @@ class FitOptions:
     accepted: Mapping[str, str] = field(default_factory=dict)
     pull_secret: str | None = None
 
-    @property
-    def inventory_args(self) -> tuple[str, ...]:
-        return ("--inventory", self.inventory) if self.inventory else ()
-
     def format_command(self, *args: str) -> str:
-        return shlex.join(("stressor", *args, *self.inventory_args))
+        inventory = ("--inventory", self.inventory) if self.inventory else ()
+        return shlex.join(("stressor", *args, *inventory))
 
 
 @dataclass(frozen=True, slots=True)

@@ -43,9 +43,7 @@ _RELEVANT_RECORDS = (RecordKind.START_LOAD.encode(), RecordKind.FACT.encode())
 def require_etcdctls(plan: Plan, inventory: Inventory) -> Mapping[str, Etcdctl]:
     """Locate etcdctl on each node that writes to etcd. Raises Refused if a host lacks a requirement."""
     hosts = _list_etcdctl_hosts(plan, inventory)
-    if not hosts:
-        return {}
-    clients = locate_etcdctls(hosts)
+    clients = _map_members(hosts, locate_etcdctl)
     _refuse_if_any((client for client in clients.values() if isinstance(client, EtcdAccessProblem)), plan)
     return {name: client for name, client in clients.items() if isinstance(client, Etcdctl)}
 
@@ -65,7 +63,7 @@ def check_etcd_access(plan: Plan | None, inventory: Inventory) -> tuple[CheckFin
     """Check access to etcd for preflight. Empty if no load needs it."""
     if plan is None:
         return ()
-    etcdctls = locate_etcdctls(_list_etcdctl_hosts(plan, inventory))
+    etcdctls = _map_members(_list_etcdctl_hosts(plan, inventory), locate_etcdctl)
     gateways = _map_members(
         [inventory.get_host(node) for node in _list_gateway_nodes(plan)], gateway_driver.locate_gateway
     )
@@ -153,11 +151,6 @@ def _delete_prefix(client: Etcdctl | EtcdGateway, key_prefix: str) -> int | None
         if isinstance(client, EtcdGateway):
             return gateway_driver.delete_gateway_keys(remote, client, key_prefix)
         return delete_keys(remote, client, key_prefix)
-
-
-def locate_etcdctls(hosts: Sequence[Host]) -> dict[str, Etcdctl | EtcdAccessProblem]:
-    """Locate an etcdctl that can apply load on each host, or report what is missing."""
-    return _map_members(hosts, locate_etcdctl)
 
 
 def _map_members[T](hosts: Sequence[Host], find: Callable[[Remote, MemberFacts], T]) -> dict[str, T]:

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from stressor.access.ssh.process import run_child
+from stressor.access.ssh.query import run_on_hosts
 from stressor.base.common.concurrency import Deadline
 from stressor.base.common.supervisor import build_supervised_argv
 from stressor.base.model.hosts import Host
@@ -180,9 +181,7 @@ class OpenStackClient:
 def query_servers(hosts: Iterable[Host], deadline: Deadline) -> Mapping[str, NovaServer | str]:
     """Return the server, or an error message, for each host that has a server id in the inventory."""
     named = [host for host in hosts if host.openstack_server]
-    with ThreadPoolExecutor(OPENSTACK_CONCURRENCY, thread_name_prefix="nova") as pool:
-        results = pool.map(partial(_query_server, deadline=deadline), named)
-        return {host.name: server for host, server in zip(named, results, strict=True)}
+    return run_on_hosts(partial(_query_server, deadline=deadline), named, OPENSTACK_CONCURRENCY)
 
 
 def _parse_backend_pools(text: str) -> Mapping[str, RbdPool | None] | None:

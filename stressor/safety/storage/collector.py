@@ -4,6 +4,7 @@ from collections.abc import Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 
+from stressor.access.ssh.query import run_on_hosts
 from stressor.base.common.concurrency import Deadline
 from stressor.base.model.hosts import Host, Inventory
 from stressor.safety.storage.clients import (
@@ -115,8 +116,7 @@ def _resolve_hosts(
         # Declared pools that Cinder does not confirm still rule out DISJOINT.
         return merge_backings((*parts, StorageBacking(secondary_pools=declared.pools)))
 
-    with ThreadPoolExecutor(OPENSTACK_CONCURRENCY, thread_name_prefix="cinder") as pool:
-        return dict(zip((host.name for host in hosts), pool.map(resolve_host, hosts), strict=True))
+    return run_on_hosts(resolve_host, hosts, OPENSTACK_CONCURRENCY)
 
 
 def _list_backends(cloud: OpenStackClient) -> _Backends:
