@@ -47,7 +47,7 @@ def record_run(run, *hosts):
 def run_unlock(monkeypatch, inside=EMPTY, outside=EMPTY):
     record_run("r1", Host("inside", ()))
     readings = {"inside": inside, "outside": outside}
-    monkeypatch.setattr("stressor.safety.cluster.lock._scan_host", lambda host, _: (host.name, readings[host.name]))
+    monkeypatch.setattr(unlock, "read_host_states", lambda hosts, _: {host.name: readings[host.name] for host in hosts})
     host_locks, result = unlock.unlock_run("r1", None)
     return result.code, " ".join(" ".join(format_unlock_text("r1", host_locks, result)).split())
 
