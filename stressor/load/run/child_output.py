@@ -3,6 +3,7 @@
 A child may have crashed, or printed an error instead of its result, so any field may be missing.
 """
 
+import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
@@ -12,7 +13,7 @@ from stressor.base.decoding import LenientDecoder
 from stressor.base.model.hosts import ExcludedNode
 from stressor.base.model.outcomes import HostState, OperatorStop
 from stressor.engine.controller.dependencies import ResumedRun
-from stressor.engine.journal.values import STAND_INS
+from stressor.engine.journal.values import STAND_INS, UNKNOWN_INT
 from stressor.measure.report.model import (
     CapacityLine,
     CleanupFact,
@@ -124,8 +125,10 @@ class EtcdStatusOutput:
 
 _STAND_INS: Mapping[type, Mapping[str, object]] = {
     **STAND_INS,
-    **{cls: {} for cls in (Headline, CapacityLine, Fix, PlanFact, StopFact, HostTiming, CleanupFact, RecoveryFact)},
+    **{cls: {} for cls in (Headline, CapacityLine, Fix, HostTiming, CleanupFact, RecoveryFact)},
     **{cls: {} for cls in (HostCleanup, PlannedLevel, PerformedLevel, DatabaseSize)},
+    PlanFact: {"steps": UNKNOWN_INT},
+    StopFact: {"ordered_s": math.nan},
     # A host whose proof is damaged must not be left out (I5).
     ProofFact: {"state": HostState.UNVERIFIED, "stopped": 0},
 }

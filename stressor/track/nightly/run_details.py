@@ -1,5 +1,6 @@
 """Describe a run from the JSON document that it printed. No disk is read: it may hang."""
 
+import math
 import shlex
 from collections.abc import Iterator, Sequence
 
@@ -90,7 +91,7 @@ def _describe_proofs(proofs: Sequence[ProofFact], stop: StopFact) -> str:
     if unproven or not proofs:
         return f"load NOT proven dead on {format_name_list(unproven) or 'any host'}"
     text = f"load proven dead over SSH on all {len(proofs)} hosts"
-    if stop.last_proven_s is None:
+    if stop.last_proven_s is None or math.isnan(stop.ordered_s):
         return text
     return f"{text}, {stop.last_proven_s - stop.ordered_s:.1f} s after the stop"
 

@@ -17,6 +17,7 @@ from stressor.engine.controller.events import ProbeMeasured
 from stressor.engine.controller.state import RunState, Stage
 from stressor.engine.journal.records import MISSES_TOPIC
 from stressor.engine.journal.writer import encode_value
+from stressor.load.run.child_output import RunOutput, decode_output
 from stressor.load.run.notifications import build_end_notification
 from stressor.load.run.progress import MissReporter
 from stressor.measure.report.live.requests import MAX_PERIODS, LiveRequests
@@ -145,7 +146,7 @@ def test_status_and_watch_repeat_the_progress_line(tmp_path):
 )
 def test_nightly_summary_has_the_misses_of_the_run_before_a_follow_up(render):
     report = {"continued": encode_value(ResumedRun("r1", (build_soak(),), (), ()))}
-    assert "90 of 90 writes" in render(NightlyResult(7, 1.0, "r2", report=report))
+    assert "90 of 90 writes" in render(NightlyResult(7, 1.0, "r2", report=decode_output(RunOutput, report)))
 
 
 @pytest.mark.parametrize(("verdict", "count"), [(Verdict.FAIL, 1), (Verdict.PASS, 0)])
@@ -153,7 +154,7 @@ def test_nightly_notifies_about_misses_only_in_a_failed_phase(verdict, count):
     nightly = replace(
         build_nightly_result(SLOWER + 1, code=7 if verdict is Verdict.FAIL else 0),
         updates=(),
-        report={"phases": [encode_value(build_soak(verdict))]},
+        report=RunOutput(phases=(build_soak(verdict),)),
     )
     sent = [(item.event, OUTAGE_TEXT in " ".join(item.lines)) for item in build_notifications(nightly, "", "")]
     assert sent == [("requests_missed", True)] * count

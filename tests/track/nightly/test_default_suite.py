@@ -5,6 +5,7 @@ import sys
 import pytest
 from click.testing import CliRunner
 
+from stressor.load.run.child_output import RunOutput
 from stressor.track.nightly import service
 from stressor.track.nightly.cli import nightly_command
 from stressor.track.nightly.rerun import add_default_suite, build_rerun_phase_file, parse_rerun_options
@@ -43,5 +44,5 @@ def test_the_rerun_and_the_advised_command_work_without_a_suite():
     assert options.run_args == ("--inventory", "lab.yaml")
     assert "suite: regression-again" in build_rerun_phase_file(options.phasefile, ["pod-fill"])
     argv = ["stressor", "nightly", "--inventory", "lab.yaml"]
-    command = build_other_phases_command({"other_phases": ["pod-fill"]}, argv, run_args)
+    command = build_other_phases_command(RunOutput(other_phases=("pod-fill",)), argv, run_args)
     assert command == "stressor nightly --inventory lab.yaml --phases pod-fill"
