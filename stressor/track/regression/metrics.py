@@ -5,7 +5,7 @@ from dataclasses import replace
 from functools import lru_cache
 
 from stressor.base.stats.changepoint import WorseDirection
-from stressor.measure.workloads.base.metric import CAPACITY, Metric, find_unit
+from stressor.measure.workloads.base.metric import CAPACITY, CEILING_LATENCY, Metric, find_unit
 from stressor.measure.workloads.registry import WORKLOADS_BY_KIND
 from stressor.track.history.model import PROMETHEUS_PREFIXES
 
@@ -18,7 +18,7 @@ def find_metric(kind: str, name: str, default_worse: WorseDirection = WorseDirec
         if name.startswith(prefix):
             return Metric(name, direction, unit.type, name, decides=True)
     workload = WORKLOADS_BY_KIND.get(kind)
-    for metric in (CAPACITY, *(workload.tracking.metrics if workload else ())):
+    for metric in (CAPACITY, CEILING_LATENCY, *(workload.tracking.metrics if workload else ())):
         if metric.has_name(name):
             # A title does not tell the conditions of one metric apart.
             title = metric.title if metric.title and ": " not in name else name

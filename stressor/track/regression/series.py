@@ -15,6 +15,7 @@ from stressor.base.common.search_results import SearchLimit
 from stressor.base.common.text import format_name_list
 from stressor.base.common.units import format_amount, format_number
 from stressor.base.objective.render import format_objective
+from stressor.measure.workloads.base.metric import CEILING_LATENCY
 from stressor.measure.workloads.base.start_metrics import RATIO_NUMERATORS, RUNTIME_CPU
 from stressor.measure.workloads.registry import WORKLOADS_BY_KIND
 from stressor.safety.cluster.config_snapshot import ConfigSnapshot, ConfigTopic
@@ -30,8 +31,6 @@ from stressor.track.history.model import (
 
 CEILING_TOLERANCE = 0.1
 """A ceiling that is a share of spare memory or of etcd's free quota is never the same twice."""
-CEILING_LATENCY = "at the ceiling: probe_p50_s"
-"""The latency of a search that held its ceiling. Its answer could not show that the cluster became slower."""
 
 
 class MetricKey(NamedTuple):
@@ -110,7 +109,7 @@ def _derive_measurements(stored: Mapping[MetricKey, Measurement], search: Search
         if (value := values.get(numerator)) and (runtime_cpu_s := values.get(RUNTIME_CPU.name)):
             derived.append(Measurement(name, value / runtime_cpu_s, "two measurements of the fill"))
     if search is not None and search.ended_by is SearchLimit.CEILING and search.p50_s is not None:
-        derived.append(Measurement(CEILING_LATENCY, search.p50_s, "the latency probe"))
+        derived.append(Measurement(CEILING_LATENCY.name, search.p50_s, "the latency probe"))
     return derived
 
 

@@ -107,3 +107,9 @@ def test_planted_loss_of_capacity_is_shown_from_journals():
     runs = store_run("limited"), store_run("slower")
     assert "WORSE cpu/capacity_cores 4.65 cores -> 2.49 cores (-46%)" in render_compared(*runs)
     assert list_worse(judge_nights([runs[0]] * 3 + [runs[1]])[-1]) == ["cpu/capacity_cores"]
+
+
+@pytest.mark.parametrize("kind", ["api", "api_distributed", "cpu", "memory"])
+def test_slower_search_at_its_ceiling_is_worse_in_every_kind(kind):
+    runs = build_answer(2000), build_answer(2000, p50_s=0.12)
+    assert get_exit_code(*(replace(run, phases=(replace(run.phases[0], kind=kind),)) for run in runs)) == 8

@@ -4,7 +4,7 @@ import sys
 
 import pytest
 
-from stressor.measure.workloads.base.metric import CAPACITY, Metric
+from stressor.measure.workloads.base.metric import CAPACITY, CEILING_LATENCY, Metric
 from stressor.measure.workloads.registry import WORKLOADS
 from stressor.track.regression.metrics import is_deciding
 
@@ -48,7 +48,7 @@ def test_i11_every_measurement_of_an_unknown_kind_decides() -> None:
 
 def test_every_declared_metric_is_listed_by_a_workload() -> None:
     """A metric that is not listed would silently be context."""
-    listed = {CAPACITY}.union(*(workload.tracking.metrics for workload in WORKLOADS))
+    listed = {CAPACITY, CEILING_LATENCY}.union(*(workload.tracking.metrics for workload in WORKLOADS))
     for name, module in list(sys.modules.items()):
         if name.startswith("stressor.measure.workloads."):
             assert {value for value in vars(module).values() if isinstance(value, Metric)} <= listed, name

@@ -76,6 +76,8 @@ class Metric:
 
 CAPACITY = Metric("capacity_{unit}", LOWER, MetricType(Evidence.OTHER, 0.1), "capacity", decides=True)
 """The capacity of a phase of any kind."""
+CEILING_LATENCY = Metric("at the ceiling: probe_p50_s", HIGHER, PERCENTILE, decides=True)
+"""The latency of a search that held its ceiling. Its answer could not show that the cluster became slower."""
 
 
 class Unit(NamedTuple):
