@@ -72,7 +72,7 @@ def test_help_lists_every_command_once_by_task() -> None:
 def test_help_imports_no_command(tmp_path: Path) -> None:
     result = run_isolated(sys.executable, "-c", PRINT_IMPORTS, "--help", state=tmp_path)
     imported = {name for name in result.stderr.split() if name.startswith("stressor")}
-    assert imported == {"stressor", "stressor.base.errors", "stressor.main"}
+    assert imported == {"stressor", "stressor.base", "stressor.base.errors", "stressor.main"}
 
 
 @pytest.mark.slow

@@ -89,6 +89,7 @@ def test_first_output_precedes_importing_the_command(tmp_path: Path, command: st
     imported = {name for name in result.stdout.split() if name.startswith("stressor")}
     expected = {
         "stressor",
+        "stressor.base",
         "stressor.base.errors",
         "stressor.main",
         "stressor.base.common",
