@@ -27,7 +27,7 @@ from stressor.engine.journal.writer import JournalWriter
 from stressor.lab.simulation.capacity import create_capacity_search
 from stressor.lab.simulation.incident import NEIGHBOUR, create_incident, to_journal_records
 from stressor.measure.report.formats.render import render_runs
-from stressor.measure.report.results.headline import build_headline
+from stressor.measure.report.results.capacity import build_capacity_line
 from stressor.measure.report.runs import load_reported_runs, load_run
 
 SIMULATION_NOTICE = "SIMULATED: the controller is real; hosts and measurements are not."
@@ -73,7 +73,7 @@ def _show_capacity_search(folder: Path) -> tuple[str, Path]:
     for record in to_journal_records(sim):
         journal.append(record.kind, record.t, record.data)
     journal.close(SIMULATION_WAIT_S)
-    (line,) = build_headline(load_run(path).report).capacities
+    (line,) = map(build_capacity_line, load_run(path).report.phases)
     result = f"{line.resource}: {line.amount}, {line.detail}."
     click.echo("\n".join([*format_row("RESULT", result), "", *textwrap.wrap(INCIDENT_STORY, WIDTH)]))
     return result, _write_html_report(path)
