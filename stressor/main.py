@@ -85,8 +85,8 @@ PORTABLE_COMMANDS = frozenset({"abort", "docs", "exit-codes", "completion"})
 
 MAX_DESCRIPTORS = 65536
 """Enough for thousands of hosts. The hard limit may be a billion, and some children close every descriptor below it."""
-ABORT_GC_THRESHOLD = 100_000
-"""New objects between garbage collections. With Python's default, collections take 5% of an abort's start-up."""
+GC_THRESHOLD = 100_000
+"""New objects between garbage collections. With Python's default, collections take 5% of an abort or a report."""
 MACOS_MAX_DESCRIPTORS = 10240
 """OPEN_MAX. macOS may refuse more, although it reports no hard limit."""
 FILE_PARAMETERS = frozenset({"file", "inventory", "jump_key", "key", "kubeconfig", "phasefile"})
@@ -249,8 +249,13 @@ def main(argv: Sequence[str] | None = None, prog_name: str = "stressor") -> None
     if isinstance(sys.stdout, io.TextIOWrapper):
         # A name in a script that the terminal's encoding lacks must not end the command.
         sys.stdout.reconfigure(errors="backslashreplace")
-    if sys.argv[1:2] == ["abort"]:
-        gc.set_threshold(ABORT_GC_THRESHOLD)
+    if sys.argv[1:2] in (["abort"], ["report"]):
+        gc.set_threshold(GC_THRESHOLD)
+    if sys.argv[1:2] == ["report"]:
+        # A report uses a part of the analyses and formats that it imports. No command that watches or stops load
+        # may do this, because a late import can block on a hung disk.
+        sys.set_lazy_imports_filter(lambda importer, _module, _names: str(importer).startswith("stressor."))
+        sys.set_lazy_imports("all")
     try:
         stressor.main(args=None if argv is None else list(argv), prog_name=prog_name)
     except StressorError as error:
@@ -260,6 +265,7 @@ def main(argv: Sequence[str] | None = None, prog_name: str = "stressor") -> None
             print(f"stressor: {message}", file=sys.stderr)
         sys.exit(int(error.exit_code))
     finally:
+        sys.set_lazy_imports("normal")
         _flush_or_discard(sys.stdout)
         _flush_or_discard(sys.stderr)
 
