@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from enum import Flag, auto
+from enum import Flag
 from typing import NamedTuple
 
 from stressor.base import wire
@@ -41,25 +41,25 @@ class Trait(Flag):
     """How a report treats the findings with a code."""
 
     NONE = 0
-    NOTE = auto()
+    NOTE = 1 << 0
     """Its severity is always PASS, so the manual need not explain it."""
-    CAVEAT = auto()
+    CAVEAT = 1 << 1
     """A phase that passed with it measured or proved less than it was asked to, which its reader must know (I12)."""
-    HEADLINE = auto()
+    HEADLINE = 1 << 2
     """Its text is part of a soak's headline."""
-    SLOWDOWN = auto()
+    SLOWDOWN = 1 << 3
     """It rests on a ratio of latencies, and on no failure."""
-    CLUSTER_ADVICE = auto()
+    CLUSTER_ADVICE = 1 << 4
     """Its advice improves the cluster. The advice of other notes only improves the test."""
-    CLUSTER_PROBLEM = auto()
+    CLUSTER_PROBLEM = 1 << 5
     """With advice, it is a problem of the cluster even where it does not fail its phase."""
-    SPEED_LIMIT = auto()
+    SPEED_LIMIT = 1 << 6
     """It is a limit of speed, which only the user's own requirements make a reason for NOT READY."""
-    SLOW_WRITES = auto()
+    SLOW_WRITES = 1 << 7
     """An assessment lists it as `Code.SLOW_WRITES`."""
-    LONGER_HOLD = auto()
+    LONGER_HOLD = 1 << 8
     """Its advice is to measure for longer."""
-    NO_GAIN_FROM_TIME = auto()
+    NO_GAIN_FROM_TIME = 1 << 9
     """It leaves a phase inconclusive for a reason that more time does not remove, such as lost contact."""
 
 
