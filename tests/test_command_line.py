@@ -2,6 +2,7 @@
 
 import re
 import shlex
+import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -18,6 +19,7 @@ from stressor.load.run.options import RunOptions
 from stressor.main import COMMAND_GROUPS, COMMANDS, stressor
 from stressor.manual import walk_commands
 from tests.support.child_process import run_isolated
+from tests.support.paths import ROOT
 
 NUMBERS_WITHOUT_TIME = {
     "cores",
@@ -220,3 +222,16 @@ def test_either_verbose_option_reaches_the_run(
     monkeypatch.setattr(detach, "start_detached", start_in_process)
     assert CliRunner().invoke(stressor, f"{args} smoke {detach_option}").exit_code == 0
     assert [options.verbose for options in received] == [is_verbose]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("output", ["text", "wide", "json", "html", "junit", "markdown"])
+def test_report_prints_the_same_with_imports_on_first_use(output):
+    """After a global option, the command imports everything at once."""
+    journal = ROOT / "tests/compat/6897d6e3/state/runs/r59153a/journal.jsonl.gz"
+    args = ("report", str(journal), "-o", output)
+    lazy, eager = (
+        subprocess.run((sys.executable, "-m", "stressor", *options, *args), capture_output=True, check=True).stdout
+        for options in ((), ("--debug",))
+    )
+    assert lazy == eager
