@@ -110,7 +110,7 @@ def _add_measurements(result: PhaseResult, step: StepEvidence) -> PhaseResult:
     assert plan is not None
     pods, planned = int(metrics.get(READY_METRIC, 0)), int(get_number(step.params, fill.PODS_PARAM) or 0)
     findings = list(_report_fewer_pods(step, pods, planned))
-    if MEAN_METRIC not in metrics:
+    if MEAN_METRIC not in metrics or not pods:
         text = f"only {pods} pods started on {step.nodes[0]} (minimum {fill.MIN_PODS}), which is too few to time"
         finding = Finding(Verdict.UNKNOWN, text, "choose a node with more room", code="fill-too-small")
         return process_costs.add_findings(result, (finding, *findings))

@@ -222,3 +222,8 @@ def test_a_pod_that_dies_during_the_fill_fails_the_phase():
 def test_bad_parameters_get_one_clear_error(params, message):
     (error,) = get_workload("pod_rate").validate_params(params)
     assert message in error.message
+
+
+def test_i8_fill_whose_count_of_pods_is_damaged_is_inconclusive(monkeypatch):
+    monkeypatch.setattr("stressor.measure.workloads.pod_rate.analysis.READY_METRIC", "left_out_as_damaged")
+    assert FillRun(start_s=0.25).finish_with_counters().verdict is Verdict.UNKNOWN
