@@ -17,8 +17,8 @@ def install_wheel(venv: Path, source: Path = ROOT) -> None:
     pins = venv.with_name("pins.txt")
     lock = (source / "requirements.lock").read_text()
     pins.write_text("\n".join(re.findall(r"^\S+==[^\s;\\]+", lock, re.MULTILINE)) + "\n")
-    # Use a Python that other users can read; root's may be in its home.
-    subprocess.run(("/usr/bin/python3", "-m", "venv", venv), check=True, timeout=120)
+    # The links to this Python may lead through root's home, which other users cannot read.
+    subprocess.run((os.path.realpath(sys.executable), "-m", "venv", venv), check=True, timeout=120)
     (wheel,) = wheels.glob("stressor-*.whl")
     pip = (venv / "bin" / "pip", "install", "-q", "--disable-pip-version-check")
     # Whatever else this process would import from must not count as installed.
