@@ -53,6 +53,8 @@ def find_foreign_names(tree, has_sql):
                 yield node.attr
             case ast.Call(func=ast.Attribute(attr="argument"), args=[ast.Constant(value=name), *_]):
                 yield name
+            case ast.Call(func=ast.Attribute(attr="option"), args=[_, *_, ast.Constant(value=name)]):
+                yield name
             case ast.Constant(value=str(text)) if has_sql or text.startswith("--"):
                 yield text.removeprefix("--").replace("-", "_")
 
