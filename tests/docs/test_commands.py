@@ -4,13 +4,12 @@ import re
 import sys
 from collections.abc import Iterator
 from pathlib import Path
-from types import SimpleNamespace
 
 import click
 
-from scripts.pages import reference, site_hook
+from scripts.pages import site_hook
 from stressor.base.shipped import list_manual_pages
-from stressor.main import stressor
+from stressor.main import COMMANDS, stressor
 from tests.docs.commands import NOT_RUN, RUN_BY, TASK_PAGES, list_documented_commands, read_first_command
 from tests.support.paths import ROOT
 
@@ -53,22 +52,13 @@ def test_first_command_of_a_task_page_needs_no_file_from_the_clone() -> None:
         assert input_files == [], page
 
 
-def test_index_of_commands_is_up_to_date() -> None:
-    assert reference.PAGE.read_text() == reference.render_reference(has_full_help=False), "make docs"
-
-
-def test_site_has_the_full_help_under_the_headings_of_the_index(monkeypatch, tmp_path) -> None:
+def test_site_has_the_help_of_every_command(monkeypatch, tmp_path) -> None:
     """The hook uses a child process. In this one, a command that a test has invoked has lost its `-h` option."""
     monkeypatch.setattr(site_hook, "PYTHON", sys.executable)
-
-    def render_page(path: str) -> str:
-        return site_hook.on_page_markdown("unchanged", page=SimpleNamespace(file=SimpleNamespace(src_uri=path)))
-
-    assert render_page("index.md") == "unchanged"
     full_help = tmp_path / "commands.md"
-    full_help.write_text(render_page("reference/commands.md"))
+    full_help.write_text(site_hook.render_page())
     assert "Usage: stressor etcd restore [OPTIONS]" in full_help.read_text()
-    assert list_anchors(full_help) >= list_anchors(reference.PAGE) | {"stressor-etcd-restore"}
+    assert list_anchors(full_help) >= {f"stressor-{name}" for name in COMMANDS} | {"stressor-etcd-restore"}
 
 
 def test_source_points_only_to_existing_pages() -> None:
@@ -84,7 +74,7 @@ def test_source_points_only_to_existing_pages() -> None:
 
 def test_every_page_is_on_the_site() -> None:
     pages = {str(page.relative_to(ROOT / "docs")) for page in (ROOT / "docs").rglob("*.md")}
-    assert set(re.findall(r"\S+\.md$", (ROOT / "mkdocs.yml").read_text(), re.MULTILINE)) == pages
+    assert set(re.findall(r"\S+\.md$", (ROOT / "mkdocs.yml").read_text(), re.MULTILINE)) == {*pages, site_hook.PAGE}
 
 
 def test_each_command_is_run_by_a_test_or_has_its_reason() -> None:

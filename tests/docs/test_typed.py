@@ -68,7 +68,7 @@ def list_command_lines() -> list[str]:
         "".join(
             p.read_text()
             for p in pages
-            if p.name not in ("commands.md", "getting-started.md", "schedule.md") and p.parent.name != "runbooks"
+            if p.name not in ("getting-started.md", "schedule.md") and p.parent.name != "runbooks"
         ),
     )
     lines = re.findall(r"(?m)^(?: {4})?(?:\$ )?(?:\.venv/bin/)?stressor (\S.*)", text)
