@@ -38,7 +38,6 @@ nav:
       - etcd-recovery.md
       - etcd-restore.md
   - Track changes:
-      - Run in CI: ci.md
       - Compare before and after an upgrade: upgrade.md
       - nightly.md
       - schedule.md

@@ -51,7 +51,7 @@ NOT_RUN = {
 }
 ELSEWHERE = re.compile("|".join(RUN_BY))
 """stressor commands that create a cluster, build an image or never exit."""
-TASK_PAGES = ("capacity.md", "upgrade.md", "soak.md", "nightly.md", "ci.md")
+TASK_PAGES = ("capacity.md", "upgrade.md", "soak.md", "nightly.md")
 """tests/e2e/test_quick_start.py runs the first command of each, in the quick start's directory."""
 
 _PROGRAMS = (
