@@ -37,7 +37,7 @@ from stressor.safety.etcd.probes.discovery import choose_url
 from stressor.safety.etcd.probes.facts import HostResponses, build_member_facts
 
 FAST_REQUEST_S = 3.0
-"""Timeout for requests that a member serves from memory (docs/etcd-diagnosis.md)."""
+"""Timeout for requests that a member serves from memory."""
 
 
 SAMPLE_INTERVAL_S = 5.0

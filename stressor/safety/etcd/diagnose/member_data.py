@@ -1,7 +1,7 @@
 """Classify the data that each etcd member holds, and decide what lost data calls for.
 
 A wiped kubeadm member starts again with the old cluster ID, so the ID proves nothing. The UID of the namespace
-kube-system identifies the data instead. docs/etcd-diagnosis.md has the rules.
+kube-system identifies the data instead.
 """
 
 from collections import Counter

@@ -3,7 +3,7 @@
 A member's state comes from the first rule in RULES that matches its facts. Rules that forbid a kill come before those
 that allow one, except where the kernel evidence is unambiguous. A kill needs kernel evidence, or three full-length read
 timeouts while peers make progress; a quiet log or any single signal is never enough. Missing facts give "unknown" or
-"wedged, not yet proven". docs/etcd-diagnosis.md has the table and its sources.
+"wedged, not yet proven". docs/etcd-diagnosis.md has the table.
 """
 
 from collections.abc import Callable
@@ -187,6 +187,7 @@ def describe_lock_owner(member: MemberFacts) -> str:
 
 
 def _check_raft_log(context: RuleInput) -> RuleMatch | None:
+    """Detect a raft log that lacks entries which the member had acknowledged (etcd #13509, #15699)."""
     line = log.find_line(context.member, log.BAD_RAFT_LOG)
     if line is None or symptoms.has_linearizable_read(context.member):
         return None
@@ -222,7 +223,7 @@ def _check_stopped(context: RuleInput) -> RuleMatch | None:
 
 
 def _check_disk_hang(context: RuleInput) -> RuleMatch | None:
-    """Detect a thread in state D for longer than a slow disk explains.
+    """Detect a thread in state D for longer than a slow disk explains (etcd #13527).
 
     One slow fsync can span both scans. An idle member's counters do not move either, but it serves reads.
     """
@@ -246,7 +247,10 @@ def _describe_fsync_stall(member: MemberFacts) -> str:
 
 
 def _check_log_pipe(context: RuleInput) -> RuleMatch | None:
-    """Detect a thread that is blocked on its log pipe. A member that still serves freezes at the next election."""
+    """Detect a thread that is blocked on its log pipe. A member that still serves freezes at the next election.
+
+    See etcd #22326, rke2 #11056 and containerd #11511.
+    """
     member = context.member
     if symptoms.is_in_pipe_write(member) is not True:
         return None
@@ -281,7 +285,7 @@ def _check_starting(context: RuleInput) -> RuleMatch | None:
 
 
 def _check_accept_queue(context: RuleInput) -> RuleMatch | None:
-    """Detect an old process whose accept queue grows.
+    """Detect an old process whose accept queue grows (rke2 #6644).
 
     A runnable process is starved of CPU, and one that still does I/O is swapping. Both count as slow instead.
     """

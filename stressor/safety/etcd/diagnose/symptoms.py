@@ -1,7 +1,7 @@
 """Predicates and values derived from `MemberFacts`, used by the diagnosis rules.
 
-None means unknown, and no rule treats it as true or false. docs/etcd-diagnosis.md has the sources of the signatures and
-limits.
+None means unknown, and no rule treats it as true or false. Timeouts, alarms and flags come from the source of etcd's
+server, and from k3s's pkg/etcd and pkg/cluster.
 """
 
 from collections import Counter
@@ -21,7 +21,7 @@ from stressor.safety.etcd.model.readings import (
 
 MAX_STARTUP_S = 120.0
 """A younger process may still be starting: InitialCorruptCheck waits 15 s per unresponsive peer, and a restarted API
-server delays the kubelet by 34 s (docs/etcd-diagnosis.md)."""
+server delays the kubelet by 34 s."""
 PROOF_SPAN_S = 10.0
 """How long counters must be unchanged to count toward a proof."""
 FROZEN_S = 4.0

@@ -1,7 +1,7 @@
 """Find the etcd in which a host's API server stores its objects.
 
 kOps and kubespray can run a second etcd cluster for events on the same hosts. The API server names the main one in
-`--etcd-servers`, and the others in `--etcd-servers-overrides`.
+`--etcd-servers`, and the others in `--etcd-servers-overrides`. kOps's ports are from its etcdmanager component.
 """
 
 from collections.abc import Sequence

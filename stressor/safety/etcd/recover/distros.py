@@ -1,4 +1,4 @@
-"""How each distribution runs etcd. The sources are listed in docs/etcd-recovery.md."""
+"""How each distribution runs etcd. The layouts of RKE2 and k3s follow their units and backup guides."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -1,8 +1,8 @@
 """Plan the next recovery level from the facts and the diagnosis.
 
 The result is a plan for one level, a refusal, or no action. After a plan, the planner is called again with new facts
-and that level in `RecoveryOptions.attempted`. No level is repeated for a host, so the loop ends. docs/etcd-recovery.md
-explains each gate.
+and that level in `RecoveryOptions.attempted`. No level is repeated for a host, so the loop ends. The levels follow
+etcd's disaster recovery guide and FAQ, and Kubernetes' guide to operating etcd.
 """
 
 import shlex

@@ -525,7 +525,7 @@ def _format_data_move(member: MemberView, data_dir: str, recovery_id: str) -> st
 
 
 def _build_join_steps(view: ClusterView, member: MemberView, entry: ListedMember | None) -> list[ManualCommand]:
-    """Keep a member without data from starting a second cluster (kubespray #13261)."""
+    """Keep a member without data from starting a second cluster (kubespray #13261, k3k #836)."""
     facts = member.facts
     if member.has_embedded_runtime:
         addresses = (

@@ -33,8 +33,7 @@ STOP_S = 120.0
 TERM_S = 10.0
 """Grace period between SIGTERM and SIGKILL. A healthy etcd exits within one second."""
 STUCK_TERM_S = 1.0
-"""Grace period for a process that is stopped or blocked on its log pipe. It ignores SIGTERM for over 15 s
-(docs/etcd-recovery.md)."""
+"""Grace period for a process that is stopped or blocked on its log pipe. It ignores SIGTERM for over 15 s."""
 API_TERM_S = 1.0
 """Grace period for an API server without etcd, which cannot shut down cleanly anyway."""
 PROBE_S = 1.0
@@ -287,7 +286,7 @@ def plan_single_restart(view: ClusterView, member: MemberView) -> RecoveryPlan:
 def plan_joint_restart(view: ClusterView, members: Sequence[MemberView]) -> RecoveryPlan:
     """Plan R4: restart all broken members together.
 
-    etcd becomes ready only once a second member runs, so a rolling restart would block on the first.
+    etcd becomes ready only once a second member runs, so a rolling restart would block on the first (k3s #1965, #2316).
     """
     builder = StepBuilder(view.options, RecoveryLevel.RESTART_ALL)
     member_facts = [member.facts for member in members]
@@ -324,7 +323,7 @@ def plan_joint_restart(view: ClusterView, members: Sequence[MemberView]) -> Reco
 def plan_quota_repair(view: ClusterView, full: Sequence[tuple[MemberView, ClientFiles]]) -> RecoveryPlan:
     """Plan R5: compact once, defragment one member at a time with the leader last, and clear the alarms.
 
-    No key is deleted. A quota that is filled by live keys needs the operator.
+    No key is deleted. A quota that is filled by live keys needs the operator. See etcd #16779 and #17318.
     """
     builder = StepBuilder(view.options, RecoveryLevel.REPAIR)
     ordered = order_leader_last(full)

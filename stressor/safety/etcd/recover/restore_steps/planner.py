@@ -1,7 +1,7 @@
 """Choose the source, the members and the procedure of a restore.
 
-A surviving member comes first, because a snapshot loses all later writes. No command deletes anything. The sources are
-listed in docs/etcd-recovery.md.
+A surviving member comes first, because a snapshot loses all later writes. No command deletes anything. The procedures
+follow etcd's disaster recovery guide, the backup guides of RKE2 and k3s, and OpenShift's and Talos's restore tools.
 """
 
 from collections.abc import Iterable, Iterator
