@@ -3,18 +3,7 @@
 
 def replace_section(text: str, name: str, section: str) -> str | None:
     """`text` with `section` between the markers of `name`; None when they are not there."""
-    opening, closing = _get_markers(name)
+    opening, closing = f"<!-- bench: {name} -->", f"<!-- /bench: {name} -->"
     before, begin, rest = text.partition(opening)
     _, end, after = rest.partition(closing)
     return f"{before}{begin}\n\n{section}\n{end}{after}" if begin and end else None
-
-
-def read_section(text: str, name: str) -> str | None:
-    opening, closing = _get_markers(name)
-    _, begin, rest = text.partition(opening)
-    section, end, _ = rest.partition(closing)
-    return section.strip("\n") + "\n" if begin and end else None
-
-
-def _get_markers(name: str) -> tuple[str, str]:
-    return f"<!-- bench: {name} -->", f"<!-- /bench: {name} -->"

@@ -13,14 +13,13 @@ Document = Mapping[str, Any]
 
 @dataclass(frozen=True, slots=True)
 class TargetResult:
-    """A measurement, and whether it met its `goal`. A result with a `question` opens the benchmarks page."""
+    """A measurement, and whether it met its `goal`."""
 
     label: str
     goal: str
     measured: str
     met: bool | None
     baseline: str = ""
-    question: str = ""
 
     def format_comparison(self) -> str:
         return f"{self.measured} against {self.baseline}" if self.baseline else self.measured

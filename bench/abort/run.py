@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from bench.abort import judge, peers, results, scenarios, table
+from bench.abort import judge, peers, results, scenarios
 from bench.abort.clients.base import BenchClient, ClientKind
 from bench.abort.cost import measure_armed_cost
 from bench.abort.hosts import BenchCluster, run_hosts
@@ -24,6 +24,7 @@ SIZES = (1, 3, 16, 64, 200)
 REPEATS = {1: 5, 3: 5, 16: 3, 64: 2, 200: 1}
 _KEPT_MOUNTS = ("/proc", "/sys", "/dev", "/mnt")
 _INSIDE = "STRESSOR_BENCH_INSIDE"
+_STATUS = {True: "met", False: "missed", None: ""}
 QUIET_LOAD = 1.5
 MAX_STEADY_S = 170
 """A client must answer within `resident.FIRE_S`."""
@@ -62,7 +63,7 @@ def _report_results(options: argparse.Namespace) -> int:
     document = results.read_results(options.out)
     other_targets = () if options.parts == "speed" else judge.evaluate_guard_cost(document)
     for target in (*other_targets, *evaluate_speed_targets(document)):
-        print(table.format_target(target))
+        print(f"| {target.label} | {target.goal} | {target.format_comparison()} | {_STATUS[target.met]} |")
     return results.write_page() if options.out.resolve() == results.PATH else 0
 
 

@@ -1,12 +1,10 @@
 """The rows of the speed table, and their evaluation. No I/O."""
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from enum import StrEnum
 from statistics import median
 
 from bench.abort.judge import GUARD_CORE_SHARE, Document, TargetResult
-
-QUESTION_CASE = "200 hosts"
 
 
 class SpeedRow(StrEnum):
@@ -31,7 +29,7 @@ class Comparison:
 
 @dataclass(frozen=True, slots=True)
 class RatioTarget:
-    """The highest acceptable ratio of a case to its baseline, if any. `QUESTION_CASE` answers the `question`.
+    """The highest acceptable ratio of a case to its baseline, if any.
 
     Without a `baseline` text, the ratio itself is the result.
     """
@@ -40,16 +38,11 @@ class RatioTarget:
     baseline: str
     limit: float | None = None
     ratio_format: str = "{:.3g} times"
-    question: str = ""
 
 
 TARGETS = {
-    SpeedRow.ARMED: RatioTarget(
-        "Armed kill", "with ssh over open connections", 0.5, question="How fast does a run stop its load on 200 hosts?"
-    ),
-    SpeedRow.COLD: RatioTarget(
-        "Cold kill", "with ssh over new connections", 1.5, question="How fast is `stressor abort` on 200 hosts?"
-    ),
+    SpeedRow.ARMED: RatioTarget("Armed kill", "with ssh", 0.5),
+    SpeedRow.COLD: RatioTarget("Cold abort", "with ssh", 1.5),
     SpeedRow.CROWDED_COLD: RatioTarget("Cold abort, until verified", "on an empty host", 8.0),
     SpeedRow.CROWDED_ARMED: RatioTarget("Armed kill on a crowded host", "on an empty host"),
     SpeedRow.SCAN: RatioTarget("CPU of one scan", "on the smaller host"),
@@ -59,18 +52,16 @@ TARGETS = {
 
 def evaluate_speed_targets(document: Document) -> list[TargetResult]:
     """Return a result for each recorded case, and one for each row that was not measured."""
-    results = []
-    for row, target in TARGETS.items():
-        goal = "" if target.limit is None else target.ratio_format.format(target.limit)
-        recorded = document.get("speed", {}).get(row)
-        if recorded is None:
-            results.append(TargetResult(target.label, goal, "not measured", None))
-            continue
-        for fields in recorded["comparisons"]:
-            result = _evaluate_comparison(Comparison(**fields), target, goal)
-            question = target.question if fields["case"] == QUESTION_CASE else ""
-            results.append(replace(result, question=question))
-    return results
+    return [result for row in TARGETS for result in evaluate_speed_row(document, row)]
+
+
+def evaluate_speed_row(document: Document, row: SpeedRow) -> list[TargetResult]:
+    target = TARGETS[row]
+    goal = "" if target.limit is None else target.ratio_format.format(target.limit)
+    recorded = document.get("speed", {}).get(row)
+    if recorded is None:
+        return [TargetResult(target.label, goal, "not measured", None)]
+    return [_evaluate_comparison(Comparison(**fields), target, goal) for fields in recorded["comparisons"]]
 
 
 def _evaluate_comparison(comparison: Comparison, target: RatioTarget, goal: str) -> TargetResult:

@@ -1,4 +1,4 @@
-"""`python -m bench.changepoint run` measures and writes the page; `table` only rewrites the page.
+"""`python -m bench.changepoint run` measures and writes the page; `table` prints the results and rewrites the page.
 
 `reading` measures only that part. The exit code is 1 if reading does not scale within its limit.
 """

@@ -1,4 +1,4 @@
-"""Render the change detection section of docs/benchmarks.md from results.json. No I/O."""
+"""Render the full tables that `python -m bench.changepoint` prints. No I/O."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any

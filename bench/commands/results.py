@@ -1,4 +1,4 @@
-"""Judge the measured commands, and render their section of docs/benchmarks.md. No I/O."""
+"""Judge the measured commands, and render the table that the benchmark prints. No I/O."""
 
 from collections.abc import Iterator, Mapping
 from typing import Any

@@ -1,11 +1,9 @@
 """The results of the `abort` experiment, for docs/benchmarks.md."""
 
-from collections.abc import Iterator, Mapping
-from statistics import median
+from collections.abc import Mapping
 from typing import Any
 
-from scripts.pages.summary import Case, Evaluation
-from stressor.base.common.markup import render_markdown_table
+from scripts.pages.summary import Case, Evaluation, Job
 
 _TRIGGER_LABELS = {
     "threshold": "gate breach",
@@ -23,38 +21,26 @@ def evaluate_abort(data: Mapping[str, Any]) -> Evaluation:
     missing_count = data["of"] - len(cases)
     if missing_count:
         text += f", {missing_count} not run"
+    for case in cases:
+        if case["problem"] is not None:
+            first_line = (case["problem"].splitlines() or ["no details"])[0]
+            text += f"; `{case['case']}`: {first_line[:300]}"
     if passed_count < len(cases):
         return text, False
     return text, None if missing_count else True
 
 
-def render(data: Mapping[str, Any]) -> Iterator[str]:
-    """Yield the times of the passed cases by trigger, then the failed cases."""
+def describe_slowest_stops(data: Mapping[str, Any]) -> Evaluation:
+    """Return the longest time of the passed cases, by trigger."""
     times_by_trigger: dict[str, list[float]] = {}
-    failed = []
     for case in data["cases"]:
         if case["problem"] is None:
-            times_by_trigger.setdefault(case["trigger"], []).append(case["dead_s"])
-        else:
-            failed.append(case)
-    rows = []
-    for trigger, times_s in times_by_trigger.items():
-        rows.append((_TRIGGER_LABELS.get(trigger, trigger), f"{median(times_s):.1f} s", f"{max(times_s):.1f} s"))
-    yield from render_markdown_table(("Trigger", "Median", "Slowest"), rows, format_cell=str)
-    if failed:
-        yield from ("", "Failed cases:", "")
-    for case in failed:
-        first_line = (case["problem"].splitlines() or ["no details"])[0]
-        yield f"- `{case['case']}`: {first_line[:300]}"
+            label = _TRIGGER_LABELS.get(case["trigger"], case["trigger"])
+            times_by_trigger.setdefault(label, []).append(case["dead_s"])
+    return ", ".join(f"{label}: {max(times_s):.1f} s" for label, times_s in times_by_trigger.items()), None
 
 
 CASES = (
-    Case(
-        "abort",
-        "Does the load stop while Kubernetes is down?",
-        "stopping-load-on-the-lab",
-        "all pass",
-        evaluate_abort,
-        describe_peer=lambda _: "no other tool was measured",
-    ),
+    Case("abort", "Stops while Kubernetes is down", Job.STOP, "all pass", evaluate_abort),
+    Case("abort", "The slowest of these", Job.STOP, "", describe_slowest_stops),
 )

@@ -6,7 +6,7 @@ from statistics import median
 from typing import Any
 
 from scripts.pages.long_soak import evaluate_long_soak
-from scripts.pages.summary import Case, Evaluation, format_range
+from scripts.pages.summary import Case, Detail, Evaluation, Job, format_range
 from stressor.base.errors import ExitCode
 
 PROBE_TOLERANCE, PROBE_TOLERANCE_MS = 0.15, 1
@@ -127,38 +127,26 @@ def _evaluate_in_use(data: Data) -> Evaluation:
 _RATE_TARGET = f"at least {MIN_RATE_SHARE:.0%}"
 CASES = (
     Case(
+        "suite",
+        "The suite staging-full",
+        Job.READINESS,
+        f"{SUITE_LIMIT_MINUTES} minutes; only the lab's own fault, then READY",
+        evaluate_suite,
+    ),
+    Case("healthy", "Runs on a healthy lab", Job.READINESS, "1 inconclusive, none failed or stopped", evaluate_healthy),
+    Case("long-soak", "A soak of two hours", Job.READINESS, "PASS, memory +10%, descriptors +0", evaluate_long_soak),
+    Case(
         "probe",
-        "Is the reported API latency right?",
-        "api-load",
+        "Reported API latency",
+        Job.READINESS,
         f"within {PROBE_TOLERANCE:.0%} or {PROBE_TOLERANCE_MS} ms",
         _evaluate_probe,
         describe_peer=lambda data: f"{_describe_latencies('vegeta', data)} with vegeta",
     ),
-    Case("api-distributed", "Paced API load from pods", "api-load", _RATE_TARGET, _evaluate_pod_growth),
-    Case(
-        "api-distributed",
-        "Saturating API load from pods",
-        "api-load",
-        _RATE_TARGET,
-        _evaluate_pod_throughput,
-    ),
-    Case("placement", "Load beside the etcd leader", "cpu-placement", "above 1 only under load", _evaluate_placement),
-    Case(
-        "healthy",
-        "Healthy runs",
-        "whole-runs",
-        "1 inconclusive, none failed or stopped",
-        evaluate_healthy,
-    ),
-    Case(
-        "suite",
-        "staging-full",
-        "whole-runs",
-        f"{SUITE_LIMIT_MINUTES} minutes; only the lab's own fault, then READY",
-        evaluate_suite,
-    ),
-    Case("long-soak", "A soak of two hours", "whole-runs", "PASS, memory +10%, descriptors +0", evaluate_long_soak),
-    Case("soak-faults", "Faults during a soak", "whole-runs", "all, and none in a control", _evaluate_soak_faults),
-    Case("in-use", "A cluster in use", "whole-runs", "four runs exit 0", _evaluate_in_use),
-    Case("pod-startup", "Slower pod starts", "change-detection", "confirmed on night 2", _evaluate_pod_startup),
+    Detail("api-distributed", "Paced API load from pods", Job.READINESS, _RATE_TARGET, _evaluate_pod_growth),
+    Case("api-distributed", "Saturating API load from pods", Job.READINESS, _RATE_TARGET, _evaluate_pod_throughput),
+    Detail("placement", "Load beside the etcd leader", Job.READINESS, "above 1 only under load", _evaluate_placement),
+    Detail("soak-faults", "Faults during a soak", Job.READINESS, "all, and none in a control", _evaluate_soak_faults),
+    Detail("in-use", "A cluster in use", Job.READINESS, "four runs exit 0", _evaluate_in_use),
+    Detail("pod-startup", "Slower pod starts", Job.REGRESSION, "confirmed on night 2", _evaluate_pod_startup),
 )

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Any
 
-from scripts.pages.summary import Case, Evaluation
+from scripts.pages.summary import Case, Evaluation, Job
 
 
 def evaluate_diagnosis(data: Mapping[str, Any]) -> Evaluation:
@@ -26,6 +26,6 @@ def evaluate_detection(data: Mapping[str, Any]) -> Evaluation:
 
 
 CASES = (
-    Case("diagnosis", "Healthy members called wedged", "etcd-diagnosis", "none", evaluate_diagnosis),
-    Case("diagnosis", "Wedged members found", "etcd-diagnosis", "", evaluate_detection),
+    Case("diagnosis", "Healthy etcd members called wedged", Job.STOP, "none", evaluate_diagnosis),
+    Case("diagnosis", "Wedged members found", Job.STOP, "", evaluate_detection),
 )

@@ -1,11 +1,8 @@
-"""Fill the marked sections of docs/benchmarks.md, and draw its charts, from the recorded results."""
+"""Fill the marked sections of docs/benchmarks.md and bench/README.md from the recorded results."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
-from bench.abort import table as abort_table
-from bench.changepoint import page as changepoint_page
-from bench.commands import results as command_results
 from bench.section import replace_section
 from scripts import ROOT
 from scripts.pages import (
@@ -19,93 +16,54 @@ from scripts.pages import (
     searches,
     sections,
     services,
-    simulated_searches,
     stop_times,
 )
-from scripts.pages.machine import Origin, list_benchmark_origins, list_experiment_origins, render_origins
-from scripts.pages.results import load_benchmark, load_results
-from scripts.pages.summary import (
-    build_row,
-    describe_later_failure,
-    list_measured_commits,
-    render_subject,
-    render_summary,
-)
+from scripts.pages.results import load_benchmark
+from scripts.pages.summary import Job, Row, build_row, is_in_manual, render_table
 
 PAGE = ROOT / "docs" / "benchmarks.md"
+DETAILS_PAGE = ROOT / "bench" / "README.md"
 CASES = (
     *stop_times.CASES,
     *abort.CASES,
-    *searches.CASES,
     *capacity.CASES,
+    *searches.CASES,
     *services.CASES,
     *releases.CASES,
     *diagnosis.CASES,
+    stop_times.RECOVERY_CASE,
     *recovery.CASES,
     *regression.CASES,
     *regression.SIMULATED_CASES,
     *sections.CASES,
 )
 """The experiments' rows in the tables of results."""
-RENDERERS = {"abort": abort.render, "capacity-sim": simulated_searches.render, **sections.RENDERERS}
-"""By experiment. Each takes the recorded `figures` and yields the lines of the section `experiment-NAME`."""
 
 
 def render_result_pages() -> Iterator[tuple[Path, str]]:
-    """Yield the path and up-to-date text of the benchmarks page and of each chart."""
-    text = PAGE.read_text()
-    for name, section in _render_sections():
-        updated = replace_section(text, name, section)
-        if updated is None:
-            raise ValueError(f"{PAGE} has no markers for the section {name}. Restore them from git.")
-        text = updated
-    yield PAGE, text
-    for name, draw in sections.CHARTS.items():
-        for result in load_results(name):
-            yield PAGE.parent / _get_chart_path(name), draw(result["figures"])
-
-
-def _render_sections() -> Iterator[tuple[str, str]]:
-    """Yield the name and the text of each marked section."""
-    abort_results, changepoint_results = load_benchmark("abort"), load_benchmark("changepoint")
+    """Yield the path and the up-to-date text of each page."""
     rows = [
-        *benchmarks.list_abort_rows(abort_results),
+        *benchmarks.list_abort_rows(load_benchmark("abort")),
         *(build_row(case) for case in CASES),
-        *benchmarks.list_changepoint_rows(changepoint_results),
+        *benchmarks.list_changepoint_rows(load_benchmark("changepoint")),
+        *benchmarks.list_command_rows(load_benchmark("commands")),
     ]
-    yield "summary", _join_lines(render_summary(rows))
-    for anchor in dict.fromkeys(row.anchor for row in rows):
-        yield f"results-{anchor}", _join_lines(render_subject(rows, anchor))
-    origins = list(list_benchmark_origins(abort_results, changepoint_results))
-    commands = load_benchmark("commands")
-    origins.append(Origin(commands["made"]["cpu"], "bench-commands", commands["made"]["revision"]))
-    yield "commands", command_results.render(commands)
-    for result in load_results("*"):
-        origins += list_experiment_origins(result, list_measured_commits(result))
-    yield "origins", _join_lines(render_origins(origins))
-    yield "abort", abort_table.render(abort_results)
-    yield "changepoint", changepoint_page.render(changepoint_results)
-    for name in RENDERERS:
-        yield f"experiment-{name}", _join_lines(_render_experiment(name))
+    tables: dict[str, list[Row]] = {job: [] for job in Job}
+    details = []
+    for row in rows:
+        if is_in_manual(row):
+            tables[row.job].append(row)
+        else:
+            details.append(row)
+    yield PAGE, _fill_tables(PAGE, tables)
+    yield DETAILS_PAGE, _fill_tables(DETAILS_PAGE, {"details": details})
 
 
-def _render_experiment(name: str) -> Iterator[str]:
-    results = load_results(name)
-    if not results:
-        yield f"`{name}` has no result."
-        return
-    (result,) = results
-    yield from RENDERERS[name](result["figures"])
-    if "later_failure" in result:
-        yield from ("", f"**Missed**: {describe_later_failure(result)}.")
-    if name in sections.CHARTS:
-        yield ""
-        yield f"![Cost curves]({_get_chart_path(name)})"
-
-
-def _join_lines(lines: Iterator[str]) -> str:
-    return "\n".join(lines) + "\n"
-
-
-def _get_chart_path(name: str) -> str:
-    return f"pictures/cost-{name}.svg"
+def _fill_tables(page: Path, tables: Mapping[str, Sequence[Row]]) -> str:
+    text = page.read_text()
+    for name, rows in tables.items():
+        updated = replace_section(text, name, "\n".join(render_table(rows)) + "\n")
+        if updated is None:
+            raise ValueError(f"{page} has no markers for the section {name}. Restore them from git.")
+        text = updated
+    return text

@@ -5,7 +5,7 @@ from functools import partial
 from statistics import median
 from typing import Any
 
-from scripts.pages.summary import Case, Evaluation
+from scripts.pages.summary import Case, Detail, Evaluation, Job
 
 QUORUM_S, MAX_RESTORE_RATIO, MAX_COMMANDS = 60, 1.5, 4
 
@@ -56,16 +56,16 @@ def evaluate_copy_memory(data: Mapping[str, Any]) -> Evaluation:
     return f"{ratio:.2f} times", ratio <= MAX_RESTORE_RATIO
 
 
-def _define_lost_data_case(loss: str, members: str) -> Case:
+def _define_lost_data_case(loss: str, members: str, is_detail: bool = True) -> Case:
     title, target = f"Data lost on {members}", f"{MAX_COMMANDS} commands"
-    return Case("lost-data", title, "etcd-restore", target, _evaluate_lost_data, f"lost-data-{loss}")
+    return Case("lost-data", title, Job.STOP, target, _evaluate_lost_data, f"lost-data-{loss}", is_detail=is_detail)
 
 
 CASES = (
     Case(
         "recovery",
-        "How soon is etcd's quorum back after a disk overload?",
-        "etcd-recovery",
+        "Quorum after a disk overload",
+        Job.STOP,
         f"{QUORUM_S} s",
         partial(evaluate_recovery, "incident-003"),
         describe_peer=describe_rolling_restart,
@@ -73,34 +73,34 @@ CASES = (
     Case(
         "recovery",
         "Quorum with all members down",
-        "etcd-recovery",
+        Job.STOP,
         f"{QUORUM_S} s",
         partial(evaluate_recovery, "every etcd dead, units stopped"),
     ),
-    _define_lost_data_case("all", "all members"),
-    _define_lost_data_case("first", "the first member"),
+    _define_lost_data_case("all", "all members", is_detail=False),
+    _define_lost_data_case("first", "the first member", is_detail=False),
     _define_lost_data_case("joined", "a member that joined"),
-    _define_lost_data_case("first-and-joined", "both of these"),
+    _define_lost_data_case("first-and-joined", "the first member and another"),
     _define_lost_data_case("two-under-systemd", "two members under systemd"),
     Case(
         "restore",
-        "How long does a restore from a snapshot take?",
-        "etcd-restore",
+        "Restore from a snapshot",
+        Job.STOP,
         f"{MAX_RESTORE_RATIO} times",
         _evaluate_restore,
         describe_peer=_describe_restore_script,
     ),
-    Case(
+    Detail(
         "restore-copy",
         "Time to copy 1 GiB, against plain ssh",
-        "etcd-restore",
+        Job.STOP,
         f"{MAX_RESTORE_RATIO} times",
         evaluate_copy_time,
     ),
-    Case(
+    Detail(
         "restore-copy",
         "Memory to copy 1 GiB, against 100 MiB",
-        "etcd-restore",
+        Job.STOP,
         f"{MAX_RESTORE_RATIO} times",
         evaluate_copy_memory,
     ),

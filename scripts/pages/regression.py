@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from enum import StrEnum
 from typing import Any
 
-from scripts.pages.summary import Case, Evaluation, format_range
+from scripts.pages.summary import Case, Detail, Evaluation, Job, format_range
 from stressor.base.errors import ExitCode
 from stressor.measure.notify.messages import NotificationEvent
 
@@ -132,7 +132,7 @@ def evaluate_passed_nights(data: Data) -> Evaluation:
 
 
 def evaluate_night_cost(data: Data) -> Evaluation:
-    return f"{data['cpu_s']:.1f} CPU s, {data['peak_mib']} MiB", data["cpu_s"] <= 2 and data["peak_mib"] <= 150
+    return f"{data['cpu_s']:.1f} s of CPU time, {data['peak_mib']} MiB", data["cpu_s"] <= 2 and data["peak_mib"] <= 150
 
 
 def _define_fault_case(title: str, fault: str, target: str) -> Case:
@@ -144,27 +144,23 @@ def _define_fault_case(title: str, fault: str, target: str) -> Case:
             is_met,
         )
 
-    return Case("nightly-error-rates", title, "change-detection", target, evaluate_fault)
+    return Case("nightly-error-rates", title, Job.REGRESSION, target, evaluate_fault)
 
 
 CASES = (
-    Case("regression", "Nights with kubelet 1.33.4", "change-detection", "no other message", evaluate_nights),
+    Case("regression", "Nights with kubelet 1.33.4", Job.REGRESSION, "no other message", evaluate_nights),
     Case(
-        "regression",
-        "`compare` across kubelet releases",
-        "change-detection",
-        "only 1.33.4 adds work",
-        evaluate_comparisons,
+        "regression", "`compare` across kubelet releases", Job.REGRESSION, "only 1.33.4 adds work", evaluate_comparisons
     ),
-    Case("regression", "A busy machine against a quiet one", "change-detection", "", describe_busy_runs),
-    Case("regression", "Allocation on a slow node against a quiet one", "change-detection", "", describe_slow_node),
-    Case("regression", "Duration of a night", "change-detection", "6 min", evaluate_duration),
+    Case("regression", "A busy machine against a quiet one", Job.REGRESSION, "", describe_busy_runs),
+    Detail("regression", "Allocation on a slow node against a quiet one", Job.REGRESSION, "", describe_slow_node),
+    Case("regression", "Duration of a night", Job.REGRESSION, f"{NIGHT_LIMIT_S:.0f} s", evaluate_duration),
 )
 SIMULATED_CASES = (
-    Case("nightly-error-rates", "Healthy clusters that ever exit 8", "change-detection", "5%", evaluate_false_alarms),
-    Case("nightly-error-rates", "Healthy nights that exit 0", "change-detection", "97%", evaluate_passed_nights),
-    _define_fault_case("Starts 20% slower, confirmed", "starts_20", "90% at 2% noise"),
-    _define_fault_case("Starts 50% slower, confirmed", "starts_50", "90% at the lab's noise"),
-    _define_fault_case("40% more allocation, confirmed", "allocation_40", "90%"),
-    Case("nightly-cost", "One more night after 900", "change-detection", "2 s, 150 MiB", evaluate_night_cost),
+    Case("nightly-error-rates", "Healthy clusters that ever exit 8", Job.REGRESSION, "5%", evaluate_false_alarms),
+    Case("nightly-error-rates", "Healthy nights that exit 0", Job.REGRESSION, "at least 97%", evaluate_passed_nights),
+    _define_fault_case("Starts 20% slower, confirmed", "starts_20", "at least 90% at 2% noise"),
+    _define_fault_case("Starts 50% slower, confirmed", "starts_50", "at least 90% at 15% noise"),
+    _define_fault_case("40% more allocation, confirmed", "allocation_40", "at least 90%"),
+    Case("nightly-cost", "Analysis of a night after 900 others", Job.REGRESSION, "2 s, 150 MiB", evaluate_night_cost),
 )

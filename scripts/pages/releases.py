@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from scripts.pages.searches import QUICK_START_PHASES
-from scripts.pages.summary import Case, Evaluation
+from scripts.pages.summary import Case, Detail, Evaluation, Job
 
 Data = Mapping[str, Any]
 KUBERNETES, ETCD, OLDER_ETCD = "1.37", "3.7", "3.6"
@@ -46,20 +46,24 @@ def evaluate_closed_network(data: Data) -> Evaluation:
     return f"refused logins per host: {refusals}; the image was {image}", is_met
 
 
-def _define_case(evidence: str, title: str, target: str, evaluate: Callable[[Data], Evaluation]) -> Case:
-    return Case("versions", title, "the-newest-releases", target, evaluate, evidence)
+def _define_case(evidence: str, title: str, job: Job, target: str, evaluate: Callable[[Data], Evaluation]) -> Case:
+    return Detail("versions", title, job, target, evaluate, evidence)
 
 
 CASES = (
-    _define_case("current-capacity", "Quick start on 1.37", "6 answers", evaluate_capacity),
-    _define_case("current-nightly", "One night on 1.37", "every metric, both profiles", evaluate_nightly),
-    _define_case("current-stops", "Stops with the API frozen on 1.37", "every host verified", evaluate_stops),
-    _define_case("current-restart-rule", "A policy that restarts the load", "refused", evaluate_restart_rule),
-    _define_case("current-recovery", "Recovery on etcd 3.7", "only an older member is refused", evaluate_recovery),
-    Case(
+    _define_case("current-capacity", "Quick start on 1.37", Job.READINESS, "6 answers", evaluate_capacity),
+    _define_case(
+        "current-nightly", "One night on 1.37", Job.REGRESSION, "every metric, both profiles", evaluate_nightly
+    ),
+    _define_case("current-stops", "Stops with the API frozen on 1.37", Job.STOP, "every host verified", evaluate_stops),
+    _define_case("current-restart-rule", "A policy that restarts the load", Job.STOP, "refused", evaluate_restart_rule),
+    _define_case(
+        "current-recovery", "Recovery on etcd 3.7", Job.STOP, "only an older member is refused", evaluate_recovery
+    ),
+    Detail(
         "closed-network",
         "No internet, five keys",
-        "the-newest-releases",
+        Job.READINESS,
         "2 refused logins; the image is kept",
         evaluate_closed_network,
     ),

@@ -5,7 +5,7 @@ from statistics import mean, median
 from typing import Any
 
 from scripts.pages import simulated_searches
-from scripts.pages.summary import Case, Evaluation, format_range
+from scripts.pages.summary import Case, Evaluation, Job, format_range
 
 MIN_FOUND_SHARE, MAX_FOUND_SHARE, STOP_LIMIT_S = 0.75, 1.05, 4
 FOUND_LIMITS = ("objective", "margin", "saturated")
@@ -94,7 +94,7 @@ def list_quick_start_problems(attempt: Data, minutes: int = QUICK_START_MINUTES,
     if attempt["exit_code"] != exit_code:
         yield f"exit {attempt['exit_code']}"
     if attempt["minutes"] > minutes:
-        yield f"over {minutes} minutes"
+        yield f"an attempt took over {minutes} minutes"
     if attempt["stops"]:
         yield "stopped"
     if not attempt["is_cleaned_up"]:
@@ -151,12 +151,17 @@ def _evaluate_storage_bound(data: Data) -> Evaluation:
 
 def _evaluate_pod_start_spread(data: Data) -> Evaluation:
     answers = [attempt.get("answers", {}).get("pod-starts") for attempt in _list_attempts_of_last_commit(data)]
-    rates = [answer["carried"] for answer in answers if answer]
-    if not rates:
+    answers = [answer for answer in answers if answer]
+    if not answers:
         return "no answer", False
-    text = f"{format_range(rates, '.2f')} pods/s"
-    if any(abs(rate / median(rates) - 1) > MAX_POD_START_SPREAD for rate in rates):
+    rates = [answer["carried"] for answer in answers]
+    spread = max(abs(rate / median(rates) - 1) for rate in rates)
+    text = f"{format_range(rates, '.2f')} pods/s, up to {spread:.0%} from their median"
+    if spread > MAX_POD_START_SPREAD:
         return text, False
+    # Answers that one ceiling has capped agree, whatever the cluster can do.
+    if any(answer.get("ended_by") not in FOUND_LIMITS for answer in answers):
+        return f"{text}; an answer may be only a lower bound", None
     return text, True if len(rates) >= NEEDED_QUICK_STARTS else None
 
 
@@ -183,86 +188,72 @@ def _evaluate_quick_start(data: Data) -> Evaluation:
 
 
 def _evaluate_watch_cost(data: Data) -> Evaluation:
-    text = f"{data['added_ratio']:.2f} times the idle lab's CPU"
+    added_cores = data["added_ratio"] * data["idle_cores"]
+    text = f"{added_cores:.2f} cores, {data['added_ratio']:.2f} times what the idle lab uses"
     return text, data["added_ratio"] <= MAX_ADDED_CPU_RATIO
 
 
 def _evaluate_run_cost(data: Data) -> Evaluation:
-    text = f"{data['run_ratio']:.2f} times that of release 0.2"
+    limit_cores = MAX_RUN_CPU_RATIO * data["run_cores"] / data["run_ratio"]
+    text = f"{data['run_cores']:.3f} cores (limit {limit_cores:.3f})"
     return text, data["run_ratio"] <= MAX_RUN_CPU_RATIO
 
 
 def _build_planted_case(experiment: str, title: str, evidence: str, tolerance: str) -> Case:
-    return Case(experiment, title, "planted-limits", f"{tolerance}, cause named", evaluate_planted_limit, evidence)
+    return Case(experiment, title, Job.READINESS, f"{tolerance}, cause named", evaluate_planted_limit, evidence)
 
 
-_PEERS, _TOLERANCE = "searches-against-other-tools", f"{MIN_FOUND_SHARE:.0%} to {MAX_FOUND_SHARE:.0%}"
+_TOLERANCE = f"{MIN_FOUND_SHARE:.0%} to {MAX_FOUND_SHARE:.0%}"
 CASES = (
-    Case(
-        "planted-writes",
-        "Does a search find a known limit and its cause?",
-        "planted-limits",
-        f"{_TOLERANCE}, cause named",
-        evaluate_planted_limit,
-        "planted-write-rate",
-        describe_peer=lambda search: f"a webhook that serves {search['truth']:g} writes/s",
-    ),
-    _build_planted_case("planted-pods", "Planted pods/s", "planted-pod-rate", f"within {POD_RATE_TOLERANCE:.0%}"),
-    _build_planted_case("planted-ips", "Planted pod addresses", "planted-addresses", "exact"),
-    _build_planted_case("planted-iops", "Planted IOPS", "planted-iops", _TOLERANCE),
-    Case("api-limit", "The lab's API limit over 20 minutes", _PEERS, "", _evaluate_api_limit, "api-limit-over-time"),
-    Case(
-        "api-rate",
-        "Does the search find the highest API rate?",
-        _PEERS,
-        f"{MIN_VEGETA_SHARE:.0%} to {MAX_FOUND_SHARE:.0%} in {NEEDED_API_TRIES} of {API_TRIES} tries",
-        _evaluate_api_rate,
-        describe_peer=lambda _: "the highest rate of vegeta alone",
-    ),
-    Case(
-        "pod-start-rate",
-        "Pod starts against a plain script",
-        _PEERS,
-        f"{MIN_SCRIPT_SHARE:.0%} to {MAX_SCRIPT_SHARE:.0%}",
-        evaluate_pod_start_rate,
-    ),
-    Case(
-        "capacity-sim",
-        "Simulated searches",
-        "simulation",
-        simulated_searches.TARGET,
-        simulated_searches.evaluate_simulation,
-    ),
-    Case(
-        "watch-cost",
-        "How much CPU does watching the cluster cost?",
-        "other-costs",
-        f"{MAX_ADDED_CPU_RATIO:.1f} times",
-        _evaluate_watch_cost,
-        describe_peer=lambda data: f"{data['released_added_ratio']:.2f} times with release 0.2",
-    ),
-    Case("watch-cost", "CPU of `stressor run`", "other-costs", f"{MAX_RUN_CPU_RATIO:.1f} times", _evaluate_run_cost),
     Case(
         "quick-start",
         "Quick start",
-        "whole-runs",
+        Job.READINESS,
         f"{len(QUICK_START_PHASES)} answers in {QUICK_START_MINUTES} minutes, {NEEDED_QUICK_STARTS} times in a row",
         _evaluate_quick_start,
     ),
     Case(
         "quick-start",
         "Its pod start rates",
-        "whole-runs",
-        f"within {MAX_POD_START_SPREAD:.0%} of their median",
+        Job.READINESS,
+        f"within {MAX_POD_START_SPREAD:.0%}",
         _evaluate_pod_start_spread,
     ),
-    Case("quick-start", "Its API rates", "whole-runs", "", _evaluate_api_spread),
+    Case("quick-start", "Its API rates", Job.READINESS, "", _evaluate_api_spread),
     Case(
         "storage-bound",
         "Quick start on slow, shared storage",
-        "whole-runs",
+        Job.READINESS,
         f"{len(QUICK_START_PHASES)} answers in {STORAGE_BOUND_MINUTES} minutes; etcd's disk is named; "
-        f"{MIN_POD_STARTS} to {MAX_POD_STARTS} pod starts a second",
+        f"{MIN_POD_STARTS} to {MAX_POD_STARTS} pods/s",
         _evaluate_storage_bound,
+    ),
+    _build_planted_case("planted-writes", "Planted writes/s", "planted-write-rate", _TOLERANCE),
+    _build_planted_case("planted-pods", "Planted pods/s", "planted-pod-rate", f"within {POD_RATE_TOLERANCE:.0%}"),
+    _build_planted_case("planted-ips", "Planted pod addresses", "planted-addresses", "exact"),
+    _build_planted_case("planted-iops", "Planted IOPS", "planted-iops", _TOLERANCE),
+    Case("api-limit", "The lab's own API limit", Job.READINESS, "", _evaluate_api_limit, "api-limit-over-time"),
+    Case(
+        "api-rate",
+        "API rate against vegeta's",
+        Job.READINESS,
+        f"{MIN_VEGETA_SHARE:.0%} to {MAX_FOUND_SHARE:.0%} in {NEEDED_API_TRIES} of {API_TRIES} tries",
+        _evaluate_api_rate,
+    ),
+    Case(
+        "pod-start-rate",
+        "Pod starts against a plain script",
+        Job.READINESS,
+        f"{MIN_SCRIPT_SHARE:.0%} to {MAX_SCRIPT_SHARE:.0%}",
+        evaluate_pod_start_rate,
+    ),
+    Case("capacity-sim", "Simulated searches", Job.READINESS, "all criteria", simulated_searches.evaluate_simulation),
+    Case("watch-cost", "CPU that a run adds", Job.COSTS, f"{MAX_ADDED_CPU_RATIO:.1f} times", _evaluate_watch_cost),
+    Case(
+        "watch-cost",
+        "CPU of `stressor run`",
+        Job.COSTS,
+        f"{MAX_RUN_CPU_RATIO:.1f} times the baseline",
+        _evaluate_run_cost,
     ),
 )

@@ -1,13 +1,10 @@
 """The results on cost, access and simulation, for docs/benchmarks.md."""
 
-from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from statistics import median
 from typing import Any
 
-from scripts.pages.curves import Curve, render_curves
-from scripts.pages.summary import Case, Evaluation, format_range
-from stressor.base.common.markup import render_markdown_table
+from scripts.pages.summary import Case, Detail, Evaluation, Job, format_range
 
 MAX_REPORT_CPU_RATIO, MAX_REPORT_MEMORY_RATIO, MAX_HELP_RATIO, MAX_SOAK_GROWTH_MIB = 3, 1.5, 2, 4
 SIM_SEEDS = 50_000
@@ -54,95 +51,52 @@ def _evaluate_page(data: dict[str, Any]) -> Evaluation:
     return f"painted in {data['first_paint_s']:.2f} s", None
 
 
-def _render_hosts(data: list[dict[str, Any]]) -> Iterator[str]:
-    head = ("Hosts", "CPU", "Memory", "Arming", "Sample jitter", "Kill acknowledged", "Verified")
-    rows = []
-    # The chart shows the sizes between.
-    for entry in (data[0], data[-1]):
-        row = [str(entry["hosts"]), f"{entry['cores']:.0%}", _format_mib(entry["sixths"][-1]["memory_bytes"])]
-        for name in ("arming_s", "jitter_p99_s", "acknowledged_p99_s", "proven_p99_s"):
-            row.append(f"not all: exit {entry['exit_code']}" if entry[name] is None else f"{entry[name]:.3g}")
-        rows.append(row)
-    yield from render_markdown_table(head, rows)
-    codes = data[-1]["exit_codes"]
-    yield ""
-    yield f"The last row is the median by CPU of {len(codes)} runs; {codes.count(130)} verified every host."
+def _describe_hosts(data: list[dict[str, Any]]) -> Evaluation:
+    largest = data[-1]
+    memory_mib = largest["sixths"][-1]["memory_bytes"] / 2**20
+    text = f"{largest['cores']:.0%} of a core and {memory_mib:.0f} MiB for {largest['hosts']} hosts"
+    exit_codes = largest["exit_codes"]
+    if unverified_count := len(exit_codes) - exit_codes.count(130):
+        return f"{text}; {unverified_count} of {len(exit_codes)} runs did not verify every host", False
+    return f"{text}, armed in {largest['arming_s']:.0f} s", None
 
 
-def _render_scale(data: dict[str, Any]) -> Iterator[str]:
-    costs = data["costs"]
-    cpu = ["CPU", *(f"{cost['cores']:.1%}" for cost in costs)]
-    journal = ["Journal, MiB/h", *(f"{cost['journal_bytes'] / cost['length_s'] * 3600 / 2**20:.1f}" for cost in costs)]
-    yield from render_markdown_table(["Hosts", *(f"{cost['hosts']:,}" for cost in costs)], [cpu, journal])
-    status, report = data["status"], data["report"]["unpacked"]
-    yield ""
-    yield f"With 3 hosts, `status` of a day takes {status['cpu_s']:.1f} s of CPU."
-    yield f"`report` of six hours in the format of 0.1.0 takes {report['cpu_s']:.1f} s."
+def _describe_journal(data: dict[str, Any]) -> Evaluation:
+    texts = []
+    for cost in (data["costs"][0], data["costs"][-1]):
+        hourly_mib = cost["journal_bytes"] / cost["length_s"] * 3600 / 2**20
+        texts.append(f"{hourly_mib:.1f} MiB for {cost['hosts']:,} hosts")
+    return ", ".join(texts), None
 
 
-def _render_nodes(data: list[dict[str, Any]]) -> Iterator[str]:
-    head = ("Nodes", "Pods", "Dry run", "Capacity check", "Create 100 Jobs", "With kubectl", "List pods")
-    times = ("plan_s", "ceilings_s", "create_s", "kubectl_s", "look_s")
-    rows = [[f"{entry['nodes']:,}", f"{entry['pods']:,}", *(str(entry[name]) for name in times)] for entry in data]
-    yield from render_markdown_table(head, rows)
+def _describe_nodes(data: list[dict[str, Any]]) -> Evaluation:
+    largest = data[-1]
+    creation = f"100 Jobs in {largest['create_s']:.0f} s against {largest['kubectl_s']:.0f} s with kubectl"
+    return f"{largest['nodes']:,} nodes: a dry run in {largest['plan_s']:.0f} s, {creation}", None
 
 
-def _format_mib(size_bytes: float) -> str:
-    return f"{size_bytes / 2**20:,.1f} MiB"
-
-
-def _draw_scale_curves(data: dict[str, Any]) -> str:
-    costs = {entry["hosts"]: entry for entry in data["costs"]}.items()
-    cpu = Curve("Controller, % of a core", [(hosts, 100 * entry["cores"]) for hosts, entry in costs])
-    rates = [(hosts, entry["journal_bytes"] / entry["length_s"] / 1024) for hosts, entry in costs]
-    return render_curves("hosts", (cpu, Curve("Journal, KiB/s", rates)))
-
-
-def _draw_hosts_curves(data: list[dict[str, Any]]) -> str:
-    titles = {"cores": "CPU, cores", "arming_s": "Armed after, s", "proven_p99_s": "Verified, p99, s"}
-    return _draw_curves(data, "hosts", titles)
-
-
-def _draw_nodes_curves(data: list[dict[str, Any]]) -> str:
-    titles = {"plan_s": "Plan with a dry run, s", "look_s": "One pod poll, s"}
-    return _draw_curves(data, "pods", titles)
-
-
-def _draw_curves(data: list[dict[str, Any]], x_key: str, titles: Mapping[str, str]) -> str:
-    points = {title: [(entry[x_key], entry[name]) for entry in data] for name, title in titles.items()}
-    return render_curves(x_key, [Curve(*entry) for entry in points.items()])
-
-
-CHARTS: Mapping[str, Callable[[Any], str]] = {
-    "scale": _draw_scale_curves,
-    "hosts": _draw_hosts_curves,
-    "nodes": _draw_nodes_curves,
-}
-RENDERERS: Mapping[str, Callable[[Any], Iterator[str]]] = {
-    "hosts": _render_hosts,
-    "scale": _render_scale,
-    "nodes": _render_nodes,
-}
-_COSTS = "other-costs"
 CASES = (
-    Case("access", "Access profiles", "whole-runs", "all exit 0", _evaluate_access),
-    Case("sim", "Fault simulation", "simulation", "none, and every planted bug caught", _evaluate_sim),
-    Case(
+    Detail("access", "Access profiles", Job.READINESS, "all exit 0", _evaluate_access),
+    Case("sim", "Fault simulation", Job.STOP, "none, and every planted bug caught", _evaluate_sim),
+    Case("hosts", "A run on many hosts", Job.COSTS, "", _describe_hosts),
+    Case("scale", "An hour of journal", Job.COSTS, "", _describe_journal),
+    Case("nodes", "A large cluster", Job.COSTS, "", _describe_nodes),
+    Case("preflight", "Preflight", Job.COSTS, "10 s", _evaluate_preflight),
+    Detail(
         "report",
         "CPU to report a day, against an hour",
-        _COSTS,
+        Job.COSTS,
         f"{MAX_REPORT_CPU_RATIO} times",
         partial(_evaluate_report, "cpu_s", MAX_REPORT_CPU_RATIO),
     ),
-    Case(
+    Detail(
         "report",
         "Memory to report a day, against an hour",
-        _COSTS,
+        Job.COSTS,
         f"{MAX_REPORT_MEMORY_RATIO} times",
         partial(_evaluate_report, "memory_bytes", MAX_REPORT_MEMORY_RATIO),
     ),
-    Case("help", "Slowest `--help`", _COSTS, f"{MAX_HELP_RATIO} times", _evaluate_help),
-    Case("preflight", "Preflight", _COSTS, "10 s", _evaluate_preflight),
-    Case("soak", "Growth in 30 minutes", _COSTS, f"{MAX_SOAK_GROWTH_MIB} MiB", _evaluate_soak),
-    Case("page", "HTML report", _COSTS, "", _evaluate_page),
+    Detail("help", "Slowest `--help`", Job.COSTS, f"{MAX_HELP_RATIO} times", _evaluate_help),
+    Detail("soak", "Growth in 30 minutes", Job.COSTS, f"{MAX_SOAK_GROWTH_MIB} MiB", _evaluate_soak),
+    Detail("page", "HTML report", Job.COSTS, "", _evaluate_page),
 )

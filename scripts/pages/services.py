@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Any
 
-from scripts.pages.summary import Case, Evaluation, format_range
+from scripts.pages.summary import Detail, Evaluation, Job, format_range
 
 Data = Mapping[str, Any]
 MIN_FOUND_SHARE, MAX_FOUND_SHARE, MAX_STOP_S = 0.7, 1.05, 10
@@ -41,10 +41,9 @@ def evaluate_churn_hour(data: Data) -> Evaluation:
     return text, data["exit_code"] == 0 and is_level
 
 
-_ANCHOR = "whole-runs"
 CASES = (
-    Case("health-check-limit", "A service as the limit", _ANCHOR, "70% to 105%, named", evaluate_service_limit),
-    Case("health-check-stops", "A service that fails", _ANCHOR, f"{MAX_STOP_S} s; all pass", evaluate_service_stops),
-    Case("churn-leftovers", "Leftovers of pods", _ANCHOR, "only the planted fault", evaluate_leftovers),
-    Case("churn-hour", "An hour of churn", _ANCHOR, "PASS, memory +10%, Jobs level", evaluate_churn_hour),
+    Detail("health-check-limit", "A service as the limit", Job.READINESS, "70% to 105%, named", evaluate_service_limit),
+    Detail("health-check-stops", "A service that fails", Job.STOP, f"{MAX_STOP_S} s; all pass", evaluate_service_stops),
+    Detail("churn-leftovers", "Leftovers of pods", Job.READINESS, "only the planted fault", evaluate_leftovers),
+    Detail("churn-hour", "An hour of churn", Job.READINESS, "PASS, memory +10%, Jobs level", evaluate_churn_hour),
 )

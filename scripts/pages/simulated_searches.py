@@ -17,7 +17,6 @@ MIN_SHARES_OF_CAPACITY = {"api": 0.75, "cpu": 0.75, "memory": 0.5}
 """Memory has only four levels, and the first is half of the second."""
 LOWER_CONFIRMATION_SHARE = 0.8
 """What remains of an answer after one failed confirmation, with the rounding to a level."""
-TARGET = "all criteria"
 
 
 def compute_answer_bounds(model_name: str, resource: str) -> tuple[float, float]:
@@ -82,10 +81,5 @@ def _check_answers(row: Row) -> Iterator[str]:
 
 
 def evaluate_simulation(data: Mapping[str, Sequence[Row]]) -> Evaluation:
-    unmet_count = len(list(list_unmet_criteria(data)))
-    return f"unmet criteria: {unmet_count}", not unmet_count
-
-
-def render(data: Mapping[str, Sequence[Row]]) -> Iterator[str]:
-    unmet = [f"- {criterion}" for criterion in list_unmet_criteria(data)]
-    yield from ("Not met:", "", *unmet) if unmet else ("Every criterion is met.",)
+    unmet = list(list_unmet_criteria(data))
+    return "; ".join(unmet) or "every criterion is met", not unmet

@@ -3,10 +3,9 @@
 from statistics import median
 from typing import Any
 
-from scripts.pages.summary import Case, Evaluation
+from scripts.pages.summary import Case, Detail, Evaluation, Job
 
 VERDICT_S, QUORUM_S = 2, 15
-_ANCHOR = "stopping-load-on-the-lab"
 
 
 def _evaluate_abort_latency(data: dict[str, Any]) -> Evaluation:
@@ -31,8 +30,8 @@ def _evaluate_recovery(data: dict[str, Any]) -> Evaluation:
 
 
 CASES = (
-    Case("abort-latency", "Breach to verified stop", _ANCHOR, "", _evaluate_abort_latency),
-    Case("stop-times", "Abort of four idle hosts", _ANCHOR, "", _evaluate_abort),
-    Case("stop-times", "Last proof to RESULT line", _ANCHOR, f"{VERDICT_S} s", _evaluate_verdict),
-    Case("stop-times", "Recovery of three suspended members", "etcd-recovery", f"{QUORUM_S} s", _evaluate_recovery),
+    Case("abort-latency", "Breach to verified stop", Job.STOP, "", _evaluate_abort_latency),
+    Detail("stop-times", "Abort of four idle hosts", Job.STOP, "", _evaluate_abort),
+    Detail("stop-times", "Last proof to RESULT line", Job.STOP, f"{VERDICT_S} s", _evaluate_verdict),
 )
+RECOVERY_CASE = Case("stop-times", "Quorum with all members suspended", Job.STOP, f"{QUORUM_S} s", _evaluate_recovery)

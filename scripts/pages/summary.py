@@ -1,8 +1,9 @@
-"""The tables of results against peers and targets in docs/benchmarks.md."""
+"""The tables of results and targets in docs/benchmarks.md and bench/README.md."""
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from enum import StrEnum
+from functools import partial
 from typing import Any
 
 from scripts.pages.results import load_results
@@ -10,6 +11,23 @@ from stressor.base.common.markup import render_markdown_table
 
 Evaluation = tuple[str, bool | None]
 """A result as text, and whether it meets its target. None means that the evidence cannot decide."""
+_CPU_NAMES = {
+    "AMD EPYC": "EPYC",
+    "Intel(R) Xeon(R) Processor @ 2.00GHz": "Xeon",
+    "x86_64": "?",
+    "2 cores": "?",
+    "not recorded": "?",
+}
+"""The short names that the page explains. Any other machine is shown in full."""
+
+
+class Job(StrEnum):
+    """A table of the page. The value names its marked section."""
+
+    READINESS = "readiness"
+    STOP = "stop"
+    REGRESSION = "regression"
+    COSTS = "costs"
 
 
 class Status(StrEnum):
@@ -22,113 +40,77 @@ class Status(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """One result, in Markdown. `anchor` is the heading of its subject, and `target` is empty if it has none.
+    """One result, in Markdown. `target` is empty if it has none."""
 
-    A row with a `peer` opens the page, and its title is a question. Any other row stands under its subject.
-    """
-
+    experiment: str
     title: str
-    anchor: str
+    job: Job
     result: str
     target: str
     status: Status
-    peer: str = ""
-    experiment: str = ""
-
-
-def list_measured_commits(result: Mapping[str, Any]) -> list[str]:
-    """Return the commit of the wheel that an experiment installed, or else that of the checkout."""
-    data = result["figures"]
-    if "attempts" in data:
-        return [data["attempts"][-1]["commit"]]
-    if result["evidence"] == "healthy":
-        # Its suites can be measured again one by one.
-        return [suite.get("commit", result["revision"]) for suite in data.values()]
-    return [data["commit"] if "commit" in data else result["revision"]]
+    cpu: str
+    is_detail: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class Case:
     """A `Row` that an experiment measures.
 
-    `evaluate` and `describe_peer` get the `figures` of each evidence file. A result is one figure with its unit.
-    `evidence` is a pattern for their names, by default the experiment's name.
+    `evaluate` and `describe_peer` get the `figures` of the evidence file, whose name is by default the experiment's.
     """
 
     experiment: str
     title: str
-    anchor: str
+    job: Job
     target: str
     evaluate: Callable[[Any], Evaluation]
     evidence: str = ""
     describe_peer: Callable[[Any], str] | None = None
+    is_detail: bool = False
+
+
+Detail = partial(Case, is_detail=True)
+"""A case for the table in bench/README.md. See `is_in_manual`."""
 
 
 def build_row(case: Case) -> Row:
-    texts, outcomes, peers = [], [], []
-    for result in load_results(case.evidence or case.experiment):
+    text, status, cpu = "no result", Status.NOT_MEASURED, ""
+    if results := load_results(case.evidence or case.experiment):
+        (result,) = results
         text, is_met = case.evaluate(result["figures"])
-        if "later_failure" in result:
-            text, is_met = f"{text}; {describe_later_failure(result)}", False
-        texts.append(text)
-        outcomes.append(is_met)
         if case.describe_peer:
-            peers.append(case.describe_peer(result["figures"]))
-    text = "; ".join(texts) or "no result"
-    status = choose_status(outcomes, case.target)
-    return Row(case.title, case.anchor, text, case.target, status, "; ".join(peers), case.experiment)
+            text += f" against {case.describe_peer(result['figures'])}"
+        if "later_failure" in result:
+            text, is_met = f"{text}; the experiment then failed without a result", False
+        status = choose_status(is_met, case.target)
+        # The rest of the description is the memory and the operating system.
+        cpu = result["machine"].partition(", ")[0]
+        if cpu.startswith("2 cores ("):
+            cpu = cpu.removeprefix("2 cores (").removesuffix(")")
+    return Row(case.experiment, case.title, case.job, text, case.target, status, cpu, case.is_detail)
 
 
-def describe_later_failure(result: Mapping[str, Any]) -> str:
-    return f"the experiment then failed at `{result['later_failure']['revision']}`, without a result"
-
-
-def choose_status(outcomes: list[bool | None], target: str) -> Status:
-    if not outcomes:
-        return Status.NOT_MEASURED
+def choose_status(is_met: bool | None, target: str) -> Status:
     # Also without a target: a trial that left load running is more than a slow result.
-    if False in outcomes:
+    if is_met is False:
         return Status.MISSED
     if not target:
         return Status.NO_TARGET
-    return Status.UNDECIDED if None in outcomes else Status.MET
+    return Status.MET if is_met else Status.UNDECIDED
 
 
-def render_summary(rows: Sequence[Row]) -> Iterator[str]:
-    """Yield the table of questions, and then a link to each other target that is not met."""
+def is_in_manual(row: Row) -> bool:
+    """A detail stands in bench/README.md only while nothing is wrong with it, so the manual shows every miss."""
+    return not row.is_detail or row.status not in (Status.MET, Status.NO_TARGET)
+
+
+def render_table(rows: Iterable[Row]) -> Iterator[str]:
     cells = []
     for row in rows:
-        if row.peer:
-            title = _format_link(row) + _format_experiment(row)
-            cells.append((title, row.result, row.peer, _format_target(row)))
-    head = ("Question", "stressor", "Compared with", "Target")
-    yield from render_markdown_table(head, cells, format_cell=str)
-    for status in (Status.MISSED, Status.UNDECIDED, Status.NOT_MEASURED):
-        links = [f"- {_format_link(row)}" for row in rows if row.status is status and not row.peer]
-        if links:
-            yield from ("", f"**{status}** in the sections below:", "", *links)
-
-
-def render_subject(rows: Sequence[Row], anchor: str) -> Iterator[str]:
-    """Yield the table of one subject, without the questions."""
-    cells = []
-    for row in rows:
-        if row.anchor == anchor and not row.peer:
-            cells.append((row.title + _format_experiment(row), row.result, _format_target(row)))
-    yield from render_markdown_table(("Case", "Result", "Target"), cells, format_cell=str)
-
-
-def _format_link(row: Row) -> str:
-    return f"[{row.title}](#{row.anchor})"
-
-
-def _format_experiment(row: Row) -> str:
-    return f" (`{row.experiment}`)" if row.experiment else ""
-
-
-def _format_target(row: Row) -> str:
-    status = "**MISSED**" if row.status is Status.MISSED else row.status
-    return f"{status}: {row.target}" if row.target else status
+        status = "**MISSED**" if row.status is Status.MISSED else row.status
+        target = f"{status}: {row.target}" if row.target else status
+        cells.append((f"{row.title} (`{row.experiment}`)", row.result, target, _CPU_NAMES.get(row.cpu, row.cpu)))
+    yield from render_markdown_table(("Case", "Result", "Target", "CPU"), cells, format_cell=str)
 
 
 def format_range(values: Iterable[float], number_format: str) -> str:

@@ -6,23 +6,20 @@ from bench.changepoint.measure import count_alarms, measure_false_alarms, measur
 from bench.changepoint.page import render
 from bench.changepoint.reading import read_runs, write_runs
 from bench.changepoint.series import generate_stable
-from bench.section import read_section
 from scripts.pages.benchmarks import list_changepoint_rows
 from scripts.pages.summary import Status
 from stressor.base.stats.changepoint import DetectionRules
 from tests.support.paths import ROOT
 
 
-def test_page_shows_recorded_results() -> None:
+def test_result_records_its_commit() -> None:
     document = json.loads((ROOT / "bench/changepoint/results.json").read_text())
-    section = read_section((ROOT / "docs/benchmarks.md").read_text(), "changepoint")
-    assert section == render(document), "regenerate it: python -m bench.changepoint table"
     assert document["made"]["revision"]
 
 
 def test_page_omits_otava_when_it_was_not_measured() -> None:
     document = json.loads((ROOT / "bench/changepoint/results.json").read_text())
-    assert "Otava" not in next(list_changepoint_rows({**document, "otava": None})).result
+    assert not any("Otava" in row.result for row in list_changepoint_rows({**document, "otava": None}))
     assert "| – |\n" in render({**document, "otava": None})
 
 

@@ -7,11 +7,13 @@ import pytest
 from bench.commands.__main__ import PATH, measure_command
 from bench.commands.cases import CASES, EXPORTER
 from bench.commands.results import list_misses, render
+from scripts.pages.benchmarks import list_command_rows
+from scripts.pages.summary import Status
 
 
 def build_document(command, usual, large):
     costs = [{"cpu_s": cpu_s, "memory_mib": memory_mib} for cpu_s, memory_mib in (usual, large)]
-    return {"commands": [{"command": command, "size": 8, "unit": "hours", "costs": costs}]}
+    return {"made": {"cpu": "AMD EPYC"}, "commands": [{"command": command, "size": 8, "unit": "hours", "costs": costs}]}
 
 
 @pytest.mark.parametrize(
@@ -27,6 +29,9 @@ def test_fast_growth_and_a_missed_target_fail_and_show_on_the_page(command, usua
     document = build_document(command, usual, large)
     assert any(list_misses(document)) == bool(miss)
     assert miss in render(document) if miss else "Missed" not in render(document)
+    (row,) = list_command_rows(document)
+    assert row.status is (Status.MISSED if miss else Status.MET)
+    assert (miss or "") in row.result
 
 
 def test_every_command_has_a_recorded_result():

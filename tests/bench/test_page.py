@@ -1,17 +1,17 @@
 """The benchmark page and the README show the recorded results."""
 
 import json
+import re
 from statistics import median
 
 import pytest
 
 from bench.abort import results
-from bench.abort.judge import compute_worst_ms
+from bench.abort.judge import PLAIN_SSH, compute_worst_ms
 from bench.abort.roster import CLIENTS
-from bench.abort.speed_targets import SpeedRow
-from bench.abort.table import render
-from bench.section import read_section, replace_section
-from scripts.pages.machine import Origin, list_benchmark_origins
+from bench.abort.speed_targets import Comparison, SpeedRow
+from bench.section import replace_section
+from scripts.pages.benchmarks import list_abort_rows
 
 
 @pytest.fixture
@@ -19,9 +19,8 @@ def document():
     return json.loads(results.PATH.read_text())
 
 
-def test_the_page_shows_the_recorded_results(document):
-    section = read_section(results.PAGE.read_text(), "abort")
-    assert section == render(document), "regenerate it: python -m bench.abort table"
+def read_cpus(document):
+    return {row.title: row.cpu for row in list_abort_rows(document)}
 
 
 def read_seconds_at_200_hosts(document, row):
@@ -49,18 +48,16 @@ def test_each_result_records_its_commit_and_date(document):
 
 
 def test_client_that_missed_hosts_is_shown_as_failed(document):
-    for trial in document["sizes"]["3"]["clush"]["trials"]:
+    for trial in document["sizes"]["200"]["clush"]["trials"]:
         trial["emptied"]["missing"] = 1
-    assert "| clush (cold) | failed |" in render(document)
+    (row,) = [row for row in list_abort_rows(document) if row.title.startswith("Other tools")]
+    assert re.search(r"clush[^;]*: failed", row.result)
 
 
 def test_a_section_replaces_only_the_text_between_its_markers():
     text = "before\n<!-- bench: abort -->\nold\n<!-- /bench: abort -->\nafter\n"
     written = replace_section(text, "abort", "new\n")
-    assert written is not None
-    assert read_section(written, "abort") == "new\n"
-    assert written.startswith("before\n")
-    assert written.endswith("\nafter\n")
+    assert written == "before\n<!-- bench: abort -->\n\nnew\n\n<!-- /bench: abort -->\nafter\n"
     assert replace_section("no markers", "abort", "new\n") is None
 
 
@@ -75,18 +72,19 @@ def test_column_from_another_machine_names_its_own_commit_and_cpu(document, tmp_
     path.write_text(json.dumps(document))
     monkeypatch.setattr(results, "describe_machine", lambda: {"cpu": "Other", "programs": {"ssh": "10"}})
     monkeypatch.setattr(results, "_read_revision", lambda: "abc1234")
-    client = CLIENTS[0]
-    results.save_client(path, 16, client, document["sizes"]["16"][client.name]["trials"])
+    (client,) = [client for client in CLIENTS if client.name == PLAIN_SSH]
+    results.save_client(path, 200, client, document["sizes"]["200"][client.name]["trials"])
     saved = results.read_results(path)
     assert saved["machine"] == {**document["machine"], "programs": {"ssh": "10"}}
-    assert Origin("2 cores (Other)", "bench-abort", "abc1234") in list_benchmark_origins(saved, {})
+    assert saved["sizes"]["200"][client.name]["made"]["revision"] == "abc1234"
+    assert read_cpus(saved)["Other tools: 200 hosts"] == "Other"
 
 
 def test_speed_row_from_another_machine_does_not_relabel_the_other_results(document, tmp_path, monkeypatch):
     path = tmp_path / "results.json"
     path.write_text(json.dumps(document))
     monkeypatch.setattr(results, "describe_machine", lambda: {"cpu": "Other"})
-    results.save_speed_row(path, SpeedRow.SCAN, [])
+    results.save_speed_row(path, SpeedRow.SCAN, [Comparison("new", [1.0], [1.0])])
     saved = results.read_results(path)
     assert saved["machine"] == document["machine"]
-    assert {origin.machine for origin in list_benchmark_origins(saved, {})} > {"2 cores (Other)"}
+    assert [title for title, cpu in read_cpus(saved).items() if cpu == "Other"] == ["CPU of one scan: new"]

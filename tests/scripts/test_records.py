@@ -6,7 +6,7 @@ from contextlib import nullcontext
 import pytest
 
 from scripts.pages import generate, results
-from scripts.pages.summary import Status, build_row, list_measured_commits
+from scripts.pages.summary import Status, build_row
 from tests.e2e import test_healthy as healthy
 from tests.e2e.capacity import CompletedRun
 
@@ -20,7 +20,8 @@ def use_empty_folder(tmp_path, monkeypatch):
 
 
 def store_result(name, data, revision="old"):
-    (results.FOLDER / f"{name}.json").write_text(json.dumps({"evidence": name, "revision": revision, "figures": data}))
+    result = {"evidence": name, "revision": revision, "machine": "2 cores", "figures": data}
+    (results.FOLDER / f"{name}.json").write_text(json.dumps(result))
 
 
 def read_row(experiment):
@@ -65,4 +66,4 @@ def test_selected_suite_gains_its_causes_and_the_others_keep_their_commit(monkey
     row = read_row("healthy")
     assert row.result == "1 of 3 runs pass; disk exits 7 and 7 (`fsync-p99-above-limit`)"
     assert row.status is Status.UNDECIDED
-    assert list_measured_commits(results.load_result("healthy")) == ["old", "new"]
+    assert [suite["commit"] for suite in results.load_result("healthy")["figures"].values()] == ["old", "new"]

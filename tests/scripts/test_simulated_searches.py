@@ -2,7 +2,7 @@
 
 import pytest
 
-from scripts.pages.simulated_searches import DISTURBANCES, evaluate_simulation, render
+from scripts.pages.simulated_searches import DISTURBANCES, evaluate_simulation
 from stressor.lab.simulation.api_models import API_MODELS
 
 EXACT = {"p5": 1.0, "median": 1.0, "max": 1.0}
@@ -18,7 +18,7 @@ def build_result():
 
 
 def test_good_result_is_met():
-    assert evaluate_simulation(build_result()) == ("unmet criteria: 0", True)
+    assert evaluate_simulation(build_result()) == ("every criterion is met", True)
 
 
 @pytest.mark.parametrize(
@@ -45,4 +45,4 @@ def test_one_bad_or_missing_row_is_not_met_and_is_named(name, changes):
         if name in (row.get("model"), row.get("disturbance")):
             row.update(changes)
     assert evaluate_simulation(result)[1] is False
-    assert name in "".join(render(result))
+    assert name in evaluate_simulation(result)[0]

@@ -1,13 +1,13 @@
 """The table of results marks a target as met only on complete evidence, also for experiments that have not run."""
 
 import json
+from dataclasses import replace
 
 import pytest
 
 from scripts.pages import generate, regression, results
 from scripts.pages.benchmarks import list_abort_rows
-from scripts.pages.machine import list_experiment_origins, render_origins
-from scripts.pages.summary import Row, Status, build_row, list_measured_commits, render_subject, render_summary
+from scripts.pages.summary import Case, Job, Row, Status, build_row, is_in_manual, render_table
 
 PLANTED = {"truth": 1.0, "cause": "the disk", "is_exact": False, "found": None}
 SEARCH = {**PLANTED, "found": 0.9, "component": "the disk on a", "ended_by": "saturated", "bad_full_holds": 0}
@@ -18,9 +18,10 @@ ANSWERS = dict.fromkeys(("cpu", "memory", "api", "pods-held", "pod-starts", "net
 UNFINISHED = {"commit": "a", "steal_ratio": 0.01, "last_command": "run"}
 PASSED = {**UNFINISHED, "exit_code": 0, "minutes": 17.9, "answers": ANSWERS, "stops": 0, "is_cleaned_up": True}
 STOLEN = {**PASSED, "exit_code": 99, "steal_ratio": 0.11}
-TWO_PODS_A_SECOND = {**PASSED, "answers": {"pod-starts": {"carried": 2.0}}}
+TWO_PODS_A_SECOND = {**PASSED, "answers": {"pod-starts": {"carried": 2.0, "ended_by": "saturated"}}}
+CAPPED_POD_STARTS = {**PASSED, "answers": {"pod-starts": {"carried": 2.0, "ended_by": "ceiling"}}}
 HALF_A_POD_A_SECOND = {**PASSED, "answers": {"pod-starts": {"carried": 0.5}}}
-API_RATE = "Does the search find the highest API rate?"
+API_RATE = "API rate against vegeta's"
 SLOW_FSYNC = {"severity": "fail", "code": "fsync-p99-above-limit"}
 RESTART = {"severity": "fail", "code": "apiserver-restarted"}
 NO_QUORUM = {"flavour": "kubeadm", "by": "recover", "quorum_s": None}
@@ -31,36 +32,36 @@ BAD_VALUES = {
     "Starts 20% slower, confirmed": ("quiet", "starts_20", 89),
     "Starts 50% slower, confirmed": ("lab", "starts_50", 89),
     "40% more allocation, confirmed": ("noisier", "allocation_40", 89),
-    "One more night after 900": ("cpu_s", 2.1),
+    "Analysis of a night after 900 others": ("cpu_s", 2.1),
     "Last proof to RESULT line": ("verdict_s", [[2.1, 9]]),
-    "Recovery of three suspended members": ("quorum_s", [16]),
-    "Does the load stop while Kubernetes is down?": ("cases", 0, "problem", "load survived"),
-    "Does a search find a known limit and its cause?": ("found", 1),
+    "Quorum with all members suspended": ("quorum_s", [16]),
+    "Stops while Kubernetes is down": ("cases", 0, "problem", "load survived"),
+    "Planted writes/s": ("found", 1),
     "Planted pods/s": ("found", 1),
     "Planted pod addresses": ("found", 1),
     "Planted IOPS": ("found", 1),
     "Pod starts against a plain script": ("attempts", -1, "before", 100),
     API_RATE: ("attempts", [FAR, FAR]),
     "Simulated searches": ("rows", 0, "gates", 1),
-    "How much CPU does watching the cluster cost?": ("added_ratio", 1.01),
+    "CPU that a run adds": ("added_ratio", 1.01),
     "CPU of `stressor run`": ("run_ratio", 0.51),
     "Quick start": ("attempts", [UNFINISHED]),
     "Quick start on slow, shared storage": ("attempts", [UNFINISHED]),
-    "Is the reported API latency right?": ("conditions", "idle", "probe", "p99_ms", 1000),
+    "Reported API latency": ("conditions", "idle", "probe", "p99_ms", 1000),
     "Paced API load from pods": ("growth", 0, "offered_per_s", 1),
     "Saturating API load from pods": ("rounds", [{"pods": 89, "monitored": 100, "alone": 100}]),
     "Load beside the etcd leader": ("runs", "idle", 0, "low", 1.1),
-    "Healthy runs": ("smoke", "exit_codes", [99]),
-    "staging-full": ("exit_code", 99),
+    "Runs on a healthy lab": ("smoke", "exit_codes", [99]),
+    "The suite staging-full": ("exit_code", 99),
     "A soak of two hours": ("attempts", -1, "exit_code", 7),
     "Faults during a soak": ("control", "verdict", "fail"),
     "A cluster in use": ("commands", []),
     "Slower pod starts": ("delayed", 1, "regressions", {}),
-    "Healthy members called wedged": ("runs", 0, "accused", ["n1"]),
-    "How soon is etcd's quorum back after a disk overload?": ("recoveries", [NO_QUORUM | {"loss": "incident-003"}]),
+    "Healthy etcd members called wedged": ("runs", 0, "accused", ["n1"]),
+    "Quorum after a disk overload": ("recoveries", [NO_QUORUM | {"loss": "incident-003"}]),
     "Quorum with all members down": ("recoveries", [NO_QUORUM | {"loss": "every etcd dead, units stopped"}]),
     **{case.title: ("is_recovered", False) for case in generate.CASES if case.experiment == "lost-data"},
-    "How long does a restore from a snapshot take?": ("ratio", 1.51),
+    "Restore from a snapshot": ("ratio", 1.51),
     "Time to copy 1 GiB, against plain ssh": ("large", "copies", 0, "time_s", 1000),
     "Memory to copy 1 GiB, against 100 MiB": ("large", "copies", 0, "memory_mib", 1000),
     "Access profiles": ("bastion", 0, "exit_code", 3),
@@ -118,15 +119,15 @@ def make_transcript(*last_exit_codes):
         (API_RATE, make_attempts(NEAR, FAR, NEAR), Status.MET),
         (API_RATE, make_attempts(NEAR, FAR), Status.UNDECIDED),
         (API_RATE, make_attempts(UNFINISHED, FAR, NEAR, NEAR), Status.MISSED),
-        ("Healthy runs", [{"soak": {"exit_codes": [0, 6]}}], Status.MET),
-        ("Healthy runs", [{"soak": {"exit_codes": [0, 7]}}], Status.MISSED),
-        ("Healthy runs", [{"disk": {"exit_codes": [7]}}], Status.MISSED),
-        ("Healthy runs", [{"disk": {"exit_codes": [7], "causes": [SLOW_FSYNC]}}], Status.UNDECIDED),
-        ("Healthy runs", [{"disk": {"exit_codes": [7], "causes": [SLOW_FSYNC, RESTART]}}], Status.MISSED),
-        ("staging-full", make_suite("disk_eviction"), Status.MET),
-        ("staging-full", make_suite("disk_eviction", took_s=3001), Status.MISSED),
-        ("staging-full", make_suite("disk_eviction", "half-load"), Status.MISSED),
-        ("staging-full", make_suite("disk_eviction", repaired="CANNOT TELL"), Status.MISSED),
+        ("Runs on a healthy lab", [{"soak": {"exit_codes": [0, 6]}}], Status.MET),
+        ("Runs on a healthy lab", [{"soak": {"exit_codes": [0, 7]}}], Status.MISSED),
+        ("Runs on a healthy lab", [{"disk": {"exit_codes": [7]}}], Status.MISSED),
+        ("Runs on a healthy lab", [{"disk": {"exit_codes": [7], "causes": [SLOW_FSYNC]}}], Status.UNDECIDED),
+        ("Runs on a healthy lab", [{"disk": {"exit_codes": [7], "causes": [SLOW_FSYNC, RESTART]}}], Status.MISSED),
+        ("The suite staging-full", make_suite("disk_eviction"), Status.MET),
+        ("The suite staging-full", make_suite("disk_eviction", took_s=3001), Status.MISSED),
+        ("The suite staging-full", make_suite("disk_eviction", "half-load"), Status.MISSED),
+        ("The suite staging-full", make_suite("disk_eviction", repaired="CANNOT TELL"), Status.MISSED),
         ("Fault simulation", [{"seeds": 1000, "mutants": {"a": "seed 0"}}], Status.UNDECIDED),
         ("Quick start", make_attempts(UNFINISHED, PASSED, STOLEN, STOLEN, PASSED), Status.MET),
         ("Quick start", make_attempts(PASSED, STOLEN, STOLEN, STOLEN, PASSED), Status.MISSED),
@@ -140,6 +141,10 @@ def make_transcript(*last_exit_codes):
         ("Quick start", make_second_attempt(answers={**ANSWERS, "cpu": {**ANSWER, "judged": "reads"}}), Status.MISSED),
         ("Quick start", make_second_attempt(answers={**ANSWERS, "cpu": {**ANSWER, "hold_s": 60}}), Status.MISSED),
         ("Quick start", make_second_attempt(answers={"cpu": ANSWER}), Status.MISSED),
+        ("Its pod start rates", make_attempts(TWO_PODS_A_SECOND, TWO_PODS_A_SECOND), Status.MET),
+        ("Its pod start rates", make_attempts(TWO_PODS_A_SECOND, CAPPED_POD_STARTS), Status.UNDECIDED),
+        ("Its pod start rates", make_attempts(HALF_A_POD_A_SECOND, HALF_A_POD_A_SECOND), Status.UNDECIDED),
+        ("Its pod start rates", make_attempts(HALF_A_POD_A_SECOND, CAPPED_POD_STARTS), Status.MISSED),
         ("A cluster in use", [make_transcript(0, 0)], Status.MET),
         ("A cluster in use", [make_transcript(0, 6)], Status.MISSED),
         ("A cluster in use", [make_transcript(0, 3)], Status.MISSED),
@@ -148,9 +153,9 @@ def make_transcript(*last_exit_codes):
 def test_recorded_result_decides_the_status(title, figures, status, tmp_path, monkeypatch):
     monkeypatch.setattr(results, "FOLDER", tmp_path)
     (case,) = [case for case in generate.CASES if case.title == title]
-    for number, recorded in enumerate(figures):
-        name = (case.evidence or case.experiment).replace("*", f"0.{number}")
-        (tmp_path / f"{name}.json").write_text(json.dumps({"revision": "a", "figures": recorded}))
+    for recorded in figures:
+        name = case.evidence or case.experiment
+        (tmp_path / f"{name}.json").write_text(json.dumps({"machine": "2 cores", "figures": recorded}))
     assert build_row(case).status is status
 
 
@@ -172,28 +177,25 @@ def test_every_target_is_missed_by_a_bad_value(case):
     assert case.evaluate(data)[1] is False
 
 
-def test_each_result_appears_once_and_the_summary_links_to_misses():
-    rows = [
-        Row("How fast?", "stop", "1 s", "2 s", Status.MET, "4 s with ssh"),
-        Row("Scan", "stop", "3 s", "2 s", Status.MISSED, experiment="scan"),
-        Row("Help", "costs", "5 s", "", Status.NO_TARGET),
-    ]
-    assert list(render_summary(rows))[2:] == [
-        "| [How fast?](#stop) | 1 s | 4 s with ssh | Met: 2 s |",
-        "",
-        "**Missed** in the sections below:",
-        "",
-        "- [Scan](#stop)",
-    ]
-    assert list(render_subject(rows, "stop"))[2:] == ["| Scan (`scan`) | 3 s | **MISSED**: 2 s |"]
+@pytest.mark.parametrize("status", [Status.MISSED, Status.UNDECIDED, Status.NOT_MEASURED])
+def test_detail_whose_target_is_not_met_is_in_the_manual(status):
+    met = Row("scan", "Scan", Job.STOP, "1 s", "2 s", Status.MET, "AMD EPYC", is_detail=True)
+    assert not is_in_manual(met)
+    assert is_in_manual(replace(met, status=status))
 
 
-def test_row_shows_only_the_attempts_and_the_commit_of_the_last_wheel(tmp_path, monkeypatch):
+def test_each_result_appears_once():
+    text = "".join(text for _, text in generate.render_result_pages())
+    for case in generate.CASES:
+        assert text.count(f"| {case.title} (`{case.experiment}`) |") == 1
+
+
+def test_row_shows_only_the_attempts_of_the_last_wheel(tmp_path, monkeypatch):
     monkeypatch.setattr(results, "FOLDER", tmp_path)
-    result = {"revision": "checkout", "figures": {"attempts": [FAR, NEAR | {"commit": "b"}]}}
+    result = {"machine": "2 cores", "figures": {"attempts": [FAR, NEAR | {"commit": "b"}]}}
     (tmp_path / "api-rate.json").write_text(json.dumps(result))
     (row,) = [build_row(case) for case in generate.CASES if case.title == API_RATE]
-    assert (row.result, list_measured_commits(result)) == ("75%", ["b"])
+    assert row.result == "75%"
 
 
 def test_benchmark_without_results_meets_no_target():
@@ -201,15 +203,19 @@ def test_benchmark_without_results_meets_no_target():
     assert {row.status for row in rows} == {Status.UNDECIDED, Status.NO_TARGET}
 
 
-def test_result_from_another_machine_is_named():
-    origins = []
-    for name, machine in (("knee", "2 cores, Linux 6"), ("soak", "8 cores, Linux 7"), ("abort", "2 cores, Linux 7")):
-        origins += list_experiment_origins({"evidence": name, "machine": machine}, ["c1"])
-    assert list(render_origins(origins))[2:] == ["| 2 cores | `abort` c1; `knee` c1 |", "| 8 cores | `soak` c1 |"]
+@pytest.mark.parametrize(
+    ("machine", "cpu"),
+    [("2 cores (AMD EPYC)", "EPYC"), ("2 cores (x86_64)", "?"), ("8 cores (AMD EPYC)", "8 cores (AMD EPYC)")],
+)
+def test_row_names_its_command_and_its_machine(machine, cpu, tmp_path, monkeypatch):
+    monkeypatch.setattr(results, "FOLDER", tmp_path)
+    (tmp_path / "scan.json").write_text(json.dumps({"machine": f"{machine}, 24 GiB", "figures": {}}))
+    row = build_row(Case("scan", "Scan", Job.STOP, "2 s", lambda _: ("3 s", False)))
+    assert list(render_table([row]))[2:] == [f"| Scan (`scan`) | 3 s | **MISSED**: 2 s | {cpu} |"]
 
 
 def test_page_without_markers_is_an_error(tmp_path, monkeypatch):
     monkeypatch.setattr(generate, "PAGE", tmp_path / "page.md")
     generate.PAGE.write_text("no markers\n")
-    with pytest.raises(ValueError, match="no markers for the section summary"):
+    with pytest.raises(ValueError, match="no markers for the section readiness"):
         list(generate.render_result_pages())
