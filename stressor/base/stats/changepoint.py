@@ -26,7 +26,7 @@ MIN_BASELINE_RUNS = 3
 so a long level after two unusual runs would make any difference significant."""
 RECENT_RUNS = 10
 MAX_P = 0.0001
-"""Otava's default of 0.001 gives up to ten times as many false positives (docs/benchmarks.md). Candidate boundaries
+"""Otava's default of 0.001 gives up to ten times as many false positives (bench/changepoint). Candidate boundaries
 use ten times this value."""
 SEARCH_WINDOW = 50
 """Points that are searched at a time; Otava's default."""
