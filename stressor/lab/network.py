@@ -22,7 +22,7 @@ NO_TUNNEL_OFFLOADS = (
 )
 """Commands that make the CPU segment and checksum tunnelled packets, as Calico does on virtio NICs.
 
-Measured pod throughput is 0.12 of node throughput, against 0.70 with all offloads (docs/phases/network.md).
+Measured pod throughput is 0.12 of node throughput, against 0.70 with all offloads.
 """
 
 
