@@ -24,7 +24,7 @@ from tests.support.capacity_plans import NODE_CORES, SHORT_HOLD_S, make_short_pl
 from tests.support.silent_soak import SilenceChecker, SilentSoak, create_silent_soak
 
 SERVICE = "shop"
-# The checkers' limits come from docs/health-checks.md and docs/phases/compute.md, not from the controller.
+# The checkers' limits come from docs/health-checks.md and docs/reference/soak-rules.md, not from the controller.
 STOP_AFTER_S, RECOVERY_S, START_WITHIN_S, POD_LIFE_S = 6.0, 60.0, 17.0, 5.0
 WORKERS = Inventory("c", tuple(Host(name, (), frozenset({Role.WORKER})) for name in NODES))
 

@@ -18,7 +18,7 @@ from stressor.measure.workloads.soak.parts import plan_parts
 from tests.support.simulated_services import WORKERS, ChurnChecker, ChurningSoak, create_churning_soak
 
 SHARES = (25, 50, 75)
-# The checker's limits come from docs/phases/compute.md, not from the controller.
+# The checker's limits come from docs/reference/soak-rules.md, not from the controller.
 HELD_START_WITHIN_S, HELD_JOBS_PER_S = 20.0, 2
 STAGE_S = 55.0
 """About what a simulated stage takes."""
