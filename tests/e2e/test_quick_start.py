@@ -109,6 +109,7 @@ def summarize_run(journal):
             "carried": phase.capacity.carried,
             "unit": phase.capacity.unit,
             "kind": phase.kind,
+            "ended_by": phase.capacity.search.ended_by if phase.capacity.search else None,
             "judged": get_judged_type(phase),
             "hold_s": max(step["hold_s"] for step in steps if step["phase"] == phase.phase or step["index"] in indexes),
         }
