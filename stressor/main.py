@@ -21,34 +21,38 @@ if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
 COMMAND_GROUPS: Mapping[str, Mapping[str, tuple[str, str]]] = {
-    "Test a cluster": {
+    "Learn whether a cluster is ready": {
         "init": ("stressor.load.init.cli:init", "Generate an inventory for a cluster"),
         "preflight": ("stressor.load.preflight.cli:preflight", "Check that load can be started and stopped safely"),
-        "drill": ("stressor.safety.drill.cli:drill", "Test every abort mechanism with harmless processes"),
-        "plan": ("stressor.load.plan.cli:plan", "Show what a phase file would do, without running it"),
         "run": ("stressor.load.run.cli:run", "Run a suite of load tests, such as smoke, capacity or soak"),
-        "watch": ("stressor.load.run.watch.cli:watch", "Follow a run live in the terminal or a browser"),
-        "status": ("stressor.measure.report.cli:status_command", "Show the progress of a run"),
         "report": ("stressor.measure.report.cli:report_command", "Show the results of a run"),
-        "cleanup": ("stressor.load.run.cleanup.cli:cleanup", "Remove a run's Jobs, namespace and host files"),
     },
-    "Emergency": {
+    "Stop the load": {
         "abort": ("stressor.safety.abort.cli:abort", "Stop all load over SSH and verify that it is gone"),
         "diagnose": (
             "stressor.safety.etcd.cli.diagnose:diagnose",
             "Diagnose etcd over SSH, without the Kubernetes API",
         ),
         "recover": ("stressor.safety.etcd.cli.recover:recover", "Restore etcd quorum over SSH"),
-        "etcd": ("stressor.safety.etcd.cli.maintenance:etcd", "Check, snapshot, restore or defragment etcd"),
-        "unlock": ("stressor.load.run.unlock.cli:unlock", "Release the cluster lock of a finished run"),
     },
-    "Track results": {
+    "Catch a regression": {
         "nightly": (
             "stressor.track.nightly.cli:nightly_command",
             "Run a suite and report regressions from earlier runs",
         ),
-        "history": ("stressor.track.history.cli:history", "Store and query results across runs"),
         "compare": ("stressor.track.regression.compare_cli:compare_command", "Compare the results of two runs"),
+    },
+    "Manage runs and etcd": {
+        "drill": ("stressor.safety.drill.cli:drill", "Test every abort mechanism with harmless processes"),
+        "plan": ("stressor.load.plan.cli:plan", "Show what a phase file would do, without running it"),
+        "watch": ("stressor.load.run.watch.cli:watch", "Follow a run live in the terminal or a browser"),
+        "status": ("stressor.measure.report.cli:status_command", "Show the progress of a run"),
+        "cleanup": ("stressor.load.run.cleanup.cli:cleanup", "Remove a run's Jobs, namespace and host files"),
+        "unlock": ("stressor.load.run.unlock.cli:unlock", "Release the cluster lock of a finished run"),
+        "etcd": ("stressor.safety.etcd.cli.maintenance:etcd", "Check, snapshot, restore or defragment etcd"),
+    },
+    "Track results": {
+        "history": ("stressor.track.history.cli:history", "Store and query results across runs"),
         "changepoints": (
             "stressor.track.regression.cli:changepoints_command",
             "Find the run in which a metric regressed",

@@ -57,14 +57,17 @@ def parse_command_line(args: list[str]) -> None:
 def test_help_lists_every_command_once_by_task() -> None:
     text = CliRunner().invoke(stressor, ["--help"]).output
     assert re.findall(r"^(\w[\w ]*):$", text, re.M) == [
-        "Test a cluster",
-        "Emergency",
+        "Learn whether a cluster is ready",
+        "Stop the load",
+        "Catch a regression",
+        "Manage runs and etcd",
         "Track results",
         "More",
         "Options",
     ]
     listed = re.findall(r"^  ([a-z][a-z-]*)  ", text, re.M)
     assert listed == list(COMMANDS)
+    assert listed[:9] == ["init", "preflight", "run", "report", "abort", "diagnose", "recover", "nightly", "compare"]
     assert sorted(listed) == sorted(
         ctx.info_name for ctx in walk_commands(stressor) if ctx.command_path.count(" ") == 1
     )
@@ -176,7 +179,7 @@ def read_help(command: str = "") -> str:
 
 
 def test_top_help_starts_with_the_three_first_commands() -> None:
-    introduction = read_help().partition("Test a cluster:")[0]
+    introduction = read_help().partition("Learn whether a cluster is ready:")[0]
     commands = re.findall(r"^ +stressor (.*?) +#", introduction, re.M)
     assert commands == ["init", "preflight --prepare", "run capacity"]
 
