@@ -109,8 +109,13 @@ def _add_measurements(result: PhaseResult, step: StepEvidence) -> PhaseResult:
     metrics, plan = step.results[0].metrics, fill.plan_costs(step.params)
     assert plan is not None
     pods, planned = int(metrics.get(READY_METRIC, 0)), int(get_number(step.params, fill.PODS_PARAM) or 0)
+    # A fill that was timed has started pods, so a count of 0 is damaged too.
+    if READY_METRIC not in metrics or (MEAN_METRIC in metrics and pods <= 0):
+        text = f"the count of pods that started on {step.nodes[0]} is unknown: the journal's value is damaged"
+        finding = Finding(Verdict.UNKNOWN, text, "run the phase again", code="measurement-invalid")
+        return process_costs.add_findings(result, (finding,))
     findings = list(_report_fewer_pods(step, pods, planned))
-    if MEAN_METRIC not in metrics or not pods:
+    if MEAN_METRIC not in metrics:
         text = f"only {pods} pods started on {step.nodes[0]} (minimum {fill.MIN_PODS}), which is too few to time"
         finding = Finding(Verdict.UNKNOWN, text, "choose a node with more room", code="fill-too-small")
         return process_costs.add_findings(result, (finding, *findings))

@@ -226,4 +226,8 @@ def test_bad_parameters_get_one_clear_error(params, message):
 
 def test_i8_fill_whose_count_of_pods_is_damaged_is_inconclusive(monkeypatch):
     monkeypatch.setattr("stressor.measure.workloads.pod_rate.analysis.READY_METRIC", "left_out_as_damaged")
-    assert FillRun(start_s=0.25).finish_with_counters().verdict is Verdict.UNKNOWN
+    result = FillRun(start_s=0.25).finish_with_counters()
+    assert result.verdict is Verdict.UNKNOWN
+    (finding,) = (finding for finding in result.findings if "pods" in finding.text)
+    assert "count of pods" in finding.text
+    assert "is unknown" in finding.text
