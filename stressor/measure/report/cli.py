@@ -2,7 +2,6 @@
 was killed. `status` reads no config file, because it is used in emergencies."""
 
 import shlex
-import time
 from pathlib import Path
 
 import click
@@ -63,13 +62,13 @@ def status_command(run: str | None, output: str) -> None:
     Example:
       stressor status r4f09c2
     """
-    from stressor.access.state.lookup import find_journal
+    from stressor.access.state.lookup import find_journal, format_run_argument
     from stressor.measure.report.live.status import render_status_json, render_status_text
     from stressor.measure.report.live.status_reader import read_status
 
-    header, report, misses = read_status(find_journal(run))
-    now_s = time.clock_gettime(time.CLOCK_BOOTTIME) - (header.anchor_boot_s if header else 0.0)
+    path = find_journal(run)
+    status, now_s = read_status(path)
     if output == "json":
-        click.echo(render_status_json(report, now_s, has_anchor=header is not None, misses=misses), nl=False)
+        click.echo(render_status_json(status.report, now_s, status.misses), nl=False)
     else:
-        click.echo(render_status_text(report, now_s, misses), nl=False)
+        click.echo(render_status_text(status, now_s, format_run_argument(path)), nl=False)

@@ -18,7 +18,7 @@ from stressor.engine.journal.writer import JournalWriter, get_record_kind
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.live import status_reader
 from stressor.measure.report.live.status import render_status_json, render_status_text
-from stressor.measure.report.live.status_reader import read_status
+from stressor.measure.report.live.status_reader import build_status, read_status
 from stressor.measure.report.results.phases import collect_evidence
 from tests.scale.controller_cost import build_plan
 from tests.support.journals import HEADER
@@ -99,13 +99,14 @@ def test_status_from_a_checkpoint_equals_that_of_the_whole_journal(tmp_path, end
     whole = build_report(read_journal(path))
     if verdict is not None or not ending:
         monkeypatch.setattr(status_reader, "read_journal", None)
-    _, recent, _ = read_status(path)
+    recent, _ = read_status(path)
     # Only the whole journal can show that this version would give another verdict.
     whole = replace(whole, summary=whole.summary.partition("; evaluated again")[0])
     if not ending:
         whole = replace(whole, verdict=Verdict.UNKNOWN)  # The probe's timeouts fail the soak only in its analysis.
-    assert json.loads(render_status_json(recent, 101.0)) == json.loads(render_status_json(whole, 101.0))
-    assert render_status_text(recent, 101.0) == render_status_text(whole, 101.0)
+    assert json.loads(render_status_json(recent.report, 101.0)) == json.loads(render_status_json(whole, 101.0))
+    expected = build_status(read_journal(path), whole)._replace(misses=recent.misses)  # These need the analysis.
+    assert render_status_text(recent, 101.0, "r1") == render_status_text(expected, 101.0, "r1")
 
 
 def test_i8_packed_journal_cut_at_any_byte_keeps_its_complete_lines(tmp_path):

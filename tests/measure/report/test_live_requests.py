@@ -134,8 +134,8 @@ def test_day_of_misses_gives_few_lines_and_keeps_the_worst_period_in_bounded_mem
 def test_status_and_watch_repeat_the_progress_line(tmp_path):
     items = [(0.0, "note.Plan", PLAN), (1.0, "note.Text", {"topic": MISSES_TOPIC, "text": OUTAGE_TEXT})]
     (tmp_path / "journal").write_bytes(encode_journal(items))
-    _, report, misses = read_status(tmp_path / "journal")
-    assert OUTAGE_TEXT in render_status_text(report, 1.0, misses)
+    status, _ = read_status(tmp_path / "journal")
+    assert OUTAGE_TEXT in render_status_text(status, 1.0, "r1")
     dashboard = DashboardState()
     dashboard.apply_records(build_journal(items).records)
     assert (dashboard.events[-1].at_s, dashboard.events[-1].text) == (1.0, f"MISSED {OUTAGE_TEXT}")

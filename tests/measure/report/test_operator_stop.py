@@ -19,7 +19,6 @@ from stressor.measure.report.formats.junit import render_junit_report
 from stressor.measure.report.formats.markdown import render_markdown_report
 from stressor.measure.report.formats.screen import render_screen_report
 from stressor.measure.report.formats.text import render_text_report
-from stressor.measure.report.live.status import render_status_text
 from stressor.measure.report.live.tui.render import Viewport, render_frame
 from stressor.measure.report.live.tui.state import DashboardState
 from stressor.safety.etcd.recover.target import EtcdTarget
@@ -33,6 +32,7 @@ from stressor.track.nightly.render import render_nightly_junit, render_nightly_m
 from stressor.track.nightly.result import NightlyResult, format_nightly_verdict, render_nightly_text
 from tests.support import journals
 from tests.support.controller_scenario import ControllerScenario
+from tests.support.status import render_status
 from tests.support.summaries import render_run_end, render_without_journal
 
 LABEL = "stopped by the operator"
@@ -74,7 +74,7 @@ def render_outputs(journal, finish):
         "markdown": render_markdown_report(report),
         "html": render_html_report(journal),
         "junit": render_junit_report(report),
-        "status": render_status_text(report, 20.0),
+        "status": render_status(journal, 20.0),
         "screen": " ".join(line.text for line in render_frame(journal.header, dashboard, 20.0, Viewport(80, 24))),
         "nightly": render_nightly_text(nightly),
         "nightly markdown": render_nightly_markdown(nightly),

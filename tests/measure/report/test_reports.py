@@ -14,7 +14,6 @@ from stressor.engine.journal.reader import Journal, parse_journal
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.formats import json, text
 from stressor.measure.report.formats.screen import render_screen_report
-from stressor.measure.report.live import status
 from tests.support.journals import (
     HOSTS,
     STEP,
@@ -34,6 +33,7 @@ from tests.support.journals import (
     encode_journal,
 )
 from tests.support.line_width import find_wide_lines
+from tests.support.status import render_status
 
 RUNS = {
     "clean": build_journal(build_passed_run()),
@@ -62,7 +62,7 @@ def test_json_report_matches_snapshot(name: str, snapshot: SnapshotAssertion) ->
 
 @pytest.mark.parametrize(("name", "now_s"), [("clean", 70.0), ("killed", 12.0), ("killed", 99.0)])
 def test_status_matches_snapshot(name: str, now_s: float, snapshot: SnapshotAssertion) -> None:
-    output = status.render_status_text(build_report(RUNS[name]), now_s)
+    output = render_status(RUNS[name], now_s)
     assert output == snapshot
     assert output.isascii()
     assert max(map(len, output.splitlines())) <= 80
@@ -84,10 +84,11 @@ def test_verdict_and_next_command(name: str, verdict: Verdict, exit_code: int | 
 
 
 def test_a_recovery_that_may_be_running_is_followed_by_a_diagnosis() -> None:
-    interrupted = build_report(build_journal(build_recovered_run(ended=False)))
+    journal = build_journal(build_recovered_run(ended=False))
+    interrupted = build_report(journal)
     assert (interrupted.exit_code, interrupted.next_command) == (99, "stressor diagnose --cluster lab")
     assert "or was interrupted" in " ".join(text.render_text_report(interrupted).split())
-    assert "or was interrupted" in " ".join(status.render_status_text(interrupted, 60.0).split())
+    assert "or was interrupted" in " ".join(render_status(journal, 60.0).split())
     finished = build_report(build_journal(build_recovered_run()))
     assert (finished.verdict, finished.exit_code) == (Verdict.FAIL, 99)
     assert finished.next_command == "stressor cleanup --run 7f3a"
@@ -105,7 +106,7 @@ def test_i8_a_journal_cut_at_every_byte_is_reported() -> None:
             assert "CUT OFF" in render_screen_report(report)
             assert "CUT OFF" in text.render_text_report(report)
             assert stdjson.loads(json.render_json_report(report))["exit_code"] is None
-            assert "NEXT" in status.render_status_text(report, 99.0)
+            assert "NEXT" in render_status(parsed, 99.0)
 
 
 def test_killed_run_reports_moved_etcd_leader() -> None:
@@ -115,7 +116,8 @@ def test_killed_run_reports_moved_etcd_leader() -> None:
         (3.0, "effect.MoveLeader", {"to": "node2"}),
         (4.0, "event.LeaderMoved", {"to": "node2", "was": "node1", "now": "node2", "problem": ""}),
     ]
-    reports = [build_report(build_journal([*build_armed_run(), *moved[:count]])) for count in range(5)]
+    journals = [build_journal([*build_armed_run(), *moved[:count]]) for count in range(5)]
+    reports = [build_report(journal) for journal in journals]
     by_node1 = "etcd leader is now node1 (node2 was leader before this run)"
     assert [report.summary for report in reports] == [
         "",
@@ -124,7 +126,7 @@ def test_killed_run_reports_moved_etcd_leader() -> None:
         "etcd leader may now be node2 (node2 was leader before this run)",
         "",
     ]
-    for output in (text.render_text_report(reports[2]), status.render_status_text(reports[2], 99.0)):
+    for output in (text.render_text_report(reports[2]), render_status(journals[2], 99.0)):
         assert by_node1 in " ".join(output.split())
 
 
@@ -275,12 +277,13 @@ def test_every_event_and_effect_kind_is_known() -> None:
 def test_damaged_fields_are_unknown_and_never_an_error() -> None:
     kinds = {item[1] for item in (*build_passed_run(), *build_unproven_run())}
     bad: list[object] = [{}, {"step": "x", "proof": 7, "breach": [], "sample": None, "host": 1}]
-    report = build_report(build_journal([(1.0, kind, data) for kind in sorted(kinds) for data in bad]))
+    journal = build_journal([(1.0, kind, data) for kind in sorted(kinds) for data in bad])
+    report = build_report(journal)
     assert report.verdict is not Verdict.PASS
     assert text.render_text_report(report)
     assert render_screen_report(report)
     assert json.render_json_report(report)
-    assert status.render_status_text(report, 3.0)
+    assert render_status(journal, 3.0)
 
 
 def test_record_from_an_earlier_boot_counts_as_silent() -> None:

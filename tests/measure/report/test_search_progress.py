@@ -13,9 +13,7 @@ from stressor.engine.controller.machine import handle_event, start_run
 from stressor.engine.journal.records import JournalRecord
 from stressor.engine.journal.writer import encode_value
 from stressor.load.run.progress import MissReporter, ProgressPrinter
-from stressor.measure.report.builder import build_report
 from stressor.measure.report.live.requests import LiveRequests
-from stressor.measure.report.live.status import render_status_text
 from stressor.measure.report.live.tui.render import Viewport, render_frame
 from stressor.measure.report.live.tui.state import DashboardState
 from stressor.measure.report.replay.searches import SearchTracker
@@ -26,6 +24,7 @@ from stressor.track.exporter.request_metrics import add_live_request_metrics, ad
 from tests.support.fitting_cluster import FittingCluster
 from tests.support.journals import HEADER
 from tests.support.search_runs import build_search_journal, build_search_report, list_records, simulate
+from tests.support.status import render_status
 
 
 def list_records_until(at_s):
@@ -125,8 +124,8 @@ def test_every_kind_has_a_provisional_answer_from_its_journal_records(tmp_path, 
 
 
 def test_status_shows_the_trial_and_not_the_spare_steps():
-    report = build_report(build_search_journal("limited", records=list_records_until(35.0)))
-    text = " ".join(render_status_text(report, 35.0).split())
+    journal = build_search_journal("limited", records=list_records_until(35.0))
+    text = " ".join(render_status(journal, 35.0).split())
     assert "cpu: trial 2: rising to 4.65 cores; good at 3.12 cores, ceiling 8 cores; about" in text
     assert "at most" not in text
     assert not build_search_report("limited").search_status

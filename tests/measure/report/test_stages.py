@@ -1,6 +1,7 @@
 """One account of a run's stage. The simulator compares it with the controller's on every seed."""
 
 import lzma
+import re
 from pathlib import Path
 
 import pytest
@@ -11,7 +12,6 @@ from stressor.engine.controller import events as ev
 from stressor.engine.journal.reader import parse_journal
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.live.state import CompactedJournal
-from stressor.measure.report.live.status import render_status_text
 from stressor.measure.report.live.tui.state import DashboardState
 from stressor.measure.report.replay.stages import StageTracker
 from tests.measure.report.test_live import scrape_live
@@ -27,6 +27,7 @@ from tests.support.journals import (
     build_proof_item,
     build_unproven_run,
 )
+from tests.support.status import render_status
 
 QUICK_START = Path(__file__).parents[2] / "fixtures/cli/quick-start.jsonl.xz"
 
@@ -62,7 +63,9 @@ def test_i5_a_cleanup_without_proofs_does_not_say_that_the_load_has_ended():
     items = [item for item in build_unproven_run() if item[0] < 43.0]
     assert read_stages(items) == {"cleaning"}
     assert get_value(scrape_live(items, 42.5), "stressor_phase_running", phase="disk") == 1
-    assert "load is not proven dead on node2, far1" in render_status_text(build_report(build_journal(items)), 42.5)
+    text = render_status(build_journal(items), 42.5)
+    assert text.startswith("LOAD MAY BE ALIVE")
+    assert re.findall(r"UNPROVEN  (\w+)", text) == ["node2", "far1"]
 
 
 def test_i5_clean_hosts_do_not_complete_a_step_while_a_pod_may_still_start():
@@ -80,7 +83,7 @@ def test_the_exporter_keeps_the_stage_when_a_later_scan_finds_no_process():
 
 
 def test_status_gives_no_age_for_a_journal_from_another_boot():
-    text = render_status_text(build_report(build_journal(build_loading_run())), -86_000.0)
+    text = render_status(build_journal(build_loading_run()), None)
     assert "last record in another boot" in text
-    assert "elapsed 11.50 s" in text
+    assert "0:12 elapsed" in text
     assert " ago" not in text

@@ -73,7 +73,7 @@ def test_ended_run_has_exit_code_verdict_and_next_command(
 def test_i4_unknown_times_are_null() -> None:
     earlier_boot = _get_status(build_truncated_journal(), -400.0)
     assert (earlier_boot["elapsed_s"], earlier_boot["silent_s"]) == (None, None)
-    headless = json.loads(render_status_json(build_report(Journal(None, (), False)), 5000.0, has_anchor=False))
+    headless = json.loads(render_status_json(build_report(Journal(None, (), False)), None))
     assert (headless["elapsed_s"], headless["silent_s"]) == (None, None)
     assert (headless["run"], headless["verdict"]) == (None, "unknown")
 
