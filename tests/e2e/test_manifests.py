@@ -46,11 +46,13 @@ def account(request: pytest.FixtureRequest, lab: LabHarness) -> Iterator[Account
     args = ("--profile", str(created.profile), "--namespace", created.namespace)
     printed = lab.stressor("manifests", "rbac", *args)
     assert printed.returncode == 0, printed.stderr
+    lab.kubectl("create", "namespace", created.namespace)
     try:
         lab.kubectl("apply", "-f", "-", stdin=printed.stdout)
         yield created
     finally:
         lab.kubectl("delete", "--ignore-not-found", "--wait=false", "-f", "-", stdin=printed.stdout)
+        lab.kubectl("delete", "namespace", created.namespace, "--wait=false")
 
 
 def test_a_login_may_do_what_it_needs_and_nothing_else(lab: LabHarness, account: Account) -> None:
