@@ -127,7 +127,7 @@ def test_i12_problems_that_do_not_fit_are_counted_with_the_command_that_shows_th
 
 
 def test_near_means_the_same_as_on_the_live_screen():
-    assert status.NEAR_LIMIT_RATIO == render.NEAR_LIMIT_RATIO
+    assert status.is_near_limit is render.is_near_limit
 
 
 def test_election_before_the_last_checkpoint_still_counts_towards_its_gate(tmp_path, monkeypatch):

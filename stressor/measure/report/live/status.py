@@ -19,12 +19,13 @@ from stressor.base.common.text import (
     qualify_command,
 )
 from stressor.base.common.workers_only import ETCD_NOT_WATCHED
-from stressor.base.model.signals import Comparison, Gate, GateAction
+from stressor.base.model.signals import Gate, GateAction
 from stressor.engine.controller.machine import SILENCE_LIMIT_S
 from stressor.engine.controller.state import STOPPED_STAGES, Stage
 from stressor.engine.controller.thresholds import GateMonitor, GateState, evaluate_gate
 from stressor.engine.journal.writer import encode_value
 from stressor.measure.report.live.status_reader import RunStatus
+from stressor.measure.report.live.tui.state import is_near_limit
 from stressor.measure.report.model import BreachFact, GuardFact, RunReport
 from stressor.measure.report.replay.stages import CREATED
 from stressor.measure.report.results.run_end import (
@@ -35,8 +36,6 @@ from stressor.measure.report.results.run_end import (
 )
 
 MAX_LINES = 24
-NEAR_LIMIT_RATIO = 0.75
-"""As on the live screen, whose module loads rich."""
 _GATE_LABELS = ("FIRED", "STALE", "OVER", "UNKNOWN", "NEAR", "healthy")
 """The worst first."""
 
@@ -186,8 +185,7 @@ def _classify_gate(monitor: GateMonitor, at_s: float) -> str:
         return "STALE" if state is GateState.STALE else "OVER"
     if monitor.value is None:
         return "UNKNOWN"
-    is_near = gate.comparison is Comparison.ABOVE and monitor.value > NEAR_LIMIT_RATIO * gate.limit
-    return "NEAR" if is_near else "healthy"
+    return "NEAR" if is_near_limit(gate, monitor.value) else "healthy"
 
 
 def _describe_gate(gate: Gate | BreachFact, source: str, value: float | None) -> str:

@@ -29,6 +29,7 @@ from stressor.measure.report.live.tui.state import (
     DashboardEvent,
     DashboardState,
     format_step_params,
+    is_near_limit,
 )
 from stressor.measure.report.results.search.progress import build_answer, describe_activity, describe_range
 from stressor.measure.report.results.search.text import format_answer
@@ -40,8 +41,6 @@ SPARKLINE_LEVELS = "_.:-=+*"
 OVER_LIMIT_MARK = "#"
 _BLOCKS = str.maketrans(SPARKLINE_LEVELS + OVER_LIMIT_MARK, "".join(map(chr, range(0x2581, 0x2589))))
 """The same levels as block elements, from one eighth to the full block."""
-NEAR_LIMIT_RATIO = 0.75
-"""For display only; it affects no decision."""
 
 
 class GateDisplayState(StrEnum):
@@ -130,8 +129,7 @@ def _get_display_state(watch: GateMonitor, now_s: float) -> GateDisplayState:
         case GateState.INACTIVE:
             if watch.value is None:
                 return GateDisplayState.UNKNOWN
-            near = gate.comparison is Comparison.ABOVE and watch.value > NEAR_LIMIT_RATIO * gate.limit
-            return GateDisplayState.NEAR if near else GateDisplayState.OK
+            return GateDisplayState.NEAR if is_near_limit(gate, watch.value) else GateDisplayState.OK
 
 
 SPARKLINE_WIDTH = 12

@@ -12,7 +12,7 @@ from stressor.base.common.verdict import is_operator_request
 from stressor.base.errors import ExitCode
 from stressor.base.model.outcomes import PROVEN
 from stressor.base.model.plans import Plan, Step
-from stressor.base.model.signals import Gate, Sample
+from stressor.base.model.signals import Comparison, Gate, Sample
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.election_timeout import adjust_gate
@@ -30,6 +30,8 @@ from stressor.measure.report.replay.stages import StageTracker
 from stressor.measure.report.results.search.progress import build_answer, describe_answer
 from stressor.measure.workloads.registry import TRAITS_BY_KIND
 
+NEAR_LIMIT_RATIO = 0.75
+"""For display only; it affects no decision."""
 _GUARD_PROBLEM_LABELS = {ev.GuardRefused: "REFUSED", ev.GuardLost: "LOST", ev.GuardTripped: "TRIPPED"}
 
 
@@ -263,3 +265,7 @@ class DashboardState:
         self.plan = replace(self.plan, steps=tuple(step for step in self.plan.steps if step not in dropped))
         self.step = replace(self.step, cool_down_s=dropped[-1].cool_down_s)
         self._watch_gates((self.step, *self.upcoming[:1]), at_s)
+
+
+def is_near_limit(gate: Gate, value: float) -> bool:
+    return gate.comparison is Comparison.ABOVE and value > NEAR_LIMIT_RATIO * gate.limit
