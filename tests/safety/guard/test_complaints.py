@@ -27,6 +27,7 @@ import pytest
 from stressor.access.kube.job import MARK_MOUNT, PEER
 from stressor.access.ssh.base import Completed
 from stressor.base.model.outcomes import PROVEN, HostState
+from stressor.measure.workloads.pod_rate import fill
 from stressor.measure.workloads.registry import WORKLOADS, get_workload
 from stressor.safety.abort.kill import evaluate_kill_outcome
 from stressor.safety.guard.script import GuardShell, build_kill_command
@@ -91,6 +92,9 @@ def build_load_command(kind: str, run: str, hold_s: float) -> str:
     spec = get_workload(kind)
     served = bool(spec.get_requirements(spec.defaults).server)
     params = {**spec.defaults, **({"port": free_port()} if served else {})}
+    if kind == "pod_rate":
+        # At a steady rate, a pod lives for 5 s whatever the hold. A fill's pods run the same command for the hold.
+        params[fill.PODS_PARAM] = fill.MIN_PODS
 
     def format_command(argv: Sequence[str]) -> str:
         args = ("127.0.0.1" if arg == PEER else arg for arg in argv)
