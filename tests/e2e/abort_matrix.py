@@ -22,8 +22,6 @@ from tests.e2e.harness import SCAN, LabHarness, RunProcess
 
 Launch = Callable[..., RunProcess]
 SEED = 20261201
-LOADED = ("node1", "node2")
-CUT_OFF = "node2"
 
 
 class Trigger(StrEnum):
@@ -150,7 +148,7 @@ class HostInspector:
     def from_lab(cls) -> HostInspector:
         state = LabState.load(paths.resolve_lab_paths().state_file)
         assert state is not None
-        return cls(state, {host.name: host for host in paths.list_default_hosts(state.record.nodes)})
+        return cls(state, {host.name: host for host in state.record.hosts})
 
     def list_marked(self, name: str, run: str) -> tuple[str, ...]:
         """Return the live marked processes of `run`, as pid:comm."""
@@ -162,14 +160,19 @@ class HostInspector:
         return hosting.run_in_host(self.state, self.hosts[name], argv, timeout_s=15)
 
 
+def list_loaded_hosts(bed: LabHarness) -> tuple[str, ...]:
+    """Return the two workers that get the load. A network cut hits the last."""
+    return bed.load_hosts[:2]
+
+
 def run_case(bed: LabHarness, launch: Launch, case: AbortCase) -> CaseResult:
     """Start a run, inject the fault and fire the trigger. Fails if load outlives its bound or the verdict is wrong."""
-    started_s, inspector = time.monotonic(), HostInspector.from_lab()
+    started_s, inspector, loaded = time.monotonic(), HostInspector.from_lab(), list_loaded_hosts(bed)
     run = launch(
         case.load.value,
         hold="150s",
         deadline="200s",
-        nodes=", ".join(LOADED),
+        nodes=", ".join(loaded),
         own_limits=not case.alone,
         patient=case.trigger is not Trigger.THRESHOLD,
     )
@@ -177,10 +180,10 @@ def run_case(bed: LabHarness, launch: Launch, case: AbortCase) -> CaseResult:
     if case.alone:
         _disable_backstops(bed, inspector, run, case.trigger)
     _inject_fault(bed, str(case.component), "all", *(["--frozen"] if case.frozen else []))
-    alive = {host: inspector.list_marked(host, run.name) for host in LOADED}
+    alive = {host: inspector.list_marked(host, run.name) for host in loaded}
     assert all(_has_program(processes, case.load) for processes in alive.values()), f"{alive}\n{run.read_output()}"
     trigger_s, bound_s = time.monotonic(), BOUND_S[case.trigger]
-    deaths = [LoadExitWatcher(inspector, host, run.name, bound_s + 1.0) for host in LOADED]
+    deaths = [LoadExitWatcher(inspector, host, run.name, bound_s + 1.0) for host in loaded]
     wait_for_end = TRIGGERS[case.trigger](bed, run)
     dead_s = _measure_time_to_exit(deaths, trigger_s)
     assert dead_s <= bound_s, f"load lived for {dead_s:.1f} s, {bound_s:g} s allowed\n{run.read_output()}"
@@ -253,7 +256,7 @@ def _trigger_manual_abort(bed: LabHarness, run: RunProcess) -> EndWaiter:
 
     def wait_for_end() -> tuple[int, str]:
         assert aborted.returncode == 0, aborted.stdout + aborted.stderr
-        for host in LOADED:
+        for host in list_loaded_hosts(bed):
             line = next(line for line in aborted.stdout.splitlines() if f" {host} " in line)
             assert "STOPPED" in line or (alive and "CLEAN" in line), aborted.stdout
         if alive:
@@ -281,13 +284,14 @@ def _trigger_sigstop(bed: LabHarness, run: RunProcess) -> EndWaiter:
 
 def _trigger_network_cut(bed: LabHarness, run: RunProcess) -> EndWaiter:
     """The run must report the unreachable host as not proven."""
-    _inject_fault(bed, "cut", CUT_OFF)
+    cut_off = list_loaded_hosts(bed)[-1]
+    _inject_fault(bed, "cut", cut_off)
 
     def wait_for_end() -> tuple[int, str]:
         code, verdict = _expect_exit(run, 98)
         summary = " ".join(run.read_output().partition("\nVERDICT ")[2].split())
         # A run whose report is late prints the second form.
-        assert re.search(rf"(UNPROVEN no proof \([^)]*\)|NOT PROVEN DEAD) on (\w+, )*{CUT_OFF}\b", summary), summary
+        assert re.search(rf"(UNPROVEN no proof \([^)]*\)|NOT PROVEN DEAD) on ([\w-]+, )*{cut_off}\b", summary), summary
         bed.heal()
         _expect_clean_abort(bed, run)
         return code, verdict

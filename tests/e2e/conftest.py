@@ -18,7 +18,7 @@ baseline: BASELINE
 phases:
   - name: cpu
     kind: cpu
-    placement: {nodes: [node1, node2]}
+    placement: {nodes: [NODES]}
     hold: HOLD
     deadline: DEADLINE
     params: {workers: 1, load: 30%}
@@ -58,7 +58,7 @@ NO_LIMITS = "guard: {limits: {psi_io_full: off, psi_memory_full: off, flush: off
 
 
 def render_cpu_phases(*, hold: str, deadline: str) -> str:
-    return _fill_template(CPU, baseline="3s", hold=hold, deadline=deadline)
+    return _fill_template(CPU, baseline="3s", hold=hold, deadline=deadline).replace("NODES", "node1, node2")
 
 
 def _fill_template(text: str, *, baseline: str, hold: str, deadline: str) -> str:

@@ -10,6 +10,7 @@ import pytest
 
 from stressor.lab.paths import resolve_lab_paths
 from tests.e2e.abort_matrix import SEED, AbortCase, list_cases, run_case, sample_cases
+from tests.e2e.access import start_stock_lab
 from tests.e2e.conftest import open_launcher
 from tests.e2e.harness import LabHarness, RunProcess
 from tests.support.checkpoints import load_checkpoint, save_checkpoint
@@ -28,9 +29,11 @@ def test_sampled_case_stops_load_within_its_bound(bed: LabHarness, launch: Launc
 
 
 @pytest.mark.evidence
+@pytest.mark.lab(profile="stock")
 @pytest.mark.timeout(LIMIT_S + 400)
-def test_evidence_abort(bed: LabHarness, tmp_path: Path, record: Callable[[object], None]) -> None:
+def test_evidence_abort(tmp_path: Path, record: Callable[[object], None]) -> None:
     """Runs for up to an hour, and resumes at the same commit. A failing case is recorded and the rest continue."""
+    bed = start_stock_lab()
     folder, end_s = resolve_lab_paths().state / "evidence", time.monotonic() + LIMIT_S
     done = load_checkpoint(folder, "abort")
     for case in list_cases():
