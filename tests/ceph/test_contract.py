@@ -1,7 +1,7 @@
 """Storage verdicts from Ceph's answers. Each test runs against the fake of the other tests, and in
 `make experiment NAME=ceph` against a live cluster, as a user with the documented rights.
 
-OSDs in memory have no disks, so a wrapper adds disk ids to the live `ceph osd metadata`. Nova and
+OSDs in memory have no disks, so a wrapper adds disk ids and paths to the live `ceph osd metadata`. Nova and
 Cinder are imitated in both cases.
 """
 
@@ -26,6 +26,7 @@ import json, sys
 osds = json.load(sys.stdin)
 for osd in osds:
     osd.update(devices="sda", device_ids=f"sda={sys.argv[1]}{osd['id']}")
+    osd.update(device_paths="sda=/dev/disk/by-path/pci-0000:00:17.0-ata-1")
 print(json.dumps(osds))
 """
 
@@ -131,7 +132,8 @@ def test_cinder_volume_pairs_get_expected_isolation(environment, load, etcd, exp
     ("choice", "image", "expected"),
     [
         (PoolChoice("vms"), "", SHARED),
-        (PoolChoice("bench"), "", DISJOINT),
+        (PoolChoice("bench"), "", UNKNOWN),  # The CSI driver's ceph.conf may name a data pool.
+        (PoolChoice("bench", "bench"), "", DISJOINT),
         (PoolChoice("bench", "slowdata"), "", SHARED),
         (PoolChoice("bench", "slowdata"), "volume-slow-data", SHARED),
         (PoolChoice("bench"), "volume-moving", UNKNOWN),

@@ -116,15 +116,20 @@ class CephClient:
             local = self._read_pool_defaults(pool)
         except StorageQueryError as error:
             return StorageBacking((BackingDisk(data_pool or pool),), frozenset({pool}), str(error), True)
-        defaults = cluster.data_pools | local.data_pools
+        defaults, gap = cluster.data_pools | local.data_pools, ""
         if data_pool:
             choices = frozenset({data_pool})
         elif local.enforced:
             choices = local.data_pools or frozenset({pool})
         else:
             choices = defaults | {pool}
+            # The driver's own ceph.conf cannot be read from here. Only the two settings above override it.
+            gap = (
+                f"the CSI driver's ceph.conf may send the writes of pool {pool} to another pool: use a StorageClass"
+                f" with dataPool, or run `rbd config pool set {pool} rbd_default_data_pool {pool}`"
+            )
         pools = defaults | cluster.journal_pools | local.journal_pools | {pool}
-        return StorageBacking(tuple(BackingDisk(choice) for choice in sorted(choices)), pools - choices)
+        return StorageBacking(tuple(BackingDisk(choice) for choice in sorted(choices)), pools - choices, gap)
 
     def _read_pool_defaults(self, pool: str) -> parse.ImageDefaults:
         if pool.startswith("-"):

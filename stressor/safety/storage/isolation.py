@@ -246,10 +246,14 @@ class PoolPlacement:
 
 @dataclass(frozen=True, slots=True)
 class Osd:
-    """The machine and the physical disks of an OSD, its journal's included. Empty: unknown."""
+    """The machine and the physical disks of an OSD, its journal's included. Empty: unknown.
+
+    `non_local_devices` describes each device that is not shown to belong to this machine alone.
+    """
 
     machine: str
     disks: frozenset[str]
+    non_local_devices: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -341,6 +345,10 @@ def _find_sharing_risks(first: _PoolOsds, second: _PoolOsds, ceph: CephState) ->
     either = first.possible | second.possible
     if nameless := {osd for osd in either if not _has_physical_disk_ids(ceph.osds.get(osd))}:
         yield f"{pools}: ceph osd metadata does not identify the disk behind {_format_osds(nameless)}"
+    # Each volume of an array has its own id, although they share its disks and controllers.
+    for osd in sorted(either & ceph.osds.keys()):
+        for device in ceph.osds[osd].non_local_devices:
+            yield f"{pools}: osd.{osd} may be on a SAN or shared controller: ceph osd metadata shows {device}"
     if disks := _collect_disks(first.possible, ceph) & _collect_disks(second.possible, ceph):
         yield f"{pools} are separate now, but both may move to {format_name_list(sorted(disks))}"
     if machines := _collect_machines(first.possible, ceph) & _collect_machines(second.possible, ceph):

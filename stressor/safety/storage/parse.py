@@ -7,7 +7,7 @@ storage. An error in one pool affects only that pool. The test fixtures list the
 import json
 import re
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Concatenate
 
@@ -21,6 +21,25 @@ _STRING_OR_NON_FINITE = re.compile(r"""("[^"\\]*(?:\\.[^"\\]*)*"?)|-?\b(?:inf|na
 """Ceph 18 prints a bare `inf` or `nan` in a pool's read_balance, which is not valid JSON."""
 _VIRTIO = "vd"
 """The device name prefix of virtio disks, whose ids the hypervisor assigns."""
+_LOCAL_DISK_PATH = re.compile(
+    r"""(pci|platform|usb)-[\w:.]+-(
+        ata-[\d.]+
+        | nvme-\d+
+        | sas-[\w-]+-lun-0
+        | scsi-\d+:\d+:\d+:0  # A disk or volume of a RAID controller.
+        | scsi-\d+:1:0:\d+  # Smart Array controllers number their own volumes as LUNs on bus 1.
+    )$""",
+    re.VERBOSE,
+)
+"""The end of a local disk's link in /dev/disk/by-path (systemd's udev-builtin-path_id.c). Other LUNs are volumes of an
+array. Fibre Channel has `fc-`, iSCSI has `iscsi-`, and NVMe over Fabrics has no bus or no link."""
+_ARRAY_MODELS = (
+    *("shared_perc", "dell_md3", "dellemc_me", "msa_1", "msa_2", "p2000_g3", "inf-01-00", "de_series", "eternus"),
+    *("netapp_lun", "flasharray", "3pardata", "nimble", "vraid", "symmetrix", "powerstore", "compellent", "ibm_2145"),
+    *("open-v", "xsg1", "infinibox", "lio-org"),
+)
+"""Parts of the ids of common arrays (most from multipath-tools' hwtable.c). Their volumes have a local path as LUN 0
+on SAS, behind a controller that blades share, or when a hypervisor passes them through."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,7 +192,21 @@ def _parse_osd(document: Mapping[str, Any]) -> Osd:
     devices = [entry for entry in str(document.get("devices", "")).split(",") if entry]
     ids = [_parse_disk_id(entry) for entry in str(document.get("device_ids", "")).split(",") if entry]
     is_complete = len(ids) == len(devices) and all(ids)
-    return Osd(str(document.get("hostname", "")), frozenset(ids if is_complete else ()))
+    non_local = tuple(_describe_non_local_devices(devices, ids, str(document.get("device_paths", ""))))
+    return Osd(str(document.get("hostname", "")), frozenset(ids if is_complete else ()), non_local)
+
+
+def _describe_non_local_devices(devices: Iterable[str], ids: Iterable[str], device_paths: str) -> Iterator[str]:
+    """Ceph lists the disks below LVM and multipath devices, and leaves a disk without a link out of `device_paths`."""
+    paths = dict(entry.partition("=")[::2] for entry in device_paths.split(","))
+    for device in devices:
+        if device not in paths:
+            yield f"no path for {device}"
+        elif not _LOCAL_DISK_PATH.search(paths[device]):
+            yield paths[device]
+    for disk_id in ids:
+        if any(model in disk_id.lower() for model in _ARRAY_MODELS):
+            yield disk_id
 
 
 def _parse_disk_id(entry: str) -> str:

@@ -209,7 +209,7 @@ def test_missing_clients_leave_storage_unknown(tmp_path: Path, monkeypatch: pyte
 def test_storage_class_resolves_only_in_the_queried_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     config = 'case "$*" in *" config dump") cat "$fixtures/ceph/config.json"; exit ;; esac\n'
     install_fake_programs(tmp_path, monkeypatch, ceph=config + CEPH, rbd=RBD)
-    pool = IN_BENCH
+    pool = (PoolChoice("bench", "bench"),)
     classes = {
         "own": (CsiVolume(FSID, pool),),
         "rook": (CsiVolume("rook-ceph", pool),),
@@ -231,6 +231,15 @@ def test_storage_class_resolves_only_in_the_queried_cluster(tmp_path: Path, monk
         "empty": frozenset(),
     }
     assert "clusterID elsewhere" in backings["other"].gap
+
+
+def test_i4_class_without_a_data_pool_is_unknown_and_names_the_remedy(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    install_fake_programs(tmp_path, monkeypatch, ceph=CEPH, rbd=RBD)
+    backing = query_storage(build_inventory(), {"fast": (CsiVolume(FSID, IN_BENCH),)}).classes["fast"]
+    assert "`rbd config pool set bench rbd_default_data_pool bench`" in backing.gap
+    assert not backing.query_failed
 
 
 def test_i4_failed_config_dump_leaves_new_volumes_unknown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -7,8 +7,17 @@ from typing import Any
 import pytest
 
 from stressor.safety.storage import parse as storage_parse
-from stressor.safety.storage.isolation import CephPool, CrushNode, CrushTake, Osd, PoolPlacement
+from stressor.safety.storage.isolation import (
+    CephPool,
+    CrushNode,
+    CrushTake,
+    Isolation,
+    Osd,
+    PoolPlacement,
+    compare_pools,
+)
 from stressor.safety.storage.parse import ImageDefaults, RbdImage
+from tests.support.ceph_state import with_osd
 from tests.support.paths import FIXTURE_DIR
 
 FIXTURES = FIXTURE_DIR / "ceph"
@@ -125,6 +134,66 @@ def test_virtio_disk_id_is_marked_virtual() -> None:
     osds = storage_parse.parse_osd_metadata(edit_fixture("osds", lambda parsed: parsed[0].update(virtual)))
     assert osds is not None
     assert osds[0].disks == {"virtio-e8d89e2f-ffc6-4988-9", "virtio-2926ff77-7491"}
+
+
+DISK = "SEAGATE_ST8000NM0075_ZA1"
+HBA = "pci-0000:3b:00.0"
+
+
+def compare_with_devices(number: int, disk_id: str, *paths: str):
+    """Compare two pools on separate machines, after giving one OSD a device for each path. An empty one has no link."""
+    names = [f"sd{letter}" for letter in "bcd"[: len(paths)]]
+    links = (f"{name}=/dev/disk/by-path/{path}" for name, path in zip(names, paths, strict=True) if path)
+    devices = {
+        "devices": ",".join(names),
+        "device_ids": ",".join(f"{name}={disk_id}" for name in names),
+        "device_paths": ",".join(links),
+    }
+    osds = storage_parse.parse_osd_metadata(edit_fixture("osds", lambda parsed: parsed[number].update(devices)))
+    return compare_pools("bench", "rancher", with_osd(number, osds[number]))
+
+
+@pytest.mark.parametrize(
+    ("disk_id", "paths"),
+    [
+        (DISK, [f"{HBA}-ata-3"]),
+        (DISK, [f"{HBA}-ata-3.0"]),
+        (DISK, ["platform-40000000.sata-ata-1"]),
+        (DISK, [f"{HBA}-nvme-1"]),
+        (DISK, [f"{HBA}-pci-10000:01:00.0-nvme-1"]),  # Intel VMD
+        (DISK, [f"{HBA}-sas-phy4-lun-0"]),
+        (DISK, [f"{HBA}-sas-0x5000cca2917a4f39-lun-0"]),
+        (DISK, [f"{HBA}-sas-exp0x500304801f5a1e3f-phy7-lun-0", f"{HBA}-sas-exp0x500304801f5a1e7f-phy7-lun-0"]),
+        (DISK, [f"{HBA}-usb-0:1:1.0-scsi-0:0:0:0"]),
+        ("AVAGO_HW-SAS3408_008a5bb4bcfb2472", [f"{HBA}-scsi-0:2:2:0"]),
+        ("HP_LOGICAL_VOLUME_PDNLH0BRH8", [f"{HBA}-scsi-0:1:0:3"]),
+    ],
+)
+def test_local_disks_of_separate_machines_are_disjoint(disk_id: str, paths: list[str]) -> None:
+    assert compare_with_devices(3, disk_id, *paths).isolation is Isolation.DISJOINT
+
+
+@pytest.mark.parametrize("number", [0, 3], ids=["etcd", "load"])
+@pytest.mark.parametrize(
+    ("disk_id", "paths"),
+    [
+        (DISK, [f"{HBA}-fc-0x500507680b215660-lun-0", f"{HBA}-fc-0x500507680b225661-lun-0"]),
+        (DISK, ["ip-192.0.2.5:3260-iscsi-iqn.2003-01.org.example:ata-1-lun-0"]),
+        (DISK, [f"{HBA}-sas-0x500c0ff29a1b2400-lun-2"]),
+        (DISK, [f"{HBA}-scsi-0:0:0:1"]),
+        (DISK, [f"{HBA}-scsi-0:2:0:1"]),  # An array behind a Smart Array controller
+        (DISK, ["nvme-53"]),  # NVMe over Fabrics
+        (DISK, [""]),
+        (DISK, [f"{HBA}-nvme-1", ""]),
+        ("DELL_Shared_PERC8_00a1b2c3", [f"{HBA}-scsi-0:2:1:0"]),
+        ("DellEMC_ME5_00c0ff64a1b2", [f"{HBA}-sas-0x500c0ff29a1b2400-lun-0"]),
+        ("PURE_FlashArray_6B1A2C3D", [f"{HBA}-scsi-0:0:1:0"]),  # Passed through by a hypervisor
+    ],
+)
+def test_i4_osd_that_may_be_on_a_san_is_unknown(number: int, disk_id: str, paths: list[str]) -> None:
+    verdict = compare_with_devices(number, disk_id, *paths)
+    assert (verdict.isolation, verdict.query_failed) == (Isolation.UNKNOWN, False)
+    assert f"osd.{number} may be on a SAN" in verdict.reason
 
 
 def test_default_data_pool_is_read_from_config_dump() -> None:
