@@ -58,7 +58,7 @@ from stressor.measure.workloads.control_plane.gateway_driver import EtcdGateway,
 from stressor.measure.workloads.density.collector import ImagePullCollector
 from stressor.measure.workloads.memory.collector import MemoryCollector
 from stressor.measure.workloads.network.collector import NetworkCollector
-from stressor.measure.workloads.registry import SOAK_KINDS, get_workload
+from stressor.measure.workloads.registry import SOAK_KINDS
 from stressor.measure.workloads.soak.events_collector import SoakEventCollector
 from stressor.safety.abort.factory import create_ssh_killer
 from stressor.safety.abort.kill import SshKiller
@@ -185,7 +185,7 @@ def build_components(
         request.notifier.observe_event,
         verdict.observe_event,
         probe.observe_event,
-        _build_node_observer(request, clock, output.record_fact, launcher),
+        *_build_node_observers(request, clock, output.record_fact, launcher),
         job_watcher.monitor.observe_event,
         CounterCollector(plan, request.inventory, connect_with_fallback, output.record_fact, work_reader).observe_event,
         profiler.observe_event,
@@ -299,18 +299,15 @@ def _build_miss_observer(request: RunRequest, output: PrintingRecorder) -> RunOb
     return MissReporter(request.notifier.requests, output.printer.anchor_unix_s, record_misses).observe_event
 
 
-def _build_node_observer(
+def _build_node_observers(
     request: RunRequest, clock: BootClock, record_fact: FactRecorder, launcher: LoadLauncher
-) -> RunObserver:
-    """Chain the collectors of node data that some workloads need for their analysis."""
+) -> tuple[RunObserver, ...]:
+    """Build the collectors of node data that some workloads need for their analysis."""
     plan, kube, hostname = request.plan, request.api.kube, request.hostnames.__getitem__
     hosts = {host.name: host for host in request.inventory.hosts}
-    memory = MemoryCollector(
-        hosts, hostname, kube, connect_with_fallback, record_fact, get_workload, clock, request.events
-    )
-    observe = memory.wrap_observer(lambda *_: None)
-    observe = ImagePullCollector(plan, hostname, kube, record_fact).wrap_observer(observe)
+    memory = MemoryCollector(hosts, hostname, kube, connect_with_fallback, record_fact, clock, request.events)
+    images = ImagePullCollector(plan, hostname, kube, record_fact)
     network = NetworkCollector(
         plan, hosts, hostname, kube, connect_with_fallback, record_fact, launcher.halted, request.hypervisors
     )
-    return network.wrap_observer(observe)
+    return memory.observe_event, images.observe_event, network.observe_event

@@ -219,7 +219,7 @@ def test_images_are_checked_at_burst_start_and_when_pods_run() -> None:
     kube = FakeKube()
     collector, facts = build_burst_collector(kube)
     add_event(kube, PLAN.namespace, f"{build_job_name(PLAN.run, 0, 'n2')}-0-x", "Pulling")
-    observer, story = collector.wrap_observer(lambda *_: None), ControllerScenario(PLAN).advance_to_starting()
+    observer, story = collector.observe_event, ControllerScenario(PLAN).advance_to_starting()
     observer(story.state, ev.Tick(story.at_s, 0.0), ())
     assert [facts.get(timeout=10.0) for _ in range(2)][-1] == {"n1": "there"}
     observer(story.report_created().report_load_seen().state, ev.Tick(story.at_s, 0.0), ())

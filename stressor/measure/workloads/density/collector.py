@@ -15,7 +15,7 @@ from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.state import RunState, Stage
 from stressor.measure.workloads.base.collector_threads import start_collector
-from stressor.measure.workloads.base.driver import FactRecorder, RunObserver
+from stressor.measure.workloads.base.driver import FactRecorder
 from stressor.measure.workloads.density import spec
 from stressor.measure.workloads.density.startup_latency import (
     IMAGE_TOPIC,
@@ -42,19 +42,14 @@ class ImagePullCollector:
     _present: dict[int, set[str]] = field(default_factory=dict, init=False)
     _lock: threading.Lock = field(default_factory=threading.Lock, init=False)
 
-    def wrap_observer(self, watch: RunObserver) -> RunObserver:
-        """Wrap `watch` to also query when a burst is ordered, when each node runs a pod, and at the end."""
-
-        def observe_event(state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
-            watch(state, event, effects)
-            if state.stage not in _STAGES or state.step.kind != spec.KIND:
-                return
-            if (state.step.index, state.stage) not in self._started:
-                self._started.add((state.step.index, state.stage))
-                collect = self.record_present_images if state.stage is Stage.STARTING else self.record_pull_events
-                start_collector(partial(collect, state.step), "image")
-
-        return observe_event
+    def observe_event(self, state: RunState, _event: ev.Event, _effects: tuple[fx.Effect, ...]) -> None:
+        """Query when a burst is ordered, when each node runs a pod, and at the end."""
+        if state.stage not in _STAGES or state.step.kind != spec.KIND:
+            return
+        if (state.step.index, state.stage) not in self._started:
+            self._started.add((state.step.index, state.stage))
+            collect = self.record_present_images if state.stage is Stage.STARTING else self.record_pull_events
+            start_collector(partial(collect, state.step), "image")
 
     def record_present_images(self, step: Step) -> None:
         """Record which nodes list the image. They are unknown until the API answers."""

@@ -25,8 +25,7 @@ from stressor.engine.controller.memory_check import MEMORY_CHECK_WAIT_S
 from stressor.engine.controller.state import LOAD_STAGES, RunState, Stage
 from stressor.engine.journal.writer import encode_value
 from stressor.measure.workloads.base.collector_threads import start_collector
-from stressor.measure.workloads.base.driver import FactRecorder, RunObserver
-from stressor.measure.workloads.base.workload import Workload
+from stressor.measure.workloads.base.driver import FactRecorder
 from stressor.measure.workloads.memory import parse, spec
 from stressor.measure.workloads.memory.parse import EVENTS_TOPIC, LOAD_TOPIC, NODE_TOPIC, SETUP_TOPIC, CollectionPoint
 from stressor.measure.workloads.memory.watch import MemoryWatch
@@ -56,7 +55,6 @@ class MemoryCollector:
     kube: Kube
     connect: Callable[[Host], Remote]
     record_fact: FactRecorder
-    get_workload: Callable[[str], Workload]
     clock: Clock
     events: ev.EventQueue
     _done: set[tuple[int, CollectionPoint]] = field(default_factory=set, init=False)
@@ -65,23 +63,18 @@ class MemoryCollector:
     _prepared_step: int | None = field(default=None, init=False)
     _remotes: dict[str, Remote] = field(default_factory=dict, init=False)
 
-    def wrap_observer(self, watch: RunObserver) -> RunObserver:
-        """Wrap `watch` to start the queries that are due. They run in threads, so the controller never blocks."""
-
-        def observe_event(state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
-            if state.stage not in LOAD_STAGES:
-                for poller in self._pollers.values():
-                    poller.stop_polls()
-            self._update_logins(state)
-            when = self.get_due_point(state, event.at_s)
-            if when is not None and (state.step.index, when) not in self._done:
-                self._done.add((state.step.index, when))
-                if when is CollectionPoint.BEFORE:
-                    self._start_polls(state.step, state.plan.ramps.get(state.step.phase))
-                self._start_queries(state.step, when, is_stopped=state.stop is not None)
-            watch(state, event, effects)
-
-        return observe_event
+    def observe_event(self, state: RunState, event: ev.Event, _effects: tuple[fx.Effect, ...]) -> None:
+        """Start the queries that are due. They run in threads, so the controller never blocks."""
+        if state.stage not in LOAD_STAGES:
+            for poller in self._pollers.values():
+                poller.stop_polls()
+        self._update_logins(state)
+        when = self.get_due_point(state, event.at_s)
+        if when is not None and (state.step.index, when) not in self._done:
+            self._done.add((state.step.index, when))
+            if when is CollectionPoint.BEFORE:
+                self._start_polls(state.step, state.plan.ramps.get(state.step.phase))
+            self._start_queries(state.step, when, is_stopped=state.stop is not None)
 
     def _update_logins(self, state: RunState) -> None:
         """Log in before a step, and stay logged in.
@@ -160,7 +153,7 @@ class MemoryCollector:
     def collect_from_api(self, step: Step, when: CollectionPoint) -> None:
         """Record every node's conditions, and new events."""
         if when is CollectionPoint.BEFORE:
-            held_bytes = self.get_workload(step.kind).get_requirements(step.params).held_bytes
+            held_bytes = spec.get_requirements(step.params).held_bytes
             self.record_fact(step.index, LOAD_TOPIC, {"held_bytes": held_bytes})
         try:
             nodes = fetch_nodes(self.kube, self.hostname, step.nodes)

@@ -22,7 +22,7 @@ from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.state import RunState, Stage
 from stressor.measure.workloads.base.collector_threads import start_collector
-from stressor.measure.workloads.base.driver import FactRecorder, RunObserver
+from stressor.measure.workloads.base.driver import FactRecorder
 from stressor.measure.workloads.network import parse, spec
 from stressor.measure.workloads.network.analysis import NETWORK_TOPIC
 from stressor.measure.workloads.network.overlay import FelixSettings
@@ -79,15 +79,10 @@ class NetworkCollector:
     _collected: set[int] = field(default_factory=set, init=False)
     _felix: tuple[FelixFacts, ...] | None = field(default=None, init=False)
 
-    def wrap_observer(self, watch: RunObserver) -> RunObserver:
-        """Wrap `watch` to start collecting once the load is running on all nodes of a step."""
-
-        def observe_event(state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
-            watch(state, event, effects)
-            if state.stage is Stage.LOADING:
-                self.start_collection(state.step)
-
-        return observe_event
+    def observe_event(self, state: RunState, _event: ev.Event, _effects: tuple[fx.Effect, ...]) -> None:
+        """Start collecting once the load is running on all nodes of a step."""
+        if state.stage is Stage.LOADING:
+            self.start_collection(state.step)
 
     def start_collection(self, step: Step) -> None:
         """Start collecting for `step`, without blocking."""

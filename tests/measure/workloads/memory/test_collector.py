@@ -22,7 +22,7 @@ from stressor.measure.workloads.base.collector_threads import wait_for_collector
 from stressor.measure.workloads.memory import collector
 from stressor.measure.workloads.memory.collector import MAX_EVENTS, MemoryCollector
 from stressor.measure.workloads.memory.parse import CollectionPoint
-from stressor.measure.workloads.registry import evaluate_phase, get_workload
+from stressor.measure.workloads.registry import evaluate_phase
 from tests.safety.guard.trees import eventually
 from tests.support.controller_scenario import ControllerScenario
 from tests.support.fake_clock import ManualClock
@@ -60,7 +60,7 @@ class Harness:
 
     def build_collector(self) -> MemoryCollector:
         hosts = {"n1": self.machine.host}
-        return MemoryCollector(hosts, str, self.kube, self.connect, self.fact, get_workload, ManualClock(), self.events)
+        return MemoryCollector(hosts, str, self.kube, self.connect, self.fact, ManualClock(), self.events)
 
     def connect(self, host: Host) -> Remote:
         return FakeRemote(self.machine)
@@ -193,15 +193,13 @@ def test_observer_starts_each_query_once_without_blocking(harness: Harness) -> N
         held.wait(10.0)
         return harness.connect(host)
 
-    collector, seen = harness.build_collector(), list[float]()
+    collector = harness.build_collector()
     collector.connect = connect
-    watch = collector.wrap_observer(lambda state, event, effects: seen.append(event.at_s))
     for _ in range(3):
-        watch(story.state, ev.Tick(story.at_s, 0.0), ())
-    assert len(seen) == 3
+        collector.observe_event(story.state, ev.Tick(story.at_s, 0.0), ())
     assert connected.get(timeout=10.0) == "n1"
     held.set()
-    watch(story.request_stop().state, ev.Tick(story.at_s, 0.0), ())
+    collector.observe_event(story.request_stop().state, ev.Tick(story.at_s, 0.0), ())
     assert wait_for_collectors(10.0)
     assert len(harness.facts["setup"]) == 1
 
@@ -230,7 +228,7 @@ RAMP = Ramp("bytes", (RampLevel(2.0**30, STEP.params),), 1, 1, fills_memory=True
 
 def observe_ramp(harness, stage, observe=None, ramp=RAMP):
     state = ControllerScenario(make_plan(STEP, ramps={STEP.phase: ramp} if ramp else {})).state.enter_stage(stage, 0.0)
-    observe = observe or harness.build_collector().wrap_observer(lambda *_: None)
+    observe = observe or harness.build_collector().observe_event
     observe(state, ev.Tick(0.0, 0.0), ())
     return observe
 
@@ -242,7 +240,7 @@ def wait_for_first_readings(harness):
 def test_one_login_in_the_baseline_serves_the_whole_step(harness):
     collector, logins = harness.build_collector(), []
     collector.connect = lambda host: logins.append(host.name) or harness.connect(host)
-    observe = observe_ramp(harness, Stage.BASELINE, collector.wrap_observer(lambda *_: None))
+    observe = observe_ramp(harness, Stage.BASELINE, collector.observe_event)
     assert wait_for_collectors(10.0)
     assert logins == ["n1"]
     for stage in (Stage.STARTING, Stage.PROVING):

@@ -153,18 +153,15 @@ class RecordingCollector(NetworkCollector):
 
 
 def test_collection_starts_when_load_runs_on_all_nodes() -> None:
-    observed = list[ev.Event]()
     harness = Harness()
     plan, halted = make_plan(STEP), threading.Event()
     collector = RecordingCollector(plan, {}, str, harness.kube, harness.connect, harness.fact, halted)
-    watch = collector.wrap_observer(lambda _state, event, _effects: observed.append(event))
     story = ControllerScenario(make_plan(STEP)).advance_to_starting().report_created().report_load_seen(NODES[0])
     tick = ev.Tick(story.at_s, 0.0)
-    watch(story.state, tick, ())
+    collector.observe_event(story.state, tick, ())
     assert collector.started == []
-    watch(story.report_load_seen().state, tick, ())
+    collector.observe_event(story.report_load_seen().state, tick, ())
     assert collector.started == [STEP]
-    assert observed == [tick, tick]
 
 
 @pytest.mark.parametrize("lacks", ["", "calico", "right"])
