@@ -12,6 +12,7 @@ from stressor.access.kube import parse
 from stressor.access.kube.model import THROTTLED_REMEDY, KubeRefused, KubeThrottled, QuotaConflict
 from stressor.access.kube.shape import RESPONSE_SHAPE, validate_shape
 from stressor.access.kube.throttling import MAX_RETRY_AFTER_S, repeat_while_throttled
+from stressor.base.common.lenient_json import parse_json_object
 from stressor.base.errors import KubeError
 
 
@@ -104,23 +105,14 @@ def _is_quota_conflict(request: KubeRequest, response: KubeResponse) -> bool:
     """A create also gets 409 if its object exists. The reason is then AlreadyExists, even for a ResourceQuota."""
     if request.method != "POST" or response.status != HTTPStatus.CONFLICT:
         return False
-    status = _parse_status(response.body)
+    status = parse_json_object(response.body)
     details = status.get("details")
     return status.get("reason") == "Conflict" and isinstance(details, dict) and details.get("kind") == "resourcequotas"
 
 
-def _parse_status(body: bytes) -> dict[str, Any]:
-    """Return the fields of a Status object. A proxy's error page has none."""
-    try:
-        parsed = json.loads(body)
-    except ValueError, RecursionError:
-        return {}
-    return parsed if isinstance(parsed, dict) else {}
-
-
 def _extract_message(body: bytes) -> str:
     """Return the message of a Status object, or else the start of the body."""
-    message = _parse_status(body).get("message")
+    message = parse_json_object(body).get("message")
     if isinstance(message, str):
         return message
     return body[:200].decode("utf-8", "replace").strip() or "(empty response)"

@@ -15,9 +15,9 @@ from email.utils import parsedate_to_datetime
 from functools import partial
 
 from stressor import USER_AGENT
+from stressor.access.net.tls import load_client_certificate
 from stressor.access.ssh.base import Stream
 from stressor.base.common.concurrency import Deadline
-from stressor.base.common.fs import create_memory_file
 from stressor.base.errors import RemoteError
 
 _CHUNK_BYTES = 65536
@@ -288,19 +288,10 @@ def create_client_context(authorities: str, certificate: str = "", key: str = ""
     try:
         tls_context.load_verify_locations(cadata=authorities)
         if certificate:
-            _load_client_certificate(tls_context, f"{certificate}\n{key}\n".encode())
+            load_client_certificate(tls_context, f"{certificate}\n{key}\n".encode())
     except (ssl.SSLError, ValueError, OSError) as error:
         raise TlsError(f"invalid certificate or key: {_describe_ssl_error(error)}") from error
     return tls_context
-
-
-def _load_client_certificate(tls_context: ssl.SSLContext, pem: bytes) -> None:
-    """Keep the key in memory: `ssl` loads it only from a file, so an anonymous one is used (memfd_create(2))."""
-    with open(create_memory_file("stressor"), "wb") as file:
-        file.write(pem)
-        file.flush()
-        # Without a password, OpenSSL would prompt for that of an encrypted key.
-        tls_context.load_cert_chain(f"/proc/self/fd/{file.fileno()}", password="")
 
 
 class TlsStream:

@@ -12,6 +12,7 @@ from urllib.parse import unquote, urlsplit
 
 from stressor.access.net.tcp import connect_to_any_address
 from stressor.base.common.concurrency import Deadline
+from stressor.base.common.framing import format_host_port
 from stressor.base.errors import RemoteError
 
 _MAX_REPLY_BYTES = 2**14
@@ -28,7 +29,7 @@ class Proxy:
     authorization: str = field(default="", repr=False)
 
     def __str__(self) -> str:
-        return f"the proxy {_join_host_port(self.host, self.port)}"
+        return f"the proxy {format_host_port(self.host, self.port)}"
 
     @property
     def headers(self) -> tuple[tuple[str, str], ...]:
@@ -43,7 +44,7 @@ class Proxy:
 
     def open_tunnel(self, host: str, port: int, deadline: Deadline) -> socket.socket:
         """Return a connection to the server, whose name the proxy resolves. Raises ProxyError and OSError."""
-        target = _join_host_port(host, port)
+        target = format_host_port(host, port)
         headers = "".join(f"{name}: {value}\r\n" for name, value in self.headers)
         connection = self.connect(deadline)
         try:
@@ -76,10 +77,6 @@ def _read_head(connection: socket.socket, deadline: Deadline) -> bytes:
             break
         head += chunk
     return head
-
-
-def _join_host_port(host: str, port: int) -> str:
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def get_proxy_url(scheme: str, netloc: str) -> str:

@@ -20,8 +20,13 @@ def create_verifying_context(authorities: bytes | None = None, client_pem: bytes
     else:
         context.load_verify_locations(cadata=authorities.decode("ascii", "ignore"))
     if client_pem:
-        # The ssl module loads a key only from a file. An empty password keeps OpenSSL from prompting.
-        with open(create_memory_file("client"), "wb", buffering=0) as file:
-            file.write(client_pem)
-            context.load_cert_chain(f"/proc/self/fd/{file.fileno()}", password="")
+        load_client_certificate(context, client_pem)
     return context
+
+
+def load_client_certificate(context: ssl.SSLContext, pem: bytes) -> None:
+    """Keep the key in memory: `ssl` loads it only from a file, so an anonymous one is used (memfd_create(2))."""
+    with open(create_memory_file("client"), "wb", buffering=0) as file:
+        file.write(pem)
+        # Without a password, OpenSSL would prompt for that of an encrypted key.
+        context.load_cert_chain(f"/proc/self/fd/{file.fileno()}", password="")

@@ -4,10 +4,10 @@ The inventory reader accepts any http or https URL, so that `abort` and `diagnos
 Commands that start load validate it here. Standard library only: this is on the abort path.
 """
 
-import ipaddress
 import re
 from urllib.parse import urlsplit
 
+from stressor.base.common.addresses import is_ip_address
 from stressor.base.model.hosts import Host
 
 DEFAULT_URL = "http://127.0.0.1:2381/metrics"
@@ -34,7 +34,7 @@ def find_url_problem(url: str) -> str | None:
     parts = urlsplit(url)
     if not url.startswith(("http://", "https://")):
         return "it must start with http:// or https://"
-    if not _is_address(parts.hostname or ""):
+    if parts.hostname != "localhost" and not is_ip_address(parts.hostname or ""):
         return "its host must be an IP address"
     if parse_port(url) is None:
         return "it needs a port from 1 to 65535"
@@ -53,11 +53,3 @@ def find_metrics_problem(host: Host) -> str | None:
     if problem is None and is_tls_url(host.etcd_metrics_url) and host.etcd_ca_file is None:
         return "its CA certificate is unknown"
     return problem
-
-
-def _is_address(hostname: str) -> bool:
-    try:
-        ipaddress.ip_address(hostname)
-    except ValueError:
-        return hostname == "localhost"
-    return True

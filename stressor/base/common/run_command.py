@@ -1,7 +1,7 @@
 """Build the commands that run a suite again with a change to one phase, or that resume a run."""
 
 import shlex
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 
 from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.units import format_duration_literal
@@ -60,16 +60,10 @@ def drop_option(args: Sequence[str], option: str, value_prefix: str = "") -> lis
 
 def build_resume_command(run: str, suite: str, argv: Sequence[str]) -> str:
     """Repeat the arguments of `stressor run`. If another command started the run, name its suite."""
-    args = tuple(_drop_resume_option(argv[argv.index("run") + 1 :])) if "run" in argv else ()
+    args = drop_option(argv[argv.index("run") + 1 :], "--resume") if "run" in argv else []
     # Without a global option such as --config, the command could load another cluster.
     global_options = argv[1 : argv.index("run")] if "run" in argv else ()
     if "--" in args:
         # The command line of a detached run ends in `-- PHASEFILE`, and no option may follow that.
         return shlex.join(("stressor", *global_options, "run", "--resume", run, *args))
     return shlex.join(("stressor", *global_options, "run", *(args or (suite,)), "--resume", run))
-
-
-def _drop_resume_option(args: Sequence[str]) -> Iterator[str]:
-    for previous, arg in zip(("", *args), args, strict=False):
-        if "--resume" not in (previous, arg.partition("=")[0]):
-            yield arg

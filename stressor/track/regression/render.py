@@ -12,6 +12,7 @@ from stressor.base.common.text import (
     RULE,
     escape_unprintable,
     format_compact,
+    format_count,
     format_item,
     format_name_list,
     format_row,
@@ -156,10 +157,6 @@ def _render_unchanged(
         yield from format_row("UNCHANGED", f"{len(evaluations.keys() - not_unchanged)} of {len(evaluations)} metrics")
 
 
-def format_run_count(count: int) -> str:
-    return "1 run" if count == 1 else f"{count} runs"
-
-
 def _render_too_new(context: RegressionContext) -> Iterator[str]:
     if context.too_new:
         names = format_name_list(context.too_new, MAX_NAMED_METRICS)
@@ -200,7 +197,7 @@ def _list_skipped_values(history: RunHistory, results: Evaluations, since: int) 
         ):
             recent = [index for index in positions if index >= since]
             if recent:
-                runs = format_run_count(len(recent))
+                runs = format_count(len(recent), "run")
                 start = format_timestamp(history.runs[recent[0]].at_s)
                 yield from format_row("SKIPPED", f"{name}: {runs} from {start} on: {reason}")
 

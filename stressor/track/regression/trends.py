@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from enum import IntEnum
 from itertools import groupby
 
-from stressor.base.common.text import format_compact, format_signal_value, format_timestamp
+from stressor.base.common.text import format_compact, format_count, format_signal_value, format_timestamp
 from stressor.base.stats.changepoint import (
     MAX_VALUE,
     ChangePoint,
@@ -73,7 +73,7 @@ def build_trends(
             MetricTrend(name, state, caption, _build_chart(history, name, caption, metric, changes), summaries)
         )
     for name, metric in context.learning.items():
-        caption = f"measured by {render.format_run_count(context.too_new[name])}, which is too few"
+        caption = f"measured by {format_count(context.too_new[name], 'run')}, which is too few"
         trends.append(
             MetricTrend(name, TrendState.LEARNING, caption, _build_chart(history, name, caption, metric, ()), ())
         )

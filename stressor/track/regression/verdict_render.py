@@ -7,6 +7,7 @@ from stressor.base.common.text import (
     RULE,
     escape_unprintable,
     format_compact,
+    format_count,
     format_item,
     format_name_list,
     format_row,
@@ -190,7 +191,7 @@ def list_rows(verdict: HistoryVerdict) -> Iterator[Row]:
 def render_body(verdict: HistoryVerdict) -> Iterator[str]:
     """Render everything above the verdict."""
     last = verdict.runs[-1]
-    scope = f"suite {last.suite} on {last.cluster}, {render.format_run_count(len(verdict.runs))}"
+    scope = f"suite {last.suite} on {last.cluster}, {format_count(len(verdict.runs), 'run')}"
     yield from format_row("HISTORY", f"{scope} up to {format_timestamp(last.started_unix_s)}")
     yield ""
     for regression in verdict.regressions:
