@@ -155,8 +155,9 @@ def scrape_exporter(workspace):
 def copy_as_running(source, target):
     """Copy a journal, with its clock set so that its last record was written just now."""
     header, *lines = (source / "journal.jsonl").read_text().splitlines(keepends=True)
-    anchor_s = time.clock_gettime(time.CLOCK_BOOTTIME) - json.loads(lines[-1])["t"]
-    header = json.dumps(json.loads(header) | {"anchor_boot_s": anchor_s})
+    last_s, uptime_s = json.loads(lines[-1])["t"], time.clock_gettime(time.CLOCK_BOOTTIME)
+    anchor = {"anchor_unix_s": time.time() - last_s, "anchor_boot_s": uptime_s - last_s}
+    header = json.dumps(json.loads(header) | anchor)
     target.mkdir()
     (target / "journal.jsonl").write_text("".join((header, "\n", *lines)))
 

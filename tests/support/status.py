@@ -3,8 +3,8 @@
 from stressor.engine.journal.reader import Journal
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.live.status import render_status_text
-from stressor.measure.report.live.status_reader import build_status
+from stressor.measure.report.live.status_reader import RunStatus
 
 
 def render_status(journal: Journal, now_s: float | None) -> str:
-    return render_status_text(build_status(journal, build_report(journal)), now_s, "7f3a")
+    return render_status_text(RunStatus(journal, build_report(journal)), now_s, "7f3a")

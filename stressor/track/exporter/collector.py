@@ -2,7 +2,6 @@
 
 import os
 import threading
-import time
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -15,7 +14,7 @@ from stressor.base.errors import ConfigError, JournalError
 from stressor.engine.controller.state import Stage
 from stressor.engine.journal.reader import JournalHeader, parse_journal
 from stressor.engine.journal.sections import read_line
-from stressor.measure.report.live.state import STAGES, LiveRunStatus, RunStatusTail
+from stressor.measure.report.live.state import STAGES, LiveRunStatus, RunStatusTail, read_run_clock_s
 from stressor.measure.report.model import GuardFact, RunReport
 from stressor.track.exporter.families import (
     SIGNAL_PREFIX,
@@ -58,7 +57,7 @@ class LiveRunCollector:
                 cluster = status.header.cluster
                 newest[cluster] = max(newest.get(cluster, status), status, key=_rank_run)
         for status in newest.values():
-            now_s = time.clock_gettime(time.CLOCK_BOOTTIME) - status.header.anchor_boot_s
+            now_s = read_run_clock_s(status.header)
             add_live_metrics(families, status, now_s, is_run_open(status.header.run, status.header.cluster))
         families.add("stressor_unreadable_journals", unreadable)
         return families

@@ -1,6 +1,5 @@
 """Write the metrics of a finished run for node_exporter's textfile collector."""
 
-import time
 from pathlib import Path
 
 from prometheus_client import generate_latest
@@ -10,6 +9,7 @@ from stressor.base.common.fs import write_atomically
 from stressor.base.errors import NOT_STARTED_CODES, ConfigError
 from stressor.engine.journal.reader import Journal, read_journal
 from stressor.measure.report.builder import build_report
+from stressor.measure.report.live.state import read_run_clock_s
 from stressor.measure.report.model import JOURNAL_SILENCE_S
 from stressor.track.exporter.collector import is_run_open
 from stressor.track.exporter.families import MetricFamilies
@@ -69,7 +69,6 @@ def _get_end_time(journal: Journal, run: StoredRun) -> float | None:
     last_s = journal.records[-1].t if journal.records else 0.0
     if run.exit_code is not None:
         return journal.header.anchor_unix_s + last_s
-    now_s = time.clock_gettime(time.CLOCK_BOOTTIME) - journal.header.anchor_boot_s
-    if abs(now_s - last_s) <= JOURNAL_SILENCE_S:
+    if abs(read_run_clock_s(journal.header) - last_s) <= JOURNAL_SILENCE_S:
         raise ConfigError((f"run {run.run} is still running. For live metrics, use `stressor exporter serve`.",))
     return None

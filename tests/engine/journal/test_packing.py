@@ -18,7 +18,7 @@ from stressor.engine.journal.writer import JournalWriter, get_record_kind
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.live import status_reader
 from stressor.measure.report.live.status import render_status_json, render_status_text
-from stressor.measure.report.live.status_reader import build_status, read_status
+from stressor.measure.report.live.status_reader import RunStatus, read_status
 from stressor.measure.report.results.phases import collect_evidence
 from tests.scale.controller_cost import build_plan
 from tests.support.journals import HEADER
@@ -105,7 +105,8 @@ def test_status_from_a_checkpoint_equals_that_of_the_whole_journal(tmp_path, end
     if not ending:
         whole = replace(whole, verdict=Verdict.UNKNOWN)  # The probe's timeouts fail the soak only in its analysis.
     assert json.loads(render_status_json(recent.report, 101.0)) == json.loads(render_status_json(whole, 101.0))
-    expected = build_status(read_journal(path), whole)._replace(misses=recent.misses)  # These need the analysis.
+    expected = RunStatus(read_journal(path), whole)
+    monkeypatch.setattr(RunStatus, "misses", recent.misses)  # These need the analysis.
     assert render_status_text(recent, 101.0, "r1") == render_status_text(expected, 101.0, "r1")
 
 

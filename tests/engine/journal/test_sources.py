@@ -32,7 +32,8 @@ def test_gzipped_or_piped_journal_reads_like_its_file(tmp_path, program):
     (plain := tmp_path / "j").write_bytes(gzip.decompress(SOAK.read_bytes()))
     with open_pipe(program or "true", SOAK) as pipe:
         path = pipe if program else SOAK
-        assert read_status(path)[0] == read_status(plain)[0]
+        (status, _), (expected, _) = read_status(path), read_status(plain)
+        assert (status.report, status.misses, status.gates) == (expected.report, expected.misses, expected.gates)
         assert build_report(read_journal(path, max_in_memory_bytes=0)) == build_report(read_journal(plain))
 
 

@@ -82,8 +82,8 @@ def test_the_exporter_keeps_the_stage_when_a_later_scan_finds_no_process():
     assert read_stages(items) == {"loading"}
 
 
-def test_status_gives_no_age_for_a_journal_from_another_boot():
-    text = render_status(build_journal(build_loading_run()), None)
-    assert "last record in another boot" in text
+def test_status_gives_no_age_for_a_record_from_the_future():
+    text = render_status(build_journal(build_loading_run()), -400.0)
+    assert "ahead of this machine's clock" in text
     assert "0:12 elapsed" in text
     assert " ago" not in text

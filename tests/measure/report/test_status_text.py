@@ -3,10 +3,8 @@
 import gzip
 import math
 import re
-import socket
 import subprocess
 import sys
-import time
 from dataclasses import replace
 
 import pytest
@@ -18,8 +16,8 @@ from stressor.engine.controller import events as ev
 from stressor.engine.journal import packing
 from stressor.engine.journal.reader import PACKED_SCHEMA, parse_journal
 from stressor.engine.journal.writer import JournalWriter
-from stressor.measure.report.live import status
-from stressor.measure.report.live.status_reader import read_run_clock_s, read_status
+from stressor.measure.report.live import status, status_reader
+from stressor.measure.report.live.status_reader import read_status
 from stressor.measure.report.live.tui import render
 from tests.support.journals import (
     HEADER,
@@ -35,6 +33,7 @@ from tests.support.journals import (
     build_proof_item,
     build_stopping_run,
     build_unproven_run,
+    encode_journal,
 )
 from tests.support.paths import ROOT
 from tests.support.status import render_status
@@ -147,25 +146,11 @@ def test_election_before_the_last_checkpoint_still_counts_towards_its_gate(tmp_p
     assert "NEAR      etcd_leader_changes_count on node1: 1, stops above 1" in text
 
 
-@pytest.mark.parametrize(
-    ("is_same_host", "wall_age_s", "uptime_s", "expected_s"),
-    [
-        (True, 12.0, 4254.0, 12.0),
-        (True, 612.0, 4254.0, 12.0),  # The wall clock was set during the run.
-        (True, 4300.0, 4254.0, None),  # After a reboot, the uptime has reached the journal's times again.
-        (True, 86_400.0, 9000.0, None),
-        (True, 86_400.0, 100.0, None),
-        (False, 12.0, 4254.0, 12.0),  # A container shares its host's boot.
-        (False, 612.0, 4254.0, None),
-    ],
-)
-def test_run_clock_is_known_only_in_the_boot_of_the_run(monkeypatch, is_same_host, wall_age_s, uptime_s, expected_s):
-    journal = build_journal(build_loading_run())
-    with monkeypatch.context() as patch:
-        patch.setattr(socket, "gethostname", lambda: HEADER.host if is_same_host else "other")
-        patch.setattr(time, "time", lambda: HEADER.anchor_unix_s + wall_age_s)
-        patch.setattr(time, "clock_gettime", lambda _clock: uptime_s)
-        assert read_run_clock_s(journal) == expected_s
+def test_only_the_text_replays_the_gates(tmp_path, monkeypatch):
+    (path := tmp_path / "journal").write_bytes(encode_journal(build_loading_run()))
+    monkeypatch.setattr(status_reader, "DashboardState", None)
+    run, _ = read_status(path)
+    assert '"running"' in status.render_status_json(run.report, 12.0, run.misses)
 
 
 @pytest.mark.slow

@@ -108,7 +108,7 @@ def test_a_file_that_node_exporter_would_not_read_is_refused(state: Path, name: 
 
 
 def test_running_run_is_refused(state: Path) -> None:
-    now_s = time.clock_gettime(time.CLOCK_BOOTTIME) - HEADER.anchor_boot_s
+    now_s = time.time() - HEADER.anchor_unix_s
     write_journal(state, [*build_loading_run(), build_sample_item(now_s, 0.0)])
     result = invoke_exporter("textfile", "--out", state / "textfile" / "a.prom")
     assert "run 7f3a is still running" in str(result.exception)
@@ -272,8 +272,8 @@ def test_serve_follows_the_journal_and_writes_nothing(state: Path) -> None:
         assert re.fullmatch(r"http://127\.0\.0\.1:\d+/metrics", url)
         assert get_value(scrape(url), "stressor_run_running") is None, "nothing ran from here yet"
         # The last record, at 11.5 s, is still in the future, which gives a busy machine more time.
-        anchor_boot_s = time.clock_gettime(time.CLOCK_BOOTTIME) - 7.0
-        old, new = (str(encode_value(item)).encode() for item in (HEADER.anchor_boot_s, anchor_boot_s))
+        anchor_unix_s = time.time() - 7.0
+        old, new = (str(encode_value(item)).encode() for item in (HEADER.anchor_unix_s, anchor_unix_s))
         path = write_journal(state, build_loading_run())
         path.write_bytes(path.read_bytes().replace(old, new))
         assert get_value(scrape(url), "stressor_run_running") == 1

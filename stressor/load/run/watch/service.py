@@ -3,7 +3,6 @@
 import json
 import os
 import signal
-import socket
 import sys
 import time
 from collections.abc import Iterator
@@ -29,6 +28,7 @@ from stressor.load.run.watch.terminal import (
     is_interactive_terminal,
     use_alternate_screen,
 )
+from stressor.measure.report.live.state import is_from_this_boot
 from stressor.measure.report.live.tui.render import format_time_of_day, render_progress_line
 from stressor.measure.report.live.tui.state import DashboardEvent
 from stressor.safety.cluster.reservation import derive_follow_up_name
@@ -176,7 +176,7 @@ def wait_for_follow_up(follower: RunFollower) -> RunFollower | None:
     give_up_unix_s = header.anchor_unix_s + follower.now_s + START_LIMIT_S
     while True:
         # Look at the process first: it may write the journal and exit between the two checks.
-        is_running = header.host == socket.gethostname() and _is_process_running(header.pid)
+        is_running = is_from_this_boot(header) and _is_process_running(header.pid)
         if later.path.exists():
             later.poll_journal()
         if later.header is not None:

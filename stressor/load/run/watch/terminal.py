@@ -7,7 +7,6 @@ used: it hides the cursor, which a killed process cannot restore, and pads every
 
 import io
 import os
-import time
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
@@ -21,6 +20,7 @@ from rich.text import Text
 
 from stressor.engine.journal.reader import JournalHeader
 from stressor.engine.journal.tail import JournalTail
+from stressor.measure.report.live.state import read_run_clock_s
 from stressor.measure.report.live.tui.render import LineStyle, ScreenLine, Viewport, render_frame
 from stressor.measure.report.live.tui.state import DashboardState
 
@@ -108,7 +108,7 @@ class RunFollower:
         if self.dashboard.finish is not None:
             self.now_s = self.dashboard.since_s
         elif self.header is not None:
-            self.now_s = time.clock_gettime(time.CLOCK_BOOTTIME) - self.header.anchor_boot_s
+            self.now_s = read_run_clock_s(self.header)
 
     def render_frame(self, view: Viewport) -> list[ScreenLine]:
         """Render the state as of the last poll."""

@@ -1,7 +1,6 @@
 """The page that `stressor watch --serve` shows: the live screen and charts, and the report once the run has ended."""
 
 import threading
-import time
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -12,7 +11,7 @@ from stressor.measure.report.formats.html import misses
 from stressor.measure.report.formats.html.charts import Timeline
 from stressor.measure.report.formats.html.render import build_signal_context, render_page
 from stressor.measure.report.formats.render import render_runs
-from stressor.measure.report.live.state import CompactedJournal, LiveRunStatus
+from stressor.measure.report.live.state import CompactedJournal, LiveRunStatus, read_run_clock_s
 from stressor.measure.report.live.tui.render import Viewport, render_frame
 from stressor.measure.report.live.tui.state import DashboardState
 from stressor.measure.report.runs import load_reported_runs
@@ -35,7 +34,7 @@ class LivePage:
                 return self._final
             if (header := self._tail.header) is None:
                 raise JournalError("the run has not started its journal")
-            now_s = time.clock_gettime(time.CLOCK_BOOTTIME) - header.anchor_boot_s
+            now_s = read_run_clock_s(header)
             return render_live_page(self._present.build_status(header), self._timeline, self._board, now_s)
 
     def _apply_records(self, records: Iterable[JournalRecord]) -> None:

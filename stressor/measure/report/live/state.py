@@ -1,5 +1,7 @@
 """The current state of a run from a compacted journal."""
 
+import socket
+import time
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -21,6 +23,26 @@ STAGES = (CREATED, *(stage.value for stage in Stage))
 """Every stage that a report can have."""
 _COMPACTED_KINDS = FREQUENT_KINDS | {RecordKind.TICK, RecordKind.TEXT, RecordKind.FACT}
 """Of these, only the latest record per subject is kept."""
+
+
+def is_from_this_boot(header: JournalHeader) -> bool:
+    """Return whether the run started on this host since it booted.
+
+    A run of an earlier boot is always older than the uptime. One of this boot is younger, unless the wall clock was
+    since set by more than the uptime at its start.
+    """
+    age_s = time.time() - header.anchor_unix_s
+    return header.host == socket.gethostname() and abs(age_s) < time.clock_gettime(time.CLOCK_BOOTTIME)
+
+
+def read_run_clock_s(header: JournalHeader) -> float:
+    """Return the seconds since the run's anchor.
+
+    The boot clock cannot be set, but it starts anew in each boot. Other boots and machines share only the wall clock.
+    """
+    if is_from_this_boot(header):
+        return time.clock_gettime(time.CLOCK_BOOTTIME) - header.anchor_boot_s
+    return time.time() - header.anchor_unix_s
 
 
 @dataclass(frozen=True, slots=True)

@@ -50,7 +50,7 @@ class _Section(NamedTuple):
 
 
 def render_status_text(status: RunStatus, now_s: float | None, run_argument: str) -> str:
-    """Render one screen at `now_s`, in seconds since the run's anchor; None if the run is from another boot."""
+    """Render one screen at `now_s`, in seconds since the run's anchor; None if the journal has no header."""
     state = _get_run_state(status.report, now_s)
     summary, sections = list(_render_summary(status, state, now_s)), list(_list_sections(status, state, run_argument))
     scope = format_row("scope", "this run's journal only; hosts and other runs were not checked")
@@ -87,11 +87,11 @@ def _render_summary(status: RunStatus, state: str, now_s: float | None) -> Itera
     yield from format_next_step(NextStep(report.next_command))
     if state == "ended":
         yield from format_row("VERDICT", f"{format_run_verdict(report)}  exit code {report.exit_code}")
-    elif now_s is not None:
+    elif now_s is not None and now_s >= last_s:
         yield from format_row("SILENT", f"the process is gone or stopped: last record {now_s - last_s:,.0f} s ago")
     elif report.started_unix_s is not None:
         written = format_timestamp(report.started_unix_s + last_s)
-        yield from format_row("SILENT", f"last record in another boot or on another host: {written}")
+        yield from format_row("SILENT", f"the last record is ahead of this machine's clock: {written}")
 
 
 def _describe_load(report: RunReport, state: str) -> str:
@@ -198,7 +198,7 @@ def render_status_json(report: RunReport, now_s: float | None, misses: Sequence[
     """Render the status at `now_s`, in seconds since the run's anchor.
 
     `state` is `running`, `silent` (the process is gone or stopped) or `ended`. `exit_code` is null until the run ends.
-    `elapsed_s` and `silent_s` (since the last record) are null without an anchor, and for a run from an earlier boot.
+    `elapsed_s` and `silent_s` (since the last record) are null without an anchor, or if they would be negative.
     """
     state = _get_run_state(report, now_s)
     ago_s = None if now_s is None or report.last_s is None else now_s - report.last_s

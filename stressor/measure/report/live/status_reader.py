@@ -1,11 +1,10 @@
 """Read what `stressor status` shows. For a long run it starts at a checkpoint and analyses no phase."""
 
-import socket
-import time
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
-from typing import NamedTuple
 
 from stressor.base.common.results import PhaseResult
 from stressor.base.model.outcomes import Verdict
@@ -17,8 +16,9 @@ from stressor.engine.journal.digest import SignalTotals
 from stressor.engine.journal.reader import Journal, read_journal
 from stressor.engine.journal.records import MISSES_TOPIC, RecordKind
 from stressor.measure.report.builder import build_report
+from stressor.measure.report.live.state import read_run_clock_s
 from stressor.measure.report.live.tui.state import DashboardState
-from stressor.measure.report.model import JOURNAL_SILENCE_S, RunReport
+from stressor.measure.report.model import RunReport
 from stressor.measure.report.replay.phase_progress import list_phase_results
 from stressor.measure.report.replay.run import replay_journal
 from stressor.measure.report.results.summary import summarize_run
@@ -26,56 +26,62 @@ from stressor.measure.report.results.summary import summarize_run
 MAX_MISS_NOTES = 3
 
 
-class RunStatus(NamedTuple):
-    """The phases and the stop in `report` may lack their analysis. `misses` describe failed and slow requests.
+@dataclass(frozen=True)
+class RunStatus:
+    """The phases and the stop in `report` may lack their analysis. `earlier` covers samples that `journal` leaves out.
 
-    `gates` and `remaining_s` are as of `observed_s`: the end of the load, or else the last event.
+    Only the text shows the gates and the remaining time, so they are replayed on first use.
     """
 
+    journal: Journal
     report: RunReport
-    misses: Sequence[str]
-    gates: Sequence[GateMonitor]
-    observed_s: float
-    remaining_s: float | None
+    earlier: Sequence[SignalTotals] = ()
+
+    @property
+    def misses(self) -> Sequence[str]:
+        """Descriptions of failed and slow requests."""
+        misses = [] if self.report.exit_code is None else describe_phase_misses(self.report.phases)
+        return misses or _list_miss_notes(self.journal)
+
+    @property
+    def observed_s(self) -> float:
+        """The time of `gates` and `remaining_s`: the end of the load, or else the last event."""
+        load_end = replay_journal(self.journal).load_end
+        return self.journal.digest.end_s if load_end is None else load_end[0]
+
+    @cached_property
+    def gates(self) -> Sequence[GateMonitor]:
+        return tuple(_replay_gates(self._dashboard, self.journal, self.earlier, self.observed_s))
+
+    @property
+    def remaining_s(self) -> float | None:
+        remaining = self._dashboard.estimate_remaining(self.observed_s)
+        return None if remaining is None else remaining.run_s
+
+    @cached_property
+    def _dashboard(self) -> DashboardState:
+        dashboard = DashboardState()
+        dashboard.apply_records(self.journal.digest.records)
+        return dashboard
 
 
 def read_status(path: Path) -> tuple[RunStatus, float | None]:
-    """Return the status, and the seconds since the run's anchor if they are known. Raises JournalError."""
+    """Return the status, and the seconds since the run's anchor if it has one. Raises JournalError."""
     recent = read_since_checkpoint(path)
     report = None if recent is None else _summarize_without_analysis(recent)
     if recent is not None and report is not None and not _has_earlier_events(recent):
-        return build_status(recent.journal, report, recent.totals), read_run_clock_s(recent.journal)
-    journal = read_journal(path)
-    return build_status(journal, report or build_report(journal)), read_run_clock_s(journal)
+        status = RunStatus(recent.journal, report, recent.totals)
+    else:
+        journal = read_journal(path)
+        status = RunStatus(journal, report or build_report(journal))
+    header = status.journal.header
+    return status, None if header is None else read_run_clock_s(header)
 
 
 def _has_earlier_events(recent: RecentJournal) -> bool:
     """A gate that sums over a window may still count an event from before the checkpoint, such as an election."""
     summed = {gate.signal for step in replay_journal(recent.journal).started for gate in step.gates if gate.window_s}
     return any(totals.high for totals in recent.totals if totals.signal in summed)
-
-
-def read_run_clock_s(journal: Journal) -> float | None:
-    """Return the seconds since the run's anchor. None for another boot or machine, whose clock starts elsewhere."""
-    if (header := journal.header) is None:
-        return None
-    now_s, last_s = time.clock_gettime(time.CLOCK_BOOTTIME) - header.anchor_boot_s, journal.digest.last_s or 0.0
-    boot_shift_s = abs(time.time() - header.anchor_unix_s - now_s)
-    # A reboot moves the time of the boot by the whole uptime. Much less is a step of the wall clock during the run.
-    max_step_s = header.anchor_boot_s / 2 if header.host == socket.gethostname() else JOURNAL_SILENCE_S
-    return now_s if boot_shift_s < max_step_s and now_s >= last_s - JOURNAL_SILENCE_S else None
-
-
-def build_status(journal: Journal, report: RunReport, earlier: Sequence[SignalTotals] = ()) -> RunStatus:
-    """Add the live screen's gates and remaining time. `earlier` covers samples that `journal` leaves out."""
-    dashboard, load_end = DashboardState(), replay_journal(journal).load_end
-    dashboard.apply_records(journal.digest.records)
-    observed_s = journal.digest.end_s if load_end is None else load_end[0]
-    remaining = dashboard.estimate_remaining(observed_s)
-    gates = tuple(_replay_gates(dashboard, journal, earlier, observed_s))
-    misses = [] if report.exit_code is None else describe_phase_misses(report.phases)
-    misses = misses or _list_miss_notes(journal)
-    return RunStatus(report, misses, gates, observed_s, None if remaining is None else remaining.run_s)
 
 
 def _replay_gates(

@@ -47,8 +47,8 @@ direct.drain()
 
 def write_journal(folder: Path, items: list[journals.Item], now_s: float) -> Path:
     """Write a journal whose run started `now_s` ago."""
-    anchor = b"%f" % (time.clock_gettime(time.CLOCK_BOOTTIME) - now_s)
-    (path := folder / "journal.jsonl").write_bytes(journals.encode_journal(items).replace(b"4242.0", anchor, 1))
+    old, new = b"%.1f" % journals.HEADER.anchor_unix_s, b"%f" % (time.time() - now_s)
+    (path := folder / "journal.jsonl").write_bytes(journals.encode_journal(items).replace(old, new, 1))
     return path
 
 

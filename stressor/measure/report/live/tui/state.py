@@ -135,7 +135,7 @@ class DashboardState:
     def is_silent(self, now_s: float) -> bool:
         """Return whether an unfinished run has stopped writing.
 
-        A record from the future is from an earlier boot. Until a host responds, there may be nothing to write.
+        A record from the future means that the clocks differ. Until a host responds, there may be nothing to write.
         """
         limit_s = JOURNAL_SILENCE_S + (0.0 if self.guard_responses else ARMING_LIMIT_S)
         return self.finish is None and not -JOURNAL_SILENCE_S <= now_s - (self.last_s or 0.0) <= limit_s
