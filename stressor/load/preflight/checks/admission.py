@@ -187,11 +187,8 @@ LEFTOVER_RUNS_CHECK = "leftover-runs"
 _LEFTOVER_RUNS = Check(LEFTOVER_RUNS_CHECK)
 
 
-def check_leftover_runs(leftovers: Sequence[RunNamespace] | None, problem: str = "") -> tuple[CheckFinding, ...]:
-    """FAIL for a namespace with live Jobs, WARN for one without. None means that listing failed with `problem`."""
-    if leftovers is None:
-        remedy = "kubectl get namespaces --selector stressor.dev/run"
-        return (_LEFTOVER_RUNS.fail_unknown(problem or "no response", remedy, code="run-namespaces-unknown"),)
+def check_leftover_runs(leftovers: Sequence[RunNamespace]) -> tuple[CheckFinding, ...]:
+    """FAIL for a namespace with live Jobs, WARN for one without."""
     findings = tuple(_make_leftover_finding(leftover) for leftover in leftovers)
     return findings or (_LEFTOVER_RUNS.ok("no namespaces left from earlier runs"),)
 

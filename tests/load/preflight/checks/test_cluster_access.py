@@ -197,8 +197,3 @@ def test_a_terminating_namespace_with_live_jobs_is_a_failure() -> None:
 def test_invalid_run_label_is_not_put_into_a_command(run: str) -> None:
     (finding,) = admission.check_leftover_runs([RunNamespace("n", run, "Active", 0)])
     assert finding.remedy == "`kubectl get namespace n --output yaml`"
-
-
-def test_i4_failed_namespace_list_is_unknown() -> None:
-    (finding,) = admission.check_leftover_runs(None, "GET: no answer")
-    assert (finding.level, finding.unknown) == (CheckLevel.FAIL, True)
