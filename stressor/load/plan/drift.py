@@ -5,7 +5,7 @@ is compared recursively, so new model fields are covered automatically.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, is_dataclass
+from dataclasses import dataclass, field, is_dataclass, replace
 from enum import Enum
 
 from stressor.base import wire
@@ -93,12 +93,9 @@ def detect_drift(planned: PlanInputs, current: PlanInputs) -> tuple[PlanDifferen
 
     The cluster is compared only if the plan recorded it. If it is unknown now, that is a difference (I4).
     """
-    return tuple(
-        difference
-        for member in wire.get_fields(PlanInputs)
-        if member.key != "cluster"
-        for difference in _diff_values(member.key, *_get_attribute_pair(member.attribute, planned, current))
-    ) + detect_cluster_drift(planned.cluster, current.cluster)
+    # Without their clusters, the two are compared field by field.
+    differences = _diff_records("", replace(planned, cluster=None), replace(current, cluster=None))
+    return (*differences, *detect_cluster_drift(planned.cluster, current.cluster))
 
 
 def detect_cluster_drift(planned: PlannedCluster | None, current: PlannedCluster | None) -> tuple[PlanDifference, ...]:
@@ -127,16 +124,11 @@ def _diff_values(location: str, planned: object, current: object) -> Iterator[Pl
         yield PlanDifference(location, _format_value(planned), _format_value(current))
 
 
-def _get_attribute_pair(name: str, planned: object, current: object) -> tuple[object, object]:
-    return getattr(planned, name), getattr(current, name)
-
-
 def _diff_records(location: str, planned: object, current: object) -> Iterator[PlanDifference]:
     for member in wire.get_fields(type(planned)):
         if member.key not in IGNORED_FIELDS:
-            yield from _diff_values(
-                f"{location} {member.key}", *_get_attribute_pair(member.attribute, planned, current)
-            )
+            label = f"{location} {member.key}" if location else member.key
+            yield from _diff_values(label, getattr(planned, member.attribute), getattr(current, member.attribute))
 
 
 def _diff_mappings(

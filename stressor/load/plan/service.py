@@ -429,8 +429,10 @@ def load_plan_source(
     Raises ConfigError for invalid input, and Refused for a plan whose inputs have drifted or if too few nodes remain.
     """
     if is_plan_file(path):
-        return _load_saved_plan(path, options, env, on_inventory)
-    config = _load_plan_settings(options, env)
+        return _load_saved_plan(path, options, on_inventory)
+    # Config files apply to phase files, never to saved plans.
+    flags = {"inventory": options.inventory, "image": options.image, "election_timeout": options.election_timeout_s}
+    config = load_settings(env, flags=flags)
     inventory = open_inventory(config.inventory_path, options.resolve)
     on_inventory(inventory)
     inventory = exclude_nodes(inventory, options.exclude_nodes, options.unavailable_nodes)
@@ -607,15 +609,7 @@ def _build_source(
     )
 
 
-def _load_plan_settings(options: PlanOptions, env: Mapping[str, str]) -> Settings:
-    """Load settings. Config files apply to phase files, never to saved plans."""
-    given = {"inventory": options.inventory, "image": options.image, "election_timeout": options.election_timeout_s}
-    return load_settings(env, flags=given)
-
-
-def _load_saved_plan(
-    path: Path, options: PlanOptions, env: Mapping[str, str], on_inventory: Callable[[Inventory], None]
-) -> PlanSource:
+def _load_saved_plan(path: Path, options: PlanOptions, on_inventory: Callable[[Inventory], None]) -> PlanSource:
     _reject_fixed_options(path, options)
     _refuse_other_version(path, read_outline(path), options.inventory)
     plan = read_plan(path)

@@ -23,11 +23,10 @@ def _find_gaps(phases: Sequence[Phase], usable: UsableByHost, plan: Plan) -> Ite
     """Yield each gap with the name of its phase."""
     baseline_s = plan.baseline_s
     for phase in phases:
-        cool_down_s = next(step.cool_down_s for step in reversed(plan.steps) if step.phase == phase.name)
         share = probe_spec.WRITE_SHARE if phase.name in plan.probe_write_phases else _READ_ONLY_GET_SHARE
         is_pooled = plan.has_probe_budget(phase.name)
         rate_per_s = SEARCH_PROBE_PER_S if is_pooled else plan.probe_rate_per_s
-        planned = PlannedEvidence(resolve_levels(phase, usable), baseline_s, cool_down_s, share * rate_per_s)
+        planned = PlannedEvidence(resolve_levels(phase, usable), baseline_s, share * rate_per_s)
         # A capacity search compares nothing with a baseline.
         if is_capacity_search(phase):
             gaps = list(_find_short_confirmation(planned, "all API servers" if is_pooled else "each API server"))
@@ -35,7 +34,7 @@ def _find_gaps(phases: Sequence[Phase], usable: UsableByHost, plan: Plan) -> Ite
             gaps = list(get_workload(phase.kind).planning.find_evidence_gaps(planned))
         for gap in dict.fromkeys(gaps):
             yield phase.name, gap
-        baseline_s = cool_down_s
+        baseline_s = next(step.cool_down_s for step in reversed(plan.steps) if step.phase == phase.name)
 
 
 def _find_short_confirmation(planned: PlannedEvidence, servers: str) -> Iterator[EvidenceGap]:

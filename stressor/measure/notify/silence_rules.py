@@ -10,6 +10,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
+from stressor.base.common.lenient_json import parse_json_object
+
 _MATCHER_SYNTAX = re.compile(
     r"\s*(?P<label>[a-zA-Z_][a-zA-Z0-9_]*)\s*(?P<sign>=~|!~|!=|=)\s*"
     r'(?:"(?P<quoted>(?:[^"\\]|\\.)*)"|(?P<bare>[^\s"=~!,{}]+))\s*',
@@ -171,11 +173,7 @@ def parse_silence_id(status: int, body: bytes) -> str:
 
 
 def _parse_response(status: int, body: bytes) -> Mapping[str, object]:
-    try:
-        document = json.loads(body) if status == 200 else {}
-    except ValueError, RecursionError:
-        return {}
-    return document if isinstance(document, dict) else {}
+    return parse_json_object(body) if status == 200 else {}
 
 
 def _format_timestamp(unix_s: float) -> str:

@@ -55,17 +55,12 @@ class LatencyRecovery:
 
 
 def evaluate_latency_recovery(
-    baseline_s: Sequence[float],
-    after: Sequence[tuple[float, float | None]],
-    *,
-    end_s: float,
-    period_s: float,
-    slo_ratio: float = SLO_RATIO,
+    baseline_s: Sequence[float], after: Sequence[tuple[float, float | None]], *, end_s: float, period_s: float
 ) -> LatencyRecovery:
     """Decide whether latency returned to the baseline.
 
     `after` holds (seconds since the load, latency or None for a timeout) up to `end_s`, one per `period_s`. Rolling
-    medians are compared with `slo_ratio` times the baseline, as for a knee. Latency has recovered if the last medians,
+    medians are compared with SLO_RATIO times the baseline, as for a knee. Latency has recovered if the last medians,
     as many as the samples in one, are all within that limit.
     """
     if len(baseline_s) < MIN_SAMPLES:
@@ -77,9 +72,9 @@ def evaluate_latency_recovery(
     ratio = medians[-1][1] / median(baseline_s)
     if math.isinf(ratio):
         return LatencyRecovery(LatencyRecoveryState.UNKNOWN, reason="most of the last requests timed out")
-    if ratio > slo_ratio:
+    if ratio > SLO_RATIO:
         return LatencyRecovery(LatencyRecoveryState.NOT_RECOVERED, ratio=ratio)
-    recovered_at_s = _find_recovered_times(medians, slo_ratio * median(baseline_s))
+    recovered_at_s = _find_recovered_times(medians, SLO_RATIO * median(baseline_s))
     if len(recovered_at_s) < MIN_SAMPLES:
         return LatencyRecovery(
             LatencyRecoveryState.UNKNOWN, None, ratio, "it dropped only just before the cool-down ended"

@@ -25,14 +25,13 @@ class EvidenceGap:
 
 @dataclass(frozen=True, slots=True)
 class PlannedEvidence:
-    """What a phase will measure. `baseline_s` and `cool_down_s` are the planned idle times before and after it.
+    """What a phase will measure. `baseline_s` is the planned idle time before it.
 
     `probe_per_s` counts the probe's requests of the type that verdicts use, per server. It is 0 without the probe.
     """
 
     phase: Phase
     baseline_s: float
-    cool_down_s: float
     probe_per_s: float = 0.0
 
     def list_step_params(self) -> list[Params]:

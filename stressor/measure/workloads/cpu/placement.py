@@ -9,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
-from statistics import fmean, median
+from statistics import geometric_mean, median
 
 from stressor.base.common.results import Code, Finding, Measurement, PhaseResult
 from stressor.base.common.series_names import format_step_reason
@@ -148,11 +148,7 @@ def _compute_mean_latency(
         if median_s is None:
             return None, f"{PROBE_SOURCE if servers else READYZ_LATENCY_SIGNAL} of {name} has too few readings"
     known_s = list(filter(None, medians_s.values()))
-    return (_compute_geometric_mean(known_s), "") if known_s else (None, "API latency was not measured")
-
-
-def _compute_geometric_mean(latencies_s: Sequence[float]) -> float:
-    return math.exp(fmean(map(math.log, latencies_s)))
+    return (geometric_mean(known_s), "") if known_s else (None, "API latency was not measured")
 
 
 def _group_into_blocks(phase: PhaseEvidence, latencies: Sequence[_StepLatency]) -> list[list[ArmSample]]:
@@ -170,7 +166,7 @@ def _merge_half_block(half: Sequence[_StepLatency]) -> Iterator[ArmSample]:
             by_arm[arm].append(step_latency.latency_s)
     for arm, latencies_s in by_arm.items():
         valid = [latency_s for latency_s in latencies_s if latency_s is not None]
-        yield ArmSample(arm, _compute_geometric_mean(valid) if len(valid) == len(latencies_s) else None)
+        yield ArmSample(arm, geometric_mean(valid) if len(valid) == len(latencies_s) else None)
 
 
 def has_enough_blocks(comparison: ArmComparison) -> bool:
