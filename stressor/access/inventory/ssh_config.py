@@ -82,7 +82,7 @@ class RouteResolver:
             raise ResolutionError(str(error)) from error
 
     def is_known_name(self, name: str) -> bool:
-        """Return whether ssh_config gives the name an address or a proxy, or known_hosts lists it."""
+        """Return whether ssh_config gives the name an address or a proxy, or known_hosts lists it. Uses no DNS."""
         try:
             settings = RouteSettings(parse_host_address(name))
             options = self._query_options(settings, self._config_path or DEFAULT_SSH_CONFIG)
@@ -300,11 +300,6 @@ def normalize_config_path(value: str | os.PathLike[str] | None, env: Mapping[str
     if value is None or value in SSH_CONFIG_WORDS:
         return str(value or DEFAULT_SSH_CONFIG)
     return os.path.abspath(ssh_client.expand_home(os.fspath(value), ssh_client.get_home(env)))
-
-
-def is_known_name(name: str, *, config_path: str | os.PathLike[str] | None = None, env: Mapping[str, str]) -> bool:
-    """Return whether ssh_config gives the name an address or a proxy, or known_hosts lists it. Uses no DNS."""
-    return RouteResolver(normalize_config_path(config_path, env), env).is_known_name(name)
 
 
 @dataclass(frozen=True, slots=True)

@@ -36,16 +36,11 @@ IN_CLUSTER_CONTEXT = "in-cluster"
 
 @dataclass(frozen=True, slots=True)
 class Kubeconfig:
-    """The selected context with its cluster and user.
-
-    `namespace` defaults to "default". `contexts` is sorted by name. `paths` are the files read, in order of precedence.
-    """
+    """The selected context with its cluster and user. `paths` are the files read, in order of precedence."""
 
     context: KubeconfigContext
     cluster: KubeconfigCluster
     user: KubeconfigUser
-    namespace: str
-    contexts: tuple[KubeconfigContext, ...]
     paths: tuple[str, ...]
 
     @property
@@ -83,14 +78,7 @@ def load_kubeconfig(explicit_path: str | None, env: Mapping[str, str], *, contex
     errors = (*_validate_cluster(cluster), *_validate_user(user, _is_https(cluster.server)))
     if errors:
         raise ConfigError(errors)
-    return Kubeconfig(
-        context=chosen,
-        cluster=cluster,
-        user=user,
-        namespace=chosen.namespace or "default",
-        contexts=tuple(contexts[name] for name in sorted(contexts)),
-        paths=tuple(file.path for file in files),
-    )
+    return Kubeconfig(chosen, cluster, user, paths=tuple(file.path for file in files))
 
 
 def _load_service_account(env: Mapping[str, str]) -> Kubeconfig | None:
@@ -104,9 +92,8 @@ def _load_service_account(env: Mapping[str, str]) -> Kubeconfig | None:
     user = KubeconfigUser(name, SERVICE_ACCOUNT_DIR, token_path=token_path)
     if errors := (*_validate_cluster(cluster), *_validate_user(user, https=True)):
         raise ConfigError(errors)
-    namespace = _read_or_empty(os.path.join(SERVICE_ACCOUNT_DIR, "namespace")).decode("ascii", "replace").strip()
-    context = KubeconfigContext(name, SERVICE_ACCOUNT_DIR, name, name, namespace)
-    return Kubeconfig(context, cluster, user, namespace or "default", (context,), paths=())
+    context = KubeconfigContext(name, SERVICE_ACCOUNT_DIR, name, name)
+    return Kubeconfig(context, cluster, user, paths=())
 
 
 def _list_kubeconfig_paths(explicit_path: str | None, env: Mapping[str, str]) -> tuple[str, ...]:

@@ -345,7 +345,6 @@ class JobFacts:
     suspended: bool = False
     condition: str = ""
     reason: str = ""
-    deleting: bool = False
     started: bool = False
 
     @property

@@ -149,7 +149,6 @@ def parse_job(job: ApiObject) -> JobFacts:
         suspended=bool((job.get("spec") or {}).get("suspend")),
         condition=final_condition.get("type", ""),
         reason=final_condition.get("reason") or "",
-        deleting=meta.get("deletionTimestamp") is not None,
         started=bool(status.get("startTime")),
     )
 

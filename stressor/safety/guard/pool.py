@@ -17,7 +17,6 @@ from typing import assert_never
 
 from stressor.access.ssh.base import Channel, Remote
 from stressor.access.ssh.dialer import NO_THREAD, ChannelOpener, Dialer, try_start_thread
-from stressor.access.ssh.routing import RouteCandidate
 from stressor.base.common.clock import Clock
 from stressor.base.common.concurrency import WakeupPipe
 from stressor.base.errors import ChannelClosed
@@ -157,7 +156,6 @@ class GuardConnection:
     """
 
     host: str
-    candidate: RouteCandidate
     remote: Remote
     channel: Channel
     descriptor: int
@@ -333,9 +331,7 @@ class GuardPool:
         translator = GuardTranslator(host.name, self.node_boot_ids.get(host.name))
         # This may read known_hosts. In the reader thread, a hung disk would delay every guard's messages.
         facts = opened.candidate.list_facts()
-        connection = GuardConnection(
-            host.name, opened.candidate, opened.remote, opened.channel, descriptor, translator, facts
-        )
+        connection = GuardConnection(host.name, opened.remote, opened.channel, descriptor, translator, facts)
         # Hold the lock so that `arm` is sent before any broadcast. A guard rejects commands until it is armed.
         with connection.lock:
             self.connections[host.name] = connection

@@ -11,7 +11,7 @@ from stressor.access.config.values import parse_host_address
 from stressor.access.inventory import ssh_client
 from stressor.access.inventory.route_settings import RouteSettings, list_unresolved_names
 from stressor.access.inventory.ssh_client import ResolutionError
-from stressor.access.inventory.ssh_config import RouteResolver, is_known_name, normalize_config_path
+from stressor.access.inventory.ssh_config import RouteResolver, normalize_config_path
 from stressor.access.ssh.base import list_hops
 from stressor.base.errors import ConfigError
 from stressor.base.model.hosts import Route
@@ -133,7 +133,8 @@ def test_silent_dns_times_out(home: SshHome, monkeypatch: pytest.MonkeyPatch) ->
 def test_name_is_known_from_ssh_config_or_known_hosts(home: SshHome) -> None:
     home.write_config("Host a\n HostName 10.0.0.1\nHost b\n ProxyJump a\nHost *\n User ops\n")
     (home.path / ".ssh/known_hosts").write_text(f"c {make_key(home.path / 'host')}\n")
-    assert [name for name in ("a", "b", "c", "d", "-x") if is_known_name(name, env=os.environ)] == ["a", "b", "c"]
+    resolver = RouteResolver(None, os.environ)
+    assert [name for name in ("a", "b", "c", "d", "-x") if resolver.is_known_name(name)] == ["a", "b", "c"]
 
 
 @pytest.mark.slow

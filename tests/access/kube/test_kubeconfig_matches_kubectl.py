@@ -264,7 +264,6 @@ def test_tls_only_rules_match_kubectl(server: str, kubectl: str, pair: tuple[byt
 
 
 def compare_with_kubectl(kubectl: str, scenario: KubeconfigScenario) -> None:
-    merged = view_config(kubectl, scenario, "--raw")
     for context in (None, *NAMES, "2026-01-02"):
         loaded = load_with_stressor(scenario, context)
         chosen = () if context is None else ("--context", context)
@@ -278,7 +277,7 @@ def compare_with_kubectl(kubectl: str, scenario: KubeconfigScenario) -> None:
         if isinstance(loaded, ConfigError):
             assert_same_error(loaded, output)
         else:
-            assert_same_records(loaded, minified, merged)
+            assert_same_records(loaded, minified)
             assert_same_paths(loaded, view_config(kubectl, scenario, "--flatten", "--minify", *chosen), output)
 
 
@@ -288,7 +287,7 @@ def assert_same_error(loaded: ConfigError, output: str) -> None:
         assert f"open {path}: no such file" in output
 
 
-def assert_same_records(loaded: Kubeconfig, minified: Any, merged: Any) -> None:
+def assert_same_records(loaded: Kubeconfig, minified: Any) -> None:
     for kind, record in (
         ("cluster", cluster_json(loaded.cluster)),
         ("user", user_json(loaded.user)),
@@ -296,9 +295,6 @@ def assert_same_records(loaded: Kubeconfig, minified: Any, merged: Any) -> None:
     ):
         assert strip_directories(drop_empty(record)) == strip_directories(get_single_entry(minified, kind))
     assert loaded.context.name == minified["current-context"]
-    assert [{"name": entry.name, "context": drop_empty(context_json(entry))} for entry in loaded.contexts] == [
-        {"name": entry["name"], "context": drop_empty(entry["context"])} for entry in merged["contexts"]
-    ]
 
 
 def assert_same_paths(loaded: Kubeconfig, flat: Any, output: str) -> None:

@@ -13,7 +13,6 @@ from stressor.access.ssh import host_keys
 from stressor.access.ssh.base import Channel, CommandOutcome, Completed, Remote, TimedOut, Unreachable
 from stressor.access.ssh.base import UnreachableReason as Why
 from stressor.access.ssh.dialer import ChannelOpener, Dialer, OpenChannel
-from stressor.access.ssh.routing import RouteCandidate
 from stressor.base.model.hosts import Host, Route, Transport
 from stressor.base.model.signals import Trip, TripLimit
 from stressor.engine.controller import events as ev
@@ -382,10 +381,8 @@ def test_wait_for_quit_tolerates_concurrent_removal() -> None:
     pool = GuardPool("r1", ManualClock(), events, lambda _: FakeRemote(FakeHost(HOST)), lambda _: None, ())
     for name in ("n1", "n2"):
         remote = FakeRemote(FakeHost(HOST))
-        candidate, channel = RouteCandidate(HOST, HOST, 0), FakeChannel(FakeHost(HOST), acknowledge_all)
-        pool.connections[name] = GuardConnection(
-            name, candidate, remote, channel, channel.fileno(), GuardTranslator(name)
-        )
+        channel = FakeChannel(FakeHost(HOST), acknowledge_all)
+        pool.connections[name] = GuardConnection(name, remote, channel, channel.fileno(), GuardTranslator(name))
     pool.connections["n1"].pending = RemovingOnRead(pool.connections)
     pool.wait_for_quit(1.0)
     assert list(pool.connections) == ["n1"]

@@ -44,7 +44,7 @@ from stressor.safety.etcd.maintenance.snapshot import (
     record_snapshot,
     require_unused_path,
 )
-from stressor.safety.etcd.model.diagnosis import ClusterState, Diagnosis
+from stressor.safety.etcd.model.diagnosis import ClusterState
 from stressor.safety.etcd.model.facts import MemberFacts
 from stressor.safety.etcd.output import print_progress, render_json, render_text, wrap_line
 from stressor.safety.etcd.probes.database import DatabaseError, read_local_database
@@ -82,7 +82,6 @@ class MaintenanceResult:
     plan_results: tuple[PlanResult, ...]
     before: tuple[MemberFacts, ...]
     facts: tuple[MemberFacts, ...]
-    diagnosis: Diagnosis
 
 
 def execute_maintenance(
@@ -115,8 +114,7 @@ def execute_maintenance(
             if plan_results[-1].is_complete:
                 continue
             facts = tuple(executor.observe(True))
-            diagnosis = diagnose_cluster(facts, now_unix_s=executor.unix_s())
-        return MaintenanceResult(decision, tuple(plan_results), before, facts, diagnosis)
+        return MaintenanceResult(decision, tuple(plan_results), before, facts)
 
 
 MAINTENANCE_BUDGET_S = 3600.0

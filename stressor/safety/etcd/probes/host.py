@@ -74,13 +74,11 @@ class ScannedEtcd:
 class ProcessScan:
     """One scan of a host's /proc.
 
-    `unix_s` is the host's wall clock; `unix_error_s` is non-zero if `date` reports whole seconds. `psi_us` is the total
-    full I/O stall time since boot. `disks` is keyed by major and minor number. If `sees_all` is False (no root, or
-    a timeout), `etcds` may be incomplete.
+    `unix_s` is the host's wall clock. `psi_us` is the total full I/O stall time since boot. `disks` is keyed by major
+    and minor number. If `sees_all` is False (no root, or a timeout), `etcds` may be incomplete.
     """
 
     unix_s: float | None
-    unix_error_s: float
     uptime_s: float | None
     psi_us: int | None
     sockets: tuple[ListeningSocket, ...]
@@ -109,7 +107,7 @@ def parse_process_scan(text: str) -> ProcessScan | None:
     if facts is None or facts.get_last("looked") is None:
         return None
     cmdlines = parse_facts("cmdlines", text) or ScriptFacts({})
-    unix_s, error_s = parse_host_clock(facts.get_last("unix") or "")
+    unix_s, _ = parse_host_clock(facts.get_last("unix") or "")
     servers = [
         _parse_process_info(facts, cmdlines, line)
         for line in facts.get_all("apiserver")
@@ -121,7 +119,6 @@ def parse_process_scan(text: str) -> ProcessScan | None:
     sqlite_users = [process for process in processes if facts.get_all(f"sqlite:{process.info.pid}")]
     scan = ProcessScan(
         unix_s,
-        error_s,
         _parse_float(facts.get_last("uptime")),
         _parse_psi_total(facts.get_last("psi") or ""),
         sockets,

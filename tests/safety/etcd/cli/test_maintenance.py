@@ -133,7 +133,7 @@ def test_a_plan_for_each_member_fits_a_terminal() -> None:
 def make_result(decision: RecoveryDecision, *completed: bool) -> MaintenanceResult:
     plans = [member_plan for member_plan in PLANS if isinstance(member_plan, RecoveryPlan)]
     plan_results = tuple(PlanResult(member_plan, (), ok) for member_plan, ok in zip(plans, completed, strict=False))
-    return MaintenanceResult(decision, plan_results, HEALTHY, HEALTHY, etcd_clusters.diagnose_facts(*HEALTHY))
+    return MaintenanceResult(decision, plan_results, HEALTHY, HEALTHY)
 
 
 REFUSAL = plan_maintenance(

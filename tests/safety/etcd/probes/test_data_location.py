@@ -31,7 +31,7 @@ ETCD = ScannedEtcd(ProcessInfo(812, "/usr/bin/etcd", 1, argv=("etcd", "--data-di
 
 
 def make_scan(*etcds):
-    return ProcessScan(None, 0.0, None, None, (), (), etcds, sees_all=True)
+    return ProcessScan(None, None, None, (), (), etcds, sees_all=True)
 
 
 def run_script(argv):

@@ -73,6 +73,6 @@ def test_a_stopped_k3s_with_its_own_data_directory_is_recognised():
 
 def test_client_files_keep_the_root_of_the_etcd_process():
     process = ProcessInfo(812, "/usr/bin/etcd", 1, argv=("etcd", "--data-dir=/var/lib/etcd"))
-    scan = ProcessScan(None, 0.0, None, None, (), (), (ScannedEtcd(process),), sees_all=True)
+    scan = ProcessScan(None, None, None, (), (), (ScannedEtcd(process),), sees_all=True)
     answers = HostResponses("/var/lib/etcd", scan=scan, client_files=ClientFiles("/ca", "/crt", "/key"))
     assert build_member_facts("n1", answers).client_files.root == "/proc/812/root"
