@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from stressor.access.ssh.command import ProcessResult
 from stressor.base import shipped
 from stressor.base.common import userfile
 from stressor.base.common.supervisor import build_supervised_argv
@@ -70,21 +71,12 @@ _MAX_REASON_CHARS = 400
 
 
 @dataclass(frozen=True, slots=True)
-class ProgramOutput:
-    """The output of a program. `returncode` is None if it was killed at the deadline."""
-
-    returncode: int | None
-    stdout: bytes
-    stderr: bytes
-
-
-@dataclass(frozen=True, slots=True)
 class AnsibleInstallation:
     """An ansible-core that is installed in `folder`."""
 
     folder: Path
 
-    def run_program(self, program: str, arguments: tuple[str, ...], deadline_s: float) -> ProgramOutput:
+    def run_program(self, program: str, arguments: tuple[str, ...], deadline_s: float) -> ProcessResult:
         """Run `program` for at most `deadline_s`. Raises OSError if it cannot be started.
 
         It runs in the current directory, where Ansible looks for its configuration, and in a new session with an empty
@@ -102,11 +94,11 @@ class AnsibleInstallation:
             try:
                 stdout, stderr = child.communicate(timeout=deadline_s)
             except subprocess.TimeoutExpired:
-                return ProgramOutput(None, b"", _kill_process_group(child))
+                return ProcessResult(None, b"", _kill_process_group(child))
             except BaseException:
                 _kill_process_group(child)
                 raise
-        return ProgramOutput(child.returncode, stdout, stderr)
+        return ProcessResult(child.returncode, stdout, stderr)
 
 
 @dataclass(frozen=True, slots=True)

@@ -29,14 +29,15 @@ from stressor.access.inventory.outline import InventoryOutline, outline_inventor
 from stressor.access.inventory.parse import InventoryGroup, InventoryGroups, InventoryVariable, read_groups
 from stressor.access.inventory.resolution import DEFAULT_RESOLVE_OPTIONS, ResolveOptions, resolve_inventory
 from stressor.access.inventory.schema import build_inventory_with_ssh_settings, find_unread_variables
-from stressor.access.playbooks import INVENTORY_PROGRAM, TEMPLATE_PROGRAM, ProgramOutput, find_ansible
+from stressor.access.playbooks import INVENTORY_PROGRAM, TEMPLATE_PROGRAM, find_ansible
+from stressor.access.ssh.command import ProcessResult
 from stressor.access.state.discovered_members import read_members
 from stressor.access.state.lifeline import get_state_dir
 from stressor.base.common.process import print_stderr
 from stressor.base.errors import ConfigError
 from stressor.base.model.hosts import Inventory
 
-AnsibleRunner = Callable[[str, tuple[str, ...], float], ProgramOutput]
+AnsibleRunner = Callable[[str, tuple[str, ...], float], ProcessResult]
 """Runs an ansible-core program with arguments and a timeout in seconds."""
 
 ANSIBLE_DEADLINE_S = 60.0

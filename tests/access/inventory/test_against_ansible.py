@@ -19,7 +19,8 @@ import yaml
 
 from stressor.access.inventory.loader import read_groups_with_ansible, read_inventory
 from stressor.access.inventory.schema import build_inventory
-from stressor.access.playbooks import AnsibleInstallation, ProgramOutput, find_ansible
+from stressor.access.playbooks import AnsibleInstallation, find_ansible
+from stressor.access.ssh.command import ProcessResult
 from stressor.base.errors import ConfigError
 from stressor.base.model.hosts import Host, Inventory, Role
 from tests.support.inventories import load_inventory
@@ -232,7 +233,7 @@ def test_loaded_inventory_matches_ansible_inventory(tmp_path: Path, form: str, s
     assert summarize_inventory(inventory) == summarize_listing(answer, tmp_path), path.read_text()
     if form == "plain":
         assert inventory == load_inventory(path)
-        recorded = ProgramOutput(0, json.dumps(answer).encode(), b"")
+        recorded = ProcessResult(0, json.dumps(answer).encode(), b"")
         via_ansible = build_inventory(path, read_groups_with_ansible(path, lambda *_: recorded))
         assert sorted(via_ansible.hosts, key=str) == sorted(inventory.hosts, key=str)
 

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from stressor.access.inventory.loader import read_foreign_groups, read_inventory
-from stressor.access.playbooks import ProgramOutput
+from stressor.access.ssh.command import ProcessResult
 from stressor.base.errors import ConfigError
 from stressor.load.init.hosts import parse_hosts
 
@@ -37,7 +37,7 @@ def load_files(folder, files, **listed):
     write_files(folder, files)
     variables = {"ansible_host": "192.0.2.1", "stressor_cluster": "lab", **listed}
     listing = {"control_plane": {"hosts": ["n1"]}, "_meta": {"hostvars": {"n1": variables}}}
-    answer = ProgramOutput(0, json.dumps(listing).encode(), b"")
+    answer = ProcessResult(0, json.dumps(listing).encode(), b"")
     return read_inventory(folder / next(iter(files)), lambda *_: answer, folder)
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from stressor.access.inventory.loader import ANSIBLE_DEADLINE_S, read_inventory
-from stressor.access.playbooks import ProgramOutput
+from stressor.access.ssh.command import ProcessResult
 from stressor.base.errors import ConfigError
 from stressor.base.model.hosts import Host, Inventory, Role, Route, Transport
 from tests.support.inventories import load_inventory
@@ -29,16 +29,16 @@ control_plane: {hosts: {n1: {ansible_host: 10.0.0.1}}}
 class FakeAnsible:
     """Returns recorded results in order, and records its calls."""
 
-    answers: list[ProgramOutput]
+    answers: list[ProcessResult]
     calls: list[tuple[str, tuple[str, ...], float]] = field(default_factory=list)
 
-    def run_program(self, program: str, arguments: tuple[str, ...], deadline_s: float) -> ProgramOutput:
+    def run_program(self, program: str, arguments: tuple[str, ...], deadline_s: float) -> ProcessResult:
         self.calls.append((program, arguments, deadline_s))
         return self.answers.pop(0)
 
 
-def load_recorded(name: str, returncode: int = 0, stderr: bytes = b"") -> ProgramOutput:
-    return ProgramOutput(returncode, (RECORDED / name).read_bytes(), stderr)
+def load_recorded(name: str, returncode: int = 0, stderr: bytes = b"") -> ProcessResult:
+    return ProcessResult(returncode, (RECORDED / name).read_bytes(), stderr)
 
 
 def render_success(host, **values):
@@ -46,17 +46,17 @@ def render_success(host, **values):
     return f"{host} | SUCCESS => {json.dumps({'msg': encoded})}"
 
 
-def make_result(text: str) -> ProgramOutput:
-    return ProgramOutput(0, text.encode(), b"")
+def make_result(text: str) -> ProcessResult:
+    return ProcessResult(0, text.encode(), b"")
 
 
-def load_with_results(folder: Path, *answers: ProgramOutput) -> Inventory:
+def load_with_results(folder: Path, *answers: ProcessResult) -> Inventory:
     path = folder / "site.ini"
     path.write_text("[control_plane]\nn1\n")
     return read_inventory(path, FakeAnsible(list(answers)).run_program, folder)
 
 
-def collect_errors(folder: Path, *answers: ProgramOutput) -> list[str]:
+def collect_errors(folder: Path, *answers: ProcessResult) -> list[str]:
     with pytest.raises(ConfigError) as error:
         load_with_results(folder, *answers)
     return [line.replace(f"{folder}/", "") for line in error.value.problems]
@@ -169,11 +169,11 @@ def test_harmless_warnings_are_ignored(tmp_path: Path) -> None:
 
 def test_failure_timeout_or_unexpected_output_is_an_error(tmp_path: Path) -> None:
     stderr = (RECORDED / "broken_stderr.txt").read_bytes()
-    (message,) = collect_errors(tmp_path, ProgramOutput(1, b"", stderr))
+    (message,) = collect_errors(tmp_path, ProcessResult(1, b"", stderr))
     assert message.startswith("site.ini: ansible-inventory failed: [WARNING]: Failed to parse inven")
     late = "site.ini: ansible-inventory timed out after 60 s"
-    assert collect_errors(tmp_path, ProgramOutput(None, b"", b"")) == [late]
-    assert collect_errors(tmp_path, ProgramOutput(3, b"", b"")) == ["site.ini: ansible-inventory failed: exit code 3"]
+    assert collect_errors(tmp_path, ProcessResult(None, b"", b"")) == [late]
+    assert collect_errors(tmp_path, ProcessResult(3, b"", b"")) == ["site.ini: ansible-inventory failed: exit code 3"]
     for text in (
         "[]",
         "{}",
@@ -188,7 +188,7 @@ def test_failure_timeout_or_unexpected_output_is_an_error(tmp_path: Path) -> Non
 
 
 def test_program_that_cannot_start_is_an_error(tmp_path: Path) -> None:
-    def fail_to_start(program: str, arguments: tuple[str, ...], deadline_s: float) -> ProgramOutput:
+    def fail_to_start(program: str, arguments: tuple[str, ...], deadline_s: float) -> ProcessResult:
         raise FileNotFoundError(2, "No such file or directory", program)
 
     (tmp_path / "a.ini").write_text("n1\n")

@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor.access.playbooks import AnsibleInstallation, PlaybookRunner, ProgramOutput, find_ansible, find_failure
+from stressor.access.playbooks import AnsibleInstallation, PlaybookRunner, find_ansible, find_failure
+from stressor.access.ssh.command import ProcessResult
 
 SCRIPT = "#!/bin/sh\n"
 
@@ -35,7 +36,7 @@ def test_ansible_next_to_the_interpreter_wins_over_path(tmp_path: Path) -> None:
 def test_arguments_are_passed_verbatim_and_settings_are_overridden(tmp_path: Path) -> None:
     text = 'printf "%s|" "$@" "$ANSIBLE_INVENTORY_ANY_UNPARSED_IS_FAILED"; echo said >&2; exit 7'
     output = install_fake_program(tmp_path, text).run_program("ansible-inventory", ("-i", "a b;$(id)"), 5.0)
-    assert output == ProgramOutput(7, b"-i|a b;$(id)|True|", b"said\n")
+    assert output == ProcessResult(7, b"-i|a b;$(id)|True|", b"said\n")
 
 
 def test_program_has_empty_stdin_and_no_terminal(tmp_path: Path) -> None:
@@ -52,7 +53,7 @@ def test_at_the_deadline_the_program_and_its_children_are_killed(tmp_path: Path)
     text = f"echo early >&2; sleep 30 & echo $! >'{pid_file}'; wait"
     began = time.monotonic()
     output = install_fake_program(tmp_path, text).run_program("ansible-inventory", (), 1.0)
-    assert output == ProgramOutput(None, b"", b"early\n")
+    assert output == ProcessResult(None, b"", b"early\n")
     assert time.monotonic() - began < 20, "waiting for the children would take 30 s"
     assert _is_gone(int(pid_file.read_text()))
 
