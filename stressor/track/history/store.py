@@ -254,14 +254,15 @@ def _select_run_id(run: StoredRun) -> ScalarSelect[int]:
 
 
 def _read_run(connection: Connection, row: Row[tuple[object, ...]]) -> StoredRun:
-    measurements: dict[str, list[StoredMeasurement]] = {}
+    measurements: defaultdict[str, list[StoredMeasurement]] = defaultdict(list)
     for entry in connection.execute(_select_run_rows(MEASUREMENTS, row.id)):
-        measurements.setdefault(entry.phase, []).append(
-            StoredMeasurement(_row_to_measurement(entry), entry._mapping["place"])
-        )
-    profiles = _read_profiles(connection, row.id)
+        measurement = Measurement(entry.name, entry.value, entry.source, entry.n, entry.expected, entry.low, entry.high)
+        measurements[entry.phase].append(StoredMeasurement(measurement, entry._mapping["place"]))
+    profiles: defaultdict[str, list[StoredProfile]] = defaultdict(list)
+    for entry in connection.execute(select(PROFILES).filter_by(run_id=row.id).order_by(PROFILES.c.component)):
+        profiles[entry.phase].append(_row_to_profile(entry))
     phases = [
-        _row_to_phase(entry, measurements.get(entry.phase, ()), profiles.get(entry.phase, ()))
+        _row_to_phase(entry, measurements[entry.phase], profiles[entry.phase])
         for entry in connection.execute(_select_run_rows(PHASES, row.id))
     ]
     versions = {
@@ -428,14 +429,6 @@ def _parse_conditions(text: str) -> RunConditions | None:
         return None
 
 
-def _read_profiles(connection: Connection, run_id: int) -> dict[str, tuple[StoredProfile, ...]]:
-    """Return a run's profiles by phase."""
-    by_phase: dict[str, tuple[StoredProfile, ...]] = {}
-    for row in connection.execute(select(PROFILES).filter_by(run_id=run_id).order_by(PROFILES.c.component)):
-        by_phase[row.phase] = (*by_phase.get(row.phase, ()), _row_to_profile(row))
-    return by_phase
-
-
 def _row_to_profile(row: Row[tuple[object, ...]]) -> StoredProfile:
     if row.shares is None:
         return StoredProfile(row.component, reason=row.reason)
@@ -452,10 +445,6 @@ def _row_to_phase(
     return StoredPhase(
         row.phase, row.kind, Verdict(row.verdict), row.measured, invalid_reason, tuple(measurements), tuple(profiles)
     )
-
-
-def _row_to_measurement(row: Row[tuple[object, ...]]) -> Measurement:
-    return Measurement(row.name, row.value, row.source, row.n, row.expected, row.low, row.high)
 
 
 def _row_to_point(row: Row[tuple[object, ...]]) -> HistoryPoint:
