@@ -213,7 +213,7 @@ def _draw_memory(rng, stages, program, has_leak):
     leak_from_s, record_s, noise = rng.uniform(0, LATEST_LEAK_S), NIGHT_S // MAX_MEMORY_RECORDS // stages, 0.0
     get_stage_growth, persistence = _draw_stage_growth(rng, stages), 0.8 ** (1 / stages)
     for from_s in range(0, NIGHT_S, record_s):
-        recorded_bytes = scale * min(minutes[from_s // 60 : (from_s + record_s) // 60])
+        recorded_bytes = scale * min(minutes[from_s // 60 : (from_s + max(60, record_s)) // 60])
         live_bytes = recorded_bytes + cache_bytes * (1 - math.exp(-3 * from_s / full_s))
         live_bytes += settled_bytes * get_stage_growth(from_s)
         if has_leak and from_s > leak_from_s:

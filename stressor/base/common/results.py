@@ -9,7 +9,7 @@ from stressor.base import wire
 from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.request_results import LatencyPoint, RequestSummary, RequestType
 from stressor.base.common.search_results import SearchSummary
-from stressor.base.common.soak_results import SoakStage, SoakSummary, TimelineEvent
+from stressor.base.common.soak_results import MemoryFloors, SoakStage, SoakSummary, TimelineEvent
 from stressor.base.model.outcomes import Verdict
 
 MIN_READINGS_RATIO = 0.5
@@ -177,6 +177,7 @@ class Code:
     MEMORY_LEAK = _declare("memory-leak", problem="A program's memory keeps growing under a steady load")
     MEMORY_GROWTH_MINOR = _declare("memory-growth-minor", Trait.NOTE | Trait.LONGER_HOLD | Trait.CAVEAT)
     MEMORY_GROWTH_UNDECIDED = _declare("memory-growth-undecided", Trait.LONGER_HOLD)
+    MEMORY_TREND_UNKNOWN = _declare("memory-trend-unknown")
     POD_LEFTOVERS_GROWING = _declare(
         "pod-leftovers-growing", problem="Ended pods leave more and more behind on their nodes"
     )
@@ -429,14 +430,14 @@ class PhaseResult:
         return next(iter(self.reasons), self.measured)
 
 
-@wire.names(optional=["harmless_latencies_s", "lost_boot_ids", "is_doubt_clearable"])
+@wire.names(optional=["harmless_latencies_s", "lost_boot_ids", "is_doubt_clearable", "memory_floors"])
 @dataclass(frozen=True, slots=True)
 class SoakPart:
     """What one run measured of a soak. `result` does not count the interruption, so it is no verdict on the soak.
 
     A staged soak has a part for each stage that a run started. Its `stages` are that stage and the higher ones.
     From here on, the run was to hold the soak's last `planned_steps` steps.
-    `latencies` has medians for the drift check.
+    `latencies` has medians for the drift check, and `memory_floors` are for the leak check of later parts.
     `lost_boot_ids` has the boot ID of each host that lost contact, until a later run has compared it.
     `is_doubt_clearable`: the part is inconclusive only for its first finding, that one of those hosts may have crashed.
     """
@@ -448,6 +449,7 @@ class SoakPart:
     is_doubt_clearable: bool = False
     harmless_latencies_s: Mapping[str, float] = field(default_factory=dict)
     """By the keys of `latencies`, the median up to which a drift passes under this run's rules."""
+    memory_floors: tuple[MemoryFloors, ...] = ()
 
     @property
     def summary(self) -> SoakSummary:

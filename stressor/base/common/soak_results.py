@@ -13,6 +13,8 @@ MAX_START_SPREAD_S = 45.0
 """The controller waits this long for the load to appear on every node."""
 MIN_DELIVERED_RATIO = 0.9
 """Our own choice: the share of the planned requests, traffic, pods or CPU below which a load missed its level."""
+MIN_SLOW_LEAK_HOLD_S = 7200.0
+"""Memory may take an hour to settle at a new load. With less than another hour, healthy growth looks like a leak."""
 
 
 class EventKind(StrEnum):
@@ -137,6 +139,21 @@ class SoakSummary:
         # A resumed run makes up for the seconds that the run before it lost. A further step of one run does not.
         further_steps = len(self.segments) - len({segment.run for segment in self.segments})
         return is_hold_complete(self.loaded_s, self.required_s, 1 + further_steps)
+
+
+@wire.names()
+@dataclass(frozen=True, slots=True)
+class MemoryFloors:
+    """One program's lowest memory in each equal interval of one hold."""
+
+    program: str
+    host: str
+    hold_s: float
+    floors_bytes: tuple[float, ...]
+
+
+def can_show_slow_leak(held_s: float) -> bool:
+    return is_hold_complete(held_s, MIN_SLOW_LEAK_HOLD_S)
 
 
 def is_hold_complete(held_s: float, required_s: float, steps: int = 1) -> bool:

@@ -12,6 +12,7 @@ from statistics import median
 from stressor.base.common.results import MIN_READINGS_RATIO, Finding, PhaseResult
 from stressor.base.common.search_results import SearchTrial
 from stressor.base.common.series_names import format_step_reason
+from stressor.base.common.soak_results import MemoryFloors
 from stressor.base.decoding import try_decode_record
 from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.base.model.plans import DEFAULT_OBJECTIVE, Objective, Ramp, RampStop, StepPart
@@ -177,6 +178,8 @@ class PhaseEvidence:
     """For a part of an interrupted soak, the length that a window would have had without the interruption."""
     is_later_stage: bool = False
     """The evidence is of one stage of a soak, and an earlier stage accounts for the time before its load."""
+    earlier_memory_floors: tuple[MemoryFloors, ...] = ()
+    """Those of a soak's earlier stages and parts, in time order."""
 
     @property
     def is_capacity_search(self) -> bool:

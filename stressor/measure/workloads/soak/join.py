@@ -1,6 +1,6 @@
 """Join the parts of a soak into one result. The worst part decides, and too little loaded time is inconclusive.
 
-Leaks and pressure are judged within each part only: a process may have been restarted in a gap.
+Pressure is judged within each part only. A part's leak check already includes the parts before it.
 """
 
 from collections.abc import Iterable, Sequence
@@ -58,7 +58,7 @@ def _explain_missing_time(summary: SoakSummary) -> str:
 
 
 def _join_stages(parts: Sequence[SoakPart]) -> PhaseResult:
-    """Each stage is judged by its own parts, so no trend spans two loads."""
+    """Each stage is judged by its own parts, so no drift spans two loads."""
     stages, results = [], []
     for planned in parts[0].summary.stages:
         stage_parts = [part for part in parts if part.summary.segments[0].stage == planned.share]

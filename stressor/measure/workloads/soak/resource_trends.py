@@ -1,14 +1,17 @@
-"""Judge a soak's memory leaks and rising pressure. Each step is judged by itself, because its load is constant."""
+"""Judge a soak's memory leaks and rising pressure. A step's pressure is judged by itself, because its load is constant.
+Its memory growth is added to that of the steps, stages and parts before it."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from stressor.base.common.results import Code, Finding, Measurement
+from stressor.base.common.soak_results import MIN_SLOW_LEAK_HOLD_S, can_show_slow_leak
 from stressor.base.model.outcomes import Verdict
 from stressor.base.objective.render import format_length
 from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence, TimeWindow
 from stressor.measure.workloads.soak import trends
 from stressor.measure.workloads.soak.events import is_unloaded_worker
+from stressor.measure.workloads.soak.stages import STAGE
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +54,9 @@ def _evaluate_step(phase: PhaseEvidence, step: StepEvidence, held: TimeWindow) -
     if held.length_s < 0.95 * trends.MIN_LEAK_HOLD_S:
         result = _evaluate_short_hold(held, memory_trends, pressure_rises)
     else:
+        earlier_steps = [other for other in phase.steps if other.index < step.index]
+        earlier = (*phase.earlier_memory_floors, *trends.list_memory_floors(phase, earlier_steps))
+        memory_trends = [trends.add_earlier_growth(trend, earlier) for trend in memory_trends]
         result = _evaluate_long_hold(phase, step, held, memory_trends, pressure_rises)
     measurements = tuple(trends.measure_memory_growth(all_trends))
     return replace(result, measurements=measurements, findings=(*result.findings, *context_notes))
@@ -93,6 +99,8 @@ def _evaluate_long_hold(
             Finding(Verdict.PASS, text, "soak for longer to see slower leaks", code=Code.SOAK_LEAK_RESOLUTION)
         )
     limit = trends.describe_checked_programs(memory_trends)
+    if STAGE in step.params and not can_show_slow_leak(held.length_s):
+        limit += f" (slow {trends.LEAKS_NOT_CHECKED}: that needs stages of {MIN_SLOW_LEAK_HOLD_S / 3600:g}h)"
     if not unread_pressure:
         limit += ", no rising pressure"
     bottlenecks = [f"memory of {trend.subject}" for trend in memory_trends if trend.verdict is Verdict.FAIL]

@@ -7,11 +7,12 @@ medians, and the groups of the two thirds are paired. One bad minute is then one
 import math
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
-from itertools import pairwise
+from dataclasses import dataclass, replace
+from itertools import accumulate, pairwise
 from statistics import linear_regression, median
 
 from stressor.base.common.results import Code, Finding, Measurement
+from stressor.base.common.soak_results import MemoryFloors, can_show_slow_leak
 from stressor.base.common.units import format_duration, format_number
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.signals import API_ENDPOINT_SOURCE
@@ -281,6 +282,10 @@ MIN_LEAK_BYTES = 32 * 2**20
 a small process."""
 WARM_UP_SHARE = 1 / 8
 """A fast warm-up must hide no leak, so the earlier rate of growth leaves out this first share of the time."""
+SETTLING_S = 3600.0
+"""Our own choice: a new load may raise memory for this long. Events expire after an hour (--event-ttl)."""
+MIN_JOINED_INTERVALS = 4
+"""Of one hold. The slope after its settling needs at least two."""
 FORECAST_S, MAX_FORECAST_SHARE = 3600.0, 3 / 8
 """Growth that is slowing counts at the rate that it would have this much later, or this share of a short hold later.
 A cache takes hours to fill, however long the hold is. Chosen on simulated nights, with other seeds than the tests'."""
@@ -303,7 +308,8 @@ REPORTED_GROWTH_RATIO = 1.1
 class MemoryTrend:
     """One program's memory on one host: the floors in bytes, from `n` records. Empty if an interval has no record.
 
-    Measurements use the floors of the `sixths`, so that they compare with those of earlier runs.
+    Measurements use the floors of the `sixths`, so that they compare with those of earlier runs. If `floors` adds up
+    the growth of several holds, `joined_readings` has each hold's floors as they were read, without the settling.
     """
 
     program: str
@@ -312,6 +318,11 @@ class MemoryTrend:
     sixths: tuple[float, ...]
     n: int
     hold_s: float
+    joined_readings: tuple[tuple[float, ...], ...] = ()
+
+    @property
+    def readings(self) -> tuple[tuple[float, ...], ...]:
+        return self.joined_readings or (self.floors,)
 
     @property
     def subject(self) -> str:
@@ -336,6 +347,11 @@ class MemoryTrend:
             return Verdict.PASS
         return Verdict.FAIL if Verdict.FAIL in verdicts and not self.was_as_high_before else Verdict.UNKNOWN
 
+    def compute_leak_bytes(self, first_floor: float) -> float:
+        """Return the growth that is a leak. The size that it is a share of includes what higher loads have cost."""
+        load_cost_bytes = max(0.0, self.readings[-1][-1] - self.floors[-1])
+        return max(MIN_LEAK_BYTES, min(LEAK_BYTES, LEAK_SHARE * (first_floor + load_cost_bytes)))
+
     def _judge_spans(self, span: int) -> Verdict:
         """Judge the last two spans of this many intervals."""
         middle = len(self.floors) - 1 - span
@@ -349,11 +365,11 @@ class MemoryTrend:
         slowing_per_s = max(0.0, earlier_slope - last_slope) / (self.hold_s / 2)
         lasting_slope = last_slope - slowing_per_s * min(FORECAST_S, MAX_FORECAST_SHARE * self.hold_s)
         growth_bytes, rise_bytes = span * (first_slope + last_slope), span * min(first_slope, lasting_slope)
-        if growth_bytes < _compute_leak_bytes(floors[start]) or rise_bytes < MIN_RISE_SHARE * growth_bytes:
+        if growth_bytes < self.compute_leak_bytes(floors[start]) or rise_bytes < MIN_RISE_SHARE * growth_bytes:
             return Verdict.PASS
         is_small_share = span * (first_slope + lasting_slope) < LEAK_SHARE * floors[start]
         undecided_factor, leak_factor = SMALL_SHARE_SCATTER_FACTORS if is_small_share else SCATTER_FACTORS
-        factor = rise_bytes / _compute_scatter_bytes(floors, start)
+        factor = rise_bytes / _compute_scatter_bytes(floors, start, self.joined_readings or (floors,))
         if factor < undecided_factor:
             return Verdict.PASS
         return Verdict.UNKNOWN if factor < leak_factor else Verdict.FAIL
@@ -402,21 +418,16 @@ def _remove_jump(floors: Sequence[float], first: int, last: int) -> Sequence[flo
     return [*floors[:index], *(floor - largest_bytes + second_bytes for floor in floors[index:])]
 
 
-def _compute_scatter_bytes(floors: Sequence[float], start: int) -> float:
+def _compute_scatter_bytes(floors: Sequence[float], start: int, readings: Sequence[Sequence[float]]) -> float:
     """Return the larger of two medians, which a brief peak does not raise: the change from one step to the next, and
     the distance from a straight line after `start`. Only the latter shows a process that wanders slowly."""
-    steps = [after - before for before, after in pairwise(floors)]
-    changes = [abs(after - before) for before, after in pairwise(steps)]
+    changes = [abs(change) for hold in readings for change in _list_changes(_list_changes(hold))]
     slope = _compute_slope(floors[start:])
     offsets = [floor - slope * index for index, floor in enumerate(floors[start:])]
     center = median(offsets)
     distances = [abs(offset - center) for offset in offsets]
     # With random noise, the first median is nearly three times the second.
     return max(1.0, median(changes), 3 * median(distances))
-
-
-def _compute_leak_bytes(first_floor: float) -> float:
-    return max(MIN_LEAK_BYTES, min(LEAK_BYTES, LEAK_SHARE * first_floor))
 
 
 def _compute_fast_leak_bytes(first_floor: float) -> float:
@@ -442,9 +453,7 @@ def measure_memory_trends(phase: PhaseEvidence, step: StepEvidence, held: TimeWi
             elapsed_share = (fact.at_s - held.from_s) / held.length_s
             for key, size in _parse_resident_sizes(fact.data):
                 by_process[key].append((elapsed_share, size))
-    count = LEAK_INTERVALS
-    if held.length_s > MIN_LEAK_HOLD_S:
-        count = min(MAX_LEAK_INTERVALS, int(held.length_s / MIN_LEAK_INTERVAL_S))
+    count = max(LEAK_INTERVALS, min(MAX_LEAK_INTERVALS, int(held.length_s / MIN_LEAK_INTERVAL_S)))
     trends = []
     for key, records in sorted(by_process.items()):
         sixths = _compute_floors(records, LEAK_INTERVALS)
@@ -453,13 +462,63 @@ def measure_memory_trends(phase: PhaseEvidence, step: StepEvidence, held: TimeWi
     return tuple(trends)
 
 
+def list_memory_floors(phase: PhaseEvidence, steps: Sequence[StepEvidence]) -> Iterator[MemoryFloors]:
+    """Yield what later holds add their growth to."""
+    for step in steps:
+        if step.held is not None and can_show_slow_leak(step.held.length_s):
+            for trend in measure_memory_trends(phase, step, step.held):
+                yield MemoryFloors(trend.program, trend.host, trend.hold_s, trend.floors)
+
+
+def add_earlier_growth(trend: MemoryTrend, earlier: Sequence[MemoryFloors]) -> MemoryTrend:
+    """Extend a trend back over the soak's earlier holds. One hold alone shows too little of a slow leak.
+
+    Only the changes within each hold count. Between two holds, the load may rise or the process may be restarted.
+    """
+    holds = [hold for hold in earlier if (hold.program, hold.host) == (trend.program, trend.host)]
+    latest = MemoryFloors(trend.program, trend.host, trend.hold_s, trend.floors)
+    holds = list(filter(_can_be_joined, (*holds, latest)))
+    if len(holds) < 2 or not _can_be_joined(latest):
+        return trend
+    total_s = sum(hold.hold_s for hold in holds)
+    first, *later = (_reduce_floors(hold, total_s) for hold in holds)
+    changes, readings = _list_changes(first), [first]
+    for hold, floors in zip(holds[1:], later, strict=True):
+        # Faster growth while memory settles is the cost of the new load.
+        settling = round(len(floors) * SETTLING_S / hold.hold_s)
+        settled_slope = _compute_slope(floors[settling:])
+        changes += [min(change, settled_slope) for change in _list_changes(floors[: settling + 1])]
+        changes += _list_changes(floors[settling:])
+        readings.append(floors[settling:])
+    joined = tuple(accumulate(changes, initial=first[0]))
+    # With an odd count, the longest span would start at the first floor, which was read before any warm-up.
+    return replace(trend, floors=joined[len(joined) % 2 :], hold_s=total_s, joined_readings=tuple(readings))
+
+
+def _can_be_joined(hold: MemoryFloors) -> bool:
+    """A hold that is too short shows too little after its settling."""
+    return len(hold.floors_bytes) >= LEAK_INTERVALS and can_show_slow_leak(hold.hold_s)
+
+
+def _reduce_floors(hold: MemoryFloors, total_s: float) -> tuple[float, ...]:
+    """Use intervals as long as those of one unbroken hold. Shorter ones miss more of the garbage collections."""
+    count = len(hold.floors_bytes)
+    wanted = max(MIN_JOINED_INTERVALS, round(MAX_LEAK_INTERVALS * hold.hold_s / total_s))
+    records = [((index + 0.5) / count, size) for index, size in enumerate(hold.floors_bytes)]
+    return _compute_floors(records, min(count, wanted))
+
+
+def _list_changes(floors: Sequence[float]) -> list[float]:
+    return [after - before for before, after in pairwise(floors)]
+
+
 def report_memory_growth(trends: Sequence[MemoryTrend]) -> Iterator[Finding]:
     """Report the leaks and other growth in a step that lasted at least MIN_LEAK_HOLD_S."""
     checked = [trend for trend in trends if trend.floors]
     # The short report shows only the first of the findings that share their advice.
     for trend in sorted(checked, key=lambda trend: -trend.growth_bytes):
         if trend.verdict is Verdict.FAIL:
-            yield report_leak(trend, _compute_leak_bytes(min(trend.floors)))
+            yield report_leak(trend, trend.compute_leak_bytes(min(trend.floors)))
         elif trend.verdict is Verdict.UNKNOWN:
             doubt = "it was as high before" if trend.was_as_high_before else "its readings vary too much"
             text = f"{describe_growth(trend)} and is still rising; that may be a leak, but {doubt}"
@@ -475,9 +534,8 @@ def report_unread_memory(trends: Sequence[MemoryTrend], *, needs_all_programs: b
         unknown += (f"{_PROGRAM_TITLES[program]} on any host" for program in sorted(unread))
     if unknown:
         text = f"could not check {', '.join(unknown)} for memory leaks: metrics are missing"
-        yield Finding(
-            Verdict.UNKNOWN, text, "run `stressor preflight` to check access to them", code="memory-trend-unknown"
-        )
+        advice = "run `stressor preflight` to check access to them"
+        yield Finding(Verdict.UNKNOWN, text, advice, code=Code.MEMORY_TREND_UNKNOWN)
 
 
 def describe_checked_programs(trends: Sequence[MemoryTrend]) -> str:
@@ -507,11 +565,11 @@ def describe_invisible_leaks(trends: Sequence[MemoryTrend], held: TimeWindow, *,
     eligible = [trend for trend in trends if is_long or trend.program == APISERVER_PROGRAM]
     if not eligible or not all(trend.floors for trend in eligible) or held.length_s < MIN_FAST_LEAK_HOLD_S:
         return "a leak"
-    floor = max(trend.floors[0] for trend in eligible)
-    growth = _compute_leak_bytes(floor) if is_long else _compute_fast_leak_bytes(floor)
+    largest = max(eligible, key=lambda trend: trend.floors[0])
+    growth = largest.compute_leak_bytes(largest.floors[0]) if is_long else _compute_fast_leak_bytes(largest.floors[0])
     # The first and the last floor are one interval less than the hold apart. Two equal spans may cover one less again.
     count = min(len(trend.floors) for trend in eligible)
-    minutes = held.length_s / 60 * (count - (2 if is_long else 1)) / count
+    minutes = min(trend.hold_s for trend in eligible) / 60 * (count - (2 if is_long else 1)) / count
     rate = f"less than {format_number(growth / 2**20 / minutes, 3)} MiB a minute"
     return f"a leak of {rate}" if is_long else f"an API server leak of {rate}, any leak in etcd,"
 
@@ -539,5 +597,8 @@ def _compute_floors(records: Sequence[tuple[float, float]], count: int) -> tuple
 
 
 def describe_growth(trend: MemoryTrend, verb: str = "grew") -> str:
-    first, last = (f"{size / 2**20:.0f} MiB" for size in (min(trend.floors), trend.floors[-1]))
+    first, last = (f"{size / 2**20:.0f} MiB" for size in (min(trend.floors), trend.readings[-1][-1]))
+    if trend.joined_readings:
+        growth = f"by {trend.growth_bytes / 2**20:.0f} MiB within {len(trend.readings)} periods of constant load"
+        return f"the memory of {trend.subject} {verb} {growth}, to {last}"
     return f"the memory of {trend.subject} {verb} from {first} to {last} under the same load"

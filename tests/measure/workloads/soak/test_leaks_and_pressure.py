@@ -7,6 +7,7 @@ from random import Random
 
 import pytest
 
+from stressor.base.common.soak_results import MemoryFloors
 from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base.analysis import PhaseEvidence, SignalSeries, StepFact, TimeWindow
 from stressor.measure.workloads.registry import evaluate_phase
@@ -112,6 +113,45 @@ def test_cache_that_fills_for_half_of_a_night_hides_no_leak() -> None:
 
 def test_kubelet_that_triples_in_a_night_fails_the_first_of_three_stages() -> None:
     assert judge_floors([55 + 40 * at / 24 for at in range(24)], NIGHT_S / 3) is Verdict.FAIL
+
+
+def judge_holds(get_mib: Callable[[int, float], float], hold_s: float = NIGHT_S / 3) -> Verdict:
+    """Judge the third hold. `get_mib` takes a hold's index and the hours since its start."""
+    *earlier, last = [tuple(MIB * get_mib(hold, at / 24 * hold_s / 3600) for at in range(24)) for hold in range(3)]
+    trend = trends.MemoryTrend("etcd", "n1", last, last[::4], 24, hold_s)
+    return trends.add_earlier_growth(trend, [MemoryFloors("etcd", "n1", hold_s, floors) for floors in earlier]).verdict
+
+
+def get_settled_mib(hold: int, hours: float) -> float:
+    """Each stage costs 500 MiB, of which 95% come in its first hour."""
+    return 1000 + 500 * (hold + 1 - math.exp(-3 * hours))
+
+
+@pytest.mark.parametrize(
+    ("mib", "verdict"),
+    [
+        pytest.param(lambda hold, hours: 1000 + 500 * hold, Verdict.PASS, id="steps"),
+        pytest.param(get_settled_mib, Verdict.PASS, id="slow steps"),
+        pytest.param(lambda hold, hours: 1000 + 500 * hold + 300 * min(hours, 1), Verdict.PASS, id="ramps"),
+        pytest.param(lambda hold, hours: 1000 + 500 * hold + 30 * hours, Verdict.FAIL, id="steps and a leak"),
+        pytest.param(lambda hold, hours: get_settled_mib(hold, hours) + 150 * hours, Verdict.FAIL, id="both slow"),
+        pytest.param(lambda hold, hours: 1000 + 30 * hours, Verdict.FAIL, id="a leak and restarts"),
+        pytest.param(lambda hold, hours: 1000 + 100 * hours * (hold == 2), Verdict.FAIL, id="only at the last load"),
+        pytest.param(lambda hold, hours: 36 + 11 * hold + 4 * hours, Verdict.PASS, id="a healthy kubelet"),
+    ],
+)
+def test_growth_within_holds_is_added_up_without_the_cost_of_each_load(mib, verdict: Verdict) -> None:
+    assert judge_holds(mib) is verdict
+
+
+def test_stages_that_end_while_memory_settles_are_no_leak() -> None:
+    assert judge_holds(get_settled_mib, 3600) is Verdict.PASS
+
+
+@pytest.mark.parametrize(("host", "floors"), [("n1", ()), ("n2", tuple(range(0, 120 * MIB, 5 * MIB)))])
+def test_unread_hold_or_another_host_adds_nothing(host: str, floors: tuple[float, ...]) -> None:
+    trend = trends.MemoryTrend("etcd", "n1", (MIB,) * 24, (MIB,) * 6, 24, 9600)
+    assert trends.add_earlier_growth(trend, [MemoryFloors("etcd", host, 9600, floors)]) == trend
 
 
 def test_growth_in_many_small_jumps_is_a_leak() -> None:

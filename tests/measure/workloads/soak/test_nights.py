@@ -7,9 +7,11 @@ import pytest
 from stressor.base.common.soak_results import EventKind
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import DEFAULT_OBJECTIVE
+from stressor.engine.journal.records import RecordKind
 from stressor.measure.report.results.capacity import select_fixes
 from stressor.measure.workloads.base.analysis import Silence, find_invalid_reasons
 from stressor.measure.workloads.registry import evaluate_phase
+from stressor.measure.workloads.soak import trends
 from tests.measure.workloads.soak.test_analysis import build_drift, build_noisy_series, build_ready_series, build_soak
 from tests.measure.workloads.soak.test_leaks_and_pressure import build_long_soak
 from tests.measure.workloads.soak.test_probe_drift import build_probed_soak
@@ -53,6 +55,44 @@ def test_95_of_100_leaks_fail(plan):
         failed += result.verdict is Verdict.FAIL and collect_codes(result, Verdict.FAIL) == {"memory-leak"}
     print(f"{failed} leaks failed")
     assert failed >= 95
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+def test_95_of_100_leaks_do_not_pass_in_stages(tmp_path):
+    plan = plan_night(tmp_path, STAGES)
+    passed = sum(evaluate_night(plan, seed, has_leak=True).verdict is Verdict.PASS for seed in SEEDS)
+    print(f"{passed} leaks passed")
+    assert passed <= 5
+
+
+def test_leak_that_is_below_the_limit_in_each_stage_does_not_pass(tmp_path):
+    plan = plan_night(tmp_path, STAGES)
+    assert evaluate_night(plan, 0).verdict is Verdict.PASS
+    result = evaluate_night(plan, 0, steady_leak=("scheduler", 300, 540))
+    assert [stage.verdict for stage in result.stages] == [Verdict.PASS, Verdict.PASS, Verdict.UNKNOWN]
+    assert "within 3 periods of constant load" in result.first_cause
+
+
+def test_i12_stages_under_two_hours_claim_no_check_for_slow_leaks(tmp_path):
+    result = evaluate_night(plan_night(tmp_path, ("10%", "20%", *STAGES)), 0)
+    assert "slow leaks not checked: that needs stages of 2h" in result.limit
+
+
+def list_memory_facts(first_mib, last_mib, hold_s):
+    for at_s in range(0, hold_s, 60):
+        sizes = {("etcd", "n1"): 2**20 * (first_mib + (last_mib - first_mib) * at_s / hold_s)}
+        fact = {"step": 0, "topic": trends.RESIDENT_BYTES_TOPIC, "data": trends.build_resident_bytes_fact(sizes)}
+        yield soak_parts.START_S + at_s, RecordKind.FACT, fact
+
+
+@pytest.mark.parametrize(("second_mib", "codes"), [((600, 700), {"memory-leak"}), ((900, 900), set())])
+def test_leak_is_added_up_over_the_parts_of_a_resumed_soak(tmp_path, monkeypatch, second_mib, codes):
+    monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
+    soak = soak_parts.ImitatedSoak(tmp_path)
+    soak.run(soak_for="4h", end=soak_parts.CUT, after_s=7200, extra=list_memory_facts(500, 600, 7200))
+    (result,) = soak.run("r1", extra=list_memory_facts(*second_mib, 7200)).phases
+    assert collect_codes(result, Verdict.FAIL) == codes
 
 
 @pytest.mark.slow

@@ -23,6 +23,7 @@ from stressor.measure.workloads.registry import SOAK_KINDS, evaluate_phase
 from stressor.measure.workloads.soak.join import join_parts
 from stressor.measure.workloads.soak.joined_drift import map_harmless_latencies_s, sample_latencies
 from stressor.measure.workloads.soak.stage_results import get_share, measure_load, measure_stage, split_into_stages
+from stressor.measure.workloads.soak.trends import list_memory_floors
 
 MIN_MEASURED_S = 10.0
 """An interrupted part that is shorter has too few readings to judge. Its time is repeated, and its failures stay."""
@@ -68,15 +69,15 @@ def list_parts(journal: Journal, phase: PhaseEvidence, end: EarlyEnd | None) -> 
     if not get_share(phase.steps[0].params):
         if end is None and not earlier_parts:
             phase = replace(phase, full_window_s=0.0)
-        return (*earlier_parts, _evaluate_part(journal, phase, end, required_s, len(steps)))
+        return (*earlier_parts, _evaluate_part(journal, phase, end, required_s, len(steps), earlier_parts))
     planned = [SoakStage(phase.phase, get_share(step.params)) for step in steps]
-    parts = []
+    parts = list(earlier_parts)
     for index, stage in enumerate(split_into_stages(phase)):
         is_last = stage.steps[0] is phase.steps[-1]
-        part = _evaluate_part(journal, stage, end if is_last else None, step_s, len(steps) - index)
+        part = _evaluate_part(journal, stage, end if is_last else None, step_s, len(steps) - index, parts)
         summary = replace(part.summary, stages=(measure_stage(stage), *planned[index + 1 :]))
         parts.append(replace(part, result=replace(part.result, soak=summary)))
-    return (*earlier_parts, *parts)
+    return tuple(parts)
 
 
 @cache_per_journal
@@ -112,10 +113,16 @@ def _get_required_s(journal: Journal, phase: str) -> float:
 
 
 def _evaluate_part(
-    journal: Journal, phase: PhaseEvidence, end: EarlyEnd | None, required_s: float, planned_steps: int
+    journal: Journal,
+    phase: PhaseEvidence,
+    end: EarlyEnd | None,
+    required_s: float,
+    planned_steps: int,
+    earlier_parts: Sequence[SoakPart],
 ) -> SoakPart:
     """The part's verdict leaves out the interruption itself, which `join_parts` judges by the loaded time."""
-    result = evaluate_phase(phase)
+    earlier_floors = tuple(floors for part in earlier_parts for floors in part.memory_floors)
+    result = evaluate_phase(replace(phase, earlier_memory_floors=earlier_floors))
     if end is not None and result.requests is not None:
         end = add_late_misses(end, result.requests.periods, phase.anchor_unix_s)
     summary = SoakSummary(required_s, _list_segments(journal, phase, end), is_resumable=end is not None)
@@ -137,8 +144,9 @@ def _evaluate_part(
         result = replace(result, verdict=verdict, findings=findings, reasons=(*reasons, *result.reasons))
     latencies = sample_latencies(phase, result.requests, summary.required_s)
     lost_boot_ids = {} if end is None else find_lost_boot_ids(journal, phase.phase, end)
-    harmless_s = map_harmless_latencies_s(phase)
-    return SoakPart(replace(result, soak=summary), planned_steps, latencies, lost_boot_ids, is_clearable, harmless_s)
+    harmless_s, memory_floors = map_harmless_latencies_s(phase), tuple(list_memory_floors(phase, phase.steps))
+    result = replace(result, soak=summary)
+    return SoakPart(result, planned_steps, latencies, lost_boot_ids, is_clearable, harmless_s, memory_floors)
 
 
 def _is_doubt_clearable(phase: PhaseEvidence, result: PhaseResult, end: EarlyEnd) -> bool:
