@@ -6,7 +6,7 @@ from stressor.access.kube.capacity import FreeResources
 from stressor.base.common.request_results import RequestSummary, RequestType
 from stressor.base.common.results import BurstStage, BurstStartup, Capacity, Finding, PhaseResult
 from stressor.base.common.search_results import SearchLimit, SearchSummary, StartTimes
-from stressor.base.common.soak_results import SoakStage, SoakSummary
+from stressor.base.common.soak_results import SoakSegment, SoakStage, SoakSummary
 from stressor.base.model.outcomes import HostState, Verdict
 from stressor.base.model.plans import DEFAULT_OBJECTIVE
 from stressor.engine.controller.dependencies import ResumedRun
@@ -74,18 +74,21 @@ def build_network(gbit=10.0, *findings):
     )
 
 
-def build_soak(*verdicts, code=""):
-    """Stages after `verdicts` never started. One that fails has a finding with `code`."""
+def build_soak(*verdicts, code="", stage_s=300.0):
+    """Stages after `verdicts` never started. The last of them has a finding with `code`."""
     stages = tuple(
         SoakStage("soak", share, verdict)
         for share, verdict in zip(("25%", "50%", "75%"), (*verdicts, None, None), strict=False)
     )
     findings = [Finding(PASS, "levels from the searches", code="soak-level-derived")]
     if code:
-        findings.insert(0, Finding(FAIL, f"planted {code}", "repair it", code))
+        findings.insert(0, Finding(verdicts[-1], f"planted {code}", "repair it", code))
+    if stage_s < 1800:
+        findings.append(Finding(PASS, "too short to detect a leak", code="soak-too-short"))
     verdict = next((verdict for verdict in verdicts if verdict is not PASS), PASS)
     requests = RequestSummary(DEFAULT_OBJECTIVE, RequestType.WRITES, (), (), ())
-    soak = SoakSummary(900.0, (), stages=stages)
+    segments = tuple(SoakSegment("r", at * stage_s, (at + 1) * stage_s, "completed") for at in range(len(verdicts)))
+    soak = SoakSummary(3 * stage_s, segments, stages=stages)
     return PhaseResult("soak", "soak", verdict, "", findings=tuple(findings), requests=requests, soak=soak)
 
 

@@ -94,6 +94,9 @@ def assert_plain_first_screen(assessment):
 
 
 HEALTHY = build_staging_runs()
+GOOD_NIGHT = build_soak(PASS, PASS, PASS, stage_s=9600)
+LEAKING_NIGHT = build_soak(PASS, PASS, FAIL, code="memory-leak", stage_s=9600)
+UNDECIDED_NIGHT = build_soak(PASS, PASS, UNKNOWN, code="memory-growth-undecided", stage_s=9600)
 FAULTS = {
     "slow etcd disk": (
         build_staging_runs(idle_fsyncs=build_fsyncs(0.032)),
@@ -113,6 +116,11 @@ FAULTS = {
         *(DEFAULTS, "writes", "take too long, at 50%"),
     ),
     "leak": (build_staging_runs(build_soak(FAIL, code="memory-leak")), DEFAULTS, "half-load", "keeps growing"),
+    "leak in the last stage": (build_staging_runs(LEAKING_NIGHT), DEFAULTS, "failures", "keeps growing"),
+    "leak, then a shorter soak": (
+        [*build_staging_runs(LEAKING_NIGHT), build_run(3, build_soak(PASS, PASS, PASS, stage_s=3600))],
+        *(DEFAULTS, "failures", "keeps growing"),
+    ),
     "failed service at half": (
         build_staging_runs(build_soak(PASS, FAIL, code="health-check-missed")),
         *(DEFAULTS, "half-load", "health check"),
@@ -148,6 +156,11 @@ FAULTS = {
     ),
 }
 GAPS = {
+    "possible leak in the last stage": (build_staging_runs(UNDECIDED_NIGHT), DEFAULTS, "leaks"),
+    "possible leak, then a shorter soak": (
+        [*build_staging_runs(UNDECIDED_NIGHT), build_run(3, build_soak(PASS, PASS, PASS))],
+        *(DEFAULTS, "leaks"),
+    ),
     "no soak": (HEALTHY[:1], DEFAULTS, "half-load"),
     "no answer at half": (build_staging_runs(build_soak(PASS, UNKNOWN)), DEFAULTS, "half-load"),
     "soak without measured levels": (
@@ -186,7 +199,11 @@ CONTROLS = {
     "undeclared hypervisors": (build_staging_runs(cluster_facts=build_facts(UNDECLARED)), DEFAULTS, None),
     "newer run with few fsyncs": (with_newer(idle_fsyncs=build_fsyncs(count=30)), DEFAULTS, None),
     "repaired": ([*build_staging_runs(build_soak(FAIL)), build_run(3, build_soak(PASS, PASS, PASS))], DEFAULTS, None),
-    "failure above half": (build_staging_runs(build_soak(PASS, PASS, FAIL, code="memory-leak")), DEFAULTS, "at 75%"),
+    "repaired leak": (
+        [*build_staging_runs(LEAKING_NIGHT), build_run(3, GOOD_NIGHT), build_run(4, build_soak(PASS, PASS, PASS))],
+        *(DEFAULTS, None),
+    ),
+    "failure above half": (build_staging_runs(build_soak(PASS, PASS, FAIL, code="latency-drift")), DEFAULTS, "at 75%"),
     "slow burst": (build_staging_runs(build_burst(FAIL)), DEFAULTS, "not for the scheduler"),
     "slow overlay": (build_staging_runs(build_network(1.0, OVERLAY)), DEFAULTS, "network between pods"),
     "slow worker disk": (with_newer(build_failure("fsync", "disk", "fsync-p99-above-limit")), DEFAULTS, "node's disk"),
@@ -230,7 +247,23 @@ def test_i12_healthy_cluster_is_ready_and_lists_what_was_found(runs, requirement
 def test_i12_scope_names_what_is_not_required():
     runs = build_staging_runs(cluster_facts=build_facts(UNDECLARED))
     assert assess_runs(runs, DEFAULTS).scope.startswith("Not required: disk load, a burst of pods, the loss of a host")
-    assert assess_runs(HEALTHY, EVERYTHING).scope == "Not required: disk load."
+    assert assess_runs(build_staging_runs(GOOD_NIGHT), EVERYTHING).scope == "Not required: disk load."
+
+
+@pytest.mark.parametrize(
+    ("stage_s", "code", "scope"),
+    [
+        (300, "", "Memory leaks were not checked: to check them, run staging-full with --for 8h."),
+        (1200, "", "Memory leaks were not checked: to check them, run staging-full with --for 8h."),
+        (3600, "", "Slow memory leaks were not checked: to check them, run staging-full with --for 8h."),
+        (9600, "memory-trend-unknown", "Some programs were not checked for memory leaks"),
+        (9600, "control-plane-not-watched", "The provider's control plane was not checked for memory leaks."),
+    ],
+)
+def test_i12_scope_names_the_leaks_that_were_not_checked(stage_s, code, scope):
+    assessment = assess_runs(build_staging_runs(build_soak(PASS, PASS, PASS, code=code, stage_s=stage_s)), EVERYTHING)
+    assert assessment.verdict is READY
+    assert assessment.scope.startswith(f"Not required: disk load. {scope}")
 
 
 @pytest.mark.parametrize(
@@ -393,4 +426,5 @@ def test_evaluated_soak_decides_the_load_at_half(tmp_path, options, status, foun
     row = get_row(assessment, "half-load")
     assert row.status is status
     assert found in row.found
+    assert "Memory leaks were not checked" in assessment.scope
     assert_plain_first_screen(assessment)

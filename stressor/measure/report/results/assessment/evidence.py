@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from itertools import pairwise
 from typing import NamedTuple
 
-from stressor.base.common.results import Finding, PhaseResult
+from stressor.base.common.results import Code, Finding, PhaseResult
 from stressor.base.common.units import format_amount, format_number
 from stressor.base.errors import COMPLETED_CODES, ConfigError
 from stressor.base.model.outcomes import Verdict
@@ -44,23 +44,33 @@ def select_evidence(reports: Sequence[RunReport]) -> Evidence:
     phases = []
     seen: set[object] = set()
     answers: dict[object, RunPhase] = {}
+    answered_soak_s: dict[object, float] = {}
     for phase in reversed(_list_phases(oldest_first)):
         subjects = _list_subjects(phase.result, runs.get(phase.run))
         # A phase ends with the step that failed.
         subject, has_failed = subjects[-1], phase.result.verdict is Verdict.FAIL
         # Only a newer answer replaces a failure (I11).
-        if subject not in seen or (has_failed and subject not in answers):
+        is_open_failure = has_failed and subject not in answers
+        # A shorter soak could not have seen the same leak.
+        soak_s = phase.result.soak.required_s if phase.result.soak else 0.0
+        is_open_leak = _has_leak_finding(phase.result) and soak_s > answered_soak_s.get(subject, 0.0)
+        if subject not in seen or is_open_failure or is_open_leak:
             phases.append(phase)
         elif has_failed and answers[subject].result.verdict is Verdict.PASS:
             changes.append(f"{phase.result.phase} failed in run {phase.run}, and passed in run {answers[subject].run}.")
         seen.update(subjects)
         if phase.result.verdict is not Verdict.UNKNOWN:
             answers = dict.fromkeys(subjects, phase) | answers
+            answered_soak_s |= {entry: max(soak_s, answered_soak_s.get(entry, 0.0)) for entry in subjects}
     newest_first = tuple(reversed(oldest_first))
     resumed = {report.continued.run for report in reports if report.continued}
     stopped = tuple(report for report in newest_first if report.run not in resumed and not _has_completed(report))
     described = next((report for report in newest_first if report.cluster_facts), newest_first[0])
     return Evidence(newest_first, tuple(phases), stopped, described.cluster_facts, described.run, tuple(changes))
+
+
+def _has_leak_finding(phase: PhaseResult) -> bool:
+    return phase.has_finding(Code.MEMORY_LEAK) or phase.has_finding(Code.MEMORY_GROWTH_UNDECIDED)
 
 
 def _has_completed(report: RunReport) -> bool:

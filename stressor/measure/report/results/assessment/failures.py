@@ -81,7 +81,8 @@ def _build_fix(run: str, phase: PhaseResult, finding: Finding) -> ClusterFix:
     failed = [stage for stage in phase.stages if stage.verdict is Verdict.FAIL]
     if failed and finding.severity is Verdict.FAIL:
         problem += f", at {failed[0].share} of capacity"
-        is_blocking = get_share(failed[0]) <= HALF
+        # A leak is no limit of capacity: it is often only in the last stage that enough of it has been seen.
+        is_blocking = get_share(failed[0]) <= HALF or code == Code.MEMORY_LEAK
     return ClusterFix(code, f"{problem}.", f"{phase.phase}: {evidence}", finding.advice, is_blocking, run)
 
 

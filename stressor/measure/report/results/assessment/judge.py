@@ -2,6 +2,8 @@
 
 from collections.abc import Iterator, Sequence
 
+from stressor.base.common.results import Code
+from stressor.base.common.soak_results import can_show_slow_leak
 from stressor.base.common.text import format_name_list
 from stressor.base.errors import COMPLETED_CODES, ExitCode
 from stressor.base.model.outcomes import Verdict
@@ -134,10 +136,28 @@ def _describe_scope(evidence: Evidence, requirements: Requirements, fixes: Seque
             answered.add(get_resource_name(phase.kind))
     if names := [name for name in dict.fromkeys(map(get_resource_name, kinds)) if name not in answered]:
         yield f"Tests without a result: {format_name_list(_TEST_NAMES.get(name, name) for name in names)}."
+    if note := _describe_unchecked_leaks(evidence):
+        yield note
     if len(requirements.pods) > 1:
         yield "Each size of pod was fitted alone."
     if count := sum(not fix.is_blocking for fix in fixes):
         yield f"Problems found that no requirement covers: {count}, listed among the fixes."
+
+
+def _describe_unchecked_leaks(evidence: Evidence) -> str:
+    subject = "Memory leaks"
+    for _, phase in evidence.phases:
+        if phase.soak is None or not phase.soak.loaded_s or phase.has_finding(Code.SOAK_TOO_SHORT):
+            continue
+        if not can_show_slow_leak(phase.soak.longest_s):
+            subject = "Slow memory leaks"
+        elif phase.has_finding(Code.MEMORY_TREND_UNKNOWN):
+            return "Some programs were not checked for memory leaks, because their memory could not be read."
+        elif phase.has_finding(Code.CONTROL_PLANE_NOT_WATCHED):
+            return "The provider's control plane was not checked for memory leaks."
+        else:
+            return ""
+    return f"{subject} were not checked: to check them, run staging-full with --for 8h."
 
 
 _TEST_NAMES = {"Soak": "Sustained load", "Soak disk": "Sustained disk load", "Density": "Burst"}

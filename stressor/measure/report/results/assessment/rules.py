@@ -34,6 +34,7 @@ START_LIMIT_S = 5.0
 _FSYNC_EDGE_S = 0.016
 """The first edge of etcd's histogram above 10 ms. Only a p99 beyond it is known to be over the limit."""
 _FULL_RUN, _SHORT_RUN, _CAPACITY_RUN = "stressor run staging-full", "stressor run smoke", "stressor run capacity"
+_LONG_RUN = f"{_FULL_RUN} --for 12h"
 _NOT_TESTED, _NO_ANSWER = "not tested", "the test gave no answer"
 _API_SLO, _START_SLO = "Kubernetes' SLO for API call latency", "Kubernetes' SLO for pod startup latency"
 _USER = "the requirements file"
@@ -87,6 +88,10 @@ def list_rules(evidence: Evidence, requirements: Requirements, failures: Sequenc
     yield _build_setting_rule(ClusterTopic.DISK_EVICTION, "Nodes evict pods before a disk is full", source)
     problem = "Pods start too slowly, even a few at a time"
     yield Rule("pod-startup", "Pods start quickly", "99% within 5 s", _START_SLO, problem, _evaluate_pod_startup)
+    if growing := [phase for phase in evidence.phases if phase.result.has_finding(Code.MEMORY_GROWTH_UNDECIDED)]:
+        found = "memory kept growing, which may be a leak"
+        answer = Answer(Status.NOT_MEASURED, found, growing[0].run, _LONG_RUN)
+        yield Rule("leaks", "No program leaks memory", "no steady growth", "", "", lambda _: answer)
     yield from _list_user_rules(requirements)
 
 
