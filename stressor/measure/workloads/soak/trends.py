@@ -277,9 +277,9 @@ MAX_BRIEF_PEAK_SHARE = 1 / 8
 """Our own choice: an hour of a night. A peak that lasts longer may be part of a cycle."""
 LEAK_BYTES, LEAK_SHARE = 128 * 2**20, 0.5
 """Our own choices. Steady growth is a leak if it exceeds either: these bytes, or this share of its start."""
-MIN_LEAK_BYTES = 32 * 2**20
-"""A healthy kubelet with churn still gained 4 MiB an hour after its warm-up. That is this much in a night, and half of
-a small process."""
+MIN_LEAK_BYTES = 40 * 2**20
+"""A healthy kubelet with churn still gained 4 MiB an hour after its warm-up. That is 32 MiB in a night, and half of
+a small process. The rest is for the noise of its readings."""
 WARM_UP_SHARE = 1 / 8
 """A fast warm-up must hide no leak, so the earlier rate of growth leaves out this first share of the time."""
 SETTLING_S = 3600.0

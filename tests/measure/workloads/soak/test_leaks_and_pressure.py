@@ -111,8 +111,13 @@ def test_cache_that_fills_for_half_of_a_night_hides_no_leak() -> None:
     assert judge_floors([*first_half, *second_half]) is Verdict.FAIL
 
 
-def test_kubelet_that_triples_in_a_night_fails_the_first_of_three_stages() -> None:
-    assert judge_floors([55 + 40 * at / 24 for at in range(24)], NIGHT_S / 3) is Verdict.FAIL
+def test_kubelet_that_triples_in_a_night_fails_in_stages() -> None:
+    assert judge_holds(lambda hold, hours: 55 + 40 * hold + 15 * hours) is Verdict.FAIL
+
+
+def test_healthy_kubelet_whose_noise_adds_to_its_growth_is_no_leak() -> None:
+    floors = [39, 55, 57, 58, 59, 61, 66, 68, 69, 70, 71, 74, 73, 75, 80, 81, 83, 84, 83, 86, 90, 89]
+    assert judge_floors(floors) is Verdict.PASS
 
 
 def judge_holds(get_mib: Callable[[int, float], float], hold_s: float = NIGHT_S / 3) -> Verdict:
