@@ -22,6 +22,7 @@ from stressor.measure.profiling.model import KubeComponent, ProfileCollection, P
 from stressor.measure.profiling.store import get_profiles_root, store_collection
 from stressor.safety.cluster.lifeline_update import publish_lifeline
 from tests.docs.commands import ELSEWHERE
+from tests.load.image.archives import write_image_file
 from tests.support import journals
 from tests.support.inventories import load_inventory
 from tests.support.paths import ROOT
@@ -39,7 +40,7 @@ INLINE_COMMANDS = (
     "report -o junit",
 )
 """Commands that the docs mention only inside sentences."""
-EXPECT_EXIT_2 = frozenset({"init"})
+EXPECT_EXIT_2 = frozenset({"init", "init --user ops --key ~/.ssh/stressor", "init --user ubuntu --key-dir ~/node-keys"})
 """Without a host list, `init` needs the API, so it exits with 2."""
 VARYING = re.compile(
     r"[\d-]{8,}T[\d:.]+Z?(-\d+)?|\b[rm]?[\da-f]{6,}\b(-\d+)?|-?\d+\.\d+(?= ?s\b|,?$)|\d\d:\d\d:\d\d"
@@ -85,7 +86,9 @@ def workspace(tmp_path: Path) -> Path:
     shutil.copytree(ROOT / "tests/fixtures/profiles", tmp_path, dirs_exist_ok=True)
     (key := tmp_path / ".ssh" / "id_ed25519").parent.mkdir()
     subprocess.run(("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key), check=True)
-    shutil.copy(key, key.with_name("staging"))
+    for name in (".ssh/staging", ".ssh/stressor", "node-keys/node1"):
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        shutil.copy(key, tmp_path / name)
     publish_lifeline(tmp_path / "state", "lab", load_inventory(tmp_path / "inventory.yaml").hosts, 1.0)
     for run, records in (("r4f09c2", journals.build_passed_run()), ("r81d3aa", journals.build_aborted_run())):
         (path := get_journal_path(tmp_path / "state", run)).parent.mkdir(parents=True)
@@ -153,7 +156,10 @@ def prepare_workspace(line: str, workspace: Path) -> None:
         run_command_line("history import", workspace)
     if line == "run night.plan":
         run_command_line("plan phases/smoke.yaml --phases cpu-ramp --out night.plan", workspace)
-    if line.startswith("init") and "--from-ansible" not in line:
+    if "--image-file" in line:
+        (workspace / "dist").mkdir()
+        write_image_file(workspace / "dist/stressor-load.tar.gz")
+    if line.startswith("init") and "--from-ansible" not in line and "--inventory" not in line:
         (workspace / "inventory.yaml").unlink()
 
 
