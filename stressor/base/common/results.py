@@ -195,6 +195,7 @@ class Code:
     SOAK_REQUESTS_FAILED = _declare("soak-requests-failed", factors={"requests_per_s": 0.5})
     SOAK_THROUGHPUT_LOW = _declare("soak-throughput-low", factors={"network_mbps": 0.5})
     SOAK_TOO_SHORT = _declare("soak-too-short", Trait.NOTE | Trait.LONGER_HOLD | Trait.CAVEAT)
+    SOAK_STAGES_TOO_SHORT = _declare("soak-stages-too-short", Trait.NOTE | Trait.LONGER_HOLD | Trait.CAVEAT)
     SOAK_DRIFT_RESOLUTION = _declare("soak-drift-resolution", Trait.NOTE | Trait.LONGER_HOLD)
     SOAK_LEAK_RESOLUTION = _declare("soak-leak-resolution", Trait.NOTE | Trait.LONGER_HOLD)
     SOAK_LIGHT_LOAD = _declare("soak-light-load", Trait.NOTE | Trait.CAVEAT)

@@ -12,6 +12,7 @@ from stressor.base.common.lenient_json import get_number
 from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import Code, Finding, PhaseResult, Trait, get_finding_kind
 from stressor.base.common.run_command import build_rerun_command, drop_option, split_operands
+from stressor.base.common.soak_results import MIN_SLOW_LEAK_HOLD_S
 from stressor.base.common.text import format_name_list
 from stressor.base.common.units import format_duration_literal
 from stressor.base.model.hosts import ExcludedNode, ExclusionReason
@@ -109,6 +110,8 @@ def choose_change(finding: Finding, phase: PhaseResult, steps: Sequence[Step]) -
     if finding.code == Code.SOAK_TOO_SHORT:
         # Leaks are looked for under one load, so each step needs that time.
         return PhaseChange(phase.phase, soak_for_s=MIN_LEAK_HOLD_S * len(phase.stages or steps))
+    if finding.code == Code.SOAK_STAGES_TOO_SHORT:
+        return PhaseChange(phase.phase, soak_for_s=MIN_SLOW_LEAK_HOLD_S * len(phase.stages or steps))
     if finding.settings:
         return PhaseChange(phase.phase, finding.settings)
     if finding.has_trait(Trait.LONGER_HOLD):

@@ -100,7 +100,11 @@ def _evaluate_long_hold(
         )
     limit = trends.describe_checked_programs(memory_trends)
     if STAGE in step.params and not can_show_slow_leak(held.length_s):
-        limit += f" (slow {trends.LEAKS_NOT_CHECKED}: that needs stages of {MIN_SLOW_LEAK_HOLD_S / 3600:g}h)"
+        needed = f"{MIN_SLOW_LEAK_HOLD_S / 3600:g}h"
+        limit += f" (slow {trends.LEAKS_NOT_CHECKED}: that needs stages of {needed})"
+        text = f"stages under {needed} are too short to detect a slow leak"
+        advice = f"hold each stage for at least {needed}"
+        findings.append(Finding(Verdict.PASS, text, advice, code=Code.SOAK_STAGES_TOO_SHORT))
     if not unread_pressure:
         limit += ", no rising pressure"
     bottlenecks = [f"memory of {trend.subject}" for trend in memory_trends if trend.verdict is Verdict.FAIL]

@@ -4,10 +4,12 @@ from dataclasses import replace
 
 import pytest
 
+from stressor.base.common.results import Code, Trait
 from stressor.base.common.soak_results import EventKind
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import DEFAULT_OBJECTIVE
 from stressor.engine.journal.records import RecordKind
+from stressor.measure.report.results.advice import choose_change
 from stressor.measure.report.results.capacity import select_fixes
 from stressor.measure.workloads.base.analysis import Silence, find_invalid_reasons
 from stressor.measure.workloads.registry import evaluate_phase
@@ -75,8 +77,13 @@ def test_leak_that_is_below_the_limit_in_each_stage_does_not_pass(tmp_path):
 
 
 def test_i12_stages_under_two_hours_claim_no_check_for_slow_leaks(tmp_path):
-    result = evaluate_night(plan_night(tmp_path, ("10%", "20%", *STAGES)), 0)
+    plan = plan_night(tmp_path, ("10%", "20%", *STAGES))
+    result = evaluate_night(plan, 0)
     assert "slow leaks not checked: that needs stages of 2h" in result.limit
+    (caveat,) = (finding for finding in result.findings if finding.code == Code.SOAK_STAGES_TOO_SHORT)
+    assert caveat.has_trait(Trait.CAVEAT)
+    steps = [step for step in plan.steps if step.phase == result.phase]
+    assert choose_change(caveat, result, steps).soak_for_s == 5 * 7200
 
 
 def list_memory_facts(first_mib, last_mib, hold_s):
