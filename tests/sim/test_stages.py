@@ -66,6 +66,7 @@ def test_the_checker_catches_a_controller_that_waits_for_no_verdict(monkeypatch)
         create_soak().run()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 def test_seeds_keep_the_invariants(seed):
     run_seed(seed, create_staged_soak(seed))

@@ -31,6 +31,7 @@ def run_stalling(monkeypatch, folder, stalls, phases="network"):
     return suite_run.simulate_command(LARGE, f"stressor run capacity --phases {phases}", folder)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("stalls", "steps", "verdict"),
     [
@@ -51,6 +52,7 @@ def test_only_one_stall_repeats_a_network_step(monkeypatch, tmp_path, stalls, st
         assert "of host throughput" in phase.measured
 
 
+@pytest.mark.slow
 def test_stall_that_begins_with_slow_requests_repeats_a_network_step(monkeypatch, tmp_path):
     """That is how etcd's compaction looks on a slow disk."""
 
@@ -65,11 +67,13 @@ def test_stall_that_begins_with_slow_requests_repeats_a_network_step(monkeypatch
     assert (len(report.steps), report.verdict) == (5, Verdict.PASS)
 
 
+@pytest.mark.slow
 def test_later_stall_is_not_charged_to_the_shared_fill(monkeypatch, tmp_path):
     report = run_stalling(monkeypatch, tmp_path, {2: (6, 7)}, "pods-held,pod-starts,network")
     assert [bool(phase.requests.periods) for phase in report.phases] == [False, False, True]
 
 
+@pytest.mark.slow
 def test_stall_in_the_last_seconds_of_a_late_client_repeats_the_step(monkeypatch, tmp_path):
     class LateClientRun(suite_run.SuiteRun):
         def _start_load(self, step, now_s):

@@ -180,6 +180,7 @@ def test_complaint_46_load_without_a_bound_or_a_name_is_refused(changes: dict[st
         build_test_job(**changes)
 
 
+@pytest.mark.slow
 @given(st.text(min_size=1, max_size=253), st.integers(0, 9999))
 def test_names_are_short_and_distinct_for_any_node(node: str, step: int) -> None:
     name = build_job_name("r" * 40, step, node)

@@ -148,6 +148,7 @@ def test_summaries_keep_every_brief_fault(faulty_soak, early_summaries):
     assert flaps == find_flaps(expected.series["apiserver_ready", "cp1"])
 
 
+@pytest.mark.slow
 def test_drift_curve_has_a_gap_wherever_requests_were_missed(faulty_soak):
     gaps = build_report(read_journal(faulty_soak, 0)).phases[0].curve_gaps
     assert [(round(gap.load), gap.missed) for gap in gaps if gap.series == "cp0"] == [(124, 1), (289, 108)]

@@ -77,6 +77,7 @@ def test_neither_the_api_nor_stressor_keeps_finished_jobs():
     assert max(max(size) for size in sizes) < 25, sizes
 
 
+@pytest.mark.slow
 def test_jobs_that_cannot_be_deleted_hold_the_churn_back():
     run = ChurnRun(2.0)
     run.api.inject_fault(ApiFault("DELETE", "/jobs", times=10**6))
@@ -112,6 +113,7 @@ def test_pods_that_a_dead_job_controller_never_creates_count_as_failed():
     assert 40 <= failed <= 52, text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("last_s", "failures"), [(1.0, 0), (2.0, 0), (5.0, 2)])
 def test_slower_starts_fail_by_the_drift_rule(last_s, failures):
     model = ClusterModel()

@@ -177,6 +177,7 @@ def test_i11_job_that_was_stored_despite_a_4xx_answer_is_counted(status):
     assert (bench.start().created, bench.count_jobs()) == (1, 1)
 
 
+@pytest.mark.slow
 def test_job_is_sent_again_after_a_conflict_on_the_quota():
     bench = LauncherHarness()
     bench.kube.api.inject_fault(make_quota_conflict("/jobs", times=2))

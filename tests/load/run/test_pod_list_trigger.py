@@ -125,6 +125,7 @@ def test_rare_lists_before_a_step_do_not_leave_a_host_without_pods_unproven():
     assert run.finish() == ExitCode.INTERRUPTED
 
 
+@pytest.mark.slow
 def test_cleanup_searches_the_whole_cluster_only_once():
     kube = WatcherHarness().kube
     kube.api.block_deletion("Pod")

@@ -59,6 +59,7 @@ def test_proven_unfinished_or_truncated_journal_is_left_alone(tmp_path, build_ru
     assert path.read_bytes() == content
 
 
+@pytest.mark.slow
 def test_report_shows_the_proof_of_a_later_cleanup_and_keeps_its_verdict(tmp_path):
     path = tmp_path / "journal.jsonl"
     path.write_bytes(journals.encode_journal(journals.build_unproven_run()))

@@ -58,6 +58,7 @@ def pass_stress_ng(monkeypatch):
     monkeypatch.setitem(WORKLOADS_BY_KIND, "soak", workload)
 
 
+@pytest.mark.slow
 def test_each_stage_fills_holds_and_drains_in_turn():
     run = StagedRun().run_to_stage(1, Stage.LOADING)
     assert run.count_running() == [11, 11]
@@ -145,6 +146,7 @@ def judge_stage(path, *, is_synced=True, is_halted=False):
     return event.step, event.verdict, event.cause
 
 
+@pytest.mark.slow
 def test_the_judge_gives_the_verdict_of_the_report(tmp_path):
     write_staged_soak(tmp_path, started=2, ends=False)
     assert judge_stage(tmp_path / "r1.jsonl") == (1, Verdict.PASS, "")

@@ -133,12 +133,14 @@ def test_advised_settings_raise_each_ceiling_until_none_is_advised(cluster):
     assert not advised
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("overrides", "setting"), [((), "ramp.to=2000"), (("accepted as unknown",), None)])
 def test_disk_ceiling_is_raised_only_on_separate_storage(cluster, overrides, setting):
     plan = replace(cluster.fit().source.plan, storage_apart={"cp-1": "proof"}, storage_overrides=overrides)
     assert list_advised_settings(plan).get("disk") == setting
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("render", [render_screen_report, render_markdown_report])
 def test_answer_at_a_ceiling_prints_the_command_and_nothing_to_fix(cluster, render):
     text = render(build_report_at_ceilings(cluster.fit().source.plan))

@@ -62,6 +62,7 @@ def sum_by_result(families):
     return totals
 
 
+@pytest.mark.slow
 def test_screen_shows_the_idle_check_the_range_and_earlier_answers():
     cpu, memory = (phase.capacity for phase in build_search_report("limited").phases)
     confirmation = cpu.search.trials[-2]
@@ -99,6 +100,7 @@ def test_time_left_before_a_search_begins_is_the_plans_estimate():
         assert search.estimate_remaining_s(0.0) == pytest.approx(estimate_search_s(plan.ramps[phase], first))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_vegeta", [True, False])
 def test_every_kind_has_a_provisional_answer_from_its_journal_records(tmp_path, monkeypatch, has_vegeta):
     cluster = FittingCluster(tmp_path).install(monkeypatch)

@@ -45,6 +45,7 @@ def read_summary(journal):
     return " ".join(render_screen_report(build_report(journal)).split())
 
 
+@pytest.mark.slow
 def test_latency_that_doubles_with_each_stage_is_no_drift(tmp_path):
     journal = write_staged_soak(tmp_path)
     assert (build_report(journal).exit_code, list_verdicts(journal)) == (0, [PASS] * 3)
@@ -58,6 +59,7 @@ def test_advice_for_short_stages_gives_each_stage_30_minutes(tmp_path):
     assert "--stages 25%,50%,75% --for 1h30m" in read_summary(write_staged_soak(tmp_path))
 
 
+@pytest.mark.slow
 def test_slow_writes_fail_only_their_stage_in_every_format(tmp_path):
     journal = write_staged_soak(tmp_path, started=2, slow=range(SECOND_S + 20, SECOND_S + 220, 20))
     report, answer = build_report(journal), "holds at 25%, not at 50%"
@@ -80,6 +82,7 @@ def test_slow_writes_fail_only_their_stage_in_every_format(tmp_path):
     assert stored["soak"].soak == report.phases[0].soak
 
 
+@pytest.mark.slow
 def test_outage_in_a_cool_down_counts_once_and_against_the_stage_before_it(tmp_path):
     journal = write_staged_soak(tmp_path, slow=range(SECOND_S + HOLD_S + 3, SECOND_S + HOLD_S + 15))
     assert list_verdicts(journal) == [PASS, FAIL, PASS]
@@ -88,6 +91,7 @@ def test_outage_in_a_cool_down_counts_once_and_against_the_stage_before_it(tmp_p
     assert len(phase.requests.periods) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stop_s", [0, 50, 295])
 def test_service_that_stops_a_stage_is_named_first(tmp_path, stop_s):
     failing = range(SECOND_S + stop_s - 2, THIRD_S)
@@ -120,6 +124,7 @@ def test_run_gets_the_verdict_of_the_stage_that_it_has_just_held(tmp_path, faili
     assert (stage.share, stage.verdict) == ("50%", verdict)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("stop", "verdict"), [(ABORT, PASS), (SHOP_DOWN, FAIL)])
 def test_resumed_stage_is_one_row_and_keeps_its_failure(tmp_path, stop, verdict):
     first = write_staged_soak(tmp_path, started=2, stop=stop, stop_s=100)
@@ -129,6 +134,7 @@ def test_resumed_stage_is_one_row_and_keeps_its_failure(tmp_path, stop, verdict)
     assert (phase.stages[1].health_checks, phase.soak.required_s, phase.soak.is_resumable) == (402, 900, False)
 
 
+@pytest.mark.slow
 def test_load_that_one_run_of_a_stage_lacked_is_named_in_the_answer(tmp_path):
     first = write_staged_soak(tmp_path, stop=ABORT, stop_s=100, has_api=False)
     assert "holds at 75% without API load" in read_summary(write_staged_soak(tmp_path, started=1, earlier=first))

@@ -96,6 +96,7 @@ def test_i5_first_line_says_whether_load_may_be_alive(items, now_s, start):
     assert [line.split()[0] for line in text.splitlines()[1:4]] == ["run", "step", "NEXT"]
 
 
+@pytest.mark.slow
 def test_healthy_hosts_and_gates_take_one_line_each():
     lines = render_status(build_journal(build_large_run({})), 10.5).splitlines()
     assert lines[2].endswith(" left")

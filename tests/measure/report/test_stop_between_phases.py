@@ -4,6 +4,8 @@ import random
 from dataclasses import replace
 from functools import cache
 
+import pytest
+
 from stressor.base.common.search_results import TrialPurpose
 from stressor.base.model.outcomes import Verdict
 from stressor.lab.simulation.api_models import ApiModel, Curve
@@ -41,6 +43,7 @@ def get_idle_check_after():
     return first.capacity.search.trials[-1]
 
 
+@pytest.mark.slow
 def test_breach_after_the_last_idle_check_leaves_the_answer():
     report = build_report(to_journal(simulate(get_idle_check_after().to_s + 2.0)))
     first, second = report.phases

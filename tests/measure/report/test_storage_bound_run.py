@@ -51,6 +51,7 @@ def test_misses_of_an_idle_check_belong_to_the_search_before_it(report):
     assert sum(period.missed for period in get_phase(report, "network").requests.periods) == 11
 
 
+@pytest.mark.slow
 def test_every_format_names_the_disk_first_and_says_how_to_shrink_the_database(journal, report):
     headline = json.loads(render_json_report(report))["headline"]
     assert "a mean fsync takes 42 ms (guideline: p99 < 10 ms)" in headline["first_limit"]

@@ -45,6 +45,7 @@ def append_results(path):
         record_results(path, results)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("run", RUNS)
 def test_stored_results_give_the_same_report_without_any_analysis(run, tmp_path, monkeypatch):
     path = unpack_journal(run, tmp_path)
@@ -57,6 +58,7 @@ def test_stored_results_give_the_same_report_without_any_analysis(run, tmp_path,
     assert stored["headline"]["title"] == computed["headline"]["title"]
 
 
+@pytest.mark.slow
 def test_run_keeps_its_figures_when_the_analysis_of_its_kind_is_gone(tmp_path, monkeypatch):
     path = unpack_journal(SMOKE_RUN, tmp_path)
     without_note = path.read_bytes()
@@ -68,6 +70,7 @@ def test_run_keeps_its_figures_when_the_analysis_of_its_kind_is_gone(tmp_path, m
     assert sum(count_figures(path)) < sum(figures)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("max_in_memory_bytes", [100, 2**30])
 @pytest.mark.parametrize(
     ("old", "new", "is_last_phase_kept"),

@@ -36,6 +36,7 @@ def test_ordinary_text_is_unchanged(text):
     assert escape_markdown(text) == text
 
 
+@pytest.mark.slow
 @settings(max_examples=60)
 @given(st.lists(st.sampled_from(PIECES), min_size=1).map("".join).map(str.strip).filter(bool))
 @example("# heading")

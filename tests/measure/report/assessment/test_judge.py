@@ -382,6 +382,7 @@ def load_stored_run(release, run):
     return build_report(parse_journal(gzip.decompress(path.read_bytes()), "journal"))
 
 
+@pytest.mark.slow
 def test_capacity_run_alone_cannot_tell_about_a_required_burst():
     report = replace(load_stored_run("82dea3a3", "r7fe15f"), cluster_facts=build_facts())
     assessment = assess_runs([report], Requirements(burst_pods=60))
@@ -393,6 +394,7 @@ def test_capacity_run_alone_cannot_tell_about_a_required_burst():
     assert any("to search higher" in remark for remark in assessment.remarks)
 
 
+@pytest.mark.slow
 def test_storage_bound_run_lists_each_finding_of_the_field_report():
     topics = (
         ClusterTopic.QUORUM,

@@ -142,6 +142,7 @@ def test_soak_without_the_probe_says_that_misses_are_unknown():
     assert "latency and failed requests are unknown" in render_page(replace(build_soak(), requests=None))
 
 
+@pytest.mark.slow
 def test_thousands_of_periods_and_events_stay_small_and_hide_nothing_serious():
     servers = [f"cp-{number}" for number in range(9)]
     periods = [build_period(40 * number, 1, servers[number % 9]) for number in range(2000)]

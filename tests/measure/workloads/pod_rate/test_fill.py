@@ -59,6 +59,7 @@ def list_texts(result, code):
     return [finding.text for finding in result.findings if finding.code == code]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("setups_per_s", [0.3, 1.0, 2.0])
 def test_the_rate_is_that_of_the_planted_limit(setups_per_s):
     result = FillRun(setups_per_s=setups_per_s, start_s=0.25).finish_with_counters()
@@ -67,6 +68,7 @@ def test_the_rate_is_that_of_the_planted_limit(setups_per_s):
     assert "at least" not in result.measured
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("start_s", [2.0, 3.0])
 def test_the_mean_start_time_is_the_planted_one_and_four_pods_start_at_a_time(start_s):
     run = FillRun(start_s=start_s)
@@ -82,6 +84,7 @@ def test_the_mean_start_time_is_the_planted_one_and_four_pods_start_at_a_time(st
     assert (most_pending, values["pods_ready_count"], values["fill_reached_ratio"]) == (4, 40, 1.0)
 
 
+@pytest.mark.slow
 def test_a_fast_node_gets_three_jobs_a_second_and_its_rate_is_a_lower_bound():
     run = FillRun(start_s=0.25)
     result = run.finish_with_counters()
@@ -90,6 +93,7 @@ def test_a_fast_node_gets_three_jobs_a_second_and_its_rate_is_a_lower_bound():
     assert "at least 3 starts a second" in result.measured
 
 
+@pytest.mark.slow
 def test_a_slow_pace_reports_no_rate():
     run = FillRun(params={"starts_per_s": 1.0}, start_s=0.25)
     values = map_values(run.finish_with_counters())
@@ -99,12 +103,14 @@ def test_a_slow_pace_reports_no_rate():
     assert values["startup_mean_s"] > 0
 
 
+@pytest.mark.slow
 def test_the_middle_is_reported_once_with_the_time_of_the_first_half():
     run = FillRun(setups_per_s=1.0).run_to_end()
     ((started, took_s),) = run.halves
     assert (started, took_s) == (20, pytest.approx(21.0, abs=1.0))
 
 
+@pytest.mark.slow
 def test_the_pods_are_drained_and_never_killed():
     run = FillRun().run_to_end()
     assert run.finish.exit_code == 0
@@ -112,6 +118,7 @@ def test_the_pods_are_drained_and_never_killed():
     assert run.api.ends_s[-1] - run.api.ends_s[0] >= 39 / 3
 
 
+@pytest.mark.slow
 def test_cpu_time_is_per_start_and_memory_is_that_of_the_full_node():
     values = map_values(FillRun().finish_with_counters())
     assert (values["kubelet_cpu_per_start_s"], values["runtime_cpu_per_start_s"]) == pytest.approx((0.08, 0.05))
@@ -135,6 +142,7 @@ def test_i4_unread_counters_do_not_pass():
     assert result.reasons[0].endswith("n1: timed out")
 
 
+@pytest.mark.slow
 def test_a_process_with_several_components_is_named():
     before, after = (replace(process, name="k3s-agent") for process in (KUBELET, FULL[0]))
     result = FillRun().finish_with_counters((before, RUNTIME), (after, FULL[1]))
@@ -142,6 +150,7 @@ def test_a_process_with_several_components_is_named():
     assert "those of k3s-agent" in list_texts(result, "process-combined")[0]
 
 
+@pytest.mark.slow
 def test_a_node_without_more_addresses_is_measured_with_the_pods_that_it_got():
     result = FillRun(addresses=30).finish_with_counters()
     assert (result.verdict, map_values(result)["fill_reached_ratio"]) == (Verdict.PASS, 0.75)
@@ -162,6 +171,7 @@ def test_i12_a_runtime_that_fails_to_set_pods_up_does_not_pass(monkeypatch):
     assert "started only 12 of 40 pods: FailedCreatePodSandBox" in result.reasons[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("is_slow", "verdict"), [(True, Verdict.FAIL), (False, Verdict.PASS)])
 def test_writes_that_miss_the_objective_before_the_hold_fail_the_phase(is_slow, verdict):
     run = FillRun(setups_per_s=1.0)
@@ -189,6 +199,7 @@ def test_i12_a_pass_without_a_profile_says_so(outcome, texts):
     assert (result.verdict, list_texts(result, "functions-not-checked")) == (Verdict.PASS, texts)
 
 
+@pytest.mark.slow
 def test_a_list_that_is_older_than_the_watch_does_not_take_a_start_back():
     run = FillRun()
     run.run_until(lambda: run.api.pods and run.api.pods[0].api_object)

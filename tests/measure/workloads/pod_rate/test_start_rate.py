@@ -64,6 +64,7 @@ def count_load_trials(result):
     return sum(trial.step is not None for trial in result.capacity.search.trials)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rate", RATES)
 def test_one_fill_finds_the_rate_of_an_unsteady_node(rate):
     result = finish(start_search(build_unsteady_node(rate, seed=1)))
@@ -81,6 +82,7 @@ def test_evidence_95_of_100_answers_are_within_15_percent(rate):
     assert accurate >= 95
 
 
+@pytest.mark.slow
 def test_node_with_a_queue_is_the_limit_and_its_start_times_are_given():
     result = finish(start_search(ClusterModel(setups_per_s=0.5), params={"ready_within_s": 4}))
     assert result.capacity.search.ended_by is SearchLimit.SATURATED
@@ -92,6 +94,7 @@ def test_node_with_a_queue_is_the_limit_and_its_start_times_are_given():
     assert "(scheduler: 0 " in describe_limit(result)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("model", "ceiling", "low", "high", "cause"),
     [
@@ -109,6 +112,7 @@ def test_fast_node_gives_at_least_and_names_the_limit(model, ceiling, low, high,
     assert cause in describe_row(result)
 
 
+@pytest.mark.slow
 def test_provisional_answer_is_that_of_the_report():
     run = start_search(ClusterModel(setups_per_s=1.0, slots=30))
     capacity, tracker = finish(run).capacity, SearchTracker()
@@ -117,6 +121,7 @@ def test_provisional_answer_is_that_of_the_report():
     assert describe_answer(tracker.searches["p"]).startswith(f"{capacity.carried:g} pods/s; the node starts no more")
 
 
+@pytest.mark.slow
 def test_one_stuck_pod_decides_nothing():
     delays_s = iter([1.0, 60.0])
 
@@ -129,6 +134,7 @@ def test_one_stuck_pod_decides_nothing():
     assert "slowest over 20 s" in describe_row(result)
 
 
+@pytest.mark.slow
 def test_node_that_runs_out_of_addresses_gets_its_rate_and_a_note():
     result = finish(start_search(ClusterModel(setups_per_s=1.0, addresses=40)))
     assert result.capacity.carried == pytest.approx(1.0, rel=0.1)
@@ -147,6 +153,7 @@ def test_full_node_gets_no_answer_and_says_why():
     assert "no free pod slots" in result.reasons[0]
 
 
+@pytest.mark.slow
 def test_fill_is_repeated_more_slowly_if_the_api_misses_its_objective():
     run = start_search(ClusterModel(setups_per_s=2.0))
 
@@ -162,6 +169,7 @@ def test_fill_is_repeated_more_slowly_if_the_api_misses_its_objective():
     assert "limited by the API" in describe_limit(result)
 
 
+@pytest.mark.slow
 def test_two_misses_fail_a_fill_that_is_too_short_for_them():
     run = start_search(ClusterModel(slots=40))
     for pods in (8, 20):
@@ -171,6 +179,7 @@ def test_two_misses_fail_a_fill_that_is_too_short_for_them():
     assert finish(run).capacity.search.trials[1].outcome is TrialOutcome.MISSED
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("rate", "pods"), [(2.0, 88), (0.5, 61)])
 def test_fill_stops_at_four_fifths_of_the_slots_or_after_its_hold(rate, pods):
     run = start_search(ClusterModel(setups_per_s=rate))
@@ -179,6 +188,7 @@ def test_fill_stops_at_four_fifths_of_the_slots_or_after_its_hold(rate, pods):
     assert run.api.created_jobs[-1][0] - run.api.created_jobs[0][0] <= 120
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rate", [0.3, 3.0])
 @pytest.mark.parametrize("deadline_s", [195.0, 240.0])
 def test_pods_end_in_turn_before_the_deadline_if_nothing_deletes_them(rate, deadline_s):
@@ -190,6 +200,7 @@ def test_pods_end_in_turn_before_the_deadline_if_nothing_deletes_them(rate, dead
     assert max(later - earlier for earlier, later in pairwise(ends_s)) < 5
 
 
+@pytest.mark.slow
 def test_two_workers_give_their_total():
     result = finish(start_search(ClusterModel(setups_per_s=0.5), nodes=("n1", "n2")))
     assert result.capacity.carried == pytest.approx(1.0, rel=0.1)

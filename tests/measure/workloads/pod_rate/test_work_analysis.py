@@ -50,6 +50,7 @@ def list_counts(result):
     return [(entry.value, entry.expected) for entry in result.measurements if entry.name in COUNTS]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("setups_per_s", "pods", "window_s"), [(10.0, 60, 65.0), (0.3, 21, 71.0)])
 def test_a_slow_node_gets_fewer_pods_and_the_same_counts(setups_per_s, pods, window_s):
     run = CountingRun(setups_per_s=setups_per_s)
@@ -60,12 +61,14 @@ def test_a_slow_node_gets_fewer_pods_and_the_same_counts(setups_per_s, pods, win
     assert map_values(result) == pytest.approx(expected)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("params", "drain_s"), [({}, 59.0), ({"stops_per_s": 3}, 25.0)])
 def test_the_drain_keeps_the_pace_unless_it_has_its_own(params, drain_s):
     ends_s = CountingRun(params).api.ends_s
     assert ends_s[-1] - ends_s[0] == pytest.approx(drain_s, abs=5.0)
 
 
+@pytest.mark.slow
 def test_a_count_that_was_never_possible_is_named_and_blocks_nothing():
     run = CountingRun()
     denial = {"totals": {}, "problem": "not allowed", "remedy": "apply the role", "is_unavailable": True}
@@ -101,5 +104,6 @@ def test_i4_a_run_without_readings_does_not_pass():
     assert CountingRun().evaluate().verdict is Verdict.UNKNOWN
 
 
+@pytest.mark.slow
 def test_a_fill_without_count_work_has_no_counts():
     assert list_counts(FillRun().finish_with_counters()) == []

@@ -333,6 +333,7 @@ def test_i2_pods_that_cannot_be_deleted_expire_in_turn():
     assert (run.run_to_end().finish.exit_code, run.evaluate().verdict) == (ExitCode.PASS, Verdict.PASS)
 
 
+@pytest.mark.slow
 def test_search_waits_for_pods_that_are_slow_to_go():
     run, capacity = search(ClusterModel(slots=10, teardown_s=50.0))
     assert (capacity.carried, capacity.search.ended_by) == (8, SearchLimit.CEILING)

@@ -52,6 +52,7 @@ class SharedRun(PacedRun):
         self.writes_s = healthy_s
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rate_per_s", [0.3, 0.45, 1.5])
 def test_one_fill_gives_both_answers(rate_per_s):
     run = SharedRun(setups_per_s=rate_per_s, start_s=0.5)
@@ -68,6 +69,7 @@ def test_node_that_outruns_stressor_blames_no_component():
     assert (starts.exceeded, starts.search.ended_by, starts.search.component) == (None, SearchLimit.CEILING, "")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("addresses", "loaded"), [(25, ["held"]), (8, ["held", "starts"])])
 def test_answer_is_the_ready_count_if_addresses_run_out(addresses, loaded):
     run = SharedRun(addresses=addresses, setups_per_s=1.5)
@@ -89,6 +91,7 @@ def test_i12_failure_of_the_fast_fill_is_no_limit_of_pods_held(count, took_s, ou
     assert (run.steps[0].ledger.schedule.jobs_per_s, run.steps[1].ledger.schedule.jobs_per_s) == (3, 1)
 
 
+@pytest.mark.slow
 def test_margin_while_the_pods_are_held_lowers_the_level():
     run = SharedRun(setups_per_s=2.0)
     run.run_until(lambda: run.state.filled_s is not None).run_for(5.0)
@@ -101,6 +104,7 @@ def list_paces(run):
     return [step.ledger.schedule.jobs_per_s for step in run.steps]
 
 
+@pytest.mark.slow
 def test_miss_while_the_pods_are_held_lowers_the_level():
     run = SharedRun(setups_per_s=2.0)
     run.run_until(lambda: run.state.filled_s is not None).run_for(12.0)
@@ -110,6 +114,7 @@ def test_miss_while_the_pods_are_held_lowers_the_level():
     assert not any(trial.is_pace_suspected for trial in held.search.trials)
 
 
+@pytest.mark.slow
 def test_level_is_not_repeated_after_a_leader_change_in_the_fill():
     run = SharedRun(setups_per_s=2.0)
     run.run_until(lambda: len(run.api.starts_s) >= 6)
@@ -120,6 +125,7 @@ def test_level_is_not_repeated_after_a_leader_change_in_the_fill():
     assert max(list_paces(run)[1:]) < 3
 
 
+@pytest.mark.slow
 def test_no_fill_repeats_the_pace_that_reached_a_margin():
     run = SharedRun(setups_per_s=2.0)
     run.run_until(lambda: len(run.api.starts_s) >= 6)
