@@ -39,7 +39,7 @@ while time.monotonic() < end_s and not os.path.exists(sys.argv[1]):
 LEAVE_SLICES = """\
 import glob, os, sys, time
 end_s, planted = time.monotonic() + 500, set()
-parent = "/sys/fs/cgroup/unified/kubepods.slice/kubepods-besteffort.slice"
+parent = sys.argv[2]
 while time.monotonic() < end_s and not os.path.exists(sys.argv[1]):
     for pod in glob.glob("/var/log/pods/stressor-*"):
         uid = pod.rpartition("_")[2].replace("-", "_")
@@ -50,13 +50,15 @@ while time.monotonic() < end_s and not os.path.exists(sys.argv[1]):
 for path in planted:
     os.rmdir(path)
 """
-"""Each pod gets a second slice, which outlives it. The kubelet removes a pod's own slice, and every orphan in a v1
-hierarchy. So this one is in the v2 hierarchy, under another QoS class than that of the churn's pods."""
+"""Each pod gets a second slice in the given parent, which outlives it."""
+UNWATCHED_PARENT = "/sys/fs/cgroup/unified/kubepods.slice/kubepods-besteffort.slice"
+"""The kubelet removes a pod's own slice, and every orphan in a v1 hierarchy. So this is in the v2 hierarchy, under
+another QoS class than that of the churn's pods."""
 LEAVE_NAMESPACES = """\
 import glob, os, subprocess, sys, time
 end_s, seen, planted = time.monotonic() + 500, set(), []
 while time.monotonic() < end_s and not os.path.exists(sys.argv[1]):
-    pods = set(glob.glob("/sys/fs/cgroup/memory/kubepods.slice/*/*-pod*.slice"))
+    pods = set(glob.glob(sys.argv[2] + "/kubepods.slice/*/*-pod*.slice"))
     for _ in seen - pods:
         path = "/run/netns/cni-" + open("/proc/sys/kernel/random/uuid").read().strip()
         open(path, "w").close()
@@ -68,7 +70,8 @@ for path in planted:
     subprocess.run(("umount", path), check=True)
     os.remove(path)
 """
-"""A network namespace, named and mounted as containerd does it, stays for each pod that has gone."""
+"""A network namespace, named and mounted as containerd does it, stays for each pod that has gone from the given
+cgroup hierarchy."""
 
 
 @pytest.fixture(scope="module")
@@ -106,10 +109,11 @@ def test_i3_abort_during_churn_is_verified_and_no_pod_starts_load_later(stock, t
 
 
 @contextmanager
-def plant_leftovers(name, script):
+def plant_leftovers(name, script, *args):
     lab, stop_file = start_profile("stock"), f"/run/stop-planting-{time.time_ns()}"
     host = lab.get_host(name)
-    with subprocess.Popen((*build_enter_prefix(lab.state, host), "python3", "-c", script, stop_file)) as planter:
+    argv = (*build_enter_prefix(lab.state, host), "python3", "-c", script, stop_file, *args)
+    with subprocess.Popen(argv) as planter:
         try:
             yield
         finally:
@@ -125,7 +129,10 @@ def run_shortest_churn(lab, folder):
 
 def test_planted_pod_slices_and_network_namespaces_each_fail_a_short_soak(stock, tmp_path):
     """Each worker has one kind of leftover, and is the control for the other kind."""
-    with plant_leftovers("worker-a", LEAVE_SLICES), plant_leftovers("worker-b", LEAVE_NAMESPACES):
+    with (
+        plant_leftovers("worker-a", LEAVE_SLICES, UNWATCHED_PARENT),
+        plant_leftovers("worker-b", LEAVE_NAMESPACES, "/sys/fs/cgroup/memory"),
+    ):
         exit_code, phase = run_shortest_churn(stock, tmp_path)
     failures = [finding for finding in phase["findings"] if finding["severity"] != "pass"]
     assert exit_code == 7

@@ -3,7 +3,6 @@
 import json
 import re
 import signal
-import subprocess
 import time
 
 import pytest
@@ -11,9 +10,8 @@ import pytest
 from stressor.lab import faults
 from stressor.lab.fault_names import LabFault
 from stressor.lab.paths import IMAGE_REPOSITORY, PAUSE_TAG
-from tests.e2e.access import FROM_CHECKOUT, Operator, start_profile
 from tests.e2e.harness import LabHarness, wait_for
-from tests.vm.node import CPUS, EVICTION_MIB, NODE, RESERVED_MIB, join_vm_node
+from tests.vm.node import CPUS, EVICTION_MIB, NODE, RESERVED_MIB
 from tests.vm.workers import MARKS
 
 pytestmark = MARKS
@@ -34,21 +32,6 @@ systemctl stop "stressor-$1.timer"
 
 def kubectl(*argv):
     return LabHarness.from_lab().kubectl(*argv)
-
-
-@pytest.fixture(scope="module")
-def operator(tmp_path_factory):
-    """One control-plane node leaves more of the machine to the emulator."""
-    yield Operator(start_profile("stock", "kubeadm", "--nodes", "1"), tmp_path_factory.mktemp("node"))
-    subprocess.run((*FROM_CHECKOUT, "lab", "down"), check=True)
-
-
-@pytest.fixture(scope="module")
-def node(operator):
-    with join_vm_node(operator.lab, operator.folder) as node:
-        operator.succeed("init", "--no-bystanders", "the stock lab has no other cluster")
-        operator.succeed("preflight", "--prepare")
-        yield node
 
 
 def start_pod(name, image, *command):
