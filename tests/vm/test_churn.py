@@ -3,6 +3,8 @@
 import json
 from contextlib import contextmanager
 
+import pytest
+
 from stressor.measure.workloads.soak.leftovers import MIN_HOLD_S
 from tests.e2e.test_churn import LEAVE_NAMESPACES, LEAVE_SLICES, list_texts
 from tests.vm.node import NODE
@@ -24,6 +26,12 @@ def run_churn(operator):
     exit_code = operator.run("run", "churn.yaml").returncode
     (result,) = operator.read_report()["phases"]
     return exit_code, result
+
+
+@pytest.fixture(scope="module", autouse=True)
+def warm_emulator(operator, node):
+    """In a boot's first soak, the emulator needs 12 to 17 s to start a pod instead of 7, and the limit is 17 s."""
+    run_churn(operator)
 
 
 @contextmanager
