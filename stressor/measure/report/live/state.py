@@ -38,7 +38,7 @@ def is_from_this_boot(header: JournalHeader) -> bool:
 def read_run_clock_s(header: JournalHeader) -> float:
     """Return the seconds since the run's anchor.
 
-    The boot clock cannot be set, but it starts anew in each boot. Other boots and machines share only the wall clock.
+    The boot clock cannot be set, but it restarts at each boot. Other boots and machines share only the wall clock.
     """
     if is_from_this_boot(header):
         return time.clock_gettime(time.CLOCK_BOOTTIME) - header.anchor_boot_s
