@@ -117,6 +117,10 @@ FAULTS = {
     ),
     "leak": (build_staging_runs(build_soak(FAIL, code="memory-leak")), DEFAULTS, "half-load", "keeps growing"),
     "leak in the last stage": (build_staging_runs(LEAKING_NIGHT), DEFAULTS, "failures", "keeps growing"),
+    "leftovers in the last stage": (
+        build_staging_runs(build_soak(PASS, PASS, FAIL, code="pod-leftovers-growing")),
+        *(DEFAULTS, "failures", "Ended pods leave"),
+    ),
     "leak, then a shorter soak": (
         [*build_staging_runs(LEAKING_NIGHT), build_run(3, build_soak(PASS, PASS, PASS, stage_s=3600))],
         *(DEFAULTS, "failures", "keeps growing"),
