@@ -61,6 +61,8 @@ class Trait(Flag):
     """Its advice is to measure for longer."""
     NO_GAIN_FROM_TIME = 1 << 9
     """It leaves a phase inconclusive for a reason that more time does not remove, such as lost contact."""
+    LEAK = 1 << 10
+    """It shows with time, whatever the load. So it is no limit of capacity, and a shorter soak cannot rule it out."""
 
 
 class FindingKind(NamedTuple):
@@ -174,12 +176,12 @@ class Code:
     LATENCY_DRIFT = _declare("latency-drift", problem="The cluster gets slower and slower under a steady load")
     LATENCY_DRIFT_MINOR = _declare("latency-drift-minor", Trait.NOTE | Trait.LONGER_HOLD)
     LATENCY_DRIFT_UNDECIDED = _declare("latency-drift-undecided", Trait.NOTE | Trait.LONGER_HOLD)
-    MEMORY_LEAK = _declare("memory-leak", problem="A program's memory keeps growing under a steady load")
+    MEMORY_LEAK = _declare("memory-leak", Trait.LEAK, "A program's memory keeps growing under a steady load")
     MEMORY_GROWTH_MINOR = _declare("memory-growth-minor", Trait.NOTE | Trait.LONGER_HOLD | Trait.CAVEAT)
-    MEMORY_GROWTH_UNDECIDED = _declare("memory-growth-undecided", Trait.LONGER_HOLD)
+    MEMORY_GROWTH_UNDECIDED = _declare("memory-growth-undecided", Trait.LEAK | Trait.LONGER_HOLD)
     MEMORY_TREND_UNKNOWN = _declare("memory-trend-unknown")
     POD_LEFTOVERS_GROWING = _declare(
-        "pod-leftovers-growing", problem="Ended pods leave more and more behind on their nodes"
+        "pod-leftovers-growing", Trait.LEAK, "Ended pods leave more and more behind on their nodes"
     )
     CONTROL_PLANE_NOT_WATCHED = _declare("control-plane-not-watched", Trait.NOTE | Trait.CAVEAT)
     CPU_PRESSURE_JUMP = _declare("cpu-pressure-jump", Trait.NOTE | Trait.CAVEAT)

@@ -22,6 +22,7 @@ from stressor.measure.report.results.next_step import get_run_args
 from stressor.measure.workloads.disk import fio
 from stressor.measure.workloads.soak.light_load import HEAVIER_LOAD
 from tests.support import journals
+from tests.support.assessed_runs import build_soak
 from tests.support.paths import ROOT
 
 INVENTORY = str(ROOT / "inventories/example.yaml")
@@ -62,6 +63,12 @@ def test_advised_command_plans(suite, code, expected):
     assert expected in command
     result = CliRunner().invoke(stressor, ["plan", *shlex.split(command)[2:]])
     assert result.exit_code == 0, result.exception
+
+
+@pytest.mark.parametrize("code", ["soak-too-short", "soak-stages-too-short"])
+def test_staged_soak_is_advised_a_length_that_shows_slow_leaks(code):
+    soak = build_soak(Verdict.PASS, Verdict.PASS, Verdict.PASS)
+    assert choose_change(Finding(Verdict.PASS, "", code=code), soak, [journals.STEP]).soak_for_s == 3 * 7200
 
 
 def test_command_keeps_the_cluster_and_drops_the_options_that_it_replaces():

@@ -55,8 +55,8 @@ def test_latency_that_doubles_with_each_stage_is_no_drift(tmp_path):
     assert "at 75%, held together on 1 node: 0.75 cores, 1.17 GiB, 75 pods, 600 requests/s" in summary
 
 
-def test_advice_for_short_stages_gives_each_stage_30_minutes(tmp_path):
-    assert "--stages 25%,50%,75% --for 1h30m" in read_summary(write_staged_soak(tmp_path))
+def test_advice_for_short_stages_gives_each_stage_two_hours(tmp_path):
+    assert "--stages 25%,50%,75% --for 6h" in read_summary(write_staged_soak(tmp_path))
 
 
 @pytest.mark.slow

@@ -107,11 +107,10 @@ def choose_change(finding: Finding, phase: PhaseResult, steps: Sequence[Step]) -
         return None
     if phase.stages and not finding.has_trait(Trait.LONGER_HOLD):
         return None  # The shares set its levels, so --set cannot change them.
-    if finding.code == Code.SOAK_TOO_SHORT:
+    if finding.code in (Code.SOAK_TOO_SHORT, Code.SOAK_STAGES_TOO_SHORT):
         # Leaks are looked for under one load, so each step needs that time.
-        return PhaseChange(phase.phase, soak_for_s=MIN_LEAK_HOLD_S * len(phase.stages or steps))
-    if finding.code == Code.SOAK_STAGES_TOO_SHORT:
-        return PhaseChange(phase.phase, soak_for_s=MIN_SLOW_LEAK_HOLD_S * len(phase.stages or steps))
+        hold_s = MIN_SLOW_LEAK_HOLD_S if phase.stages else MIN_LEAK_HOLD_S
+        return PhaseChange(phase.phase, soak_for_s=hold_s * len(phase.stages or steps))
     if finding.settings:
         return PhaseChange(phase.phase, finding.settings)
     if finding.has_trait(Trait.LONGER_HOLD):

@@ -125,6 +125,13 @@ FAULTS = {
         [*build_staging_runs(LEAKING_NIGHT), build_run(3, build_soak(PASS, PASS, PASS, stage_s=3600))],
         *(DEFAULTS, "failures", "keeps growing"),
     ),
+    "leftovers, then a shorter soak": (
+        [
+            *build_staging_runs(build_soak(FAIL, code="pod-leftovers-growing", stage_s=9600)),
+            build_run(3, build_soak(PASS, PASS, PASS)),
+        ],
+        *(DEFAULTS, "failures", "Ended pods leave"),
+    ),
     "failed service at half": (
         build_staging_runs(build_soak(PASS, FAIL, code="health-check-missed")),
         *(DEFAULTS, "half-load", "health check"),
@@ -237,6 +244,14 @@ def test_planted_gap_cannot_be_told_and_is_named_first(runs, requirements, code)
     assert row.title in assessment.sentence
     assert row.command.startswith("stressor ")
     assert_plain_first_screen(assessment)
+
+
+@pytest.mark.parametrize(("stage_h", "advised_h"), [(2, 12), (6, 18)])
+def test_soak_that_is_advised_for_a_possible_leak_can_rule_it_out(stage_h, advised_h):
+    runs = build_staging_runs(build_soak(PASS, PASS, UNKNOWN, code="memory-growth-undecided", stage_s=stage_h * 3600))
+    assert assess_runs(runs, DEFAULTS).requirements[0].command == f"stressor run staging-full --for {advised_h}h"
+    runs.append(build_run(3, build_soak(PASS, PASS, PASS, stage_s=advised_h * 3600 / 3)))
+    assert assess_runs(runs, DEFAULTS).verdict is READY
 
 
 @pytest.mark.parametrize(("runs", "requirements", "finding"), CONTROLS.values(), ids=CONTROLS)

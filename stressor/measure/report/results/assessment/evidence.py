@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from itertools import pairwise
 from typing import NamedTuple
 
-from stressor.base.common.results import Code, Finding, PhaseResult
+from stressor.base.common.results import Finding, PhaseResult, Trait
 from stressor.base.common.units import format_amount, format_number
 from stressor.base.errors import COMPLETED_CODES, ConfigError
 from stressor.base.model.outcomes import Verdict
@@ -53,7 +53,7 @@ def select_evidence(reports: Sequence[RunReport]) -> Evidence:
         is_open_failure = has_failed and subject not in answers
         # A shorter soak could not have seen the same leak.
         soak_s = phase.result.soak.required_s if phase.result.soak else 0.0
-        is_open_leak = _has_leak_finding(phase.result) and soak_s > answered_soak_s.get(subject, 0.0)
+        is_open_leak = phase.result.has_trait(Trait.LEAK) and soak_s > answered_soak_s.get(subject, 0.0)
         if subject not in seen or is_open_failure or is_open_leak:
             phases.append(phase)
         elif has_failed and answers[subject].result.verdict is Verdict.PASS:
@@ -67,10 +67,6 @@ def select_evidence(reports: Sequence[RunReport]) -> Evidence:
     stopped = tuple(report for report in newest_first if report.run not in resumed and not _has_completed(report))
     described = next((report for report in newest_first if report.cluster_facts), newest_first[0])
     return Evidence(newest_first, tuple(phases), stopped, described.cluster_facts, described.run, tuple(changes))
-
-
-def _has_leak_finding(phase: PhaseResult) -> bool:
-    return phase.has_finding(Code.MEMORY_LEAK) or phase.has_finding(Code.MEMORY_GROWTH_UNDECIDED)
 
 
 def _has_completed(report: RunReport) -> bool:

@@ -82,7 +82,7 @@ def _build_fix(run: str, phase: PhaseResult, finding: Finding) -> ClusterFix:
     if failed and finding.severity is Verdict.FAIL:
         problem += f", at {failed[0].share} of capacity"
         # A leak is no limit of capacity: it is often only in the last stage that enough of it has been seen.
-        is_blocking = get_share(failed[0]) <= HALF or code in (Code.MEMORY_LEAK, Code.POD_LEFTOVERS_GROWING)
+        is_blocking = get_share(failed[0]) <= HALF or Trait.LEAK in kind.traits
     return ClusterFix(code, f"{problem}.", f"{phase.phase}: {evidence}", finding.advice, is_blocking, run)
 
 

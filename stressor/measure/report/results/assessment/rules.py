@@ -10,7 +10,7 @@ from stressor.base.common.request_results import RequestSummary, RequestType
 from stressor.base.common.results import Code, PhaseResult
 from stressor.base.common.search_results import SearchSummary
 from stressor.base.common.text import format_name_list
-from stressor.base.common.units import format_amount, format_duration
+from stressor.base.common.units import format_amount, format_duration, format_duration_literal
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import DEFAULT_OBJECTIVE
 from stressor.base.objective.render import format_length
@@ -34,7 +34,7 @@ START_LIMIT_S = 5.0
 _FSYNC_EDGE_S = 0.016
 """The first edge of etcd's histogram above 10 ms. Only a p99 beyond it is known to be over the limit."""
 _FULL_RUN, _SHORT_RUN, _CAPACITY_RUN = "stressor run staging-full", "stressor run smoke", "stressor run capacity"
-_LONG_RUN = f"{_FULL_RUN} --for 12h"
+_LONG_SOAK_S = 12 * 3600.0
 _NOT_TESTED, _NO_ANSWER = "not tested", "the test gave no answer"
 _API_SLO, _START_SLO = "Kubernetes' SLO for API call latency", "Kubernetes' SLO for pod startup latency"
 _USER = "the requirements file"
@@ -90,7 +90,10 @@ def list_rules(evidence: Evidence, requirements: Requirements, failures: Sequenc
     yield Rule("pod-startup", "Pods start quickly", "99% within 5 s", _START_SLO, problem, _evaluate_pod_startup)
     if growing := [phase for phase in evidence.phases if phase.result.has_finding(Code.MEMORY_GROWTH_UNDECIDED)]:
         found = "memory kept growing, which may be a leak"
-        answer = Answer(Status.NOT_MEASURED, found, growing[0].run, _LONG_RUN)
+        # Only a soak that is at least as long can rule it out.
+        lengths_s = [phase.result.soak.required_s for phase in growing if phase.result.soak]
+        command = f"{_FULL_RUN} --for {format_duration_literal(max((_LONG_SOAK_S, *lengths_s)))}"
+        answer = Answer(Status.NOT_MEASURED, found, growing[0].run, command)
         yield Rule("leaks", "No program leaks memory", "no steady growth", "", "", lambda _: answer)
     yield from _list_user_rules(requirements)
 
