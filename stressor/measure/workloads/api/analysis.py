@@ -259,8 +259,8 @@ def _summarize_best_rate(sustained: Sequence[ApiStep]) -> str:
     if not sustained:
         return "no step was sustained"
     best = max(sustained, key=lambda api_step: api_step.reached_rate_per_s)
-    writes_s = (stats.verbs[verb].p99_s for stats in best.server_stats for verb in _WRITE_VERBS if verb in stats.verbs)
-    slowest = best.client_write_p99_s if best.via_endpoint else max(writes_s, default=None)
+    # A server's own p99 of a few hundred writes is only the edge of a bucket, and can be twice as high.
+    slowest = best.client_write_p99_s
     within = "" if slowest is None else f", write p99 {format_duration(slowest)}"
     target = "each API server" if len(best.step.nodes) > 1 else f"the API server on {best.step.nodes[0]}"
     if best.via_endpoint:

@@ -50,13 +50,13 @@ def evaluate_steps(*steps: StepEvidence, signals: list[SignalSeries] | None = No
 def test_load_on_one_server_names_it() -> None:
     step = build_step(0, NODES[:1], {"requests_per_s": 30}, {**ALL, "client_create_p99_s": 0.03})
     result = evaluate_steps(replace(step, facts=(build_fact("cp1", HEALTHY),), seen={}))
-    assert result.measured == "30 requests/s to the API server on cp1, write p99 25 ms"
+    assert result.measured == "30 requests/s to the API server on cp1, write p99 30 ms"
 
 
 def test_sustained_load_passes_with_sourced_measurements() -> None:
     result = evaluate_steps(build_api_step(), build_api_step(1, rate=30))
     assert (result.verdict, result.reasons) == (Verdict.PASS, ())
-    assert result.measured == "30 requests/s to each API server, write p99 25 ms"
+    assert result.measured == "30 requests/s to each API server, write p99 30 ms"
     measurements = {entry.name: entry for entry in result.measurements if entry.source.endswith("step 0")}
     create = measurements["api_create_p99_s"]
     assert (create.value, create.n, create.expected) == (0.025, 60, 60)
