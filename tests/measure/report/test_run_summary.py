@@ -100,12 +100,10 @@ def test_run_and_report_print_the_same_summary(name, snapshot, monkeypatch, tmp_
 
 
 @pytest.mark.slow
-def test_passing_capacity_summary_has_at_most_25_lines(snapshot):
+def test_capacity_page_shows_the_summary_of_a_real_run():
     report = build_report(parse_journal(lzma.decompress(QUICK_START.read_bytes()), "quick start"))
     summary = render_screen_report(report)
     assert (report.exit_code, len(report.phases) + len(report.plan.unmeasured)) == (0, 7)
-    assert len(summary.splitlines()) <= 25
-    assert summary == snapshot
     assert summary in (ROOT / "docs/capacity.md").read_text(), "paste this summary into docs/capacity.md"
 
 

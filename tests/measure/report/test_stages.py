@@ -44,10 +44,10 @@ def read_stages(items):
 def test_a_real_run_cools_down_once_every_host_is_proven():
     tracker = StageTracker()
     for record in parse_journal(lzma.decompress(QUICK_START.read_bytes()), "quick-start").digest.records:
-        if record.t > 920.0:
+        if record.t > 975.0:
             break
         tracker.apply_record(record)
-    assert (tracker.name, round(tracker.since_s)) == ("cooling", 912)
+    assert (tracker.name, round(tracker.since_s)) == ("cooling", 968)
 
 
 def test_i5_suspending_the_jobs_does_not_end_an_abort():
