@@ -90,7 +90,6 @@ def check_outage(phase, from_unix_s):
     assert period["outage_s"] == pytest.approx(15, abs=TOLERANCE_S)
 
 
-@pytest.mark.ci
 def test_i12_outage_near_the_end_fails_the_soak(stock, tmp_path):
     with run_soak(stock, tmp_path, 25) as run:
         from_unix_s = change_lab(stock, "break", "outage", "cp-c")
