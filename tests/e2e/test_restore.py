@@ -101,6 +101,7 @@ def assert_cluster_works(bed, old_version):
     bed.wait_until_ready()
 
 
+@pytest.mark.ci
 def test_i7_restore_keeps_the_survivors_writes_and_old_data_and_suspends_jobs(cluster):
     """A restored Job could start load again after a stop (I3)."""
     survivor, emptied, damaged = nodes = list_nodes()
