@@ -163,7 +163,9 @@ def _verify_quorum_held(report: Mapping[str, Any]) -> None:
         raise DemoFailed(f"etcd had no leader at times, according to {', '.join(lost) or 'no samples'}")
     for series in leaders:
         received = series["count"] - series["unknown"]
-        _print_line(f"etcd {series['source']:<10} had a leader in {received} of {series['count']} samples")
+        _print_line(
+            f"etcd {series['source']:<10} had a leader in all {received} samples that arrived, of {series['count']}"
+        )
 
 
 def _list_next_steps(run: str, paths: LabPaths) -> tuple[str, ...]:
