@@ -3,35 +3,27 @@
 import json
 from contextlib import contextmanager
 
-import pytest
-
-from stressor.measure.workloads.soak.leftovers import MIN_HOLD_S
 from tests.e2e.test_churn import LEAVE_NAMESPACES, LEAVE_SLICES, list_texts
 from tests.vm.node import NODE
 from tests.vm.workers import MARKS
 
 pytestmark = MARKS
 
-CHURN_PER_S = 0.1
-"""A start takes the emulator several seconds. At this rate, about ten ended pods become old enough to count."""
+CHURN_PER_S, HOLD_S = 0.05, 300
+"""A start takes the emulator 6 s. At twice this rate its tasks wait for a CPU half of the time, and it falls behind
+whenever this machine is slower. In this hold, about ten ended pods become old enough to count."""
 STOP_FILE = "/run/stop-planting"
 
 
 def run_churn(operator):
-    """Return the exit code and the phase of the shortest soak that is checked for leftovers."""
+    """Return the exit code and the phase of a soak that is checked for leftovers."""
     params = {"workers": 1, "load": "10%", "bytes": "32MiB", "churn_per_s": CHURN_PER_S}
     phase = {"name": "soak", "kind": "soak", "placement": {"nodes": [NODE.name]}, "params": params}
-    phase |= {"warm_up": "5s", "hold": f"{MIN_HOLD_S:g}s", "cool_down": "3s", "deadline": "400s"}
+    phase |= {"warm_up": "5s", "hold": f"{HOLD_S}s", "cool_down": "3s", "deadline": "520s"}
     (operator.folder / "churn.yaml").write_text(json.dumps({"suite": "churn", "baseline": "5s", "phases": [phase]}))
     exit_code = operator.run("run", "churn.yaml").returncode
     (result,) = operator.read_report()["phases"]
     return exit_code, result
-
-
-@pytest.fixture(scope="module", autouse=True)
-def warm_emulator(operator, node):
-    """In a boot's first soak, the emulator needs 12 to 17 s to start a pod instead of 7, and the limit is 17 s."""
-    run_churn(operator)
 
 
 @contextmanager
