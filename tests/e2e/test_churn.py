@@ -10,7 +10,7 @@ import pytest
 
 from scripts.pages.services import evaluate_churn_hour, evaluate_leftovers
 from stressor.lab.host import build_enter_prefix, run_in_host
-from stressor.measure.workloads.soak.leftovers import MIN_HOLD_S
+from stressor.measure.workloads.soak.leftovers import ADVISED_HOLD_S
 from stressor.measure.workloads.soak.trends import NODE_PROGRAMS, RESIDENT_BYTES_TOPIC
 from tests.e2e.access import WORKERS, start_profile, start_stock_lab
 from tests.e2e.health_service import Service, watch_service
@@ -122,8 +122,8 @@ def plant_leftovers(name, script, *args):
 
 
 def run_shortest_churn(lab, folder):
-    """Return the exit code and the phase of the shortest soak that is checked for leftovers."""
-    with run_soak(lab, folder, int(MIN_HOLD_S), "--churn", "0.4") as run:
+    """Return the exit code and the phase of the shortest soak that is advised for finding leftovers."""
+    with run_soak(lab, folder, int(ADVISED_HOLD_S), "--churn", "0.4") as run:
         return run.wait_for_exit(300.0), read_phase(lab, run)
 
 

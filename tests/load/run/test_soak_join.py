@@ -124,3 +124,12 @@ def test_i12_outage_in_the_warm_up_of_a_stopped_part_stays_in_the_verdict(soak, 
 def test_i12_part_that_is_too_short_to_judge_keeps_its_misses(soak):
     soak.run(soak_for="1m", end=OPERATOR, after_s=8, failing=range(2, 7))
     assert soak.run("r1").exit_code == 7
+
+
+@pytest.mark.parametrize(("held_s", "code"), [(1798.0, "soak-part-too-short"), (1700.0, "soak-too-short")])
+def test_part_of_30_minutes_ends_the_advice_to_soak_for_that_long(part, held_s, code):
+    (segment,) = part.result.soak.segments
+    segment = replace(segment, to_unix_s=segment.from_unix_s + held_s)
+    longer = replace(part.result, soak=replace(part.result.soak, segments=(segment,)), findings=())
+    findings = join_parts([replace(part, result=longer), part]).findings
+    assert [finding.code for finding in findings if finding.code.endswith("too-short")] == [code]

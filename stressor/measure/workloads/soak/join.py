@@ -9,7 +9,7 @@ from itertools import chain
 
 from stressor.base.common.request_results import RequestSummary, RequestType, ServerRequests
 from stressor.base.common.results import Code, Finding, Measurement, PhaseResult, SoakPart
-from stressor.base.common.soak_results import SoakSummary, TimelineEvent
+from stressor.base.common.soak_results import SoakSummary, TimelineEvent, is_hold_complete
 from stressor.base.common.verdict import merge_verdicts
 from stressor.base.model.outcomes import Verdict
 from stressor.base.objective.render import format_length
@@ -136,7 +136,7 @@ def _label_finding(finding: Finding, label: str, results: Sequence[PhaseResult],
     """Name the finding's run or stage, unless every one has it."""
     if all(finding in other.findings for other in results):
         return finding
-    has_long_part = any(other.soak and other.soak.longest_s >= MIN_LEAK_HOLD_S for other in results)
+    has_long_part = any(other.soak and is_hold_complete(other.soak.longest_s, MIN_LEAK_HOLD_S) for other in results)
     if finding.code == Code.SOAK_TOO_SHORT and has_long_part:
         # Without the advice to soak for longer.
         return Finding(finding.severity, f"{label}: {finding.text}", code="soak-part-too-short")

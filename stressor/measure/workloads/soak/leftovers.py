@@ -11,6 +11,7 @@ from enum import StrEnum
 from stressor.base import wire
 from stressor.base.common.framing import ScriptFacts
 from stressor.base.common.results import Code, Finding, Measurement
+from stressor.base.common.soak_results import MAX_START_SPREAD_S
 from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base.analysis import StepEvidence
 
@@ -19,6 +20,8 @@ MIN_AGE_S = 70.0
 """A kubelet collects ended containers and sandboxes once a minute."""
 MIN_HOLD_S = 180.0
 """In a shorter soak, too few leftovers reach that age to show growth."""
+ADVISED_HOLD_S = MIN_HOLD_S + MAX_START_SPREAD_S
+"""The measured hold starts with the last node's load, so it is shorter than the planned one."""
 MIN_READINGS = 4
 """The first two always count 0: one is the baseline, and at the other nothing is old enough."""
 MIN_LEAKED_COUNT = 5
@@ -179,7 +182,7 @@ def _is_growing(counts: list[int]) -> bool:
 
 def report_leftovers(step: StepEvidence, node: str) -> Iterator[Finding]:
     """Report each kind that keeps growing, and the counts of all."""
-    is_too_short = step.held is None or step.held.length_s < MIN_HOLD_S - 1.0
+    is_too_short = step.held is None or step.held.length_s < MIN_HOLD_S
     totals = []
     for kind in LeftoverKind:
         counts, title = _list_counts(step, node, kind), kind.replace("_", " ")
@@ -201,7 +204,7 @@ def report_leftovers(step: StepEvidence, node: str) -> Iterator[Finding]:
             yield Finding(Verdict.FAIL, text, advice, code=Code.POD_LEFTOVERS_GROWING)
     if is_too_short:
         text = f"the soak was too short to show what ended pods leave on {node}"
-        yield Finding(Verdict.PASS, text, f"soak for at least {MIN_HOLD_S:g} s", code=Code.SOAK_TOO_SHORT)
+        yield Finding(Verdict.PASS, text, f"soak for at least {ADVISED_HOLD_S:g} s", code=Code.SOAK_TOO_SHORT)
         return
     text = f"left by ended pods on {node} for over {MIN_AGE_S:g} s: {', '.join(totals)}"
     yield Finding(Verdict.PASS, text, code="pod-leftovers")

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from stressor.base.common.results import Code, Finding, Measurement
-from stressor.base.common.soak_results import MIN_SLOW_LEAK_HOLD_S, can_show_slow_leak
+from stressor.base.common.soak_results import MIN_SLOW_LEAK_HOLD_S, can_show_slow_leak, is_hold_complete
 from stressor.base.model.outcomes import Verdict
 from stressor.base.objective.render import format_length
 from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence, TimeWindow
@@ -50,8 +50,7 @@ def _evaluate_step(phase: PhaseEvidence, step: StepEvidence, held: TimeWindow) -
             memory_trends.append(trend)
         elif trend.has_grown:
             context_notes.append(report_bystander(trends.describe_growth(trend)))
-    # The measured window is a few seconds shorter than `hold`, because it ends with the first node.
-    if held.length_s < 0.95 * trends.MIN_LEAK_HOLD_S:
+    if not is_hold_complete(held.length_s, trends.MIN_LEAK_HOLD_S):
         result = _evaluate_short_hold(held, memory_trends, pressure_rises)
     else:
         earlier_steps = [other for other in phase.steps if other.index < step.index]

@@ -6,6 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from stressor.base.common.soak_results import MAX_START_SPREAD_S
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import StepPart
 from stressor.base.model.signals import HEALTH_SIGNAL
@@ -44,6 +45,15 @@ def describe_pod(number, *, runs=("pause", "load"), keeps=tuple(LeftoverKind)):
 def test_short_soak_with_too_few_readings_is_not_inconclusive():
     step = SimpleNamespace(held=TimeWindow(0.0, 60.0), stopped=False, decode_facts=lambda *_: [])
     assert [(item.severity, item.code) for item in report_leftovers(step, "n1")] == [(Verdict.PASS, "soak-too-short")]
+
+
+def test_soak_of_the_advised_length_is_checked_although_a_node_started_late():
+    counts = [LeftoverCount("n1", kind, 0, "") for kind in LeftoverKind] * 12
+    step = SimpleNamespace(held=TimeWindow(0.0, 178.9), stopped=False, decode_facts=lambda *_: counts)
+    (too_short,) = report_leftovers(step, "n1")
+    advised_s = float(too_short.advice.removeprefix("soak for at least ").removesuffix(" s"))
+    step.held = TimeWindow(MAX_START_SPREAD_S, advised_s)
+    assert [item.code for item in report_leftovers(step, "n1")] == ["pod-leftovers"]
 
 
 def test_i12_growth_that_a_short_soak_saw_fails_it():
