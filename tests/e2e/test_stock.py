@@ -179,6 +179,8 @@ def run_kinds(user, kinds):
     user.succeed("drill", *inventory)
     result = user.run("run", user.write_suite("kinds", phases), *inventory)
     report = user.read_report()
+    # That inventory has another login, so its drill has replaced the one that later tests rely on.
+    user.succeed("drill")
     assert [step["verdict"] for step in report["steps"]] == ["pass"] * len(phases), result.stdout
     return result, report
 
