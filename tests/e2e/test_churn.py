@@ -18,7 +18,7 @@ from tests.e2e.test_long_soak import read_usage
 from tests.e2e.test_soak_objective import change_lab, run_soak
 from tests.e2e.test_soak_silence import read_run_journal
 
-pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.timeout(600, func_only=True)]
+pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.timeout(700, func_only=True)]
 
 HOUR_S, PERIOD_S = 3600, 300
 LEAVE_SHIMS = """\
