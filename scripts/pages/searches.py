@@ -131,7 +131,7 @@ def list_storage_bound_problems(attempt: Data) -> Iterator[str]:
     if pod_starts and not MIN_POD_STARTS <= pod_starts["carried"] <= MAX_POD_STARTS:
         yield "pod starts out of range"
     if attempt["limit"] is None or attempt["limit"]["fsync_s"] is None:
-        yield "etcd's disk not named"
+        yield "etcd's disk not named as the limit"
     if "disk" not in attempt["unmeasured"]:
         yield "disk load not refused"
 
