@@ -61,7 +61,7 @@ lint: venv ## ruff, shellcheck, import contracts and mypy
 
 lint-playbooks: ## ansible-lint over playbooks/, in an environment of its own
 	@test -x .venv-lint/bin/ansible-lint || \
-		{ python3 -m venv .venv-lint && .venv-lint/bin/pip install -q ansible-lint==26.11.1; }
+		{ python3 -m venv .venv-lint && .venv-lint/bin/pip install -q ansible-lint==27.1.0; }
 	PATH=$(CURDIR)/.venv-lint/bin:$$PATH .venv-lint/bin/ansible-lint --offline playbooks
 
 test-fast: venv ## Tier 1: tests without a marker, on all cores
