@@ -84,6 +84,26 @@ def list_mirror_paths(mounted: tuple[CgroupHierarchy, ...], name: str) -> tuple[
     )
 
 
+def _find_unified_root(mounted: tuple[CgroupHierarchy, ...]) -> Path:
+    return next(entry.mount for entry in mounted if entry.is_unified)
+
+
+def list_disabled_root_controllers(mounted: tuple[CgroupHierarchy, ...]) -> tuple[str, ...]:
+    """Return the controllers that `create_tree` would enable for the whole machine. On cgroup v1 there are none."""
+    if is_cgroup_v1(mounted):
+        return ()
+    root = _find_unified_root(mounted)
+    enabled = (root / "cgroup.subtree_control").read_text().split()
+    return tuple(name for name in (root / "cgroup.controllers").read_text().split() if name not in enabled)
+
+
+def disable_root_controllers(mounted: tuple[CgroupHierarchy, ...], names: tuple[str, ...]) -> None:
+    for name in names:
+        # The kernel refuses while another program's cgroup uses the controller, and then it must stay.
+        with suppress(OSError):
+            (_find_unified_root(mounted) / "cgroup.subtree_control").write_text(f"-{name}")
+
+
 def create_tree(folder: Path) -> None:
     """Create a tree's top cgroup and prepare it to accept processes."""
     if (folder.parent.parent / "cgroup.controllers").exists() and folder.parent.name == ("stressor-lab"):

@@ -1,7 +1,7 @@
 """`lab down`: remove everything in the state file, even after an interrupted `up`. Each step is idempotent.
 
-Order: thaw (a frozen process cannot die), processes, mounts, network, cgroups, directories, and the state file last, so
-that an interrupted `down` can be run again.
+Order: thaw (a frozen process cannot die), kernel limits, processes, mounts, network, cgroups, directories, and the
+state file last, so that an interrupted `down` can be run again.
 """
 
 import os
@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from stressor.lab import cgroups, network, slow_disk
+from stressor.lab import cgroups, kernel_settings, network, slow_disk
 from stressor.lab.errors import LabError
 from stressor.lab.launch import reap_children, signal_process, wait_for_exit
 from stressor.lab.paths import LabHost, LabPaths
@@ -143,6 +143,7 @@ def _remove_cgroups(state: LabState) -> None:
             raise LabError(f"cgroup {tree} cannot be removed")
         if tree.parent.name == "stressor-lab":
             cgroups.remove_tree(tree.parent)
+    cgroups.disable_root_controllers(cgroups.read_hierarchies(), state.record.root_controllers)
 
 
 def _remove_runtime_folders(hosts: tuple[LabHost, ...]) -> None:
@@ -173,11 +174,13 @@ def take_down(paths: LabPaths, progress: Callable[[str], None]) -> bool:
         return False
     record = state.record
     if record.boot_id != read_boot_id():
-        # The machine has rebooted, so the recorded pids may belong to other processes.
-        state.update(boot_id=read_boot_id(), processes=(), cgroups=())
+        # The machine has rebooted, so the recorded pids may belong to other processes, and its settings are its own.
+        state.update(boot_id=read_boot_id(), processes=(), cgroups=(), original_limits={}, root_controllers=())
     state.update(phase="down")
     progress("hosts and processes: usually 4 s")
     thaw_everything(state, paths)
+    # Before the steps that can fail, so that a process that does not exit leaves no limit raised.
+    kernel_settings.restore_limits(state, progress)
     _stop_hosts(state)
     _unmount_all(state)
     _stop_slow_disk(state)

@@ -211,6 +211,7 @@ def boot_host(state: LabState, paths: LabPaths, host: LabHost, artifacts: LabArt
     tree_paths = cgroups.list_tree_paths(mounted, host.cgroup_name)
     state.append("cgroups", *map(str, tree_paths))
     state.append("cgroup_copies", *map(str, cgroups.list_mirror_paths(mounted, host.cgroup_name)))
+    state.append("root_controllers", *cgroups.list_disabled_root_controllers(mounted))
     for folder in tree_paths:
         cgroups.create_tree(folder)
     cgroups.limit_memory(tree_paths, memory_bytes)

@@ -28,6 +28,17 @@ class SshIdentity:
     authorized_key: str
 
 
+# A kubelet sets these as it starts (pkg/kubelet/cm/container_manager_linux.go), and they have no namespace. On the
+# machine, they would turn a driver's oops into a reboot. So a host sees plain files, and does not boot without them.
+_HIDE_KUBELET_SYSCTLS = """\
+mkdir -p /run/lab-sysctl || exit 1
+for setting in vm/overcommit_memory=1 vm/panic_on_oom=0 kernel/panic=10 kernel/panic_on_oops=1 \\
+        kernel/keys/root_maxkeys=1000000 kernel/keys/root_maxbytes=25000000; do
+    name=${setting%=*}
+    copy=/run/lab-sysctl/${name##*/}
+    echo "${setting#*=}" >"$copy" && mount --bind "$copy" "/proc/sys/$name" || exit 1
+done"""
+
 # systemd-nspawn mounts the controllers read-only, but the kubelet must create cgroups. A plain remount fails with
 # "busy"; a bind remount works. systemd has started by then, so on cgroup v1 it manages no controller: with either
 # driver, the kubelet and runc write the limits and weights themselves.
@@ -38,6 +49,7 @@ for c in memory cpuacct cpuset cpu blkio pids freezer devices; do
     [ -d /sys/fs/cgroup/$c ] && mount -o remount,bind,rw /sys/fs/cgroup/$c
 done
 {mount_unified}
+{hide_sysctls}
 mount --make-rshared /
 sysctl -q -w net.ipv4.ip_forward=1
 exit 0
@@ -61,7 +73,7 @@ Type=oneshot
 RemainAfterExit=yes
 ExecStart=/usr/local/lib/stressor-lab/prepare
 [Install]
-WantedBy=sysinit.target
+RequiredBy=sysinit.target
 """
 
 SSHD_CONFIG = """\
@@ -240,6 +252,13 @@ MASKED_UNITS = (
     "systemd-resolved.service",
 )
 """Units that a lab host does not need, or that would wait for something it lacks."""
+_MACHINE_WIDE_UNITS = (
+    "systemd-sysctl.service",
+    "systemd-binfmt.service",
+    "proc-sys-fs-binfmt_misc.automount",
+    "proc-sys-fs-binfmt_misc.mount",
+)
+"""Units that would change the machine's kernel. systemd-binfmt even removes all of its formats, such as qemu's."""
 
 
 _SLOW_BRIDGE = "stressor-bridge"
@@ -274,6 +293,7 @@ def _list_common_files(
     host: paths.LabHost, hosts: tuple[paths.LabHost, ...], identity: SshIdentity, profile: LabProfile
 ) -> list[HostFile]:
     mount_unified = _MOUNT_UNIFIED if profile.cgroup_driver is CgroupDriver.CGROUPFS else ""
+    prepare = _PREPARE_SCRIPT.format(mount_unified=mount_unified, hide_sysctls=_HIDE_KUBELET_SYSCTLS)
     return [
         HostFile("etc/hostname", f"{host.name}\n"),
         HostFile("etc/hosts", render_etc_hosts(hosts)),
@@ -285,7 +305,7 @@ def _list_common_files(
         HostFile(f"etc/ssh/authorized_keys/{paths.OPERATOR_USER}", identity.authorized_key + "\n"),
         HostFile(f"etc/sudoers.d/{paths.OPERATOR_USER}", _SUDOERS, 0o440),
         HostFile("etc/systemd/journald.conf.d/stressor.conf", _JOURNALD),
-        HostFile("usr/local/lib/stressor-lab/prepare", _PREPARE_SCRIPT.format(mount_unified=mount_unified), 0o755),
+        HostFile("usr/local/lib/stressor-lab/prepare", prepare, 0o755),
         HostFile("etc/systemd/system/stressor-prepare.service", _PREPARE_UNIT),
     ]
 
@@ -360,9 +380,9 @@ def list_symlinks(host: paths.LabHost, layout: FlavourLayout) -> tuple[tuple[str
     system = "etc/systemd/system"
     wants = f"{system}/multi-user.target.wants"
     units = (layout.kubelet_unit,) if host.is_node else ("etcd.service", "etcd-writer.service")
-    prepare = f"{system}/sysinit.target.wants/stressor-prepare.service"
+    prepare = f"{system}/sysinit.target.requires/stressor-prepare.service"
     mask_runtime = not host.is_node or layout.runtime_unit != _RUNTIME_UNIT
-    masked = [*MASKED_UNITS, *([_RUNTIME_UNIT] if mask_runtime else [])]
+    masked = [*MASKED_UNITS, *_MACHINE_WIDE_UNITS, *([_RUNTIME_UNIT] if mask_runtime else [])]
     redirect_manifests = host.is_node and layout.manifests != f"/{KUBEADM_MANIFESTS_DIR}"
     return (
         *(((KUBEADM_MANIFESTS_DIR, layout.manifests),) if redirect_manifests else ()),

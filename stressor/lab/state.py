@@ -34,7 +34,7 @@ class LabProcess:
     """Field 22 of /proc/PID/stat: clock ticks after boot."""
 
 
-@wire.names()
+@wire.names(optional=["original_limits", "root_controllers"])
 @dataclass(frozen=True, slots=True)
 class LabRecord:
     """The contents of lab.json."""
@@ -60,6 +60,10 @@ class LabRecord:
     """Folders that `down` deletes after the mounts are gone."""
     facts: Mapping[str, Any] = field(default_factory=dict)
     """Versions, addresses, image names and paths, for other tools to read."""
+    original_limits: Mapping[str, int] = field(default_factory=dict)
+    """The machine's kernel limits that the lab raised, with their values before, by sysctl name."""
+    root_controllers: tuple[str, ...] = ()
+    """The controllers that the lab enabled in the root of cgroup v2."""
 
     @property
     def hosts(self) -> tuple[LabHost, ...]:
