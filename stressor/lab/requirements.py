@@ -71,7 +71,13 @@ def _check_memory() -> list[str]:
 
 
 def _has_filesystem(name: str) -> bool:
-    return name in Path("/proc/filesystems").read_text().split()
+    """Return whether the kernel has the filesystem, or a module that the first mount will load, as on Debian."""
+    if name in Path("/proc/filesystems").read_text().split():
+        return True
+    try:
+        return run_unchecked(["modprobe", "--dry-run", name], timeout_s=10).returncode == 0
+    except LabError:
+        return False
 
 
 _BRIDGE_PROBE = (
