@@ -6,10 +6,11 @@ Each is keyed by its inputs and published by an atomic rename, so an interrupted
 import hashlib
 import shutil
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
-from stressor.lab import binaries, cgroups, golang, rootfs
+from stressor.lab import binaries, cgroups, golang, load_image, rootfs
 from stressor.lab import images as lab_images
 from stressor.lab.paths import LabPaths
 from stressor.lab.process import run_checked
@@ -62,38 +63,32 @@ def _build_pause(paths: LabPaths, progress: Callable[[str], None]) -> Path:
 
 
 def _list_images(
-    paths: LabPaths, root: Path, pause: Path, programs: dict[str, Path], releases: LabReleases
+    root: Path, pause: Path, programs: dict[str, Path], releases: LabReleases
 ) -> tuple[lab_images.ImageSpec, ...]:
-    """Return all images, with the load image last."""
+    """Return the images that the lab assembles from its programs."""
     names = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
     etcd = {name: programs[name] for name in ("etcd", "etcdctl", "etcdutl")}
     return (
         *(lab_images.define_program_image(name, releases.kubernetes, {name: programs[name]}, root) for name in names),
         lab_images.define_program_image("etcd", releases.etcd_image_tag, etcd, root),
         lab_images.define_pause_image(pause),
-        lab_images.define_load_image(root, paths.image_folder, programs["vegeta"]),
     )
 
 
-def _build_image_tars(
-    paths: LabPaths, image_specs: tuple[lab_images.ImageSpec, ...], progress: Callable[[str], None]
-) -> Path:
-    """Return a directory with one tar per image, deleting stale ones."""
-    folder = paths.cache / "lab" / "images"
-    folder.mkdir(parents=True, exist_ok=True)
-    for image in image_specs:
-        target = folder / _make_tar_name(paths, image)
-        if not target.exists():
-            progress(f"image {image.name}: usually 1-2 s")
-            lab_images.write_image(image, target)
-    keep = {_make_tar_name(paths, image) for image in image_specs}
-    for stale in folder.iterdir():
-        if stale.name not in keep:
+def _build_image_tar(paths: LabPaths, image: lab_images.ImageSpec, progress: Callable[[str], None]) -> Path:
+    """Return the image's docker-archive. A new one replaces those of the image's other tags and contents."""
+    target = paths.cache / "lab" / "images" / _make_tar_name(image)
+    if not target.exists():
+        progress(f"image {image.name}: usually 1-2 s")
+        target.parent.mkdir(parents=True, exist_ok=True)
+        repository = image.file_name.rpartition("_")[0]
+        for stale in target.parent.glob(f"*_{repository}_*"):
             stale.unlink()
-    return folder
+        lab_images.write_image(image, target)
+    return target
 
 
-def _make_tar_name(paths: LabPaths, image: lab_images.ImageSpec) -> str:
+def _make_tar_name(image: lab_images.ImageSpec) -> str:
     """Combine the image name with a hash of its files' sizes and mtimes, which the tag does not capture."""
     digest = hashlib.sha256()
     for name, path in sorted(image.files.items()):
@@ -102,8 +97,8 @@ def _make_tar_name(paths: LabPaths, image: lab_images.ImageSpec) -> str:
     return f"{digest.hexdigest()[:12]}_{image.file_name}"
 
 
-def _build_containerd_seed(paths: LabPaths, root: Path, tars: Path, progress: Callable[[str], None]) -> Path:
-    names = " ".join([_SEED_VERSION, root.name, *sorted(tar.name for tar in tars.iterdir())])
+def _build_containerd_seed(paths: LabPaths, root: Path, tars: list[Path], progress: Callable[[str], None]) -> Path:
+    names = " ".join([_SEED_VERSION, root.name, *(f"{tar.parent.name}/{tar.name}" for tar in tars)])
     key = hashlib.sha256(names.encode()).hexdigest()[:12]
     target = paths.cache / "lab" / f"seed-{key}"
     if target.exists():
@@ -112,12 +107,13 @@ def _build_containerd_seed(paths: LabPaths, root: Path, tars: Path, progress: Ca
     partial = target.with_name(f".{target.name}.part")
     shutil.rmtree(partial, ignore_errors=True)
     partial.mkdir(parents=True)
+    binds = [f"--bind-ro={tar}:/mnt/{tar.name}" for tar in tars]
     run_checked(
         ["systemd-nspawn", "--quiet", "--machine=stressor-seed", "--register=no",
          "--keep-unit", "--as-pid2",
          "--private-network", "--capability=all", "--resolv-conf=off", "--timezone=off",
          "--link-journal=no", "--volatile=overlay", "-D", str(root),
-         f"--bind={partial}:/var/lib/containerd", f"--bind-ro={tars}:/mnt",
+         f"--bind={partial}:/var/lib/containerd", *binds,
          "/bin/sh", "-c", _SEED_SCRIPT],
         timeout_s=300,
         cwd=Path("/"),
@@ -131,19 +127,14 @@ def _build_containerd_seed(paths: LabPaths, root: Path, tars: Path, progress: Ca
     return target
 
 
-def describe_load_image(paths: LabPaths) -> lab_images.ImageSpec:
-    """Return the spec of the load image, without building it."""
-    vegeta = golang.get_binary_path(paths, golang.VEGETA)
-    return lab_images.define_load_image(rootfs.get_rootfs_path(paths), paths.image_folder, vegeta)
-
-
 def is_cache_cold(paths: LabPaths, versions: LabVersions) -> bool:
     """Return whether an artifact is missing that may take minutes and gigabytes to build."""
     # A download can fail, and Kubernetes is then compiled.
     if binaries.is_compilable(versions.kubernetes) and not binaries.find_cached_release(paths, versions.kubernetes):
         return True
-    always_compiled = (*golang.list_etcd_programs(versions.etcd), golang.VEGETA)
-    return bool(binaries.find_missing_programs(paths, always_compiled)) or not rootfs.get_rootfs_path(paths).exists()
+    if binaries.find_missing_programs(paths, golang.list_etcd_programs(versions.etcd)):
+        return True
+    return not (rootfs.get_rootfs_path(paths).exists() and load_image.get_archive_path(paths).exists())
 
 
 def build_artifacts(paths: LabPaths, versions: LabVersions, progress: Callable[[str], None]) -> LabArtifacts:
@@ -151,16 +142,21 @@ def build_artifacts(paths: LabPaths, versions: LabVersions, progress: Callable[[
     kubernetes_release = binaries.obtain_kubernetes(paths, versions.kubernetes, progress)
     releases = LabReleases(kubernetes_release, ETCD_RELEASES[versions.etcd])
     go_programs = golang.list_programs(releases)
-    binaries.build_programs(paths, progress, go_programs)
+    with ThreadPoolExecutor(max_workers=1) as pool:
+        # debootstrap and apt use one core, so the load image is built beside the rest.
+        load_image_build = pool.submit(load_image.build_load_image, paths, progress)
+        binaries.build_programs(paths, progress, go_programs)
+        root = rootfs.build_rootfs(paths, progress)
     programs = {entry.name: golang.get_binary_path(paths, entry) for entry in go_programs}
-    root = rootfs.build_rootfs(paths, progress)
-    image_specs = _list_images(paths, root, _build_pause(paths, progress), programs, releases)
-    tars = _build_image_tars(paths, image_specs, progress)
+    image_specs = _list_images(root, _build_pause(paths, progress), programs, releases)
+    tars = [_build_image_tar(paths, image, progress) for image in image_specs]
+    tars.append(load_image_build.result())
+    load_image_name = load_image.compute_image_name()
     return LabArtifacts(
         releases=releases,
         programs=programs,
         root=root,
         seed=_build_containerd_seed(paths, root, tars, progress),
-        images=tuple(image.name for image in image_specs),
-        load_image=image_specs[-1].name,
+        images=(*(image.name for image in image_specs), load_image_name),
+        load_image=load_image_name,
     )

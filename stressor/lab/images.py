@@ -16,18 +16,7 @@ from pathlib import Path
 from stressor.lab import paths
 from stressor.lab.errors import LabError
 from stressor.lab.process import run_checked
-from stressor.load.image.model import VEGETA_VERSION
 
-ENTRY_POINT = "/usr/local/bin/stressor-entry"
-LOAD_TOOLS = (
-    "fio stress-ng iperf3 dash timeout sleep cat date mkdir env test [ printf echo rm ls head tail "
-    "wc sync dd df stat id nproc sort tr cut seq touch true false cp mv mktemp tee grep sed "
-    "busybox curl"
-).split()
-_LOAD_DIRECTORIES = {"tmp": 0o1777, "run": 0o755, "etc": 0o755, "root": 0o700, "var/tmp": 0o1777}
-_PASSWD = "root:x:0:0:root:/root:/bin/sh\nnobody:x:65534:65534:nobody:/:/bin/false\n"
-_GROUP = "root:x:0:\nnogroup:x:65534:\n"
-_USR_MERGE_LINKS = {"bin": "usr/bin", "sbin": "usr/sbin", "lib": "usr/lib", "lib64": "usr/lib64"}
 _C_LIBRARY_FILES = (
     "lib64/ld-linux-x86-64.so.2",
     "lib/x86_64-linux-gnu/libc.so.6",
@@ -44,7 +33,6 @@ class ImageSpec:
 
     name: str
     files: dict[str, Path]
-    texts: dict[str, str] = field(default_factory=dict)
     links: dict[str, str] = field(default_factory=dict)
     directories: dict[str, int] = field(default_factory=dict)
     executable: frozenset[str] = frozenset()
@@ -117,48 +105,6 @@ def find_shared_libraries(root: Path, programs: Iterable[str]) -> frozenset[str]
     return frozenset(field_text for field_text in fields if field_text.startswith("/") and not field_text.endswith(":"))
 
 
-def _apply_usr_merge(path: str) -> str:
-    """Map `/lib/x` to `usr/lib/x`, because the top-level directories are symlinks in the image."""
-    first, _, rest = path.lstrip("/").partition("/")
-    return f"{_USR_MERGE_LINKS[first]}/{rest}" if first in _USR_MERGE_LINKS else path.lstrip("/")
-
-
-def define_load_image(root: Path, image_folder: Path | None, vegeta: Path) -> ImageSpec:
-    """Define the load image: tools and libraries from `root`, plus vegeta and stressor's entry point."""
-    tools = [f"/usr/bin/{name}" for name in LOAD_TOOLS]
-    files = {path.lstrip("/"): resolve_rootfs_file(root, path) for path in tools} | {"usr/bin/vegeta": vegeta}
-    executable = set(files)
-    dynamic = [path for path in tools if not path.endswith("busybox")]
-    for path in find_shared_libraries(root, dynamic):
-        files[_apply_usr_merge(path)] = resolve_rootfs_file(root, path)
-        executable.add(_apply_usr_merge(path))
-    if image_folder:
-        for source in sorted(image_folder.rglob("*")):
-            if source.is_file():
-                files[f"usr/local/share/stressor/{source.relative_to(image_folder)}"] = source
-        entry = image_folder / "entrypoint.sh"
-        if entry.is_file():
-            files[ENTRY_POINT.lstrip("/")] = entry
-            executable.add(ENTRY_POINT.lstrip("/"))
-    return ImageSpec(
-        name=compute_load_image_name(root, image_folder),
-        files=files,
-        texts={"etc/passwd": _PASSWD, "etc/group": _GROUP},
-        links={**_USR_MERGE_LINKS, "usr/bin/sh": "dash"},
-        directories=_LOAD_DIRECTORIES,
-        executable=frozenset(executable),
-    )
-
-
-def compute_load_image_name(root: Path, image_folder: Path | None) -> str:
-    """Return the load image's name. The tag hashes the root filesystem, the tool list and `image/`."""
-    digest = hashlib.sha256(" ".join([root.name, *LOAD_TOOLS, VEGETA_VERSION]).encode())
-    for source in sorted(image_folder.rglob("*")) if image_folder else ():
-        if source.is_file():
-            digest.update(f"\0{source.name}\0".encode() + source.read_bytes())
-    return f"{paths.IMAGE_REPOSITORY}/load:{digest.hexdigest()[:12]}"
-
-
 def _make_tar_info(name: str, mode: int) -> tarfile.TarInfo:
     info = tarfile.TarInfo(name)
     info.mode = mode
@@ -176,8 +122,6 @@ def _build_layer(image: ImageSpec) -> bytes:
             info = _make_tar_info(name, 0o777)
             info.type, info.linkname = tarfile.SYMTYPE, target
             layer.addfile(info)
-        for name, text in sorted(image.texts.items()):
-            _add_file(layer, name, 0o644, text.encode())
         for name, path in sorted(image.files.items()):
             mode = 0o755 if name in image.executable else 0o644
             _add_file(layer, name, mode, path.read_bytes())

@@ -6,8 +6,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from string import ascii_lowercase
 
-from stressor.base import shipped
-
 BINARIES_VARIABLE = "STRESSOR_LAB_BINARIES"
 PAUSE_TAG = "3.10.1"
 """The same for every version of Kubernetes: containerd's `sandbox_image` selects the image, not kubeadm's default."""
@@ -101,8 +99,6 @@ class LabPaths:
     state: Path
     is_cache_explicit: bool
     """True when STRESSOR_CACHE is set: Go's caches then live below it as well."""
-    image_folder: Path | None
-    """The checkout's `image/` folder, copied into the load image; None outside a checkout."""
     binaries: Path | None = None
     """The directory of prebuilt Kubernetes programs that the user named."""
 
@@ -194,6 +190,5 @@ def resolve_lab_paths(environ: Mapping[str, str] | None = None) -> LabPaths:
         cache=Path(cache).absolute() if cache else _get_xdg_dir(env, "XDG_CACHE_HOME", ".cache"),
         state=(Path(state).absolute() if state else _get_xdg_dir(env, "XDG_STATE_HOME", ".local/state")) / "lab",
         is_cache_explicit=bool(cache),
-        image_folder=shipped.get_data_dir("image"),
         binaries=Path(binaries).absolute() if binaries else None,
     )

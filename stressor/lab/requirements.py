@@ -135,6 +135,8 @@ def check_requirements(paths: LabPaths, is_cache_cold: bool, *, overlay: bool = 
         *check_disk_space(paths, is_cache_cold),
         *_check_memory(),
     ]
+    if is_cache_cold and shutil.which("buildah") is None:
+        problems.append("program buildah, which builds the load image, is missing: apt-get install buildah")
     if is_cache_cold and golang.find_go() is None and not _can_install_go():
         version = ".".join(map(str, golang.read_min_go_version()))
         problems.append(f"Go {version} or newer is missing: install it, or use a virtual environment")

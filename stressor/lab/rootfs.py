@@ -2,7 +2,7 @@
 
 import hashlib
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -16,7 +16,7 @@ PACKAGES = (
     "containernetworking-plugins conntrack ethtool socat fio stress-ng ca-certificates kmod mount "
     "util-linux iperf3 python3-minimal busybox curl sudo"
 ).split()
-"""Packages for the kubelet, the load image and the guards."""
+"""Packages for the kubelet, the guards and the faults. Pods take their tools from the load image."""
 _LIMIT_S = 1800.0
 _ROOTFS_VERSION = "3"
 """Part of the cache key. Increment it when `_finalize_rootfs` changes."""
@@ -58,20 +58,30 @@ def _finalize_rootfs(root: Path) -> None:
     (root / "etc/resolv.conf").write_text("")
 
 
+def bootstrap_debian(target: Path, suite: str, packages: Sequence[str] = ()) -> Path:
+    """Install Debian beside `target`, and return that directory for the caller to rename. Raises LabError."""
+    partial = target.with_name(f".{target.name}.part")
+    partial.parent.mkdir(parents=True, exist_ok=True)
+    unmount_inside(partial)
+    shutil.rmtree(partial, ignore_errors=True)
+    argv = ["debootstrap", "--variant=minbase"]
+    if packages:
+        argv.append(f"--include={','.join(packages)}")
+    argv += [suite, str(partial)]
+    if mirror := find_apt_mirror():
+        argv.append(mirror)
+    run_checked(argv, timeout_s=_LIMIT_S, cwd=Path("/"))
+    unmount_inside(partial)
+    return partial
+
+
 def build_rootfs(paths: LabPaths, progress: Callable[[str], None]) -> Path:
     """Build the root filesystem unless it is cached. Raises LabError with debootstrap's output."""
     target = get_rootfs_path(paths)
     if target.exists():
         return target
     progress("root filesystem of the hosts (debootstrap): usually 2-3 min")
-    partial = target.with_name(f".{target.name}.part")
-    partial.parent.mkdir(parents=True, exist_ok=True)
-    unmount_inside(partial)
-    shutil.rmtree(partial, ignore_errors=True)
-    argv = ["debootstrap", "--variant=minbase", f"--include={','.join(PACKAGES)}", SUITE]
-    source = find_apt_mirror()
-    run_checked([*argv, str(partial), *([source] if source else [])], timeout_s=_LIMIT_S, cwd=Path("/"))
-    unmount_inside(partial)
+    partial = bootstrap_debian(target, SUITE, PACKAGES)
     _finalize_rootfs(partial)
     partial.rename(target)
     return target

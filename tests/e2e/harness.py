@@ -18,7 +18,6 @@ from stressor.access.ssh.connect import connect
 from stressor.access.state.lifeline import get_journal_path, get_state_dir
 from stressor.base.model.hosts import Inventory, Role
 from stressor.engine.journal.reader import read_journal
-from stressor.lab import golang
 from stressor.lab.paths import IMAGE_REPOSITORY, PAUSE_TAG, resolve_lab_paths
 from tests.support.inventories import load_inventory
 
@@ -279,10 +278,6 @@ class RunProcess:
             self.process.wait(10)
         if name := self.name or self._parse_name():
             self.bed.stressor("cleanup", "--run", name)
-
-
-def find_vegeta() -> Path:
-    return golang.get_binary_path(resolve_lab_paths(), golang.VEGETA)
 
 
 def wait_for[T](check: Callable[[], T | None], limit_s: float, describe: Callable[[], str]) -> T:

@@ -10,8 +10,9 @@ import pytest
 from stressor.access.kube.api_reader_role import build_reader_role
 from tests.e2e.access import CONTROL_PLANE, WORKERS, start_stock_lab
 from tests.e2e.capacity import limit_cpu
-from tests.e2e.harness import find_vegeta, wait_for
+from tests.e2e.harness import wait_for
 from tests.e2e.test_abort import disable_guards
+from tests.support.load_tools import find_vegeta
 
 pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.timeout(900, func_only=True)]
 

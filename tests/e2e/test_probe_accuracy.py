@@ -12,7 +12,7 @@ from stressor.base.stats.latency import list_latencies_s
 from stressor.measure.probe import spec
 from stressor.measure.probe.engine import ProbeServer, ProbeSettings
 from stressor.safety.cluster.api_servers import ApiServers
-from tests.e2e.harness import find_vegeta
+from tests.support.load_tools import find_vegeta
 from tests.support.probe_runs import measure_latency
 
 pytestmark = [pytest.mark.lab, pytest.mark.evidence, pytest.mark.timeout(900)]

@@ -12,7 +12,8 @@ from datetime import datetime
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from tests.e2e.harness import find_vegeta, wait_for
+from tests.e2e.harness import wait_for
+from tests.support.load_tools import find_vegeta
 
 WITHIN_S, MAX_MISS_SHARE = 1.0, 0.01
 SLOW_S = 0.5

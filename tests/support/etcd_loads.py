@@ -20,6 +20,7 @@ from types import MappingProxyType
 
 from tests.support.etcd_cluster import EtcdCluster, EtcdMember, running_etcds
 from tests.support.faulty_disks import slow_disk, stalling_disk
+from tests.support.load_tools import build_image_command
 from tests.support.sshd import ProcessHandle
 
 LIMIT_S = 90
@@ -205,7 +206,8 @@ def _load_memory(testbed: EtcdTestbed, number: int, amount: float, stopped: thre
 
 
 def _run_stress_ng(stopped: threading.Event, *args: str) -> None:
-    argv, none = ("stress-ng", *args, "--timeout", f"{LIMIT_S}s"), subprocess.DEVNULL
+    argv = build_image_command(("stress-ng", "--temp-path=/tmp", *args, "--timeout", f"{LIMIT_S}s"))
+    none = subprocess.DEVNULL
     with subprocess.Popen(argv, stdin=none, stdout=none, stderr=none) as child:
         stopped.wait(LIMIT_S)
         # stress-ng then stops its workers.

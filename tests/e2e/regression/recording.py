@@ -30,6 +30,7 @@ from tests.e2e.regression.attempts import (
     save_attempt,
 )
 from tests.support.kubelet_release import DEFAULT_WORKER, find_worker, install_kubelet, restore_kubelet_afterwards
+from tests.support.load_tools import build_image_command
 from tests.support.provenance import read_commit
 
 WORKER = os.environ.get("STRESSOR_REGRESSION_WORKER", DEFAULT_WORKER)
@@ -87,8 +88,8 @@ def set_up_mode(admin: LabHarness, mode: Mode) -> Iterator[None]:
     admin.kubectl("apply", "-f", "-", stdin=role.stdout)
     with ExitStack() as stack:
         if mode is Mode.BUSY:
-            argv = ("stress-ng", "--stream", "1", "--cache", "1", "--timeout", "600", "--quiet")
-            stack.callback(stack.enter_context(subprocess.Popen(argv, cwd=admin.state)).terminate)
+            argv = ("stress-ng", "--stream", "1", "--cache", "1", "--timeout", "600", "--quiet", "--temp-path=/tmp")
+            stack.callback(stack.enter_context(subprocess.Popen(build_image_command(argv))).terminate)
         if mode is Mode.SLOW:
             stack.callback(admin.stressor, "lab", "heal")
             broken = admin.stressor("lab", "break", "podrate", WORKER, "--limit", "0.3")

@@ -1,4 +1,4 @@
-"""The generator's script, with dash and the lab's vegeta."""
+"""The generator's script, with dash and the load image's vegeta."""
 
 import threading
 
@@ -6,9 +6,9 @@ import pytest
 
 from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.api_distributed import spec
-from tests.e2e.harness import find_vegeta
 from tests.support.api_generator import RecordingServer, run_generator, serve_requests
 from tests.support.http2_server import Http2Server
+from tests.support.load_tools import find_vegeta
 
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster]
 WRITING = {**spec.SCALE.build_params(40), "writes": "30%", "pods": 1}
