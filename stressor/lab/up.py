@@ -15,8 +15,8 @@ from stressor.lab import (
     binaries,
     cluster,
     cpu_quota,
-    images,
     inventory,
+    kernel_settings,
     kubeadm,
     network,
     requirements,
@@ -25,6 +25,7 @@ from stressor.lab import (
 )
 from stressor.lab import build as lab_build
 from stressor.lab import host as lab_host
+from stressor.lab import load_image as lab_load_image
 from stressor.lab.access.services import has_exited_service
 from stressor.lab.access.switch import switch_profile
 from stressor.lab.components import LabNode
@@ -258,20 +259,18 @@ def _write_inventory(state: LabState, paths: LabPaths, hosts: tuple[LabHost, ...
 
 
 def _renew_load_image(state: LabState, paths: LabPaths, progress: ProgressCallback) -> None:
-    """Import a new load image into the running nodes if `image/` has changed."""
+    """Import a new load image into the running nodes if its build files have changed."""
     facts = state.record.facts
-    image = lab_build.describe_load_image(paths)
-    if image.name == facts["load_image"]:
+    image = lab_load_image.compute_image_name()
+    if image == facts["load_image"]:
         return
-    progress(f"importing {image.name} into the running nodes: usually 5 s")
+    tar = lab_load_image.build_load_image(paths, progress)
+    progress(f"importing {image} into the running nodes: usually 5 s")
     hosts = state.record.hosts
-    tar = paths.state / image.file_name
-    images.write_image(image, tar)
     nodes = tuple(host for host in hosts if host.is_node)
     _run_in_parallel(lambda host: lab_host.import_image(state, paths, host, tar), nodes)
-    tar.unlink()
-    _write_inventory(state, paths, hosts, image.name)
-    state.update(facts={**facts, "load_image": image.name})
+    _write_inventory(state, paths, hosts, image)
+    state.update(facts={**facts, "load_image": image})
 
 
 def bring_up(paths: LabPaths, spec: LabSpec, progress: ProgressCallback) -> LabRecord:
@@ -318,8 +317,14 @@ def bring_up(paths: LabPaths, spec: LabSpec, progress: ProgressCallback) -> LabR
     state = LabState(paths.state_file, record)
     state.update()
     _write_inventory(state, paths, hosts, artifacts.load_image)
-    _start_cluster(state, paths, hosts, artifacts, progress)
-    state.update(phase="up")
+    try:
+        kernel_settings.raise_limits(state, progress)
+        _start_cluster(state, paths, hosts, artifacts, progress)
+        state.update(phase="up")
+    finally:
+        # The hosts of a failed start stay for inspection, but need no limits for pods.
+        if state.record.phase != "up":
+            kernel_settings.restore_limits(state, progress)
     _switch_access_profile(state, paths, spec, progress)
     return state.record
 
