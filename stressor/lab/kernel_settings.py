@@ -23,14 +23,14 @@ NEEDED_LIMITS = {
 }
 
 
-def _get_sysctl_path(name: str, sysctl_dir: Path) -> Path:
-    return sysctl_dir / name.replace(".", "/")
+def _get_sysctl_path(name: str) -> Path:
+    return SYSCTL_DIR / name.replace(".", "/")
 
 
-def raise_limits(state: LabState, progress: Callable[[str], None], sysctl_dir: Path = SYSCTL_DIR) -> None:
+def raise_limits(state: LabState, progress: Callable[[str], None]) -> None:
     """Raise each limit that is below the lab's need, and report it. Raises LabError."""
     for name, needed in NEEDED_LIMITS.items():
-        path = _get_sysctl_path(name, sysctl_dir)
+        path = _get_sysctl_path(name)
         try:
             original = int(path.read_text())
             if original >= needed:
@@ -44,10 +44,10 @@ def raise_limits(state: LabState, progress: Callable[[str], None], sysctl_dir: P
         progress(f"raised this machine's {name} from {original} to {needed}, until `lab down`")
 
 
-def restore_limits(state: LabState, progress: Callable[[str], None], sysctl_dir: Path = SYSCTL_DIR) -> None:
+def restore_limits(state: LabState, progress: Callable[[str], None]) -> None:
     """Give each raised limit its original value, and report it. Raises LabError."""
     for name, original in state.record.original_limits.items():
-        path = _get_sysctl_path(name, sysctl_dir)
+        path = _get_sysctl_path(name)
         try:
             # Any other value is not the lab's: the user has set it since, or the raise never happened.
             if int(path.read_text()) != NEEDED_LIMITS[name]:

@@ -9,6 +9,7 @@ from collections import Counter
 import pytest
 
 from tests.lab.conftest import LabDriver, snapshot_machine
+from tests.support.kernel_settings import find_changed_settings, read_settings
 
 pytestmark = [pytest.mark.lab(profile=None), pytest.mark.timeout(4000)]
 
@@ -29,7 +30,7 @@ def _kill_up_after(line: str, delay_s: float) -> None:
 
 def test_down_leaves_nothing_wherever_up_was_killed(lab_as_found: LabDriver) -> None:
     lab_as_found.run_command("down")
-    clean = snapshot_machine()
+    clean, settings = snapshot_machine(), read_settings()
     assert not clean.processes
     assert not clean.cgroups
     for line, delay_s in zip(STOPS, (0.2, 1.5, 3.0), strict=True):
@@ -37,6 +38,7 @@ def test_down_leaves_nothing_wherever_up_was_killed(lab_as_found: LabDriver) -> 
         assert snapshot_machine() != clean, "up was killed before it had made anything"
         lab_as_found.run_command("down")
         assert snapshot_machine() == clean, line
+        assert find_changed_settings(settings, read_settings()) == {}, line
     lab_as_found.run_command("down")
     assert snapshot_machine() == clean
 
@@ -44,7 +46,7 @@ def test_down_leaves_nothing_wherever_up_was_killed(lab_as_found: LabDriver) -> 
 def test_down_from_a_broken_lab_that_up_cleaned_first(lab_as_found: LabDriver) -> None:
     """An interrupted `up`, a full `up`, faults that suspend processes, then `down`."""
     lab_as_found.run_command("down")
-    clean = snapshot_machine()
+    clean, settings = snapshot_machine(), read_settings()
     _kill_up_after("hosts: usually", 1.0)
     lab_as_found.run_command("up")
     lab_as_found.run_command("break", "freeze", "node2")
@@ -53,6 +55,7 @@ def test_down_from_a_broken_lab_that_up_cleaned_first(lab_as_found: LabDriver) -
     lab_as_found.run_command("break", "fsfreeze", "node1", check=False)
     lab_as_found.run_command("down")
     assert snapshot_machine() == clean
+    assert find_changed_settings(settings, read_settings()) == {}
     assert not lab_as_found.paths.faults_file.exists()
 
 
