@@ -270,6 +270,10 @@ def _ensure_guest_cgroup(state: LabState, host: LabHost) -> Path:
     """
     candidates = [tree for tree in list_host_cgroups(state, host) if not (tree / "freezer.state").exists()]
     folder = candidates[-1] / "lab-guest"
+    if not cgroups.is_cgroup_v1(cgroups.read_hierarchies()):
+        # `payload` is the root of the host's cgroup namespace. With `nsdelegate`, as systemd mounts cgroup v2, the host
+        # could not move a command from outside it into a scope.
+        folder = candidates[-1] / "payload" / "lab-guest"
     folder.mkdir(exist_ok=True)
     for name in ("cpuset.cpus", "cpuset.mems"):
         if (folder / "cgroup.clone_children").exists() and (folder / name).exists():
