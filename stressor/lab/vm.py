@@ -74,7 +74,8 @@ def _pad_to_four(data: bytes) -> bytes:
 # drivers, mounts the disk, unpacks the VM's files from a second disk on first boot, and starts systemd.
 
 KERNEL_PACKAGE = "linux-image-cloud-amd64"
-VM_PACKAGES = ("grub2-common", "grub-pc-bin", "linux-perf")
+VM_PACKAGES = ("grub2-common", "grub-pc-bin", "linux-perf", "systemd-container", "debootstrap", "gcc", "fuse3")
+"""The last four let the machine run a lab."""
 GUEST_ADDRESS = "10.0.2.15"
 """What qemu's user network gives to the first guest."""
 _VM_IMAGE_VERSION = "2"

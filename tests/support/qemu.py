@@ -83,6 +83,8 @@ class VmSpec:
     memory_mib: int = MEMORY_MIB
     translated_mib: int = _TRANSLATED_MIB
     qemu_options: tuple[str, ...] = ()
+    threads: str = "multi"
+    boot_limit_s: float = _BOOT_LIMIT_S
 
 
 def _get_state_file(paths: LabPaths, name: str) -> Path:
@@ -136,7 +138,7 @@ def _build_qemu_command(machine: VmSpec, image: Path, seed: Path, port: int) -> 
     return (
         *("timeout", "--kill-after=5", str(machine.life_s), "setpriv", "--pdeathsig", "KILL"),
         *(QEMU_PROGRAM, "-nodefaults", "-no-user-config", "-display", "none", "-serial", "stdio"),
-        *("-accel", f"tcg,thread=multi,tb-size={machine.translated_mib}", "-cpu", _CPU),
+        *("-accel", f"tcg,thread={machine.threads},tb-size={machine.translated_mib}", "-cpu", _CPU),
         *("-smp", str(machine.cpus), "-m", str(machine.memory_mib), "-kernel", str(image / "loader")),
         *("-drive", f"file={image}/disk,{disk}", "-drive", f"file={seed},{disk}"),
         *("-netdev", _build_netdev(machine, port), "-device", "virtio-net-pci,netdev=lan,romfile="),
@@ -162,14 +164,14 @@ def _start_vm(state: LabState, machine: VmSpec, vm_dir: Path, image: Path) -> Ro
     return Route("127.0.0.1", port, "root", key_path=str(vm_dir / "login"), host_key=host_key)
 
 
-def _wait_booted(state: LabState, vm_dir: Path, route: Route) -> None:
+def _wait_booted(state: LabState, vm_dir: Path, route: Route, limit_s: float) -> None:
     """Wait for sshd's banner: qemu accepts connections immediately, but is silent until the guest listens."""
     machine = state.find_process(QEMU_PROGRAM)
 
     def is_running() -> bool:
         return machine is not None and is_alive(machine)
 
-    poll_while(lambda: is_running() and not has_ssh_banner("127.0.0.1", route.port, 2.0), _BOOT_LIMIT_S, 0.2)
+    poll_while(lambda: is_running() and not has_ssh_banner("127.0.0.1", route.port, 2.0), limit_s, 0.2)
     if not has_ssh_banner("127.0.0.1", route.port, 10.0):
         log_tail = (vm_dir / "log").read_text(errors="replace")[-2000:]
         raise LabError(f"the virtual machine {'did not boot in time' if is_running() else 'exited'}: {log_tail}")
@@ -188,7 +190,7 @@ def run_vm(paths: LabPaths, progress: VmProgressCallback, machine: VmSpec) -> It
     try:
         progress("virtual machine, emulated: usually 20-40 s")
         route = _start_vm(state, machine, vm_dir, image)
-        _wait_booted(state, vm_dir, route)
+        _wait_booted(state, vm_dir, route, machine.boot_limit_s)
         state.update(phase="up")
         yield Host(machine.name, (route,))
     finally:
