@@ -18,6 +18,7 @@ from tests.support.paths import ROOT
 
 LIFE_S = 7200
 _DISK_BYTES = 24 << 30
+_UNUSED_CACHE_ENTRIES = (".", "vm-", "base-", "image-store-", "vegeta-modules-")
 _INSTRUCTION_CLOCK = ("-icount", "shift=0")
 """While the guest computes, its clock advances 1 ns for each instruction, however long the emulation takes. That
 lengthens every time limit in it alike: those of the lab, of stressor and of Kubernetes."""
@@ -83,7 +84,7 @@ def copy_software(lab_paths, root):
     compileall.compile_dir(root / "checkout", quiet=1)
     (root / "cache/lab").mkdir(parents=True)
     for entry in (lab_paths.cache / "lab").iterdir():
-        if not entry.name.startswith(("vm-", ".")):
+        if not entry.name.startswith(_UNUSED_CACHE_ENTRIES):
             subprocess.run(("cp", "--archive", entry, root / "cache/lab"), check=True)
 
 
