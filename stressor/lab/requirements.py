@@ -3,8 +3,10 @@
 import os
 import shutil
 from collections.abc import Callable, Iterable
+from importlib.util import find_spec
 from pathlib import Path
 
+from stressor.base.common.installation import format_install_command
 from stressor.base.common.meminfo import read_available_memory_bytes
 from stressor.lab import cgroups, golang, slow_disk
 from stressor.lab.errors import LabError, LabRefused
@@ -102,6 +104,8 @@ def _check_kernel(overlay: bool) -> Iterable[str]:
         yield "kernel feature FUSE (/dev/fuse) is missing: modprobe fuse, or another kernel"
     if not slow_disk.has_libfuse():
         yield "library libfuse is missing: apt-get install libfuse2"
+    if find_spec("mfusepy") is None:
+        yield f"library mfusepy is missing: {format_install_command('mfusepy')}"
     yield from check_network_devices(overlay)
     yield from _check_cgroups()
 

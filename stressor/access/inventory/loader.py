@@ -33,6 +33,7 @@ from stressor.access.playbooks import INVENTORY_PROGRAM, TEMPLATE_PROGRAM, find_
 from stressor.access.ssh.command import ProcessResult
 from stressor.access.state.discovered_members import read_members
 from stressor.access.state.lifeline import get_state_dir
+from stressor.base.common.installation import format_install_command
 from stressor.base.common.process import print_stderr
 from stressor.base.errors import ConfigError
 from stressor.base.model.hosts import Inventory
@@ -43,8 +44,6 @@ AnsibleRunner = Callable[[str, tuple[str, ...], float], ProcessResult]
 ANSIBLE_DEADLINE_S = 60.0
 """Timeout for one call. 0.5 to 2 s is typical, but inventory plugins may call a cloud API."""
 
-ANSIBLE_INSTALL_COMMAND = "pip install 'stressor[ansible]'"
-_ANSIBLE_REQUIRED = f"this requires Ansible, which is not installed: {ANSIBLE_INSTALL_COMMAND}"
 _HARMLESS_WARNINGS = (
     "Invalid characters were found in group names but not replaced",
     "Found variable using reserved name",
@@ -112,7 +111,8 @@ def _read_sources(
     # If Ansible is missing or fails, the comments are still reported. They may be why it fails.
     comments = tuple(find_inline_comments(outline))
     if run_ansible is None:
-        missing = (FileError(reason.line, f"{reason.message}: {_ANSIBLE_REQUIRED}") for reason in reasons)
+        remedy = f"this requires Ansible, which is not installed: {format_install_command('ansible-core')}"
+        missing = (FileError(reason.line, f"{reason.message}: {remedy}") for reason in reasons)
         raise_if_errors(str(path), (*comments, *missing))
         raise AssertionError("unreachable: every reason is raised as an error")
     try:

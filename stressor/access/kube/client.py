@@ -31,6 +31,7 @@ from stressor.access.kube.transport import KubeRequest, KubeResponse, raise_for_
 from stressor.access.net.http import parse_retry_after
 from stressor.access.net.tls import create_verifying_context
 from stressor.base.common.concurrency import Deadline
+from stressor.base.common.installation import format_install_command
 from stressor.base.common.units import format_number
 from stressor.base.errors import KubeError
 from stressor.base.model.hosts import MetadataEntry
@@ -80,7 +81,7 @@ def _create_client(login: KubeLogin) -> Any:
     except (config.ConfigException, OSError, ValueError, TypeError, AssertionError) as error:
         raise KubeError(f"connect: {login.description} cannot be used: {error}") from error
     except ImportError as error:
-        remedy = "a SOCKS proxy in proxy-url or $HTTPS_PROXY needs: pip install PySocks"
+        remedy = f"a SOCKS proxy in proxy-url or $HTTPS_PROXY needs PySocks: {format_install_command('PySocks')}"
         raise KubeError(f"connect: {login.description} cannot be used: {error}; {remedy}") from error
     finally:
         if locked:

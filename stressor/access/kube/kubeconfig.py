@@ -26,6 +26,7 @@ from stressor.access.kube.kubeconfig_parse import (
 )
 from stressor.access.kube.model import KubeLogin
 from stressor.base.common import userfile
+from stressor.base.common.installation import format_install_command
 from stressor.base.errors import ConfigError
 
 _INTERACTIVE_MODES = ("Never", "IfAvailable", "Always")
@@ -291,7 +292,7 @@ def read_pem(entry: Mapping[str, Any], key: str) -> bytes | None:
 def _check_proxy(cluster: KubeconfigCluster) -> None:
     if cluster.proxy_url.lower().startswith("socks") and find_spec("socks") is None:
         problem = "proxy-url is a SOCKS proxy, and PySocks is not installed"
-        remedy = "pip install PySocks, or use an http:// proxy"
+        remedy = f"use an http:// proxy, or run: {format_install_command('PySocks')}"
         raise ConfigError((f"{cluster.defined_at}: cluster `{cluster.name}`: {problem}: {remedy}",))
 
 

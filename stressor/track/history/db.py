@@ -36,6 +36,7 @@ from sqlalchemy import (
 from sqlalchemy.exc import ArgumentError, SQLAlchemyError
 
 from stressor.base.common.fs import path_exists
+from stressor.base.common.installation import format_install_command
 from stressor.base.errors import ConfigError, HistoryError
 from stressor.load.preflight.checks.routes import find_mount, is_network_filesystem
 
@@ -268,7 +269,7 @@ def _open_postgres(location: str) -> Engine:
     try:
         return create_engine(url.set(drivername="postgresql+psycopg"))
     except ModuleNotFoundError as error:
-        message = "PostgreSQL needs psycopg: pip install 'stressor[postgres]'"
+        message = f"PostgreSQL needs psycopg, which is not installed: {format_install_command('psycopg[binary]')}"
         raise ConfigError((message,)) from error
 
 

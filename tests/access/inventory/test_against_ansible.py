@@ -164,7 +164,7 @@ def write_inventory(folder: Path, form: str, seed: int) -> Path:
 
 def require_ansible() -> AnsibleInstallation:
     ansible = find_ansible(sys.executable, os.environ.get("PATH"))
-    assert ansible is not None, "ansible-core is part of the set-up: pip install 'stressor[ansible]'"
+    assert ansible is not None, "ansible-core is part of the set-up"
     return ansible
 
 

@@ -13,6 +13,7 @@ import pytest
 
 from stressor.access.inventory.loader import ANSIBLE_DEADLINE_S, read_inventory
 from stressor.access.ssh.command import ProcessResult
+from stressor.base.common.installation import format_install_command
 from stressor.base.errors import ConfigError
 from stressor.base.model.hosts import Host, Inventory, Role, Route, Transport
 from tests.support.inventories import load_inventory
@@ -65,7 +66,7 @@ def collect_errors(folder: Path, *answers: ProcessResult) -> list[str]:
 def collect_ansible_requirements(path: Path, working_folder: Path | None = None) -> list[str]:
     with pytest.raises(ConfigError) as error:
         read_inventory(path, None, working_folder or path.parent)
-    tail = ": this requires Ansible, which is not installed: pip install 'stressor[ansible]'"
+    tail = f": this requires Ansible, which is not installed: {format_install_command('ansible-core')}"
     assert all(line.endswith(tail) for line in error.value.problems), error.value.problems
     return [m.removesuffix(tail).replace(f"{path.parent}/", "") for m in error.value.problems]
 

@@ -298,7 +298,7 @@ lb: {hosts: {lb1: {ansible_host: lb.example}}}
 def test_what_only_ansible_can_read_needs_ansible(workspace: InitWorkspace) -> None:
     source = workspace.path / "hosts.ini"
     source.write_text("[masters]\ncp1\n")
-    with pytest.raises(ConfigError, match=r"this requires Ansible, .*pip install"):
+    with pytest.raises(ConfigError, match=r"this requires Ansible, .* ansible-core"):
         workspace.generate(from_ansible=source)
 
 

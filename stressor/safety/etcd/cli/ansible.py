@@ -9,6 +9,7 @@ from functools import partial
 from pathlib import Path
 
 from stressor.access.playbooks import RUNNER_PROGRAM, PlaybookRunner, find_ansible, read_playbook_results
+from stressor.base.common.installation import format_install_command
 from stressor.base.errors import ConfigError
 from stressor.safety.etcd.cli.ansible_routes import write_route_inventory
 from stressor.safety.etcd.cli.target import find_cluster_uid
@@ -23,7 +24,7 @@ def create_ansible_transport(inventory: str | None) -> AnsibleTransport:
     if inventory is None or not Path(inventory).exists():
         raise ConfigError(("--via ansible needs an existing inventory. Pass it with --inventory.",))
     if ansible is None or not (ansible.folder / RUNNER_PROGRAM).exists():
-        raise ConfigError(("--via ansible needs Ansible. Run: pip install ansible-core ansible-runner",))
+        raise ConfigError((f"--via ansible needs Ansible. Run: {format_install_command('ansible-core')}",))
     runner = PlaybookRunner(ansible, Path(inventory), write_extra_inventory=partial(write_route_inventory, os.environ))
     return AnsibleTransport(runner.run_playbook)
 
