@@ -25,6 +25,7 @@ from tests.compat.workspace import (
     FOURTH_RELEASE,
     RELEASE,
     SECOND_RELEASE,
+    SIXTH_RELEASE,
     THIRD_RELEASE,
     TIMEOUT_S,
     open_workspace,
@@ -80,6 +81,14 @@ FOURTH_COMMANDS = {
 FIFTH_COMMANDS = {
     **{f"report-{run.name}": f"report {run.name}" for run in sorted(FIFTH_RELEASE.glob("state/runs/*"))},
     "status": "status r465d4c",
+    "history-list": "history list",
+    "history-show-regression": "history show _ --suite regression",
+    "profile-diff": "profile diff profiles/before profiles/after",
+}
+SIXTH_COMMANDS = {
+    **{f"report-{run.name}": f"report {run.name}" for run in sorted(SIXTH_RELEASE.glob("state/runs/*"))},
+    "status": "status r2f2be3",
+    "compare": "compare r32867e r377127",
     "history-list": "history list",
     "history-show-regression": "history show _ --suite regression",
     "profile-diff": "profile diff profiles/before profiles/after",
@@ -209,6 +218,7 @@ def record_outputs(release, executable):
         THIRD_RELEASE: partial(collect_batch_outputs, commands=THIRD_COMMANDS),
         FOURTH_RELEASE: partial(collect_batch_outputs, commands=FOURTH_COMMANDS),
         FIFTH_RELEASE: partial(collect_batch_outputs, commands=FIFTH_COMMANDS),
+        SIXTH_RELEASE: partial(collect_batch_outputs, commands=SIXTH_COMMANDS),
     }[release]
     with tempfile.TemporaryDirectory() as path, open_workspace(Path(path), executable, release) as workspace:
         for name, output in collect(workspace):

@@ -9,19 +9,13 @@ import pytest
 from tests.compat.cases import collect_series
 from tests.compat.changelog import read_announced_names
 from tests.compat.compare import assert_compatible
-from tests.compat.workspace import FIFTH_RELEASE
+from tests.compat.workspace import SIXTH_RELEASE
 from tests.support.rbac_authorizer import list_granted_permissions
 
 pytestmark = pytest.mark.slow
-COMMANDS = json.loads((FIFTH_RELEASE / "commands.json").read_text())
+COMMANDS = json.loads((SIXTH_RELEASE / "commands.json").read_text())
 """By command and option: the number of values that the option takes, or its choices."""
 UNKNOWN_OPTION = "--no-such-option"
-ADDED_PERMISSIONS = {
-    # Without this, a run does not count the kubelet's work.
-    ((None, ""), "nodes/metrics", None, "get"),
-    # Only phases of kind api need these. The released role had them only with --api-load.
-    *(((None, ""), "configmaps", None, verb) for verb in ("list", "watch", "delete")),
-}
 
 
 def build_option_args(option, values):
@@ -50,7 +44,7 @@ def test_commands_and_options_are_still_accepted(workspace):
 
 
 def test_built_in_suites_are_still_accepted(workspace):
-    suites = (FIFTH_RELEASE / "suites.txt").read_text().split()
+    suites = (SIXTH_RELEASE / "suites.txt").read_text().split()
     # The name is resolved before the inventory is read, so nothing is planned.
     results = workspace.run_batch([["plan", suite, "--inventory", "absent.yaml"] for suite in suites])
     gone = {suite for suite, (_, _, stderr) in zip(suites, results, strict=True) if "absent.yaml" not in stderr}
@@ -58,19 +52,19 @@ def test_built_in_suites_are_still_accepted(workspace):
 
 
 def test_released_phase_files_are_still_planned(workspace):
-    paths = sorted(FIFTH_RELEASE.glob("phases/*.yaml"))
+    paths = sorted(SIXTH_RELEASE.glob("phases/*.yaml"))
     results = workspace.run_batch([["plan", str(path), "--inventory", "inventory.yaml"] for path in paths])
     assert paths
     assert [stderr for code, _, stderr in results if code] == []
 
 
 def test_released_role_has_every_permission_that_a_run_needs(workspace):
-    granted = list_granted_permissions((FIFTH_RELEASE / "rbac-run.yaml").read_text())
+    granted = list_granted_permissions((SIXTH_RELEASE / "rbac-run.yaml").read_text())
 
     needed = list_granted_permissions(workspace.run("manifests", "rbac", "--profile", "run").stdout)
 
     assert needed
-    assert needed - granted <= ADDED_PERMISSIONS
+    assert needed - granted == set()
 
 
 def test_help_lists_choices_and_options_that_parsing_cannot_check(workspace):

@@ -6,11 +6,12 @@ from tests.compat.cases import (
     FIFTH_COMMANDS,
     FOURTH_COMMANDS,
     SECOND_COMMANDS,
+    SIXTH_COMMANDS,
     THIRD_COMMANDS,
     collect_batch_outputs,
 )
 from tests.compat.compare import assert_compatible
-from tests.compat.workspace import FIFTH_RELEASE, FOURTH_RELEASE, SECOND_RELEASE, THIRD_RELEASE
+from tests.compat.workspace import FIFTH_RELEASE, FOURTH_RELEASE, SECOND_RELEASE, SIXTH_RELEASE, THIRD_RELEASE
 
 pytestmark = pytest.mark.slow
 COMMANDS = {
@@ -18,6 +19,7 @@ COMMANDS = {
     THIRD_RELEASE: THIRD_COMMANDS,
     FOURTH_RELEASE: FOURTH_COMMANDS,
     FIFTH_RELEASE: FIFTH_COMMANDS,
+    SIXTH_RELEASE: SIXTH_COMMANDS,
 }
 
 

@@ -18,7 +18,8 @@ SECOND_RELEASE = Path(__file__).with_name("fcc26c1")
 THIRD_RELEASE = Path(__file__).with_name("633d3315")
 FOURTH_RELEASE = Path(__file__).with_name("82dea3a3")
 FIFTH_RELEASE = Path(__file__).with_name("6897d6e3")
-RELEASES = (RELEASE, SECOND_RELEASE, THIRD_RELEASE, FOURTH_RELEASE, FIFTH_RELEASE)
+SIXTH_RELEASE = Path(__file__).with_name("b9801c61")
+RELEASES = (RELEASE, SECOND_RELEASE, THIRD_RELEASE, FOURTH_RELEASE, FIFTH_RELEASE, SIXTH_RELEASE)
 STRESSOR = Path(sys.executable).with_name("stressor")
 TIMEOUT_S = 50
 

@@ -52,7 +52,7 @@ def test_result_is_read_from_the_load_container_and_the_job_is_deleted(harness):
 
 
 def test_released_role_may_read_the_result_and_delete_the_job():
-    role = list(yaml.safe_load_all((ROOT / "tests/compat/6897d6e3/rbac-run.yaml").read_text()))
+    role = list(yaml.safe_load_all((ROOT / "tests/compat/b9801c61/rbac-run.yaml").read_text()))
     api = RbacApi(role, "stressor-run")
     harness = WatcherHarness(make_plan(make_step(kind="cpu", nodes=("n1",), hold_s=2.0)), FakeKube(api))
     end_load_beside_sidecar(api, *list_objects(api, "Pod"))
