@@ -14,6 +14,7 @@ DEFAULT_PULL_LIMIT_S = 300
 TOOLS, OPTIONAL_TOOL = ("fio", "stress-ng", "iperf3"), "vegeta"
 """Must match the list in query.sh."""
 VEGETA_VERSION = "v12.13.0"
+"""The image compiles it with Debian 13's Go 1.24. v12.13.1 needs Go 1.26."""
 
 
 class ImageError(StressorError):
