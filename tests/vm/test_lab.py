@@ -56,6 +56,7 @@ def read_settings(terminal):
 def run_and_abort(terminal):
     """Run a CPU load to its end, and abort the memory load after it. Return the memory files of that load."""
     terminal.run('printf %s "$1" >suite.yaml', json.dumps(SUITE))
+    terminal.run_stressor("drill")
     terminal.run_stressor("run", "suite.yaml", "--detach")
     memory_files = terminal.run(WAIT_FOR_MEMORY, str(MEMORY_MIB << 20))
     assert terminal.run(LIST_LOAD)
