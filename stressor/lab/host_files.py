@@ -40,11 +40,12 @@ for setting in vm/overcommit_memory=1 vm/panic_on_oom=0 kernel/panic=10 kernel/p
 done"""
 
 # systemd-nspawn mounts the controllers read-only, but the kubelet must create cgroups. A plain remount fails with
-# "busy"; a bind remount works. systemd has started by then, so on cgroup v1 it manages no controller: with either
-# driver, the kubelet and runc write the limits and weights themselves.
+# "busy"; a bind remount works. systemd has started by then, so on cgroup v1 it manages no controller but those of
+# _MANAGE_CPU: with either driver, the kubelet and runc write the limits themselves.
 _PREPARE_SCRIPT = """\
 #!/bin/sh
 set -u
+{manage_cpu}
 for c in memory cpuacct cpuset cpu blkio pids freezer devices; do
     [ -d /sys/fs/cgroup/$c ] && mount -o remount,bind,rw /sys/fs/cgroup/$c
 done
@@ -54,6 +55,14 @@ mount --make-rshared /
 sysctl -q -w net.ipv4.ip_forward=1
 exit 0
 """
+
+# On a real node, containerd's Delegate=yes gives every service a CPU cgroup, below one for all of them. Without those,
+# each thread that removes a pod would weigh as much as a pod with a whole core, and as much as an operator's login.
+_MANAGE_CPU = """\
+if [ -d /sys/fs/cgroup/cpu ]; then
+    for c in cpu cpuacct; do mount -o remount,bind,rw /sys/fs/cgroup/$c; done
+    systemctl daemon-reexec || exit 1
+fi"""
 
 # The v2 hierarchy provides cgroup.kill, cgroup.freeze and pressure files, even without controllers. With the systemd
 # driver it must be there at boot or not at all: runc expects systemd to create each container's cgroup in it.
@@ -293,7 +302,10 @@ def _list_common_files(
     host: paths.LabHost, hosts: tuple[paths.LabHost, ...], identity: SshIdentity, profile: LabProfile
 ) -> list[HostFile]:
     mount_unified = _MOUNT_UNIFIED if profile.cgroup_driver is CgroupDriver.CGROUPFS else ""
-    prepare = _PREPARE_SCRIPT.format(mount_unified=mount_unified, hide_sysctls=_HIDE_KUBELET_SYSCTLS)
+    manage_cpu = _MANAGE_CPU if profile.cgroup_driver is CgroupDriver.SYSTEMD else ""
+    prepare = _PREPARE_SCRIPT.format(
+        manage_cpu=manage_cpu, mount_unified=mount_unified, hide_sysctls=_HIDE_KUBELET_SYSCTLS
+    )
     return [
         HostFile("etc/hostname", f"{host.name}\n"),
         HostFile("etc/hosts", render_etc_hosts(hosts)),
