@@ -14,6 +14,7 @@ from typing import Any
 
 from stressor.access.kube.api import ApiKube
 from stressor.access.kube.model import AccessQuery
+from stressor.access.kube.priority import build_priority_class
 from stressor.access.kube.transport import KubeRequest, KubeResponse, raise_for_status
 from stressor.base.errors import KubeError
 
@@ -60,6 +61,7 @@ def answer_access_review(review: Mapping[str, Any], is_allowed: Callable[[Access
 
 
 Object = dict[str, Any]
+PRIORITY_CLASSES = "/apis/scheduling.k8s.io/v1/priorityclasses"
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,6 +120,7 @@ class MemoryApi:
         self._addresses = itertools.count(2)
         for name in ("kube-system", "default"):
             self._store_object("/api/v1/namespaces", {"kind": "Namespace", "metadata": {"name": name}})
+        self.objects[f"{PRIORITY_CLASSES}/stressor-load"] = build_priority_class()
 
     def inject_fault(self, fault: ApiFault) -> None:
         """Queue `fault`. Faults are consumed in order."""
@@ -281,9 +284,24 @@ class MemoryApi:
         namespace = body["metadata"].get("namespace")
         if namespace and f"/api/v1/namespaces/{namespace}" not in self.objects:
             return 404, _failure_status(404, f"namespace {namespace} not found")
+        if body["kind"] == "Pod" and (problem := self._admit_priority(body["spec"])):
+            return 403, _failure_status(403, problem)
         if request.query.get("dryRun") == "All":
             return 201, body
         return 201, self._store_object(request.path, body)
+
+    def _admit_priority(self, spec: Object) -> str:
+        """Set the values of the pod's class, or of the default class. Return why the pod is rejected, or ""."""
+        classes = {item["metadata"]["name"]: item for item in self._list_collection(PRIORITY_CLASSES)}
+        name = spec.get("priorityClassName")
+        if name and name not in classes:
+            return f"no PriorityClass with name {name} was found"
+        chosen = classes[name] if name else next((item for item in classes.values() if item.get("globalDefault")), {})
+        policy = chosen.get("preemptionPolicy", "PreemptLowerPriority")
+        for key, value in (("priority", chosen.get("value", 0)), ("preemptionPolicy", policy)):
+            if spec.setdefault(key, value) != value:
+                return f"{key} must not be provided in pod spec; priority admission controller computed {value}"
+        return ""
 
     def _handle_put(self, request: KubeRequest) -> tuple[int, Object]:
         current = self.objects.get(request.path)

@@ -64,6 +64,7 @@ from stressor.access.kube.parse import (
     get_object_path,
 )
 from stressor.access.kube.pod_changes import compare_pods
+from stressor.access.kube.priority import build_priority_class
 from stressor.access.kube.restart_rules import list_unknown_fields
 from stressor.access.kube.throttling import repeat_while_throttled
 from stressor.access.kube.transport import (
@@ -312,6 +313,10 @@ class ApiKube(ReadOnlyKube):
             # Until its status is filled in, a quota refuses every pod.
             if manifest.get("kind") == "ResourceQuota":
                 self._wait_for_controller(get_object_path(manifest), _is_quota_active, budget)
+
+    def create_priority_class(self, *, deadline_s: float) -> None:
+        request = self._build_create_request(build_priority_class(), {})
+        self._request_json(request, RequestBudget("create priority class", deadline_s))
 
     def create_job(self, manifest: Mapping[str, object], *, deadline_s: float) -> JobFacts:
         budget = RequestBudget("create job", deadline_s)

@@ -368,10 +368,11 @@ def _build_resources(needs: LoadRequirements) -> Manifest:
 
 
 # Admission may add sidecars, variables and tolerations, or use an image mirror. It must not change deadlines, markers,
-# the command or the node (I2, I5). `restart_rules` judges the fields that it adds.
+# the command, the node or the priority (I2, I5, I13). `restart_rules` judges the fields that it adds.
 
 _PROTECTED_JOB_FIELDS = ("activeDeadlineSeconds", "backoffLimit", "completions", "parallelism")
 _PROTECTED_POD_FIELDS = ("activeDeadlineSeconds", "restartPolicy", "nodeSelector")
+_PRIORITY_FIELDS = ("priority", "priorityClassName", "preemptionPolicy")
 _PROTECTED_CONTAINER_FIELDS = ("command", "args", "env", "volumeMounts")
 
 
@@ -417,6 +418,9 @@ def _iter_protected_pod_fields(pod: Mapping[str, Any]) -> Iterator[tuple[str, ob
     yield "labels", {"metadata": {"labels": pod["metadata"]["labels"]}}
     for name in _PROTECTED_POD_FIELDS:
         yield name, {"spec": {name: pod["spec"][name]}}
+    for name in _PRIORITY_FIELDS:
+        if name in pod["spec"]:
+            yield name, {"spec": {name: pod["spec"][name]}}
     for name in _PROTECTED_CONTAINER_FIELDS:
         yield name, {"spec": {"containers": [{"name": load["name"], name: load.get(name)}]}}
 

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import Any, Protocol
 
+from stressor.access.kube.priority import PodPriority
 from stressor.base import wire
 from stressor.base.errors import KubeError
 from stressor.base.model.hosts import Taint
@@ -126,6 +127,7 @@ class NodeRequests:
 
     `addresses` counts pods without hostNetwork. `containers` includes sidecars. `images` has (namespace/container,
     image) for system pods. `without_load` has the totals of the other pods, if some are stressor's.
+    `lowest_pod` has the lowest priority of the pods that are not stressor's.
     """
 
     node: str
@@ -136,6 +138,7 @@ class NodeRequests:
     containers: int = 0
     images: tuple[tuple[str, str], ...] = ()
     without_load: NodeRequests | None = None
+    lowest_pod: PodPriority | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -269,6 +272,7 @@ class PodFacts:
     anyone can copy; `is_owned_by_job` means that an owner reference confirms it. `is_ready` is the Ready
     condition, or None if the pod has none. `has_live_sidecar`: an injected container has not terminated. Native
     sidecars do not count, because the kubelet ends them. `restart_fields` could restart or prolong the load.
+    `is_preempted`: the scheduler or the kubelet ends it to make room for a pod of higher priority.
 
     A pod's absence from the API proves nothing about its processes (I5).
     """
@@ -297,6 +301,7 @@ class PodFacts:
     is_ready: bool | None = None
     has_live_sidecar: bool = False
     restart_fields: tuple[str, ...] = ()
+    is_preempted: bool = False
 
     @property
     def finished(self) -> bool:
@@ -429,6 +434,7 @@ class PodChanges:
     unrestricted_containers: tuple[str, ...] = ()
     resources: tuple[str, ...] = ()
     ordinary_sidecars: tuple[str, ...] = ()
+    priority: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -591,6 +597,10 @@ class Kube(Protocol):
 
         An existing object is accepted if it belongs to the same run, and refused (409) otherwise.
         """
+        ...
+
+    def create_priority_class(self, *, deadline_s: float) -> None:
+        """Create the load's PriorityClass. Raises KubeRefused (409) if a class has its name."""
         ...
 
     def create_job(self, manifest: Mapping[str, object], *, deadline_s: float) -> JobFacts:

@@ -31,6 +31,7 @@ from stressor.access.kube.model import (
     RunNamespace,
     StorageClassFacts,
 )
+from stressor.access.kube.priority import PREEMPTED_BY_SCHEDULER, PodPriority
 from stressor.access.kube.restart_rules import list_restart_fields
 from stressor.base.common.units import parse_quantity
 from stressor.base.model.hosts import Taint
@@ -127,6 +128,7 @@ def parse_pod(pod: ApiObject) -> PodFacts:
         is_ready=_get_condition_status(status, "Ready"),
         has_live_sidecar=_has_live_sidecar(status),
         restart_fields=tuple(list_restart_fields(CONTAINER, spec)),
+        is_preempted=_is_preempted(status),
     )
 
 
@@ -239,6 +241,13 @@ def _get_unscheduled_field(status: Mapping[str, Any], field: str) -> str:
 def _get_condition_status(status: Mapping[str, Any], kind: str) -> bool | None:
     """Return None if the condition is missing or Unknown."""
     return {"True": True, "False": False}.get(_find_condition(status, kind).get("status", ""))
+
+
+def _is_preempted(status: Mapping[str, Any]) -> bool:
+    """The scheduler sets a condition. A kubelet that must admit a critical pod sets the pod's reason."""
+    condition = _find_condition(status, "DisruptionTarget")
+    by_scheduler = condition.get("status") == "True" and condition.get("reason") == PREEMPTED_BY_SCHEDULER
+    return by_scheduler or status.get("reason") == "Preempting"
 
 
 def _describe_disruption(status: Mapping[str, Any]) -> str:
@@ -442,7 +451,15 @@ def sum_node_requests(node: str, pods: Sequence[ApiObject]) -> NodeRequests:
         containers=sum(_count_long_running(pod.get("spec") or {}) for pod in pods),
         images=tuple(sorted({pair for pod in pods if _is_system_pod(pod) for pair in _list_images(pod)})),
         without_load=sum_node_requests(node, others) if len(others) < len(pods) else None,
+        lowest_pod=min(map(_parse_priority, others), key=lambda pod: pod.value, default=None),
     )
+
+
+def _parse_priority(pod: ApiObject) -> PodPriority:
+    """The scheduler and the kubelet count a pod without a priority as 0."""
+    meta = get_metadata(pod)
+    name = f"{meta.get('namespace', '')}/{meta.get('name', '')}"
+    return PodPriority((pod.get("spec") or {}).get("priority", 0), name)
 
 
 def _is_system_pod(pod: ApiObject) -> bool:
@@ -515,6 +532,7 @@ def get_kind_path(kind: str, namespace: str) -> str:
     namespace_path = f"{NAMESPACES_PATH}/{namespace}"
     paths = {
         "Namespace": NAMESPACES_PATH,
+        "PriorityClass": "/apis/scheduling.k8s.io/v1/priorityclasses",
         "Pod": f"{namespace_path}/pods",
         "ConfigMap": f"{namespace_path}/configmaps",
         "Secret": f"{namespace_path}/secrets",

@@ -18,8 +18,28 @@ from stressor.access.kube.api_reader_role import (
 )
 from stressor.access.kube.job import RUN_LABEL, LoadRequirements, Manifest
 from stressor.access.kube.metadata import describe_rejection_remedy
-from stressor.access.kube.model import AccessQuery, DryRunResult, Kube, PodChanges
+from stressor.access.kube.model import (
+    AccessQuery,
+    DryRunResult,
+    Kube,
+    KubeRefused,
+    KubeThrottled,
+    PodChanges,
+    is_transient_error,
+)
 from stressor.access.kube.pod_causes import NAMESPACE_NOT_READY
+from stressor.access.kube.priority import (
+    CLASS_PRIORITY,
+    LOWEST_PRIORITY,
+    PRIORITY_CLASS,
+    PRIORITY_CLASS_REMEDY,
+    LoadPriority,
+    assume_default_priority,
+    build_priority_class,
+    describe_lower_pod,
+    describe_missing_class,
+    set_job_priority,
+)
 from stressor.access.kube.pull_secret import PullSecret, add_pull_secret
 from stressor.access.kube.transport import RequestBudget
 from stressor.base.common.text import format_name_list
@@ -30,6 +50,10 @@ _SCC_NOT_BOUND = re.compile(r"not usable by user or serviceaccount")
 _PLACEHOLDER_UID = "00000000-0000-0000-0000-000000000000"
 _POLICY_LIST_DEADLINE_S = 2.0
 """Short, because the step waits for the list and does not need it."""
+_NEW_CLASS_WAIT_S = 2.0
+"""Admission reads PriorityClasses from a cache, which has a new one only after a moment."""
+_POD_LIST_DEADLINE_S = 20.0
+"""For all pods of the cluster. A step's pods must still have time to start after it."""
 
 
 @dataclass(slots=True)
@@ -37,13 +61,15 @@ class PodAdmission:
     """Prepares the Jobs of one run. Methods raise KubeError, and each takes at most `deadline_s` per operation.
 
     `notify` is called once if the cluster or the credentials do not allow a pod's dry run, and once for each change
-    to the pods or their network that affects the results.
+    to the pods or their network that affects the results. With `is_read_only`, as in preflight, nothing is created.
     """
 
     kube: Kube
     deadline_s: float
     notify: Callable[[str], None] = lambda _: None
     pull_secret: PullSecret | None = None
+    is_read_only: bool = False
+    _priority: LoadPriority | None = field(default=None, init=False)
     _has_sccs: bool | None = field(default=None, init=False)
     _can_dry_run: bool = field(default=True, init=False)
     _reported_changes: set[str] = field(default_factory=set, init=False)
@@ -65,9 +91,35 @@ class PodAdmission:
         return () if self.pull_secret is None else (self.pull_secret.build_manifest(run, namespace),)
 
     def adapt_job(self, job: Manifest) -> Manifest:
-        """Return `job` as this cluster needs it."""
+        """Return `job` as this cluster needs it. The first call chooses the priority, so its namespace must exist."""
         job = job if self.pull_secret is None else add_pull_secret(job)
-        return openshift.fit_job_to_scc(job) if self._is_openshift() else job
+        job = openshift.fit_job_to_scc(job) if self._is_openshift() else job
+        if self._priority is None:
+            self._priority = self._choose_priority(job)
+        return set_job_priority(job, self._priority)
+
+    def get_priority(self) -> LoadPriority:
+        """Return the priority of the adapted Jobs. Raises RuntimeError if there is none yet."""
+        if self._priority is None:
+            raise RuntimeError("no Job has been adapted")
+        return self._priority
+
+    def find_refused_nodes(self) -> dict[str, str]:
+        """Return why the adapted Jobs may not run on a node, by its hostname label (I13).
+
+        This sends requests only where the load cannot use its PriorityClass.
+        """
+        priority = self.get_priority()
+        if not priority.problem:
+            return {}
+        self._notify_once(f"{describe_missing_class(priority)}: {PRIORITY_CLASS_REMEDY}")
+        hostnames = {node.name: node.hostname for node in self.kube.list_nodes(deadline_s=self.deadline_s)}
+        refusals = {}
+        for node in self.kube.list_node_requests(deadline_s=_POD_LIST_DEADLINE_S):
+            if node.node in hostnames and node.lowest_pod is not None and node.lowest_pod.value < priority.value:
+                text = describe_lower_pod(node.node, node.lowest_pod, priority)
+                refusals[hostnames[node.node]] = f"{text}: leave that node out, or {PRIORITY_CLASS_REMEDY}"
+        return refusals
 
     def dry_run_pod(self, job: Manifest, *, may_wait: bool = False) -> None:
         """Raise KubeError unless the cluster would admit a pod of the adapted `job`, whose namespace must exist.
@@ -114,6 +166,51 @@ class PodAdmission:
                 f"the run's namespace has network policies that may block the load pods ({format_name_list(names)}):"
                 f" if they cannot connect, exempt namespaces with the label {RUN_LABEL} from the rule that adds them"
             )
+
+    def _choose_priority(self, job: Manifest) -> LoadPriority:
+        """Ask admission, whose answer includes policies, quotas and a default class, and needs no further role."""
+        result = self._try_priority(job, CLASS_PRIORITY)
+        if result.accepted is False and self.is_read_only:
+            if self._may_create_class():
+                # The run will create it. Until then, admission rejects a pod that names it.
+                return LoadPriority(LOWEST_PRIORITY)
+        elif result.accepted is False:
+            # Even if the creation is refused, another command may just have created the class.
+            budget = RequestBudget("wait for the priority class", _NEW_CLASS_WAIT_S)
+            is_new = self._create_class()
+            result = self._try_priority(job, CLASS_PRIORITY)
+            while is_new and not result.accepted and budget.wait_for_next_poll():
+                result = self._try_priority(job, CLASS_PRIORITY)
+        if result.accepted:
+            return CLASS_PRIORITY
+        admitted = self._try_priority(job, LoadPriority(0)).pod_changes
+        if admitted is None:
+            return assume_default_priority(result.message)
+        return LoadPriority(admitted.priority, problem=result.message)
+
+    def _try_priority(self, job: Manifest, priority: LoadPriority) -> DryRunResult:
+        """A request without an answer raises KubeError, so that it never costs the load its class (I11)."""
+        result = self._dry_run_when_ready(build_pod_manifest(set_job_priority(job, priority)))
+        result.raise_if_throttled()
+        if result.accepted is None and NO_DRY_RUN not in result.message and not self.is_read_only:
+            raise KubeError(f"the dry run of a load pod had no result: {result.message}")
+        return result
+
+    def _may_create_class(self) -> bool:
+        (result,) = self.kube.dry_run((build_priority_class(),), deadline_s=self.deadline_s)
+        result.raise_if_throttled()
+        return result.accepted is True
+
+    def _create_class(self) -> bool:
+        """Return False if the class exists, or if the role or a policy forbids it. No class is ever changed."""
+        try:
+            self.kube.create_priority_class(deadline_s=self.deadline_s)
+        except KubeRefused as error:
+            if isinstance(error, KubeThrottled) or is_transient_error(error):
+                raise
+            return False
+        self.notify(f"created the PriorityClass {PRIORITY_CLASS}, which stays for later runs")
+        return True
 
     def _check_changes(self, changes: PodChanges, *, may_wait: bool) -> None:
         if problem := pod_changes.describe_impossible_pull(changes):

@@ -37,6 +37,7 @@ def compare_pods(submitted: Mapping[str, Any], admitted: Mapping[str, Any]) -> P
         ),
         resources=_list_resource_changes(requested, load),
         ordinary_sidecars=tuple(container.get("name", "") for container in containers if container is not load),
+        priority=admitted["spec"].get("priority", 0),
     )
 
 

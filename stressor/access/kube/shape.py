@@ -54,6 +54,7 @@ _OBJECT: Mapping[str, Shape] = {
         "quota": _SCOPES,
         "selector": {"labels": _SELECTOR, "annotations": _LABELS},
         "leaseDurationSeconds": int,
+        "priority": int,
         "finalizers": (str,),
         "taints": (_make_string_fields("key value effect"),),
         "limits": (_make_string_fields("type"),),

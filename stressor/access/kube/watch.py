@@ -12,9 +12,13 @@ MAX_EVENT_BYTES = 4 * 1024 * 1024
 
 
 class PodEventDecoder:
-    """Turns the chunks of a watch response into pods. A chunk may hold several events, or part of one."""
+    """Turns the chunks of a watch response into pods. A chunk may hold several events, or part of one.
 
-    def __init__(self) -> None:
+    Events without the bytes `containing` are skipped, which costs far less than decoding them.
+    """
+
+    def __init__(self, containing: bytes = b"") -> None:
+        self._containing = containing
         self._partial = b""
 
     def decode_chunk(self, chunk: bytes) -> list[PodFacts]:
@@ -22,7 +26,7 @@ class PodEventDecoder:
         *lines, self._partial = (self._partial + chunk).split(b"\n")
         if len(self._partial) > MAX_EVENT_BYTES:
             raise KubeError(f"watch pods: an event is larger than {MAX_EVENT_BYTES} bytes")
-        return [pod for line in lines if line.strip() and (pod := _parse_event(line))]
+        return [pod for line in lines if line.strip() and self._containing in line and (pod := _parse_event(line))]
 
 
 def _parse_event(line: bytes) -> PodFacts | None:

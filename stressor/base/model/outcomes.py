@@ -120,13 +120,14 @@ class Termination(StrEnum):
     OTHER_EVICTION = "other_eviction"
 
 
-@wire.names(optional=["termination"])
+@wire.names(optional=["termination", "is_preempted"])
 @dataclass(frozen=True, slots=True)
 class LoadResult:
     """A load tool's result from one node. Metric names include their units.
 
     `verdict` is UNKNOWN if the output is missing, truncated or contradicts the exit code. `problems` explains why.
-    A search never repeats a level whose result has a `termination`.
+    A search never repeats a level whose result has a `termination`. `is_preempted`: a load pod gave way to a pod of
+    higher priority, which says nothing about the node.
     """
 
     node: str
@@ -134,3 +135,4 @@ class LoadResult:
     metrics: Mapping[str, float] = field(default_factory=dict)
     problems: tuple[str, ...] = ()
     termination: Termination | None = None
+    is_preempted: bool = False

@@ -9,6 +9,7 @@ from types import MappingProxyType
 from stressor.access.kube.job import LEASE_NAME, MARK_MOUNT, MIB, PEER, SCRATCH_MOUNT, LoadRequirements, build_job_name
 from stressor.access.kube.model import LOCK_NAMESPACE
 from stressor.access.kube.nodes import is_same_node
+from stressor.access.kube.priority import PRIORITY_CLASS
 from stressor.access.kube.taints import CONTROL_PLANE_TOLERATIONS, format_toleration, list_tolerations
 from stressor.base import wire
 from stressor.base.common.checks import CheckFinding, CheckLevel, render_finding, select_problems
@@ -547,6 +548,8 @@ def _list_objects(preview: PlanPreview) -> Iterator[str]:
     for step in expand_parts(plan.steps):
         if not _is_spare_search_step(plan, step):
             yield from get_workload(step.kind).planning.list_objects(step)
+    if pod_steps:
+        yield f"PriorityClass {PRIORITY_CLASS}, with which the pods preempt no other; created if missing, and kept"
     yield f"Lease {LOCK_NAMESPACE}/{LEASE_NAME}, the cluster's lock"
 
 

@@ -41,7 +41,7 @@ from stressor.base.model.plans import Plan, Suite
 from stressor.engine.controller.parts import expand_parts
 from stressor.engine.controller.rate_limit import is_apiserver_load
 from stressor.load.plan.service import list_pod_placements, list_storage_kinds
-from stressor.load.preflight.checks import admission, capacity, images, rbac, routes, storage
+from stressor.load.preflight.checks import admission, capacity, images, pod_priority, rbac, routes, storage
 from stressor.load.preflight.checks.admission import SUBSTITUTE_NAMESPACE
 from stressor.load.preflight.checks.capacity import build_dry_run_manifests, list_step_demands
 from stressor.load.preflight.checks.storage import NO_PROVISIONER
@@ -81,6 +81,7 @@ API_CHECK_NAMES = (
     storage.STORAGE_CLASS_CHECK,
     capacity.QUOTA_CHECK,
     admission.ADMISSION_CHECK,
+    pod_priority.NAME,
 )
 _KUBECONFIG_REMEDY = "check stressor_kubeconfig, the context and the server"
 
@@ -149,6 +150,7 @@ class ClusterChecker:
             capacity.QUOTA_CHECK: self._check_quotas,
             NODE_CAPACITY_QUERY: self._check_node_capacity,
             admission.ADMISSION_CHECK: self._check_admission,
+            pod_priority.NAME: self._check_pod_priority,
         }
         selected = [
             name for name in checks if self.is_selected(capacity.QUOTA_CHECK if name == NODE_CAPACITY_QUERY else name)
@@ -310,6 +312,18 @@ class ClusterChecker:
         taints = {host: node.taints for host, node in self._list_load_nodes(kube)}
         return check_plan_admission(self.plan, taints, kube)
 
+    def _check_pod_priority(self, kube: Kube) -> tuple[CheckFinding, ...]:
+        jobs = () if self.plan is None else build_dry_run_manifests(self.plan, SUBSTITUTE_NAMESPACE, {})[1:]
+        if not jobs:
+            return (Check(pod_priority.NAME).skip("no pods are planned, so their priority was not checked"),)
+        pod_admission = PodAdmission(kube, API_DEADLINE_S, is_read_only=True)
+        pod_admission.adapt_job(jobs[0])
+        priority, requests = pod_admission.get_priority(), {}
+        if priority.problem and not priority.is_assumed:
+            by_node = {entry.node: entry for entry in kube.list_node_requests(deadline_s=API_DEADLINE_S)}
+            requests = {host: by_node[node.name] for host, node in self._list_load_nodes(kube) if node.name in by_node}
+        return pod_priority.check_pod_priority(priority, requests)
+
     def _list_load_nodes(self, kube: Kube, extra_hosts: Iterable[str] = ()) -> tuple[tuple[str, NodeFacts], ...]:
         """Return the nodes that run load pods, by inventory name. Without a plan, return all nodes."""
         hosts = self.inventory.hosts
@@ -462,7 +476,7 @@ def check_plan_admission(plan: Plan, taints: Mapping[str, tuple[Taint, ...]], ku
     `taints` are those of each host's node.
     """
     namespace, *planned_jobs = build_dry_run_manifests(plan, SUBSTITUTE_NAMESPACE, taints)
-    jobs = list(map(PodAdmission(kube, API_DEADLINE_S).adapt_job, planned_jobs))
+    jobs = list(map(PodAdmission(kube, API_DEADLINE_S, is_read_only=True).adapt_job, planned_jobs))
     results = kube.dry_run((namespace, *jobs), deadline_s=API_DEADLINE_S)
     untested: tuple[CheckFinding, ...] = ()
     if jobs and _is_creation_denied(kube, "pods"):

@@ -27,7 +27,7 @@ _CHECKS_BY_AREA = {
     Area.CLUSTER: "pin nodes boot-id rbac bystanders failure-domain leftover-runs orchestrator journal-room",
     Area.ETCD: "probe-pace",
     Area.API: "access-path",
-    Area.WORKLOAD: "placement quotas admission memory-room",
+    Area.WORKLOAD: "placement quotas admission pod-priority memory-room",
     Area.STORAGE: "snapshot selinux",
 }
 _AREA_BY_CHECK = {check: area for area, checks in _CHECKS_BY_AREA.items() for check in checks.split()}

@@ -256,7 +256,7 @@ def _connect_job_watcher(
     shared = (launcher.plan, launcher.clock, launcher.events, launcher.kube, launcher.hostname)
     reporters = (profiler.profile_second_half, soak_events.add_ended_pod)
     pacer = PodPacer(PacerContext(*shared, output.record_fact, launcher.halted, try_start_thread, *reporters))
-    job_watcher = JobWatcher(*shared, output.record_note, output.record_fact, pacer.add_list)
+    job_watcher = JobWatcher(*shared, output.record_note, output.record_fact, pacer.add_list, pacer.add_watched_pod)
     launcher.pod_pacer = pacer
     launcher.open_watch = job_watcher.startup_watcher.open_watch
     return job_watcher

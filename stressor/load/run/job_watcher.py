@@ -14,6 +14,7 @@ from stressor.access.kube.evictions import EVICTED, is_memory_eviction
 from stressor.access.kube.job import build_job_name
 from stressor.access.kube.job_inspector import JobInspector
 from stressor.access.kube.model import Kube, KubeThrottled, PodFacts, drop_surplus_pods, is_transient_error
+from stressor.access.kube.priority import describe_preemption
 from stressor.access.kube.throttling import get_poll_delay_s
 from stressor.access.ssh.dialer import try_start_thread
 from stressor.base.common.clock import Clock
@@ -51,6 +52,13 @@ def apply_termination_causes(result: LoadResult, pod: PodFacts) -> LoadResult:
     verdict = merge_verdicts((result.verdict, Verdict.UNKNOWN))
     problems = (*reasons, *result.problems)
     return replace(result, verdict=verdict, problems=problems, termination=classify_termination(pod))
+
+
+def apply_preemption(result: LoadResult) -> LoadResult:
+    """The load gave way to another pod (I13), so its node measured nothing. A real failure stays (I12)."""
+    if result.verdict is Verdict.FAIL or result.termination is not None:
+        return result
+    return replace(result, verdict=Verdict.UNKNOWN, problems=(describe_preemption(result.node),), is_preempted=True)
 
 
 def classify_termination(pod: PodFacts) -> Termination | None:
@@ -102,6 +110,9 @@ class JobWatcher:
     record_fact: FactRecorder
     observe_pods: Callable[[float, Sequence[PodFacts]], None] = lambda at_s, pods: None
     """Receives each list of the run's pods and its arrival time, after their marks have been checked."""
+    observe_preempted_pod: Callable[[float, PodFacts], None] = lambda at_s, pod: None
+    """Is called from any thread, and may get a pod several times."""
+    _preempted_jobs: set[str] = field(default_factory=set, init=False)
     _stopping: threading.Event = field(default_factory=threading.Event, init=False)
     monitor: PodMonitor = field(init=False)
     startup_watcher: StartupWatcher = field(init=False)
@@ -119,7 +130,7 @@ class JobWatcher:
         inspector = JobInspector(self.kube, self.plan.run, self.plan.namespace, self.clock)
         self.monitor = PodMonitor(self.plan, self.clock, self.events, inspector, self.hostname)
         self.startup_watcher = StartupWatcher(self.plan, self.clock, self.kube, self.record_fact)
-        self.trigger = PodListTrigger(self.plan, self.clock, self.kube)
+        self.trigger = PodListTrigger(self.plan, self.clock, self.kube, self._record_preemptions)
 
     def start(self) -> None:
         threading.Thread(target=self._poll_periodically, name="results", daemon=True).start()
@@ -168,6 +179,7 @@ class JobWatcher:
             self.plan.run, self.plan.namespace, deadline_s=POLL_DEADLINE_S, except_steps=self._settled_steps
         )
         listed_s = self.clock.now_s()
+        self._record_preemptions(pods)
         self.startup_watcher.add_poll(pods)
         self._apply_ramp_level(expected)
         for pod in pods:
@@ -189,6 +201,13 @@ class JobWatcher:
         self._delete_held_jobs(pods)
         self._settle_steps(expected, pods)
         self._has_pending_work = bool(awaiting_log or _list_idle_jobs(expected, pods_by_job))
+
+    def _record_preemptions(self, pods: Iterable[PodFacts]) -> None:
+        """Runs in the watch's thread too."""
+        for pod in pods:
+            if pod.is_preempted and pod.is_owned_by_job:
+                self._preempted_jobs.add(pod.job)
+                self.observe_preempted_pod(self.clock.now_s(), pod)
 
     def _settle_steps(self, expected: Mapping[str, JobProgress], pods: Iterable[PodFacts]) -> None:
         """Stop listing the earlier steps whose pods have all finished and whose results have all been sent.
@@ -247,6 +266,8 @@ class JobWatcher:
         if (cause := self.monitor.inspector.get_final_cause(job)) is not None:
             # The other problems only follow from this one: no output, no exit code.
             result = replace(result, problems=(describe_blocked_pods((cause,)),))
+        if job in self._preempted_jobs:
+            result = apply_preemption(result)
         result = replace(result, node=format_result_source(progress.node, progress.step.part))
         self.events.put(ev.LoadFinished(self.clock.now_s(), progress.step.index, result))
         self._reported_jobs.add(job)

@@ -168,6 +168,7 @@ class LoadLauncher:
             loads = [replace(effect, step=step) for step in steps]
             for load in loads:
                 self._repeat_while_throttled(effect, partial(self._dry_run_job, load))
+            self._repeat_while_throttled(effect, partial(self._check_pod_priorities, steps))
             self.open_watch(effect.step, self.halted)
             for load in loads:
                 self._start_load(load, attempts)
@@ -359,6 +360,16 @@ class LoadLauncher:
         needs = get_workload(effect.step.kind).get_requirements(effect.step.params)
         self._admission.dry_run_pod(first, may_wait=needs.may_wait)
         self._admission.report_network_policies(self.plan.namespace, needs)
+
+    def _check_pod_priorities(self, loads: Sequence[Step]) -> None:
+        """Pods come and go, so this repeats preflight's check before each step (I13). Raises StartAbandonedError."""
+        hostnames = [self.hostname(node) for load in loads if not is_podless_step(load) for node in load.nodes]
+        if not hostnames:
+            return
+        refusals = self._admission.find_refused_nodes()
+        for hostname in hostnames:
+            if hostname in refusals:
+                raise StartAbandonedError(refusals[hostname])
 
     def _create_load(self, effect: fx.StartLoad, node: str, peer: str) -> None:
         if is_podless_step(effect.step):

@@ -1,17 +1,21 @@
 """Watch the pods of the run's namespace, so that they are listed only when one has changed.
 
 The watch is a trigger and never evidence: a stalled watch looks the same as pods that do not change (I4). Every result
-and finding therefore comes from a list, and a silent watch delays the next one by at most RESYNC_PERIOD_S.
+and finding therefore comes from a list, and a silent watch delays the next one by at most RESYNC_PERIOD_S. Only a
+preemption is taken from the watch, because the pod may be gone before the next list. That can make no result better.
 """
 
 import math
 import threading
+from collections.abc import Callable
 from contextlib import closing
 from dataclasses import dataclass, field
 from http import HTTPStatus
 
-from stressor.access.kube.model import Kube, KubeRefused
+from stressor.access.kube.model import Kube, KubeRefused, PodFacts
+from stressor.access.kube.priority import PREEMPTED_BY_SCHEDULER
 from stressor.access.kube.throttling import get_poll_delay_s
+from stressor.access.kube.watch import PodEventDecoder
 from stressor.base.common.clock import Clock
 from stressor.base.errors import KubeError
 from stressor.base.model.plans import Plan
@@ -30,6 +34,7 @@ class PodListTrigger:
     plan: Plan
     clock: Clock
     kube: Kube
+    record_preemptions: Callable[[list[PodFacts]], None] = lambda pods: None
     _is_watching: bool = field(default=False, init=False)
     _changed: threading.Event = field(default_factory=threading.Event, init=False)
     _listed_s: float = field(default=-math.inf, init=False)
@@ -66,9 +71,11 @@ class PodListTrigger:
         # A pod may have been deleted between the last list and the start of the watch.
         self._changed.set()
         self._is_watching = True
+        decoder = PodEventDecoder(containing=PREEMPTED_BY_SCHEDULER.encode())
         try:
             with closing(stream):
-                for _ in stream:
+                for chunk in stream:
+                    self.record_preemptions(decoder.decode_chunk(chunk))
                     self._changed.set()
                     if stopping.is_set():
                         return

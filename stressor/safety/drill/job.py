@@ -179,21 +179,35 @@ class JobDrill:
 
     def _test_jobs(self, hosts: Sequence[Host], guards: Mapping[str, DrillGuard]) -> tuple[BackstopResult, ...]:
         try:
-            end_by_unix_s = self._create_jobs(hosts)
-            ended = tuple(self._wait_for_expiry(hosts, end_by_unix_s))
+            admission = self._create_namespace(hosts)
+            refusals = admission.find_refused_nodes()
+            refused = [host for host in hosts if self.hostname[host.name] in refusals]
+            allowed = [host for host in hosts if host not in refused]
+            end_by_unix_s = self._create_jobs(admission, allowed)
+            ended = tuple(self._wait_for_expiry(allowed, end_by_unix_s))
         except KubeError as error:
             return build_untested_results(hosts, _describe_api_error(error))
-        killed = self.workers.map_items(lambda host: self._test_guard_kill(host, guards[host.name]), hosts)
-        return (*ended, *killed)
+        killed = self.workers.map_items(lambda host: self._test_guard_kill(host, guards[host.name]), allowed)
+        results = [*ended, *killed]
+        for host in refused:
+            results += build_untested_results([host], refusals[self.hostname[host.name]])
+        return tuple(results)
 
-    def _create_jobs(self, hosts: Sequence[Host]) -> int:
-        """Create both Jobs on each host. Return the Unix time at which the expiring ones end."""
+    def _create_namespace(self, hosts: Sequence[Host]) -> PodAdmission:
+        """Return the admission for its Jobs, which has chosen their priority."""
         run, timeouts = self._run_id, self.timeouts
-        tolerations = fetch_node_tolerations(self.kube, timeouts.api_s)
         manifests = build_namespace_manifests(run=run, namespace=self._namespace, jobs=2 * len(hosts), host_path=False)
         admission = PodAdmission(self.kube, timeouts.api_s, pull_secret=self.pull_secret)
         manifests += admission.build_secrets(run, self._namespace)
         self.kube.apply_namespace(manifests, deadline_s=timeouts.api_s)
+        now_unix_s = int(self.clock.unix_s())
+        admission.adapt_job(self._build_job(KILLED_STEP, hosts[0], now_unix_s, now_unix_s + int(timeouts.load_s), ()))
+        return admission
+
+    def _create_jobs(self, admission: PodAdmission, hosts: Sequence[Host]) -> int:
+        """Create both Jobs on each host. Return the Unix time at which the expiring ones end."""
+        timeouts = self.timeouts
+        tolerations = fetch_node_tolerations(self.kube, timeouts.api_s)
         now_unix_s = int(self.clock.unix_s())
         ends = {KILLED_STEP: now_unix_s + int(timeouts.load_s), EXPIRING_STEP: now_unix_s + int(timeouts.entry_s)}
         for host in hosts:

@@ -47,6 +47,8 @@ _RBAC_HEADERS = {
 # therefore create Jobs and pods in every namespace, with any service account
 # there, list and delete every ConfigMap, and delete any namespace. Protect it
 # like an administrator's credentials.
+#
+# The PriorityClass keeps the load from displacing other pods.
 """,
 }
 _PROFILING_WARNING = """\

@@ -8,6 +8,7 @@ from enum import StrEnum
 from stressor.access.config.load_image import split_secret_reference
 from stressor.access.kube.model import AccessQuery
 from stressor.access.kube.openshift import HOST_NETWORK_SCC, HOST_PATH_SCC, RBAC_GROUP
+from stressor.access.kube.priority import build_priority_class
 from stressor.load.preflight.checks.rbac import (
     list_preflight_permissions,
     list_profiling_permissions,
@@ -85,6 +86,8 @@ def build_rbac_manifests(profile: RbacProfile, extras: ExtraPermissions, namespa
     """Build the service account `stressor-PROFILE` with its roles and bindings, in apply order.
 
     A `namespace` that the operator names is left out, because `kubectl delete -f` would delete it with all its objects.
+    The profile for runs includes the load's PriorityClass. Its role may not create one: RBAC cannot limit that to a
+    name, and a new default class would change the priority of every pod.
     """
     owned = [] if namespace else [{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": DEFAULT_NAMESPACE}}]
     namespace = namespace or DEFAULT_NAMESPACE
@@ -92,10 +95,12 @@ def build_rbac_manifests(profile: RbacProfile, extras: ExtraPermissions, namespa
     permissions = list_permissions(profile, extras)
     account = {"kind": "ServiceAccount", "name": name, "namespace": namespace}
     scopes = dict.fromkeys(permission.namespace for permission in permissions)
+    classes = [build_priority_class()] if profile is RbacProfile.RUN else []
     return (
         *owned,
         {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": name, "namespace": namespace}},
         *(manifest for scope in sorted(scopes) for manifest in _build_role(name, scope, permissions, account)),
+        *classes,
     )
 
 

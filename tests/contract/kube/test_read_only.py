@@ -14,6 +14,7 @@ from stressor.access.kube.parse import (
     parse_run_namespace,
     sum_node_requests,
 )
+from stressor.access.kube.priority import PodPriority
 from stressor.access.kube.transport import KubeRequest
 from stressor.base.errors import KubeError
 from tests.contract.kube.conftest import login
@@ -364,5 +365,6 @@ def test_finished_and_unscheduled_pods_are_not_counted(kube: FakeKube, api: Memo
         spec = {"nodeName": node, "containers": [make_container("1", "2Mi")]}
         manifest = {"kind": "Pod", "metadata": meta, "spec": spec, "status": {"phase": phase}}
         api.add_object("/api/v1/namespaces/default/pods", manifest)
-    expected = NodeRequests("w-1", 2.0, float(4 << 20), pods=2, addresses=2, containers=2)
+    lowest = PodPriority(0, "default/p-0")
+    expected = NodeRequests("w-1", 2.0, float(4 << 20), pods=2, addresses=2, containers=2, lowest_pod=lowest)
     assert kube.list_node_requests(deadline_s=1.0) == (expected,)

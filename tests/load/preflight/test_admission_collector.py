@@ -68,7 +68,8 @@ def test_unchanged_objects_pass_and_nothing_is_stored():
     stored = set(kube.api.objects)
     assert list_problems(kube) == []
     dry_runs = [request.body["kind"] for request in kube.api.requests if "dryRun" in request.query]
-    assert dry_runs == ["Namespace", "Job", "Job", "Job", "Pod", "Pod", "ConfigMap"]
+    # The first pod shows which priority the others get.
+    assert dry_runs == ["Pod", "Namespace", "Job", "Job", "Job", "Pod", "Pod", "ConfigMap"]
     assert set(kube.api.objects) == stored
 
 

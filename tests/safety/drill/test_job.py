@@ -12,7 +12,7 @@ from stressor.base.model.hosts import Host, Route
 from stressor.safety.drill.job import EXPIRING_STEP, KILLED_STEP, JobDrill, JobDrillTimeouts
 from stressor.safety.drill.model import Backstop, BackstopResult, DrillVerdict
 from tests.support.fake_drill_host import BOOT_ID, HOST, FakeDrillHost, SequentialPool
-from tests.support.fake_kube import ApiFault, FakeKube
+from tests.support.fake_kube import PRIORITY_CLASSES, ApiFault, FakeKube
 from tests.support.tolerations import list_posted_tolerations
 
 QUICK = JobDrillTimeouts(arm_s=0.2, pod_s=0.2, exit_s=0.3, proof_s=0.3)
@@ -81,6 +81,18 @@ def test_jobs_tolerate_the_taints_of_their_node(cluster):
     cluster.kube.api.objects["/api/v1/nodes/node-1"]["spec"] = {"taints": [taint]}
     cluster.run_drill()
     assert list_posted_tolerations(cluster.kube) == [[{**taint, "operator": "Equal"}]] * 2
+
+
+@pytest.mark.parametrize("may_create_class", [True, False])
+def test_i13_node_with_a_pod_of_low_priority_is_drilled_only_with_the_class(cluster, may_create_class):
+    api = cluster.kube.api
+    del api.objects[f"{PRIORITY_CLASSES}/stressor-load"]
+    api.denied |= set() if may_create_class else {("create", "priorityclasses")}
+    pod = {"kind": "Pod", "metadata": {"name": "batch"}, "spec": {"nodeName": "node-1", "priority": -10}}
+    api.add_object("/api/v1/namespaces/default/pods", pod | {"status": {"phase": "Running"}})
+    verdicts = {result.verdict for result in cluster.run_drill().values()}
+    assert verdicts == {DrillVerdict.PROVEN if may_create_class else DrillVerdict.UNKNOWN}
+    assert len(list_posted_tolerations(cluster.kube)) == (2 if may_create_class else 0)
 
 
 def test_guard_kills_one_job_and_the_other_expires(cluster: FakeCluster) -> None:

@@ -16,6 +16,7 @@ from stressor.access.inventory.loader import open_inventory
 from stressor.access.kube.job import (
     CONTAINER,
     LoadRequirements,
+    Manifest,
     build_job_manifest,
     build_job_name,
     build_namespace_manifests,
@@ -78,14 +79,20 @@ class ImagePuller:
         """
         tolerations = fetch_node_tolerations(self.kube, API_DEADLINE_S)
         manifests = build_namespace_manifests(run=self.run, namespace=self.namespace, jobs=len(nodes), host_path=False)
-        manifests += self._create_admission().build_secrets(self.run, self.namespace)
+        admission = PodAdmission(self.kube, API_DEADLINE_S, pull_secret=self.pull_secret)
+        manifests += admission.build_secrets(self.run, self.namespace)
         self.kube.apply_namespace(manifests, deadline_s=API_DEADLINE_S)
         failed = ""
         for host, node in nodes.items():
             if failed:
                 yield PullResult(host, f"not tried after {failed}")
                 continue
-            result = self._pull_on_node(host, node, tolerations.get(node, ()), partial(on_status, host))
+            adapt = partial(admission.adapt_job, self._build_job(host, node, tolerations.get(node, ())))
+            job = repeat_while_throttled(adapt, API_DEADLINE_S, self.pause)
+            if refusal := admission.find_refused_nodes().get(node):
+                yield PullResult(host, refusal)
+                continue
+            result = self._pull_on_node(host, node, job, partial(on_status, host))
             failed = host if result.problem else ""
             yield result
 
@@ -97,14 +104,9 @@ class ImagePuller:
             return (f"unknown: {error}",)
         return tuple(f"{resource.kind} {resource.name}" for resource in leftovers)
 
-    def _create_admission(self) -> PodAdmission:
-        return PodAdmission(self.kube, API_DEADLINE_S, pull_secret=self.pull_secret)
-
-    def _pull_on_node(
-        self, host: str, node: str, tolerations: tuple[Toleration, ...], on_status: Callable[[str], None]
-    ) -> PullResult:
+    def _build_job(self, host: str, node: str, tolerations: tuple[Toleration, ...]) -> Manifest:
         start_by_unix_s = int(self.clock.unix_s() + self.limit_s)
-        manifest = build_job_manifest(
+        return build_job_manifest(
             run=self.run,
             namespace=self.namespace,
             image=self.image,
@@ -117,7 +119,8 @@ class ImagePuller:
             needs=LoadRequirements(),
             tolerations=tolerations,
         )
-        manifest = self._create_admission().adapt_job(manifest)
+
+    def _pull_on_node(self, host: str, node: str, manifest: Manifest, on_status: Callable[[str], None]) -> PullResult:
         create = partial(self.kube.create_job, manifest, deadline_s=API_DEADLINE_S)
         repeat_while_throttled(create, API_DEADLINE_S, self.pause)
         pod, cause = self._await_pod(host, build_job_name(self.run, 0, node), on_status)

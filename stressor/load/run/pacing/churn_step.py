@@ -7,6 +7,7 @@ deleted, so that neither etcd nor this process grows with the soak's length.
 from collections import Counter
 from dataclasses import dataclass, field
 
+from stressor.access.kube.priority import describe_preemption
 from stressor.base import wire
 from stressor.base.errors import KubeError
 from stressor.base.model.outcomes import LoadResult, Verdict
@@ -103,6 +104,10 @@ class ChurnStep(PacedStep):
         problem = self._creation_errors.pop(job.name, "")
         for uid in job.pods:
             self.context.report_ended_pod(job.node, uid)
+        if job.is_preempted:
+            # It is neither a start nor a failure. Too many leave the churn short of its rate, which cannot pass.
+            self.ledger.held_back.setdefault(job.node, describe_preemption(job.node))
+            return
         for pod in job.pods.values():
             # The entry point's refusal of a late start looks like a start, but has its own exit code.
             if pod.started_s is not None and not job.is_abandoned and pod.facts.exit_code in (None, 0):

@@ -15,6 +15,7 @@ from functools import partial
 from stressor.access.kube.job import Manifest, build_job_name
 from stressor.access.kube.model import AdmissionChanged, JobFacts, Kube, KubeRefused, NodeFacts, PodFacts, QuotaConflict
 from stressor.access.kube.pod_causes import shorten_sandbox_error
+from stressor.access.kube.priority import describe_preemption
 from stressor.access.kube.throttling import get_poll_delay_s
 from stressor.access.ssh.dialer import NO_THREAD
 from stressor.base import wire
@@ -293,7 +294,7 @@ class PacedStep:
         if ledger.began_s is not None and not self._is_half_filled and pod_fill.is_half_filled(ledger):
             self._is_half_filled = True
             self.context.report_half_filled(ledger.step, at_s - ledger.began_s)
-        if fault := self.pacing.find_fault(ledger, at_s):
+        if fault := _find_preemption(ledger) or self.pacing.find_fault(ledger, at_s):
             self._close(fault)
         elif ledger.schedule.is_fill and ledger.filled_s is None and pod_fill.is_fill_done(ledger, at_s):
             pod_fill.end_fill(ledger, at_s)
@@ -450,6 +451,14 @@ class PacedStep:
                 node, Verdict.UNKNOWN, {}, (f"it got no pod: {ledger.held_back.get(node, 'none was due')}",)
             )
         return LoadResult(node, Verdict.PASS, self.pacing.build_metrics(ledger, node))
+
+
+def _find_preemption(ledger: PodLedger) -> StepFault | None:
+    """A pod that gave way to another (I13) is lost, but is no miss. The drain still looks for harm to the nodes."""
+    for job in ledger.open_jobs:
+        if job.is_preempted:
+            return StepFault(Verdict.UNKNOWN, describe_preemption(job.node))
+    return None
 
 
 def is_refused(error: KubeError) -> bool:

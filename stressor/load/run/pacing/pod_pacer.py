@@ -106,6 +106,12 @@ class PodPacer:
             self._has_unfinished_pods = has_unfinished
             self.context.events.put(ev.PodsListed(at_s, has_unfinished))
 
+    def add_watched_pod(self, at_s: float, pod: PodFacts) -> None:
+        """Add a pod of any step. May be called from any thread."""
+        for paced in self._steps:
+            if not paced.is_done:
+                paced.add_watched_pod(at_s, pod)
+
     def _advance_until_done(self, paced: PacedStep) -> None:
         while not paced.is_done:
             paced.advance()

@@ -131,7 +131,7 @@ def find_node_margin(ledger: PodLedger) -> StepFault | None:
     for job in ledger.open_jobs:
         is_held = job.has_started and not job.is_abandoned and job.released_s is None
         for pod in job.pods.values():
-            if is_held and pod.facts.ended_by:
+            if is_held and pod.facts.ended_by and not job.is_preempted:
                 detail = f"a pod on {job.node} did not stay ready: {pod.facts.ended_by}"
                 return StepFault(Verdict.FAIL, detail, is_margin=True)
     return None

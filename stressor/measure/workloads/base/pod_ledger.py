@@ -41,7 +41,7 @@ class PacedJob:
 
     `deleted_s` is when the API confirmed that the Job does not exist. `late_pods` is set once the Job is given up,
     and has the last facts of the pods that had not started. Deleting the Job then overwrites their status.
-    `released_s` is when a drain chose the Job for deletion.
+    `released_s` is when a drain chose the Job for deletion. `is_preempted`: one of its pods gave way to another pod.
     """
 
     name: str
@@ -53,6 +53,7 @@ class PacedJob:
     deleted_s: float | None = None
     late_pods: tuple[PodFacts, ...] | None = None
     released_s: float | None = None
+    is_preempted: bool = False
 
     @property
     def is_abandoned(self) -> bool:
@@ -148,6 +149,7 @@ class PodLedger:
         if pod.started_s is None and has_run and (facts.is_ready is not False or facts.exit_code == 0):
             pod.started_s = at_s
         pod.has_ended = pod.has_ended or facts.has_load_ended
+        job.is_preempted = job.is_preempted or facts.is_preempted
         job.forget_surplus_pods()
         return pod
 

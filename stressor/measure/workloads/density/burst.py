@@ -142,13 +142,15 @@ def _parse_startup(node: str, record: Mapping[str, object]) -> PodStartup:
 
 def _find_invalid_reasons(phase: PhaseEvidence, step: StepEvidence, pods: tuple[PodStartup, ...]) -> Iterator[str]:
     """Only startup is measured, so later pod failures do not matter. But pods that completed unseen by their node's
-    guard ran elsewhere."""
+    guard ran elsewhere, and a preempted pod ends its whole Job, with the pods that had yet to start."""
     if step.stopped:
         yield "the run was stopped during this step"
     if not pods:
         yield "the API showed none of its pods"
     for result in step.results:
-        if result.verdict is Verdict.PASS and not step.seen.get(result.node):
+        if result.is_preempted:
+            yield from result.problems
+        elif result.verdict is Verdict.PASS and not step.seen.get(result.node):
             yield f"{result.node}: no guard saw the load"
     end_s = step.held.to_s if step.held else step.ordered_s + START_WINDOW_S
     if reason := describe_leader_change(phase, TimeWindow(step.ordered_s, end_s)):

@@ -177,7 +177,8 @@ def is_granted(permission: AccessQuery, query: AccessQuery) -> bool:
 
 def test_every_kube_method_is_exercised() -> None:
     methods = {name for name in vars(Kube) if not name.startswith("_")}
-    assert set(CALLS) == methods
+    # No role may create the PriorityClass, and a run works without that.
+    assert set(CALLS) == methods - {"create_priority_class"}
 
 
 def test_every_request_has_a_permission() -> None:
