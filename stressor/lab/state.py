@@ -173,7 +173,7 @@ class LabState:
     def append(self, kind: str, *names: str) -> None:
         """Add the new `names` to the list `kind`. Call this before creating them."""
         with self._lock:
-            existing: tuple[str, ...] = wire.to_shallow_dict(self._record)[kind]
+            existing: tuple[str, ...] = wire.to_shallow_dict(self._record).get(kind, ())
             new = tuple(name for name in names if name not in existing)
             changes = wire.to_arguments(LabRecord, {kind: existing + new})
             self._record = replace(self._record, **changes)
