@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Any
 
 ARMED = ("stressor, armed, paramiko", "stressor, armed, OpenSSH")
-COLD_ABORT, PLAIN_SSH = "stressor abort, cold", "ssh"
+COLD_ABORT, LIVE_ABORT, PLAIN_SSH = "stressor abort, cold", "stressor abort, live run", "ssh"
 GUARD_CORE_SHARE, GUARD_MIB = 0.01, 4.0
 
 Document = Mapping[str, Any]

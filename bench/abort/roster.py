@@ -2,7 +2,7 @@
 
 from functools import partial
 
-from bench.abort.clients import ansible, armed, asyncssh_client, clush, cold, floor, pdsh, pssh_client, ssh
+from bench.abort.clients import ansible, armed, asyncssh_client, clush, cold, colleague, floor, pdsh, pssh_client, ssh
 from bench.abort.clients.base import BenchClient, ClientKind
 from stressor.base.model.hosts import Transport
 
@@ -27,6 +27,12 @@ CLIENTS: tuple[BenchClient, ...] = (
         ClientKind.COLD,
         cold.prepare_client,
         "the command in a new process; it replies only after a proof of two scans",
+    ),
+    BenchClient(
+        "stressor abort, live run",
+        ClientKind.COLD,
+        colleague.prepare_client,
+        "the command in a new process, with only the inventory; another process holds the armed guards",
     ),
     BenchClient("ssh", ClientKind.COLD, ssh.prepare_client, _FAST),
     BenchClient("pdsh", ClientKind.COLD, pdsh.prepare_client, f"ssh module, {_FAST}"),

@@ -11,7 +11,7 @@ from typing import assert_never
 from bench.abort.cost import measure_scan_cpu_ms, measure_steady_cpu_ms
 from bench.abort.crowd import crowd_host
 from bench.abort.hosts import BenchCluster, run_hosts
-from bench.abort.judge import ARMED, COLD_ABORT, PLAIN_SSH
+from bench.abort.judge import ARMED, COLD_ABORT, LIVE_ABORT, PLAIN_SSH
 from bench.abort.processes import clean_up
 from bench.abort.roster import CLIENTS
 from bench.abort.speed_targets import Comparison, SpeedRow
@@ -49,6 +49,10 @@ class SpeedBench:
                 return [self._compare_clients(ARMED_KILL, WARM_SSH, count) for count in (64, 200)]
             case SpeedRow.COLD:
                 return [self._compare_clients(COLD_ABORT, PLAIN_SSH, count) for count in (3, 200)]
+            case SpeedRow.LIVE:
+                return [self._compare_clients(LIVE_ABORT, PLAIN_SSH, 200)]
+            case SpeedRow.LIVE_SMALL:
+                return [self._compare_clients(LIVE_ABORT, PLAIN_SSH, 3)]
             case SpeedRow.STEADY:
                 return self._measure_steady_load()
             case _:

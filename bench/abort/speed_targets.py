@@ -15,6 +15,8 @@ class SpeedRow(StrEnum):
     CROWDED_ARMED = "crowded-armed"
     ARMED = "armed"
     COLD = "cold"
+    LIVE = "live"
+    LIVE_SMALL = "live-small"
     STEADY = "steady"
 
 
@@ -42,6 +44,8 @@ class RatioTarget:
 
 TARGETS = {
     SpeedRow.ARMED: RatioTarget("Armed kill", "with ssh", 0.5),
+    SpeedRow.LIVE: RatioTarget("Abort of a live run from another machine", "with ssh", 0.5),
+    SpeedRow.LIVE_SMALL: RatioTarget("Abort of a live run from another machine", "with ssh"),
     SpeedRow.COLD: RatioTarget("Cold abort", "with ssh", 1.5),
     SpeedRow.CROWDED_COLD: RatioTarget("Cold abort, until verified", "on an empty host", 8.0),
     SpeedRow.CROWDED_ARMED: RatioTarget("Armed kill on a crowded host", "on an empty host"),

@@ -6,6 +6,7 @@ Runs in a separate process, so that its CPU and memory use are the guard pool's 
 import os
 import queue
 import sys
+import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -26,7 +27,7 @@ from bench.abort.processes import list_descendants, read_pss_mib
 from bench.abort.processes import read_cpu_s as process_cpu_s
 from stressor.access.ssh.connect import connect, preload_abort_modules
 from stressor.base.model.hosts import Host, Route, Transport
-from stressor.base.model.outcomes import PROVEN
+from stressor.base.model.outcomes import PROVEN, StopReason
 from stressor.base.model.signals import TRIP_LIMITS
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.events import EventQueue
@@ -160,6 +161,12 @@ class ArmedClient:
         proven |= self._collect_events(unproven, PROOF_S, _match_proof) if unproven else {}
         return {**answer, "proven": proven, "failed": self.lost, "beaten_ms": beaten_ms}
 
+    def kill_on_trip(self) -> None:
+        """Kill through all guards once one has tripped, as a run does."""
+        while not isinstance(self.events.get(), ev.GuardTripped):
+            pass
+        self.pool.send_kill(StopReason.ABORTED_ELSEWHERE)
+
     def _time_heartbeat_ms(self, names: set[str]) -> dict[str, float]:
         started_s = time.monotonic()
         self.pool.send_command("beat", names)
@@ -238,6 +245,9 @@ class ArmedClient:
     def handle_request(self, command: str) -> ClientMessage:
         if command == "fire":
             return self.kill_load()
+        if command == "follow":
+            threading.Thread(target=self.kill_on_trip, daemon=True).start()
+            return {}
         if command == "prove":
             return self.prove_hosts()
         if command.startswith("steady "):

@@ -15,6 +15,7 @@ from stressor.access.ssh.dialer import try_start_thread
 from stressor.access.state.lifeline import RunEntry
 from stressor.base.model.hosts import Host, Transport
 from stressor.safety.abort import control_client
+from stressor.safety.abort.first_logins import FirstLogins
 from stressor.safety.abort.kill import ClusterKiller, SshKiller
 from stressor.safety.abort.staging import ProofQueue
 
@@ -35,7 +36,8 @@ def create_cluster_killer(
     """Return a killer that retries until `now_s()` reaches `budget_s`, and the queue that holds back its proofs."""
     killer = create_ssh_killer()
     handshakes = killer.dialer.handshakes
-    proofs = ProofQueue([host.name for host in hosts], lambda: handshakes.mean_login_s, on_kills_sent)
+    names = [host.name for host in hosts]
+    proofs = ProofQueue(names, lambda: handshakes.mean_login_s, on_kills_sent, FirstLogins(hosts))
     return ClusterKiller(replace(killer, proof_queue=proofs), now_s, time.sleep, budget_s), proofs
 
 

@@ -71,6 +71,7 @@ class KillAttempt:
     proof: HostProof
     reasons: tuple[UnreachableReason, ...] = ()
     final: bool = False
+    stopped_runs: tuple[protocol.StoppedRun, ...] = ()
 
 
 class _RouteQueue:
@@ -129,6 +130,8 @@ class SshKiller:
     ) -> KillAttempt:
         """Like `kill`, but also return what a retry needs. `attempt` starts at 1 and rotates the detours."""
         proof_queue = self.proof_queue if attempt == 1 else None
+        if proof_queue is not None:
+            proof_queue.first_logins.wait_for_turn(host.name)
         argv = (*build_kill_command(run, reason, left_s, is_staged=proof_queue is not None), *unseen)
         call = partial(_run_command, argv) if proof_queue is None else partial(_run_in_stages, argv, proof_queue)
 
@@ -229,7 +232,10 @@ def _run_in_stages(
     def hold_turn(has_killed: bool) -> AbstractContextManager[None]:
         return progress.wait_in_queue(proofs.hold_turn(name, has_killed))
 
-    outcome = run_staged_kill(remote, argv, KILL_DEADLINE_S, hold_turn, progress.record_progress)
+    def record_first_stage(output: bytes) -> None:
+        proofs.first_logins.record_answer(name, protocol.parse_stopped_runs(output))
+
+    outcome = run_staged_kill(remote, argv, KILL_DEADLINE_S, hold_turn, progress.record_progress, record_first_stage)
     proofs.stop_waiting_for(name)
     return outcome
 
@@ -254,7 +260,12 @@ def summarize_attempt(host: Host, outcomes: RouteOutcomes, run: str | None = Non
     candidate, proof = ranked[-1] if ranked[-1][1].state in _DECISIVE else ranked[0]
     changed = [route for route, result in proofs if result.state is HostState.KEY_CHANGED]
     final = len(changed) == len(proofs)
-    return KillAttempt(_annotate_proof(proof, candidate, changed, len(proofs)), _list_failure_reasons(outcomes), final)
+    proof = _annotate_proof(proof, candidate, changed, len(proofs))
+    stopped_runs: list[protocol.StoppedRun] = []
+    for _, outcome in outcomes:
+        if not isinstance(outcome, Unreachable):
+            stopped_runs += protocol.parse_stopped_runs(outcome.stdout)
+    return KillAttempt(proof, _list_failure_reasons(outcomes), final, tuple(stopped_runs))
 
 
 def _adjust_for_detour(candidate: RouteCandidate, proof: HostProof) -> HostProof:
@@ -330,13 +341,17 @@ THREAD_RETRY_S = 0.5
 
 @dataclass(frozen=True, slots=True)
 class KillProgress:
-    """The result of one attempt on one host. `last` means that no retry follows."""
+    """The result of one attempt on one host. `last` means that no retry follows.
+
+    `stopped_runs` are those that were killed on the host since the abort began, by whichever path.
+    """
 
     at_s: float
     proof: HostProof
     attempt: int
     last: bool
     started_s: float = 0.0
+    stopped_runs: tuple[protocol.StoppedRun, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -425,4 +440,5 @@ class ClusterKiller:
         due_s = now_s + compute_retry_delay_s(result.reasons, scheduled.attempt, self.jitter())
         last = result.proof.state in PROVEN or result.final or due_s > self.budget_s
         retry = None if last else _ScheduledAttempt(scheduled.host, scheduled.attempt + 1, due_s)
-        on_result((KillProgress(now_s, result.proof, scheduled.attempt, last, started_s), retry))
+        stopped_runs = tuple(stopped for stopped in result.stopped_runs if stopped.age_s <= now_s)
+        on_result((KillProgress(now_s, result.proof, scheduled.attempt, last, started_s, stopped_runs), retry))

@@ -6,6 +6,9 @@ frozen or wrong. The direct result takes precedence. A proof relayed by the run 
 sent no direct result (for example, sshd is starved but the guard answers). Survivors from either source count until a
 later scan is clean.
 
+Either mechanism may kill the load before the other can count it. Each event and result therefore carries the highest
+count that its host has reported.
+
 The configured inventory is read beside the kill, never before it. Hosts that only it lists are then killed too.
 """
 
@@ -29,6 +32,7 @@ from stressor.safety.abort.control_client import (
     RequestAccepted,
 )
 from stressor.safety.abort.kill import KillProgress
+from stressor.safety.abort.report_order import ReportOrder, date_direct_scan, date_relayed_scan
 from stressor.safety.abort.scope import InventoryCheck
 from stressor.safety.abort.target import has_route
 
@@ -83,13 +87,16 @@ class AbortRace:
     direct_proofs: dict[str, HostProof] = field(default_factory=dict, init=False)
     relayed_proofs: dict[str, HostProof] = field(default_factory=dict, init=False)
     late_until_s: dict[str, float] = field(default_factory=dict, init=False)
+    stopped_runs: set[str] = field(default_factory=set, init=False)
     acknowledged: set[str] = field(default_factory=set, init=False)
     accepted: bool = field(default=False, init=False)
     interrupted: bool = field(default=False, init=False)
     _queue: queue.SimpleQueue[_QueueItem] = field(default_factory=queue.SimpleQueue, init=False)
     _finished_hosts: set[str] = field(default_factory=set, init=False)
+    _killed_counts: dict[str, int] = field(default_factory=dict, init=False)
     _clean_scans: dict[str, list[ScanTime]] = field(default_factory=dict, init=False)
     _survivors: dict[str, list[tuple[ScanTime, HostProof]]] = field(default_factory=dict, init=False)
+    _relayed_order: ReportOrder = field(default_factory=ReportOrder, init=False)
     _running_kills: int = field(default=0, init=False)
     _is_inventory_pending: bool = field(default=False, init=False)
     _closed_requests: int = field(default=0, init=False)
@@ -123,13 +130,27 @@ class AbortRace:
 
     def collect_proofs(self, defaults: Mapping[str, HostProof]) -> dict[str, HostProof]:
         """Return the best proof for each host in `defaults`, or its default if there is none."""
-        return {host: self._select_proof(host) or default for host, default in defaults.items()}
+        return {host: self._add_killed_count(self._select_proof(host) or default) for host, default in defaults.items()}
 
     def _select_proof(self, host: str) -> HostProof | None:
-        proof = merge_proofs(self.direct_proofs.get(host), self.relayed_proofs.get(host), self.trust_relayed)
+        direct, relayed = self.direct_proofs.get(host), self.relayed_proofs.get(host)
+        survivors = self._find_survivors(host)
+        if direct is not None and has_survivors(direct) and survivors is None and self.trust_relayed:
+            # The guard's scan is the newer one, and has shown that these survivors are gone.
+            return relayed or direct
+        proof = merge_proofs(direct, relayed, self.trust_relayed)
         if proof is None or proof.state in PROVEN:
-            return self._find_survivors(host) or proof
+            return survivors or proof
         return proof
+
+    def _add_killed_count(self, proof: HostProof) -> HostProof:
+        count = self._killed_counts.get(proof.host, 0)
+        if count <= proof.stopped:
+            return proof
+        return replace(proof, state=HostState.STOPPED if proof.state in PROVEN else proof.state, stopped=count)
+
+    def _record_killed_count(self, host: str, count: int) -> None:
+        self._killed_counts[host] = max(self._killed_counts.get(host, 0), count)
 
     def _find_survivors(self, host: str) -> HostProof | None:
         """Return the last report of survivors that no later clean scan has replaced (I11)."""
@@ -139,8 +160,7 @@ class AbortRace:
                 return proof
         return None
 
-    def _record_scan(self, proof: HostProof, requested_s: float, received_s: float) -> None:
-        scan = ScanTime(requested_s, received_s, proof.uptime_s)
+    def _record_scan(self, proof: HostProof, scan: ScanTime) -> None:
         if has_survivors(proof):
             self._survivors.setdefault(proof.host, []).append((scan, proof))
         elif proof.state in PROVEN:
@@ -223,37 +243,46 @@ class AbortRace:
             case InventoryCheck():
                 self.inventory, self._is_inventory_pending = item, False
             case KillProgress():
-                self.direct_proofs[item.proof.host] = item.proof
-                self._record_scan(item.proof, item.started_s, item.at_s)
-                if item.proof.late_s is not None:
-                    self.late_until_s[item.proof.host] = item.at_s + item.proof.late_s
-                if item.last:
-                    self._finished_hosts.add(item.proof.host)
+                self._record_direct_proof(item)
+                item = replace(item, proof=self._add_killed_count(item.proof))
             case RequestAccepted():
                 self.accepted = True
             case KillAcknowledged():
                 self.acknowledged.add(item.host)
             case RelayedProof():
                 self._record_relayed_proof(item.proof)
+                item = RelayedProof(self._add_killed_count(item.proof))
             case ControlClosed():
                 self._closed_requests += 1
             case _:
                 assert_never(item)
         yield item
 
-    def _record_relayed_proof(self, proof: HostProof) -> None:
-        """Record a relayed proof, dated to the start of the abort because the run may have been paused.
+    def _record_direct_proof(self, progress: KillProgress) -> None:
+        proof = progress.proof
+        self.direct_proofs[proof.host] = proof
+        self._record_scan(proof, date_direct_scan(progress))
+        self._record_killed_count(proof.host, proof.stopped)
+        for stopped in progress.stopped_runs:
+            self.stopped_runs.add(stopped.run)
+            self._record_killed_count(proof.host, stopped.processes)
+        if proof.late_s is not None:
+            self.late_until_s[proof.host] = progress.at_s + proof.late_s
+        if progress.last:
+            self._finished_hosts.add(proof.host)
 
-        Survivors count even without `trust_relayed`.
-        """
-        self.relayed_proofs[proof.host] = proof
+    def _record_relayed_proof(self, proof: HostProof) -> None:
+        """Survivors count even without `trust_relayed`."""
+        scan = date_relayed_scan(proof, self.now_s())
+        self._record_killed_count(proof.host, proof.stopped)
+        if self._relayed_order.accept_report(proof, scan):
+            self.relayed_proofs[proof.host] = proof
         if self.trust_relayed or has_survivors(proof):
-            now_s = self.now_s()
-            self._record_scan(proof, min(0.0, now_s - (proof.took_s or 0.0)), now_s)
+            self._record_scan(proof, scan)
 
 
 def merge_proofs(direct: HostProof | None, relayed: HostProof | None, trust_relayed: bool = True) -> HostProof | None:
-    """Prefer the direct proof, with the guard's higher kill count. Use the relayed one if the host did not respond."""
+    """Prefer the direct proof. Use the relayed one if the host did not respond."""
     if relayed is None:
         return direct
     if direct is None or is_unanswered(direct):
@@ -261,8 +290,6 @@ def merge_proofs(direct: HostProof | None, relayed: HostProof | None, trust_rela
             return replace(relayed, detail=RELAYED_DETAIL)
         # A guard scans only for its own run, so it cannot prove that the host has no other load (I12).
         return None if direct is None else replace(direct, detail=f"{RELAYED_RUN_DETAIL}; {direct.detail}")
-    if direct.state in PROVEN and relayed.stopped > direct.stopped:
-        return replace(direct, state=HostState.STOPPED, stopped=relayed.stopped)
     return direct
 
 

@@ -20,6 +20,7 @@ from stressor.safety.abort.console import WIDTH, AbortConsole
 from stressor.safety.abort.control_client import ControlClosed, KillAcknowledged, RelayedProof, RequestAccepted
 from stressor.safety.abort.kill import KillProgress
 from stressor.safety.abort.race import AbortEvent, SshKillStarted, is_unanswered
+from stressor.safety.abort.report_order import ReportOrder, date_direct_scan, date_relayed_scan, has_scan
 from stressor.safety.abort.scope import AbortScope, InventoryCheck, describe_scope
 from stressor.safety.abort.target import has_route
 
@@ -33,12 +34,16 @@ INDENT = " " * 20
 class ProgressPrinter:
     """Prints abort progress. A host's state is printed when it changes or becomes final.
 
-    `run_hosts` are the hosts of the known runs, and `other_hosts` the rest of the cluster.
+    `run_hosts` are the hosts of the `known_runs`, and `other_hosts` the rest of the cluster.
     """
 
     console: AbortConsole
     run_hosts: frozenset[str] = frozenset()
     other_hosts: frozenset[str] = frozenset()
+    known_runs: frozenset[str] = frozenset()
+    _order: ReportOrder = field(default_factory=ReportOrder, init=False)
+    _stopped_runs: set[str] = field(default_factory=set, init=False)
+    _shown_states: dict[str, HostState] = field(default_factory=dict, init=False)
     _proven_hosts: set[str] = field(default_factory=set, init=False)
     _has_reported_run_hosts: bool = field(default=False, init=False)
     last_states: dict[str, tuple[HostState, str]] = field(default_factory=dict, init=False)
@@ -47,6 +52,7 @@ class ProgressPrinter:
         print_line, timestamp = self.console.print_line, f"{self.console.now_s():5.1f}s"
         match event:
             case KillProgress():
+                self._print_stopped_runs(event)
                 self._print_progress(event)
                 self._print_interim_result(event.proof)
             case InventoryCheck():
@@ -60,17 +66,41 @@ class ProgressPrinter:
                     print_line(f"{timestamp} {event.acknowledged} guards acknowledged the kill")
                 print_line(f"{timestamp} opening new SSH connections to {event.acknowledged + event.others} hosts")
             case RelayedProof():
-                proof = event.proof
-                text = f"{_format_state(proof, is_final=False):<11} guard: {proof.stopped} killed"
-                self.console.print_wrapped(f"{timestamp} {self._format_host(proof)} ", text)
+                self._print_relayed_proof(event.proof)
             case KillAcknowledged():
                 pass
 
     def print_kills_sent(self, total: int, killed: int) -> None:
         self.console.print_line(f"{self.console.now_s():5.1f}s kill sent on {killed} of {total} hosts; verifying")
 
+    def _print_stopped_runs(self, progress: KillProgress) -> None:
+        for stopped in progress.stopped_runs:
+            if stopped.run in self.known_runs or stopped.run in self._stopped_runs:
+                continue
+            self._stopped_runs.add(stopped.run)
+            self.console.print_wrapped(f"{progress.at_s:5.1f}s aborted run {stopped.run}, ", "started elsewhere")
+
+    def _is_outside_runs(self, host: str) -> bool:
+        """A run that was started elsewhere may have loaded any host."""
+        return host in self.other_hosts and not self._stopped_runs
+
+    def _print_relayed_proof(self, proof: HostProof) -> None:
+        now_s = self.console.now_s()
+        is_newest = self._order.accept_report(proof, date_relayed_scan(proof, now_s))
+        if not is_newest or self._shown_states.get(proof.host) is proof.state:
+            return
+        self._shown_states[proof.host] = proof.state
+        text = f"{_format_state(proof, is_final=False):<11} guard: {proof.stopped} killed"
+        self.console.print_wrapped(f"{now_s:5.1f}s {self._format_host(proof)} ", text)
+
     def _print_progress(self, progress: KillProgress) -> None:
         proof = progress.proof
+        # A login that failed says nothing about the load, but the operator must see it.
+        is_outdated = has_scan(proof) and not self._order.accept_report(proof, date_direct_scan(progress))
+        is_confirmation = proof.state in PROVEN and self._shown_states.get(proof.host) in PROVEN
+        if is_outdated and not is_confirmation:
+            return
+        self._shown_states[proof.host] = proof.state
         state = (proof.state, proof.detail)
         if self.last_states.get(proof.host) == state and not progress.last:
             return
@@ -79,7 +109,7 @@ class ProgressPrinter:
         self.console.print_wrapped(head, _describe_proof(proof, is_final=progress.last))
         for survivor in proof.survivors[:_MAX_LISTED]:
             self.console.print_line(INDENT + format_survivor(survivor))
-        if proof.host in self.other_hosts and is_unreachable(proof):
+        if self._is_outside_runs(proof.host) and is_unreachable(proof):
             self.console.print_line(f"{INDENT}no known run loaded this host")
         if not progress.last:
             self.console.print_line(f"{INDENT}retrying until the budget expires")
@@ -100,7 +130,7 @@ class ProgressPrinter:
         if self._has_reported_run_hosts or not self.run_hosts <= self._proven_hosts:
             return
         remaining = self.other_hosts - self._proven_hosts
-        if not remaining or not remaining <= self.last_states.keys():
+        if not remaining or not remaining <= self.last_states.keys() or not all(map(self._is_outside_runs, remaining)):
             return
         self._has_reported_run_hosts = True
         self.console.print_line(
@@ -128,7 +158,7 @@ def _describe_proof(proof: HostProof, *, is_final: bool) -> str:
         case HostState.CLEAN:
             return "no load found"
         case HostState.STOPPED:
-            return f"{proof.stopped} processes killed, none left"
+            return f"{_format_processes(proof.stopped)} killed, none left"
         case HostState.SURVIVORS if is_final:
             return f"{len(proof.survivors)} survived the kill"
         case HostState.SURVIVORS:
@@ -166,8 +196,8 @@ class AbortSummary:
 
     `late_unix_s`: per host, until when late-starting load is killed (in the past if it is not). `fences`: fence
     commands to print. `unknown_run`: the requested run, if neither this machine nor any host knows it; a clean scan
-    then means nothing. `other_hosts`: the hosts of the cluster that are in no known run. `has_stopped_run`: a
-    live run's guards acknowledged this abort's kill.
+    then means nothing. `other_hosts`: the hosts of the cluster that are in no known run. `stopped_runs`: those
+    that were killed since the abort began, by whichever path.
     """
 
     proofs: Mapping[str, HostProof]
@@ -180,7 +210,7 @@ class AbortSummary:
     unknown_run: str | None = None
     scope: AbortScope = field(default_factory=AbortScope)
     other_hosts: frozenset[str] = frozenset()
-    has_stopped_run: bool = False
+    stopped_runs: tuple[str, ...] = ()
     resume_command: str = ""
 
     @property
@@ -250,6 +280,7 @@ def format_summary(summary: AbortSummary, column: int) -> Iterator[tuple[str, st
         clean = len(summary.proofs) - len(summary.unproven)
         yield f"PARTIAL  {clean} hosts proven clean, {len(summary.unproven)} not:", ""
         yield from _format_unproven_hosts(summary, column)
+        yield from _format_partial_kill(summary)
         yield from _format_scope(summary)
         yield from _format_earlier_kills(summary)
         yield from _format_late_killers(summary)
@@ -264,28 +295,57 @@ def format_summary(summary: AbortSummary, column: int) -> Iterator[tuple[str, st
         yield from _format_scope(summary)
         yield NEXT, summary.retry_command
         return
-    stopped = sum(proof.stopped for proof in summary.proofs.values())
     if summary.scope.is_uncertain:
-        yield f"PARTIAL  {len(summary.proofs)} hosts proven clean, {stopped} processes killed;", ""
+        yield f"PARTIAL  {len(summary.proofs)} hosts proven clean;", ""
         yield "         other hosts may have load and were not checked", ""
+        yield from _format_partial_kill(summary)
         yield from _format_scope(summary)
         yield from _format_late_killers(summary)
         yield NEXT, summary.retry_command
         return
-    if stopped:
-        verdict = f"STOPPED  {stopped} processes"
-    elif summary.has_stopped_run:
-        # The guards kill before a new connection can count the load.
-        verdict = "CLEAN    guards stopped the run"
+    if summary.stopped_runs:
+        verdict = f"STOPPED  {_format_runs(summary.stopped_runs)}"
+    elif any(proof.stopped for proof in summary.proofs.values()):
+        verdict = "STOPPED  the load"
     else:
         verdict = "CLEAN    nothing to stop"
-    yield f"{verdict}; all {len(summary.proofs)} hosts proven clean", ""
+    yield f"{verdict}; ", f"all {len(summary.proofs)} hosts proven clean"
+    yield from _format_killed_processes(summary)
     yield from _format_scope(summary)
     yield from _format_earlier_kills(summary)
     yield from _format_late_killers(summary)
     yield f"NEXT     {summary.cleanup_command}", ""
     if summary.resume_command:
         yield RESUME, summary.resume_command
+
+
+def _format_runs(runs: tuple[str, ...]) -> str:
+    return f"{'run' if len(runs) == 1 else 'runs'} {', '.join(runs)}"
+
+
+def _format_partial_kill(summary: AbortSummary) -> Iterator[tuple[str, str]]:
+    if summary.stopped_runs:
+        yield "aborted  ", _format_runs(summary.stopped_runs)
+    yield from _format_killed_processes(summary)
+
+
+def _format_killed_processes(summary: AbortSummary) -> Iterator[tuple[str, str]]:
+    """List the hosts where most was killed, and add up the rest."""
+    proofs = [proof for proof in summary.proofs.values() if proof.stopped]
+    proofs.sort(key=lambda proof: -proof.stopped)
+    if not proofs and summary.stopped_runs and not summary.unproven:
+        yield "killed   no process: the run had no load at that moment", ""
+    head = "killed   "
+    for proof in proofs[:_MAX_LISTED]:
+        yield f"{head}{_format_processes(proof.stopped)} on ", proof.host
+        head = " " * len(head)
+    if rest := proofs[_MAX_LISTED:]:
+        hosts = rest[0].host if len(rest) == 1 else f"{len(rest)} other hosts"
+        yield f"{head}{_format_processes(sum(proof.stopped for proof in rest))} on ", hosts
+
+
+def _format_processes(count: int) -> str:
+    return "1 process" if count == 1 else f"{count} processes"
 
 
 def _format_unproven_hosts(summary: AbortSummary, column: int) -> Iterator[tuple[str, str]]:
@@ -332,8 +392,11 @@ def _format_detail(proof: HostProof) -> str:
 def _format_late_killers(summary: AbortSummary) -> Iterator[tuple[str, str]]:
     until = summary.late_until_unix_s
     if until is not None:
-        coverage = f"{len(summary.late_killer_ends)} of {len(summary.proofs)}"
-        yield f"late     load killed on {coverage} hosts until ", format_time_of_day(until, summary.now_unix_s)
+        yield "late     new load is killed until ", format_time_of_day(until, summary.now_unix_s)
+        others = [host for host in summary.proofs if summary.late_unix_s.get(host, 0.0) <= summary.now_unix_s]
+        if others:
+            more = f" and {len(others) - _MAX_LISTED} more" if others[_MAX_LISTED:] else ""
+            yield "         except on ", ", ".join(others[:_MAX_LISTED]) + more
     elif summary.late_unix_s:
         yield "late     load that starts later will not be killed", ""
     else:
@@ -401,6 +464,7 @@ class AbortResult:
     late_until_unix_s: float | None = None
     scope: AbortScope = field(default_factory=AbortScope)
     other_hosts: frozenset[str] = frozenset()
+    stopped_runs: tuple[str, ...] = ()
 
 
 _OPTIONS_WITHOUT_VALUE = ("--", "--sudo", "--fence", "--fence-quorum")
@@ -426,8 +490,8 @@ def format_command_without_run(run: str) -> str:
 def format_abort_json(result: AbortResult) -> str:
     """Format the result as JSON.
 
-    The verdict is `fail` with survivors, `pass` with exit code 0, else `unknown`. `run` is the named run or the only
-    open one, else null. `scope` says what was checked.
+    The verdict is `fail` with survivors, `pass` with exit code 0, else `unknown`. `run` is the named run, or the
+    only one that was open or stopped, else null. `scope` says what was checked.
     """
     document = {
         "schema_version": SCHEMA_VERSION,
@@ -436,6 +500,7 @@ def format_abort_json(result: AbortResult) -> str:
         "next_command": result.next_command,
         "cluster": result.cluster,
         "run": None if result.run == "all" else result.run,
+        "stopped_runs": result.stopped_runs,
         "took_s": round(result.took_s, 3),
         "jobs_suspended": result.jobs_suspended,
         "late_until_unix_s": result.late_until_unix_s,

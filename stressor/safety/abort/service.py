@@ -18,7 +18,7 @@ from stressor.base.model.outcomes import PROVEN, HostProof, HostState
 from stressor.safety.abort import factory, fencing, render
 from stressor.safety.abort.console import DRAIN_S, WIDTH, AbortConsole
 from stressor.safety.abort.kill import SshKiller
-from stressor.safety.abort.race import AbortRace, AfterKillTrigger
+from stressor.safety.abort.race import AbortRace, AfterKillTrigger, SshKillStarted
 from stressor.safety.abort.scope import AbortScope, InventoryCheck, check_inventory, evaluate_scope
 from stressor.safety.abort.target import AbortTarget, compute_remaining_s, resolve_target_hosts
 from stressor.safety.guard.script import build_known_run_args
@@ -91,7 +91,7 @@ def _kill_load(
     left_s = target.remaining_s(time.time())
     names = frozenset(host.name for host in hosts)
     run_hosts = frozenset(target.list_run_hosts()).intersection(default_proofs)
-    printer = render.ProgressPrinter(console, run_hosts, _list_other_hosts(target, names))
+    printer = render.ProgressPrinter(console, run_hosts, _list_other_hosts(target, names), _list_known_runs(target))
     kills_sent = threading.Event()
 
     def on_kills_sent(count: int) -> None:
@@ -121,6 +121,9 @@ def _kill_load(
     _install_signal_handlers(race.interrupt)
     trigger = AfterKillTrigger(suspend_jobs, names, console.now_s, SUSPEND_AFTER_S)
     for event in race.run(hosts):
+        if isinstance(event, SshKillStarted) and event.acknowledged:
+            # The run is on this machine, and its guards have had their head start.
+            proof_queue.first_logins.release_all()
         printer.print_event(event)
         trigger.observe_event(event)
     trigger.fire_once()
@@ -139,6 +142,18 @@ def _build_run_args(target: AbortTarget, now_unix_s: float) -> dict[str, tuple[s
             for name in entry.hosts:
                 args_by_host[name] = args_by_host.get(name, ()) + run_args
     return args_by_host
+
+
+def _list_known_runs(target: AbortTarget) -> frozenset[str]:
+    return frozenset(entry.run for entry in target.lifeline.runs)
+
+
+def _list_stopped_runs(target: AbortTarget, race: AbortRace) -> tuple[str, ...]:
+    """Return the runs that the hosts named. If no new login worked, a run whose guards acknowledged the kill counts."""
+    only_run = target.find_only_run(time.time())
+    if not race.stopped_runs and race.acknowledged and only_run is not None:
+        return (only_run.run,)
+    return tuple(sorted(race.stopped_runs))
 
 
 def _list_other_hosts(target: AbortTarget, names: Iterable[str]) -> frozenset[str]:
@@ -204,14 +219,15 @@ def _report_and_exit(
         result = render.AbortResult(
             summary.code,
             target.cluster,
-            _get_reported_run(target),
+            _get_reported_run(target, summary.stopped_runs),
             proofs,
             took_s,
             suspended,
             command,
             summary.late_until_unix_s,
             summary.scope,
-            summary.other_hosts,
+            _list_other_hosts(target, proofs),
+            summary.stopped_runs,
         )
         console.print_json(render.format_abort_json(result))
     console.drain(max(DRAIN_S, target.budget_s - console.now_s()))
@@ -229,17 +245,21 @@ def _build_summary(
     silent_unix_s = began_unix_s if reached else None
     backstops = {name: render.compute_backstops(target.lifeline, target.entry, name, silent_unix_s) for name in proofs}
     late_unix_s = {name: began_unix_s + until_s for name, until_s in race.late_until_s.items()}
-    hint = "   where the run started" if not target.lifeline.runs else ""
+    stopped_runs = _list_stopped_runs(target, race)
+    has_foreign_run = not _list_known_runs(target).issuperset(stopped_runs)
+    cleanup_run = _choose_cleanup_run(target, stopped_runs)
+    hint = "" if cleanup_run in _list_known_runs(target) else "   where the run started"
     is_unknown = target.entry is None and target.run != "all" and render.is_unknown_run(proofs.values())
     scope = evaluate_scope(target, race.inventory, now_unix_s)
     if is_unknown:
         retry = _suggest_other_run(target, render.list_guarded_runs(proofs.values()))
     else:
         retry = _suggest_other_cluster(scope) or _format_retry_command(target)
-    commands = (_format_cleanup_command(target) + hint, retry)
+    commands = (_format_cleanup_command(cleanup_run) + hint, retry)
     fences = _format_fence_commands(target, proofs, blockers)
     name = target.run if is_unknown else None
-    other_hosts = _list_other_hosts(target, proofs)
+    # A run that was started elsewhere may have loaded any host.
+    other_hosts = frozenset() if has_foreign_run else _list_other_hosts(target, proofs)
     return render.AbortSummary(
         proofs,
         backstops,
@@ -250,13 +270,15 @@ def _build_summary(
         name,
         scope,
         other_hosts,
-        has_stopped_run=bool(race.acknowledged),
-        resume_command=_find_resume_command(target, proofs),
+        stopped_runs,
+        _find_resume_command(target, cleanup_run, proofs),
     )
 
 
-def _get_reported_run(target: AbortTarget) -> str:
-    """Return the named run, else the only open one, else "all". Scripts pass it on to `cleanup` and `report`."""
+def _get_reported_run(target: AbortTarget, stopped_runs: tuple[str, ...]) -> str:
+    """Return the named run, else the only stopped or open one, else "all". Scripts pass it to `cleanup` and `report`."""
+    if len(stopped_runs) == 1:
+        return stopped_runs[0]
     only_run = target.find_only_run(time.time())
     return target.run if only_run is None else only_run.run
 
@@ -278,7 +300,7 @@ def _choose_next_command(target: AbortTarget, summary: render.AbortSummary) -> s
     if summary.unproven or summary.scope.is_uncertain:
         return _suggest_other_cluster(summary.scope) or render.format_current_command()
     if summary.unknown_run is None:
-        return _format_cleanup_command(target)
+        return _format_cleanup_command(_choose_cleanup_run(target, summary.stopped_runs))
     return summary.retry_command if target.cluster is not None else render.format_command_without_run(target.run)
 
 
@@ -313,23 +335,23 @@ def _format_retry_command(target: AbortTarget) -> str:
     return "run the same command again" if has_selection else "stressor abort"
 
 
-def _choose_cleanup_run(target: AbortTarget) -> str:
+def _choose_cleanup_run(target: AbortTarget, stopped_runs: tuple[str, ...]) -> str:
     runs = target.lifeline.runs
-    run = _get_reported_run(target)
+    run = _get_reported_run(target, stopped_runs)
     if run == "all":
         run = runs[-1].run if runs else "RUN"
     return run
 
 
-def _format_cleanup_command(target: AbortTarget) -> str:
-    return f"stressor cleanup --run {_choose_cleanup_run(target)}"
+def _format_cleanup_command(run: str) -> str:
+    return f"stressor cleanup --run {run}"
 
 
-def _find_resume_command(target: AbortTarget, proofs: dict[str, HostProof]) -> str:
+def _find_resume_command(target: AbortTarget, cleanup_run: str, proofs: dict[str, HostProof]) -> str:
     """Return the command that resumes the run to clean up, or ""."""
     runs = target.lifeline.runs
     # A later run may have resumed it already.
-    if not runs or runs[-1].run != _choose_cleanup_run(target):
+    if not runs or runs[-1].run != cleanup_run:
         return ""
     # A new run would add to load that may be alive (I5).
     proven_hosts = {name for name, proof in proofs.items() if proof.state in PROVEN}

@@ -23,6 +23,7 @@ from stressor.access.ssh.base import (
 from stressor.access.ssh.command import OUTPUT_LIMIT_BYTES
 from stressor.base.common.concurrency import Deadline
 from stressor.base.errors import ChannelClosed
+from stressor.safety.abort.first_logins import FirstLogins
 from stressor.safety.abort.scan_deadline import ScanDeadline
 
 KILL_SENT_LINE = "! kill-sent"
@@ -43,12 +44,18 @@ class ProofQueue:
     """Admits proofs once the kills are sent. The limit rises with each fast proof and falls with each slow one.
 
     Proofs start when every host has killed or failed, or when none has done so for as long as a login takes: the rest
-    are then unresponsive. `on_start` receives the number of hosts that have killed by then.
+    are then unresponsive. `on_start` receives the number of hosts that have killed by then. Hosts that `first_logins`
+    holds back are not unresponsive.
     """
 
     def __init__(
-        self, hosts: Collection[str], get_login_s: Callable[[], float], on_start: Callable[[int], None]
+        self,
+        hosts: Collection[str],
+        get_login_s: Callable[[], float],
+        on_start: Callable[[int], None],
+        first_logins: FirstLogins | None = None,
     ) -> None:
+        self.first_logins = first_logins or FirstLogins()
         self._pending, self._get_login_s, self._on_start = set(hosts), get_login_s, on_start
         self._killed: set[str] = set()
         self._changed = threading.Condition()
@@ -64,6 +71,7 @@ class ProofQueue:
 
     def stop_waiting_for(self, host: str) -> None:
         """Let proofs start without this host's kill."""
+        self.first_logins.record_answer(host)
         with self._changed:
             self._pending.discard(host)
             self._changed.notify()
@@ -98,7 +106,8 @@ class ProofQueue:
     def _compute_wait_s(self) -> float:
         now_s = time.monotonic()
         if self._pending and not self._has_started:
-            return self._last_progress_s + max(MIN_QUIET_S, self._get_login_s()) - now_s
+            quiet_s = max(MIN_QUIET_S, self._get_login_s())
+            return max(self._last_progress_s + quiet_s, self.first_logins.get_first_kill_due_s()) - now_s
         ends_s = sorted(started_s + STUCK_PROOF_S for started_s in self._started_s.values())
         return 0.0 if len(ends_s) < self._limit else ends_s[-self._limit] - now_s
 
@@ -109,6 +118,7 @@ def run_staged_kill(
     deadline_s: float,
     hold_turn: Callable[[bool], AbstractContextManager[object]],
     on_progress: Callable[[], None] = lambda: None,
+    on_first_stage: Callable[[bytes], None] = lambda _output: None,
 ) -> CommandOutcome:
     """Run a staged kill command. Waiting in `hold_turn`, or for a scan that advances, extends `deadline_s`."""
     deadline = Deadline.after(deadline_s)
@@ -118,6 +128,7 @@ def run_staged_kill(
     with contextlib.closing(channel):
         reader = _OutputReader(channel)
         has_killed = reader.read_until(Deadline.after(min(KILL_WAIT_S, deadline.remaining_s())), KILL_SENT_LINE)
+        on_first_stage(bytes(reader.output))
         remaining_s = deadline.remaining_s()
         # A slow host may share its CPUs with others that have yet to kill, so its proof waits too.
         with hold_turn(has_killed) if has_killed or reader.close_reason is None else contextlib.nullcontext():

@@ -1,17 +1,33 @@
 # shellcheck shell=sh
 # shellcheck disable=SC2034,SC2153,SC2154 # the pieces share their variables; the whole is checked too
 # shellcheck disable=SC2015 # "A and B, else C" is meant
-# Raises the CPU weight of a one-shot kill. The guard uses the same cgroup.
+# Raises the CPU weight of a one-shot kill, whose cgroup the guard uses too, and of load that is slow to exit.
 
-# cpu_cgroup -> WEIGHT_MNT WEIGHT_FILE WEIGHT_TOP. On v2, the cpu controller must be enabled below the root.
+# cpu_cgroup -> WEIGHT_MNT WEIGHT_FILE WEIGHT_DEFAULT WEIGHT_TOP.
+# On v2, the cpu controller must be enabled below the root.
 cpu_cgroup() {
     if [ -n "$CPU_MNT" ]; then
-        WEIGHT_MNT=$CPU_MNT WEIGHT_FILE=cpu.shares WEIGHT_TOP=262144
+        WEIGHT_MNT=$CPU_MNT WEIGHT_FILE=cpu.shares WEIGHT_DEFAULT=1024 WEIGHT_TOP=262144
         return 0
     fi
     [ -n "$V2_MNT" ] && line "$V2_MNT/cgroup.subtree_control" || return 1
     case " $LINE " in *' cpu '*) ;; *) return 1 ;; esac
-    WEIGHT_MNT=$V2_MNT WEIGHT_FILE=cpu.weight WEIGHT_TOP=10000
+    WEIGHT_MNT=$V2_MNT WEIGHT_FILE=cpu.weight WEIGHT_DEFAULT=100 WEIGHT_TOP=10000
+}
+
+# raise_exit_weight DIR PID: give a killed cgroup that still has PID, and its pod, the kernel's default weight. A load
+# pod requests so little that it would take minutes to free its memory on a busy node. More could starve etcd beside it.
+raise_exit_weight() {
+    # On v1, /proc no longer shows the cgroups of an exiting process.
+    cpu_cgroup && find_twin_cgroup "$WEIGHT_MNT" "$1" "$2" || return 0
+    raise_weight_to_default "$TWIN"
+    rw_dir=${TWIN%/*}
+    case ${rw_dir##*/} in pod*-*-* | kubepods*-pod*.slice) raise_weight_to_default "$rw_dir" ;; esac
+    return 0
+}
+
+raise_weight_to_default() {
+    line "$1/$WEIGHT_FILE" && [ "$LINE" -lt "$WEIGHT_DEFAULT" ] && put "$1/$WEIGHT_FILE" "$WEIGHT_DEFAULT"
 }
 
 # weight_path BASE -> W_PATH: its path in the CPU hierarchy.

@@ -180,13 +180,24 @@ lift_io_limits_v1() {
     done
 }
 
-# lift_blkio_limits BASE: on v1, blkio is a separate hierarchy, so that cgroup must also contain only load.
+# find_twin_cgroup MOUNT DIR PID -> TWIN: the cgroup with the path of DIR in the hierarchy at MOUNT. False unless the
+# kernel lists PID in it. Container runtimes use one path in all hierarchies.
+find_twin_cgroup() {
+    TWIN=$1${2#"${FREEZER_MNT:-$V2_MNT}"}
+    has_cgroup_pid "$TWIN" "$3"
+}
+
+# lift_blkio_limits DIR PID: on v1, blkio is a separate hierarchy, so that cgroup must also contain only load.
 lift_blkio_limits() {
-    [ -n "$BLKIO_MNT" ] && read_cgroup_paths "$1" && is_usable_path "$IN_BLKIO" || return 0
-    pid_of "$1"
-    lf_dir=$BLKIO_MNT$IN_BLKIO
+    [ -n "$BLKIO_MNT" ] || return 0
+    # To read a pod's paths from /proc would take busybox as long as all the rest of its kill.
+    if ! find_twin_cgroup "$BLKIO_MNT" "$1" "$2"; then
+        read_cgroup_paths "/proc/$2" && is_usable_path "$IN_BLKIO" || return 0
+        TWIN=$BLKIO_MNT$IN_BLKIO
+        has_cgroup_pid "$TWIN" "$2" || return 0
+    fi
     # shellcheck disable=SC2086
-    has_cgroup_pid "$lf_dir" "$PID" && is_load_only "$lf_dir" && lift_io_limits_v1 $TREE
+    is_load_only "$TWIN" && lift_io_limits_v1 $TREE
     return 0
 }
 
@@ -219,14 +230,13 @@ thaw() {
     for th_dir in "$@"; do put "$th_dir/freezer.state" THAWED; done
 }
 
-# kill_v1 DIR: freeze (to stop forks), SIGKILL, thaw (a frozen task ignores SIGKILL, runc #3217). Repeats until the
-# cgroup is empty, at most 5 times. The caller has just checked DIR. FROZEN serves the EXIT trap, and the FROZEN_FILE
-# file serves the parent if this shell gets SIGKILL.
+# kill_v1 DIR: freeze (to stop forks), SIGKILL, thaw (a frozen task ignores SIGKILL, runc #3217). Repeats until each of
+# its processes has been sent the signal, at most 5 times. The caller has just checked DIR. FROZEN serves the EXIT trap,
+# and the FROZEN_FILE file serves the parent if this shell gets SIGKILL.
 kill_v1() {
     k1_round=0
     while [ "$k1_round" -lt 5 ]; do
         k1_round=$((k1_round + 1)) k1_look=0
-        [ "$k1_round" -eq 1 ] || is_load_only "$1" || break
         FROZEN=$TREE
         record_frozen "$1"
         put "$1/freezer.state" FROZEN
@@ -240,12 +250,18 @@ kill_v1() {
         thaw $FROZEN $TREE
         record_frozen ''
         FROZEN=''
-        [ "$k1_round" -lt 5 ] && [ "${QUICK:-no}" = no ] && pause 0.02
+        list_cgroup_tree "$1"
+        has_unsignalled_pid && is_load_only "$1" || break
     done
-    list_cgroup_tree "$1"
     # Thaw even if nothing was killed: an earlier freeze would keep dying processes alive.
     # shellcheck disable=SC2086
     thaw $TREE
+}
+
+# has_unsignalled_pid: true if one of PIDS is not in the set KILLED. A process cannot fork once SIGKILL is pending.
+has_unsignalled_pid() {
+    for hu_pid in $PIDS; do set_has KILLED "$hu_pid" || return 0; done
+    return 1
 }
 
 # kill_v2 DIR: use cgroup.kill (Linux 5.14), which handles racing forks. Otherwise freeze, SIGKILL, thaw.
@@ -296,7 +312,7 @@ kill_cgroup() {
     [ "${3:-}" = looked ] || is_load_only "$2"
     if [ "$WHOLE" = yes ]; then
         for kc_pid in $QUALIFIED; do
-            lift_blkio_limits "/proc/$kc_pid"
+            lift_blkio_limits "$2" "$kc_pid"
             break
         done
         [ "$LOOKED_AT" = "$2" ] || is_load_only "$2"

@@ -53,18 +53,21 @@ execute_kill() {
     now
     ex_from=$NOW
     set_clear KILLED
-    QUICK=yes IS_SCAN_HELD=no
+    IS_SCAN_HELD=no
     # A running scan may have recorded more.
     [ -z "$QUEUE" ] || read_known_cgroups
     kill_known
-    QUICK=no
     put "$DIR/proof" ''
     tombstone "$2"
     [ -n "$TRIPPED" ] || TRIPPED=$2
     KILLED_AT=$ex_from
+    set_count KILLED
+    ex_count=$SET_SIZE
+    # A trip and the run's command may both kill, and the count covers both.
+    read_killed_pids "$DIR/killed"
     save_killed_pids "$DIR/killed"
     # The scan never waits if the recorded cgroups had no load, or if the worker is still looking for some.
-    if [ "${3:-}" = hold ] && [ -s "$DIR/killed" ] && [ -z "$QUEUE" ]; then
+    if [ "${3:-}" = hold ] && [ "$ex_count" -gt 0 ] && [ -z "$QUEUE" ]; then
         IS_SCAN_HELD=yes REPORT_AT=$((ex_from + 100)) REPORT_SEQ=$1 REPORT_ORDERED=$ex_from
         say '! kill-sent'
     else
@@ -91,10 +94,10 @@ end_step() {
     set_clear KILLED
     # A running scan may have recorded more.
     [ -z "$QUEUE" ] || read_known_cgroups
-    QUICK=yes TALLY=$DIR/ended es_ordered=$NOW
+    TALLY=$DIR/ended es_ordered=$NOW
     # Dozens of pods can take seconds, and the run stops if main is silent for 3 s. The worker's job kills the rest.
     kill_known $((NOW + 30))
-    QUICK=no TALLY=''
+    TALLY=''
     request_scan end "$1" "$es_ordered"
 }
 
@@ -243,7 +246,6 @@ handle_channel_loss() {
 on_guard_exit() {
     trap '' EXIT HUP PIPE INT TERM
     unfreeze
-    QUICK=yes
     kill_known
     put "$DIR/proof" ''
     tombstone guard-exit

@@ -283,10 +283,8 @@ kill_main() {
     # Kill known cgroups before anything forks or touches a disk.
     DIR=$BASE/$RUN
     read_known_cgroups
-    QUICK=yes
     [ $LATE = yes ] || boost_cpu no
     [ $LATE = yes ] || kill_known
-    QUICK=no
     # Run from a file (host timer, console), the shell may be dash. Switch only now, because that reads the disk. One
     # argument holds at most 128 KiB.
     set_list KILLED
@@ -305,14 +303,19 @@ kill_main() {
     save_killed_pids "$ANSWER.killed"
     store_unseen
     if [ "$RUN" = all ]; then mark_all_killed; else mark_killed; fi
+    wake_guards
     cancel_follow_ups
     store_proof ''
+    km_target=$RUN
+    [ $STAGED = no ] || report_stopped_runs "$km_target"
     [ $STAGED = no ] || kill_before_proof
     prepare_waits
     kill_and_report
     store_proof "$PROOF"
     unboost_cpu
     start_late_killers
+    # The client dates this line by the end of the output, so it comes last.
+    report_stopped_runs "$km_target"
     trap - EXIT
     if can_fork; then
         { rm -f -- "$ANSWER" "$ANSWER.frozen"; } 2>/dev/null

@@ -102,10 +102,13 @@ put() {
     { echo "$2" >"$1"; } 2>/dev/null
 }
 
-# tombstone REASON: prevent this run from starting load, arming or sending heartbeats here again. The first reason is
-# kept.
+# tombstone REASON: prevent this run from starting load, arming or sending heartbeats here again. The first reason and
+# time are kept.
 tombstone() {
-    line "$DIR/tombstone" || put "$DIR/tombstone" "$1"
+    line "$DIR/tombstone" && return 0
+    put "$DIR/tombstone" "$1" || return 1
+    now
+    put "$DIR/stopped" "$NOW"
 }
 
 # pstat BASE -> P_COMM P_STATE P_PPID P_START P_CPU (its CPU time counters). BASE is /proc/PID or /proc/PID/task/TID.

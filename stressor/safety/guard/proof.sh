@@ -92,15 +92,8 @@ kill_marked() {
     for st_entry in $MARKED; do kill_entry "$st_entry"; done
 }
 
-# kill_early ENTRY: kill a process and its cgroup as soon as the scan finds it, because the rest of the scan may take
-# seconds or hang. Skips the pause per cgroup, because there may be hundreds of pods.
-kill_early() {
-    QUICK=yes
-    kill_entry "$1"
-    QUICK=no
-}
-
-# kill_entry ENTRY: kill a marked process and its cgroup. KILLED_CGROUPS ensures that each cgroup is killed once.
+# kill_entry ENTRY: kill a marked process and its cgroup. KILLED_CGROUPS ensures that each cgroup is killed once. A scan
+# calls it for each process that it finds, because the rest of the scan may take seconds or hang.
 kill_entry() {
     is_same_process "${1%:*}" "${1##*:}" || return 0
     if cgroup_of "${1%:*}" && set_add KILLED_CGROUPS "$CG"; then
@@ -130,6 +123,25 @@ list_remaining_pids() {
     done
     set_list LEFT
     LEFT=$WORDS
+}
+
+# wait_for_exits UNTIL: leave the CPU to the killed processes in the recorded cgroups, until they are gone or the uptime
+# is UNTIL. A process needs CPU time to free its memory, and a scan at the top weight would starve it.
+wait_for_exits() {
+    wf_dirs=''
+    set_list KNOWN_DIRS
+    for wf_dir in $WORDS; do
+        line "$wf_dir/cgroup.procs" || continue
+        wf_dirs="$wf_dirs $wf_dir"
+        raise_exit_weight "$wf_dir" "$LINE"
+    done
+    for wf_dir in $wf_dirs; do
+        while line "$wf_dir/cgroup.procs"; do
+            now
+            [ "$NOW" -lt "$1" ] && can_wait || return 0
+            pause 0.02
+        done
+    done
 }
 
 # print_survivor BASE: print a survivor line, unless the process is gone.
@@ -181,7 +193,7 @@ prove() {
         pr_quiet=''
         [ "$pr_must_kill" = no ] && [ "$NOW" -ge "$2" ] && return 0
         pr_must_kill=no
-        [ "$1" = yes ] && { kill_known && kill_marked; }
+        [ "$1" = yes ] && { kill_known && kill_marked && wait_for_exits "$2"; }
         pause 0.05
     done
 }
@@ -255,13 +267,14 @@ job() {
         ;;
     kill | end)
         compute_report_due "$2"
-        ON_MARKED=kill_early
+        ON_MARKED=kill_entry
         kill_known
+        wait_for_exits "$DUE"
         prove yes "$DUE" || return 0
         report "$2"
         ;;
     late)
-        ON_MARKED=kill_early
+        ON_MARKED=kill_entry
         scan || return 0
         kill_marked
         set_count KILLED

@@ -23,6 +23,7 @@ _LATE = re.compile(r"! late n=(\d{1,9})")
 _LATE_KILLER = re.compile(r"! late left_s=(\d{1,9}|none)")
 _HELLO = re.compile(r"! hello kill (\S+) boot=\S+")
 _NEVER_ARMED = re.compile(rf"! never-armed guards=(-|{RUN_ID_PATTERN}(?:,{RUN_ID_PATTERN})*)")
+_STOPPED_RUN = re.compile(rf"! stopped ({RUN_ID_PATTERN}) processes=(\d{{1,9}}) age_ms=(\d{{1,12}})")
 _MIN_SCANS = 2
 """A proof needs at least this many full scans of the host."""
 _FACT = re.compile(r"([a-z0-9_]+)=(\S+)")
@@ -118,6 +119,15 @@ class EarlierKill:
 
 
 @dataclass(frozen=True, slots=True)
+class StoppedRun:
+    """A run that was first killed on this host `age_s` ago. `processes` counts all kills since. This is not proof."""
+
+    run: str
+    processes: int
+    age_s: float
+
+
+@dataclass(frozen=True, slots=True)
 class Noise:
     """An unrecognised line."""
 
@@ -209,6 +219,15 @@ def parse_never_armed(lines: Iterable[str]) -> tuple[str, ...] | None:
     if match is None:
         return None
     return () if match[1] == "-" else tuple(match[1].split(","))
+
+
+def parse_stopped_runs(output: bytes) -> tuple[StoppedRun, ...]:
+    """Return the last report of each run in the kill script's output."""
+    runs = {}
+    for line in output.decode("utf-8", "replace").splitlines():
+        if match := _STOPPED_RUN.fullmatch(line):
+            runs[match[1]] = StoppedRun(match[1], int(match[2]), int(match[3]) / 1000)
+    return tuple(runs.values())
 
 
 def build_host_proof(host: str, line: ProofLine, survivors: tuple[Survivor, ...]) -> HostProof:

@@ -17,7 +17,8 @@ SCAN_LIMIT_S = 30.0
 """How long the scans of one proof may take while they advance. Must match `is_scan_overdue` in progress.sh."""
 KILL_LIMIT_S = 45.0
 """How long to wait for a one-shot kill whose scans advance: the login, the first kill and SCAN_LIMIT_S."""
-_KILL_PARTS = ("lib", "sets", "cgroups", "marks", "unseen", "scan", "progress", "proof", "boost", "all_runs", "kill")
+_SCAN_PARTS = ("lib", "sets", "cgroups", "marks", "unseen", "scan", "progress", "proof")
+_KILL_PARTS = (*_SCAN_PARTS, "boost", "all_runs", "stopped_runs", "kill")
 _GUARD_PARTS = (*_KILL_PARTS, "arm", "protect", "limits", "sample", "watch", "worker", "jobs", "guard")
 
 

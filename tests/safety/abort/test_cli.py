@@ -264,7 +264,7 @@ def test_relayed_proof_is_used_when_ssh_login_fails(state: Path) -> None:
     assert process.returncode == 0, output
     assert "STOPPED     guard: 5 killed" in output
     assert "UNREACHABLE" in output, "no direct login was tried"
-    assert "STOPPED  5 processes; all 1 hosts proven clean" in output
+    assert "all 1 hosts proven clean\nkilled   5 processes on node1\n" in output
 
 
 # Command line
@@ -353,8 +353,7 @@ def test_guard_kill_count_is_added_to_direct_proof(tmp_path: Path, sshd: Sshd) -
             watch(start_run(make_plan(), TRAITS_BY_KIND)[0], ev.HostProven(0.0, proof), ())
             output, _ = process.communicate(timeout=LONG_S)
     assert process.returncode == 0, output
-    assert re.search(r"node1 +CLEAN +no load found", output)
-    assert "STOPPED  5 processes; all 1 hosts proven clean" in output
+    assert "all 1 hosts proven clean\nkilled   5 processes on node1\n" in output
 
 
 @pytest.mark.ssh

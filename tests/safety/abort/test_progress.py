@@ -1,5 +1,7 @@
 """Abort progress output, and that docs/abort.md matches it."""
 
+from dataclasses import replace
+
 import pytest
 
 from stressor.base.model.outcomes import HostProof, HostState, Survivor
@@ -9,6 +11,7 @@ from stressor.safety.abort.kill import KillProgress
 from stressor.safety.abort.race import AbortEvent, AfterKillTrigger, SshKillStarted
 from stressor.safety.abort.render import AbortSummary, Backstops, ProgressPrinter, format_summary
 from stressor.safety.abort.scope import AbortScope
+from stressor.safety.guard.protocol import StoppedRun
 from tests.support.paths import ROOT
 
 PAGE = ROOT / "docs" / "abort.md"
@@ -45,6 +48,7 @@ SUMMARY = AbortSummary(
     "stressor cleanup --run r7f3a2b",
     "stressor abort",
     scope=AbortScope(cluster="staging"),
+    stopped_runs=("r7f3a2b",),
 )
 
 
@@ -92,6 +96,28 @@ def test_processes_that_exit_late_are_never_called_survivors(capfd: pytest.Captu
         "  0.3s work-3       STOPPING    guard: 0 killed",
         "  1.0s work-3       STOPPED     guard: 1 killed",
     ]
+
+
+def test_an_older_scan_is_not_printed_after_a_newer_one(capfd):
+    stopped, older = HostProof("work-3", HostState.STOPPED, 1, (), 1.0, uptime_s=113.0), replace(STUCK, uptime_s=108.0)
+    unknown = HostProof("work-3", HostState.UNVERIFIED, took_s=9.0, detail="no-scan-answer")
+    events = RelayedProof(stopped), KillProgress(13.3, older, 1, last=False), RelayedProof(unknown)
+    lines = capture_output(capfd, *((13.0, event) for event in events), with_summary=False)
+    assert [line.split()[2] for line in lines] == ["STOPPED"]
+    newer = KillProgress(14.0, replace(STUCK, uptime_s=113.5), 1, last=False)
+    lines = capture_output(capfd, (13.0, RelayedProof(stopped)), (14.0, newer), with_summary=False)
+    assert [line.split()[2] for line in lines[:2]] == ["STOPPED", "STOPPING"]
+
+
+@pytest.mark.parametrize("stopped_runs", [(), (StoppedRun("r1", 0, 0.1),)])
+def test_no_host_is_called_unloaded_once_another_machines_run_is_seen(capfd, stopped_runs):
+    console = ManualClockConsole(0.0)
+    printer = ProgressPrinter(console, other_hosts=frozenset({"mgmt-1", "work-2"}))
+    printer.print_event(KillProgress(0.5, make_clean_proof("mgmt-1"), 1, last=True, stopped_runs=stopped_runs))
+    printer.print_event(KillProgress(1.0, SILENT, 1, last=False))
+    console.drain(20.0)
+    output = capfd.readouterr().out
+    assert ("no known run loaded" in output, "run r1" in output) == (not stopped_runs, bool(stopped_runs))
 
 
 def test_process_that_outlives_the_last_attempt_is_a_survivor(capfd: pytest.CaptureFixture[str]) -> None:

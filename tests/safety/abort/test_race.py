@@ -2,7 +2,7 @@
 
 import threading
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 import pytest
 
@@ -25,6 +25,7 @@ from stressor.safety.abort.race import (
     SshKillStarted,
     merge_proofs,
 )
+from stressor.safety.guard.protocol import StoppedRun
 from tests.support.thread_limits import exhaust_threads
 
 WAIT_S = 20.0
@@ -227,14 +228,51 @@ def test_relayed_proof_is_used_and_labelled_without_direct_reply(direct: HostPro
 
 
 def test_guard_kill_count_is_kept() -> None:
-    result = merge_proofs(make_clean_proof("a"), make_stopped_proof("a"))
-    assert result is not None
+    result = settle_host(make_stopped_proof("a"), direct=make_clean_proof("a"))
     assert (result.state, result.stopped, result.detail) == (HostState.STOPPED, 5, "")
-    assert merge_proofs(make_stopped_proof("a", 9), make_stopped_proof("a")) == make_stopped_proof("a", 9)
-    thawed = merge_proofs(make_clean_proof("a"), STUCK)
-    assert thawed is not None
-    assert thawed.state is HostState.STOPPED
+    assert settle_host(make_stopped_proof("a"), direct=make_stopped_proof("a", 9)) == make_stopped_proof("a", 9)
     assert merge_proofs(None, None) is None
+
+
+def settle_host(*relayed, direct, counts=True):
+    """Return the result of host `a` after these reports of its guard, and then one over a new connection."""
+    requester = make_requester(*map(RelayedProof, relayed), ControlClosed("ended"))
+    abort_race = make_race(FakeClusterKill((final_result(direct),)), requester, counts=counts)
+    collect_events(abort_race)
+    return abort_race.collect_proofs(DEFAULTS)["a"]
+
+
+def test_a_later_empty_scan_does_not_erase_the_kill_count():
+    result = settle_host(make_stopped_proof("a", 89), make_clean_proof("a"), direct=make_stopped_proof("a", 1))
+    assert (result.state, result.stopped) == (HostState.STOPPED, 89)
+
+
+def test_a_kill_by_another_machines_run_is_counted_and_named():
+    progress = replace(final_result(make_clean_proof("a")), stopped_runs=(StoppedRun("r1", 89, 0.5),))
+    abort_race = make_race(FakeClusterKill((progress,)))
+    (shown,) = (event.proof for event in collect_events(abort_race) if isinstance(event, KillProgress))
+    assert shown == abort_race.collect_proofs(DEFAULTS)["a"]
+    assert (shown.state, shown.stopped, abort_race.stopped_runs) == (HostState.STOPPED, 89, {"r1"})
+
+
+@pytest.mark.parametrize(
+    ("guard_uptime_s", "counts", "state"),
+    [(100.5, True, HostState.STOPPED), (99.5, True, HostState.SURVIVORS), (100.5, False, HostState.SURVIVORS)],
+)
+def test_survivors_stand_unless_a_newer_scan_of_the_same_load_is_clean(guard_uptime_s, counts, state):
+    relayed = replace(make_stopped_proof("a"), uptime_s=guard_uptime_s)
+    assert settle_host(relayed, direct=replace(STUCK, uptime_s=100.0), counts=counts).state is state
+
+
+@pytest.mark.parametrize("late_report", [replace(DOUBTFUL, uptime_s=99.5), DOUBTFUL])
+def test_an_older_or_missing_scan_does_not_replace_a_guards_proof(late_report):
+    newer = replace(make_stopped_proof("a"), uptime_s=100.0)
+    assert settle_host(newer, late_report, direct=SILENT).state is HostState.STOPPED
+
+
+def test_i11_a_newer_inconclusive_scan_replaces_a_guards_proof():
+    older = replace(make_stopped_proof("a"), uptime_s=99.5)
+    assert settle_host(older, replace(DOUBTFUL, uptime_s=100.0), direct=SILENT).state is HostState.UNVERIFIED
 
 
 def test_ssh_kill_runs_when_no_thread_is_available() -> None:

@@ -230,7 +230,7 @@ def test_i12_proof_from_a_guard_covers_only_its_run(machines, store, abort, monk
 
     monkeypatch.setattr(factory, "build_abort_requests", lambda *_: (relay_proof,))
     store(make_run("r1", HOSTS[:1]))
-    assert "STOPPED  3 processes" in abort().text
+    assert "killed   3 processes on " in abort().text
     machines[HOSTS[0]].is_down = True
     assert abort("r1").code == 0
     result = abort()

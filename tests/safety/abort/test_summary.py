@@ -93,13 +93,21 @@ def test_i5_one_unproven_host_exits_4(name: str) -> None:
 def test_all_hosts_proven_reports_clean_or_stopped_count() -> None:
     assert "CLEAN    nothing to stop; all 1 hosts proven clean" in render_lines(make_summary("mgmt-1"))
     dead = {"a": HostProof("a", HostState.STOPPED, 6, (), 0.5)}
-    assert "STOPPED  6 processes; all 1 hosts proven clean" in render_lines(make_summary(proofs=dead))
+    printed = render_lines(make_summary(proofs=dead))
+    assert printed[1:3] == ["STOPPED  the load; all 1 hosts proven clean", "killed   6 processes on a"]
     assert make_summary(proofs=dead).code is ExitCode.PASS
 
 
 def test_abort_that_ended_a_live_run_does_not_say_nothing_to_stop() -> None:
-    summary = replace(make_summary("mgmt-1"), has_stopped_run=True)
-    assert "CLEAN    guards stopped the run; all 1 hosts proven clean" in render_lines(summary)
+    summary = replace(make_summary("mgmt-1"), stopped_runs=("r1",))
+    assert "STOPPED  run r1; all 1 hosts proven clean" in render_lines(summary)
+
+
+def test_the_hosts_with_most_kills_are_named_and_the_rest_added_up():
+    proofs = {f"w{count}": HostProof(f"w{count}", HostState.STOPPED, count, (), 0.5) for count in range(1, 7)}
+    printed = render_lines(make_summary(proofs=proofs, stopped_runs=("r1",)))
+    assert printed[2] == "killed   6 processes on w6"
+    assert printed[6] == "         3 processes on 2 other hosts"
 
 
 def test_i5_unknown_run_is_not_reported_clean() -> None:
@@ -138,7 +146,8 @@ def test_earlier_kill_reasons_are_reported() -> None:
 def test_earliest_late_killer_end_is_reported() -> None:
     late = {"mgmt-1": NOW + 75.0, "mgmt-2": NOW + 74.0, "work-2": NOW - 1.0}
     printed = render_lines(make_summary(*STATES, late_unix_s=late))
-    assert "late     load killed on 2 of 5 hosts until 14:14:34Z (in 74 s)" in printed
+    assert "late     new load is killed until 14:14:34Z (in 74 s)" in printed
+    assert "         except on work-1, work-2, work-3" in printed
     over = make_summary("mgmt-1", late_unix_s={"mgmt-1": NOW - 1.0})
     assert "late     load that starts later will not be killed" in render_lines(over)
 
