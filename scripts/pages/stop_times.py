@@ -3,9 +3,10 @@
 from statistics import median
 from typing import Any
 
-from scripts.pages.summary import Case, Detail, Evaluation, Job
+from scripts.pages.summary import Case, Detail, Evaluation, Job, format_range
 
 VERDICT_S, QUORUM_S = 2, 15
+GONE_S, VERIFIED_S, FULL_NODE_TRIES = 2, 8, 5
 
 
 def _evaluate_abort_latency(data: dict[str, Any]) -> Evaluation:
@@ -15,6 +16,24 @@ def _evaluate_abort_latency(data: dict[str, Any]) -> Evaluation:
 def _evaluate_abort(data: dict[str, Any]) -> Evaluation:
     abort_s, ssh_s = map(median, zip(*data["abort_and_ssh_s"], strict=True))
     return f"{abort_s:.2f} s against {ssh_s:.2f} s with ssh", None
+
+
+def _describe_abort_times(tries: list[dict[str, float]]) -> str:
+    gone, verified = (format_range([times[key] for times in tries], ".1f") for key in ("gone_s", "verified_s"))
+    return f"load gone after {gone} s, verified after {verified} s"
+
+
+def _evaluate_full_node(data: dict[str, Any]) -> Evaluation:
+    in_time = [times for times in data["stage"] if times["gone_s"] <= GONE_S and times["verified_s"] <= VERIFIED_S]
+    return _describe_abort_times(data["stage"]), len(in_time) == len(data["stage"]) >= FULL_NODE_TRIES
+
+
+def _evaluate_full_node_elsewhere(data: dict[str, Any]) -> Evaluation:
+    return _describe_abort_times([data["elsewhere"]]), None
+
+
+def _evaluate_burst(data: dict[str, Any]) -> Evaluation:
+    return _describe_abort_times([data["burst"]]), None
 
 
 def _evaluate_verdict(data: dict[str, Any]) -> Evaluation:
@@ -31,6 +50,15 @@ def _evaluate_recovery(data: dict[str, Any]) -> Evaluation:
 
 CASES = (
     Case("abort-latency", "Breach to verified stop", Job.STOP, "", _evaluate_abort_latency),
+    Case(
+        "abort-full-node",
+        "Abort with 44 pods on each worker",
+        Job.STOP,
+        f"{GONE_S} s and {VERIFIED_S} s",
+        _evaluate_full_node,
+    ),
+    Case("abort-full-node", "The same from another machine", Job.STOP, "", _evaluate_full_node_elsewhere),
+    Case("abort-full-node", "Abort during a burst of these pods", Job.STOP, "", _evaluate_burst),
     Detail("stop-times", "Abort of four idle hosts", Job.STOP, "", _evaluate_abort),
     Detail("stop-times", "Last proof to RESULT line", Job.STOP, f"{VERDICT_S} s", _evaluate_verdict),
 )

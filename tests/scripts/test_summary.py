@@ -33,6 +33,7 @@ BAD_VALUES = {
     "Starts 50% slower, confirmed": ("lab", "starts_50", 89),
     "40% more allocation, confirmed": ("noisier", "allocation_40", 89),
     "Analysis of a night after 900 others": ("cpu_s", 2.1),
+    "Abort with 44 pods on each worker": ("stage", 0, "gone_s", 2.1),
     "Last proof to RESULT line": ("verdict_s", [[2.1, 9]]),
     "Quorum with all members suspended": ("quorum_s", [16]),
     "Stops while Kubernetes is down": ("cases", 0, "problem", "load survived"),

@@ -1,6 +1,6 @@
 """`stressor abort` on a machine that has only the inventory, while the run is alive on another one.
 
-The guards and their pool are real. The run's controller is imitated: it kills through all guards when one reports a trip.
+The guards and their pool are real. The run is imitated: it kills through all guards when one reports a trip.
 """
 
 import json

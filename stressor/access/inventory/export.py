@@ -39,4 +39,5 @@ if __name__ == "__main__":
         document = export_inventory(sys.argv[1] if sys.argv[1:] else None)
     except ConfigError as error:
         document = {"problems": error.problems}
-    json.dump(document, sys.stdout, default=encode_set)
+    # json.dump would not use the C encoder, and the kill waits for this output.
+    sys.stdout.write(json.dumps(document, default=encode_set))

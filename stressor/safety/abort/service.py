@@ -276,7 +276,7 @@ def _build_summary(
 
 
 def _get_reported_run(target: AbortTarget, stopped_runs: tuple[str, ...]) -> str:
-    """Return the named run, else the only stopped or open one, else "all". Scripts pass it to `cleanup` and `report`."""
+    """Return the named run, else the only stopped or open one, else "all". Scripts pass it on to `cleanup`."""
     if len(stopped_runs) == 1:
         return stopped_runs[0]
     only_run = target.find_only_run(time.time())

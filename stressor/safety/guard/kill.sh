@@ -260,6 +260,7 @@ report_never_armed() {
 
 on_kill_exit() {
     unfreeze
+    end_scan "${WAKER:-0}"
     unboost_cpu
     [ -n "$PROOF" ] || report_unverified kill-exit
     exit 4
@@ -303,7 +304,7 @@ kill_main() {
     save_killed_pids "$ANSWER.killed"
     store_unseen
     if [ "$RUN" = all ]; then mark_all_killed; else mark_killed; fi
-    wake_guards
+    wake_guard
     cancel_follow_ups
     store_proof ''
     km_target=$RUN
@@ -311,6 +312,7 @@ kill_main() {
     [ $STAGED = no ] || kill_before_proof
     prepare_waits
     kill_and_report
+    end_scan "$WAKER"
     store_proof "$PROOF"
     unboost_cpu
     start_late_killers

@@ -2,21 +2,19 @@
 # shellcheck disable=SC2034,SC2153,SC2154 # the pieces share their variables; the whole is checked too
 # shellcheck disable=SC2015 # "A and B, else C" is meant
 # What a one-shot kill shares with the guards on its host. A tombstone makes a live run kill through all of its guards,
-# so the load is often dead before a new connection arrives. The kill then still reports whose load it was, and how much.
+# so the load is often dead before a new connection arrives. The kill still reports whose it was, and how much.
 
-# wake_guards: let the targeted guards find their tombstones now, instead of at their next tick.
-wake_guards() {
-    list_run_files pulse
+# wake_guard -> WAKER: let a targeted guard find its tombstone now, instead of at its next tick. A child writes the
+# event, because a guard that hangs may have a full FIFO. The caller ends that child.
+wake_guard() {
+    WAKER=0
+    list_run_files guard.pid
     for wg_file in $RUN_FILES; do
-        now
-        line "$wg_file"
-        wg_pulse=${LINE% .}
-        case $wg_pulse in '' | *[!0-9]*) continue ;; esac
-        # A guard that hangs may have a full FIFO, and the write would block. Opening it to read as well never blocks.
-        [ $((NOW - wg_pulse)) -lt 200 ] && [ -p "${wg_file%/*}/events" ] || continue
-        { echo w 1<>"${wg_file%/*}/events"; } 2>/dev/null
+        is_pid_file_alive "$wg_file" && [ -p "${wg_file%/*}/events" ] && can_fork || continue
+        { echo w 1<>"${wg_file%/*}/events"; } </dev/null >/dev/null 2>&1 &
+        WAKER=$!
+        return 0
     done
-    return 0
 }
 
 # count_killed_pids DIR -> SET_SIZE: the processes that this shell has killed, or any other for the run in DIR. Several
