@@ -18,7 +18,7 @@ command -v apt-get >/dev/null ||
 
 packages="ca-certificates git make gcc libc6-dev debootstrap systemd-container
 iproute2 iptables procps kmod e2fsprogs util-linux fuse3 busybox dash openssh-client openssh-server
-sudo curl wget fio stress-ng iperf3 buildah docker-registry $*"
+sudo curl wget buildah docker-registry $*"
 missing=
 for package in $packages; do
     state=$(dpkg-query -W -f '${db:Status-Status}' "$package" 2>/dev/null || true)
