@@ -7,7 +7,7 @@ from stressor.base.common.text import WIDTH
 
 _LABEL = r"\s*(?:\S{1,12} +)?"
 _WORD = r"(?:`[^`]+`|[^\s`])+"
-_COMMAND = r"(?:stressor|kubectl|etcdctl|ssh|sudo|sh|stress-ng|fio) .*"
+_COMMAND = r"(?:stressor|kubectl|etcdctl|ssh|sudo|sh|busybox|stress-ng|fio) .*"
 _UNBREAKABLE_LINE = re.compile(f"{_LABEL}(?:{_WORD}|{_COMMAND})")
 
 

@@ -357,7 +357,7 @@ def _render_step(preview: PlanPreview, step: Step, end_s: float) -> Iterator[str
         levels = ", ".join(f"{name} {value}" for name, value in step.params.items())
         yield from format_item(f"not resolved: {levels}; the command and the limits depend on the size of the nodes")
     elif argv := kind.build_command(step.params, step.warm_up_s + step.hold_s):
-        yield format_command(f"runs: {' '.join(argv)}")
+        yield format_command(f"runs: {_format_argv(argv)}")
     if needs.server:
         yield format_command(f"{step.nodes[0]} runs the server ({PEER}): {' '.join(needs.server)}")
     yield from format_item(
@@ -396,7 +396,7 @@ def _render_part(part: Step) -> Iterator[str]:
     for text in kind.planning.describe_step(part):
         yield from format_item(text, 6)
     if not needs.on_host:
-        yield format_command(f"runs: {' '.join(kind.build_command(part.params, part.hold_s))}", 6)
+        yield format_command(f"runs: {_format_argv(kind.build_command(part.params, part.hold_s))}", 6)
         yield from format_item(f"pods: {needs.pods} on each node, each {_format_limits(needs)}", 6)
     if needs.server:
         yield format_command(f"{part.nodes[0]} runs the server ({PEER}): {' '.join(needs.server)}", 6)
@@ -418,6 +418,11 @@ def _render_pod(needs: LoadRequirements, touches_storage: bool) -> Iterator[str]
     yield from format_item(f"I/O: {_format_io(needs, touches_storage)}")
     yield from format_item(f"privilege: {_format_privileges(needs)}")
     yield from format_item(f"volumes: {_format_volumes(needs)}")
+
+
+def _format_argv(argv: tuple[str, ...]) -> str:
+    """A shipped script of many lines would hide the tool's options. Its name follows it."""
+    return " ".join("SCRIPT" if "\n" in word else word for word in argv)
 
 
 def _format_limits(needs: LoadRequirements) -> str:

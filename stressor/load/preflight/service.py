@@ -382,6 +382,7 @@ def _run_checks(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckFin
             _get_image(request),
             request.inventory.workers_only,
             request.readings.node_configs,
+            capacity.list_memory_loads(request.plan),
         )
         memory_check = capacity.build_memory_check(request.plan)
         inspector = HostInspector(

@@ -157,6 +157,8 @@ class KubeletConfig:
     """imagePullCredentialsVerificationPolicy."""
     unverified_images: tuple[str, ...] = ()
     """preloadedImagesVerificationAllowlist."""
+    memory_throttling_factor: float | None = None
+    """None if it is not set, or the MemoryQoS feature is turned off."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,11 +1,12 @@
 """Collect node settings over SSH and from the kubelets' /configz, for the node-config check."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
 from stressor.access.kube.images import is_local_image
+from stressor.access.kube.job import LoadRequirements
 from stressor.access.kube.model import AccessQuery, Kube
 from stressor.access.kube.nodes import match_nodes
 from stressor.base.common.checks import CheckFinding, HostReading
@@ -14,7 +15,7 @@ from stressor.base.errors import KubeError
 from stressor.base.model.hosts import Host, Inventory
 from stressor.safety.cluster import config_snapshot
 from stressor.safety.cluster.config_snapshot import ConfigTopic
-from stressor.safety.kubelet import audit, parse
+from stressor.safety.kubelet import audit, parse, throttling
 from stressor.safety.kubelet.audit import KubeletConfig, NodeConfig
 
 MAX_CONCURRENT_QUERIES = 8
@@ -29,7 +30,7 @@ class NodeConfigCheck:
     """The node-config host check. If `get_live_config` returns None for a host, its files are used.
 
     With `record`, the host is also queried for the settings that a run records. `image` is the load image.
-    `configs` receives each host's effective settings.
+    `configs` receives each host's effective settings. `memory_loads` are the planned pods that hold memory, by host.
     """
 
     get_live_config: Callable[[str], KubeletConfig | None] = lambda _: None
@@ -37,6 +38,7 @@ class NodeConfigCheck:
     image: str = ""
     is_managed: bool = False
     configs: dict[str, NodeConfig] = field(default_factory=dict)
+    memory_loads: Mapping[str, Sequence[LoadRequirements]] = field(default_factory=dict)
     NAME = audit.NODE_CONFIG_CHECK
 
     def build_command(self, host: Host) -> tuple[str, ...]:
@@ -62,6 +64,9 @@ class NodeConfigCheck:
         findings = audit.check_node_config(reading.host, config)
         if kubelet is not None and is_local_image(self.image):
             findings += audit.check_imported_image(reading.host, kubelet, self.image)
+        if kubelet is not None:
+            loads = self.memory_loads.get(reading.host, ())
+            findings += throttling.check_memory_throttling(reading.host, kubelet, loads)
         return findings
 
 

@@ -256,7 +256,15 @@ def _build_kubelet_config(settings: Mapping[str, Any]) -> KubeletConfig:
         merges_default_eviction=settings.get("mergeDefaultEvictionSettings") is True,
         image_verification=str(settings.get("imagePullCredentialsVerificationPolicy") or ""),
         unverified_images=tuple(map(str, settings.get("preloadedImagesVerificationAllowlist") or ())),
+        memory_throttling_factor=_get_throttling_factor(settings),
     )
+
+
+def _get_throttling_factor(settings: Mapping[str, Any]) -> float | None:
+    factor, gates = settings.get("memoryThrottlingFactor"), settings.get("featureGates")
+    is_off = isinstance(gates, Mapping) and gates.get("MemoryQoS") is False
+    # The kubelet does not start with a factor outside this range.
+    return factor if not is_off and isinstance(factor, int | float) and 0 < factor <= 1 else None
 
 
 def _get_string_map(settings: Mapping[str, Any], name: str) -> dict[str, str]:

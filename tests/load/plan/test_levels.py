@@ -49,12 +49,12 @@ def build_command(step):
 @pytest.mark.parametrize(
     ("entry", "options"),
     [
-        ("kind: cpu, params: {cpu: 50%}", "--cpu 2 --cpu-load 100 --cpu-load-slice 2"),
-        ("kind: cpu, steps: [{cpu: 500m}]", "--cpu 1 --cpu-load 50 --cpu-load-slice 2"),
-        ("kind: cpu, params: {load: 20%}, steps: [{cpu: 1.5}]", "--cpu 2 --cpu-load 75 --cpu-load-slice 2"),
-        ("kind: cpu, params: {workers: 3, load: 20%}", "--cpu 3 --cpu-load 20 --timeout"),
+        ("kind: cpu, params: {cpu: 50%}", "stress-ng --cpu 2 --cpu-method"),
+        ("kind: cpu, steps: [{cpu: 500m}]", "pace_cpu 1 50 "),
+        ("kind: cpu, params: {load: 20%}, steps: [{cpu: 1.5}]", "pace_cpu 2 150 "),
+        ("kind: cpu, params: {workers: 3, load: 20%}", "pace_cpu 3 60 "),
         ("kind: memory, params: {bytes: 25%}", f"--vm-bytes {2 * GIB}b"),
-        ("kind: soak, params: {cpu: 10%, bytes: 50%}", "--cpu 1 --cpu-load 40 --cpu-load-slice 2"),
+        ("kind: soak, params: {cpu: 10%, bytes: 50%}", "pace_cpu 1 40 "),
         ("kind: soak, params: {cpu: 10%, bytes: 50%}", f"--vm-bytes {4 * GIB}b"),
     ],
 )
@@ -65,7 +65,7 @@ def test_a_level_becomes_the_tools_options(plan_phase, entry, options):
 @pytest.mark.parametrize(("cores", "host_cores", "workers"), [(1.5, 1.5, 2), (3.0, 4.0, 4), (0.5, 0.5, 1)])
 def test_full_cpu_keeps_every_core_of_the_host_busy(plan_phase, cores, host_cores, workers):
     _, plan = plan_phase("from: cpu", size_nodes(cores, host_cores))
-    assert f"--cpu {workers} --cpu-load 100 " in build_command(plan.steps[0])
+    assert build_command(plan.steps[0]).startswith(f"stress-ng --cpu {workers} ")
     assert (plan.ramps["cpu-ramp"].levels[-1].value, plan.ramps["cpu-ramp"].available) == (cores, cores)
 
 
@@ -84,7 +84,7 @@ def test_turns_divide_a_relative_load_equally(plan_phase):
 def test_the_smallest_node_sets_the_level_and_is_named(plan_phase):
     usable = {**size_nodes(8.0), "w2": size_nodes(2.0)["w2"]}
     phases, plan = plan_phase(f"{ON_WORKERS}, kind: cpu, params: {{cpu: 50%}}", usable)
-    assert "--cpu 1 --cpu-load 100 " in build_command(plan.steps[0])
+    assert build_command(plan.steps[0]).startswith("stress-ng --cpu 1 ")
     assert "2 cores, the usable CPU of w2, the smallest of 2" in " ".join(render_level_rows(phases, usable))
 
 
@@ -143,8 +143,8 @@ def test_a_ramp_loads_one_etcd_host_unless_all_are_allowed(plan_phase, keys, nod
 @pytest.mark.parametrize(
     ("entry", "options"),
     [
-        ("from: cpu, steps: [{workers: 2}]", "--cpu 2 --cpu-load 20 --timeout"),
-        ("from: cpu, params: {workers: 2}", "--cpu 2 --cpu-load 100 --timeout"),
+        ("from: cpu, steps: [{workers: 2}]", "pace_cpu 2 40 "),
+        ("from: cpu, params: {workers: 2}", "stress-ng --cpu 2 --timeout"),
         ("from: memory, params: {bytes: 1GiB}", f"--vm-bytes {GIB}b"),
     ],
 )

@@ -530,6 +530,16 @@ def build_memory_check(plan: Plan | None) -> MemoryCheck:
     return MemoryCheck(peaks, has_parts=any(step.parts for step in steps))
 
 
+def list_memory_loads(plan: Plan | None) -> Mapping[str, Sequence[LoadRequirements]]:
+    """Return the pods that deliberately fill memory, by host."""
+    loads: dict[str, list[LoadRequirements]] = {}
+    for step in () if plan is None else plan.steps:
+        needs = get_step_requirements(step)
+        for node in step.nodes if needs.held_bytes else ():
+            loads.setdefault(node, []).append(needs)
+    return loads
+
+
 def get_probe_rates_per_s(plan: Plan | None) -> Mapping[str, int]:
     """Return the highest fsync probe rate of each phase that has a probe."""
     rates: dict[str, int] = {}

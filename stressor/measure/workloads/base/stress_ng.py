@@ -7,8 +7,10 @@ wall time must also match the request, and work must have been done.
 import re
 from collections.abc import Mapping
 
+from stressor.access.kube.job import MIB
 from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.measure.workloads.base.tool_output import describe_early_end, describe_exit_code, describe_overrun
+from stressor.safety.kubelet import throttling
 
 # "metrc: [pid] stressor, bogo ops, real time, user time, system time, bogo ops per s of real time"
 # Older versions print the same columns after "info: ".
@@ -24,16 +26,33 @@ _EXIT_MESSAGES = {
     6: "a stressor ended in an unexpected way",
     7: "stress-ng reports that its metrics are unreliable",
 }
+_TOOL_BYTES = 64 * MIB
+"""For stress-ng's own few MiB, the shells around it and a soak's fio."""
+
+
+def compute_memory_limit_bytes(held_bytes: int, worker_bytes: int) -> int:
+    """Return the limit of a pod that holds `held_bytes`, and whose workers need `worker_bytes` for themselves.
+
+    Page tables take 1/512. The limit is only a backstop: the command fixes how much memory is filled.
+    """
+    return throttling.compute_limit_bytes(held_bytes + held_bytes // 256 + worker_bytes + _TOOL_BYTES)
+
+
+def compute_timeout_s(hold_s: float) -> int:
+    """A timeout of 0 would mean forever."""
+    return max(1, round(hold_s))
 
 
 def build_common_options(hold_s: float) -> tuple[str, ...]:
-    """Return the options that end every stress-ng command. A timeout of 0 would mean forever.
+    """Return the options that end every stress-ng command.
 
     `--keep-name` preserves the workers' environment, which has the run's marker. `--no-oom-adjust` leaves OOM scores to
-    the kubelet.
+    the kubelet. stress-ng 0.19 fills a buffer of one cache's size for each NUMA node, by default of the largest cache,
+    which can have hundreds of MiB. No load here uses that buffer, and 0.15 has no `--cache-size`.
     """
     return (
-        *("--timeout", f"{max(1, round(hold_s))}s"),
+        *("--timeout", f"{compute_timeout_s(hold_s)}s"),
+        *("--cache-level", "1"),
         "--keep-name",
         "--no-oom-adjust",
         *("--temp-path", "/stressor"),

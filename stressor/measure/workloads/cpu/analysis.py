@@ -232,7 +232,7 @@ def _explain_starvation(busy: BusyCores, pressure: Sequence[float]) -> str:
 def find_evidence_gaps(planned: PlannedEvidence) -> Iterator[EvidenceGap]:
     """A phase with a single load is only checked for having run, so it has no gaps."""
     phase = planned.phase
-    loads = {(params.get("cpu"), spec.build_cpu_options(params)) for params in planned.list_step_params()}
+    loads = {(params.get("cpu"), spec.build_command(params, 0.0)) for params in planned.list_step_params()}
     if not planned.probe_per_s and (phase.turns is not None or len(loads) > 1):
         yield EvidenceGap("it compares latencies, but the latency probe is off; see `stressor docs capacity-method`")
     if phase.turns is not None:

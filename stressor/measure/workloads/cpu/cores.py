@@ -14,8 +14,8 @@ from stressor.measure.workloads.base.stress_ng import compute_busy_cores
 from stressor.measure.workloads.cpu import spec
 
 MIN_CPU_RATIO = 0.7
-"""Of the requested CPU time. At 40 % load stress-ng itself can fall this short (ColinIanKing/stress-ng#288); below it,
-the load is not comparable."""
+"""Of the requested CPU time; below it, the load is not comparable. Runs before 0.6.0 used stress-ng's own pacing, which
+can fall this short at 40 % load (ColinIanKing/stress-ng#288)."""
 
 
 @dataclass(frozen=True, slots=True)

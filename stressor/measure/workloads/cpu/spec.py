@@ -1,11 +1,16 @@
-"""The `cpu` workload: CPU load by stress-ng."""
+"""The `cpu` workload: CPU load by stress-ng.
+
+A load below 100% is paced by pace_cpu.sh. stress-ng's own `--cpu-load` starts afresh whenever a worker waits longer for
+a CPU than it would have slept (stress-cpu.c), so it falls short on a node that is busy only now and then.
+"""
 
 import math
 from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
 
-from stressor.access.kube.job import LoadRequirements
+from stressor.access.kube.job import MIB, LoadRequirements
+from stressor.base.common.host_scripts import load_scripts
 from stressor.base.common.units import format_number, parse_quantity, try_parse_percent
 from stressor.base.model.outcomes import LoadResult
 from stressor.base.model.plans import ParamValue
@@ -27,9 +32,13 @@ KIND = "cpu"
 DEFAULTS: Params = {"workers": 1, "load": "100%"}
 BUSY_CORES_METRIC = "busy_cores"
 MIN_REQUEST_CORES = LoadRequirements().cpu_request_cores
-_SMOOTH_OPTIONS = ("--cpu-load-slice", "2", "--cpu-method", "int64")
-"""By default a partly busy worker runs 64 operations and then sleeps, so the node alternates between saturated and
-idle. A slice ends only between operations, so a short slice also needs a method with short operations."""
+MAX_BACKLOG_S = 5
+"""A paced load makes up for at most this many seconds of its level. That covers a pod's start, which takes a small
+node's CPU for 2 to 4 s. What a longer shortage takes stays lost, and shows in the result."""
+_SMOOTH_OPTIONS = ("--cpu-method", "int64")
+"""By default a worker goes through all of stress-ng's methods, which use the caches and memory very differently."""
+_WORKER_BYTES, _SMOOTH_WORKER_BYTES = 8 * MIB, MIB
+"""Twice what a worker was measured to use, or more."""
 
 
 def _parse_cores(value: ParamValue) -> float:
@@ -64,7 +73,18 @@ def validate_params(params: Params) -> tuple[ParamError, ...]:
 def get_requirements(params: Params) -> LoadRequirements:
     """Allow one core per worker, so that the limit never throttles the load."""
     workers = parse_int_param({**DEFAULTS, **params}["workers"])
-    return LoadRequirements(cpu_limit_cores=float(workers), cpu_request_cores=compute_request_cores(params))
+    needed_bytes = stress_ng.compute_memory_limit_bytes(0, estimate_worker_bytes(params))
+    return LoadRequirements(
+        cpu_limit_cores=float(workers),
+        cpu_request_cores=compute_request_cores(params),
+        memory_limit_bytes=max(needed_bytes, LoadRequirements().memory_limit_bytes),
+    )
+
+
+def estimate_worker_bytes(params: Params) -> int:
+    """Return the memory that all CPU workers need."""
+    workers = parse_int_param({**DEFAULTS, **params}["workers"])
+    return workers * (_SMOOTH_WORKER_BYTES if params.get("smooth") is True else _WORKER_BYTES)
 
 
 def compute_request_cores(params: Mapping[str, object]) -> float:
@@ -96,26 +116,36 @@ def divide_workers(params: Params, nodes: int) -> Params:
 
 def build_command(params: Params, hold_s: float) -> tuple[str, ...]:
     """Return stress-ng's command line for `hold_s` seconds."""
-    return ("stress-ng", *build_cpu_options(params), *stress_ng.build_common_options(hold_s))
+    options = (*build_cpu_options(params), *stress_ng.build_common_options(hold_s))
+    return (*build_pacer(params, hold_s), "stress-ng", *options)
+
+
+def build_pacer(params: Params, hold_s: float) -> tuple[str, ...]:
+    """Return the command that runs stress-ng at this load. Workers that never sleep need none."""
+    merged = {**DEFAULTS, **params}
+    workers, percent = parse_int_param(merged["workers"]), max(1, round(parse_ratio_param(merged["load"]) * 100))
+    if percent == 100:
+        return ()
+    script = load_scripts("stressor.measure.workloads.cpu", "pace_cpu")
+    arguments = (workers, workers * percent, stress_ng.compute_timeout_s(hold_s), MAX_BACKLOG_S)
+    return ("busybox", "sh", "-c", script, "pace_cpu", *map(str, arguments))
 
 
 def build_cpu_options(params: Params) -> tuple[str, ...]:
-    """Return the stress-ng options for this load."""
+    """Return the stress-ng options for this load. They must come before any other stressor's, for the pacer."""
     merged = {**DEFAULTS, **params}
-    percent = max(1, round(parse_ratio_param(merged["load"]) * 100))
     smoothing = _SMOOTH_OPTIONS if merged.get("smooth") is True else ()
-    return ("--cpu", str(parse_int_param(merged["workers"])), "--cpu-load", str(percent), *smoothing)
+    return ("--cpu", str(parse_int_param(merged["workers"])), *smoothing)
 
 
 def build_core_params(cores: float) -> Params:
-    """Use the fewest workers that can keep `cores` busy. stress-ng takes whole percentages."""
+    """Use the fewest workers that can keep `cores` busy. The pacer takes whole percentages."""
     workers = max(1, math.ceil(round(cores, 6)))
     return {"workers": workers, "load": f"{max(1, round(100 * cores / workers))}%", "smooth": True}
 
 
 def build_saturating_params(host_cores: float) -> Params:
-    """Use workers that never sleep, on every core. A partly busy worker loses the time for which it was throttled, and
-    pods can use the cores that the kubelet reserves."""
+    """Use workers that never sleep, on every core: pods can use the cores that the kubelet reserves."""
     return build_core_params(math.ceil(round(host_cores, 6)))
 
 

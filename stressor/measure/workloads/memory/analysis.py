@@ -142,7 +142,7 @@ def _find_incomplete_reasons(step: StepEvidence) -> Iterator[str]:
         yield "the requested amount of memory is unknown"
     for result in step.results:
         written = result.metrics.get("written_bytes", 0.0)
-        # One bogo operation is a whole MiB.
+        # Runs before 0.6.0 counted whole MiB, rounded down.
         if requested is not None and result.verdict is Verdict.PASS and written < requested - _MIB:
             yield f"{result.node}: only {format_size(written)} of {format_size(requested)} were written"
     yield from find_oom_uncertainties(step)

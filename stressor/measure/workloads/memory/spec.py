@@ -1,13 +1,16 @@
 """The `memory` workload: stress-ng keeps a fixed amount of memory resident on a node.
 
-Pages are rewritten every few seconds, so they stay resident without keeping a core busy. On cgroup v2, an OOM kill
-ends the whole container. On v1, stress-ng restarts its worker and still exits with 0; only `--verbose` shows that.
+Every page gets random data, once. On a node with swap, hold_memory.sh has that repeated every few seconds, so that the
+pages stay resident. On cgroup v2, an OOM kill ends the whole container. On v1, stress-ng restarts its worker and still
+exits with 0; only `--verbose` shows that.
 """
 
+import math
 from collections.abc import Mapping
 from dataclasses import replace
 
 from stressor.access.kube.job import MIB, LoadRequirements
+from stressor.base.common.host_scripts import load_scripts
 from stressor.base.common.verdict import merge_verdicts
 from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.measure.workloads.base import stress_ng
@@ -26,10 +29,10 @@ from stressor.measure.workloads.base.spec import (
 KIND = "memory"
 DEFAULTS: Params = {"bytes": "256MiB"}
 
-HANG_S = 5
-"""The interval between rewrites, which keeps the pages from being reclaimed."""
-BYTES_PER_BOGO_OP = MIB
-"""One bogo operation of the write64 method: 4096 times 32 words (stress-vm.c)."""
+BYTES_PER_BOGO_OP = 2 * MIB
+"""One bogo operation of the rand-sum method: 4096 steps of 64 words (stress-vm.c)."""
+_WORKER_BYTES = BYTES_PER_BOGO_OP + MIB
+"""A worker's two processes, and the rounding of its share."""
 _OOM_KILL_MARKER = "killed by OOM killer"
 _FILL_BYTES_PER_S = 512 * MIB
 """A cautious rate at which one worker touches new pages. Chosen, not measured on large nodes."""
@@ -59,30 +62,43 @@ def _get_fill_workers(params: Params) -> int:
 
 
 def get_requirements(params: Params) -> LoadRequirements:
-    """Allow for stress-ng itself (a few MiB) and page tables (1/512). The request stays small, so that the load is
-    evicted and OOM-killed first."""
+    """The request stays small, so that the load is evicted and OOM-killed first."""
     held_bytes = _get_held_bytes(params)
-    limit_bytes = held_bytes + held_bytes // 32 + 64 * MIB
+    limit_bytes = stress_ng.compute_memory_limit_bytes(held_bytes, estimate_worker_bytes(params))
     cores = float(_get_fill_workers(params))
     return LoadRequirements(cpu_limit_cores=cores, memory_limit_bytes=limit_bytes, held_bytes=held_bytes)
 
 
-def build_command(params: Params, hold_s: float) -> tuple[str, ...]:
-    """Return stress-ng's command line for `hold_s` seconds. `--verbose` reports killed workers."""
-    return ("stress-ng", *build_vm_options(params), *stress_ng.build_common_options(hold_s), "--verbose")
+def estimate_worker_bytes(params: Params) -> int:
+    """Return the memory that all workers need beside the load."""
+    return _get_fill_workers(params) * _WORKER_BYTES
 
 
-def build_vm_options(params: Params) -> tuple[str, ...]:
-    """Return the stress-ng options for this load. Without `--vm-madvise normal`, stress-ng picks random advice, which
-    may let the kernel merge or reclaim the pages."""
-    held_bytes = _get_held_bytes(params)
+def build_command(params: Params, hold_s: float, other_stressors: tuple[str, ...] = ()) -> tuple[str, ...]:
+    """Return stress-ng's command line for `hold_s` seconds, with `other_stressors` before the memory load.
+
+    `--verbose` reports killed workers.
+    """
+    script = load_scripts("stressor.measure.workloads.memory", "hold_memory")
+    options = (*other_stressors, *_build_vm_options(params), *stress_ng.build_common_options(hold_s), "--verbose")
+    return ("sh", "-c", script, "hold_memory", "stress-ng", *options)
+
+
+def _build_vm_options(params: Params) -> tuple[str, ...]:
+    """Return the stress-ng options for this load.
+
+    Pages that are written only once need data of their own: a kernel frees the zeros in a huge page when memory is
+    short, and a hypervisor merges equal pages. Without `--vm-madvise normal`, stress-ng picks random advice, which may
+    let the kernel reclaim them. Each worker gets whole bogo operations, because only those show that it filled.
+    """
+    workers = _get_fill_workers(params)
+    share_ops = math.ceil(_get_held_bytes(params) / workers / BYTES_PER_BOGO_OP)
     return (
-        *("--vm", str(_get_fill_workers(params))),
-        *("--vm-bytes", f"{held_bytes}b"),
-        *("--vm-method", "write64"),
+        *("--vm", str(workers)),
+        *("--vm-bytes", f"{workers * share_ops * BYTES_PER_BOGO_OP}b"),
+        *("--vm-method", "rand-sum"),
         *("--vm-madvise", "normal"),
         "--vm-keep",
-        *("--vm-hang", str(HANG_S)),
     )
 
 

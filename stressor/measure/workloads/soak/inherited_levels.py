@@ -149,7 +149,7 @@ def _describe_source(source: SustainedLoad) -> str:
 
 
 def _build_cpu_params(cores: float) -> Mapping[str, ParamValue]:
-    """Use the fewest workers that reach `cores`, rounding down to a whole percent for stress-ng."""
+    """Use the fewest workers that reach `cores`, rounding down to a whole percent for the pacer."""
     percent = math.floor(round(100 * cores, 6))
     workers = max(1, math.ceil(percent / 100))
     return {"workers": workers, "load": f"{max(1, percent // workers)}%"}

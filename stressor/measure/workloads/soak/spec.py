@@ -28,17 +28,18 @@ def validate_params(params: Params) -> tuple[ParamError, ...]:
 def get_requirements(params: Params) -> LoadRequirements:
     """Combine both requirements: one core per CPU worker, and one for the memory worker."""
     memory_needs = memory_spec.get_requirements(params)
+    worker_bytes = cpu_spec.estimate_worker_bytes(params) + memory_spec.estimate_worker_bytes(params)
     return LoadRequirements(
         cpu_limit_cores=cpu_spec.get_requirements(params).cpu_limit_cores + memory_needs.cpu_limit_cores,
-        memory_limit_bytes=memory_needs.memory_limit_bytes,
+        memory_limit_bytes=stress_ng.compute_memory_limit_bytes(memory_needs.held_bytes, worker_bytes),
         held_bytes=memory_needs.held_bytes,
     )
 
 
 def build_command(params: Params, hold_s: float) -> tuple[str, ...]:
     """Return stress-ng's command line for `hold_s` seconds. The stressors run in parallel."""
-    options = (*cpu_spec.build_cpu_options(params), *memory_spec.build_vm_options(params))
-    return ("stress-ng", *options, *stress_ng.build_common_options(hold_s), "--verbose")
+    command = memory_spec.build_command(params, hold_s, cpu_spec.build_cpu_options(params))
+    return (*cpu_spec.build_pacer(params, hold_s), *command)
 
 
 def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:

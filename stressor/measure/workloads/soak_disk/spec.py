@@ -21,11 +21,11 @@ DEFAULTS: Params = {**soak_spec.DEFAULTS, "rate_iops": 10, "size": "64MiB"}
 
 _CHECKS: Mapping[str, ParamValidator] = {**soak_spec.CHECKS, **{name: disk_spec.CHECKS[name] for name in _DISK_PARAMS}}
 
-# $1 is stress-ng's command line, whose arguments have no spaces; the rest is fio's. fio writes to a file, so that
-# stress-ng's lines cannot corrupt its JSON.
+# $1 is fio's command line, whose arguments have no spaces; the rest is stress-ng's. fio writes to a file, so that
+# stress-ng's lines cannot corrupt its JSON. If the pacer is killed, the container must end, or its workers run unpaced.
 _SCRIPT = (
-    'set -f; steady=$1; shift; "$@" --output=/stressor/fio.json & disk=$!; '
-    '$steady; steady=$?; wait "$disk"; disk=$?; cat /stressor/fio.json; '
+    'set -f; $1 --output=/stressor/fio.json & disk=$!; shift; "$@"; steady=$?; '
+    '[ "$steady" -le 128 ] || exit "$steady"; wait "$disk"; disk=$?; cat /stressor/fio.json; '
     'echo "ended: stress-ng $steady, fio $disk"; '
     '[ "$steady" -eq 0 ] || exit "$steady"; exit "$disk"'
 )
@@ -51,8 +51,8 @@ def get_requirements(params: Params) -> LoadRequirements:
 def build_command(params: Params, hold_s: float) -> tuple[str, ...]:
     """Return a command that runs both tools, each limited to `hold_s` seconds."""
     soak_params = {name: value for name, value in params.items() if name in soak_spec.CHECKS}
-    soak_command = " ".join(soak_spec.build_command(soak_params, hold_s))
-    return ("sh", "-c", _SCRIPT, KIND, soak_command, *disk_spec.build_command(_select_disk_params(params), hold_s))
+    disk_command = " ".join(disk_spec.build_command(_select_disk_params(params), hold_s))
+    return ("sh", "-c", _SCRIPT, KIND, disk_command, *soak_spec.build_command(soak_params, hold_s))
 
 
 def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:

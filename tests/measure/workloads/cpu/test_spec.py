@@ -54,11 +54,24 @@ def test_all_errors_are_reported_together() -> None:
 
 
 def test_command_has_workers_load_and_timeout() -> None:
-    line = " ".join(cpu_spec.build_command({"workers": 3, "load": "40%"}, 12.0))
-    assert line == (
-        "stress-ng --cpu 3 --cpu-load 40 --timeout 12s --keep-name --no-oom-adjust "
+    *shell, script = cpu_spec.build_command({"workers": 3, "load": "40%"}, 12.0)[:4]
+    assert shell == ["busybox", "sh", "-c"]
+    assert "$$" not in script, "Kubernetes would rewrite it"
+    assert " ".join(cpu_spec.build_command({"workers": 3, "load": "40%"}, 12.0)[4:]) == (
+        "pace_cpu 3 120 12 5 stress-ng --cpu 3 --timeout 12s --cache-level 1 --keep-name --no-oom-adjust "
         "--temp-path /stressor --metrics-brief"
     )
+
+
+def test_full_load_has_no_pacer() -> None:
+    assert cpu_spec.build_command({"workers": 3}, 12.0)[:3] == ("stress-ng", "--cpu", "3")
+
+
+@pytest.mark.parametrize(
+    ("params", "limit_mib"), [({"workers": 8}, 256), ({"workers": 192}, 1778), ({"workers": 192, "smooth": True}, 285)]
+)
+def test_memory_limit_grows_with_many_workers(params: dict[str, ParamValue], limit_mib: int) -> None:
+    assert cpu_spec.get_requirements(params).memory_limit_bytes == limit_mib * 2**20
 
 
 def test_a_timeout_is_never_zero_which_means_forever() -> None:

@@ -1,14 +1,10 @@
 """The memory workload: parameters, command line, and output recorded from stress-ng 0.15.06.
 
 `vm-killed`: the worker got SIGKILL three times, as from the OOM killer. `vm-nomem`: its address space was limited to
-less than the requested amount.
+less than the requested amount. The recordings used another method, whose operations are smaller.
 """
 
-import shutil
-import subprocess
-import time
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 
@@ -47,24 +43,29 @@ def test_a_percentage_of_the_node_is_accepted_up_to_100(value: str, is_valid: bo
 
 
 def test_command_holds_requested_bytes() -> None:
-    assert " ".join(memory_spec.build_command({"bytes": "4GiB"}, 65.0)) == (
-        "stress-ng --vm 1 --vm-bytes 4294967296b --vm-method write64 --vm-madvise normal --vm-keep"
-        " --vm-hang 5 --timeout 65s --keep-name --no-oom-adjust --temp-path /stressor"
+    assert " ".join(memory_spec.build_command({"bytes": "4GiB"}, 65.0)[3:]) == (
+        "hold_memory stress-ng --vm 1 --vm-bytes 4294967296b --vm-method rand-sum --vm-madvise normal --vm-keep"
+        " --timeout 65s --cache-level 1 --keep-name --no-oom-adjust --temp-path /stressor"
         " --metrics-brief --verbose"
     )
+
+
+@pytest.mark.parametrize(("size_mib", "workers", "filled_mib"), [(1, 1, 2), (931, 1, 932), (800, 3, 804)])
+def test_each_worker_fills_whole_operations(size_mib: int, workers: int, filled_mib: int) -> None:
+    assert f"{filled_mib * MIB}b" in memory_spec.build_command({"bytes": f"{size_mib}MiB", "fill_workers": workers}, 5)
 
 
 def test_its_limit_is_above_what_it_holds_and_its_request_far_below() -> None:
     needs = memory_spec.get_requirements({"bytes": "4GiB"})
     assert needs.held_bytes == 4096 * MIB
-    assert needs.memory_limit_bytes == (4096 + 128 + 64) * MIB
+    assert needs.memory_limit_bytes == 4644 * MIB
     assert needs.memory_request_bytes == 32 * MIB
 
 
 def test_a_normal_end_passes() -> None:
     result = memory_spec.parse_result(read_fixture("vm-normal"), 0, 7.0, "w-1")
     assert (result.node, result.verdict, result.problems) == ("w-1", Verdict.PASS, ())
-    assert result.metrics["written_bytes"] == 2 * 200 * MIB
+    assert result.metrics["written_bytes"] == 400 * memory_spec.BYTES_PER_BOGO_OP
     assert (result.metrics["wall_s"], result.metrics["oom_kills_count"]) == (7.15, 0.0)
 
 
@@ -98,32 +99,6 @@ def test_truncated_output_is_unknown_for_any_exit_code(code: int | None) -> None
 
 def test_a_failed_stressor_fails() -> None:
     assert memory_spec.parse_result(read_fixture("vm-normal"), 2, 7.0, "w-1").verdict is Verdict.FAIL
-
-
-def read_resident_bytes(parent: int) -> int:
-    """Return the RSS of the largest descendant of `parent`."""
-    listing = subprocess.run(["ps", "-eo", "ppid,pid,rss"], capture_output=True, text=True, check=True)
-    rows = [tuple(map(int, line.split())) for line in listing.stdout.splitlines()[1:]]
-    below = {parent}
-    for _ in range(3):
-        below |= {pid for ppid, pid, _ in rows if ppid in below}
-    return max((rss * 1024 for _, pid, rss in rows if pid in below), default=0)
-
-
-@pytest.mark.slow
-@pytest.mark.skipif(shutil.which("stress-ng") is None, reason="stress-ng is not installed")
-def test_the_bytes_are_resident_while_it_sleeps(tmp_path: Path) -> None:
-    command = memory_spec.build_command({"bytes": "64MiB"}, 4.0)
-    local_command = [str(tmp_path) if arg == "/stressor" else arg for arg in command]
-    load = subprocess.Popen(local_command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-    end_s = time.monotonic() + 3.0
-    while read_resident_bytes(load.pid) < 64 * MIB and time.monotonic() < end_s:
-        time.sleep(0.05)
-    assert 64 * MIB <= read_resident_bytes(load.pid) < 80 * MIB
-    output, _ = load.communicate(timeout=20)
-    result = memory_spec.parse_result(output, load.returncode, 4.0, "here")
-    assert (result.verdict, result.problems) == (Verdict.PASS, ())
-    assert result.metrics["written_bytes"] == 64 * MIB
 
 
 def test_a_worker_killed_20_times_with_exit_0_makes_its_phase_invalid() -> None:

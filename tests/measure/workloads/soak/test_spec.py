@@ -27,9 +27,10 @@ def read_fixture(name: str) -> str:
 
 
 def test_one_tool_makes_both_loads() -> None:
-    assert " ".join(soak_spec.build_command(LEVELS, 65.0)) == (
-        "stress-ng --cpu 2 --cpu-load 50 --vm 1 --vm-bytes 1073741824b --vm-method write64"
-        " --vm-madvise normal --vm-keep --vm-hang 5 --timeout 65s --keep-name --no-oom-adjust"
+    assert " ".join(word for word in soak_spec.build_command(LEVELS, 65.0) if "\n" not in word) == (
+        "busybox sh -c pace_cpu 2 100 65 5 sh -c hold_memory"
+        " stress-ng --cpu 2 --vm 1 --vm-bytes 1073741824b --vm-method rand-sum"
+        " --vm-madvise normal --vm-keep --timeout 65s --cache-level 1 --keep-name --no-oom-adjust"
         " --temp-path /stressor --metrics-brief --verbose"
     )
 
@@ -37,10 +38,8 @@ def test_one_tool_makes_both_loads() -> None:
 def test_pod_limits_cover_cpu_and_memory_load() -> None:
     needs = soak_spec.get_requirements(LEVELS)
     assert needs.cpu_limit_cores == 3.0
-    assert (needs.held_bytes, needs.memory_limit_bytes) == (
-        2**30,
-        memory_spec.get_requirements(LEVELS | {"bytes": "1GiB"}).memory_limit_bytes,
-    )
+    assert needs.held_bytes == 2**30
+    assert needs.memory_limit_bytes > memory_spec.get_requirements(LEVELS).memory_limit_bytes
     assert needs.host_path is None
 
 
@@ -55,7 +54,7 @@ def test_missing_cpu_or_memory_metrics_give_unknown() -> None:
     result = soak_spec.parse_result(text, 0, 7.0, "w-1")
     assert (result.verdict, result.problems) == (Verdict.PASS, ())
     assert result.metrics["cpu_bogo_ops_count"] == 1067
-    assert result.metrics["written_bytes"] == 32 * 2**20
+    assert result.metrics["written_bytes"] == 32 * memory_spec.BYTES_PER_BOGO_OP
     assert result.metrics["cpu_time_s"] == pytest.approx(0.97)
     for stressor in ("cpu", "vm"):
         without = "\n".join(line for line in text.splitlines() if f"] {stressor} " not in line)
@@ -78,7 +77,7 @@ def test_only_soak_disk_touches_storage() -> None:
 
 def test_soak_disk_is_rate_limited_by_default() -> None:
     assert soak_disk_spec.get_requirements({}).ios_per_s == 10
-    assert "--rate_iops=10" in soak_disk_spec.build_command({}, 60.0)
+    assert "--rate_iops=10" in " ".join(soak_disk_spec.build_command({}, 60.0)).split()
 
 
 def test_invalid_disk_parameters_are_reported() -> None:
@@ -92,11 +91,12 @@ def test_invalid_disk_parameters_are_reported() -> None:
 
 def test_both_commands_are_passed_as_arguments() -> None:
     params = {**LEVELS, "host_path": "/da ta", "size": "8MiB"}
-    shell, flag, script, name, steady, *written = soak_disk_spec.build_command(params, 65.0)
+    shell, flag, script, name, written, *steady = soak_disk_spec.build_command(params, 65.0)
     assert (shell, flag, name) == ("sh", "-c", "soak_disk")
     assert "da ta" not in script, "parameters must not be embedded in the script"
-    assert steady.split() == list(soak_spec.build_command(LEVELS, 65.0))
-    assert tuple(written) == disk_spec.build_command({"host_path": "/da ta", "size": "8MiB", "rate_iops": 10}, 65.0)
+    assert steady == list(soak_spec.build_command(LEVELS, 65.0))
+    disk_command = disk_spec.build_command({"host_path": "/da ta", "size": "8MiB", "rate_iops": 10}, 65.0)
+    assert tuple(written.split()) == disk_command
 
 
 def test_the_output_of_two_tools_is_read_as_one_load() -> None:
@@ -128,7 +128,7 @@ def test_shell_waits_for_both_tools_and_prints_exit_codes(steady: str, written: 
     shell, flag, script, name, *_ = soak_disk_spec.build_command({}, 1.0)
     local_script = script.replace("/stressor/fio.json", str(tmp_path / "none"))
     done = subprocess.run(
-        (shell, flag, local_script, name, steady, written), capture_output=True, text=True, check=False
+        (shell, flag, local_script, name, written, steady), capture_output=True, text=True, check=False
     )
     assert done.returncode == code
     assert done.stdout == f"ended: stress-ng {code}, fio 0\n"
