@@ -7,10 +7,10 @@ has seen the step's load, the API has listed the pods with a mark, or the Job ne
 from dataclasses import replace
 
 from stressor.base.model.plans import Step
+from stressor.base.model.proof_order import has_survivors
 from stressor.engine.controller import events as ev
 from stressor.engine.controller import rate_limit
 from stressor.engine.controller.events import PodFinding
-from stressor.engine.controller.proof_order import has_survivors
 from stressor.engine.controller.state import RunState, UnseenLoad
 from stressor.engine.controller.traits import LoadOrigin, TraitsByKind
 

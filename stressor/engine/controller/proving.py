@@ -8,12 +8,12 @@ from dataclasses import replace
 
 from stressor.base.common.verdict import merge_verdicts
 from stressor.base.model.outcomes import PROVEN, HostProof, StopReason, Verdict
+from stressor.base.model.proof_order import has_survivors
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.dependencies import skip_blocked_phases
 from stressor.engine.controller.parts import is_part_source, list_result_sources
 from stressor.engine.controller.pod_coverage import describe_unseen_load, find_unseen_load
-from stressor.engine.controller.proof_order import has_survivors
 from stressor.engine.controller.state import RunState, Stage
 from stressor.engine.controller.stop import PROOF_AFTER_S, Decision, stop_run
 

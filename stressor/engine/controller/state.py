@@ -8,6 +8,7 @@ from functools import partial
 from stressor.base.common.search_results import SearchTrial
 from stressor.base.model.outcomes import PROVEN, HostProof, LoadResult, PendingPod, StopReason, Verdict
 from stressor.base.model.plans import Plan, Step
+from stressor.base.model.proof_order import ScanTime, has_survivors
 from stressor.base.model.signals import Gate, Sample
 from stressor.engine.controller.capacity.state import CapacityState
 from stressor.engine.controller.capacity.step_state import SearchState
@@ -16,7 +17,6 @@ from stressor.engine.controller.election_timeout import adjust_gate
 from stressor.engine.controller.events import PodsChecked
 from stressor.engine.controller.persistent import MonitorSet, PersistentMap
 from stressor.engine.controller.pod_schedule import PodSchedule
-from stressor.engine.controller.proof_order import ScanTime, has_survivors
 from stressor.engine.controller.thresholds import GateMonitor, build_monitors
 from stressor.engine.controller.traits import TraitsByKind
 

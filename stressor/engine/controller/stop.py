@@ -16,12 +16,12 @@ from stressor.base.common.verdict import (
 )
 from stressor.base.errors import ExitCode
 from stressor.base.model.outcomes import PROVEN, HostProof, StopReason, Verdict
+from stressor.base.model.proof_order import has_survivors
 from stressor.base.model.signals import Breach
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller import health_checks, pod_coverage, silence
 from stressor.engine.controller.parts import expand_parts
-from stressor.engine.controller.proof_order import has_survivors
 from stressor.engine.controller.slow_disk import describe_idle_breach
 from stressor.engine.controller.state import RunState, Stage, StopCause
 

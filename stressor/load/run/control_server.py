@@ -15,10 +15,10 @@ from stressor.base import wire
 from stressor.base.common.clock import Clock
 from stressor.base.common.concurrency import Deadline, DeadlineExceeded, TimedCall
 from stressor.base.model.outcomes import RECOVERY_KILL_REASON, StopReason
+from stressor.base.model.proof_order import has_survivors
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.events import EventQueue
-from stressor.engine.controller.proof_order import has_survivors
 from stressor.engine.controller.state import RunState
 from stressor.safety.abort.control_client import (
     AbortRequest,

@@ -21,7 +21,7 @@ from typing import assert_never
 from stressor.access.ssh.dialer import try_start_thread
 from stressor.base.model.hosts import Host
 from stressor.base.model.outcomes import PROVEN, HostProof, HostState
-from stressor.engine.controller.proof_order import ScanTime, has_survivors
+from stressor.base.model.proof_order import ScanTime, has_survivors
 from stressor.safety.abort.control_client import (
     HEAD_START_S,
     ControlCallback,

@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field
 
 from stressor.base.model.outcomes import PROVEN, HostProof
-from stressor.engine.controller.proof_order import ScanTime, has_survivors
+from stressor.base.model.proof_order import ScanTime, has_survivors
 from stressor.safety.abort.kill import KillProgress
 
 

@@ -5,9 +5,9 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
 from stressor.base.model.outcomes import PROVEN, HostState
+from stressor.base.model.proof_order import ScanTime
 from stressor.engine.controller.effects import KillOverSsh
 from stressor.engine.controller.events import HostProven
-from stressor.engine.controller.proof_order import ScanTime
 from stressor.engine.controller.state import PROOF_ROUNDING_S
 from stressor.measure.report.model import ProofFact
 from stressor.measure.report.replay import records
