@@ -10,7 +10,8 @@ DEFAULT_ENTRIES = (
     MetadataEntry("Pod", "annotations", "cluster-autoscaler.kubernetes.io/safe-to-evict", "false"),
     MetadataEntry("Pod", "annotations", "karpenter.sh/do-not-disrupt", "true"),
 )
-"""Load pods request little, so an autoscaler may remove their node. Its load could then not be proven dead (I5)."""
+"""Load pods request little, so an autoscaler may remove their node. Its load could then not be proven dead (I5).
+The Cluster Autoscaler reads the annotation only on load without the PriorityClass: it ignores pods below -10."""
 
 
 def add_metadata(manifest: Mapping[str, Any], entries: Sequence[MetadataEntry]) -> dict[str, Any]:
