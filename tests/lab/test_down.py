@@ -17,7 +17,7 @@ STOPS = ("hosts: usually", "kubeadm init", "kubeadm join of node2")
 """Progress lines after which `up` is killed: while booting, in init, in a join."""
 
 
-def _kill_up_after(line: str, delay_s: float) -> None:
+def _kill_up_after(line: str, delay_s: float, number: signal.Signals = signal.SIGKILL) -> None:
     argv = (sys.executable, "-m", "stressor.lab", "up")
     with subprocess.Popen(argv, stderr=subprocess.PIPE, stdout=subprocess.DEVNULL, text=True) as up:
         assert up.stderr is not None
@@ -25,7 +25,8 @@ def _kill_up_after(line: str, delay_s: float) -> None:
             if line in progress_line:
                 break
         time.sleep(delay_s)
-        up.send_signal(signal.SIGKILL)
+        up.send_signal(number)
+        up.stderr.read()
 
 
 def test_down_leaves_nothing_wherever_up_was_killed(lab_as_found: LabDriver) -> None:
@@ -57,6 +58,16 @@ def test_down_from_a_broken_lab_that_up_cleaned_first(lab_as_found: LabDriver) -
     assert snapshot_machine() == clean
     assert find_changed_settings(settings, read_settings()) == {}
     assert not lab_as_found.paths.faults_file.exists()
+
+
+def test_failed_up_restores_the_limits_without_a_down(lab_as_found: LabDriver) -> None:
+    lab_as_found.run_command("down")
+    settings = read_settings()
+    _kill_up_after("hosts: usually", 0.2, signal.SIGINT)
+    changed = find_changed_settings(settings, read_settings())
+    lab_as_found.run_command("down")
+    # The hosts still run, so on cgroup v2 they keep their controllers.
+    assert set(changed) <= {"root controllers"}
 
 
 def test_up_ends_with_one_controller_manager_and_one_scheduler(lab_as_found: LabDriver) -> None:

@@ -73,6 +73,13 @@ def test_down_after_a_reboot_restores_nothing(state, paths, sysctl_dir):
     assert read_limits(sysctl_dir) == at_boot
 
 
+def test_root_controllers_are_recorded_once(state, paths):
+    state.append("root_controllers")
+    state.append("root_controllers", "cpu", "io")
+    state.append("root_controllers", "io")
+    assert LabState.load(paths.state_file).record.root_controllers == ("cpu", "io")
+
+
 def test_limit_is_not_raised_if_its_original_cannot_be_recorded(tmp_path, sysctl_dir):
     (tmp_path / "file").touch()
     state = LabState(tmp_path / "file/lab.json", LabRecord(read_boot_id(), "starting"))
