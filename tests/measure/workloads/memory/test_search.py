@@ -42,7 +42,7 @@ def test_large_node_is_filled_by_several_workers_only_in_a_search(plan_phase):  
     _, plan = plan_phase(f"{PHASE}, ramp: {{growth: 25%}}", nodes)
     ramp, step = plan.ramps["p"], plan.steps[0]
     assert sum(ramp.levels[index].warm_up_s or step.warm_up_s for index in list_rises(ramp)) < 10 * 60
-    assert spec.build_vm_options(step.params)[:4] == ("--vm", "4", "--vm-bytes", f"{330 * GIB}b")
+    assert f"--vm 4 --vm-bytes {330 * GIB}b " in " ".join(spec.build_command(step.params, step.hold_s))
     assert spec.get_requirements(step.params).cpu_limit_cores == 4
     _, written = plan_phase(f"{PHASE}, params: {{bytes: 75%}}", nodes)
     assert spec.build_vm_options(written.steps[0].params)[:2] == ("--vm", "1")
