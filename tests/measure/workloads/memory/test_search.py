@@ -45,4 +45,4 @@ def test_large_node_is_filled_by_several_workers_only_in_a_search(plan_phase):  
     assert f"--vm 4 --vm-bytes {330 * GIB}b " in " ".join(spec.build_command(step.params, step.hold_s))
     assert spec.get_requirements(step.params).cpu_limit_cores == 4
     _, written = plan_phase(f"{PHASE}, params: {{bytes: 75%}}", nodes)
-    assert spec.build_vm_options(written.steps[0].params)[:2] == ("--vm", "1")
+    assert "--vm 1 " in " ".join(spec.build_command(written.steps[0].params, step.hold_s))
