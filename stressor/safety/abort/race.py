@@ -265,7 +265,7 @@ class AbortRace:
         self._record_killed_count(proof.host, proof.stopped)
         for stopped in progress.stopped_runs:
             self.stopped_runs.add(stopped.run)
-            self._record_killed_count(proof.host, stopped.processes)
+            self._record_killed_count(proof.host, stopped.processes or 0)
         if proof.late_s is not None:
             self.late_until_s[proof.host] = progress.at_s + proof.late_s
         if progress.last:

@@ -334,7 +334,7 @@ def _format_killed_processes(summary: AbortSummary) -> Iterator[tuple[str, str]]
     proofs = [proof for proof in summary.proofs.values() if proof.stopped]
     proofs.sort(key=lambda proof: -proof.stopped)
     if not proofs and summary.stopped_runs and not summary.unproven:
-        yield "killed   no process: the run had no load at that moment", ""
+        yield "killed   no host reported a killed process", ""
     head = "killed   "
     for proof in proofs[:_MAX_LISTED]:
         yield f"{head}{_format_processes(proof.stopped)} on ", proof.host

@@ -308,7 +308,7 @@ kill_main() {
     cancel_follow_ups
     store_proof ''
     km_target=$RUN
-    [ $STAGED = no ] || report_stopped_runs "$km_target"
+    [ $STAGED = no ] || report_stopped_runs "$km_target" no
     [ $STAGED = no ] || kill_before_proof
     prepare_waits
     kill_and_report
@@ -317,7 +317,7 @@ kill_main() {
     unboost_cpu
     start_late_killers
     # The client dates this line by the end of the output, so it comes last.
-    report_stopped_runs "$km_target"
+    report_stopped_runs "$km_target" yes
     trap - EXIT
     if can_fork; then
         { rm -f -- "$ANSWER" "$ANSWER.frozen"; } 2>/dev/null

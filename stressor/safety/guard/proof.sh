@@ -125,18 +125,27 @@ list_remaining_pids() {
     LEFT=$WORDS
 }
 
-# wait_for_exits UNTIL: leave the CPU to the killed processes in the recorded cgroups, until they are gone or the uptime
-# is UNTIL. A process needs CPU time to free its memory, and a scan at the top weight would starve it.
+# find_exiting_pid DIR -> EXITING_PID: a killed process in it that runs, or waits for a CPU. False if there is none.
+find_exiting_pid() {
+    list_cgroup_pids "$1"
+    for EXITING_PID in $LISTED; do
+        set_has KILLED "$EXITING_PID" && read_parent "$EXITING_PID" && [ "$P_STATE" = R ] && return 0
+    done
+    return 1
+}
+
+# wait_for_exits UNTIL: leave the CPU to the killed processes in the recorded cgroups that need it, until the uptime is
+# UNTIL. A process needs CPU time to free its memory, and a scan at the top weight would starve it.
 wait_for_exits() {
     wf_dirs=''
     set_list KNOWN_DIRS
     for wf_dir in $WORDS; do
-        line "$wf_dir/cgroup.procs" || continue
+        find_exiting_pid "$wf_dir" || continue
         wf_dirs="$wf_dirs $wf_dir"
-        raise_exit_weight "$wf_dir" "$LINE"
+        raise_exit_weight "$wf_dir" "$EXITING_PID"
     done
     for wf_dir in $wf_dirs; do
-        while line "$wf_dir/cgroup.procs"; do
+        while find_exiting_pid "$wf_dir"; do
             now
             [ "$NOW" -lt "$1" ] && can_wait || return 0
             pause 0.02
@@ -269,7 +278,9 @@ job() {
         compute_report_due "$2"
         ON_MARKED=kill_entry
         kill_known
-        wait_for_exits "$DUE"
+        # Not for long, because only the scan finds load that is not recorded yet.
+        now
+        wait_for_exits $((NOW + 25))
         prove yes "$DUE" || return 0
         report "$2"
         ;;

@@ -23,7 +23,7 @@ _LATE = re.compile(r"! late n=(\d{1,9})")
 _LATE_KILLER = re.compile(r"! late left_s=(\d{1,9}|none)")
 _HELLO = re.compile(r"! hello kill (\S+) boot=\S+")
 _NEVER_ARMED = re.compile(rf"! never-armed guards=(-|{RUN_ID_PATTERN}(?:,{RUN_ID_PATTERN})*)")
-_STOPPED_RUN = re.compile(rf"! stopped ({RUN_ID_PATTERN}) processes=(\d{{1,9}}) age_ms=(\d{{1,12}})")
+_STOPPED_RUN = re.compile(rf"! stopped ({RUN_ID_PATTERN}) processes=(\d{{1,9}}|-) age_ms=(\d{{1,12}})")
 _MIN_SCANS = 2
 """A proof needs at least this many full scans of the host."""
 _FACT = re.compile(r"([a-z0-9_]+)=(\S+)")
@@ -120,10 +120,13 @@ class EarlierKill:
 
 @dataclass(frozen=True, slots=True)
 class StoppedRun:
-    """A run that was first killed on this host `age_s` ago. `processes` counts all kills since. This is not proof."""
+    """A run that was first killed on this host `age_s` ago. This is not proof.
+
+    `processes` is what was killed since, by whichever path. It is None in the report that precedes the first scan.
+    """
 
     run: str
-    processes: int
+    processes: int | None
     age_s: float
 
 
@@ -226,7 +229,7 @@ def parse_stopped_runs(output: bytes) -> tuple[StoppedRun, ...]:
     runs = {}
     for line in output.decode("utf-8", "replace").splitlines():
         if match := _STOPPED_RUN.fullmatch(line):
-            runs[match[1]] = StoppedRun(match[1], int(match[2]), int(match[3]) / 1000)
+            runs[match[1]] = StoppedRun(match[1], _parse_count(match[2]), int(match[3]) / 1000)
     return tuple(runs.values())
 
 

@@ -17,22 +17,28 @@ wake_guard() {
     done
 }
 
-# count_killed_pids DIR -> SET_SIZE: the processes that this shell has killed, or any other for the run in DIR. Several
-# shells may have signalled the same process.
+# count_killed_pids DIR -> KILLED_COUNT: what this shell has killed, and what the busiest other one has for the run in
+# DIR. Several shells may have signalled the same process, and a set of all would take seconds after a fork bomb.
 count_killed_pids() {
-    set_clear ALL_KILLED
-    set_list KILLED
-    for ck_pid in $WORDS; do set_add ALL_KILLED "$ck_pid"; done
+    ck_most=0
     set +f
     for ck_file in "$1/killed" "$1"/*.killed; do
-        { while read -r ck_pid; do set_add ALL_KILLED "$ck_pid"; done <"$ck_file"; } 2>/dev/null
+        [ "$ck_file" != "$ANSWER.killed" ] || continue
+        ck_count=0
+        { while read -r ck_pid; do
+            set_has KILLED "$ck_pid" || ck_count=$((ck_count + 1))
+        done <"$ck_file"; } 2>/dev/null
+        [ "$ck_count" -le "$ck_most" ] || ck_most=$ck_count
     done
     set -f
-    set_count ALL_KILLED
+    set_count KILLED
+    KILLED_COUNT=$((SET_SIZE + ck_most))
 }
 
-# report_stopped_runs RUN|all: print a line for each such run that armed here and has been killed since.
+# report_stopped_runs RUN|all COUNT: print a line for each such run that armed here and has been killed since. COUNT=no
+# leaves out the processes, so that counting cannot delay a kill.
 report_stopped_runs() {
+    rs_must_count=$2 KILLED_COUNT=-
     set +f
     if [ "$1" = all ]; then set -- "$BASE"/*; else set -- "$BASE/$1"; fi
     set -f
@@ -40,8 +46,8 @@ report_stopped_runs() {
         is_run_id "${rs_dir##*/}" && [ -e "$rs_dir/armed" ] && line "$rs_dir/stopped" || continue
         case $LINE in *[!0-9]*) continue ;; esac
         rs_stopped_at=$LINE
-        count_killed_pids "$rs_dir"
+        [ "$rs_must_count" = no ] || count_killed_pids "$rs_dir"
         now
-        echo "! stopped ${rs_dir##*/} processes=$SET_SIZE age_ms=$(((NOW - rs_stopped_at) * 10))"
+        echo "! stopped ${rs_dir##*/} processes=$KILLED_COUNT age_ms=$(((NOW - rs_stopped_at) * 10))"
     done
 }

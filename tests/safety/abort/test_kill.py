@@ -14,6 +14,7 @@ from stressor.access.ssh.routing import RouteCandidate, list_direct_routes
 from stressor.base.model.hosts import Host, Route, Transport
 from stressor.base.model.outcomes import HostState
 from stressor.safety.abort.kill import ClusterKiller, KillProgress, SshKiller, evaluate_kill_outcome, summarize_attempt
+from stressor.safety.guard.protocol import StoppedRun
 from tests.support.fake_clock import ManualClock
 from tests.support.fake_ssh import FakeFault, FakeHost, FakeRemote
 from tests.support.thread_limits import exhaust_threads
@@ -364,3 +365,17 @@ def test_cluster_kill_waits_for_threads_and_covers_all_hosts() -> None:
         lines = list(sweep.run(tuple(machine.host for machine in machines), "r1", "test", 0.0))
     assert {line.proof.host for line in lines} == {"n0", "n1", "n2"}
     assert {line.proof.state for line in lines} == {HostState.STOPPED}
+
+
+@pytest.mark.parametrize(
+    ("outcome", "is_dated"),
+    [
+        (Completed(0, b"! stopped r1 processes=- age_ms=10\n! stopped r1 processes=89 age_ms=600\n", b"", 1.0), True),
+        (Completed(0, b"! stopped r1 processes=- age_ms=6000\n", b"", 8.0), False),
+        (TimedOut("n1", 8.0, b"! stopped r1 processes=89 age_ms=6000\n"), False),
+    ],
+)
+def test_only_a_report_that_ends_the_output_names_a_stopped_run(outcome, is_dated):
+    host = Host("n1", (Route("127.0.0.1"),))
+    attempt = summarize_attempt(host, [(RouteCandidate(host, host, 0), outcome)])
+    assert attempt.stopped_runs == ((StoppedRun("r1", 89, 0.6),) if is_dated else ())
