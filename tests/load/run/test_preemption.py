@@ -6,6 +6,7 @@ import json
 import pytest
 
 from stressor.access.kube.job import build_job_name
+from stressor.access.kube.priority import describe_preemption
 from stressor.base.errors import ExitCode
 from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.engine.controller import events as ev
@@ -65,9 +66,9 @@ def test_preemption_hides_no_failure():
 def test_i13_burst_with_a_preempted_pod_is_invalid(status, is_invalid):
     run = PacedRun("density", params={"pods": 3})
     run.run_until(lambda: len(run.api.starts_s) == 6).run_for(5.0)
-    run.api.end_pod(run.api.pods[0], 143, **status)
+    run.api.end_pod(run.api.list_running("n1")[0], 143, **status)
     (phase,) = collect_evidence(build_journal(run.run_to_end().items))
-    assert bool(read_burst(phase, phase.steps[0]).invalid_reasons) is is_invalid
+    assert (describe_preemption("n1") in read_burst(phase, phase.steps[0]).invalid_reasons) is is_invalid
 
 
 @pytest.mark.parametrize("is_listed", [True, False])
