@@ -14,7 +14,7 @@ from stressor.lab import binaries, cgroups, golang, load_image, rootfs
 from stressor.lab import images as lab_images
 from stressor.lab.paths import LabPaths
 from stressor.lab.process import run_checked
-from stressor.lab.versions import ETCD_RELEASES, LabReleases, LabVersions
+from stressor.lab.versions import COREDNS_RELEASE, ETCD_RELEASES, LabReleases, LabVersions
 
 _PAUSE_SOURCE = Path(__file__).with_name("pause.c")
 _SEED_VERSION = "1"
@@ -75,6 +75,15 @@ def _list_images(
     )
 
 
+def _list_addon_images(
+    root: Path, programs: dict[str, Path], releases: LabReleases
+) -> tuple[lab_images.ImageSpec, ...]:
+    return (
+        lab_images.define_kube_proxy_image(releases.kubernetes, programs["kube-proxy"], root),
+        lab_images.define_program_image("coredns", COREDNS_RELEASE, {"coredns": programs["coredns"]}, root),
+    )
+
+
 def _build_image_tar(paths: LabPaths, image: lab_images.ImageSpec, progress: Callable[[str], None]) -> Path:
     """Return the image's docker-archive. A new one replaces those of the image's other tags and contents."""
     target = paths.cache / "lab" / "images" / _make_tar_name(image)
@@ -97,10 +106,13 @@ def _make_tar_name(image: lab_images.ImageSpec) -> str:
     return f"{digest.hexdigest()[:12]}_{image.file_name}"
 
 
-def _build_containerd_seed(paths: LabPaths, root: Path, tars: list[Path], progress: Callable[[str], None]) -> Path:
+def _build_containerd_seed(
+    paths: LabPaths, root: Path, tars: list[Path], prefix: str, progress: Callable[[str], None]
+) -> Path:
+    """Return the seed with these images. A new one replaces the others whose names have this prefix."""
     names = " ".join([_SEED_VERSION, root.name, *(f"{tar.parent.name}/{tar.name}" for tar in tars)])
     key = hashlib.sha256(names.encode()).hexdigest()[:12]
-    target = paths.cache / "lab" / f"seed-{key}"
+    target = paths.cache / "lab" / f"{prefix}-{key}"
     if target.exists():
         return target
     progress("containerd store with all images unpacked: usually 10-20 s")
@@ -121,7 +133,7 @@ def _build_containerd_seed(paths: LabPaths, root: Path, tars: list[Path], progre
     # `lab down` does this too, but finds them only when it runs in the same cgroup.
     cgroups.remove_build_leftovers(cgroups.read_hierarchies())
     partial.rename(target)
-    for stale in target.parent.glob("seed-*"):
+    for stale in target.parent.glob(f"{prefix}-*"):
         if stale != target:
             shutil.rmtree(stale, ignore_errors=True)
     return target
@@ -137,11 +149,18 @@ def is_cache_cold(paths: LabPaths, versions: LabVersions) -> bool:
     return not (rootfs.get_rootfs_path(paths).exists() and load_image.get_archive_path(paths).exists())
 
 
-def build_artifacts(paths: LabPaths, versions: LabVersions, progress: Callable[[str], None]) -> LabArtifacts:
-    """Build the missing artifacts. Raises LabError, or LabRefused without Kubernetes binaries or a Go toolchain."""
+def build_artifacts(
+    paths: LabPaths, versions: LabVersions, progress: Callable[[str], None], *, with_addons: bool = False
+) -> LabArtifacts:
+    """Build the missing artifacts. Raises LabError, or LabRefused without Kubernetes binaries or a Go toolchain.
+
+    CoreDNS takes minutes to compile, so it and the add-ons' images are built only `with_addons`.
+    """
     kubernetes_release = binaries.obtain_kubernetes(paths, versions.kubernetes, progress)
     releases = LabReleases(kubernetes_release, ETCD_RELEASES[versions.etcd])
     go_programs = golang.list_programs(releases)
+    if with_addons:
+        go_programs += (golang.COREDNS,)
     with ThreadPoolExecutor(max_workers=1) as pool:
         # debootstrap and apt use one core, so the load image is built beside the rest.
         load_image_build = pool.submit(load_image.build_load_image, paths, progress)
@@ -149,6 +168,8 @@ def build_artifacts(paths: LabPaths, versions: LabVersions, progress: Callable[[
         root = rootfs.build_rootfs(paths, progress)
     programs = {entry.name: golang.get_binary_path(paths, entry) for entry in go_programs}
     image_specs = _list_images(root, _build_pause(paths, progress), programs, releases)
+    if with_addons:
+        image_specs += _list_addon_images(root, programs, releases)
     tars = [_build_image_tar(paths, image, progress) for image in image_specs]
     tars.append(load_image_build.result())
     load_image_name = load_image.compute_image_name()
@@ -156,7 +177,7 @@ def build_artifacts(paths: LabPaths, versions: LabVersions, progress: Callable[[
         releases=releases,
         programs=programs,
         root=root,
-        seed=_build_containerd_seed(paths, root, tars, progress),
+        seed=_build_containerd_seed(paths, root, tars, "addon-seed" if with_addons else "seed", progress),
         images=(*(image.name for image in image_specs), load_image_name),
         load_image=load_image_name,
     )

@@ -169,7 +169,9 @@ def build_lab(vm: bool, kubernetes_version: str | None, etcd_version: str | None
         spec = LabSpec(kubernetes=kubernetes_version, etcd=etcd_version)
         versions = spec.resolve_versions(None if state is None else state.record)
         requirements.check_requirements(paths, lab_build.is_cache_cold(paths, versions))
-        artifacts = lab_build.build_artifacts(paths, versions, _make_progress_printer())
+        progress = _make_progress_printer()
+        for with_addons in (False, True):
+            artifacts = lab_build.build_artifacts(paths, versions, progress, with_addons=with_addons)
     click.echo(f"load image {artifacts.load_image}")
 
 
@@ -216,6 +218,7 @@ def show_status(output: str) -> None:
     help="Fault to inject; see the list above.",
 )
 @click.argument("node", required=False, help="Lab host, or `all` for every Kubernetes node.")
+@click.argument("peer", required=False, help="The second node, for `podcut` and `podmtu`.")
 @click.option(
     "--ms",
     type=Duration(click.FloatRange(0, 60_000), "ms"),
@@ -229,6 +232,7 @@ def show_status(output: str) -> None:
 def break_lab(
     fault: str,
     node: str | None,
+    peer: str | None,
     ms: float | None,
     frozen: bool,
     processes: int | None,
@@ -264,6 +268,9 @@ def break_lab(
     podrate NODE     the node sets up the network of --limit N pods a second
     addresses NODE   the node has only --limit N pod addresses
     iops NODE        its scratch directory allows --limit N syncs a second
+    dns              stop CoreDNS (stock and the profiles based on it)
+    podcut NODE PEER drop all traffic between the two nodes' pods
+    podmtu NODE PEER silently drop their packets of over 1280 bytes
     quorum-loss      shared-disk load causes a lasting quorum loss (takes 5 s)
     """
     from stressor.lab import faults as lab_faults
@@ -276,6 +283,7 @@ def break_lab(
         raise LabRefused(f"--processes and --mounts apply to crowd, not to {fault}")
     crowd_size = CrowdSize(**given_sizes)
     lab_faults.check_limit(fault, limit, ms)
+    lab_faults.check_host_arguments(fault, node, peer)
     paths = resolve_lab_paths()
     with hold_lab_lock(paths.state):
         running_lab = lab_faults.RunningLab(_load_running_lab(paths), paths)
@@ -283,9 +291,10 @@ def break_lab(
             incident.reproduce_incident(running_lab, _make_progress_printer())
         else:
             lab_faults.inject_fault(
-                running_lab, LabFault(fault), node, ms, frozen=frozen, crowd_size=crowd_size, limit=limit
+                running_lab, LabFault(fault), node, ms, frozen=frozen, crowd_size=crowd_size, limit=limit, peer=peer
             )
-    click.echo(f"broken: {fault} {node or ''}{'' if ms is None else f'{ms:g} ms'}".rstrip())
+    hosts = " ".join(filter(None, (node, peer)))
+    click.echo(f"broken: {fault} {hosts}{'' if ms is None else f'{ms:g} ms'}".rstrip())
 
 
 @lab.command("quota")

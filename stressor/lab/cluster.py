@@ -12,7 +12,7 @@ from stressor.lab import kubeadm, network
 from stressor.lab.components import LabNode
 from stressor.lab.errors import LabError, LabUnhealthy
 from stressor.lab.kubeadm import MachineCapacity
-from stressor.lab.paths import BASTION, LabHost, LabPaths, select_control_plane
+from stressor.lab.paths import BASTION, DNS_ADDRESS, LabHost, LabPaths, select_control_plane
 from stressor.lab.presets import FlavourLayout
 from stressor.lab.process import run_checked, run_unchecked
 from stressor.lab.state import LabState, write_atomic
@@ -21,6 +21,7 @@ _KUBEADM_CONFIG = "etc/kubernetes/stressor-kubeadm.yaml"
 _INIT_LIMIT_S = 240.0
 """`kubeadm init` takes 7-9 s on an idle machine, a join 9-30 s."""
 _READY_LIMIT_S = 150.0
+_API_NAME = "kubernetes.default.svc.cluster.local"
 _SHARED_PKI = ("ca.crt ca.key sa.key sa.pub front-proxy-ca.crt front-proxy-ca.key etcd/ca.crt etcd/ca.key").split()
 """Files that all control-plane nodes of a stacked cluster must share."""
 _FIRST_NODE_PODS = ("kube-controller-manager", "kube-scheduler")
@@ -153,7 +154,22 @@ def find_cluster_problems(
     control_plane = select_control_plane(hosts)
     problems += [problem for host in control_plane if (problem := _check_apiserver(paths, kubectl_path, host))]
     problems += _check_etcd(state, control_plane)
+    if state.profile.has_addons:
+        problems += find_dns_problems(state)
     return tuple(problems)
+
+
+def find_dns_problems(state: LabState) -> list[str]:
+    """Query the DNS Service from each worker, which also tests its kube-proxy."""
+    problems = []
+    for host in state.record.hosts:
+        if host.worker_only:
+            argv = ("timeout", "3", "busybox", "nslookup", "-type=a", _API_NAME, DNS_ADDRESS)
+            try:
+                lab_host.run_in_host(state, host, argv, timeout_s=10)
+            except LabError:
+                problems.append(f"DNS at {DNS_ADDRESS} does not answer on {host.name}")
+    return problems
 
 
 def _check_apiserver(paths: LabPaths, kubectl_path: Path, host: LabHost) -> str:
@@ -177,7 +193,7 @@ def _check_etcd(state: LabState, nodes: tuple[LabHost, ...]) -> list[str]:
 
 
 def wait_healthy(state: LabState, paths: LabPaths, kubectl_path: Path, hosts: tuple[LabHost, ...]) -> None:
-    """Wait until all nodes are Ready and all members healthy; raises LabUnhealthy after 90 s."""
+    """Wait until all nodes are Ready, all members are healthy and DNS, if any, answers. Raises LabUnhealthy."""
     if problems := poll_while(lambda: find_cluster_problems(state, paths, kubectl_path, hosts), _READY_LIMIT_S, 0.5):
         raise LabUnhealthy("the lab did not become healthy: " + "; ".join(problems))
 

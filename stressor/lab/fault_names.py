@@ -35,6 +35,9 @@ class LabFault(StrEnum):
     PODRATE = "podrate"
     ADDRESSES = "addresses"
     IOPS = "iops"
+    DNS = "dns"
+    PODCUT = "podcut"
+    PODMTU = "podmtu"
 
 
 LIMIT_UNITS = {

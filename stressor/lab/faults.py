@@ -20,9 +20,11 @@ from stressor.base.common.polling import poll_while
 from stressor.lab import (
     cgroups,
     components,
+    coredns,
     crowd,
     network,
     pod_network_limits,
+    pod_path_faults,
     scratch_volume,
     slow_disk,
     write_faults,
@@ -300,6 +302,22 @@ HOST_LIMITS: Mapping[LabFault, HostLimit] = MappingProxyType(
 )
 
 
+@dataclass(frozen=True, slots=True)
+class PathFault:
+    """How to inject and revert a fault in one direction of the path between two nodes' pods."""
+
+    inject: Callable[[LabNode, LabHost], None]
+    revert: Callable[[LabNode, LabHost], None]
+
+
+PATH_FAULTS: Mapping[str, PathFault] = MappingProxyType(
+    {
+        LabFault.PODCUT: PathFault(pod_path_faults.cut_path, pod_path_faults.restore_path),
+        LabFault.PODMTU: PathFault(pod_path_faults.drop_large_packets, pod_path_faults.allow_large_packets),
+    }
+)
+
+
 _COMPONENT_FAULTS = frozenset({LabFault.APISERVER, LabFault.ETCD, LabFault.KUBELET, LabFault.CONTAINERD})
 _ANY_HOST_FAULTS = frozenset({LabFault.SSHD, LabFault.FREEZE, LabFault.CUT, LabFault.DISKHANG, LabFault.CROWD})
 """Faults that also apply to a host without Kubernetes."""
@@ -316,19 +334,22 @@ _WORKER_FAULTS = _ANY_HOST_FAULTS | {
 """Faults that need neither an etcd member nor an API server."""
 
 
-@wire.names(optional=["limit"])
+@wire.names(optional=["limit", "peer"])
 @dataclass(frozen=True, slots=True)
 class ActiveFault:
     """An injected fault. `frozen` means suspended rather than killed; `processes` are the suspended ones. `limit`
-    is the value of a planted limit."""
+    is the value of a planted limit. `peer` is the second node of a fault on a path."""
 
     fault: LabFault
     host: str = ""
     processes: tuple[LabProcess, ...] = ()
     frozen: bool = False
     limit: float | None = None
+    peer: str = ""
 
     def __str__(self) -> str:
+        if self.peer:
+            return f"{self.fault} {self.host} {self.peer}"
         if self.limit is not None:
             return f"{self.fault} {self.host} ({self.limit:g} {LIMIT_UNITS[self.fault]})"
         return f"{self.fault} {self.host}{' (frozen)' if self.frozen else ''}".rstrip()
@@ -362,6 +383,7 @@ def load_active_faults(path: Path) -> tuple[ActiveFault, ...]:
             tuple(wire.from_dict(LabProcess, process) for process in entry["processes"]),
             entry["frozen"],
             entry.get("limit"),
+            entry.get("peer", ""),
         )
         for entry in entries
     )
@@ -402,6 +424,12 @@ def _get_node(lab: RunningLab, entry: ActiveFault) -> LabNode:
     return LabNode(lab.state, lab.paths, lab.get_host(entry.host))
 
 
+def _list_directions(lab: RunningLab, entry: ActiveFault) -> list[tuple[LabNode, LabHost]]:
+    """Return the sending node and its peer, for both directions of a path."""
+    host, peer = lab.get_host(entry.host), lab.get_host(entry.peer)
+    return [(LabNode(lab.state, lab.paths, host), peer), (LabNode(lab.state, lab.paths, peer), host)]
+
+
 def _apply_fault(lab: RunningLab, entry: ActiveFault) -> None:
     if entry.frozen or entry.fault is LabFault.SSHD:
         components.suspend_processes(entry.processes)
@@ -421,6 +449,11 @@ def _revert_fault(lab: RunningLab, entry: ActiveFault) -> None:
         _get_node(lab, entry).start_component(Component(entry.fault))
     elif entry.fault in write_faults.WRITE_FAULTS:
         write_faults.remove_webhook(lab.state, lab.paths, entry.fault)
+    elif entry.fault is LabFault.DNS:
+        coredns.start_dns(lab.state, lab.paths)
+    elif entry.fault in PATH_FAULTS:
+        for node, peer in _list_directions(lab, entry):
+            PATH_FAULTS[entry.fault].revert(node, peer)
     elif entry.fault is LabFault.CROWD:
         crowd.remove_crowd(_get_node(lab, entry))
     elif entry.fault in HOST_LIMITS:
@@ -461,6 +494,39 @@ def check_limit(fault: str, limit: float | None, time_ms: float | None) -> None:
         raise LabRefused(f"--limit must be a whole number of addresses: {limit:g}")
 
 
+def check_host_arguments(fault: str, name: str | None, peer: str | None) -> None:
+    """Raise LabRefused unless a fault on a path has two different hosts, and no other fault has a host too many."""
+    if fault in PATH_FAULTS:
+        if name is None or peer is None or name == peer:
+            raise LabRefused(f"{fault} needs the names of two different nodes")
+    elif peer is not None:
+        raise LabRefused(f"a second node applies to {', '.join(PATH_FAULTS)}, not to {fault}")
+    elif fault == LabFault.DNS and name is not None:
+        raise LabRefused(f"dns stops CoreDNS on every node: leave out {name}")
+
+
+def _stop_dns(lab: RunningLab) -> None:
+    if not lab.state.profile.has_addons:
+        raise LabRefused(f"the profile {lab.state.record.profile} has no DNS: run `stressor lab up --profile stock`")
+    entry, active = ActiveFault(LabFault.DNS), load_active_faults(lab.paths.faults_file)
+    if entry not in active:
+        _save_active_faults(lab.paths.faults_file, (*active, entry))
+    coredns.stop_dns(lab.state, lab.paths)
+
+
+def _break_path(lab: RunningLab, fault: LabFault, name: str, peer_name: str) -> None:
+    # A path is the same in either order.
+    first, second = sorted((name, peer_name))
+    for host in (lab.get_host(first), lab.get_host(second)):
+        if not host.is_node:
+            raise LabRefused(f"{host.name} has no pods: name two Kubernetes nodes")
+    entry, active = ActiveFault(fault, first, peer=second), load_active_faults(lab.paths.faults_file)
+    if entry not in active:
+        _save_active_faults(lab.paths.faults_file, (*active, entry))
+        for node, peer in _list_directions(lab, entry):
+            PATH_FAULTS[fault].inject(node, peer)
+
+
 def _limit_hosts(lab: RunningLab, fault: LabFault, name: str | None, limit: float) -> None:
     path = lab.paths.faults_file
     for host in select_fault_targets(lab, fault, name):
@@ -496,6 +562,7 @@ def inject_fault(
     frozen: bool = False,
     crowd_size: crowd.CrowdSize | None = None,
     limit: float | None = None,
+    peer: str | None = None,
 ) -> None:
     """Inject `fault` on the hosts selected by `name`, skipping those that already have it.
 
@@ -505,6 +572,13 @@ def inject_fault(
     if frozen and fault not in _COMPONENT_FAULTS:
         raise LabRefused(f"--frozen applies to {', '.join(sorted(_COMPONENT_FAULTS))}, not to {fault}")
     check_limit(fault, limit, delay_ms)
+    check_host_arguments(fault, name, peer)
+    if fault is LabFault.DNS:
+        _stop_dns(lab)
+        return
+    if name is not None and peer is not None:
+        _break_path(lab, fault, name, peer)
+        return
     if fault in HOST_LIMITS and limit is not None:
         _limit_hosts(lab, fault, name, limit)
         return
@@ -543,6 +617,8 @@ def _get_heal_priority(entry: ActiveFault) -> int:
     )
     if entry.fault in write_faults.WRITE_FAULTS:
         return len(order) + 1  # Removing a webhook needs the API.
+    if entry.fault is LabFault.DNS:
+        return len(order) + 2  # New pods need the API, and that it accepts writes.
     return order.index(entry.fault) if entry.fault in order else len(order)
 
 

@@ -1,4 +1,4 @@
-"""Build Kubernetes, etcd and containerd from Go modules, pinned by the go.sum files in `golang/`."""
+"""Build Kubernetes, etcd, containerd and CoreDNS from Go modules, pinned by the go.sum files in `golang/`."""
 
 import hashlib
 import os
@@ -14,7 +14,13 @@ from pathlib import Path
 from stressor.lab.errors import LabError, LabRefused
 from stressor.lab.paths import LabPaths
 from stressor.lab.process import run_checked, run_unchecked
-from stressor.lab.versions import COMPILED_KUBERNETES_RELEASES, CONTAINERD_RELEASE, ETCD_RELEASES, LabReleases
+from stressor.lab.versions import (
+    COMPILED_KUBERNETES_RELEASES,
+    CONTAINERD_RELEASE,
+    COREDNS_RELEASE,
+    ETCD_RELEASES,
+    LabReleases,
+)
 
 _PINS_DIR = Path(__file__).with_name("golang")
 _BUILD_LIMIT_S = 3600.0
@@ -23,6 +29,7 @@ _VERSIONS = {
     "kubernetes": COMPILED_KUBERNETES_RELEASES["1.34"],
     "kubernetes-1.37": COMPILED_KUBERNETES_RELEASES["1.37"],
     "containerd": CONTAINERD_RELEASE,
+    "coredns": COREDNS_RELEASE,
     "etcd-3.7": ETCD_RELEASES["3.7"],
     "etcd": ETCD_RELEASES["3.6"],
     "etcd-3.5": ETCD_RELEASES["3.5"],
@@ -71,11 +78,13 @@ CONTAINERD_PROGRAMS = (
     _define_containerd_program("containerd-shim-runc-v2", "10 s", "-v"),
     _define_containerd_program("ctr", "10 s"),
 )
+COREDNS = GoProgram("coredns", "coredns", ".", ("-version",), "2-5 min")
 KUBERNETES_PROGRAMS = (
     _define_kubernetes_program("kube-apiserver", "5-6 min"),
     _define_kubernetes_program("kube-controller-manager", "80-90 s"),
     _define_kubernetes_program("kube-scheduler", "10 s"),
     _define_kubernetes_program("kubelet", "25-55 s"),
+    _define_kubernetes_program("kube-proxy", "10 s"),
     _define_kubernetes_program("kubectl", "25-30 s", "version", "--client"),
     _define_kubernetes_program("kubeadm", "20 s", "version", "-o", "short"),
 )
@@ -98,7 +107,7 @@ def list_etcd_programs(version: str) -> tuple[GoProgram, ...]:
 
 
 def list_programs(releases: LabReleases) -> tuple[GoProgram, ...]:
-    """Return every program that a lab needs."""
+    """Return the programs that a lab of any profile needs."""
     programs = (*list_kubernetes_programs(releases.kubernetes), *list_etcd_programs(releases.versions.etcd))
     return (*programs, *CONTAINERD_PROGRAMS) if releases.has_compiled_containerd else programs
 
@@ -113,11 +122,17 @@ def _build_link_flags(program: GoProgram) -> str:
     return " ".join(["-s -w", *(f"-X {_VERSION_PACKAGE}.{k}={v}" for k, v in stamps.items())])
 
 
+def _list_pin_files(module: str) -> list[Path]:
+    """Return go.mod, go.sum, and the source that imports what is built."""
+    folder = _PINS_DIR / module
+    return [folder / "go.mod", folder / "go.sum", *sorted(folder.glob("*.go"))]
+
+
 def compute_cache_key(module: str) -> str:
     """Return a key that changes with the module's pins and version."""
     digest = hashlib.sha256()
-    for name in ("go.mod", "go.sum", "tools.go"):
-        digest.update((_PINS_DIR / module / name).read_bytes())
+    for path in _list_pin_files(module):
+        digest.update(path.read_bytes())
     return f"{module}-{_VERSIONS[module]}-{digest.hexdigest()[:12]}"
 
 
@@ -191,8 +206,8 @@ def _copy_pins(paths: LabPaths, module: str) -> Path:
     """Copy the pins to a place that `go` can lock; the installed package may be read-only."""
     folder = paths.cache / "lab" / "src" / compute_cache_key(module)
     folder.mkdir(parents=True, exist_ok=True)
-    for name in ("go.mod", "go.sum", "tools.go"):
-        shutil.copyfile(_PINS_DIR / module / name, folder / name)
+    for path in _list_pin_files(module):
+        shutil.copyfile(path, folder / path.name)
     return folder
 
 
@@ -200,7 +215,7 @@ def compile_program(paths: LabPaths, program: GoProgram, go: str, target: Path) 
     """Raises LabError with the compiler's output."""
     if program.prebuilt_version:
         raise LabError(f"{program.name} {program.version} has no Go pins: run the command again to download it")
-    argv = [go, "build", "-mod=readonly", "-trimpath", "-ldflags", _build_link_flags(program)]
+    argv = [go, "build", "-mod=readonly", "-buildvcs=false", "-trimpath", "-ldflags", _build_link_flags(program)]
     run_checked(
         [*argv, "-o", str(target), program.package],
         cwd=_copy_pins(paths, program.module),

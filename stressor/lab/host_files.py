@@ -284,6 +284,8 @@ def render_cni_config(host: paths.LabHost, profile: LabProfile) -> str:
     bridge = {
         "type": _SLOW_BRIDGE if profile.pod_start_s else "bridge",
         **({"mtu": OVERLAY_MTU} if profile.overlay else {}),
+        # Lets a pod reach itself through its Service.
+        **({"hairpinMode": True} if profile.has_addons else {}),
         "bridge": "cni0",
         "isGateway": True,
         "ipMasq": False,

@@ -10,7 +10,7 @@ import struct
 import tarfile
 from collections.abc import Iterable
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from stressor.lab import paths
@@ -25,6 +25,9 @@ _C_LIBRARY_FILES = (
     "lib/x86_64-linux-gnu/libresolv.so.2",
 )
 """What a Go program needs if it is not static. From 1.33, conda-forge's control plane needs the loader."""
+_XTABLES_PROGRAM = "/usr/sbin/xtables-nft-multi"
+_XTABLES_NAMES = ("iptables", "iptables-save", "iptables-restore", "ip6tables", "ip6tables-save", "ip6tables-restore")
+_XTABLES_EXTENSIONS_DIR = "usr/lib/x86_64-linux-gnu/xtables"
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +59,19 @@ def define_program_image(name: str, tag: str, programs: dict[str, Path], root: P
         executable=frozenset(files),
         entry_point=(f"/usr/local/bin/{name}",),
     )
+
+
+def define_kube_proxy_image(tag: str, program: Path, root: Path) -> ImageSpec:
+    """Define kube-proxy's image, with the iptables and conntrack of `root`. Before 1.32, it runs conntrack."""
+    image = define_program_image("kube-proxy", tag, {"kube-proxy": program}, root)
+    tools = [_XTABLES_PROGRAM, "/usr/sbin/conntrack"]
+    for extension in sorted((root / _XTABLES_EXTENSIONS_DIR).iterdir()):
+        tools.append(f"/{_XTABLES_EXTENSIONS_DIR}/{extension.name}")
+    files = dict(image.files)
+    for path in (*tools, *find_shared_libraries(root, tools)):
+        files[path.lstrip("/")] = resolve_rootfs_file(root, path)
+    links = {f"usr/sbin/{name}": _XTABLES_PROGRAM for name in _XTABLES_NAMES}
+    return replace(image, files=files, links=links, executable=frozenset(files))
 
 
 def define_pause_image(program: Path) -> ImageSpec:

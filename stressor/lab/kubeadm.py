@@ -151,6 +151,16 @@ def _build_etcd_section(
     }
 
 
+def _build_kube_proxy_config() -> dict[str, Any]:
+    return {
+        "apiVersion": "kubeproxy.config.k8s.io/v1alpha1",
+        "kind": "KubeProxyConfiguration",
+        "clusterCIDR": paths.POD_SUBNET,
+        # 0 leaves a setting as it is. The size of the conntrack table belongs to the whole machine.
+        "conntrack": {"maxPerCore": 0, "tcpEstablishedTimeout": "0s", "tcpCloseWaitTimeout": "0s"},
+    }
+
+
 def render_init_config(
     host: paths.LabHost,
     nodes: tuple[paths.LabHost, ...],
@@ -188,7 +198,11 @@ def render_init_config(
         "skipPhases": ["addon", "preflight"],
     }
     kubelet = build_kubelet_config(capacity, len(nodes), layout, profile, releases)
-    return yaml.safe_dump_all([init, cluster, kubelet])
+    if not profile.has_addons:
+        return yaml.safe_dump_all([init, cluster, kubelet])
+    # `coredns.install_coredns` runs that phase later.
+    init["skipPhases"] = ["addon/coredns", "preflight"]
+    return yaml.safe_dump_all([init, cluster, kubelet, _build_kube_proxy_config()])
 
 
 def render_join_config(

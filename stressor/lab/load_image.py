@@ -56,7 +56,7 @@ def build_load_image(paths: LabPaths, progress: Callable[[str], None]) -> Path:
     with _lock_cache(paths), tempfile.TemporaryDirectory(prefix="stressor-lab-image-") as folder:
         if target.exists():
             return target
-        progress("load image (stressor image build): usually 2-3 min")
+        progress("load image (stressor image build): usually 3-7 min")
         packed = Path(folder, "load.tar.gz")
         argv = [sys.executable, "-m", "stressor", "image", "build", "--builder=buildah", f"--base={BASE_IMAGE}"]
         argv += [f"--image={compute_image_name()}", f"--output={packed}"]

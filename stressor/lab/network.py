@@ -1,6 +1,10 @@
 """The lab's network: a bridge in a separate namespace, with a veth to each host and one to this machine.
 
 Pods on different hosts communicate over static routes, or over a VXLAN tunnel with static peers.
+
+With kube-proxy, a packet for a Service address that no rule has rewritten goes to the switch, which rejects it. The
+default route would take it to this machine, and from there perhaps to a real cluster. A reject route on the node
+would not do: the kernel routes a local process's packet before kube-proxy's rules see it.
 """
 
 from contextlib import suppress
@@ -13,6 +17,7 @@ from stressor.lab.state import LabState
 
 _NETNS_DIR = Path("/run/netns")
 _BRIDGE = "br0"
+_BRIDGE_MAC = "02:77:00:00:01:00"
 _OVERLAY = "vx0"
 OVERLAY_MTU = 1450
 """1500 minus 50 bytes of VXLAN overhead."""
@@ -57,6 +62,13 @@ def _get_tunnel_address(host: paths.LabHost) -> str:
     return host.pod_subnet.partition("/")[0]
 
 
+def build_pod_route(peer: paths.LabHost, *, overlay: bool) -> str:
+    """Return the route to the pods of `peer`, as `ip route` takes it."""
+    if overlay:
+        return f"{peer.pod_subnet} via {_get_tunnel_address(peer)} dev {_OVERLAY} onlink"
+    return f"{peer.pod_subnet} via {peer.address}"
+
+
 def _build_tunnel_commands(host: paths.LabHost, others: tuple[paths.LabHost, ...]) -> list[str]:
     """Return `ip` commands that route to other hosts' pods over VXLAN."""
     kind = f"type vxlan id 77 local {host.address} dev eth0 dstport 8472 nolearning"
@@ -69,7 +81,7 @@ def _build_tunnel_commands(host: paths.LabHost, others: tuple[paths.LabHost, ...
         inner = _get_tunnel_address(other)
         lines += [
             f"neigh add {inner} lladdr {_get_tunnel_mac(other)} dev {_OVERLAY} nud permanent",
-            f"route add {other.pod_subnet} via {inner} dev {_OVERLAY} onlink",
+            f"route add {build_pod_route(other, overlay=True)}",
         ]
     return lines
 
@@ -83,7 +95,7 @@ def build_fdb_commands(host: paths.LabHost, others: tuple[paths.LabHost, ...]) -
 
 def build_host_commands(host: paths.LabHost, others: tuple[paths.LabHost, ...], *, overlay: bool = False) -> list[str]:
     """Return `ip` commands that set the host's address and its routes to other hosts' pods."""
-    routes = [f"route add {peer.pod_subnet} via {peer.address}" for peer in _list_peers(host, others)]
+    routes = [f"route add {build_pod_route(peer, overlay=False)}" for peer in _list_peers(host, others)]
     if overlay:
         routes = _build_tunnel_commands(host, others) if host.is_node else []
     return [
@@ -145,6 +157,25 @@ def create_network(state: LabState, hosts: tuple[paths.LabHost, ...]) -> None:
         _run_batch(host.namespace, build_host_commands(host, hosts, overlay=overlay))
         if overlay and host.is_node:
             _run_batch(host.namespace, build_fdb_commands(host, hosts), "bridge")
+    if state.profile.has_addons:
+        _reject_service_addresses(hosts)
+
+
+def _reject_service_addresses(hosts: tuple[paths.LabHost, ...]) -> None:
+    switch = [
+        # By default, a bridge's MAC address changes when a port is added.
+        f"link set {_BRIDGE} address {_BRIDGE_MAC}",
+        f"addr add {paths.SWITCH_ADDRESS}/{paths.PREFIX_LENGTH} dev {_BRIDGE}",
+        f"route add unreachable {paths.SERVICE_SUBNET}",
+    ]
+    for host in hosts:
+        # For the ICMP error to a pod.
+        switch.append(f"route add {build_pod_route(host, overlay=False)}")
+    _run_batch(paths.SWITCH_NAMESPACE, switch)
+    # Only a router sends that error. This setting belongs to the namespace.
+    run_checked(["ip", "netns", "exec", paths.SWITCH_NAMESPACE, "tee", "/proc/sys/net/ipv4/ip_forward"], stdin="1")
+    for host in hosts:
+        _run_batch(host.namespace, [f"route add {paths.SERVICE_SUBNET} via {paths.SWITCH_ADDRESS}"])
 
 
 def set_link_state(host: paths.LabHost, connected: bool) -> None:

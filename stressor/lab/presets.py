@@ -151,6 +151,8 @@ class LabProfile:
     base: ProfileName | None = None
     lists_control_plane: bool = True
     flavours: tuple[Flavour, ...] = tuple(Flavour)
+    has_addons: bool = False
+    """Whether kube-proxy and CoreDNS run."""
     min_kubernetes: str | None = None
     """The oldest minor version of Kubernetes that the profile works with."""
 
@@ -165,11 +167,12 @@ _STOCK = LabProfile(
         "a cluster as kubeadm installs it by default:",
         "control-plane nodes cp-a, cp-b and cp-c with the NoSchedule taint",
         "workers worker-a and worker-b, and no bystander",
-        "the systemd cgroup driver",
+        "the systemd cgroup driver, kube-proxy and CoreDNS",
     ),
     cgroup_driver=CgroupDriver.SYSTEMD,
     list_hosts=paths.list_stock_hosts,
     taint_control_plane=True,
+    has_addons=True,
 )
 _ACCESS = replace(_STOCK, base=ProfileName.STOCK)
 

@@ -13,8 +13,8 @@ from stressor.lab.errors import LabError, LabRefused
 from stressor.lab.paths import LabPaths
 from stressor.lab.process import run_unchecked
 
-COLD_DISK_GIB = 12
-"""Go caches 5.4, programs 0.5, root filesystem 0.5, images and seed 1.3; the rest for nodes."""
+COLD_DISK_GIB = 16
+"""Go caches 5.4, programs and root filesystem 1, images and seeds 2.3, the load image 4; the rest for nodes."""
 WARM_DISK_GIB = 3
 MEMORY_GIB = 6
 """Three nodes take 1.4 GiB idle and the linker 1.9 GiB; the rest is for load."""
@@ -129,8 +129,8 @@ def _check_cgroups() -> Iterable[str]:
         yield "no cgroups are mounted: mount -t cgroup2 none /sys/fs/cgroup"
 
 
-def check_requirements(paths: LabPaths, is_cache_cold: bool, *, overlay: bool = False) -> None:
-    """Raise LabRefused with everything that is missing. `overlay` also requires VXLAN."""
+def check_requirements(paths: LabPaths, is_cache_cold: bool, *, overlay: bool = False, addons: bool = False) -> None:
+    """Raise LabRefused with everything that is missing. `overlay` also requires VXLAN, and `addons` br_netfilter."""
     if os.geteuid() != 0:
         raise LabRefused("the lab needs root (namespaces, mounts, cgroups): run it with sudo")
     problems = [
@@ -139,6 +139,9 @@ def check_requirements(paths: LabPaths, is_cache_cold: bool, *, overlay: bool = 
         *check_disk_space(paths, is_cache_cold),
         *_check_memory(),
     ]
+    # Without it, a pod cannot use a Service whose endpoint is on the same node.
+    if addons and not Path("/proc/sys/net/bridge").exists():
+        problems.append("kernel module br_netfilter is not loaded: modprobe br_netfilter, or --profile plain")
     if is_cache_cold and shutil.which("buildah") is None:
         problems.append("program buildah, which builds the load image, is missing: apt-get install buildah")
     if is_cache_cold and golang.find_go() is None and not _can_install_go():

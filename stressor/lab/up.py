@@ -14,6 +14,7 @@ from stressor.base.common.polling import poll_while
 from stressor.lab import (
     binaries,
     cluster,
+    coredns,
     cpu_quota,
     inventory,
     kernel_settings,
@@ -156,6 +157,8 @@ def _start_cluster(
         cluster.start_etcd_units(state, paths, select_control_plane(nodes), capacity)
     progress(f"kubeadm init on {nodes[0].name}: usually 8 s")
     cluster.init_cluster(state, paths, nodes, capacity)
+    if state.profile.has_addons:
+        coredns.install_coredns(state, paths)
     for node in select_control_plane(nodes)[1:]:
         progress(f"kubeadm join of {node.name}: usually 10-20 s")
         cluster.join_node(state, paths, nodes[0], node)
@@ -166,7 +169,8 @@ def _start_cluster(
         progress("restarting the control plane as an imitation of RKE2: usually 45 s")
         control_plane = select_control_plane(nodes)
         rke2.convert_control_plane([LabNode(state, paths, node) for node in control_plane])
-    progress("waiting until all nodes are Ready and all etcd members healthy")
+    dns = ", and until DNS answers" if state.profile.has_addons else ""
+    progress(f"waiting until all nodes are Ready and all etcd members healthy{dns}")
     cluster.wait_healthy(state, paths, artifacts.programs["kubectl"], hosts)
     cluster.wait_for_extra_controllers(state, paths, select_control_plane(nodes)[1:])
     if state.record.flavour == Flavour.RKE2:
@@ -299,10 +303,12 @@ def bring_up(paths: LabPaths, spec: LabSpec, progress: ProgressCallback) -> LabR
             # First, so that a version that cannot be obtained does not cost the running lab.
             binaries.obtain_kubernetes(paths, versions.kubernetes, progress)
         take_down(paths, progress)
-    requirements.check_requirements(paths, lab_build.is_cache_cold(paths, versions), overlay=lab_profile.overlay)
+    requirements.check_requirements(
+        paths, lab_build.is_cache_cold(paths, versions), overlay=lab_profile.overlay, addons=lab_profile.has_addons
+    )
     hosts = lab_profile.list_hosts(spec.nodes)
     network.require_names_free(hosts)
-    artifacts = lab_build.build_artifacts(paths, versions, progress)
+    artifacts = lab_build.build_artifacts(paths, versions, progress, with_addons=lab_profile.has_addons)
     lab_host.ensure_ssh_keys(paths, hosts)
     forget_previous_lab(paths.state.parent)
     record = LabRecord(

@@ -14,6 +14,8 @@ COMPILED_KUBERNETES_RELEASES: Mapping[str, str] = MappingProxyType({"1.34": "v1.
 """The releases of Kubernetes that have Go pins."""
 ETCD_RELEASES: Mapping[str, str] = MappingProxyType({"3.5": "3.5.37", "3.6": "3.6.16", "3.7": "3.7.4"})
 """All have Go pins. conda-forge's etcd is too old."""
+COREDNS_RELEASE = "v1.15.0"
+"""It has Go pins. conda-forge's CoreDNS is too old for kubeadm's Corefile."""
 CONTAINERD_RELEASE = "v2.4.2"
 _CONTAINERD_SINCE = (1, 35)
 """Later kubelets are meant for containerd 2. Earlier ones run on Debian's 1.6, which needs no compiler."""

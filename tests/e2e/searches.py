@@ -146,7 +146,8 @@ def wait_until_settled(lab):
     """Wait until earlier load is deleted. Its pods would hold addresses, and its deletion takes CPU time."""
 
     def list_leftovers():
-        selector = "--field-selector=status.phase!=Succeeded,status.phase!=Failed"
+        # kube-proxy stays on each worker.
+        selector = "--field-selector=status.phase!=Succeeded,status.phase!=Failed,metadata.namespace!=kube-system"
         nodes = lab.kubectl("get", "pods", "-A", selector, "-o", "jsonpath={.items[*].spec.nodeName}").split()
         namespaces = lab.kubectl("get", "namespaces", "--field-selector=status.phase=Terminating", "-o", "name")
         return [*(f"a pod on {node}" for node in nodes if node in WORKERS), *namespaces.split()]

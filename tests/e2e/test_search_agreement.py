@@ -25,7 +25,8 @@ ALONE_HOLD_S, ALONE_PAUSE_S = 30, 5
 """In this hold, a rate that is 4% too high builds a queue of over 1 s."""
 TRACKING_HOLDS, TRACKING_START_PER_S, TRACKING_STEP, TRACKING_PAUSE_S = 20, 250, 1.12, 10
 WRITE_SHARE = 0.3
-FILL_PODS = 88
+FILL_PODS = 87
+"""80% of the pod slots that kube-proxy leaves free."""
 
 
 @pytest.fixture

@@ -126,8 +126,9 @@ def test_a_short_fill_has_its_rate_the_cpu_figures_and_a_profile(user):
     shutil.copy(user.home / "inventory.yaml", user.home / "writable.yaml")
     inventory = ("--inventory", "writable.yaml")
     user.succeed("init", *inventory, "--no-bystanders", "the stock lab has no other cluster")
+    # 12% of maxPods is 13, with kube-proxy.
     # Twelve pods give the probe too few writes to allow a single slow one at 99%.
-    short = ("params.fill=11%", "hold=6s", "objective.share=90%")
+    short = ("params.fill=12%", "hold=6s", "objective.share=90%")
     user.succeed("run", "regression", *inventory, "--phases", "pod-fill", *(f"--set=pod-fill.{text}" for text in short))
     report = user.read_report()
     (phase,) = report["phases"]

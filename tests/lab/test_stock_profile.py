@@ -2,13 +2,14 @@
 
 import tomllib
 from collections import defaultdict
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 import yaml
 
 from stressor.base.model.hosts import Role
-from stressor.lab import cgroups, faults, host_files, inventory, kubeadm
+from stressor.lab import cgroups, coredns, faults, host_files, inventory, kubeadm
 from stressor.lab import host as lab_host
 from stressor.lab import paths as lab_paths
 from stressor.lab.build import LabArtifacts
@@ -54,11 +55,7 @@ def render_worker_files(profile):
 
 @pytest.mark.parametrize(("name", "driver"), [("stock", "systemd"), ("bastion", "systemd"), ("plain", "cgroupfs")])
 def test_kubelet_and_containerd_use_the_same_cgroup_driver(name, driver):
-    hosts, profile = RECORD.hosts, get_profile(name)
-    capacity = kubeadm.MachineCapacity(8 << 30, 2)
-    *_, kubelet = yaml.safe_load_all(
-        kubeadm.render_init_config(hosts[0], hosts, capacity, get_layout("kubeadm"), profile)
-    )
+    profile, kubelet = get_profile(name), render_init_documents(name)["KubeletConfiguration"]
     assert kubelet["cgroupDriver"] == driver
     containerd = tomllib.loads(render_worker_files(profile)["etc/containerd/config.toml"])
     runc = containerd["plugins"]["io.containerd.grpc.v1.cri"]["containerd"]["runtimes"]["runc"]
@@ -108,3 +105,43 @@ def test_down_removes_the_empty_cgroups_of_the_build_without_a_lab(paths, tmp_pa
     (mount / "payload" / "in-use").rmdir()
     take_down(paths, print)
     assert [path.name for path in mount.iterdir()] == ["other"]
+
+
+def render_init_documents(profile):
+    hosts, capacity = RECORD.hosts, kubeadm.MachineCapacity(8 << 30, 2)
+    text = kubeadm.render_init_config(hosts[0], hosts, capacity, get_layout("kubeadm"), get_profile(profile))
+    return {document["kind"]: document for document in yaml.safe_load_all(text)}
+
+
+def test_only_stock_has_kube_proxy_and_it_leaves_the_conntrack_table_alone():
+    stock, plain = render_init_documents("stock"), render_init_documents("plain")
+    assert "addon" not in stock["InitConfiguration"]["skipPhases"]
+    assert stock["KubeProxyConfiguration"]["conntrack"]["maxPerCore"] == 0
+    assert "addon" in plain["InitConfiguration"]["skipPhases"]
+    assert "KubeProxyConfiguration" not in plain
+
+
+@pytest.mark.parametrize("options", ["", " {\n       max_concurrent 1000\n    }"])
+def test_coredns_forwards_nothing_and_keeps_its_other_plugins(options):
+    corefile = f".:53 {{\n    errors\n    forward . /etc/resolv.conf{options}\n    cache 30 {{\n    }}\n}}\n"
+    (adapted,) = coredns.adapt_coredns_manifests(yaml.safe_dump({"kind": "ConfigMap", "data": {"Corefile": corefile}}))
+    assert adapted["data"]["Corefile"] == ".:53 {\n    errors\n    cache 30 {\n    }\n}\n"
+
+
+@pytest.mark.parametrize(
+    ("profile", "fault", "name", "peer"),
+    [
+        ("plain", "dns", None, None),
+        ("stock", "dns", "worker-a", None),
+        ("stock", "podcut", "worker-a", None),
+        ("stock", "podcut", "worker-a", "worker-a"),
+        ("stock", "podmtu", "worker-a", "all"),
+        ("plain", "podmtu", "node1", "bystander"),
+        ("stock", "cut", "worker-a", "worker-b"),
+    ],
+)
+def test_network_fault_with_wrong_hosts_is_refused_and_not_recorded(paths, profile, fault, name, peer):
+    running_lab = RunningLab(LabState(paths.state_file, replace(RECORD, profile=profile)), paths)
+    with pytest.raises(LabRefused):
+        faults.inject_fault(running_lab, LabFault(fault), name, None, peer=peer)
+    assert not paths.faults_file.exists()

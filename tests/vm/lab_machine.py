@@ -18,7 +18,7 @@ from tests.support.paths import ROOT
 
 LIFE_S = 7200
 _DISK_BYTES = 24 << 30
-_UNUSED_CACHE_ENTRIES = (".", "vm-", "base-", "image-store-", "vegeta-modules-")
+_UNUSED_CACHE_ENTRIES = (".", "addon-seed-", "vm-", "base-", "image-store-", "vegeta-modules-")
 _INSTRUCTION_CLOCK = ("-icount", "shift=0")
 """While the guest computes, its clock advances 1 ns for each instruction, however long the emulation takes. That
 lengthens every time limit in it alike: those of the lab, of stressor and of Kubernetes."""

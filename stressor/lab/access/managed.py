@@ -1,6 +1,7 @@
 """The `managed` profile: the API lists only the workers, as on EKS, GKE and AKS.
 
 The control plane's Node objects are deleted while its static pods keep running, and the workers get a label of EKS.
+CoreDNS moves to the workers.
 The operator logs in to the API with a credential plug-in, and to the workers through a ProxyCommand that stands in for
 a provider's session manager.
 """
@@ -8,6 +9,7 @@ a provider's session manager.
 import json
 from typing import Any
 
+from stressor.lab import cluster, coredns
 from stressor.lab.access import exec_plugin, home, kubectl
 from stressor.lab.faults import RunningLab
 from stressor.lab.paths import LabHost, select_control_plane
@@ -27,6 +29,9 @@ def set_up(lab: RunningLab) -> None:
     write_atomic(lab.paths.access / _SAVED_NODES, json.dumps(nodes))
     for host in control_plane:
         _set_registration(lab, host, enabled=False)
+    # CoreDNS moves first. Otherwise the garbage collector would delete its pods a minute later, and DNS would fail.
+    kubectl.run(lab, "cordon", *names)
+    coredns.reschedule_dns(lab.state, lab.paths)
     kubectl.run(lab, "delete", "node", *names)
     kubectl.run(lab, "label", "nodes", "--all", "--overwrite", f"{_PROVIDER_LABEL}=lab")
     exec_plugin.write_plugin_kubeconfig(lab)
@@ -39,6 +44,8 @@ def tear_down(lab: RunningLab) -> None:
         _set_registration(lab, host, enabled=True)
     kubectl.apply(lab, *json.loads((lab.paths.access / _SAVED_NODES).read_text()))
     exec_plugin.tear_down(lab)
+    cluster.wait_healthy(lab.state, lab.paths, kubectl.get_program(lab), lab.state.record.hosts)
+    coredns.reschedule_dns(lab.state, lab.paths)
 
 
 def _strip_node(node: dict[str, Any]) -> dict[str, Any]:
