@@ -349,7 +349,7 @@ def test_host_timer_kill_works_without_forks(state: Path) -> None:
         timer = ["dash", str(state / run / "kill.sh"), run, "deadline", "0"]
         with start_process_tree(env_run=run, count=1) as unseen:
             done = subprocess.run(["sh", "-c", no_forks, "sh", *timer], capture_output=True, timeout=30, check=False)
-            hello, *_, proof = done.stdout.decode().splitlines()
+            hello, *_, proof, _stopped = done.stdout.decode().splitlines()
             assert (done.returncode, watched_load.pids, unseen.pids) == (0, [], [])
         assert hello.startswith(f"! hello kill {run} boot=")
         assert done.stdout.count(b"! hello") == 1
