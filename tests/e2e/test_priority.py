@@ -80,6 +80,7 @@ class Tenant:
 def tenant(lab):
     tenant = Tenant(lab, f"tenant-{uuid.uuid4().hex[:8]}")
     low_class = build_priority_class() | {"metadata": {"name": tenant.name}, "value": -10}
+    low_class["preemptionPolicy"] = "PreemptLowerPriority"
     try:
         tenant.apply(low_class)
         lab.kubectl("create", "namespace", tenant.name)
