@@ -20,6 +20,7 @@ import shutil
 import signal
 import subprocess
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -35,6 +36,7 @@ from tests.safety.guard.client import TIME_LIMIT, run_one_shot_kill, start_guard
 from tests.safety.guard.layouts import load_layouts, start_bystanders, start_load
 from tests.safety.guard.sandbox import FinalReport, retry_if_disturbed, start_sandbox_host, wait_for_final_report
 from tests.safety.guard.trees import FREEZER, eventually, kill_pid, new_run_id, start_process_tree, temporary_cgroup
+from tests.support.load_tools import unpack_load_image
 from tests.support.sshd import free_port
 
 pytestmark = pytest.mark.slow
@@ -106,12 +108,15 @@ def build_load_command(kind: str, run: str, hold_s: float) -> str:
 
 @pytest.mark.parametrize("kind", [kind for kind in IN_PODS if kind != "api_distributed"])
 @pytest.mark.ci
+@pytest.mark.lab
+@pytest.mark.no_cluster
 def test_complaint_08_every_workload_exits_alone_and_on_kill(state: Path, kind: str) -> None:
     """API generators need a pod's token, so tests/e2e/test_api_distributed.py checks both for them."""
     short, long = new_run_id(), new_run_id()
+    start_load = partial(start_process_tree, image_root=unpack_load_image())
     with (
-        start_process_tree(env_run=short, volume_run=short, script=build_load_command(kind, short, 1)) as brief,
-        start_process_tree(env_run=long, volume_run=long, script=build_load_command(kind, long, 50)) as load,
+        start_load(env_run=short, volume_run=short, script=build_load_command(kind, short, 1)) as brief,
+        start_load(env_run=long, volume_run=long, script=build_load_command(kind, long, 50)) as load,
     ):
         assert eventually(lambda: len(load.pids) > 1, within_s=15)
         assert eventually(lambda: brief.pids == [], within_s=15)

@@ -12,12 +12,15 @@ from stressor.safety.guard.script import GuardShell, build_kill_command
 from tests.safety.guard.client import TIME_LIMIT, run_one_shot_kill, start_guard
 from tests.safety.guard.disks import mount_small_disk
 from tests.safety.guard.trees import eventually, new_run_id, read_cmdline, read_process_state, start_process_tree
+from tests.support.load_tools import unpack_load_image
 from tests.support.sshd import list_descendants
 
 pytestmark = pytest.mark.slow
 
 
 @pytest.mark.serial
+@pytest.mark.lab
+@pytest.mark.no_cluster
 def test_i5_load_on_hung_disk_survives_until_thaw_complaint_19(state: Path, shell: GuardShell) -> None:
     """stress-ng's disk workers overwrite their environment, so only the mount mark identifies them.
 
@@ -27,7 +30,7 @@ def test_i5_load_on_hung_disk_survives_until_thaw_complaint_19(state: Path, shel
     with mount_small_disk() as (mount, base):
         script = f"exec stress-ng --hdd 2 --hdd-bytes 4m --temp-path {mount} --timeout 50 >{base}/log 2>&1"
         with (
-            start_process_tree(env_run=run, volume_run=run, script=script) as load,
+            start_process_tree(env_run=run, volume_run=run, script=script, image_root=unpack_load_image()) as load,
             start_guard(state, shell) as client,
         ):
             client.arm(run)

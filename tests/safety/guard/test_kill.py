@@ -23,6 +23,7 @@ from tests.safety.guard.trees import (
     start_process_tree,
     temporary_cgroup,
 )
+from tests.support.load_tools import unpack_load_image
 
 pytestmark = pytest.mark.slow
 
@@ -104,10 +105,12 @@ def test_v2_load_is_killed_through_its_cgroup(state: Path, shell: GuardShell) ->
         assert "populated 0" in (group / "cgroup.events").read_text()
 
 
+@pytest.mark.lab
+@pytest.mark.no_cluster
 def test_complaint_01_workers_without_environ_are_found_by_volume(state: Path, shell: GuardShell) -> None:
     run = new_run_id()
     script = 'cd "$SCRATCH"; stress-ng --cpu 2 --cpu-load 1 --timeout 50 >/dev/null 2>&1'
-    with start_process_tree(env_run=run, volume_run=run, script=script) as load:
+    with start_process_tree(env_run=run, volume_run=run, script=script, image_root=unpack_load_image()) as load:
 
         def list_workers() -> list[int]:
             names = {p: Path(f"/proc/{p}/comm").read_text() for p in load.pids if is_alive(p)}

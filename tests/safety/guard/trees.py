@@ -169,9 +169,11 @@ def start_process_tree(
     script: str = "",
     count: int = 3,
     env: Mapping[str, str] | None = None,
+    image_root: Path | None = None,
 ) -> Iterator[ProcessTree]:
     """Start sleepers (or `script`, in sh; $SCRATCH is the volume) with the marks asked for.
 
+    With `image_root`, the script runs the programs of that unpacked image.
     Nothing may kill the tree while it starts. For a run that was already killed, use `start_late_load`.
     """
     scratch = Path(tempfile.mkdtemp(prefix="guardtest-"))
@@ -184,6 +186,9 @@ def start_process_tree(
         volume = get_volume_path(scratch, volume_run)
         volume.mkdir(parents=True)
         lines.append(f"mount --bind {volume} {scratch}/scratch")
+    if image_root is not None:
+        assert own_namespace
+        lines += [f"mount --bind {image_root}/usr /usr", "PATH=/usr/bin"]
     lines += [f"touch {scratch}/ready", script or SLEEPERS.format(n=count)]
     argv = ["timeout", BOUND_S, "sh", "-ec", "\n".join(lines)]
     if own_namespace:
