@@ -23,7 +23,14 @@ SUITE = {
     ],
 }
 INOTIFY_INSTANCES = "/proc/sys/fs/inotify/max_user_instances"
-RAISED_SETTINGS = {INOTIFY_INSTANCES, "/proc/sys/fs/inotify/max_user_watches", "root controllers"}
+RAISED_SETTINGS = {
+    INOTIFY_INSTANCES,
+    "/proc/sys/fs/inotify/max_user_watches",
+    # The kernel's second names for those two.
+    "/proc/sys/user/max_inotify_instances",
+    "/proc/sys/user/max_inotify_watches",
+    "root controllers",
+}
 
 # Argument: bytes. Waits until a container of stress-ng holds that much, and prints its memory files.
 WAIT_FOR_MEMORY = """
