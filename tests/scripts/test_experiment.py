@@ -50,7 +50,7 @@ def test_list_has_a_line_for_each_experiment():
 def test_unknown_name_is_refused_with_the_known_names(name):
     result = CliRunner().invoke(main, ["run", name])
     assert result.exit_code == 2
-    assert "abort, abort-latency" in result.stderr
+    assert "abort, abort-full-node, abort-latency" in result.stderr
 
 
 @pytest.mark.parametrize(

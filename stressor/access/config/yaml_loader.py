@@ -210,7 +210,8 @@ class _NodeConverter:
 
     def _convert_scalar(self, node: yaml.ScalarNode) -> object:
         if node.tag in _TEXT_TAGS:
-            return node.value
+            # JSON writes an emoji as two escapes, which YAML's parser leaves apart.
+            return node.value.encode("utf-16", "surrogatepass").decode("utf-16", "surrogatepass")
         if node.tag not in _PLAIN_TAGS:
             return TaggedValue(node.tag)
         try:

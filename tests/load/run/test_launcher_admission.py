@@ -32,7 +32,7 @@ def start_with_rewrite(old: str, new: str, *, in_dry_runs: bool = True) -> tuple
     [
         ("activeDeadlineSeconds", "gone", "activeDeadlineSeconds"),
         ('"backoffLimit": 0', '"backoffLimit": 6', "backoffLimit"),
-        ('"Never"', '"OnFailure"', "restartPolicy"),
+        ('"restartPolicy": "Never"', '"restartPolicy": "OnFailure"', "restartPolicy"),
         ("STRESSOR_END_BY", "OTHER", "env"),
         ('], "resources"', ', {"name": "STRESSOR_RUN", "value": "x"}], "resources"', "env"),
         ('"command"', '"args": ["--cpu=64"], "command"', "args"),

@@ -3,7 +3,7 @@
 import json
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from stressor.access.config.yaml_loader import parse_yaml
@@ -54,6 +54,7 @@ def test_errors_are_reported_with_their_line(old: str, new: str, message: str) -
 
 
 @given(st.dictionaries(st.sampled_from([*ACK_KEYS, "x"]), st.text() | st.dates().map(str)))
+@example({"metric": "m", "run": "r1", "reason": "new kernel \U0001f427", "expires": "2027-01-01"})
 @settings(max_examples=50)
 def test_any_entry_parses_or_raises_config_error(entry: dict[str, str]) -> None:
     try:
