@@ -1,7 +1,7 @@
 """Client for the control socket of a running `stressor run`.
 
 An armed guard kills within milliseconds, whereas a new SSH login can take seconds or fail, so `stressor abort` asks the
-run's process first. That process may be frozen, dead or wrong, so after at most HEAD_START_S the abort also kills on
+run's process first. That process may be frozen, dead or wrong, so after a short head start the abort also kills on
 every host over new SSH connections.
 
 The protocol is JSON lines over a Unix socket in the run directory (mode 0600 in a 0700 directory). Both ends check the
@@ -24,7 +24,7 @@ from stressor.base.model.outcomes import HostProof, HostState, Survivor
 from stressor.safety.guard.protocol import PROOF_STATES
 
 HEAD_START_S = 0.5
-"""How long an abort waits for the run's guards. They answered within 0.1 s in a test with 200 hosts."""
+"""How long an abort waits for the run's guards to acknowledge. They answered within 0.1 s in a test with 200 hosts."""
 LINE_LIMIT_BYTES = 256 * 1024
 """A proof with 1,000 survivors is about 100 KB."""
 SOCKET_NAME = "control.sock"

@@ -1,10 +1,10 @@
 """Runs both abort mechanisms together: the run's guards, via its control socket, and new SSH connections.
 
-The guards get a head start of HEAD_START_S, or less if all hosts acknowledge or no run is listening. Then every host
-gets a kill over a new connection, unacknowledged hosts first: an acknowledgement is not proof, and the run may be
-frozen or wrong. The direct result takes precedence. A proof relayed by the run is used, and labelled, only if the host
-sent no direct result (for example, sshd is starved but the guard answers). Survivors from either source count until a
-later scan is clean.
+The guards get a head start: HEAD_START_S to acknowledge, and if all do, GUARD_KILL_S to report. It ends at once if no
+run is listening. Then every host gets a kill over a new connection, unacknowledged hosts first: an acknowledgement is
+not proof, and the run may be frozen or wrong. The direct result takes precedence. A proof relayed by the run is used,
+and labelled, only if the host sent no direct result (for example, sshd is starved but the guard answers). Survivors
+from either source count until a later scan is clean.
 
 Either mechanism may kill the load before the other can count it. Each event and result therefore carries the highest
 count that its host has reported.
@@ -12,6 +12,7 @@ count that its host has reported.
 The configured inventory is read beside the kill, never before it. Hosts that only it lists are then killed too.
 """
 
+import math
 import queue
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
@@ -38,6 +39,9 @@ from stressor.safety.abort.target import has_route
 
 RELAYED_DETAIL = "reported by its guard; new SSH login failed"
 RELAYED_RUN_DETAIL = "its guard stopped the open run; other runs not checked"
+GUARD_KILL_S = 1.5
+"""A guard reports within 0.5 s, unless it has dozens of pods to kill. Logins would then take the CPU that those need to
+exit, on that host and on any that shares a machine with it."""
 BUDGET_SLACK_S = 0.5
 """Backstop in case the cluster-wide kill does not end at the budget."""
 
@@ -170,9 +174,12 @@ class AbortRace:
         names = {host.name for host in hosts}
         if self.guarded_hosts is not None:
             names &= self.guarded_hosts
-        end_s = self.now_s() + HEAD_START_S
-        while self._closed_requests < len(self.requests) and not names <= self.acknowledged:
-            item = self._next_item(end_s)
+        started_s = self.now_s()
+        while self._closed_requests < len(self.requests):
+            has_all_acknowledged = names <= self.acknowledged
+            if has_all_acknowledged and names <= self.relayed_proofs.keys():
+                return
+            item = self._next_item(started_s + (GUARD_KILL_S if has_all_acknowledged else HEAD_START_S))
             if item is None:
                 return
             yield from self._record_event(item)
@@ -300,7 +307,10 @@ def is_unanswered(proof: HostProof) -> bool:
 
 @dataclass(slots=True)
 class AfterKillTrigger:
-    """Calls `action` once: when every host has a direct result, or at the first event `limit_s` into the kills."""
+    """Calls `action` once: when every host has a direct result, or at the first event `limit_s` into the kills.
+
+    There is no limit once a run's guards have acknowledged the kill, because that run suspends its Jobs itself.
+    """
 
     action: Callable[[], None]
     hosts: frozenset[str]
@@ -313,6 +323,8 @@ class AfterKillTrigger:
     def observe_event(self, event: AbortEvent) -> None:
         if isinstance(event, SshKillStarted):
             self._kill_started_s = self.now_s()
+            if event.acknowledged:
+                self.limit_s = math.inf
         if isinstance(event, KillProgress):
             self._reported_hosts.add(event.proof.host)
         if self._kill_started_s is None:

@@ -187,6 +187,18 @@ def test_silent_host_does_not_delay_job_suspension() -> None:
     assert api.calls == 1
 
 
+def test_a_run_that_acknowledged_the_kill_is_left_to_suspend_its_jobs_first():
+    api = FakeSuspender()
+    trigger = api.make_trigger("mgmt-1", "work-1")
+    trigger.observe_event(SshKillStarted(2, 0))
+    api.at_s = 3.1
+    trigger.observe_event(KillProgress(3.1, make_clean_proof("mgmt-1"), 1, last=True))
+    assert api.calls == 0
+    trigger.observe_event(KillProgress(3.1, SILENT, 1, last=False))
+    trigger.observe_event(KillProgress(3.2, STOPPED, 1, last=True))
+    assert api.calls == 1
+
+
 def test_jobs_are_suspended_at_end_without_events() -> None:
     api = FakeSuspender()
     api.make_trigger("mgmt-1").fire_once()

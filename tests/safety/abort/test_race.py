@@ -8,6 +8,7 @@ import pytest
 
 from stressor.base.model.hosts import Host
 from stressor.base.model.outcomes import HostProof, HostState, Survivor
+from stressor.safety.abort import race
 from stressor.safety.abort.control_client import (
     HEAD_START_S,
     ControlCallback,
@@ -120,7 +121,16 @@ def test_unacknowledged_hosts_are_killed_first() -> None:
     assert ssh_kill.orders == ["b", "a", "c"]
 
 
-def test_acknowledgements_without_proof_skip_no_host() -> None:
+def test_logins_wait_for_the_reports_of_guards_that_acknowledged(monkeypatch):
+    monkeypatch.setattr(race, "GUARD_KILL_S", WAIT_S)
+    acknowledgements = [KillAcknowledged(host.name) for host in HOSTS]
+    reports = [RelayedProof(make_stopped_proof(host.name)) for host in HOSTS]
+    events = collect_events(make_race(FakeClusterKill(ALL_CLEAN), make_requester(*acknowledgements, *reports)))
+    assert events[:7] == [*acknowledgements, *reports, SshKillStarted(3, 0)]
+
+
+def test_acknowledgements_without_proof_skip_no_host(monkeypatch) -> None:
+    monkeypatch.setattr(race, "GUARD_KILL_S", 0.05)
     ssh_kill, stay = FakeClusterKill(ALL_CLEAN), threading.Event()
 
     def lie(on_message: ControlCallback) -> None:
@@ -277,7 +287,7 @@ def test_i11_a_newer_inconclusive_scan_replaces_a_guards_proof():
 
 def test_ssh_kill_runs_when_no_thread_is_available() -> None:
     sweep = FakeClusterKill(tuple(final_result(make_clean_proof(host.name)) for host in HOSTS))
-    race = AbortRace(sweep, (lambda _hear: pytest.fail("the run was contacted"),), lambda: 0.0, 60.0)
+    abort_race = AbortRace(sweep, (lambda _hear: pytest.fail("the run was contacted"),), lambda: 0.0, 60.0)
     with exhaust_threads():
-        events = list(race.run(HOSTS))
+        events = list(abort_race.run(HOSTS))
     assert [line for line in events if isinstance(line, KillProgress)] == list(sweep.lines)
