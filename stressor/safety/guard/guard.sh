@@ -61,13 +61,11 @@ execute_kill() {
     tombstone "$2"
     [ -n "$TRIPPED" ] || TRIPPED=$2
     KILLED_AT=$ex_from
-    set_count KILLED
-    ex_count=$SET_SIZE
-    # A trip and the run's command may both kill, and the count covers both.
-    read_killed_pids "$DIR/killed"
+    # The run's command often follows a trip. `stressor abort` must still be able to count what the trip killed.
+    { while read -r ex_pid; do echo "$ex_pid"; done <"$DIR/killed" >>"$DIR/earlier.killed"; } 2>/dev/null
     save_killed_pids "$DIR/killed"
     # The scan never waits if the recorded cgroups had no load, or if the worker is still looking for some.
-    if [ "${3:-}" = hold ] && [ "$ex_count" -gt 0 ] && [ -z "$QUEUE" ]; then
+    if [ "${3:-}" = hold ] && [ -s "$DIR/killed" ] && [ -z "$QUEUE" ]; then
         IS_SCAN_HELD=yes REPORT_AT=$((ex_from + 100)) REPORT_SEQ=$1 REPORT_ORDERED=$ex_from
         say '! kill-sent'
     else

@@ -32,7 +32,7 @@ def test_load_that_the_guard_killed_first_is_counted_once(state, shell, is_named
         guard.wait_for("! watch 2 ")
         processes = len(load.pids)
         # The second kill finds nothing, as the run's command does after a trip.
-        assert (guard.kill(3).stopped, guard.kill(4).stopped) == (processes, processes)
+        assert (guard.kill(3).stopped, guard.kill(4).stopped) == (processes, 0)
         (first,) = list_stopped_runs(state, run if is_named else "all", shell)
         (second,) = list_stopped_runs(state, run if is_named else "all", shell)
     assert (first.run, first.processes, second.processes) == (run, processes, processes)

@@ -188,7 +188,9 @@ def start_process_tree(
         lines.append(f"mount --bind {volume} {scratch}/scratch")
     if image_root is not None:
         assert own_namespace
-        lines += [f"mount --bind {image_root}/usr /usr", "PATH=/usr/bin"]
+        # The machine's /etc/ld.so.cache could lead to libraries of its own.
+        lines += [f"mount --bind {image_root}/{name} /{name}" for name in ("etc", "usr")]
+        lines.append("PATH=/usr/bin")
     lines += [f"touch {scratch}/ready", script or SLEEPERS.format(n=count)]
     argv = ["timeout", BOUND_S, "sh", "-ec", "\n".join(lines)]
     if own_namespace:
