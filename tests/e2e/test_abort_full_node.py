@@ -2,7 +2,9 @@
 
 import json
 import os
+import re
 import select
+import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -10,14 +12,16 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.access import WORKERS, start_stock_lab
+from tests.e2e.access import FROM_CHECKOUT, WORKERS, start_stock_lab
 from tests.e2e.harness import wait_for
 from tests.e2e.searches import wait_until_settled
 from tests.support.pidfd import open_pidfd
 
 pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.evidence, pytest.mark.timeout(5400)]
 PODS, HOLD_S, TRIES = 44, 120, 5
-STAGE = ("soak", "--for", "5m", "--stages", "50%")
+STAGE = ("soak", "--for", "5m", "--stages", "51%")
+"""kube-proxy takes one of a worker's 110 slots, so half of a stage has only 43 pods."""
+DIRECT_PROOF = re.compile(r" *[\d.]+s \S+ +(CLEAN|STOPPED) +(no load found|\d+ process)")
 BURST = ("density", "--set", f"density.params.pods={PODS}")
 
 
@@ -49,14 +53,21 @@ def wait_for_exits(pidfds):
 
 
 def time_abort(lab, run, env):
-    """Both times include the start of Python. The second ends when the command does."""
+    """Both times include the start of Python. The second ends with the last host's proof over a new connection."""
     pidfds = [open_pidfd(pid) for pid in list_load_pids(run.name)]
     with ThreadPoolExecutor(1) as pool:
         exits, started_s = pool.submit(wait_for_exits, pidfds), time.monotonic()
-        abort = lab.stressor("abort", "-o", "json", env=env)
-        verified_s, gone_s = time.monotonic() - started_s, exits.result() - started_s
-    print(f"{abort.stderr}{len(pidfds)} processes gone after {gone_s:.2f} s, verified after {verified_s:.2f} s")
-    result = json.loads(abort.stdout)
+        argv, proofs_s = (*FROM_CHECKOUT, "abort", "-o", "json"), []
+        with subprocess.Popen(argv, env=env, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as abort:
+            for line in abort.stderr:
+                print(line, end="")
+                if DIRECT_PROOF.match(line):
+                    proofs_s.append(time.monotonic() - started_s)
+            result = json.load(abort.stdout)
+        gone_s = exits.result() - started_s
+    assert len(proofs_s) == len(lab.inventory.hosts)
+    verified_s = max(proofs_s)
+    print(f"{len(pidfds)} processes gone after {gone_s:.2f} s, verified after {verified_s:.2f} s")
     assert (abort.returncode, result["stopped_runs"]) == (0, [run.name])
     killed = {host["host"]: host["stopped"] for host in result["hosts"] if host["stopped"]}
     assert sorted(killed) == WORKERS

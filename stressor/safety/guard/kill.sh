@@ -103,13 +103,31 @@ compute_late_end() {
     [ "$LINE" -le "$NOW" ] || UNTIL=$LINE
 }
 
-# ensure_late_loop -> LATE_S: the remaining seconds of a loop that is confirmed running, or "none".
+# read_guard_end -> GUARD_UNTIL: the uptime until which the run's guard kills late-starting load. False unless another
+# process is that guard, and it was awake in the last 2 s.
+read_guard_end() {
+    is_pid_file_alive "$DIR/guard.pid" && [ "$HOLDER" != "$ME" ] && line "$DIR/pulse" || return 1
+    rg_pulse=${LINE% .}
+    line "$DIR/deadline"
+    GUARD_UNTIL=$LINE
+    case $rg_pulse,$GUARD_UNTIL in ,* | *, | *[!0-9,]*) return 1 ;; esac
+    [ $((NOW - rg_pulse)) -lt 200 ] && [ "$GUARD_UNTIL" -gt "$NOW" ]
+}
+
+# ensure_late_loop -> LATE_S: the remaining seconds of a loop or guard that is confirmed running, or "none".
 ensure_late_loop() {
     LATE_S=none
     compute_late_end
     if ! is_pid_file_alive "$DIR/late.pid"; then
         [ "$UNTIL" -gt 0 ] && can_fork || return 0
-        start_late_loop "$(((UNTIL - NOW + 99) / 100))"
+        le_seconds=$(((UNTIL - NOW + 99) / 100))
+        if read_guard_end; then
+            # The guard kills such load meanwhile. So the verdict need not wait for a systemd that is removing pods.
+            start_late_loop "$le_seconds" </dev/null >/dev/null 2>&1 9>&- &
+            LATE_S=$(((GUARD_UNTIL - NOW) / 100))
+            return 0
+        fi
+        start_late_loop "$le_seconds"
         le_until=$((NOW + 100))
         until is_pid_file_alive "$DIR/late.pid"; do
             pause 0.02
@@ -260,7 +278,7 @@ report_never_armed() {
 
 on_kill_exit() {
     unfreeze
-    end_scan "${WAKER:-0}"
+    end_scan "$WAKER"
     unboost_cpu
     [ -n "$PROOF" ] || report_unverified kill-exit
     exit 4
@@ -268,7 +286,7 @@ on_kill_exit() {
 
 kill_main() {
     trap '' HUP PIPE
-    TALLY='' REPS='' FROZEN='' FROZEN_V2='' PROOF='' LIMIT='' DIR=''
+    TALLY='' REPS='' FROZEN='' FROZEN_V2='' PROOF='' LIMIT='' DIR='' WAKER=0
     parse_kill_args "$@" || {
         echo "usage: kill.sh RUN|all [REASON [LEFT_S]]" >&2
         exit 2
@@ -304,7 +322,8 @@ kill_main() {
     save_killed_pids "$ANSWER.killed"
     store_unseen
     if [ "$RUN" = all ]; then mark_all_killed; else mark_killed; fi
-    wake_guard
+    # The guard may then kill first, which only the client of a staged kill reports as its own.
+    [ $STAGED = no ] || wake_guard
     cancel_follow_ups
     store_proof ''
     km_target=$RUN

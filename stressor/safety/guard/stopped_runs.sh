@@ -7,7 +7,6 @@
 # wake_guard -> WAKER: let a targeted guard find its tombstone now, instead of at its next tick. A child writes the
 # event, because a guard that hangs may have a full FIFO. The caller ends that child.
 wake_guard() {
-    WAKER=0
     list_run_files guard.pid
     for wg_file in $RUN_FILES; do
         is_pid_file_alive "$wg_file" && [ -p "${wg_file%/*}/events" ] && can_fork || continue

@@ -1,6 +1,8 @@
 """After a kill, a loop kills late-starting load until the deadline. It is reported only if it is running."""
 
+import os
 import shutil
+import signal
 import subprocess
 import time
 from pathlib import Path
@@ -118,3 +120,21 @@ def test_kill_of_all_runs_starts_one_loop_per_run(state: Path, shell: GuardShell
     assert 15 <= int(left_s) <= 50
     runs_with_loop = {file.parent.name for file in state.glob("*/late.pid")}
     assert runs_with_loop == {"a-1", "b-2"}
+
+
+@pytest.mark.parametrize("is_guard_awake", [True, False])
+def test_a_slow_loop_is_not_awaited_while_the_guard_kills_late_load(state, shell, is_guard_awake):
+    """The loop is asked for and never confirms, as under a busy systemd."""
+    run, main = new_run_id(), "\ncase $0 in\nstressor-guard)"
+    slow_start = '\nstart_late_loop() { put "$DIR/asked" "$1"; }'
+    argv = build_kill_command(run, "test", None, shell=shell, state_dir=str(state))
+    with start_guard(state, shell) as client:
+        client.arm(run, left_s=40)
+        if not is_guard_awake:
+            for pid in client.list_pids():
+                os.kill(pid, signal.SIGSTOP)
+            (state / run / "pulse").write_text("1 .\n")
+        changed = [arg.replace(main, slow_start + main) for arg in argv]
+        output = subprocess.run(changed, capture_output=True, text=True, timeout=30, check=True).stdout
+        assert (parse_kill_output("h", output.splitlines(), run).late_s > 20) is is_guard_awake
+        assert eventually((state / run / "asked").exists)

@@ -2,21 +2,22 @@
 
 import os
 import signal
+import subprocess
 
 import pytest
 
 from stressor.safety.guard.protocol import parse_stopped_runs
-from stressor.safety.guard.script import GuardShell
-from tests.safety.guard.client import run_one_shot_kill, start_guard
+from stressor.safety.guard.script import GuardShell, build_kill_command
+from tests.safety.guard.client import TIME_LIMIT, start_guard
 from tests.safety.guard.trees import FREEZER, new_run_id, start_process_tree, temporary_cgroup
 
 pytestmark = pytest.mark.slow
 
 
 def list_stopped_runs(state, target, shell):
-    code, lines, _ = run_one_shot_kill(state, target, shell)
-    assert code == 0, lines
-    return parse_stopped_runs("\n".join(lines).encode())
+    argv = build_kill_command(target, "test", 0, shell=shell, state_dir=str(state), is_staged=True)
+    done = subprocess.run([*TIME_LIMIT, *argv], input=b"prove\n", capture_output=True, timeout=30, check=True)
+    return parse_stopped_runs(done.stdout)
 
 
 @pytest.mark.parametrize("is_named", [True, False])
