@@ -100,8 +100,8 @@ def measure_abort(lab, folder, options, wait_for_load, **variables):
 
 def test_evidence_abort_full_node(tmp_path, record):
     lab = start_stock_lab()
+    burst = measure_abort(lab, tmp_path, BURST, wait_for_half_of_burst)
     stage = [measure_abort(lab, tmp_path, STAGE, wait_two_minutes_into_stage) for _ in range(TRIES)]
     elsewhere = measure_abort(lab, tmp_path, STAGE, wait_two_minutes_into_stage, STRESSOR_STATE=str(tmp_path / "other"))
-    burst = measure_abort(lab, tmp_path, BURST, wait_for_half_of_burst)
     record({"stage": stage, "elsewhere": elsewhere, "burst": burst})
     assert {times["run_exit_code"] for times in (*stage, elsewhere, burst)} == {99}
