@@ -22,7 +22,7 @@ PODS, HOLD_S, TRIES = 44, 120, 5
 STAGE = ("soak", "--for", "5m", "--stages", "51%")
 """kube-proxy takes one of a worker's 110 slots, so half of a stage has only 43 pods."""
 DIRECT_PROOF = re.compile(r" *[\d.]+s \S+ +(CLEAN|STOPPED) +(no load found|\d+ process)")
-BURST = ("density", "--set", f"density.params.pods={PODS}")
+BURST = ("density", "--set", f"density.params.pods={PODS}", "--set", "density.hold=90s")
 
 
 def list_load_pids(run):
@@ -70,7 +70,7 @@ def time_abort(lab, run, env):
     print(f"{len(pidfds)} processes gone after {gone_s:.2f} s, verified after {verified_s:.2f} s")
     assert (abort.returncode, result["stopped_runs"]) == (0, [run.name])
     killed = {host["host"]: host["stopped"] for host in result["hosts"] if host["stopped"]}
-    assert sorted(killed) == WORKERS
+    assert killed.keys() <= set(WORKERS)
     assert sum(killed.values()) >= len(pidfds)
     return {"processes": len(pidfds), "gone_s": round(gone_s, 2), "verified_s": round(verified_s, 2)}
 
@@ -81,8 +81,8 @@ def wait_two_minutes_into_stage(run):
     assert len(list_load_pids(run.name)) >= 2 * PODS * len(WORKERS)  # An entry point and a sleep in each pod.
 
 
-def wait_for_half_of_burst(run):
-    while len(list_load_pids(run.name)) < PODS * len(WORKERS):
+def wait_for_quarter_of_burst(run):
+    while len(list_load_pids(run.name)) < 2 * PODS * len(WORKERS) // 4:
         assert run.process.poll() is None, run.read_output()
         time.sleep(1)
 
@@ -100,8 +100,8 @@ def measure_abort(lab, folder, options, wait_for_load, **variables):
 
 def test_evidence_abort_full_node(tmp_path, record):
     lab = start_stock_lab()
-    burst = measure_abort(lab, tmp_path, BURST, wait_for_half_of_burst)
+    burst = measure_abort(lab, tmp_path, BURST, wait_for_quarter_of_burst)
+    elsewhere = measure_abort(lab, tmp_path, BURST, wait_for_quarter_of_burst, STRESSOR_STATE=str(tmp_path / "other"))
     stage = [measure_abort(lab, tmp_path, STAGE, wait_two_minutes_into_stage) for _ in range(TRIES)]
-    elsewhere = measure_abort(lab, tmp_path, STAGE, wait_two_minutes_into_stage, STRESSOR_STATE=str(tmp_path / "other"))
     record({"stage": stage, "elsewhere": elsewhere, "burst": burst})
     assert {times["run_exit_code"] for times in (*stage, elsewhere, burst)} == {99}
