@@ -57,8 +57,8 @@ CASES = (
         f"{GONE_S} s and {VERIFIED_S} s",
         _evaluate_full_node,
     ),
-    Case("abort-full-node", "Abort during a burst of these pods", Job.STOP, "", _evaluate_burst),
     Case("abort-full-node", "The same from another machine", Job.STOP, "", _evaluate_full_node_elsewhere),
+    Case("abort-full-node", "Abort during a burst of these pods", Job.STOP, "", _evaluate_burst),
     Detail("stop-times", "Abort of four idle hosts", Job.STOP, "", _evaluate_abort),
     Detail("stop-times", "Last proof to RESULT line", Job.STOP, f"{VERDICT_S} s", _evaluate_verdict),
 )

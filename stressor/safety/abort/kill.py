@@ -263,8 +263,8 @@ def summarize_attempt(host: Host, outcomes: RouteOutcomes, run: str | None = Non
     proof = _annotate_proof(proof, candidate, changed, len(proofs))
     stopped_runs: list[protocol.StoppedRun] = []
     for _, outcome in outcomes:
-        # Only a report that ends the output can be dated, and an earlier kill must not pass for this one.
-        if isinstance(outcome, Completed):
+        # A report is dated by the end of the attempt. The one before the scan may be far older, and has no count.
+        if not isinstance(outcome, Unreachable):
             stopped_runs += (run for run in protocol.parse_stopped_runs(outcome.stdout) if run.processes is not None)
     return KillAttempt(proof, _list_failure_reasons(outcomes), final, tuple(stopped_runs))
 

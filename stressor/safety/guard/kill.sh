@@ -326,17 +326,16 @@ kill_main() {
     [ $STAGED = no ] || wake_guard
     cancel_follow_ups
     store_proof ''
-    km_target=$RUN
-    [ $STAGED = no ] || report_stopped_runs "$km_target" no
+    [ $STAGED = no ] || report_stopped_runs "$RUN" no
     [ $STAGED = no ] || kill_before_proof
     prepare_waits
     kill_and_report
     end_scan "$WAKER"
     store_proof "$PROOF"
+    # On a busy host, what follows the end of the boost may not reach the client in time.
+    report_stopped_runs "$RUN" yes
     unboost_cpu
     start_late_killers
-    # The client dates this line by the end of the output, so it comes last.
-    report_stopped_runs "$km_target" yes
     trap - EXIT
     if can_fork; then
         { rm -f -- "$ANSWER" "$ANSWER.frozen"; } 2>/dev/null

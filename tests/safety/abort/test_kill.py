@@ -372,10 +372,10 @@ def test_cluster_kill_waits_for_threads_and_covers_all_hosts() -> None:
     [
         (Completed(0, b"! stopped r1 processes=- age_ms=10\n! stopped r1 processes=89 age_ms=600\n", b"", 1.0), True),
         (Completed(0, b"! stopped r1 processes=- age_ms=6000\n", b"", 8.0), False),
-        (TimedOut("n1", 8.0, b"! stopped r1 processes=89 age_ms=6000\n"), False),
+        (TimedOut("n1", 8.0, b"! stopped r1 processes=89 age_ms=600\n"), True),
     ],
 )
-def test_only_a_report_that_ends_the_output_names_a_stopped_run(outcome, is_dated):
+def test_only_a_report_after_the_proof_names_a_stopped_run(outcome, is_dated):
     host = Host("n1", (Route("127.0.0.1"),))
     attempt = summarize_attempt(host, [(RouteCandidate(host, host, 0), outcome)])
     assert attempt.stopped_runs == ((StoppedRun("r1", 89, 0.6),) if is_dated else ())

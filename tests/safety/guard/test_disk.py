@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from stressor.base.model.outcomes import PROVEN, HostState
-from stressor.safety.guard.protocol import ProofLine, SurvivorLine, parse_guard_line
+from stressor.safety.guard.protocol import ProofLine, SurvivorLine, parse_guard_line, parse_kill_output
 from stressor.safety.guard.script import GuardShell, build_kill_command
 from tests.safety.guard.client import TIME_LIMIT, run_one_shot_kill, start_guard
 from tests.safety.guard.disks import mount_small_disk
@@ -53,7 +53,7 @@ def test_i5_load_on_hung_disk_survives_until_thaw_complaint_19(state: Path, shel
             code, lines, _ = run_one_shot_kill(state, run, shell)
             assert code == 4
             assert any("comm=stress-ng-hdd state=D" in line for line in lines)
-            assert "state=SURVIVORS" in lines[-1]
+            assert parse_kill_output("h", lines, run).state is HostState.SURVIVORS
             named = {line.survivor.pid: line.survivor for line in client.list_survivors(2)}
             assert set(named) == set(stuck)
             for survivor in named.values():
