@@ -30,6 +30,7 @@ trap '' HUP
 limit_s=20 pause_s=2 return=$(printf '\r') NO_AGENT='' PROXY='' OUTPUT=/dev/null scan_limit_s=0
 detach='' PINNED_VARIABLES='' PINNED_AGENT='' BOTH_AGENTS=''
 ! command -v setsid >/dev/null || detach=setsid
+started_s=$(date +%s 2>/dev/null)
 
 # is_scanning: true if the host has reported in the file OUTPUT that its scan advances.
 is_scanning() {
@@ -132,6 +133,16 @@ parse_proof() {
     STATE=$pr_state STOPPED=$pr_stopped
 }
 
+# note_stopped_run RUN processes=N age_ms=N -> RUNS KILLED: a run that was killed on the host since this script began.
+# Its guard may have been first, because the tombstone on one host makes a live run kill on all.
+note_stopped_run() {
+    case ${1:-} in '' | *[!a-z0-9-]*) return 0 ;; esac
+    [ "$#" -ge 3 ] && is_count "${2#processes=}" && is_count "${3#age_ms=}" && is_count "$started_s" || return 0
+    [ "${3#age_ms=}" -lt $((($(date +%s) - started_s + 1) * 1000)) ] || return 0
+    RUNS="$RUNS $1"
+    [ "${2#processes=}" -le "$KILLED" ] || KILLED=${2#processes=}
+}
+
 # downgrade_for_survivors SURVIVORS: downgrade a clean state to UNVERIFIED if the host also reported survivors.
 downgrade_for_survivors() {
     case $STATE in CLEAN | STOPPED) [ "$1" -eq 0 ] || STATE=UNVERIFIED ;; esac
@@ -142,7 +153,7 @@ downgrade_for_survivors() {
 # survivors in state D. LATE is how long the host keeps killing late-starting load, in seconds, or empty.
 # A test checks that this matches parse_kill_output in guard/protocol.py.
 parse_kill_output() {
-    STATE='' STOPPED='' SURVIVED=0 STUCK=0 LATE='' an_survivors=0 an_stuck=0
+    STATE='' STOPPED='' SURVIVED=0 STUCK=0 LATE='' RUNS='' KILLED=0 an_survivors=0 an_stuck=0
     while read -r an_bang an_word an_order an_rest; do
         case "$an_bang $an_word $an_order" in
         '! hello kill') [ "${an_rest%% *}" = "$run" ] || { STATE='' && return 0; } ;;
@@ -151,6 +162,10 @@ parse_kill_output() {
             case " $an_rest " in *' state=D '*) an_stuck=$((an_stuck + 1)) ;; esac
             ;;
         '! late left_s='*) is_count "${an_order#*=}" && LATE=${an_order#*=} ;;
+        '! stopped '*)
+            # shellcheck disable=SC2086
+            note_stopped_run "$an_order" $an_rest
+            ;;
         '! proof 0')
             # shellcheck disable=SC2086
             parse_proof $an_rest || continue
@@ -160,6 +175,7 @@ parse_kill_output() {
         esac
     done <"$1"
     downgrade_for_survivors "$an_survivors"
+    case $STATE in CLEAN | STOPPED) [ "$KILLED" -le "$STOPPED" ] || STATE=STOPPED STOPPED=$KILLED ;; esac
 }
 
 # try_route NUMBER CONFIG KNOWN_HOSTS PREFIX: try one route of host NUMBER. True if the host answered.
@@ -254,7 +270,7 @@ print_result() {
     KEY_CHANGED) say "$2" "$STATE" 'host key changed; no command sent' ;;
     *) say "$2" "$STATE" 'load may be running; check host' ;;
     esac
-    printf '%s\n' "$STATE ${LATE:-}" >"$work/$1.state"
+    printf '%s\n' "$STATE ${LATE:-0}${RUNS:-}" >"$work/$1.state"
 }
 
 # print_scope COUNT: what the verdict covers. The script does not know hosts that joined after it was written.
@@ -265,10 +281,13 @@ print_scope() {
 
 # print_verdict COUNT
 print_verdict() {
-    ve_at=0 ve_bad=0 ve_staying=0 ve_least=''
+    ve_at=0 ve_bad=0 ve_staying=0 ve_least='' ve_all_runs=''
     while [ "$ve_at" -lt "$1" ]; do
-        ve_at=$((ve_at + 1)) ve_state='' ve_late=''
-        { read -r ve_state ve_late <"$work/$ve_at.state"; } 2>/dev/null
+        ve_at=$((ve_at + 1)) ve_state='' ve_late='' ve_runs=''
+        { read -r ve_state ve_late ve_runs <"$work/$ve_at.state"; } 2>/dev/null
+        for ve_run in $ve_runs; do
+            case "$ve_all_runs " in *" $ve_run "*) ;; *) ve_all_runs="$ve_all_runs $ve_run" ;; esac
+        done
         if [ "${ve_late:-0}" -gt 0 ]; then
             ve_staying=$((ve_staying + 1))
             [ "${ve_least:-$ve_late}" -lt "$ve_late" ] || ve_least=$ve_late
@@ -279,6 +298,7 @@ print_verdict() {
         echo 'NOTHING  this script lists no hosts, so nothing was stopped'
         exit 4
     fi
+    for ve_run in $ve_all_runs; do echo "aborted  run $ve_run"; done
     print_scope "$1"
     if [ "$ve_staying" -gt 0 ]; then
         echo "late     load is killed on $ve_staying of $1 hosts for $ve_least s"

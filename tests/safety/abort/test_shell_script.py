@@ -411,3 +411,14 @@ def test_i12_script_names_its_scope(tmp_path: Path, args: tuple[str, ...], runs:
     code, lines = run_script(build_script(PLAIN), tmp_path, *args, using=["sh"], env=env)
     assert code == 0
     assert f"scope    {runs}, on the 1 hosts in this script" in lines
+
+
+@pytest.mark.parametrize("shell", list_shells(), ids=lambda args: str(args[0]))
+@pytest.mark.parametrize(("age_ms", "state"), [(200, "STOPPED"), (600_000, "CLEAN")])
+def test_what_a_guard_killed_first_is_counted_unless_that_was_before_the_script(tmp_path, shell, age_ms, state):
+    proof = "! proof 0 state=CLEAN stopped=0 scans=2 took_ms=300 detail=grep"
+    answer = f"echo '{proof}'; echo '! stopped r1 processes=94 age_ms={age_ms}'"
+    code, lines = run_with_fake_ssh(tmp_path, answer, using=shell)
+    (words,) = [line.split() for line in lines if "node1" in line]
+    assert (code, words[1]) == (0, state)
+    assert ("94" in words) == ("aborted  run r1" in lines) == (state == "STOPPED")
