@@ -23,9 +23,15 @@ def show_swap(folder, line):
     return {"/proc/meminfo": folder / "meminfo"}
 
 
+def is_idle(load):
+    before_s = measure_cpu_s(load)
+    time.sleep(0.3)
+    return measure_cpu_s(load) - before_s < 0.001
+
+
 def wait_until_filled(load):
     wait_for(lambda: measure_memory_bytes(load) > HELD_BYTES or None, HOLD_S, lambda: "the memory was not filled")
-    time.sleep(1.5)  # stress-ng reads it back.
+    wait_for(lambda: is_idle(load) or None, HOLD_S, lambda: "stress-ng is still reading the memory back")
 
 
 def read_written_bytes(load):
