@@ -284,8 +284,13 @@ def _is_ssh_kill_due(state: RunState, host: str, at_s: float) -> bool:
     if sent_s is not None:
         queued = host in state.ssh_kills_pending and len(state.ssh_kills_pending) > MAX_PENDING_SSH_KILLS
         return at_s - sent_s > SSH_KILL_RETRY_S and not queued
-    wait_s = PROOF_AFTER_S if host in state.kill_acked else SSH_KILL_AFTER_S
-    return at_s - state.stage_since_s > wait_s
+    waited_s = at_s - state.stage_since_s
+    if host not in state.kill_acked:
+        return waited_s > SSH_KILL_AFTER_S
+    # `stressor abort` makes the first attempt on every host itself. A second one would take its CPU.
+    stop = state.stop
+    is_abort_command = stop is not None and stop.reason is StopReason.ABORTED_ELSEWHERE and not stop.is_automatic
+    return waited_s > (SSH_KILL_RETRY_S if is_abort_command else PROOF_AFTER_S)
 
 
 def decide_outcome(state: RunState) -> tuple[int, str]:

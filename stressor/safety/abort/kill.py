@@ -108,7 +108,8 @@ class SshKiller:
 
     `connect` takes a host and a route index. `dialer` is shared by all code that connects to these hosts. `stagger_s`
     is how long a route may be unresponsive before the next one is also tried. With `proof_queue`, the first attempt on
-    each host is staged. `history` keeps the outcome of every route, for the decision to fence.
+    each host is staged. `history` keeps the outcome of every route, for the decision to fence. The caller adds
+    a host to `acknowledged` when its guard has acknowledged this kill.
     """
 
     connect: Callable[[Host, int], Remote]
@@ -116,6 +117,7 @@ class SshKiller:
     stagger_s: float = STAGGER_S
     proof_queue: ProofQueue | None = None
     history: RouteHistory = field(default_factory=RouteHistory)
+    acknowledged: set[str] = field(default_factory=set)
 
     def kill(self, host: Host, run: str, reason: str, left_s: float | None, unseen: Sequence[str] = ()) -> HostProof:
         """Kill the load of `run` ("all": every run) on `host` and return the proof. Never raises.
@@ -189,7 +191,10 @@ class SshKiller:
             record_and_check,
             lambda candidate: TimedOut(candidate.inventory_host.name, KILL_DEADLINE_S),
         )
-        race.run(self.dialer.handshakes, self.stagger_s, KILL_DEADLINE_S + _OVERRUN_S)
+        # A host whose guard has just answered can be reached, so a slow login means that it is short of CPU. Each
+        # further route would add a login and three scans there. They are tried only once the first has failed.
+        stagger_s = KILL_DEADLINE_S if host.name in self.acknowledged else self.stagger_s
+        race.run(self.dialer.handshakes, stagger_s, KILL_DEADLINE_S + _OVERRUN_S)
         if not any(isinstance(outcome, Completed) for _, outcome in route_queue.outcomes):
             route_cache.record_failure(host)
         return route_queue.outcomes
@@ -345,6 +350,7 @@ class KillProgress:
     """The result of one attempt on one host. `last` means that no retry follows.
 
     `stopped_runs` are those that were killed on the host since the abort began, by whichever path.
+    `is_outdated`: a newer scan of the host arrived first.
     """
 
     at_s: float
@@ -353,6 +359,7 @@ class KillProgress:
     last: bool
     started_s: float = 0.0
     stopped_runs: tuple[protocol.StoppedRun, ...] = ()
+    is_outdated: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,7 +1,7 @@
 """Runs both abort mechanisms together: the run's guards, via its control socket, and new SSH connections.
 
-The guards get a head start: HEAD_START_S to acknowledge, and if all do, GUARD_KILL_S to report. It ends at once if no
-run is listening. Then every host gets a kill over a new connection, unacknowledged hosts first: an acknowledgement is
+The guards get a head start of HEAD_START_S. It ends at once if no run is listening, or when all of them have
+reported. Then every host gets a kill over a new connection, unacknowledged hosts first: an acknowledgement is
 not proof, and the run may be frozen or wrong. The direct result takes precedence. A proof relayed by the run is used,
 and labelled, only if the host sent no direct result (for example, sshd is starved but the guard answers). Survivors
 from either source count until a later scan is clean.
@@ -14,6 +14,7 @@ The configured inventory is read beside the kill, never before it. Hosts that on
 
 import math
 import queue
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -22,7 +23,7 @@ from typing import assert_never
 from stressor.access.ssh.dialer import try_start_thread
 from stressor.base.model.hosts import Host
 from stressor.base.model.outcomes import PROVEN, HostProof, HostState
-from stressor.base.model.proof_order import ScanTime, has_survivors
+from stressor.base.model.proof_order import has_survivors
 from stressor.safety.abort.control_client import (
     HEAD_START_S,
     ControlCallback,
@@ -33,15 +34,12 @@ from stressor.safety.abort.control_client import (
     RequestAccepted,
 )
 from stressor.safety.abort.kill import KillProgress
-from stressor.safety.abort.report_order import ReportOrder, date_direct_scan, date_relayed_scan
+from stressor.safety.abort.report_order import HostScans, date_direct_scan, date_relayed_scan, has_scan
 from stressor.safety.abort.scope import InventoryCheck
 from stressor.safety.abort.target import has_route
 
 RELAYED_DETAIL = "reported by its guard; new SSH login failed"
 RELAYED_RUN_DETAIL = "its guard stopped the open run; other runs not checked"
-GUARD_KILL_S = 1.5
-"""A guard reports within 0.5 s, unless it has dozens of pods to kill. Logins would then take the CPU that those need to
-exit, on that host and on any that shares a machine with it."""
 BUDGET_SLACK_S = 0.5
 """Backstop in case the cluster-wide kill does not end at the budget."""
 
@@ -98,9 +96,7 @@ class AbortRace:
     _queue: queue.SimpleQueue[_QueueItem] = field(default_factory=queue.SimpleQueue, init=False)
     _finished_hosts: set[str] = field(default_factory=set, init=False)
     _killed_counts: dict[str, int] = field(default_factory=dict, init=False)
-    _clean_scans: dict[str, list[ScanTime]] = field(default_factory=dict, init=False)
-    _survivors: dict[str, list[tuple[ScanTime, HostProof]]] = field(default_factory=dict, init=False)
-    _relayed_order: ReportOrder = field(default_factory=ReportOrder, init=False)
+    _scans: defaultdict[str, HostScans] = field(default_factory=lambda: defaultdict(HostScans), init=False)
     _running_kills: int = field(default=0, init=False)
     _is_inventory_pending: bool = field(default=False, init=False)
     _closed_requests: int = field(default=0, init=False)
@@ -138,7 +134,7 @@ class AbortRace:
 
     def _select_proof(self, host: str) -> HostProof | None:
         direct, relayed = self.direct_proofs.get(host), self.relayed_proofs.get(host)
-        survivors = self._find_survivors(host)
+        survivors = self._scans[host].find_survivors()
         if direct is not None and has_survivors(direct) and survivors is None and self.trust_relayed:
             # The guard's scan is the newer one, and has shown that these survivors are gone.
             return relayed or direct
@@ -156,30 +152,13 @@ class AbortRace:
     def _record_killed_count(self, host: str, count: int) -> None:
         self._killed_counts[host] = max(self._killed_counts.get(host, 0), count)
 
-    def _find_survivors(self, host: str) -> HostProof | None:
-        """Return the last report of survivors that no later clean scan has replaced (I11)."""
-        clean_scans = self._clean_scans.get(host, ())
-        for scan, proof in reversed(self._survivors.get(host, ())):
-            if not any(clean.is_after(scan) for clean in clean_scans):
-                return proof
-        return None
-
-    def _record_scan(self, proof: HostProof, scan: ScanTime) -> None:
-        if has_survivors(proof):
-            self._survivors.setdefault(proof.host, []).append((scan, proof))
-        elif proof.state in PROVEN:
-            self._clean_scans.setdefault(proof.host, []).append(scan)
-
     def _wait_for_guards(self, hosts: tuple[Host, ...]) -> Iterator[AbortEvent]:
         names = {host.name for host in hosts}
         if self.guarded_hosts is not None:
             names &= self.guarded_hosts
-        started_s = self.now_s()
-        while self._closed_requests < len(self.requests):
-            has_all_acknowledged = names <= self.acknowledged
-            if has_all_acknowledged and names <= self.relayed_proofs.keys():
-                return
-            item = self._next_item(started_s + (GUARD_KILL_S if has_all_acknowledged else HEAD_START_S))
+        end_s = self.now_s() + HEAD_START_S
+        while self._closed_requests < len(self.requests) and not names <= self.relayed_proofs.keys():
+            item = self._next_item(end_s)
             if item is None:
                 return
             yield from self._record_event(item)
@@ -223,7 +202,7 @@ class AbortRace:
             # A host without a result may be slow to log in or to scan, so its first attempt is never cut short.
             proof = self.direct_proofs.get(name)
             is_unreachable = proof is not None and proof.state is HostState.UNREACHABLE
-            if not is_unreachable or name in self.guarded_hosts or name in self._survivors:
+            if not is_unreachable or name in self.guarded_hosts or self._scans[name].survivors:
                 return self.budget_s
         return min(self.budget_s, self.other_hosts_budget_s)
 
@@ -232,7 +211,7 @@ class AbortRace:
         direct, relayed = self.direct_proofs.get(host), self.relayed_proofs.get(host)
         if direct is None or relayed is None or not self.trust_relayed:
             return False
-        return is_unanswered(direct) and relayed.state in PROVEN and not self._find_survivors(host)
+        return is_unanswered(direct) and relayed.state in PROVEN and not self._scans[host].find_survivors()
 
     def _next_item(self, end_s: float) -> _QueueItem | None:
         try:
@@ -250,14 +229,16 @@ class AbortRace:
             case InventoryCheck():
                 self.inventory, self._is_inventory_pending = item, False
             case KillProgress():
-                self._record_direct_proof(item)
-                item = replace(item, proof=self._add_killed_count(item.proof))
+                # A login that failed says nothing about the load, but the operator must see it.
+                is_outdated = not self._record_direct_proof(item) and has_scan(item.proof)
+                item = replace(item, proof=self._add_killed_count(item.proof), is_outdated=is_outdated)
             case RequestAccepted():
                 self.accepted = True
             case KillAcknowledged():
                 self.acknowledged.add(item.host)
             case RelayedProof():
-                self._record_relayed_proof(item.proof)
+                if not self._record_relayed_proof(item.proof):
+                    return
                 item = RelayedProof(self._add_killed_count(item.proof))
             case ControlClosed():
                 self._closed_requests += 1
@@ -265,10 +246,10 @@ class AbortRace:
                 assert_never(item)
         yield item
 
-    def _record_direct_proof(self, progress: KillProgress) -> None:
+    def _record_direct_proof(self, progress: KillProgress) -> bool:
+        """Return whether it is the host's newest report."""
         proof = progress.proof
         self.direct_proofs[proof.host] = proof
-        self._record_scan(proof, date_direct_scan(progress))
         self._record_killed_count(proof.host, proof.stopped)
         for stopped in progress.stopped_runs:
             self.stopped_runs.add(stopped.run)
@@ -277,15 +258,17 @@ class AbortRace:
             self.late_until_s[proof.host] = progress.at_s + proof.late_s
         if progress.last:
             self._finished_hosts.add(proof.host)
+        return self._scans[proof.host].record_report(proof, date_direct_scan(progress))
 
-    def _record_relayed_proof(self, proof: HostProof) -> None:
-        """Survivors count even without `trust_relayed`."""
+    def _record_relayed_proof(self, proof: HostProof) -> bool:
+        """Return whether it is the host's newest report."""
         scan = date_relayed_scan(proof, self.now_s())
         self._record_killed_count(proof.host, proof.stopped)
-        if self._relayed_order.accept_report(proof, scan):
+        is_newest = self._scans[proof.host].record_report(proof, scan, covers_all_load=self.trust_relayed)
+        # Even an outdated report shows that the guard is alive, which rules out fencing.
+        if is_newest or proof.host not in self.relayed_proofs:
             self.relayed_proofs[proof.host] = proof
-        if self.trust_relayed or has_survivors(proof):
-            self._record_scan(proof, scan)
+        return is_newest
 
 
 def merge_proofs(direct: HostProof | None, relayed: HostProof | None, trust_relayed: bool = True) -> HostProof | None:

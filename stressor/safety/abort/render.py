@@ -20,7 +20,6 @@ from stressor.safety.abort.console import WIDTH, AbortConsole
 from stressor.safety.abort.control_client import ControlClosed, KillAcknowledged, RelayedProof, RequestAccepted
 from stressor.safety.abort.kill import KillProgress
 from stressor.safety.abort.race import AbortEvent, SshKillStarted, is_unanswered
-from stressor.safety.abort.report_order import ReportOrder, date_direct_scan, date_relayed_scan, has_scan
 from stressor.safety.abort.scope import AbortScope, InventoryCheck, describe_scope
 from stressor.safety.abort.target import has_route
 
@@ -41,8 +40,7 @@ class ProgressPrinter:
     run_hosts: frozenset[str] = frozenset()
     other_hosts: frozenset[str] = frozenset()
     known_runs: frozenset[str] = frozenset()
-    _order: ReportOrder = field(default_factory=ReportOrder, init=False)
-    _stopped_runs: set[str] = field(default_factory=set, init=False)
+    _foreign_runs: set[str] = field(default_factory=set, init=False)
     _shown_states: dict[str, HostState] = field(default_factory=dict, init=False)
     _proven_hosts: set[str] = field(default_factory=set, init=False)
     _has_reported_run_hosts: bool = field(default=False, init=False)
@@ -75,19 +73,18 @@ class ProgressPrinter:
 
     def _print_stopped_runs(self, progress: KillProgress) -> None:
         for stopped in progress.stopped_runs:
-            if stopped.run in self.known_runs or stopped.run in self._stopped_runs:
+            if stopped.run in self.known_runs or stopped.run in self._foreign_runs:
                 continue
-            self._stopped_runs.add(stopped.run)
+            self._foreign_runs.add(stopped.run)
             self.console.print_wrapped(f"{progress.at_s:5.1f}s aborted run {stopped.run}, ", "started elsewhere")
 
     def _is_outside_runs(self, host: str) -> bool:
         """A run that was started elsewhere may have loaded any host."""
-        return host in self.other_hosts and not self._stopped_runs
+        return host in self.other_hosts and not self._foreign_runs
 
     def _print_relayed_proof(self, proof: HostProof) -> None:
         now_s = self.console.now_s()
-        is_newest = self._order.accept_report(proof, date_relayed_scan(proof, now_s))
-        if not is_newest or self._shown_states.get(proof.host) is proof.state:
+        if self._shown_states.get(proof.host) is proof.state:
             return
         self._shown_states[proof.host] = proof.state
         text = f"{_format_state(proof, is_final=False):<11} guard: {proof.stopped} killed"
@@ -95,10 +92,8 @@ class ProgressPrinter:
 
     def _print_progress(self, progress: KillProgress) -> None:
         proof = progress.proof
-        # A login that failed says nothing about the load, but the operator must see it.
-        is_outdated = has_scan(proof) and not self._order.accept_report(proof, date_direct_scan(progress))
         is_confirmation = proof.state in PROVEN and self._shown_states.get(proof.host) in PROVEN
-        if is_outdated and not is_confirmation:
+        if progress.is_outdated and not is_confirmation:
             return
         self._shown_states[proof.host] = proof.state
         state = (proof.state, proof.detail)

@@ -22,17 +22,32 @@ def has_scan(proof: HostProof) -> bool:
 
 
 @dataclass(slots=True)
-class ReportOrder:
-    """The newest scan of each host."""
+class HostScans:
+    """The scans that one host has reported, over any connection."""
 
-    _newest: dict[str, ScanTime] = field(default_factory=dict, init=False)
+    survivors: list[tuple[ScanTime, HostProof]] = field(default_factory=list, init=False)
+    _clean: list[ScanTime] = field(default_factory=list, init=False)
+    _newest: ScanTime | None = field(default=None, init=False)
 
-    def accept_report(self, proof: HostProof, scan: ScanTime) -> bool:
-        """Return whether the report may replace its host's state: not if its scan is older, or if it has none."""
-        newest = self._newest.get(proof.host)
+    def record_report(self, proof: HostProof, scan: ScanTime, *, covers_all_load: bool = True) -> bool:
+        """Return whether the report may replace the host's state: not if its scan is older, or if it has none.
+
+        Survivors always count. A clean scan replaces them only if it looked for all of the targeted load.
+        """
+        if has_survivors(proof):
+            self.survivors.append((scan, proof))
+        elif proof.state in PROVEN and covers_all_load:
+            self._clean.append(scan)
         if not has_scan(proof):
-            return newest is None
-        if newest is not None and newest.is_after(scan) and not scan.is_after(newest):
+            return self._newest is None
+        if self._newest is not None and self._newest.is_after(scan) and not scan.is_after(self._newest):
             return False
-        self._newest[proof.host] = scan
+        self._newest = scan
         return True
+
+    def find_survivors(self) -> HostProof | None:
+        """Return the last report of survivors that no later clean scan has replaced (I11)."""
+        for scan, proof in reversed(self.survivors):
+            if not any(clean.is_after(scan) for clean in self._clean):
+                return proof
+        return None

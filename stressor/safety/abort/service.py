@@ -17,6 +17,7 @@ from stressor.access.state.mark_ended import mark_runs_ended
 from stressor.base.model.outcomes import PROVEN, HostProof, HostState
 from stressor.safety.abort import factory, fencing, render
 from stressor.safety.abort.console import DRAIN_S, WIDTH, AbortConsole
+from stressor.safety.abort.control_client import KillAcknowledged
 from stressor.safety.abort.kill import SshKiller
 from stressor.safety.abort.race import AbortRace, AfterKillTrigger, SshKillStarted
 from stressor.safety.abort.scope import AbortScope, InventoryCheck, check_inventory, evaluate_scope
@@ -124,6 +125,8 @@ def _kill_load(
         if isinstance(event, SshKillStarted) and event.acknowledged:
             # The run is on this machine, and its guards have had their head start.
             proof_queue.first_logins.release_all()
+        if isinstance(event, KillAcknowledged):
+            killer.killer.acknowledged.add(event.host)
         printer.print_event(event)
         trigger.observe_event(event)
     trigger.fire_once()

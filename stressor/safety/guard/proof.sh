@@ -135,7 +135,8 @@ find_exiting_pid() {
 }
 
 # wait_for_exits UNTIL: leave the CPU to the killed processes in the recorded cgroups that need it, until the uptime is
-# UNTIL. A process needs CPU time to free its memory, and a scan at the top weight would starve it.
+# UNTIL. A process needs CPU time to free its memory, and a scan at the top weight would starve it. False if one still
+# needs it then.
 wait_for_exits() {
     wf_dirs=''
     set_list KNOWN_DIRS
@@ -147,10 +148,12 @@ wait_for_exits() {
     for wf_dir in $wf_dirs; do
         while find_exiting_pid "$wf_dir"; do
             now
-            [ "$NOW" -lt "$1" ] && can_wait || return 0
+            can_wait || return 0
+            [ "$NOW" -lt "$1" ] || return 1
             pause 0.02
         done
     done
+    return 0
 }
 
 # print_survivor BASE: print a survivor line, unless the process is gone.
@@ -202,7 +205,12 @@ prove() {
         pr_quiet=''
         [ "$pr_must_kill" = no ] && [ "$NOW" -ge "$2" ] && return 0
         pr_must_kill=no
-        [ "$1" = yes ] && { kill_known && kill_marked && wait_for_exits "$2"; }
+        if [ "$1" = yes ]; then
+            kill_known
+            kill_marked
+            # Another scan would only find the process that is still exiting, and take its CPU.
+            wait_for_exits "$2" || return 0
+        fi
         pause 0.05
     done
 }

@@ -1,6 +1,6 @@
 """When many guards are slow to prove a kill, which hosts get a new SSH connection, and when."""
 
-from stressor.base.model.outcomes import HostProof, HostState, Survivor
+from stressor.base.model.outcomes import HostProof, HostState, StopReason, Survivor
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.stop import MAX_UNHURRIED_SSH_KILLS, PROOF_AFTER_S, SSH_KILL_RETRY_S
@@ -36,3 +36,12 @@ def test_every_host_gets_its_turn_before_any_is_tried_again():
         run.tick(SSH_KILL_RETRY_S / 2)
         run.send_events(*(ev.HostProven(run.at_s, HostProof(h, HostState.UNVERIFIED), True) for h in pending))
     assert [host for host in list_killed(run) if host not in NODES][: len(IDLE) + 1] == [*IDLE, "cp"]
+
+
+def test_the_first_attempt_on_a_host_that_acknowledged_is_left_to_stressor_abort():
+    run = ControllerScenario(make_plan()).advance_to_loading()
+    run.send_events(ev.StopRequested(run.at_s, StopReason.ABORTED_ELSEWHERE, "stressor abort"))
+    silent, *others = NODES
+    run.send_events(*(ev.GuardAcknowledged(run.at_s, host, "kill", 0.0) for host in run.plan.guarded if host != silent))
+    assert list_killed(run.tick(PROOF_AFTER_S + 0.1)) == [silent]
+    assert set(list_killed(run.tick(SSH_KILL_RETRY_S - PROOF_AFTER_S))) >= {silent, *others}

@@ -379,3 +379,18 @@ def test_only_a_report_after_the_proof_names_a_stopped_run(outcome, is_dated):
     host = Host("n1", (Route("127.0.0.1"),))
     attempt = summarize_attempt(host, [(RouteCandidate(host, host, 0), outcome)])
     assert attempt.stopped_runs == ((StoppedRun("r1", 89, 0.6),) if is_dated else ())
+
+
+def test_a_slow_host_whose_guard_acknowledged_gets_one_login() -> None:
+    target, routes = make_host(routes=2), []
+
+    def answer_slowly(_argv: tuple[str, ...], _stdin: bytes) -> CommandOutcome:
+        threading.Event().wait(0.2)
+        return Completed(0, STOPPED, b"", 0.2)
+
+    def connect(_host, route):
+        routes.append(route)
+        return FakeRemote(FakeHost(target, commands={("sh",): answer_slowly}))
+
+    proof = SshKiller(connect, stagger_s=0.01, acknowledged={target.name}).kill(target, "r1", "test", 0.0)
+    assert (proof.state, routes) == (HostState.STOPPED, [0])

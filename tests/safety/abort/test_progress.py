@@ -1,14 +1,16 @@
 """Abort progress output, and that docs/abort.md matches it."""
 
 from dataclasses import replace
+from functools import partial
 
 import pytest
 
+from stressor.base.model.hosts import Host
 from stressor.base.model.outcomes import HostProof, HostState, Survivor
 from stressor.safety.abort.console import AbortConsole
 from stressor.safety.abort.control_client import ControlClosed, KillAcknowledged, RelayedProof, RequestAccepted
 from stressor.safety.abort.kill import KillProgress
-from stressor.safety.abort.race import AbortEvent, AfterKillTrigger, SshKillStarted
+from stressor.safety.abort.race import AbortEvent, AbortRace, AfterKillTrigger, SshKillStarted
 from stressor.safety.abort.render import AbortSummary, Backstops, ProgressPrinter, format_summary
 from stressor.safety.abort.scope import AbortScope
 from stressor.safety.guard.protocol import StoppedRun
@@ -98,15 +100,26 @@ def test_processes_that_exit_late_are_never_called_survivors(capfd: pytest.Captu
     ]
 
 
+def list_printed_states(capfd, *reports):
+    """The reports arrive in this order, through a race."""
+    race = AbortRace(lambda _hosts: (), (partial(send_messages, reports),), lambda: 14.0, 60.0)
+    events = race.run((Host("work-3", ()), Host("work-4", ())))
+    lines = capture_output(capfd, *((14.0, event) for event in events), with_summary=False)
+    return [line.split()[2] for line in lines if "work-3" in line]
+
+
+def send_messages(messages, on_message):
+    for message in (*messages, ControlClosed("ended")):
+        on_message(message)
+
+
 def test_an_older_scan_is_not_printed_after_a_newer_one(capfd):
-    stopped, older = HostProof("work-3", HostState.STOPPED, 1, (), 1.0, uptime_s=113.0), replace(STUCK, uptime_s=108.0)
-    unknown = HostProof("work-3", HostState.UNVERIFIED, took_s=9.0, detail="no-scan-answer")
-    events = RelayedProof(stopped), KillProgress(13.3, older, 1, last=False), RelayedProof(unknown)
-    lines = capture_output(capfd, *((13.0, event) for event in events), with_summary=False)
-    assert [line.split()[2] for line in lines] == ["STOPPED"]
+    stopped = RelayedProof(HostProof("work-3", HostState.STOPPED, 1, (), 1.0, uptime_s=113.0))
+    older = KillProgress(13.3, replace(STUCK, uptime_s=108.0), 1, last=False)
+    unknown = RelayedProof(HostProof("work-3", HostState.UNVERIFIED, took_s=9.0, detail="no-scan-answer"))
+    assert list_printed_states(capfd, stopped, older, unknown) == ["STOPPED"]
     newer = KillProgress(14.0, replace(STUCK, uptime_s=113.5), 1, last=False)
-    lines = capture_output(capfd, (13.0, RelayedProof(stopped)), (14.0, newer), with_summary=False)
-    assert [line.split()[2] for line in lines[:2]] == ["STOPPED", "STOPPING"]
+    assert list_printed_states(capfd, stopped, newer) == ["STOPPED", "STOPPING"]
 
 
 @pytest.mark.parametrize("stopped_runs", [(), (StoppedRun("r1", 0, 0.1),)])

@@ -121,16 +121,15 @@ def test_unacknowledged_hosts_are_killed_first() -> None:
     assert ssh_kill.orders == ["b", "a", "c"]
 
 
-def test_logins_wait_for_the_reports_of_guards_that_acknowledged(monkeypatch):
-    monkeypatch.setattr(race, "GUARD_KILL_S", WAIT_S)
+def test_the_head_start_ends_when_every_guard_has_reported(monkeypatch):
+    monkeypatch.setattr(race, "HEAD_START_S", WAIT_S)
     acknowledgements = [KillAcknowledged(host.name) for host in HOSTS]
     reports = [RelayedProof(make_stopped_proof(host.name)) for host in HOSTS]
     events = collect_events(make_race(FakeClusterKill(ALL_CLEAN), make_requester(*acknowledgements, *reports)))
     assert events[:7] == [*acknowledgements, *reports, SshKillStarted(3, 0)]
 
 
-def test_acknowledgements_without_proof_skip_no_host(monkeypatch) -> None:
-    monkeypatch.setattr(race, "GUARD_KILL_S", 0.05)
+def test_acknowledgements_without_proof_skip_no_host() -> None:
     ssh_kill, stay = FakeClusterKill(ALL_CLEAN), threading.Event()
 
     def lie(on_message: ControlCallback) -> None:
