@@ -9,8 +9,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from scripts import ROOT
+from stressor.base.common.codes import KINDS_BY_CODE, Code, Trait
 from stressor.base.common.markup import render_markdown_table
-from stressor.base.common.results import KINDS_BY_CODE, Code, Trait
 from stressor.load.preflight.checks.ssh import _LOGIN_FAILURES
 
 PAGE = ROOT / "docs" / "reference" / "findings.md"

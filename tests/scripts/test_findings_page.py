@@ -7,7 +7,7 @@ import pytest
 
 from scripts.pages import findings
 from scripts.pages.findings import find_codes, parse_table, render_findings
-from stressor.base.common.results import KINDS_BY_CODE
+from stressor.base.common.codes import KINDS_BY_CODE
 
 TABLE = """
 not_codes = ["kube-system"]

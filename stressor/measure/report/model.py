@@ -4,7 +4,7 @@ Times are seconds since the run's anchor. None means unknown.
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 
 from stressor.access.kube.capacity import FreeResources
@@ -312,7 +312,10 @@ class HealthFact:
 
 
 class ClusterTopic(StrEnum):
-    """What a finding is about, most important first. QUORUM: whether etcd survives the loss of one hypervisor."""
+    """What a finding is about, most important first. QUORUM: whether the control plane survives the loss of one host.
+
+    OTHER has every other warning and failure of preflight.
+    """
 
     QUORUM = "quorum"
     MEMORY_EVICTION = "memory_eviction"
@@ -320,6 +323,7 @@ class ClusterTopic(StrEnum):
     SHARED_STORAGE = "shared_storage"
     OVERCOMMIT = "overcommit"
     STORAGE_CLASS = "storage_class"
+    OTHER = "other"
 
 
 class FindingState(StrEnum):
@@ -330,13 +334,14 @@ class FindingState(StrEnum):
     FINE = "fine"
 
 
-@wire.names()
+@wire.names(optional=["check"])
 @dataclass(frozen=True, slots=True)
 class ClusterFinding:
     """One answer of preflight, for all `hosts` that gave it. Without hosts, it is about the whole cluster.
 
     `text` is the evidence. Unless the state is FINE, `code` is preflight's name for the condition, and `remedy` says
-    how to fix it or find it out. `is_serious`: the fault can cause an outage.
+    how to fix it or find it out. `is_serious`: the fault can cause an outage. With the topic OTHER, `check` is the
+    preflight check that found it.
     """
 
     topic: ClusterTopic
@@ -346,15 +351,27 @@ class ClusterFinding:
     code: str = ""
     hosts: tuple[str, ...] = ()
     is_serious: bool = False
+    check: str = ""
 
 
 @wire.names()
+@dataclass(frozen=True, slots=True)
+class PodGroup:
+    """`count` running pods with the same requests."""
+
+    count: int
+    cpu_cores: float
+    memory_bytes: float
+
+
+@wire.names(optional=["movable"])
 @dataclass(frozen=True, slots=True)
 class ClusterNodeFacts:
     """A Kubernetes node. Its sizes are allocatable, and `free` is what pods other than stressor's leave of them.
 
     `is_schedulable`: it is a Ready Linux node without a cordon or a taint that keeps ordinary pods off.
-    `versions` has the keys kubelet, runtime, os and kernel.
+    `versions` has the keys kubelet, runtime, os and kernel. `movable` are the pods that a controller would create
+    elsewhere if the node were lost; None if unknown.
     """
 
     name: str
@@ -367,14 +384,16 @@ class ClusterNodeFacts:
     versions: dict[str, str]
     is_etcd_voter: bool = False
     hypervisor: str = ""
+    movable: tuple[PodGroup, ...] | None = None
 
 
-@wire.names()
+@wire.names(optional=["checks"])
 @dataclass(frozen=True, slots=True)
 class ClusterFacts:
     """The cluster as a run's preflight found it, before any load. None and empty texts mean unknown.
 
-    `uid` is that of the namespace kube-system. A component has several versions during an upgrade.
+    `uid` is that of the namespace kube-system. A component has several versions during an upgrade. `checks` are the
+    preflight checks whose results are among the findings. Release 0.5 recorded none.
     """
 
     uid: str
@@ -383,6 +402,7 @@ class ClusterFacts:
     etcd_versions: tuple[str, ...]
     nodes: tuple[ClusterNodeFacts, ...]
     findings: tuple[ClusterFinding, ...]
+    checks: tuple[str, ...] = ()
 
     def list_findings(self, topic: ClusterTopic) -> list[ClusterFinding]:
         """Return a topic's findings, worst first."""
@@ -406,10 +426,13 @@ class PodRequirement:
     with_one_worker_lost: bool = False
 
 
-@wire.names()
+@wire.names(optional=["accept"])
 @dataclass(frozen=True, slots=True)
 class Requirements:
-    """The user's requirements. The published ones always apply, so `Requirements()` is the default."""
+    """The user's requirements. The published ones always apply, so `Requirements()` is the default.
+
+    `accept` has the reason for each finding or published requirement that the team lives with, by its code.
+    """
 
     pods: tuple[PodRequirement, ...] = ()
     api_requests_per_s: float | None = None
@@ -419,6 +442,7 @@ class Requirements:
     disk_iops: float | None = None
     health_checks: tuple[str, ...] = ()
     needs_declared_hypervisors: bool = False
+    accept: Mapping[str, str] = field(default_factory=dict)
 
 
 class NextAction(StrEnum):

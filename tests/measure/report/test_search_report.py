@@ -7,7 +7,8 @@ from xml.etree import ElementTree
 
 import pytest
 
-from stressor.base.common.results import Code, Finding
+from stressor.base.common.codes import Code
+from stressor.base.common.results import Finding
 from stressor.base.common.search_results import SearchLimit, TrialOutcome
 from stressor.base.model.outcomes import HostState, Verdict
 from stressor.engine.controller.dependencies import ResumedRun

@@ -3,7 +3,8 @@
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
-from stressor.base.common.results import NOT_RUN, Code, Finding, PhaseResult
+from stressor.base.common.codes import Code
+from stressor.base.common.results import NOT_RUN, Finding, PhaseResult
 from stressor.base.common.search_results import IDLE_LEVEL, TrialPurpose
 from stressor.base.common.verdict import merge_verdicts
 from stressor.base.model.outcomes import Verdict

@@ -8,9 +8,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from stressor.base import wire
+from stressor.base.common.codes import Code, Trait, get_finding_kind
 from stressor.base.common.lenient_json import get_number
 from stressor.base.common.phase_change import PhaseChange
-from stressor.base.common.results import Code, Finding, PhaseResult, Trait, get_finding_kind
+from stressor.base.common.results import Finding, PhaseResult
 from stressor.base.common.run_command import build_rerun_command, drop_option, split_operands
 from stressor.base.common.soak_results import MIN_SLOW_LEAK_HOLD_S
 from stressor.base.common.text import format_name_list

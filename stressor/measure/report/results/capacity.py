@@ -5,8 +5,9 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
 
+from stressor.base.common.codes import Code, Trait
 from stressor.base.common.request_results import RequestType
-from stressor.base.common.results import Capacity, Code, Finding, PhaseResult, Trait
+from stressor.base.common.results import Capacity, Finding, PhaseResult
 from stressor.base.common.units import format_amount, format_number
 from stressor.base.model.outcomes import Verdict
 from stressor.measure.report.model import CapacityLine, Fix

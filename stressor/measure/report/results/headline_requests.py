@@ -3,8 +3,9 @@
 from collections import Counter
 from collections.abc import Sequence
 
+from stressor.base.common.codes import Code, Trait
 from stressor.base.common.request_results import RequestSummary, RequestType
-from stressor.base.common.results import Code, PhaseResult, Trait
+from stressor.base.common.results import PhaseResult
 from stressor.base.common.soak_results import EventKind, TimelineEvent
 from stressor.base.common.text import format_name_list
 from stressor.base.model.outcomes import Verdict

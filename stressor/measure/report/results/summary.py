@@ -3,7 +3,8 @@
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from stressor.base.common.results import Code, PhaseResult
+from stressor.base.common.codes import Code
+from stressor.base.common.results import PhaseResult
 from stressor.base.common.verdict import exit_code_to_verdict, merge_verdicts
 from stressor.base.errors import COMPLETED_CODES, ExitCode
 from stressor.base.model.outcomes import HostState, Verdict

@@ -5,7 +5,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import cast
 
-from stressor.base.common.results import Code, Finding, Measurement, PhaseResult
+from stressor.base.common.codes import Code
+from stressor.base.common.results import Finding, Measurement, PhaseResult
 from stressor.base.common.series_names import format_step_source
 from stressor.base.common.units import format_duration
 from stressor.base.common.verdict import merge_verdicts

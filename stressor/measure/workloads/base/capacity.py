@@ -9,7 +9,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import accumulate, takewhile
 
-from stressor.base.common.results import Capacity, Code, CurveGap, CurvePoint, Finding, LatencyChange, PhaseResult
+from stressor.base.common.codes import Code
+from stressor.base.common.results import Capacity, CurveGap, CurvePoint, Finding, LatencyChange, PhaseResult
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import RampStopReason
 from stressor.base.objective.misses import count_misses

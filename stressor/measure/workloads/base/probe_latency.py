@@ -6,7 +6,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from operator import attrgetter
 
-from stressor.base.common.results import MIN_READINGS_RATIO, Code, Finding, Measurement
+from stressor.base.common.codes import Code
+from stressor.base.common.results import MIN_READINGS_RATIO, Finding, Measurement
 from stressor.base.common.units import format_duration
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.signals import ProbeVerb, ProbeWindow

@@ -5,7 +5,8 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from stressor.base import wire
-from stressor.base.common.results import Code, Finding, PhaseResult
+from stressor.base.common.codes import Code
+from stressor.base.common.results import Finding, PhaseResult
 from stressor.base.common.verdict import merge_verdicts
 from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base.analysis import StepEvidence, sort_findings

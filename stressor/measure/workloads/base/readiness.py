@@ -5,7 +5,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import groupby
 
-from stressor.base.common.results import Code, Finding, Measurement
+from stressor.base.common.codes import Code
+from stressor.base.common.results import Finding, Measurement
 from stressor.base.common.units import format_duration
 from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base.analysis import (

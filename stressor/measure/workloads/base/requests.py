@@ -4,6 +4,7 @@ import math
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
+from stressor.base.common.codes import Code
 from stressor.base.common.request_results import (
     LatencyPoint,
     MissPeriod,
@@ -12,7 +13,7 @@ from stressor.base.common.request_results import (
     RequestType,
     ServerRequests,
 )
-from stressor.base.common.results import Code, Finding, PhaseResult
+from stressor.base.common.results import Finding, PhaseResult
 from stressor.base.common.series_names import format_step_reason
 from stressor.base.common.text import format_name_list
 from stressor.base.common.verdict import merge_verdicts

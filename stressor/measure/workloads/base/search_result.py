@@ -7,8 +7,9 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import cast
 
+from stressor.base.common.codes import Code
 from stressor.base.common.request_results import RequestType
-from stressor.base.common.results import Capacity, Code, CurveGap, CurvePoint, Finding, Measurement, PhaseResult
+from stressor.base.common.results import Capacity, CurveGap, CurvePoint, Finding, Measurement, PhaseResult
 from stressor.base.common.search_results import (
     IDLE_LEVEL,
     SearchLimit,

@@ -4,8 +4,9 @@ import math
 from collections.abc import Iterable
 from dataclasses import replace
 
+from stressor.base.common.codes import Trait
 from stressor.base.common.request_results import RequestType
-from stressor.base.common.results import Finding, LatencyChange, Trait
+from stressor.base.common.results import Finding, LatencyChange
 from stressor.base.common.units import format_duration
 from stressor.base.model.signals import ProbeVerb
 from stressor.base.stats.sequential import estimate_median

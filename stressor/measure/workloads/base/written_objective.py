@@ -2,7 +2,8 @@
 
 from dataclasses import dataclass, replace
 
-from stressor.base.common.results import Code, Finding, PhaseResult
+from stressor.base.common.codes import Code
+from stressor.base.common.results import Finding, PhaseResult
 from stressor.base.common.units import format_duration
 from stressor.base.common.verdict import merge_verdicts
 from stressor.base.model.outcomes import Verdict

@@ -8,8 +8,9 @@ from dataclasses import replace
 from functools import partial
 from statistics import median
 
+from stressor.base.common.codes import Code
 from stressor.base.common.phase_change import PhaseChange
-from stressor.base.common.results import Capacity, Code, Finding, Measurement, PhaseResult
+from stressor.base.common.results import Capacity, Finding, Measurement, PhaseResult
 from stressor.base.common.series_names import format_cores_prefix
 from stressor.base.common.units import format_number
 from stressor.base.model.outcomes import Verdict

@@ -10,7 +10,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from statistics import fmean, geometric_mean, stdev
 
-from stressor.base.common.results import Code, Finding, Measurement, PhaseResult
+from stressor.base.common.codes import Code
+from stressor.base.common.results import Finding, Measurement, PhaseResult
 from stressor.base.common.units import format_duration
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.signals import API_ENDPOINT_SOURCE, ProbeWindow

@@ -11,7 +11,8 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from statistics import geometric_mean, median
 
-from stressor.base.common.results import Code, Finding, Measurement, PhaseResult
+from stressor.base.common.codes import Code
+from stressor.base.common.results import Finding, Measurement, PhaseResult
 from stressor.base.common.series_names import format_step_reason
 from stressor.base.model.outcomes import Verdict
 from stressor.base.stats.inference import count_pairs_needed

@@ -3,7 +3,8 @@
 import math
 from collections.abc import Iterator, Sequence
 
-from stressor.base.common.results import Code, Finding
+from stressor.base.common.codes import Code
+from stressor.base.common.results import Finding
 from stressor.base.common.text import format_name_list
 from stressor.base.common.units import format_number
 from stressor.base.model.hosts import Inventory

@@ -6,7 +6,8 @@ from dataclasses import dataclass
 from math import comb
 from statistics import median
 
-from stressor.base.common.results import Capacity, Code, Finding, Measurement, PhaseResult
+from stressor.base.common.codes import Code
+from stressor.base.common.results import Capacity, Finding, Measurement, PhaseResult
 from stressor.base.common.units import format_duration, format_number
 from stressor.base.common.verdict import merge_verdicts
 from stressor.base.model.outcomes import LoadResult, Verdict

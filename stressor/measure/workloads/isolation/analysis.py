@@ -8,7 +8,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
-from stressor.base.common.results import Code, Finding, PhaseResult
+from stressor.base.common.codes import Code
+from stressor.base.common.results import Finding, PhaseResult
 from stressor.base.model.outcomes import Verdict
 from stressor.base.stats.inference import ALPHA, PairedRatio, compare_pairs, count_pairs_needed
 from stressor.measure.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence, find_invalid_reasons

@@ -3,7 +3,8 @@
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
-from stressor.base.common.results import Code, Finding, Measurement, PhaseResult
+from stressor.base.common.codes import Code
+from stressor.base.common.results import Finding, Measurement, PhaseResult
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import RampStopReason
 from stressor.base.stats.knee import SLO_RATIO

@@ -9,7 +9,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from statistics import median
 
-from stressor.base.common.results import Capacity, Code, Finding, Measurement, PhaseResult
+from stressor.base.common.codes import Code
+from stressor.base.common.results import Capacity, Finding, Measurement, PhaseResult
 from stressor.base.common.verdict import merge_verdicts
 from stressor.base.decoding import decode_record
 from stressor.base.model.outcomes import Verdict

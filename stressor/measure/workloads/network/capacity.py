@@ -7,7 +7,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from itertools import pairwise
 
-from stressor.base.common.results import Capacity, Code, Finding, Measurement, PhaseResult
+from stressor.base.common.codes import Code
+from stressor.base.common.results import Capacity, Finding, Measurement, PhaseResult
 from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence, find_invalid_reasons, sort_findings
 from stressor.measure.workloads.base.metric import CAPACITY

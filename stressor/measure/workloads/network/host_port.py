@@ -6,7 +6,8 @@ timeout. It is only the reference for the pod steps, whose throughput is valid w
 
 from collections.abc import Iterable, Sequence
 
-from stressor.base.common.results import Code, Finding
+from stressor.base.common.codes import Code
+from stressor.base.common.results import Finding
 from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.base.model.plans import Plan, Step
 from stressor.measure.workloads.base.analysis import StepEvidence

@@ -4,7 +4,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from stressor.access.kube.job import MIB
-from stressor.base.common.results import Code, Finding, Measurement, PhaseResult
+from stressor.base.common.codes import Code
+from stressor.base.common.results import Finding, Measurement, PhaseResult
 from stressor.base.common.units import format_duration
 from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base import process_costs, work_counts

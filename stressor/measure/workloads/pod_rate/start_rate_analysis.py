@@ -3,7 +3,8 @@
 from collections.abc import Mapping
 from dataclasses import replace
 
-from stressor.base.common.results import Code, Finding
+from stressor.base.common.codes import Code
+from stressor.base.common.results import Finding
 from stressor.base.common.search_results import SearchLimit, SearchTrial, StartTimes
 from stressor.base.common.text import format_name_list
 from stressor.base.common.units import format_duration

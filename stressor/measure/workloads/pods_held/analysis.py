@@ -9,7 +9,8 @@ from dataclasses import replace
 from typing import cast
 
 from stressor.access.kube.job import MIB
-from stressor.base.common.results import Code, Finding, PhaseResult
+from stressor.base.common.codes import Code
+from stressor.base.common.results import Finding, PhaseResult
 from stressor.base.common.search_results import SearchLimit
 from stressor.base.common.text import format_name_list
 from stressor.base.model.outcomes import Verdict

@@ -9,8 +9,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain
 
+from stressor.base.common.codes import Code
 from stressor.base.common.phase_change import PhaseChange
-from stressor.base.common.results import Code, Finding, Measurement, PhaseResult
+from stressor.base.common.results import Finding, Measurement, PhaseResult
 from stressor.base.common.verdict import merge_verdicts
 from stressor.base.model.outcomes import Verdict
 from stressor.base.objective.render import format_length

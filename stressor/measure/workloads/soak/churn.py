@@ -4,7 +4,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from statistics import median
 
-from stressor.base.common.results import Code, Finding, Measurement
+from stressor.base.common.codes import Code
+from stressor.base.common.results import Finding, Measurement
 from stressor.base.common.soak_results import MIN_DELIVERED_RATIO
 from stressor.base.common.units import format_duration
 from stressor.base.model.outcomes import Verdict

@@ -3,7 +3,8 @@
 from collections import defaultdict
 from dataclasses import replace
 
-from stressor.base.common.results import Code, Finding
+from stressor.base.common.codes import Code
+from stressor.base.common.results import Finding
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.signals import ProbeWindow
 from stressor.base.objective.misses import count_misses

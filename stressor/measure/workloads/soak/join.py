@@ -7,8 +7,9 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from itertools import chain
 
+from stressor.base.common.codes import Code
 from stressor.base.common.request_results import RequestSummary, RequestType, ServerRequests
-from stressor.base.common.results import Code, Finding, Measurement, PhaseResult, SoakPart
+from stressor.base.common.results import Finding, Measurement, PhaseResult, SoakPart
 from stressor.base.common.soak_results import SoakSummary, TimelineEvent, is_hold_complete
 from stressor.base.common.verdict import merge_verdicts
 from stressor.base.model.outcomes import Verdict

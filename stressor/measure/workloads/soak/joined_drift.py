@@ -4,8 +4,9 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from statistics import median
 
+from stressor.base.common.codes import Code
 from stressor.base.common.request_results import LatencyPoint, RequestSummary, RequestType
-from stressor.base.common.results import Code, Finding, SoakPart
+from stressor.base.common.results import Finding, SoakPart
 from stressor.base.common.text import format_name_list
 from stressor.base.common.units import format_duration, format_number
 from stressor.base.model.outcomes import Verdict

@@ -9,8 +9,9 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from stressor.base import wire
+from stressor.base.common.codes import Code
 from stressor.base.common.framing import ScriptFacts
-from stressor.base.common.results import Code, Finding, Measurement
+from stressor.base.common.results import Finding, Measurement
 from stressor.base.common.soak_results import MAX_START_SPREAD_S
 from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base.analysis import StepEvidence

@@ -4,7 +4,8 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
 from stressor.access.kube.model import NodeFacts
-from stressor.base.common.results import Code, Finding
+from stressor.base.common.codes import Code
+from stressor.base.common.results import Finding
 from stressor.base.common.units import format_number
 from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence, get_number

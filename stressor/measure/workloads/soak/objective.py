@@ -3,8 +3,9 @@
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+from stressor.base.common.codes import Code
 from stressor.base.common.request_results import ObjectiveWindow, RequestSummary, RequestType, ServerRequests
-from stressor.base.common.results import Code, Finding
+from stressor.base.common.results import Finding
 from stressor.base.common.text import format_name_list
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.signals import API_ENDPOINT_SOURCE, HEALTH_SIGNAL

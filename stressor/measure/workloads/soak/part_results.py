@@ -2,7 +2,8 @@
 
 from collections.abc import Iterator
 
-from stressor.base.common.results import Code, Finding
+from stressor.base.common.codes import Code
+from stressor.base.common.results import Finding
 from stressor.base.common.soak_results import MIN_DELIVERED_RATIO
 from stressor.base.common.text import format_name_list
 from stressor.base.common.units import format_number

@@ -5,7 +5,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 
-from stressor.base.common.results import Code, CurveGap, CurvePoint, Finding, Measurement
+from stressor.base.common.codes import Code
+from stressor.base.common.results import CurveGap, CurvePoint, Finding, Measurement
 from stressor.base.common.units import format_duration, format_number
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import Objective

@@ -4,7 +4,8 @@ Its memory growth is added to that of the steps, stages and parts before it."""
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from stressor.base.common.results import Code, Finding, Measurement
+from stressor.base.common.codes import Code
+from stressor.base.common.results import Finding, Measurement
 from stressor.base.common.soak_results import MIN_SLOW_LEAK_HOLD_S, can_show_slow_leak, is_hold_complete
 from stressor.base.model.outcomes import Verdict
 from stressor.base.objective.render import format_length

@@ -11,7 +11,8 @@ from dataclasses import dataclass, replace
 from itertools import accumulate, pairwise
 from statistics import linear_regression, median
 
-from stressor.base.common.results import Code, Finding, Measurement
+from stressor.base.common.codes import Code
+from stressor.base.common.results import Finding, Measurement
 from stressor.base.common.soak_results import MemoryFloors, can_show_slow_leak
 from stressor.base.common.units import format_duration, format_number
 from stressor.base.model.outcomes import Verdict

@@ -6,7 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.base.common.results import Finding, PhaseResult, Trait
+from stressor.base.common.codes import Trait
+from stressor.base.common.results import Finding, PhaseResult
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import Objective
 from stressor.base.model.signals import ProbeVerb, ProbeWindow

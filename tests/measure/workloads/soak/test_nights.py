@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.base.common.results import Code, Trait
+from stressor.base.common.codes import Code, Trait
 from stressor.base.common.soak_results import EventKind
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import DEFAULT_OBJECTIVE

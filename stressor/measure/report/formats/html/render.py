@@ -16,8 +16,8 @@ from importlib.resources import files
 import jinja2
 
 from stressor import __version__
+from stressor.base.common.codes import Code
 from stressor.base.common.request_results import MissPeriod
-from stressor.base.common.results import Code
 from stressor.base.common.text import (
     format_compact,
     format_elapsed,

@@ -7,7 +7,8 @@ from dataclasses import dataclass, replace
 from itertools import pairwise
 from typing import NamedTuple
 
-from stressor.base.common.results import Finding, PhaseResult, Trait
+from stressor.base.common.codes import Trait
+from stressor.base.common.results import Finding, PhaseResult
 from stressor.base.common.units import format_amount, format_number
 from stressor.base.errors import COMPLETED_CODES, ConfigError
 from stressor.base.model.outcomes import Verdict

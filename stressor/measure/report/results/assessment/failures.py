@@ -3,7 +3,8 @@
 from collections.abc import Iterator
 from dataclasses import replace
 
-from stressor.base.common.results import Code, Finding, PhaseResult, Trait, get_finding_kind
+from stressor.base.common.codes import Code, Trait, get_finding_kind
+from stressor.base.common.results import Finding, PhaseResult
 from stressor.base.common.search_results import TrialOutcome
 from stressor.base.common.soak_results import SoakStage
 from stressor.base.common.units import try_parse_percent

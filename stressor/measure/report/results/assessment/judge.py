@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 
-from stressor.base.common.results import Code
+from stressor.base.common.codes import Code
 from stressor.base.common.soak_results import can_show_slow_leak
 from stressor.base.common.text import format_name_list
 from stressor.base.errors import COMPLETED_CODES, ExitCode
@@ -12,7 +12,14 @@ from stressor.measure.report.replay.health_checks import describe_health_checks
 from stressor.measure.report.results.assessment import rules
 from stressor.measure.report.results.assessment.evidence import Evidence, select_evidence
 from stressor.measure.report.results.assessment.failures import list_failures, list_remarks
-from stressor.measure.report.results.assessment.model import Assessment, ClusterFix, Readiness, RequirementRow, Status
+from stressor.measure.report.results.assessment.model import (
+    Answer,
+    Assessment,
+    ClusterFix,
+    Readiness,
+    RequirementRow,
+    Status,
+)
 from stressor.measure.report.results.headline import describe_cause
 from stressor.measure.report.results.search.bottleneck import find_cluster_limit
 from stressor.measure.report.results.search.phases import get_resource_name
@@ -66,13 +73,11 @@ def _build_stop_rule(report: RunReport) -> rules.Rule:
     breach = report.breach
     if breach is None or breach.stale:
         found = "a test was stopped, or has not finished"
-        answer, problem = rules.Answer(Status.NOT_MEASURED, found, report.run, report.next_command), ""
+        answer, problem = Answer(Status.NOT_MEASURED, found, report.run, report.next_command), ""
     else:
         component, advice = describe_breached_component(breach)
         problem = f"A test had to be stopped to protect {component}"
-        answer = rules.Answer(
-            Status.NOT_MET, "a safety limit stopped one", report.run, "", describe_cause(report), advice
-        )
+        answer = Answer(Status.NOT_MET, "a safety limit stopped one", report.run, "", describe_cause(report), advice)
     return rules.Rule("completed", "The tests ran to their end", "all", "", problem, lambda _: answer)
 
 

@@ -15,6 +15,7 @@ class Readiness(StrEnum):
 class Status(StrEnum):
     NOT_MET = "not met"
     NOT_MEASURED = "not measured"
+    ACCEPTED = "accepted"
     MET = "met"
 
 
@@ -39,7 +40,10 @@ class RequirementRow:
 @wire.names()
 @dataclass(frozen=True, slots=True)
 class ClusterFix:
-    """A problem of the cluster. `problem` holds no command and no run ID. `is_blocking`: it rules out READY."""
+    """A problem of the cluster. `problem` holds no command and no run ID. `is_blocking`: it rules out READY.
+
+    `command` checks it after the remedy. `accepted` is the reason for which the requirements accept it, or is empty.
+    """
 
     code: str
     problem: str
@@ -47,6 +51,8 @@ class ClusterFix:
     remedy: str
     is_blocking: bool = False
     run: str = ""
+    command: str = ""
+    accepted: str = ""
 
 
 @wire.names()
@@ -54,8 +60,9 @@ class ClusterFix:
 class Assessment:
     """Whether a cluster is ready. `sentence` says what limits it, and `scope` what the verdict leaves out (I12).
 
-    `requirements` and `fixes` are sorted worst first, and `runs` oldest first. `changes` name the versions, sizes and
-    results that differ between the runs. `remarks` concern the measurement, not the cluster.
+    The user's `requirements` come first, then the published ones, each worst first. `fixes` are sorted worst first, and
+    `runs` oldest first. `changes` name the versions, sizes and results that differ between the runs. `remarks` concern
+    the measurement, not the cluster. `accepted` has each accepted code that applied, with its reason.
     """
 
     verdict: Readiness
@@ -68,3 +75,19 @@ class Assessment:
     fixes: tuple[ClusterFix, ...]
     changes: tuple[str, ...] = ()
     remarks: tuple[str, ...] = ()
+    accepted: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Answer:
+    """What was found for a requirement. `evidence` and `remedy` are for its fix, if it is not met.
+
+    `command` measures it, or checks it after the remedy.
+    """
+
+    status: Status
+    found: str
+    run: str = ""
+    command: str = ""
+    evidence: str = ""
+    remedy: str = ""

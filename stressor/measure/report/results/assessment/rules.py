@@ -6,8 +6,9 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from stressor.access.kube.capacity import compute_pod_capacity
+from stressor.base.common.codes import Code
 from stressor.base.common.request_results import RequestSummary, RequestType
-from stressor.base.common.results import Code, PhaseResult
+from stressor.base.common.results import PhaseResult
 from stressor.base.common.search_results import SearchSummary
 from stressor.base.common.text import format_name_list
 from stressor.base.common.units import format_amount, format_duration, format_duration_literal
@@ -20,7 +21,7 @@ from stressor.measure.report.model import ClusterTopic, FindingState, HealthFact
 from stressor.measure.report.replay.health_checks import describe_health_checks
 from stressor.measure.report.results.assessment.evidence import Evidence, RunPhase
 from stressor.measure.report.results.assessment.failures import HALF, get_share, is_disk_load
-from stressor.measure.report.results.assessment.model import ClusterFix, Status
+from stressor.measure.report.results.assessment.model import Answer, ClusterFix, Status
 from stressor.measure.report.results.cluster_text import describe_finding
 from stressor.measure.report.results.search.bottleneck import describe_idle_fsyncs, find_cluster_limit
 from stressor.measure.report.results.search.headline import describe_limit
@@ -46,18 +47,6 @@ _RATE_ADVICE = {
     "network": "give the nodes a faster network; `stressor docs network` lists what else to check",
     "disk": "give the workers faster disks",
 }
-
-
-@dataclass(frozen=True, slots=True)
-class Answer:
-    """What was found for a requirement. `evidence` and `remedy` are for its fix, if it is not met."""
-
-    status: Status
-    found: str
-    run: str = ""
-    command: str = ""
-    evidence: str = ""
-    remedy: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,8 +3,9 @@
 import math
 from collections.abc import Iterator, Sequence
 
+from stressor.base.common.codes import Code
 from stressor.base.common.phase_change import PhaseChange
-from stressor.base.common.results import Code, Finding, PhaseResult
+from stressor.base.common.results import Finding, PhaseResult
 from stressor.base.common.run_command import build_rerun_command, select_phases
 from stressor.base.common.search_results import ApiLimit, SearchLimit, SearchSummary, TrialPurpose
 from stressor.base.common.units import format_amount, format_number

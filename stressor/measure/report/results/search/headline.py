@@ -3,8 +3,9 @@
 from collections.abc import Sequence
 from dataclasses import replace
 
+from stressor.base.common.codes import Code
 from stressor.base.common.request_results import RequestType
-from stressor.base.common.results import NOT_RUN, Capacity, Code, PhaseResult
+from stressor.base.common.results import NOT_RUN, Capacity, PhaseResult
 from stressor.base.common.search_results import SearchSummary, TrialOutcome, TrialPurpose
 from stressor.base.common.text import format_name_list
 from stressor.base.common.units import format_amount, format_duration, format_number

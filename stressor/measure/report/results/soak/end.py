@@ -4,8 +4,9 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
+from stressor.base.common.codes import Code
 from stressor.base.common.request_results import MissPeriod, RequestSummary
-from stressor.base.common.results import Code, Finding
+from stressor.base.common.results import Finding
 from stressor.base.common.text import format_name_list
 from stressor.base.common.verdict import is_operator_request
 from stressor.base.model.outcomes import StopReason, Verdict

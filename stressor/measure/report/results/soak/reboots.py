@@ -3,7 +3,8 @@
 from collections.abc import Mapping
 from dataclasses import replace
 
-from stressor.base.common.results import Code, Finding, SoakPart
+from stressor.base.common.codes import Code
+from stressor.base.common.results import Finding, SoakPart
 from stressor.base.common.text import format_name_list
 from stressor.base.common.verdict import merge_verdicts
 from stressor.base.model.outcomes import Verdict
