@@ -42,6 +42,8 @@ SANDBOX_FAILURE = "FailedCreatePodSandBox"
 SANDBOX_COMPONENT = "network plug-in or container runtime"
 NODE_COMPONENT = f"kubelet, {SANDBOX_COMPONENT}"
 JOB_CONTROLLER, SCHEDULER = "Job controller", "scheduler"
+ALLOCATABLE_COMPONENT = "node's allocatable resources"
+ADDRESSES_EXHAUSTED = "pod-addresses-exhausted"
 SLOT_SHARE = 0.8
 """Of a node's free slots. The rest stays free for the cluster's own pods."""
 EARLIER_PODS_LIMIT_S = 25.0
@@ -212,7 +214,7 @@ def find_obstacle(ledger: PodLedger, job: PacedJob) -> PodObstacle:
         cause = pod_causes.diagnose_pod(job.node, pod)
         reason = f"{cause.reason}: {cause.message}" if cause is not None and cause.blocked else ""
         if cause is not None and cause.is_node_full:
-            return PodObstacle("node's allocatable resources", reason, is_node_full=True)
+            return PodObstacle(ALLOCATABLE_COMPONENT, reason, is_node_full=True)
         if not pod.node:
             return PodObstacle(SCHEDULER, reason)
         if message := ledger.sandbox_errors.get(pod.name):
