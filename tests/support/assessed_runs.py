@@ -28,26 +28,42 @@ PASS, FAIL, UNKNOWN = Verdict.PASS, Verdict.FAIL, Verdict.UNKNOWN
 
 def build_node(name, free_cores=2.0, *, free_bytes=4 * GIB, free_pods=100, is_schedulable=True):
     free = FreeResources(free_cores, free_bytes, free_pods)
-    return ClusterNodeFacts(name, not is_schedulable, is_schedulable, 4.0, 8 * GIB, 110, free, {"kubelet": "v1.31.1"})
+    versions = {"kubelet": "v1.31.1"}
+    return ClusterNodeFacts(name, not is_schedulable, is_schedulable, 4.0, 8 * GIB, 110, free, versions, movable=())
 
 
 def build_facts(*findings, **changes):
     """Every topic without one of `findings` is fine."""
-    topics = {finding.topic for finding in findings}
+    topics = {ClusterTopic.OTHER, *(finding.topic for finding in findings)}
     fine = [ClusterFinding(topic, FindingState.FINE, "checked") for topic in ClusterTopic if topic not in topics]
     nodes = (build_node("cp", is_schedulable=False), build_node("w1"), build_node("w2", 3.0))
-    return replace(ClusterFacts("uid-1", "k3s", ("v1.31.1",), ("3.5.16",), nodes, (*findings, *fine)), **changes)
+    facts = ClusterFacts("uid-1", "k3s", ("v1.31.1",), ("3.5.16",), nodes, (*findings, *fine), ("health",))
+    return replace(facts, **changes)
 
 
-def build_fault(topic):
-    return ClusterFinding(topic, FindingState.FAULTY, f"planted {topic}", f"repair {topic}", "planted")
+_CODES = {
+    ClusterTopic.QUORUM: "quorum-on-one-hypervisor",
+    ClusterTopic.MEMORY_EVICTION: "eviction-hard-unsafe",
+    ClusterTopic.DISK_EVICTION: "eviction-disk-missing",
+    ClusterTopic.SHARED_STORAGE: "storage-shared-with-etcd",
+    ClusterTopic.OVERCOMMIT: "vm-overcommit-strict",
+    ClusterTopic.STORAGE_CLASS: "no-storage-classes",
+}
+
+
+def build_fault(topic=ClusterTopic.OTHER, code="", state=FindingState.FAULTY):
+    code, check = code or _CODES[topic], "health" if topic is ClusterTopic.OTHER else ""
+    return ClusterFinding(topic, state, f"planted {code}", f"repair {topic}", code, check=check)
 
 
 UNDECLARED = ClusterFinding(ClusterTopic.QUORUM, FindingState.UNKNOWN, "not declared", "declare", "hypervisor-unknown")
 
 
-def build_fsyncs(p99_s=0.016, median_s=0.003, count=500):
-    return tuple(IdleFsyncFact(member, median_s, count, 0, median_s, p99_s) for member in ("cp-a", "cp-b", "cp-c"))
+def build_fsyncs(p99_s=0.008, mean_s=0.003, count=500):
+    """Each scrape has ten fsyncs."""
+    means, p99s = ((mean_s, 10),) * (count // 10), ((p99_s, 10),) * (count // 10)
+    members = ("cp-a", "cp-b", "cp-c")
+    return tuple(IdleFsyncFact(member, mean_s, count, 0, mean_s, p99_s, means, p99s) for member in members)
 
 
 def build_search(name, kind, resource, unit, carried, exceeded=None, **changes):
@@ -87,7 +103,9 @@ def build_soak(*verdicts, code="", stage_s=300.0):
         findings.append(Finding(PASS, "too short to detect a leak", code="soak-too-short"))
     verdict = next((verdict for verdict in verdicts if verdict is not PASS), PASS)
     requests = RequestSummary(DEFAULT_OBJECTIVE, RequestType.WRITES, (), (), ())
-    segments = tuple(SoakSegment("r", at * stage_s, (at + 1) * stage_s, "completed") for at in range(len(verdicts)))
+    segments = tuple(
+        SoakSegment("r", at * stage_s, (at + 1) * stage_s, "completed", stages[at].share) for at in range(len(verdicts))
+    )
     soak = SoakSummary(3 * stage_s, segments, stages=stages)
     return PhaseResult("soak", "soak", verdict, "", findings=tuple(findings), requests=requests, soak=soak)
 

@@ -11,6 +11,7 @@ from stressor.engine.journal.reader import Journal
 from stressor.engine.journal.records import RecordKind
 from stressor.measure.report.model import ClusterFacts, RunReport
 from stressor.measure.report.replay.health_checks import summarize_health_checks
+from stressor.measure.report.replay.incidents import list_incidents
 from stressor.measure.report.replay.run import replay_journal
 from stressor.measure.report.replay.stop_evidence import add_stop_evidence
 from stressor.measure.report.results.advice import add_advice
@@ -29,6 +30,6 @@ def build_report(journal: Journal) -> RunReport:
     # Stored results are those of a report, and have their advice already.
     if RecordKind.RESULTS not in note_data:
         report = add_advice(report, journal)
-    report = replace(report, idle_fsyncs=measure_idle_fsyncs(journal))
+    report = replace(report, idle_fsyncs=measure_idle_fsyncs(journal), incidents=tuple(list_incidents(journal)))
     is_saved_plan = journal.header is not None and bool(journal.header.saved_plan_args)
     return replace(report, stop=report.stop and add_stop_evidence(report.stop, journal), is_saved_plan=is_saved_plan)

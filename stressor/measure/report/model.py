@@ -10,7 +10,7 @@ from enum import StrEnum
 from stressor.access.kube.capacity import FreeResources
 from stressor.base import wire
 from stressor.base.common.phase_change import PhaseChange
-from stressor.base.common.results import PhaseResult
+from stressor.base.common.results import Finding, PhaseResult
 from stressor.base.common.soak_results import SoakStage
 from stressor.base.common.verdict import is_operator_request
 from stressor.base.errors import ExitCode
@@ -54,7 +54,7 @@ class ResultFact:
     problems: tuple[str, ...]
 
 
-@wire.names(optional=["ended_early"])
+@wire.names(optional=["ended_early", "hold_s"])
 @dataclass(frozen=True, slots=True)
 class StepFact:
     """One step, from its start order on.
@@ -76,6 +76,7 @@ class StepFact:
     dropped: str | None = None
     created: int | None = None
     ended_early: str = ""
+    hold_s: float = 0.0
 
     @property
     def never_started(self) -> bool:
@@ -271,7 +272,7 @@ class RecoveryFact:
     exit_code: int | None = None
 
 
-@wire.names(optional=["median_s", "p99_s"])
+@wire.names(optional=["median_s", "p99_s", "scrape_means", "scrape_p99s"])
 @dataclass(frozen=True, slots=True)
 class IdleFsyncFact:
     """The mean of an etcd member's `count` WAL fsyncs before the run's first load.
@@ -279,6 +280,7 @@ class IdleFsyncFact:
     At least `slow_count` of them took longer than the default gate allows for the p99.
     `median_s` is the median of the scrapes' means, which one slow fsync does not move.
     `p99_s` lies in the histogram bucket that their p99 is known to reach.
+    `scrape_means` and `scrape_p99s` have each scrape's value and its number of fsyncs, so that runs can be pooled.
     """
 
     member: str
@@ -287,6 +289,8 @@ class IdleFsyncFact:
     slow_count: int = 0
     median_s: float | None = None
     p99_s: float | None = None
+    scrape_means: tuple[tuple[float, int], ...] = ()
+    scrape_p99s: tuple[tuple[float, int], ...] = ()
 
 
 @wire.names()
@@ -470,6 +474,7 @@ class NextAction(StrEnum):
         "has_finished",
         "health_checks",
         "cluster_facts",
+        "incidents",
     ],
 )
 @dataclass(frozen=True, slots=True)
@@ -483,7 +488,7 @@ class RunReport:
     `leader_note` says who leads etcd, if the run moved the leader and not back.
     `verified_unix_s` is when `stressor cleanup` proved every host free of load, after a run that could not.
     `has_finished`: the controller ended the run. A run that crashed has an exit code, but has not finished.
-    `cluster_facts` is None if the run did not record them.
+    `cluster_facts` is None if the run did not record them. `incidents` belong to no one phase.
     """
 
     run: str
@@ -523,6 +528,7 @@ class RunReport:
     has_finished: bool = False
     health_checks: tuple[HealthFact, ...] = ()
     cluster_facts: ClusterFacts | None = None
+    incidents: tuple[Finding, ...] = ()
 
     @property
     def has_started_load(self) -> bool:

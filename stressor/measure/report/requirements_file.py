@@ -14,11 +14,14 @@ from stressor.access.config.yaml_loader import (
     raise_if_errors,
     read_yaml,
 )
+from stressor.base.common.codes import KINDS_BY_CODE, Trait, get_finding_kind
 from stressor.base.common.units import parse_plain_number, parse_quantity, try_parse_size
 from stressor.measure.report.model import PodRequirement, Requirements
+from stressor.measure.report.results.assessment.model import PUBLISHED_CODES
 
 MAX_AMOUNT = 1_000_000
 MAX_ENTRIES = 20
+MAX_ACCEPTED, MAX_REASON_LENGTH = 50, 300
 MAX_CORES = 64
 """A larger number is nearly always millicores without the `m`."""
 MIN_MEMORY_BYTES, MAX_MEMORY_BYTES = 2**20, 2**44
@@ -103,6 +106,23 @@ def _parse_names(value: object) -> tuple[str, ...]:
     return tuple(dict.fromkeys(map(parse_text, _parse_list(value))))
 
 
+def _parse_accepted(value: object) -> dict[str, str]:
+    if not isinstance(value, dict) or not 0 < len(value) <= MAX_ACCEPTED:
+        raise ValueError(f"must have 1 to {MAX_ACCEPTED} entries like `CODE: why we can live with it`")
+    codes = (*PUBLISHED_CODES, *KINDS_BY_CODE)
+    reasons = {}
+    for code, reason in value.items():
+        if code == "completed" or Trait.FINAL in get_finding_kind(str(code)).traits:
+            raise ValueError(f"`{code}` cannot be accepted: a run must end, be whole, and prove its load dead")
+        if code not in codes:
+            hint = did_you_mean(code, codes) or ": copy it from a fix in `stressor report`"
+            raise ValueError(f"`{code}` is not the code of a finding or a published requirement{hint}")
+        if not isinstance(reason, str) or not 0 < len(reason.strip()) <= MAX_REASON_LENGTH:
+            raise ValueError(f"`{code}` needs a reason, as text of up to {MAX_REASON_LENGTH} characters")
+        reasons[code] = " ".join(reason.split())
+    return reasons
+
+
 _PARSERS: Mapping[str, ValueParser] = {
     "pods": _parse_list,
     "api_requests_per_s": _parse_amount,
@@ -112,6 +132,7 @@ _PARSERS: Mapping[str, ValueParser] = {
     "disk_iops": _parse_amount,
     "health_checks": _parse_names,
     "needs_declared_hypervisors": parse_bool,
+    "accept": _parse_accepted,
 }
 _POD_PARSERS: Mapping[str, ValueParser] = {
     "count": _parse_count,

@@ -219,7 +219,7 @@ class RunReplay:
             spare_steps = max(0, self.plan_fact.spare_steps - step.is_spare)
             self.plan_fact = replace(self.plan_fact, spare_steps=spare_steps, dropped_before=self.dropped_steps)
         identity = (step.index, step.phase, step.kind, step.nodes, step.params)
-        self.steps[step.index] = StepFact(*identity, Verdict.UNKNOWN, ordered_s=at_s)
+        self.steps[step.index] = StepFact(*identity, Verdict.UNKNOWN, ordered_s=at_s, hold_s=step.hold_s)
 
     def _add_breach(self, breach: Breach) -> BreachFact:
         fact = summarize_breach(breach)

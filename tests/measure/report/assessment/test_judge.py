@@ -27,7 +27,7 @@ from stressor.measure.report.model import (
 )
 from stressor.measure.report.results.assessment.judge import assess_runs
 from stressor.measure.report.results.assessment.model import Readiness, Status
-from stressor.measure.report.results.search.bottleneck import _find_p99_s
+from stressor.measure.report.results.search.bottleneck import find_p99_s
 from tests.support.assessed_runs import (
     FAIL,
     GIB,
@@ -393,7 +393,7 @@ def test_changed_version_and_size_are_named():
     ],
 )
 def test_idle_p99_is_what_over_one_percent_of_the_fsyncs_are_known_to_reach(scrapes, p99_s):
-    assert _find_p99_s(scrapes, sum(count for _, count in scrapes)) == p99_s
+    assert find_p99_s(scrapes, sum(count for _, count in scrapes)) == p99_s
 
 
 def load_stored_run(release, run):

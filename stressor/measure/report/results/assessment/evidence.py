@@ -1,39 +1,59 @@
-"""What counts of several runs of one cluster: the newest measurement of each thing."""
+"""What counts of several runs of one cluster. Two rules decide:
+
+- A result stands until a test that is at least as hard and as long passes.
+- A pass counts only while the cluster's versions and node sizes are those of the newest run.
+"""
 
 import math
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from itertools import pairwise
-from typing import NamedTuple
 
-from stressor.base.common.codes import Trait
-from stressor.base.common.results import Finding, PhaseResult
 from stressor.base.common.units import format_amount, format_number
 from stressor.base.errors import COMPLETED_CODES, ConfigError
 from stressor.base.model.outcomes import Verdict
-from stressor.measure.report.model import ClusterFacts, RunReport
-from stressor.measure.report.results.search.phases import get_resource_name
-
-
-class RunPhase(NamedTuple):
-    run: str
-    result: PhaseResult
+from stressor.measure.report.model import (
+    ClusterFacts,
+    ClusterFinding,
+    ClusterNodeFacts,
+    FindingState,
+    IdleFsyncFact,
+    RunReport,
+)
+from stressor.measure.report.results.assessment.demand import RunPhase, is_as_hard
 
 
 @dataclass(frozen=True, slots=True)
 class Evidence:
-    """`reports` and `phases` are sorted newest first. `facts` are the newest, and come from `facts_run`.
+    """Everything is sorted newest first, and has only what still stands. Before any load, there are no `reports`.
 
-    `stopped` are the runs that did not complete, and that no other run resumes.
+    `standing` are the runs whose observations outside of any phase count. `stopped` did not complete. `facts` are the
+    newest run's. `findings` are preflight's, each with its run. `fsyncs` has etcd's idle fsyncs by suite: a run and
+    its follow-ups are one. `outdated` are the runs that tested other versions or node sizes.
     """
 
-    reports: tuple[RunReport, ...]
-    phases: tuple[RunPhase, ...]
-    stopped: tuple[RunReport, ...]
+    cluster: str
     facts: ClusterFacts | None
-    facts_run: str
-    changes: tuple[str, ...]
+    findings: tuple[tuple[str, ClusterFinding], ...]
+    fsyncs: tuple[tuple[str, tuple[IdleFsyncFact, ...]], ...]
+    is_managed: bool
+    reports: tuple[RunReport, ...] = ()
+    phases: tuple[RunPhase, ...] = ()
+    standing: tuple[RunReport, ...] = ()
+    stopped: tuple[RunReport, ...] = ()
+    outdated: frozenset[str] = frozenset()
+    changes: tuple[str, ...] = ()
+
+    @property
+    def newest_run(self) -> str:
+        return self.reports[0].run if self.reports else ""
+
+    @property
+    def answers(self) -> list[RunPhase]:
+        """The phases that a requirement can rest on."""
+        ran = [phase for phase in self.phases if phase.has_run]
+        return [phase for phase in ran if phase.run not in self.outdated or phase.result.verdict is Verdict.FAIL]
 
 
 def select_evidence(reports: Sequence[RunReport]) -> Evidence:
@@ -41,37 +61,91 @@ def select_evidence(reports: Sequence[RunReport]) -> Evidence:
     runs = {report.run: report for report in reports}
     oldest_first = sorted(runs.values(), key=lambda report: report.started_unix_s or math.inf)
     _require_one_cluster(oldest_first)
-    changes = list(_describe_changes(oldest_first))
-    phases = []
-    seen: set[object] = set()
-    answers: dict[object, RunPhase] = {}
-    answered_soak_s: dict[object, float] = {}
-    for phase in reversed(_list_phases(oldest_first)):
-        subjects = _list_subjects(phase.result, runs.get(phase.run))
-        # A phase ends with the step that failed.
-        subject, has_failed = subjects[-1], phase.result.verdict is Verdict.FAIL
-        # Only a newer answer replaces a failure (I11).
-        is_open_failure = has_failed and subject not in answers
-        # A shorter soak could not have seen the same leak.
-        soak_s = phase.result.soak.required_s if phase.result.soak else 0.0
-        is_open_leak = phase.result.has_trait(Trait.LEAK) and soak_s > answered_soak_s.get(subject, 0.0)
-        if subject not in seen or is_open_failure or is_open_leak:
-            phases.append(phase)
-        elif has_failed and answers[subject].result.verdict is Verdict.PASS:
-            changes.append(f"{phase.result.phase} failed in run {phase.run}, and passed in run {answers[subject].run}.")
-        seen.update(subjects)
-        if phase.result.verdict is not Verdict.UNKNOWN:
-            answers = dict.fromkeys(subjects, phase) | answers
-            answered_soak_s |= {entry: max(soak_s, answered_soak_s.get(entry, 0.0)) for entry in subjects}
     newest_first = tuple(reversed(oldest_first))
-    resumed = {report.continued.run for report in reports if report.continued}
-    stopped = tuple(report for report in newest_first if report.run not in resumed and not _has_completed(report))
-    described = next((report for report in newest_first if report.cluster_facts), newest_first[0])
-    return Evidence(newest_first, tuple(phases), stopped, described.cluster_facts, described.run, tuple(changes))
+    newest = newest_first[0]
+    suites = {run: _find_first_run(run, runs) for run in runs}
+    outdated = frozenset(report.run for report in reports if not _is_same_setup(report, newest, suites))
+    changes = list(_describe_changes(oldest_first))
+    all_phases, phases = _list_phases(newest_first), list[RunPhase]()
+    for index, phase in enumerate(all_phases):
+        newer = (other for other in all_phases[:index] if other.run != phase.run)
+        successor = next((other for other in newer if _replaces(other, phase, newest.cluster_facts, suites)), None)
+        if successor is None:
+            phases.append(phase)
+        elif phase.result.verdict is Verdict.FAIL:
+            changes.append(f"{phase.result.phase} failed in run {phase.run}, and passed in run {successor.run}.")
+    standing = tuple(report for report in newest_first if _is_standing(report, phases, newest_first))
+    fsyncs: dict[str, tuple[str, tuple[IdleFsyncFact, ...]]] = {}
+    for report in newest_first:
+        run, known = fsyncs.get(suites[report.run], (report.run, ()))
+        fsyncs[suites[report.run]] = run, (*known, *report.idle_fsyncs)
+    return Evidence(
+        newest.cluster,
+        newest.cluster_facts,
+        tuple(_list_findings(newest_first)),
+        tuple(fsyncs.values()),
+        newest.plan is not None and newest.plan.workers_only,
+        newest_first,
+        tuple(phases),
+        standing,
+        tuple(report for report in newest_first if _does_stop_stand(report, phases, newest_first)),
+        outdated,
+        tuple(changes),
+    )
 
 
-def _has_completed(report: RunReport) -> bool:
-    return report.exit_code in COMPLETED_CODES and report.stop is None and not report.has_unproven_load
+def _find_first_run(run: str, runs: dict[str, RunReport]) -> str:
+    """Return the run that began this one's suite."""
+    seen = {run}
+    while run in runs and (continued := runs[run].continued) and continued.run not in seen:
+        run = continued.run
+        seen.add(run)
+    return run
+
+
+def _replaces(newer: RunPhase, older: RunPhase, facts: ClusterFacts | None, suites: dict[str, str]) -> bool:
+    is_continued = suites.get(newer.run) == suites.get(older.run) and newer.result.phase == older.result.phase
+    # A run that resumes a phase finishes the same test.
+    if is_continued and older.result.verdict is Verdict.UNKNOWN and (older.result.was_stopped or not older.has_run):
+        return True
+    return is_as_hard(newer, older, facts)
+
+
+def _is_standing(report: RunReport, phases: Sequence[RunPhase], reports: Sequence[RunReport]) -> bool:
+    """Every run begins without load, so the next one repeats a run that had none."""
+    if any(phase.run == report.run and phase.has_run for phase in phases):
+        return True
+    # Its successor in the suite replaces its phases, and not what else it saw.
+    successors = [later for later in reports if later.continued and later.continued.run == report.run]
+    return report is reports[0] or any(phase.run == later.run for later in successors for phase in phases)
+
+
+def _does_stop_stand(report: RunReport, phases: Sequence[RunPhase], reports: Sequence[RunReport]) -> bool:
+    if report.has_unproven_load and report.verified_unix_s is None:
+        return not any(later.continued and later.continued.run == report.run for later in reports)
+    if report.exit_code in COMPLETED_CODES and report.stop is None:
+        return False
+    if any(phase.was_stopped for phase in report.phases):
+        return any(phase.run == report.run and phase.result.was_stopped for phase in phases)
+    is_resumed = any(later.continued and later.continued.run == report.run for later in reports)
+    is_breach = report.breach is not None and not report.breach.stale
+    return (is_breach or not is_resumed) and _is_standing(report, phases, reports)
+
+
+def _list_findings(reports: Sequence[RunReport]) -> Iterator[tuple[str, ClusterFinding]]:
+    """Yield the newest run's findings, and each older fault that no later run could check again (I11)."""
+    answered: set[str] = set()
+    for report in reports:
+        if report.cluster_facts is None:
+            continue
+        findings = report.cluster_facts.findings
+        for finding in findings:
+            is_open = finding.state is FindingState.FAULTY and (finding.check or finding.topic) not in answered
+            if report is reports[0] or is_open:
+                yield report.run, finding
+        checked = {*report.cluster_facts.checks, *(finding.topic for finding in findings)}
+        unknown = {finding.check or finding.topic for finding in findings if finding.state is FindingState.UNKNOWN}
+        answered |= checked - unknown
 
 
 def _require_one_cluster(reports: Sequence[RunReport]) -> None:
@@ -87,69 +161,62 @@ def _require_one_cluster(reports: Sequence[RunReport]) -> None:
 
 
 def _list_phases(reports: Sequence[RunReport]) -> list[RunPhase]:
-    """Return the phases that ran, oldest first. One that is pending or was skipped has no reason and no finding."""
+    """Return the phases newest first. A run keeps the results of the one before it, in case that journal is gone."""
     runs = {report.run for report in reports}
-    phases: list[RunPhase] = []
+    phases = []
     for report in reports:
+        for result in reversed(report.phases):
+            steps = tuple(step for step in report.steps if step.phase == result.phase)
+            phases.append(RunPhase(report.run, result, steps))
         if report.continued and report.continued.run not in runs:
-            for result in report.inherited_phases:
-                # Its time is unknown, so it may neither hide a failure nor be hidden if it is one (I11).
-                position = len(phases) if result.verdict is Verdict.FAIL else 0
-                phases.insert(position, RunPhase(report.continued.run, result))
-        phases += [RunPhase(report.run, _add_tool_failures(result, report)) for result in report.phases]
-    return [phase for phase in phases if _has_run(phase.result)]
+            phases += [RunPhase(report.continued.run, result) for result in reversed(report.inherited_phases)]
+    return phases
 
 
-def _add_tool_failures(phase: PhaseResult, report: RunReport) -> PhaseResult:
-    """A tool's failure, such as memory that reads back wrong, can leave its phase merely inconclusive (I12)."""
-    results = [result for step in report.steps if step.phase == phase.phase for result in step.results]
-    texts = [f"{result.node}: {'; '.join(result.problems)}" for result in results if result.verdict is Verdict.FAIL]
-    if not texts or phase.verdict is not Verdict.UNKNOWN or phase.search:
-        return phase
-    finding = Finding(Verdict.FAIL, "; ".join(texts), "read the kernel's and the kubelet's logs", "tool-failed")
-    return replace(phase, verdict=Verdict.FAIL, findings=(finding, *phase.findings))
-
-
-def _has_run(phase: PhaseResult) -> bool:
-    return phase.verdict is not Verdict.UNKNOWN or bool(phase.reasons or phase.findings)
-
-
-def _list_subjects(phase: PhaseResult, report: RunReport | None) -> list[object]:
-    """Return the questions that a phase asked, in order. It replaces only a phase that asked the same.
-
-    Written steps ask about their own load: a smoke test's few pods say nothing about a burst that failed (I12).
-    """
-    if phase.search:
-        return [get_resource_name(phase.kind)]
-    question = phase.kind, phase.phase, bool(phase.stages), phase.is_objective_judged
-    steps = [step for step in report.steps if step.phase == phase.phase] if report else []
-    # The levels of stages follow the capacities, so they differ in every run.
-    if phase.stages or not steps:
-        return [question]
-    return [(*question, repr(sorted(step.params.items()))) for step in steps]
+def _is_same_setup(report: RunReport, newest: RunReport, suites: dict[str, str]) -> bool:
+    """More or fewer nodes of the same size are no change. What a run did not record may have changed (I11)."""
+    if report.cluster_facts is None or newest.cluster_facts is None:
+        return suites[report.run] == suites[newest.run]
+    old, new = report.cluster_facts, newest.cluster_facts
+    has_same_sizes = set(map(_describe_size, old.nodes)) == set(map(_describe_size, new.nodes))
+    old_versions, new_versions = _describe_versions(old), _describe_versions(new)
+    # One reading that failed, minutes after another in the same suite, is no upgrade.
+    is_same_suite = suites[report.run] == suites[newest.run]
+    for name, version in new_versions.items():
+        if version != old_versions[name] and not (is_same_suite and "" in (version, old_versions[name])):
+            return False
+    return has_same_sizes
 
 
 def _describe_changes(reports: Sequence[RunReport]) -> Iterator[str]:
     described = [(report.run, _describe_cluster(report.cluster_facts)) for report in reports if report.cluster_facts]
     for (old_run, old), (new_run, new) in pairwise(described):
         for name, value in new.items():
-            if old[name] and value and old[name] != value:
-                yield f"The {name} changed from {old[name]} in run {old_run} to {value} in run {new_run}."
+            if old[name] != value:
+                before, after = old[name] or "unknown", value or "unknown"
+                yield f"The {name} changed from {before} in run {old_run} to {after} in run {new_run}."
     for report in reports:
         if report.cluster_facts is None and len(reports) > 1:
             yield f"Run {report.run} did not record versions and sizes, so they may have changed."
 
 
 def _describe_cluster(facts: ClusterFacts) -> dict[str, str]:
-    sizes: Counter[str] = Counter()
-    for node in facts.nodes:
-        memory = format_amount(node.memory_bytes, "bytes") if node.memory_bytes else "unknown memory"
-        sizes[f"{format_number(node.cpu_cores)} CPU, {memory} and {format_number(node.pod_limit)} pods"] += 1
+    sizes = Counter(map(_describe_size, facts.nodes))
+    nodes = "; ".join(f"{count} with {size}" for size, count in sorted(sizes.items()))
+    return {**_describe_versions(facts), "nodes": nodes}
+
+
+def _describe_size(node: ClusterNodeFacts) -> str:
+    memory = format_amount(node.memory_bytes, "bytes") if node.memory_bytes else "unknown memory"
+    size = f"{format_number(node.cpu_cores)} CPU, {memory} and {format_number(node.pod_limit)} pods"
+    return f"{size} in the control plane" if node.is_control_plane else size
+
+
+def _describe_versions(facts: ClusterFacts) -> dict[str, str]:
     texts = {
         "distribution": facts.distribution,
         "API server's version": ", ".join(facts.apiserver_versions),
         "etcd version": ", ".join(facts.etcd_versions),
-        "nodes": "; ".join(f"{count} with {size}" for size, count in sorted(sizes.items())),
     }
     for key in ("kubelet", "runtime", "os", "kernel"):
         texts[f"{key} version"] = ", ".join(sorted({node.versions.get(key, "") for node in facts.nodes} - {""}))

@@ -1,18 +1,22 @@
-"""Judge from the reports of a cluster's runs whether it is ready."""
+"""Judge whether a cluster is ready: it met every requirement, and nothing was seen that blocks.
 
-from collections.abc import Iterator, Sequence
+`evidence` says what still counts of several runs, `observations` lists all that they saw, and `rules` has the
+requirements. Every observation that blocks reaches a row, so the worst row is the verdict.
+"""
 
-from stressor.base.common.codes import Code
-from stressor.base.common.soak_results import can_show_slow_leak
-from stressor.base.common.text import format_name_list
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import replace
+from types import MappingProxyType
+
+from stressor.base.common.codes import Code, Trait, get_finding_kind
 from stressor.base.errors import COMPLETED_CODES, ExitCode
-from stressor.base.model.outcomes import Verdict
-from stressor.measure.report.model import ClusterTopic, Requirements, RunReport
-from stressor.measure.report.replay.health_checks import describe_health_checks
+from stressor.measure.report.model import ClusterFacts, ClusterTopic, IdleFsyncFact, Requirements, RunReport
 from stressor.measure.report.results.assessment import rules
+from stressor.measure.report.results.assessment.commands import Commands
+from stressor.measure.report.results.assessment.etcd_disk import evaluate_disks
 from stressor.measure.report.results.assessment.evidence import Evidence, select_evidence
-from stressor.measure.report.results.assessment.failures import list_failures, list_remarks
 from stressor.measure.report.results.assessment.model import (
+    PUBLISHED_CODES,
     Answer,
     Assessment,
     ClusterFix,
@@ -20,65 +24,229 @@ from stressor.measure.report.results.assessment.model import (
     RequirementRow,
     Status,
 )
+from stressor.measure.report.results.assessment.observations import Observation, list_observations
+from stressor.measure.report.results.assessment.scope import describe_scope
 from stressor.measure.report.results.headline import describe_cause
 from stressor.measure.report.results.search.bottleneck import find_cluster_limit
-from stressor.measure.report.results.search.phases import get_resource_name
 from stressor.measure.report.results.signal_text import describe_breached_component
 
 _VERDICTS = {
     Status.NOT_MET: (Readiness.NOT_READY, ExitCode.FAILED),
     Status.NOT_MEASURED: (Readiness.CANNOT_TELL, ExitCode.INCONCLUSIVE),
+    Status.ACCEPTED: (Readiness.READY, ExitCode.PASS),
     Status.MET: (Readiness.READY, ExitCode.PASS),
 }
+_EXPLAINS: Mapping[str, Collection[str]] = {
+    "etcd-disk": ("api", "pod-starts", "burst"),
+    Code.NODE_NOT_READY: ("pods", "burst", "health"),
+    "node-pressure": ("pods", "burst"),
+    "pod-addresses-exhausted": ("pods", "burst"),
+    "pod-network-unreachable": ("network", "health"),
+}
+"""A fault, and the user's requirements that it can make a cluster miss."""
 
 
-def assess_runs(reports: Sequence[RunReport], requirements: Requirements) -> Assessment:
-    """Assess one or more runs, in any order. Raises ConfigError if they are of different clusters."""
+def assess_runs(
+    reports: Sequence[RunReport],
+    requirements: Requirements,
+    *,
+    arguments: str = "",
+    requirements_file: str = "",
+    live_runs: Collection[str] = (),
+    damaged: Mapping[str, str] = MappingProxyType({}),
+) -> Assessment:
+    """Assess one or more runs, in any order. Raises ConfigError if they are of different clusters.
+
+    `damaged` says what is wrong with the journal of a run.
+    """
     evidence = select_evidence(reports)
-    failures = list_failures(evidence)
-    blocking = [failure for failure in failures if failure.is_blocking]
+    commands = Commands.from_runs(evidence.reports, requirements_file)
+    ended = [report for report in evidence.stopped if report.run not in live_runs]
+    run_rules = [_build_stop_rule(report, is_live=report.run in live_runs) for report in evidence.stopped]
+    run_rules += _list_damage_rules(evidence, damaged, commands)
+    assessment = _judge(evidence, requirements, commands, run_rules)
+    if any(report.has_unproven_load and report.verified_unix_s is None for report in ended):
+        assessment = replace(assessment, sentence="A test's load is not proven dead, and must be stopped first.")
+    elif len(ended) < len(evidence.stopped):
+        known = f" Already known: {assessment.sentence}" if assessment.verdict is Readiness.NOT_READY else ""
+        assessment = replace(assessment, sentence=f"A test is still running.{known}")
+    return replace(assessment, exit_code=_find_stop_code(ended) or assessment.exit_code)
+
+
+def assess_idle_cluster(
+    cluster: str,
+    facts: ClusterFacts,
+    fsyncs: tuple[IdleFsyncFact, ...],
+    requirements: Requirements,
+    *,
+    is_managed: bool,
+    options: dict[str, str],
+) -> Assessment:
+    """Say what is known before any load. That is never READY, whatever the requirements accept."""
+    findings = tuple(("", finding) for finding in facts.findings)
+    evidence = Evidence(cluster, facts, findings, (("", fsyncs),), is_managed)
+    assessment = _judge(evidence, requirements, Commands((), options), ())
+    if assessment.verdict is Readiness.NOT_READY:
+        return assessment
+    sentence = "Nothing is known to be not met, and only load can show the rest."
+    return replace(assessment, verdict=Readiness.CANNOT_TELL, exit_code=ExitCode.INCONCLUSIVE, sentence=sentence)
+
+
+def _judge(
+    evidence: Evidence, requirements: Requirements, commands: Commands, run_rules: Sequence[rules.Rule]
+) -> Assessment:
+    observations = [*list_observations(evidence, requirements), *_observe_marginal_disks(evidence)]
+    accept = {code: reason for code, reason in requirements.accept.items() if _can_accept(code)}
     rows, fixes = [], []
-    for rule in (*map(_build_stop_rule, evidence.stopped), *rules.list_rules(evidence, requirements, failures)):
+    for rule in (*run_rules, *rules.list_rules(evidence, requirements, observations)):
         answer = rule.evaluate(evidence)
-        texts = (rule.code, rule.title, rule.needed, answer.found)
-        rows.append(RequirementRow(*texts, answer.status, rule.source, answer.run, answer.command))
+        is_accepted = _is_accepted(rule, answer, accept)
+        status = Status.ACCEPTED if is_accepted else answer.status
+        command = commands.add_options(answer.command) if status is Status.NOT_MEASURED else ""
+        rows.append(
+            RequirementRow(rule.code, rule.title, rule.needed, answer.found, status, rule.source, answer.run, command)
+        )
         if answer.status is Status.NOT_MET and rule.problem:
-            fixes.append(ClusterFix(rule.code, f"{rule.problem}.", answer.evidence, answer.remedy, True, answer.run))
-        if rule.code == "half-load":
-            fixes += blocking
-    if blocking:
-        found = " ".join(failure.problem for failure in blocking)
-        rows.append(RequirementRow("failures", "Nothing fails under load", "no failure", found, Status.NOT_MET))
-    fixes += _list_other_fixes(evidence, requirements, failures)
-    # A disk that is too slow at rest also explains a stop, so it comes before that.
-    fixes.sort(key=lambda fix: fix.code != "etcd-disk")
-    rows.sort(key=lambda row: list(Status).index(row.status))
-    verdict, exit_code = _VERDICTS[rows[0].status]
+            check = commands.add_options(answer.command or commands.build_rerun(answer.run))
+            fix = ClusterFix(rule.code, f"{rule.problem}.", answer.evidence, answer.remedy, True, answer.run, check)
+            fixes.append(replace(fix, is_blocking=False, accepted=accept[rule.code]) if is_accepted else fix)
+    blocking = []
+    for observation in observations:
+        reason = _find_accept_reason(observation, accept)
+        if observation.status is not Status.MET and not reason:
+            blocking.append(observation)
+        if not observation.is_remark:
+            fixes.append(_build_fix(observation, commands, reason))
+    rows += _list_observation_rows(evidence, blocking, commands)
+    rows.sort(key=lambda row: (row.source != rules.USER_SOURCE, list(Status).index(row.status)))
+    worst = min(rows, key=lambda row: list(Status).index(row.status))
+    fixes = _sort_fixes(_merge_fixes(fixes), rows, blocking)
+    applied = {row.code for row in rows if row.status is Status.ACCEPTED} | {fix.code for fix in fixes if fix.accepted}
+    verdict, exit_code = _VERDICTS[worst.status]
     return Assessment(
         verdict,
-        _find_stop_code(evidence.stopped) or exit_code,
-        _describe_verdict(evidence, rows, fixes),
-        " ".join(_describe_scope(evidence, requirements, fixes)),
-        evidence.reports[0].cluster,
+        exit_code,
+        _describe_verdict(evidence, worst, rows, fixes),
+        " ".join(describe_scope(evidence, requirements, fixes)),
+        evidence.cluster,
         tuple(report.run for report in reversed(evidence.reports)),
         tuple(rows),
         tuple(fixes),
         evidence.changes,
-        tuple(dict.fromkeys(list_remarks(evidence))),
+        tuple(dict.fromkeys(_list_remarks(evidence, observations))),
+        tuple(f"{code}: {reason}" for code, reason in accept.items() if code in applied),
     )
 
 
-def _build_stop_rule(report: RunReport) -> rules.Rule:
+def _can_accept(code: str) -> bool:
+    return Trait.FINAL not in get_finding_kind(code).traits
+
+
+def _is_accepted(rule: rules.Rule, answer: Answer, accept: Mapping[str, str]) -> bool:
+    if answer.status is Status.MET or rule.code not in PUBLISHED_CODES:
+        return False
+    return rule.code in accept or (bool(answer.causes) and accept.keys() >= set(answer.causes))
+
+
+def _find_accept_reason(observation: Observation, accept: Mapping[str, str]) -> str:
+    """A requirement that is accepted covers its own subject. It covers no outage that also made the cluster miss it."""
+    subjects = {Code.SLOW_WRITES: "writes", Code.MEMORY_GROWTH_UNDECIDED: "leaks"}
+    requirement = subjects.get(observation.code) or observation.topic or ""
+    return accept.get(observation.code) or (accept.get(requirement, "") if requirement in PUBLISHED_CODES else "")
+
+
+def _observe_marginal_disks(evidence: Evidence) -> Iterator[Observation]:
+    run, disks = rules.find_etcd_disks(evidence)
+    marginal = [disk for disk in disks if disk.is_marginal and disk.status is Status.MET]
+    if marginal:
+        answer, code = evaluate_disks(marginal, run), Code.ETCD_DISK_MARGINAL
+        problem = get_finding_kind(code).problem
+        yield Observation(
+            code, Status.MET, False, problem, answer.evidence, answer.remedy, run, topic=ClusterTopic.OTHER
+        )
+
+
+def _build_fix(observation: Observation, commands: Commands, accepted: str) -> ClusterFix:
+    is_blocking = observation.status is not Status.MET and not accepted
+    texts = (f"{observation.problem}.", observation.evidence, observation.remedy)
+    return ClusterFix(
+        observation.code, *texts, is_blocking, observation.run, commands.choose_check(observation), accepted
+    )
+
+
+def _merge_fixes(fixes: Sequence[ClusterFix]) -> list[ClusterFix]:
+    merged: dict[tuple[str, str, bool], ClusterFix] = {}
+    for fix in fixes:
+        first = merged.setdefault((fix.code, fix.problem, fix.is_blocking), fix)
+        evidence = first.evidence if fix.evidence in first.evidence else f"{first.evidence}; {fix.evidence}"
+        remedy = first.remedy if fix.remedy in first.remedy else "; ".join(filter(None, (first.remedy, fix.remedy)))
+        merged[fix.code, fix.problem, fix.is_blocking] = replace(first, evidence=evidence, remedy=remedy)
+    return list(merged.values())
+
+
+def _sort_fixes(
+    fixes: list[ClusterFix], rows: Sequence[RequirementRow], blocking: Sequence[Observation]
+) -> list[ClusterFix]:
+    """The user's own requirements come first, after any fault that explains why one was missed."""
+    missed = {row.code for row in rows if row.source == rules.USER_SOURCE and row.status is Status.NOT_MET}
+    doubts = {entry.code for entry in blocking} - {entry.code for entry in blocking if entry.status is Status.NOT_MET}
+    # A setting is a risk, and comes after what is broken now.
+    settings = {entry.code for entry in blocking if entry.topic not in (None, ClusterTopic.OTHER)}
+
+    def rank_fix(fix: ClusterFix) -> tuple[bool, ...]:
+        explains = not missed.isdisjoint(_EXPLAINS.get(fix.code, ()))
+        order = (fix.is_blocking and fix.code not in doubts, explains, fix.is_blocking, fix.code in missed)
+        # A disk that is too slow at rest also explains a stop, and a node that is down its unready pods.
+        causes = (fix.code == "etcd-disk", fix.code == "completed", fix.code == Code.NODE_NOT_READY)
+        return (*order, *causes, fix.code != "pod-startup", fix.code not in settings, not fix.accepted)
+
+    return sorted(fixes, key=rank_fix, reverse=True)
+
+
+def _list_observation_rows(
+    evidence: Evidence, blocking: Sequence[Observation], commands: Commands
+) -> Iterator[RequirementRow]:
+    """Give a row to every observation that blocks, whether or not a requirement asks about it."""
+    idle = [entry for entry in blocking if entry.topic is not None]
+    loaded = [entry for entry in blocking if entry.topic is None]
+    has_checks = evidence.facts is not None and bool(evidence.facts.checks)
+    for code, title, entries, is_checked in (
+        ("idle-health", "Nothing is wrong without load", idle, has_checks),
+        ("failures", "Nothing fails under load", loaded, any(phase.has_run for phase in evidence.phases)),
+    ):
+        faults = [entry for entry in entries if entry.status is Status.NOT_MET]
+        if entries:
+            worst = faults or entries
+            found = " ".join(dict.fromkeys(f"{entry.problem}." for entry in worst))
+            command = "" if faults else commands.choose_check(worst[0])
+            yield RequirementRow(code, title, "no fault", found, worst[0].status, "", worst[0].run, command)
+        elif is_checked:
+            yield RequirementRow(code, title, "no fault", "none that blocks", Status.MET, "", evidence.newest_run)
+
+
+def _build_stop_rule(report: RunReport, *, is_live: bool) -> rules.Rule:
     """Only a breach shows a fault of the cluster. Any other stop leaves the question open."""
-    breach = report.breach
-    if breach is None or breach.stale:
-        found = "a test was stopped, or has not finished"
-        answer, problem = Answer(Status.NOT_MEASURED, found, report.run, report.next_command), ""
-    else:
+    breach, problem = report.breach, ""
+    if breach is not None and not breach.stale:
         component, advice = describe_breached_component(breach)
         problem = f"A test had to be stopped to protect {component}"
         answer = Answer(Status.NOT_MET, "a safety limit stopped one", report.run, "", describe_cause(report), advice)
+    elif is_live:
+        answer = Answer(Status.NOT_MEASURED, "a test is still running", report.run, f"stressor watch {report.run}")
+    else:
+        answer = Answer(Status.NOT_MEASURED, "a test was stopped, or has not finished", report.run, report.next_command)
     return rules.Rule("completed", "The tests ran to their end", "all", "", problem, lambda _: answer)
+
+
+def _list_damage_rules(evidence: Evidence, damaged: Mapping[str, str], commands: Commands) -> Iterator[rules.Rule]:
+    """What a lost or damaged part of a run saw is unknown (I11)."""
+    runs = {report.run for report in evidence.reports}
+    earlier = [report.continued.run for report in evidence.reports if report.continued]
+    problems = {run: "its journal is missing" for run in earlier if run not in runs} | dict(damaged)
+    if problems:
+        run, problem = next(iter(problems.items()))
+        answer = Answer(Status.NOT_MEASURED, f"a run is incomplete: {problem}", run, commands.build_rerun(run))
+        yield rules.Rule(Code.RUN_INCOMPLETE, "Every run's record is whole", "all", "", "", lambda _: answer)
 
 
 def _find_stop_code(stopped: Sequence[RunReport]) -> int | None:
@@ -87,82 +255,28 @@ def _find_stop_code(stopped: Sequence[RunReport]) -> int | None:
     return ExitCode.NOT_PROVEN_DEAD if ExitCode.NOT_PROVEN_DEAD in codes else next(iter(codes), None)
 
 
-def _list_other_fixes(
-    evidence: Evidence, requirements: Requirements, failures: Sequence[ClusterFix]
-) -> list[ClusterFix]:
-    """Return the problems that no requirement covers. What can cause an outage comes first."""
-    fixes = list(_list_setting_fixes(evidence, ClusterTopic.SHARED_STORAGE))
-    for run, fact in rules.list_health_checks(evidence):
-        if fact.failed and fact.name not in requirements.health_checks:
-            problem, remedy = f"The service {fact.name} failed health checks.", f"read the log of {fact.name}"
-            fixes.append(ClusterFix("health", problem, describe_health_checks([fact]), remedy, run=run))
-    fixes += [failure for failure in failures if not failure.is_blocking]
-    return [*fixes, *_list_setting_fixes(evidence, ClusterTopic.STORAGE_CLASS, ClusterTopic.OVERCOMMIT)]
+def _list_remarks(evidence: Evidence, observations: Sequence[Observation]) -> Iterator[str]:
+    for phase in evidence.phases:
+        yield from (f"{phase.result.phase}: {reason}" for reason in phase.result.reasons)
+    for observation in observations:
+        if observation.is_remark:
+            yield "; ".join(filter(None, (observation.evidence, observation.remedy)))
 
 
-def _list_setting_fixes(evidence: Evidence, *topics: ClusterTopic) -> Iterator[ClusterFix]:
-    for topic in topics:
-        answer = rules.evaluate_setting(topic, evidence)
-        if answer.status is Status.NOT_MET:
-            yield ClusterFix(topic, f"{rules.SETTING_PROBLEMS[topic]}.", answer.evidence, answer.remedy, run=answer.run)
-
-
-def _describe_verdict(evidence: Evidence, rows: Sequence[RequirementRow], fixes: Sequence[ClusterFix]) -> str:
-    worst = rows[0]
-    if any(report.has_unproven_load and report.verified_unix_s is None for report in evidence.stopped):
-        return "A test's load is not proven dead, and must be stopped first."
+def _describe_verdict(
+    evidence: Evidence, worst: RequirementRow, rows: Sequence[RequirementRow], fixes: Sequence[ClusterFix]
+) -> str:
+    met = sum(row.status is Status.MET for row in rows)
     if worst.status is Status.NOT_MET:
         return fixes[0].problem if fixes and fixes[0].is_blocking else f"Not met: {worst.title} ({worst.found})."
     if worst.status is Status.NOT_MEASURED:
-        met = sum(row.status is Status.MET for row in rows)
-        return f"'{worst.title}' was not measured ({worst.found}); {met} of {len(rows)} requirements are met."
-    limit = find_cluster_limit([phase.result for phase in evidence.phases], ())
+        found = worst.found.removesuffix(".")
+        return f"'{worst.title}' was not measured ({found}); {met} of {len(rows)} requirements are met."
+    count = f"All {met} requirements are met"
+    if met < len(rows):
+        count = f"{met} of {len(rows)} requirements are met, and the rest is accepted"
+    limit = find_cluster_limit([phase.result for phase in evidence.answers], ())
     if limit is None:
-        return f"All {len(rows)} requirements are met; the tests did not show one part that limits the cluster."
+        return f"{count}; the tests did not show one part that limits the cluster."
     component = limit.component if limit.fsync_s is None else "etcd's disk"
-    return f"All {len(rows)} requirements are met; at higher load, the cluster is limited by {component}."
-
-
-def _describe_scope(evidence: Evidence, requirements: Requirements, fixes: Sequence[ClusterFix]) -> Iterator[str]:
-    """Name what the verdict does not cover (I12)."""
-    optional = {
-        "disk load": requirements.disk_iops is None,
-        "a burst of pods": requirements.burst_pods is None,
-        "the loss of a host (the nodes' hosts are not declared)": rules.has_undeclared_hypervisors(evidence)
-        and not requirements.needs_declared_hypervisors,
-    }
-    if names := [name for name, is_left_out in optional.items() if is_left_out]:
-        yield f"Not required: {', '.join(names)}."
-    kinds = [entry.kind for report in evidence.reports for entry in report.unmeasured]
-    kinds += [phase.kind for report in evidence.reports for phase in report.phases]
-    answered = set()
-    for _, phase in evidence.phases:
-        if phase.verdict is not Verdict.UNKNOWN or (phase.stages and phase.stages[0].verdict is Verdict.PASS):
-            answered.add(get_resource_name(phase.kind))
-    if names := [name for name in dict.fromkeys(map(get_resource_name, kinds)) if name not in answered]:
-        yield f"Tests without a result: {format_name_list(_TEST_NAMES.get(name, name) for name in names)}."
-    if note := _describe_unchecked_leaks(evidence):
-        yield note
-    if len(requirements.pods) > 1:
-        yield "Each size of pod was fitted alone."
-    if count := sum(not fix.is_blocking for fix in fixes):
-        yield f"Problems found that no requirement covers: {count}, listed among the fixes."
-
-
-def _describe_unchecked_leaks(evidence: Evidence) -> str:
-    subject = "Memory leaks"
-    for _, phase in evidence.phases:
-        if phase.soak is None or not phase.soak.loaded_s or phase.has_finding(Code.SOAK_TOO_SHORT):
-            continue
-        if not can_show_slow_leak(phase.soak.longest_s):
-            subject = "Slow memory leaks"
-        elif phase.has_finding(Code.MEMORY_TREND_UNKNOWN):
-            return "Some programs were not checked for memory leaks, because their memory could not be read."
-        elif phase.has_finding(Code.CONTROL_PLANE_NOT_WATCHED):
-            return "The provider's control plane was not checked for memory leaks."
-        else:
-            return ""
-    return f"{subject} were not checked: to check them, run staging-full with --for 8h."
-
-
-_TEST_NAMES = {"Soak": "Sustained load", "Soak disk": "Sustained disk load", "Density": "Burst"}
+    return f"{count}; at higher load, the cluster is limited by {component}."

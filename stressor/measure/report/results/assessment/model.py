@@ -5,6 +5,18 @@ from enum import StrEnum
 
 from stressor.base import wire
 
+PUBLISHED_CODES = (
+    "etcd-disk",
+    "quorum",
+    "writes",
+    "half-load",
+    "memory_eviction",
+    "disk_eviction",
+    "pod-startup",
+    "leaks",
+)
+"""The requirements that a team can accept."""
+
 
 class Readiness(StrEnum):
     READY = "READY"
@@ -82,7 +94,7 @@ class Assessment:
 class Answer:
     """What was found for a requirement. `evidence` and `remedy` are for its fix, if it is not met.
 
-    `command` measures it, or checks it after the remedy.
+    `command` measures it, or checks it after the remedy. `causes` are the codes of the observations that it rests on.
     """
 
     status: Status
@@ -91,3 +103,4 @@ class Answer:
     command: str = ""
     evidence: str = ""
     remedy: str = ""
+    causes: tuple[str, ...] = ()

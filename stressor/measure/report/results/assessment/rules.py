@@ -5,7 +5,6 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
-from stressor.access.kube.capacity import compute_pod_capacity
 from stressor.base.common.codes import Code
 from stressor.base.common.request_results import RequestSummary, RequestType
 from stressor.base.common.results import PhaseResult
@@ -17,13 +16,19 @@ from stressor.base.model.plans import DEFAULT_OBJECTIVE
 from stressor.base.objective.render import format_length
 from stressor.engine.controller.slow_disk import FASTER_DISK_ADVICE
 from stressor.engine.signals.etcd import QUANTILE_MIN_COUNT
-from stressor.measure.report.model import ClusterTopic, FindingState, HealthFact, PodRequirement, Requirements
+from stressor.measure.report.model import ClusterTopic, FindingState, PodRequirement, Requirements
 from stressor.measure.report.replay.health_checks import describe_health_checks
-from stressor.measure.report.results.assessment.evidence import Evidence, RunPhase
-from stressor.measure.report.results.assessment.failures import HALF, get_share, is_disk_load
-from stressor.measure.report.results.assessment.model import Answer, ClusterFix, Status
-from stressor.measure.report.results.cluster_text import describe_finding
-from stressor.measure.report.results.search.bottleneck import describe_idle_fsyncs, find_cluster_limit
+from stressor.measure.report.results.assessment.demand import RunPhase, get_share
+from stressor.measure.report.results.assessment.etcd_disk import (
+    MemberDisk,
+    evaluate_disks,
+    find_worst_status,
+    pool_fsyncs,
+)
+from stressor.measure.report.results.assessment.evidence import Evidence
+from stressor.measure.report.results.assessment.fit import evaluate_fit
+from stressor.measure.report.results.assessment.model import Answer, Status
+from stressor.measure.report.results.assessment.observations import HALF, Observation, is_disk_load
 from stressor.measure.report.results.search.headline import describe_limit
 from stressor.measure.report.results.search.phases import get_resource_name
 from stressor.measure.report.results.search.text import describe_start_times, format_answer
@@ -32,14 +37,16 @@ from stressor.measure.workloads.base.paced_pods import SCHEDULER
 from stressor.measure.workloads.registry import WORKLOADS_BY_KIND
 
 START_LIMIT_S = 5.0
-_FSYNC_EDGE_S = 0.016
-"""The first edge of etcd's histogram above 10 ms. Only a p99 beyond it is known to be over the limit."""
+ASSESS_COMMAND = "stressor preflight --assess"
+_SAME_LENGTH_RATIO = 0.75
+"""Two runs of one suite see about as many fsyncs, but never exactly."""
+_QUORUM_SOURCE = "etcd's FAQ on fault tolerance"
 _FULL_RUN, _SHORT_RUN, _CAPACITY_RUN = "stressor run staging-full", "stressor run smoke", "stressor run capacity"
 _LONG_SOAK_S = 12 * 3600.0
-_NOT_TESTED, _NO_ANSWER = "not tested", "the test gave no answer"
+_NO_ANSWER = "the test gave no answer"
 _API_SLO = "based on Kubernetes' SLO for API call latency"
 _START_SLO = "Kubernetes' SLO for pod startup latency"
-_USER = "the requirements file"
+USER_SOURCE = "the requirements file"
 _NODE_ADVICE = "check the kubelet's and the CNI's logs on a node, and the speed of the container runtime's disk"
 _RATE_ADVICE = {
     "api": "give the control-plane nodes more CPU, or remove the limit that the evidence names",
@@ -51,7 +58,7 @@ _RATE_ADVICE = {
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """A requirement. `problem` is empty if the failures that it rests on are fixes of their own."""
+    """A requirement. `problem` is empty if the observations that it rests on are fixes of their own."""
 
     code: str
     title: str
@@ -61,21 +68,28 @@ class Rule:
     evaluate: Callable[[Evidence], Answer]
 
 
-def list_rules(evidence: Evidence, requirements: Requirements, failures: Sequence[ClusterFix]) -> Iterator[Rule]:
-    """Yield the requirements that apply, most important first."""
-    problem = "etcd's disk limits this cluster: it is too slow even at rest, and every change waits for it"
-    needed = "99% of disk writes within 10 ms, at rest"
-    source = "etcd's FAQ on WAL fsync latency; a p99 in its histogram's bucket of 8 to 16 ms counts as met"
-    yield Rule("etcd-disk", "A fast disk for etcd, the cluster's database", needed, source, problem, _evaluate_fsync)
-    if requirements.needs_declared_hypervisors or not has_undeclared_hypervisors(evidence):
-        yield _build_setting_rule(ClusterTopic.QUORUM, "Survives the loss of one host", "etcd's FAQ on fault tolerance")
-    evaluate = partial(_evaluate_writes, failures)
+def list_rules(evidence: Evidence, requirements: Requirements, observations: Sequence[Observation]) -> Iterator[Rule]:
+    """Yield the requirements that apply, most important first. A provider's etcd is outside the scope."""
+    yield from _list_user_rules(requirements)
+    if not evidence.is_managed:
+        problem = "etcd's disk limits this cluster: it is too slow even at rest, and every change waits for it"
+        title, needed = "A fast disk for etcd, the cluster's database", "99% of disk writes within 10 ms, at rest"
+        yield Rule("etcd-disk", title, needed, "etcd's FAQ on WAL fsync latency", problem, _evaluate_fsync)
+    if not evidence.is_managed and (
+        requirements.needs_declared_hypervisors or not has_undeclared_hypervisors(evidence)
+    ):
+        evaluate = partial(_evaluate_topic, ClusterTopic.QUORUM, observations)
+        yield Rule(ClusterTopic.QUORUM, "Survives the loss of one host", "yes", _QUORUM_SOURCE, "", evaluate)
+    evaluate = partial(_evaluate_writes, observations)
     yield Rule("writes", "Changes are accepted quickly", "99% within 1 s", _API_SLO, "", evaluate)
-    needed = "holds at 50%, with 99% of changes within 1 s"
-    yield Rule("half-load", "Sustained load at half of capacity", needed, _API_SLO, "", _evaluate_half_load)
-    source = "the kubelet's default eviction thresholds"
-    yield _build_setting_rule(ClusterTopic.MEMORY_EVICTION, "Nodes evict pods before memory runs out", source)
-    yield _build_setting_rule(ClusterTopic.DISK_EVICTION, "Nodes evict pods before a disk is full", source)
+    needed, evaluate = "holds at 50%, with 99% of changes within 1 s", partial(_evaluate_half_load, observations)
+    yield Rule("half-load", "Sustained load at half of capacity", needed, _API_SLO, "", evaluate)
+    for topic, title in (
+        (ClusterTopic.MEMORY_EVICTION, "Nodes evict pods before memory runs out"),
+        (ClusterTopic.DISK_EVICTION, "Nodes evict pods before a disk is full"),
+    ):
+        evaluate = partial(_evaluate_topic, topic, observations)
+        yield Rule(topic, title, "yes", "the kubelet's eviction thresholds", "", evaluate)
     problem = "Pods start too slowly, even a few at a time"
     yield Rule("pod-startup", "Pods start quickly", "99% within 5 s", _START_SLO, problem, _evaluate_pod_startup)
     if growing := [phase for phase in evidence.phases if phase.result.has_finding(Code.MEMORY_GROWTH_UNDECIDED)]:
@@ -83,21 +97,23 @@ def list_rules(evidence: Evidence, requirements: Requirements, failures: Sequenc
         # Only a soak that is at least as long can rule it out.
         lengths_s = [phase.result.soak.required_s for phase in growing if phase.result.soak]
         command = f"{_FULL_RUN} --for {format_duration_literal(max((_LONG_SOAK_S, *lengths_s)))}"
-        answer = Answer(Status.NOT_MEASURED, found, growing[0].run, command)
+        answer = Answer(Status.NOT_MEASURED, found, growing[0].run, command, causes=(Code.MEMORY_GROWTH_UNDECIDED,))
         yield Rule("leaks", "No program leaks memory", "no steady growth", "", "", lambda _: answer)
-    yield from _list_user_rules(requirements)
 
 
 def _list_user_rules(requirements: Requirements) -> Iterator[Rule]:
     for name in requirements.health_checks:
         needed, problem = "99% of checks pass, and never two fail in a row", f"The service {name} failed under load"
-        yield Rule("health", f"The service {name} stays up", needed, _USER, problem, partial(_evaluate_health, name))
-    for pods in requirements.pods:
-        memory = f" and {format_amount(pods.memory_bytes, 'bytes')}" if pods.memory_bytes else ""
-        title = f"Pods of {pods.cpu_millicores}m CPU{memory} fit"
-        title += ", with the largest worker lost" if pods.with_one_worker_lost else ""
+        yield Rule(
+            "health", f"The service {name} stays up", needed, USER_SOURCE, problem, partial(_evaluate_health, name)
+        )
+    if pods := requirements.pods:
+        title = "Pods of " + " and of ".join(map(_describe_pods, pods)) if len(pods) <= 2 else "The required pods"
+        title += " fit together" if len(pods) > 1 else " fit"
+        title += ", with any one worker lost" if any(entry.with_one_worker_lost for entry in pods) else ""
+        needed = format_amount(sum(entry.count for entry in pods), "pods")
         problem = "The nodes have too little room for the required pods"
-        yield Rule("pods", title, format_amount(pods.count, "pods"), _USER, problem, partial(_evaluate_fit, pods))
+        yield Rule("pods", title, needed, USER_SOURCE, problem, partial(_evaluate_fit, pods))
     for phase, resource, title, unit, need in (
         ("api", "API rate", "API requests", "requests/s", requirements.api_requests_per_s),
         ("pod-starts", "Pod starts", "Pod starts on one node", "pods/s", requirements.pod_starts_per_s),
@@ -107,10 +123,12 @@ def _list_user_rules(requirements: Requirements) -> Iterator[Rule]:
         if need is not None:
             needed = format_amount(need, unit)
             problem = f"{title}: the cluster does not reach the required {needed}"
-            yield Rule(phase, title, needed, _USER, problem, partial(_evaluate_rate, phase, resource, need))
+            yield Rule(phase, title, needed, USER_SOURCE, problem, partial(_evaluate_rate, phase, resource, need))
     if count := requirements.burst_pods:
         needed, problem = f"{count} pods, most within 5 s", f"A burst of {count} pods starts too slowly"
-        yield Rule("burst", "A burst of pods starts quickly", needed, _USER, problem, partial(_evaluate_burst, count))
+        yield Rule(
+            "burst", "A burst of pods starts quickly", needed, USER_SOURCE, problem, partial(_evaluate_burst, count)
+        )
 
 
 def _decide(is_met: bool) -> Status:
@@ -125,14 +143,20 @@ def _has_published_objective(requests: SearchSummary | RequestSummary | None) ->
     return objective.within_s <= DEFAULT_OBJECTIVE.within_s and objective.share >= DEFAULT_OBJECTIVE.share
 
 
-def _find_capacity_phase(evidence: Evidence, resource: str) -> RunPhase | None:
+def _describe_untested(evidence: Evidence) -> str:
+    if not evidence.reports:
+        return "only load can show it"
+    return "not tested with today's versions and node sizes" if evidence.outdated else "not tested"
+
+
+def _find_capacity_phase(evidence: Evidence, resource: str) -> tuple[str, PhaseResult | None]:
     """Return the newest search of a resource. A kind without a search measures its limit directly, unless paced."""
-    for phase in evidence.phases:
+    for phase in evidence.answers:
         workload, capacity = WORKLOADS_BY_KIND.get(phase.result.kind), phase.result.capacity
         is_direct = workload and not workload.search and not (capacity and capacity.paced_at)
         if (phase.result.search or is_direct) and get_resource_name(phase.result.kind) == resource:
-            return phase
-    return None
+            return phase.run, phase.result
+    return "", None
 
 
 def _find_command(phase: PhaseResult, default: str) -> str:
@@ -152,84 +176,88 @@ def _choose_advice(name: str, search: SearchSummary | None) -> str:
 # The published requirements.
 
 
+def find_etcd_disks(evidence: Evidence) -> tuple[str, list[MemberDisk]]:
+    """Return the run whose suite decides, and its members' disks.
+
+    Slow fsyncs stand until as many fast ones have been seen since. A suite with too few to judge is passed over.
+    """
+    suites = [(run, pool_fsyncs(fsyncs)) for run, fsyncs in evidence.fsyncs]
+    answer, fast_count = None, 0
+    for run, disks in suites:
+        status, count = find_worst_status(disks), min((disk.count for disk in disks), default=0)
+        is_judged = status is Status.NOT_MET or count >= QUANTILE_MIN_COUNT
+        if status is Status.MET:
+            fast_count += count
+            answer = answer or (None if run in evidence.outdated else (run, disks))
+        elif is_judged and fast_count < _SAME_LENGTH_RATIO * count:
+            if status is Status.NOT_MET:
+                return run, disks
+            answer = answer if answer and find_worst_status(answer[1]) is not Status.MET else (run, disks)
+    return answer or ("", [])
+
+
 def _evaluate_fsync(evidence: Evidence) -> Answer:
-    for report in evidence.reports:
-        fsyncs = report.idle_fsyncs
-        p99_s = max((fsync.p99_s or 0.0 for fsync in fsyncs), default=0.0)
-        if not p99_s:
-            continue
-        # The buckets of etcd's histogram double from 1 ms.
-        lower_edge = format_duration(2 ** (math.ceil(round(math.log2(p99_s * 1000), 6)) - 1) / 1000)
-        mean = format_duration(max(fsync.mean_s or 0.0 for fsync in fsyncs))
-        found = f"{mean} on average, and the slowest 1% over {lower_edge}"
-        if slow := [fsync.member for fsync in fsyncs if (fsync.p99_s or 0.0) > _FSYNC_EDGE_S]:
-            text = f"{describe_idle_fsyncs(fsyncs)}; the p99 is over the limit on {format_name_list(slow)}"
-            return Answer(Status.NOT_MET, found, report.run, evidence=text, remedy=FASTER_DISK_ADVICE)
-        # The bucket of 8 to 16 ms includes the limit. That is no pass for a disk whose usual fsync is over it.
-        if find_cluster_limit((), fsyncs):
-            return Answer(Status.NOT_MEASURED, f"{found}, which is too close to the limit", report.run, _SHORT_RUN)
-        if all(fsync.count >= QUANTILE_MIN_COUNT for fsync in fsyncs):
-            return Answer(Status.MET, found, report.run)
-    return Answer(Status.NOT_MEASURED, "too few of etcd's disk writes were seen", command=_FULL_RUN)
+    run, disks = find_etcd_disks(evidence)
+    answer = evaluate_disks(disks, run)
+    return replace(answer, command=ASSESS_COMMAND if answer.status is Status.NOT_MET else _FULL_RUN)
 
 
 def has_undeclared_hypervisors(evidence: Evidence) -> bool:
     """Return whether only that leaves the quorum's safety unknown."""
-    findings = evidence.facts.list_findings(ClusterTopic.QUORUM) if evidence.facts else []
+    findings = [finding for _, finding in evidence.findings if finding.topic is ClusterTopic.QUORUM]
     return {finding.code for finding in findings if finding.state is not FindingState.FINE} == {"hypervisor-unknown"}
 
 
-SETTING_PROBLEMS = {
-    ClusterTopic.QUORUM: "The loss of a single host would stop the whole cluster",
-    ClusterTopic.MEMORY_EVICTION: "No safe eviction threshold for memory: a full node kills programs without warning",
-    ClusterTopic.DISK_EVICTION: "No eviction threshold for disks: a node whose disk fills up stops working",
-    ClusterTopic.SHARED_STORAGE: "etcd shares its storage, so other programs' disk load can stop the cluster",
-    ClusterTopic.OVERCOMMIT: "Nodes promise programs more memory than they have",
-    ClusterTopic.STORAGE_CLASS: "There is no StorageClass, so applications get no volumes on request",
-}
-
-
-def _build_setting_rule(topic: ClusterTopic, title: str, source: str) -> Rule:
-    return Rule(topic, title, "yes", source, SETTING_PROBLEMS[topic], partial(evaluate_setting, topic))
-
-
-def evaluate_setting(topic: ClusterTopic, evidence: Evidence) -> Answer:
+def _evaluate_topic(topic: ClusterTopic, observations: Sequence[Observation], evidence: Evidence) -> Answer:
+    faults = [entry for entry in observations if entry.topic is topic and entry.status is Status.NOT_MET]
+    if faults:
+        return Answer(Status.NOT_MET, "no", faults[0].run, causes=tuple(fault.code for fault in faults))
     if evidence.facts is None:
         return Answer(Status.NOT_MEASURED, "not recorded", command=_SHORT_RUN)
-    state = evidence.facts.get_state(topic)
-    if state is FindingState.UNKNOWN:
-        return Answer(Status.NOT_MEASURED, "could not be checked", evidence.facts_run, "stressor preflight --all")
-    if state is FindingState.FINE:
-        return Answer(Status.MET, "yes", evidence.facts_run)
-    faults = [finding for finding in evidence.facts.list_findings(topic) if finding.state is FindingState.FAULTY]
-    text = "; ".join(map(describe_finding, faults))
-    remedy = "; ".join(dict.fromkeys(fault.remedy for fault in faults))
-    return Answer(Status.NOT_MET, "no", evidence.facts_run, evidence=text, remedy=remedy)
+    findings = evidence.facts.list_findings(topic)
+    unknown = tuple(finding.code for finding in findings if finding.state is FindingState.UNKNOWN)
+    if unknown or not findings:
+        command = "stressor preflight --all"
+        return Answer(Status.NOT_MEASURED, "could not be checked", evidence.newest_run, command, causes=unknown)
+    return Answer(Status.MET, "yes", evidence.newest_run)
 
 
-def _evaluate_writes(failures: Sequence[ClusterFix], evidence: Evidence) -> Answer:
-    for failure in failures:
-        if failure.is_blocking and failure.code in (Code.SLOW_WRITES, Code.API_OUTAGE):
-            return Answer(Status.NOT_MET, "too many failed or took longer", failure.run)
-    searches = [phase for phase in evidence.phases if phase.result.search and not is_disk_load(phase.result)]
-    for run, phase in searches:
-        if phase.verdict is not Verdict.PASS or not _has_published_objective(phase.search):
-            command = _find_command(phase, _CAPACITY_RUN) if phase.verdict is Verdict.UNKNOWN else _CAPACITY_RUN
-            return Answer(Status.NOT_MEASURED, f"no answer in the test '{get_resource_name(phase.kind)}'", run, command)
+def _evaluate_writes(observations: Sequence[Observation], evidence: Evidence) -> Answer:
+    codes = (Code.SLOW_WRITES, Code.API_OUTAGE)
+    if faults := [entry for entry in observations if entry.status is Status.NOT_MET and entry.code in codes]:
+        causes = tuple(fault.code for fault in faults)
+        return Answer(Status.NOT_MET, "too many failed or took longer", faults[0].run, causes=causes)
+    searches: dict[str, RunPhase] = {}
+    for phase in evidence.answers:
+        if phase.result.search and not is_disk_load(phase.result):
+            searches.setdefault(get_resource_name(phase.result.kind), phase)
+    for resource, phase in searches.items():
+        result = phase.result
+        if result.verdict is not Verdict.PASS or not _has_published_objective(result.search):
+            command = _find_command(result, _CAPACITY_RUN) if result.verdict is Verdict.UNKNOWN else _CAPACITY_RUN
+            return Answer(Status.NOT_MEASURED, f"no answer in the test '{resource}'", phase.run, command)
     if not searches:
-        return Answer(Status.NOT_MEASURED, _NOT_TESTED, command=_CAPACITY_RUN)
-    resources = format_name_list(get_resource_name(phase.kind) for _, phase in reversed(searches))
-    return Answer(Status.MET, f"yes, up to the capacity found for {resources}", searches[0].run)
+        return Answer(Status.NOT_MEASURED, _describe_untested(evidence), command=_CAPACITY_RUN)
+    found = f"yes, up to the capacity found for {format_name_list(reversed(searches))}"
+    return Answer(Status.MET, found, next(iter(searches.values())).run)
 
 
-def _evaluate_half_load(evidence: Evidence) -> Answer:
-    soak = next((phase for phase in evidence.phases if phase.result.stages), None)
-    if soak is None:
-        return Answer(Status.NOT_MEASURED, _NOT_TESTED, command=_FULL_RUN)
-    run, phase = soak
-    for stage in phase.stages:
-        if stage.verdict is Verdict.FAIL and get_share(stage) <= HALF:
-            return Answer(Status.NOT_MET, f"does not hold at {stage.share}", run)
+def _evaluate_half_load(observations: Sequence[Observation], evidence: Evidence) -> Answer:
+    """Any soak that stands can fail it, and any can show it: a lighter one withdraws nothing."""
+    soaks = [phase for phase in evidence.answers if phase.result.stages]
+    for soak in soaks:
+        for stage in soak.result.stages:
+            if stage.verdict is Verdict.FAIL and get_share(stage) <= HALF:
+                own = [entry for entry in observations if (entry.run, entry.phase) == (soak.run, soak.result.phase)]
+                # Whatever is accepted, a soak that ended below half has not tested half.
+                causes = [entry.code for entry in own if entry.status is Status.NOT_MET and get_share(stage) == HALF]
+                return Answer(Status.NOT_MET, f"does not hold at {stage.share}", soak.run, causes=tuple(causes))
+    answers = [_evaluate_soak(soak.run, soak.result) for soak in soaks if soak.run not in evidence.outdated]
+    untested = Answer(Status.NOT_MEASURED, _describe_untested(evidence), command=_FULL_RUN)
+    return next((answer for answer in answers if answer.status is Status.MET), next(iter(answers), untested))
+
+
+def _evaluate_soak(run: str, phase: PhaseResult) -> Answer:
     # Without levels from searches, a stage is a share of the nodes, and has no API load.
     if not phase.has_finding(Code.SOAK_LEVEL_DERIVED):
         return Answer(Status.NOT_MEASURED, "the load was not a share of the measured capacity", run, _FULL_RUN)
@@ -247,10 +275,10 @@ def _evaluate_half_load(evidence: Evidence) -> Answer:
 
 def _evaluate_pod_startup(evidence: Evidence) -> Answer:
     command = f"{_CAPACITY_RUN} --phases pod-starts"
-    run, phase = _find_capacity_phase(evidence, "Pod starts") or ("", None)
+    run, phase = _find_capacity_phase(evidence, "Pod starts")
     search = phase.search if phase else None
     if phase is None or search is None:
-        return Answer(Status.NOT_MEASURED, _NOT_TESTED, command=command)
+        return Answer(Status.NOT_MEASURED, _describe_untested(evidence), command=command)
     times = search.start_times
     if phase.verdict is not Verdict.PASS or times is None or times.limit_s != START_LIMIT_S:
         return Answer(Status.NOT_MEASURED, _NO_ANSWER, run, command)
@@ -266,15 +294,12 @@ def _evaluate_pod_startup(evidence: Evidence) -> Answer:
 # The user's requirements.
 
 
-def list_health_checks(evidence: Evidence) -> Iterator[tuple[str, HealthFact]]:
-    """Yield the checks of each run that still counts. A newer run with other load does not replace them."""
-    runs = {phase.run for phase in evidence.phases} | {evidence.reports[0].run}
-    for report in evidence.reports:
-        yield from ((report.run, fact) for fact in report.health_checks if fact.requests and report.run in runs)
-
-
 def _evaluate_health(name: str, evidence: Evidence) -> Answer:
-    checks = [(run, fact) for run, fact in list_health_checks(evidence) if fact.name == name]
+    checks = []
+    for report in evidence.standing:
+        for fact in report.health_checks:
+            if fact.name == name and fact.requests and (fact.failed or report.run not in evidence.outdated):
+                checks.append((report.run, fact))
     if not checks:
         return Answer(Status.NOT_MEASURED, "no test had this health check", command=_FULL_RUN)
     for run, fact in checks:
@@ -286,34 +311,24 @@ def _evaluate_health(name: str, evidence: Evidence) -> Answer:
     return Answer(Status.MET, f"{failed} of {requests} failed", checks[0][0])
 
 
-def _evaluate_fit(pods: PodRequirement, evidence: Evidence) -> Answer:
-    if evidence.facts is None or not evidence.facts.nodes:
-        return Answer(Status.NOT_MEASURED, "the nodes were not recorded", command=_SHORT_RUN)
-    nodes = [node for node in evidence.facts.nodes if node.is_schedulable]
-    counts, texts = [], []
-    for node in nodes:
-        capacity = compute_pod_capacity(node.free, pods.cpu_millicores / 1000, max(1, pods.memory_bytes))
-        if capacity is not None and not capacity.unknown:
-            counts.append(capacity.pods)
-            texts.append(f"{capacity.pods} on {node.name}, limited by {capacity.bottleneck}")
-    total = sum(counts) - (max(counts, default=0) if pods.with_one_worker_lost else 0)
-    found = f"{format_amount(total, 'pods')} (computed)"
-    if len(counts) < len(nodes):
-        found = f"at least {found}"
-        if total < pods.count:
-            return Answer(Status.NOT_MEASURED, f"{found}; some nodes are unknown", evidence.facts_run, _SHORT_RUN)
-    text = "; ".join(texts[:6]) + ("; ..." if texts[6:] else "") or "no node takes ordinary pods"
-    remedy = "add workers, use larger ones, or lower the pods' requests"
-    return Answer(_decide(total >= pods.count), found, evidence.facts_run, evidence=text, remedy=remedy)
+def _describe_pods(pods: PodRequirement) -> str:
+    memory = f" and {format_amount(pods.memory_bytes, 'bytes')}" if pods.memory_bytes else ""
+    return f"{pods.cpu_millicores}m CPU{memory}"
+
+
+def _evaluate_fit(pods: Sequence[PodRequirement], evidence: Evidence) -> Answer:
+    # A limit that a fill met stands like any failure, also after an upgrade.
+    answer = evaluate_fit(pods, evidence.facts, [phase.result for phase in evidence.phases if phase.has_run])
+    return replace(answer, run=evidence.newest_run, command=ASSESS_COMMAND)
 
 
 def _evaluate_rate(name: str, resource: str, need: float, evidence: Evidence) -> Answer:
     command = f"{_CAPACITY_RUN} --phases {name}"
-    run, phase = _find_capacity_phase(evidence, resource) or ("", None)
+    run, phase = _find_capacity_phase(evidence, resource)
     if phase is None:
-        for entry in evidence.reports[0].unmeasured:
+        for entry in evidence.reports[0].unmeasured if evidence.reports else ():
             command = entry.command if entry.command and get_resource_name(entry.kind) == resource else command
-        return Answer(Status.NOT_MEASURED, _NOT_TESTED, command=command)
+        return Answer(Status.NOT_MEASURED, _describe_untested(evidence), command=command)
     capacity, search = phase.capacity, phase.search
     is_disk_limited = search is not None and search.etcd_fsync_s is not None
     remedy = FASTER_DISK_ADVICE if is_disk_limited else _find_advice(phase, _choose_advice(name, search))
@@ -339,17 +354,17 @@ def _evaluate_rate(name: str, resource: str, need: float, evidence: Evidence) ->
 
 def _evaluate_burst(count: int, evidence: Evidence) -> Answer:
     kinds = [kind for kind, workload in WORKLOADS_BY_KIND.items() if workload.analysis.measures_pod_startup]
-    bursts = [phase for phase in evidence.phases if phase.result.kind in kinds]
+    bursts = [phase for phase in evidence.answers if phase.result.kind in kinds]
     # A smoke test has a looser limit, and must not hide an earlier answer.
     comparable = [phase for phase in bursts if not phase.result.burst or phase.result.burst.limit_s == START_LIMIT_S]
-    run, phase = next(iter(comparable or bursts), ("", None))
+    run, phase = next(((entry.run, entry.result) for entry in comparable or bursts), ("", None))
     burst = phase.burst if phase else None
     workers = sum(node.is_schedulable for node in evidence.facts.nodes) if evidence.facts else 0
     # The suite `density` uses up to three workers.
     pods_per_node = math.ceil(count / (burst.node_count if burst else min(3, workers or 1)))
     command = f"stressor run density --set density.params.pods={pods_per_node}"
     if phase is None or burst is None or phase.verdict is Verdict.UNKNOWN or burst.limit_s != START_LIMIT_S:
-        return Answer(Status.NOT_MEASURED, _NO_ANSWER if phase else _NOT_TESTED, run, command)
+        return Answer(Status.NOT_MEASURED, _NO_ANSWER if phase else _describe_untested(evidence), run, command)
     has_passed = phase.verdict is Verdict.PASS
     found = f"{burst.pods_per_node * burst.node_count} pods {'started' if has_passed else 'did not start'} in time"
     # A smaller burst that passed, or a larger one that failed, says nothing about this one.

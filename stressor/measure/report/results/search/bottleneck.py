@@ -1,7 +1,7 @@
 """What limits the cluster, and etcd's fsync time without load."""
 
-from collections import Counter, defaultdict
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from statistics import median_high, median_low
 
@@ -11,6 +11,7 @@ from stressor.base.common.search_results import SearchSummary, find_idle_check
 from stressor.base.common.text import format_name_list
 from stressor.base.common.units import format_duration
 from stressor.base.model.outcomes import Verdict
+from stressor.base.model.signals import Sample
 from stressor.engine.controller.events import SampleTaken
 from stressor.engine.controller.gate_margin import MIN_SLOW_SCRAPES
 from stressor.engine.controller.slow_disk import FASTER_DISK_ADVICE, describe_too_slow_disk
@@ -29,37 +30,32 @@ _DISK_ADVICE = f"{FASTER_DISK_ADVICE.capitalize()}."
 
 def measure_idle_fsyncs(journal: Journal) -> tuple[IdleFsyncFact, ...]:
     """Return the mean of each etcd member's fsyncs before the run's first load."""
-    counts: Counter[str] = Counter()
-    slow_counts: Counter[str] = Counter()
-    totals_s: defaultdict[str, float] = defaultdict(float)
-    scrapes_s: defaultdict[str, list[float]] = defaultdict(list)
-    p99s: defaultdict[str, list[tuple[float, int]]] = defaultdict(list)
+    samples = []
     for record in journal.filter_records((RecordKind.START_LOAD, RecordKind.SAMPLE_TAKEN)):
         if record.kind == RecordKind.START_LOAD:
             break
-        signal, source = record.series
-        if signal not in (FSYNC_MEAN_SIGNAL, FSYNC_P99_SIGNAL) or not isinstance(record.value, SampleTaken):
-            continue
-        value_s, count = record.value.sample.value, record.value.sample.n
-        if value_s is None or not count:
-            continue
-        if signal == FSYNC_MEAN_SIGNAL:
-            counts[source] += count
-            totals_s[source] += value_s * count
-            scrapes_s[source].append(value_s)
-        else:
-            slow_counts[source] += value_s > FSYNC_P99_LIMIT_S
-            p99s[source].append((value_s, count))
+        if record.series[0] in (FSYNC_MEAN_SIGNAL, FSYNC_P99_SIGNAL) and isinstance(record.value, SampleTaken):
+            samples.append(record.value.sample)
+    return summarize_fsyncs(samples, records.get_etcd_members(replay_journal(journal).plan))
+
+
+def summarize_fsyncs(samples: Iterable[Sample], members: Iterable[str]) -> tuple[IdleFsyncFact, ...]:
+    scrapes = defaultdict[tuple[str, str], list[tuple[float, int]]](list)
+    for sample in samples:
+        if sample.value is not None and sample.n:
+            scrapes[sample.signal, sample.source].append((sample.value, sample.n))
     facts = []
-    for member in records.get_etcd_members(replay_journal(journal).plan):
-        mean_s = totals_s[member] / counts[member] if counts[member] else None
-        median_s = median_low(scrapes_s[member]) if counts[member] else None
-        p99_s = _find_p99_s(p99s[member], counts[member])
-        facts.append(IdleFsyncFact(member, mean_s, counts[member], slow_counts[member], median_s, p99_s))
+    for member in members:
+        means, p99s = tuple(scrapes[FSYNC_MEAN_SIGNAL, member]), tuple(scrapes[FSYNC_P99_SIGNAL, member])
+        count = sum(fsyncs for _, fsyncs in means)
+        mean_s = sum(mean_s * fsyncs for mean_s, fsyncs in means) / count if count else None
+        median_s = median_low(mean_s for mean_s, _ in means) if count else None
+        slow_count = sum(p99_s > FSYNC_P99_LIMIT_S for p99_s, _ in p99s)
+        facts.append(IdleFsyncFact(member, mean_s, count, slow_count, median_s, find_p99_s(p99s, count), means, p99s))
     return tuple(facts)
 
 
-def _find_p99_s(scrapes: Sequence[tuple[float, int]], total: int) -> float | None:
+def find_p99_s(scrapes: Sequence[tuple[float, int]], total: int) -> float | None:
     """Return the highest p99 of a scrape that over 1% of all fsyncs are known to reach. Each scrape has its count."""
     reaching = 0
     for index, (p99_s, count) in enumerate(sorted(scrapes, reverse=True)):

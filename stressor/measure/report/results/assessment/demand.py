@@ -1,0 +1,134 @@
+"""Whether one test was at least as hard and as long as another."""
+
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+from stressor.base.common.codes import Code
+from stressor.base.common.request_results import RequestType
+from stressor.base.common.results import PhaseResult
+from stressor.base.common.soak_results import SoakLoad, SoakStage, is_hold_complete
+from stressor.base.common.units import try_parse_percent
+from stressor.base.model.outcomes import Verdict
+from stressor.measure.report.model import ClusterFacts, StepFact
+from stressor.measure.report.results.search.phases import get_resource_name
+
+Demand = Mapping[str, float]
+"""What a test asked of the cluster, by measure. More is harder."""
+
+
+@dataclass(frozen=True, slots=True)
+class RunPhase:
+    """A phase's result. `steps` are unknown if its run's journal is gone."""
+
+    run: str
+    result: PhaseResult
+    steps: tuple[StepFact, ...] = ()
+
+    @property
+    def has_run(self) -> bool:
+        """One that is pending or was skipped has no reason and no finding."""
+        result = self.result
+        observed = [finding for finding in result.findings if finding.code != Code.SOAK_LEVEL_DERIVED]
+        return result.verdict is not Verdict.UNKNOWN or bool(result.reasons or observed or self.steps)
+
+
+def get_share(stage: SoakStage) -> float:
+    return try_parse_percent(stage.share) or 0.0
+
+
+def is_as_hard(newer: RunPhase, older: RunPhase, facts: ClusterFacts | None) -> bool:
+    """Return whether `newer` passed what `older` asked. `facts` say which nodes still exist."""
+    new, old = newer.result, older.result
+    if get_resource_name(new.kind) != get_resource_name(old.kind) or not newer.has_run:
+        return False
+    if not older.has_run:
+        return new.phase == old.phase
+    if not _is_at_least(_measure_objective(new), _measure_objective(old)):
+        return False
+    if new.soak and old.soak:
+        return _is_soak_as_hard(new, old)
+    if new.verdict is not Verdict.PASS or bool(new.search) != bool(old.search):
+        return False
+    if new.search and old.search:
+        # A search that met the cluster's limit could go no higher.
+        has_met_limit = new.capacity is not None and new.capacity.exceeded is not None
+        return has_met_limit or _find_highest_level(new) >= _find_highest_level(old)
+    if new.burst and old.burst:
+        return _is_at_least(_measure_burst(new), _measure_burst(old))
+    if not newer.steps or not older.steps:
+        return new.phase == old.phase
+    return all(_has_repeated(newer.steps, step, facts) for step in older.steps)
+
+
+def _is_at_least(new: Demand, old: Demand) -> bool:
+    return all(new.get(name, -math.inf) >= amount for name, amount in old.items())
+
+
+def _measure_objective(phase: PhaseResult) -> Demand:
+    requests = phase.search or phase.requests
+    if requests is None:
+        return {}
+    objective = requests.objective
+    return {"writes": requests.judged is RequestType.WRITES, "share": objective.share, "speed": -objective.within_s}
+
+
+def _find_highest_level(phase: PhaseResult) -> float:
+    assert phase.search is not None
+    return max((trial.value for trial in phase.search.trials), default=0.0)
+
+
+def _measure_burst(phase: PhaseResult) -> Demand:
+    assert phase.burst is not None
+    return {"pods": phase.burst.pods_per_node, "nodes": phase.burst.node_count, "speed": -phase.burst.limit_s}
+
+
+def _has_repeated(steps: Sequence[StepFact], old: StepFact, facts: ClusterFacts | None) -> bool:
+    """A step's parameters have no order, so they must be the same. A fault of one node shows only on that node."""
+    nodes = set(old.nodes) if facts is None else set(old.nodes) & {node.name for node in facts.nodes}
+    for step in steps:
+        is_as_wide = nodes <= set(step.nodes) and len(step.nodes) >= len(old.nodes)
+        if step.params == old.params and step.hold_s >= old.hold_s and is_as_wide:
+            return True
+    return False
+
+
+def _is_soak_as_hard(new: PhaseResult, old: PhaseResult) -> bool:
+    """A soak that ended in a higher stage has still passed the lower ones."""
+    assert new.soak is not None
+    assert old.soak is not None
+    if new.stages:
+        passed = {stage.share for stage in new.stages if stage.verdict is Verdict.PASS}
+        segments = [segment for segment in new.soak.segments if segment.stage in passed]
+    else:
+        segments = list(new.soak.segments) if new.verdict is Verdict.PASS else []
+    if not segments:
+        return False
+    lengths_s = [segment.length_s for segment in segments]
+    is_as_long = is_hold_complete(sum(lengths_s), old.soak.loaded_s, len(segments))
+    if not is_as_long or not is_hold_complete(max(lengths_s), old.soak.longest_s):
+        return False
+    if all(phase.stages and phase.has_finding(Code.SOAK_LEVEL_DERIVED) for phase in (new, old)):
+        # The levels follow the capacities, which differ a little in every run. So the share decides.
+        tried = [get_share(stage) for stage in old.stages if stage.verdict is not None]
+        highest = max(get_share(stage) for stage in new.stages if stage.verdict is Verdict.PASS)
+        loads = [_measure_load(segment.load).keys() for segment in segments]
+        has_same_loads = all(_measure_load(segment.load).keys() <= loads[-1] for segment in old.soak.segments)
+        return has_same_loads and highest >= max(tried, default=0.0)
+    demands = [_measure_load(segment.load) for segment in segments]
+    old_demands = [_measure_load(segment.load) for segment in old.soak.segments]
+    return all(any(_is_at_least(demand, old_demand) for demand in demands) for old_demand in old_demands)
+
+
+def _measure_load(load: SoakLoad | None) -> Demand:
+    if load is None:
+        return {}
+    planned = load.planned
+    amounts = {
+        "nodes": load.node_count,
+        "cpu": planned.cpu_cores,
+        "memory": planned.memory_bytes,
+        "pods": planned.pods,
+        "requests": planned.requests_per_s,
+    }
+    return {name: amount for name, amount in amounts.items() if amount}

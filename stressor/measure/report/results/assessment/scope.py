@@ -1,0 +1,53 @@
+"""Name what a verdict does not cover (I12)."""
+
+from collections.abc import Iterator, Sequence
+
+from stressor.base.common.codes import Code
+from stressor.base.common.soak_results import can_show_slow_leak
+from stressor.base.common.text import format_name_list
+from stressor.measure.report.model import Requirements
+from stressor.measure.report.results.assessment.evidence import Evidence
+from stressor.measure.report.results.assessment.model import ClusterFix
+from stressor.measure.report.results.assessment.observations import get_test_name
+from stressor.measure.report.results.assessment.rules import has_undeclared_hypervisors
+
+
+def describe_scope(evidence: Evidence, requirements: Requirements, fixes: Sequence[ClusterFix]) -> Iterator[str]:
+    optional = {
+        "disk load": requirements.disk_iops is None,
+        "a burst of pods": requirements.burst_pods is None,
+        "the loss of a host (the nodes' hosts are not declared)": has_undeclared_hypervisors(evidence)
+        and not requirements.needs_declared_hypervisors,
+    }
+    if not evidence.reports:
+        yield "No load was applied."
+    if names := [name for name, is_left_out in optional.items() if is_left_out]:
+        yield f"Not required: {', '.join(names)}."
+    if evidence.is_managed:
+        yield "The provider runs etcd and the API servers, so their disks and hosts were not checked."
+    if evidence.facts is not None and not evidence.facts.checks:
+        yield "The health of nodes, system pods and certificates was not recorded."
+    tested = {get_test_name(phase.result.kind) for phase in evidence.answers}
+    left_out = [get_test_name(entry.kind) for report in evidence.reports for entry in report.unmeasured]
+    if names := [name for name in dict.fromkeys(left_out) if name not in tested]:
+        yield f"Tests that the plan left out: {format_name_list(names)}."
+    if evidence.reports and (note := _describe_unchecked_leaks(evidence)):
+        yield note
+    if count := sum(not fix.is_blocking and not fix.accepted for fix in fixes):
+        yield f"Problems that do not rule out READY: {count}, listed among the fixes."
+
+
+def _describe_unchecked_leaks(evidence: Evidence) -> str:
+    subject = "Memory leaks"
+    for phase in (entry.result for entry in evidence.answers):
+        if phase.soak is None or not phase.soak.loaded_s or phase.has_finding(Code.SOAK_TOO_SHORT):
+            continue
+        if not can_show_slow_leak(phase.soak.longest_s):
+            subject = "Slow memory leaks"
+        elif phase.has_finding(Code.MEMORY_TREND_UNKNOWN):
+            return "Some programs were not checked for memory leaks, because their memory could not be read."
+        elif phase.has_finding(Code.CONTROL_PLANE_NOT_WATCHED):
+            return "The provider's control plane was not checked for memory leaks."
+        else:
+            return ""
+    return f"{subject} were not checked: to check them, run staging-full with --for 8h."
