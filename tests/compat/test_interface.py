@@ -64,7 +64,11 @@ def test_released_role_has_every_permission_that_a_run_needs(workspace):
     needed = list_granted_permissions(workspace.run("manifests", "rbac", "--profile", "run").stdout)
 
     assert needed
-    assert needed - granted == set()
+    # Without these, the check `webhooks` only warns.
+    assert {resource for _, resource, _, _ in needed - granted} == {
+        "mutatingwebhookconfigurations",
+        "validatingwebhookconfigurations",
+    }
 
 
 def test_help_lists_choices_and_options_that_parsing_cannot_check(workspace):

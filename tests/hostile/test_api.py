@@ -39,6 +39,7 @@ METHOD_ARGS: Mapping[str, tuple[object, ...]] = {
     "list_leftovers": ("r1",),
     "list_run_namespaces": (),
     "read_version": (),
+    **dict.fromkeys(("list_system_pods", "list_pod_webhooks"), ()),
     "list_cluster_quotas": ({},),
 }
 

@@ -113,6 +113,7 @@ class MemoryApi:
         self.configz: dict[str, Object] = {}
         self.cadvisor: dict[str, bytes] = {}
         self.groups = {"authorization.k8s.io", "batch", "coordination.k8s.io", "storage.k8s.io"}
+        self.groups.add("admissionregistration.k8s.io")
         self.watch_chunks: queue.SimpleQueue[bytes] = queue.SimpleQueue()
         self._faults: list[ApiFault] = []
         self._lock = threading.RLock()

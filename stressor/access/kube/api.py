@@ -14,7 +14,7 @@ from functools import partial
 from operator import attrgetter
 from typing import Any
 
-from stressor.access.kube import parse
+from stressor.access.kube import health, parse
 from stressor.access.kube.job import (
     CONTAINER,
     LEASE_NAME,
@@ -26,10 +26,13 @@ from stressor.access.kube.job import (
 )
 from stressor.access.kube.metadata import add_metadata, select_metadata
 from stressor.access.kube.model import (
+    ADMISSION_GROUP,
     FELIX_PATH,
     LOCK_NAMESPACE,
     NETWORKING_GROUP,
     OPENSHIFT_QUOTA_GROUP,
+    SYSTEM_NAMESPACE,
+    WEBHOOK_RESOURCES,
     AccessQuery,
     AccessResult,
     AdmissionChanged,
@@ -48,6 +51,8 @@ from stressor.access.kube.model import (
     NodeImages,
     NodeRequests,
     PodFacts,
+    PodHealth,
+    PodWebhook,
     QuotaConflict,
     QuotaFacts,
     RunNamespace,
@@ -173,6 +178,22 @@ class ReadOnlyKube(ApiReader):
         # Ignore pods that are not scheduled yet.
         pods_by_node.pop("", None)
         return tuple(parse.sum_node_requests(node, pods_by_node[node]) for node in sorted(pods_by_node))
+
+    def list_system_pods(self, *, deadline_s: float) -> tuple[PodHealth, ...]:
+        path, budget = get_kind_path("Pod", SYSTEM_NAMESPACE), RequestBudget("list system pods", deadline_s)
+        pods = self._list_items(path, "", budget, fields=_ACTIVE_PODS_SELECTOR)
+        return tuple(sorted(map(health.parse_pod_health, pods), key=_BY_NAME))
+
+    def list_pod_webhooks(self, *, deadline_s: float) -> tuple[PodWebhook, ...]:
+        budget, required = RequestBudget("list webhooks", deadline_s), []
+        for resource in WEBHOOK_RESOURCES:
+            for configuration in self._list_items(f"/apis/{ADMISSION_GROUP}/v1/{resource}", "", budget):
+                name = f"{resource}/{parse.get_metadata(configuration).get('name', '')}"
+                for webhook in filter(health.is_required_for_pods, configuration.get("webhooks") or ()):
+                    required.append((name, webhook))
+        namespaces = self._list_items(NAMESPACES_PATH, "", budget) if required else []
+        labels = {parse.get_metadata(item).get("name", ""): parse.get_labels(item) for item in namespaces}
+        return tuple(health.parse_pod_webhook(name, webhook, labels) for name, webhook in required)
 
     def list_storage_classes(self, *, deadline_s: float) -> tuple[StorageClassFacts, ...]:
         path, budget = "/apis/storage.k8s.io/v1/storageclasses", RequestBudget("list storage classes", deadline_s)

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from stressor.access.kube.connection import ApiTarget, HttpsConnection
 from stressor.access.kube.model import KubeRefused, UntrustedServerError
+from stressor.access.net.http import PeerCertificate
 from stressor.base.common.concurrency import Deadline
 from stressor.base.errors import KubeError, RemoteError
 
@@ -43,6 +44,11 @@ class HealthProbe:
         self.__target = target
         self.__idle: dict[str, _KeptConnection] = {}
         self._keep_s = keep_s
+
+    @property
+    def certificate(self) -> PeerCertificate | None:
+        """The certificate that the server presented last."""
+        return self.__target.certificate
 
     def fetch_readyz(self, deadline_s: float) -> ReadyzResponse:
         """Return the response, whatever its status.

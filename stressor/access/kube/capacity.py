@@ -2,7 +2,7 @@
 
 import ipaddress
 import math
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 from stressor.access.kube.model import NodeFacts, NodeRequests
@@ -17,7 +17,7 @@ _RESERVED_ADDRESSES = 3
 @wire.names()
 @dataclass(frozen=True, slots=True)
 class FreeResources:
-    """A node's unrequested resources; None if unknown. `addresses` is also None if the node has no pod CIDR."""
+    """A node's unrequested resources; None if unknown. `addresses` is also None if its pods use no pod CIDR."""
 
     cpu_cores: float | None
     memory_bytes: float | None
@@ -61,13 +61,35 @@ def _count_fitting(available: float | None, per_pod: float) -> int | None:
 def compute_free_capacity(node: NodeFacts, requests: NodeRequests | None) -> FreeResources:
     """Return a node's unrequested capacity. `requests` is None if it has no unfinished pods."""
     requests = requests or NodeRequests(node.name, 0.0, 0.0, 0)
-    addresses = _count_pod_addresses(node.pod_cidr)
+    addresses = None if _count_ips_outside_cidr(node, requests) else _count_pod_addresses(node.pod_cidr)
     return FreeResources(
         cpu_cores=_subtract_known(node.cpu_cores, requests.cpu_cores),
         memory_bytes=_subtract_known(node.memory_bytes, requests.memory_bytes),
         pods=None if node.pod_limit is None else node.pod_limit - requests.pods,
         addresses=None if addresses is None else addresses - requests.addresses,
     )
+
+
+def are_pod_cidrs_unused(nodes: Iterable[NodeFacts], requests: Mapping[str, NodeRequests]) -> bool:
+    """Return whether the network plugin assigns addresses from pools of its own, as Calico does.
+
+    Most pods decide, so that the answer holds for a node without pods, and a stray pod does not change it.
+    """
+    outside = total = 0
+    for node in nodes:
+        if node.pod_cidr and node.name in requests:
+            outside += _count_ips_outside_cidr(node, requests[node.name])
+            total += len(requests[node.name].pod_ips)
+    return outside > total / 2
+
+
+def _count_ips_outside_cidr(node: NodeFacts, requests: NodeRequests) -> int:
+    try:
+        network = ipaddress.ip_network(node.pod_cidr, strict=False)
+        addresses = [ipaddress.ip_address(ip) for ip in requests.pod_ips]
+    except ValueError:
+        return 0
+    return sum(address.version == network.version and address not in network for address in addresses)
 
 
 def _subtract_known(total: float | None, requested: float | None) -> float | None:

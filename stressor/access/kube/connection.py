@@ -26,7 +26,7 @@ from stressor.access.kube.dialers import (
 )
 from stressor.access.kube.kubeconfig import read_pem
 from stressor.access.kube.model import Credential, KubeLogin, UntrustedServerError
-from stressor.access.net.http import FinalResponse, TlsError, TlsStream
+from stressor.access.net.http import FinalResponse, PeerCertificate, TlsError, TlsStream
 from stressor.access.net.tls import create_verifying_context
 from stressor.access.ssh.base import Stream
 from stressor.base.common.concurrency import Deadline
@@ -90,11 +90,15 @@ def load_credentials(login: KubeLogin) -> ApiServerCredentials:
 
 @dataclass(slots=True)
 class ApiTarget:
-    """Where requests go, how they get there, and as whom. `url` may have a path prefix, as Rancher's has."""
+    """Where requests go, how they get there, and as whom. `url` may have a path prefix, as Rancher's has.
+
+    `certificate` is the one that the server presented last.
+    """
 
     url: str
     credentials: ApiServerCredentials
     dial: Dialer = field(default=dial_directly, repr=False)
+    certificate: PeerCertificate | None = field(default=None, init=False, compare=False)
     _verified_name: str = field(default="", init=False)
 
     def open_tls_stream(self, credential: Credential, deadline: Deadline) -> Stream:
@@ -111,7 +115,7 @@ class ApiTarget:
             plain = self.dial(url.hostname, url.port or 443, require_time_left(deadline))
             try:
                 stream = TlsStream(DeadlineStream(plain, deadline.remaining_s()), context, name)
-                stream.do_handshake()
+                self.certificate = stream.do_handshake()
             except BaseException as error:
                 plain.close()
                 if not (isinstance(error, TlsError) and isinstance(error.__cause__, ssl.SSLCertVerificationError)):

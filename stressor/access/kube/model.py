@@ -16,7 +16,10 @@ from stressor.base import wire
 from stressor.base.errors import KubeError
 from stressor.base.model.hosts import Taint
 
-LOCK_NAMESPACE = "kube-system"
+SYSTEM_NAMESPACE = "kube-system"
+LOCK_NAMESPACE = SYSTEM_NAMESPACE
+ADMISSION_GROUP = "admissionregistration.k8s.io"
+WEBHOOK_RESOURCES = ("mutatingwebhookconfigurations", "validatingwebhookconfigurations")
 OPENSHIFT_QUOTA_GROUP = "quota.openshift.io"
 RANCHER_GROUP = "management.cattle.io"
 NETWORKING_GROUP = "networking.k8s.io"
@@ -122,12 +125,58 @@ class PodTimes:
 
 
 @dataclass(frozen=True, slots=True)
+class ContainerHealth:
+    """A container's status. `has_failed`: it has exited with an error. The `last_` times are of its previous run."""
+
+    is_ready: bool
+    restarts: int
+    is_backing_off: bool
+    has_failed: bool
+    running_since_unix_s: float | None
+    last_started_unix_s: float | None
+    last_finished_unix_s: float | None
+
+
+@dataclass(frozen=True, slots=True)
+class PodHealth:
+    """An unfinished pod. `node` is empty until it is scheduled. `containers` includes init containers."""
+
+    name: str
+    node: str
+    is_pending: bool
+    is_terminating: bool
+    is_job: bool
+    unready_since_unix_s: float | None
+    containers: tuple[ContainerHealth, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class PodWebhook:
+    """An admission webhook without which no pod is created in `namespaces`. `configuration` is RESOURCE/NAME."""
+
+    configuration: str
+    name: str
+    service_namespace: str
+    namespaces: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class EqualPods:
+    """`count` pods that each have these requests."""
+
+    count: int
+    cpu_cores: float
+    memory_bytes: float
+
+
+@dataclass(frozen=True, slots=True)
 class NodeRequests:
     """Total requests of a node's unfinished pods, as the scheduler counts them; None if unparsable.
 
     `addresses` counts pods without hostNetwork. `containers` includes sidecars. `images` has (namespace/container,
     image) for system pods. `without_load` has the totals of the other pods, if some are stressor's.
-    `lowest_pod` has the lowest priority of the pods that are not stressor's.
+    `lowest_pod` has the lowest priority of the pods that are not stressor's. `movable` are those of them that a
+    controller would create elsewhere if the node were lost. `pod_ips` are those of the pods without hostNetwork.
     """
 
     node: str
@@ -139,6 +188,8 @@ class NodeRequests:
     images: tuple[tuple[str, str], ...] = ()
     without_load: NodeRequests | None = None
     lowest_pod: PodPriority | None = None
+    movable: tuple[EqualPods, ...] | None = ()
+    pod_ips: tuple[str, ...] = field(default=(), compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -219,6 +270,7 @@ class NodeFacts:
     `ready` and `memory_pressure` are None if the condition is missing or Unknown. Sizes are allocatable, or None if
     unparsable. `roles` are the suffixes of the node-role.kubernetes.io/ labels. `pod_cidr` is empty if the CNI manages
     addresses itself. `boot_id` is the one that the kubelet last reported. `provider_id` is empty outside a cloud.
+    `problem_conditions` are those of MemoryPressure, DiskPressure, PIDPressure and NetworkUnavailable that are True.
     """
 
     name: str
@@ -243,6 +295,7 @@ class NodeFacts:
     pod_cidr: str = ""
     boot_id: str = ""
     provider_id: str = ""
+    problem_conditions: tuple[str, ...] = ()
 
     @property
     def is_control_plane_or_etcd(self) -> bool:
@@ -563,6 +616,14 @@ class Kube(Protocol):
 
     def list_node_requests(self, *, deadline_s: float) -> tuple[NodeRequests, ...]:
         """Sum the requests of unfinished pods for each node that has any, sorted by node."""
+        ...
+
+    def list_system_pods(self, *, deadline_s: float) -> tuple[PodHealth, ...]:
+        """List the unfinished pods in kube-system, sorted by name."""
+        ...
+
+    def list_pod_webhooks(self, *, deadline_s: float) -> tuple[PodWebhook, ...]:
+        """List the webhooks that run in the cluster and fail closed for the creation of pods."""
         ...
 
     def list_storage_classes(self, *, deadline_s: float) -> tuple[StorageClassFacts, ...]:

@@ -6,6 +6,7 @@ and take 5 to 15 times as long.
 
 import math
 import re
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import datetime
 from typing import Any
@@ -14,6 +15,7 @@ from stressor.access.kube.job import ABORT_ANNOTATION, CONTAINER, NODE_ANNOTATIO
 from stressor.access.kube.model import (
     AccessQuery,
     AccessResult,
+    EqualPods,
     EventFacts,
     FelixFacts,
     FreeVolume,
@@ -39,6 +41,7 @@ from stressor.base.model.hosts import Taint
 ApiObject = Mapping[str, Any]
 
 _ROLE_PREFIX = "node-role.kubernetes.io/"
+_PROBLEM_CONDITIONS = ("MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailable")
 _ABORT_COMMAND = re.compile(r"stressor abort( --(run|cluster) [a-z0-9][a-z0-9.-]*)*")
 """Accepted form of a Lease's abort command: operators run it, but any writer of the Lease can set it."""
 
@@ -84,6 +87,7 @@ def parse_node(node: ApiObject) -> NodeFacts:
         pod_cidr=spec.get("podCIDR") or "",
         boot_id=info.get("bootID") or "",
         provider_id=spec.get("providerID") or "",
+        problem_conditions=tuple(kind for kind in _PROBLEM_CONDITIONS if _get_condition_status(status, kind)),
     )
 
 
@@ -134,7 +138,7 @@ def parse_pod(pod: ApiObject) -> PodFacts:
 
 def parse_job(job: ApiObject) -> JobFacts:
     meta, status = get_metadata(job), job.get("status") or {}
-    conditions = (_find_condition(status, kind) for kind in ("Failed", "Complete", "Suspended"))
+    conditions = (find_condition(status, kind) for kind in ("Failed", "Complete", "Suspended"))
     final_condition: Mapping[str, Any] = next(
         (condition for condition in conditions if condition.get("status") == "True"), {}
     )
@@ -172,7 +176,7 @@ def parse_leftover(kind: str, resource: ApiObject) -> Leftover:
 def parse_lease(resource: ApiObject) -> Lease:
     """Parse the lock. Without a readable renewal time it never expires: unknown does not mean free."""
     meta, spec = get_metadata(resource), resource.get("spec") or {}
-    renewed = _parse_unix_s(spec.get("renewTime"))
+    renewed = parse_unix_s(spec.get("renewTime"))
     duration_s = spec.get("leaseDurationSeconds")
     expires = math.inf
     if renewed is not None and isinstance(duration_s, int):
@@ -185,34 +189,34 @@ def parse_lease(resource: ApiObject) -> Lease:
         expires_unix_s=expires,
         uid=meta.get("uid", ""),
         version=meta.get("resourceVersion", ""),
-        acquired_unix_s=_parse_unix_s(spec.get("acquireTime")),
+        acquired_unix_s=parse_unix_s(spec.get("acquireTime")),
     )
 
 
-def _parse_unix_s(text: object) -> float | None:
+def parse_unix_s(text: object) -> float | None:
     try:
         return datetime.fromisoformat(str(text)).timestamp()
     except ValueError:
         return None
 
 
-def _find_condition(status: Mapping[str, Any], kind: str) -> Mapping[str, Any]:
+def find_condition(status: Mapping[str, Any], kind: str) -> Mapping[str, Any]:
     conditions: Iterable[Mapping[str, Any]] = status.get("conditions") or []
     return next((condition for condition in conditions if condition.get("type") == kind), {})
 
 
 def _parse_pod_times(meta: Mapping[str, Any], status: Mapping[str, Any], container: Mapping[str, Any]) -> PodTimes:
     def get_transition_s(kind: str) -> float | None:
-        condition = _find_condition(status, kind)
+        condition = find_condition(status, kind)
         is_true = condition.get("status") == "True"
-        return _parse_unix_s(condition.get("lastTransitionTime")) if is_true else None
+        return parse_unix_s(condition.get("lastTransitionTime")) if is_true else None
 
     return PodTimes(
-        created_unix_s=_parse_unix_s(meta.get("creationTimestamp")),
+        created_unix_s=parse_unix_s(meta.get("creationTimestamp")),
         scheduled_unix_s=get_transition_s("PodScheduled"),
         networked_unix_s=get_transition_s("PodReadyToStartContainers"),
         # A container that never started reports the Unix epoch.
-        started_unix_s=_parse_unix_s(container.get("startedAt")) or None,
+        started_unix_s=parse_unix_s(container.get("startedAt")) or None,
     )
 
 
@@ -234,25 +238,25 @@ def _has_live_sidecar(status: Mapping[str, Any]) -> bool:
 
 
 def _get_unscheduled_field(status: Mapping[str, Any], field: str) -> str:
-    condition = _find_condition(status, "PodScheduled")
+    condition = find_condition(status, "PodScheduled")
     return str(condition.get(field) or "") if condition.get("status") == "False" else ""
 
 
 def _get_condition_status(status: Mapping[str, Any], kind: str) -> bool | None:
     """Return None if the condition is missing or Unknown."""
-    return {"True": True, "False": False}.get(_find_condition(status, kind).get("status", ""))
+    return {"True": True, "False": False}.get(find_condition(status, kind).get("status", ""))
 
 
 def _is_preempted(status: Mapping[str, Any]) -> bool:
     """The scheduler sets a condition. A kubelet that must admit a critical pod sets the pod's reason."""
-    condition = _find_condition(status, "DisruptionTarget")
+    condition = find_condition(status, "DisruptionTarget")
     by_scheduler = condition.get("status") == "True" and condition.get("reason") == PREEMPTED_BY_SCHEDULER
     return by_scheduler or status.get("reason") == "Preempting"
 
 
 def _describe_disruption(status: Mapping[str, Any]) -> str:
     """Return the pod's reason and message, or else those of its DisruptionTarget condition."""
-    disrupted = _find_condition(status, "DisruptionTarget")
+    disrupted = find_condition(status, "DisruptionTarget")
     condition = disrupted if disrupted.get("status") == "True" else {}
     parts = (status.get(key) or condition.get(key) or "" for key in ("reason", "message"))
     return ": ".join(filter(None, parts))
@@ -290,7 +294,7 @@ def parse_event(api_object: ApiObject) -> EventFacts:
         message=api_object.get("message") or "",
         count=series.get("count") or api_object.get("count") or 1,
         node=involved.get("name", "") if involved.get("kind") == "Node" else _get_reporting_node(api_object),
-        last_unix_s=_parse_unix_s(last_time),
+        last_unix_s=parse_unix_s(last_time),
         field_path=involved.get("fieldPath", ""),
     )
 
@@ -371,16 +375,15 @@ def is_selected_by_quota(
     costs only a check while a missed one would reject the load.
     """
     selector = (api_object.get("spec") or {}).get("selector") or {}
-    label_selector = selector.get("labels") or {}
-    equal = (label_selector.get("matchLabels") or {}).items()
-    return (
-        (selector.get("annotations") or {}).items() <= namespace_annotations.items()
-        and all(namespace_labels.get(key) == value for key, value in equal)
-        and all(
-            _is_expression_met(expression, namespace_labels)
-            for expression in label_selector.get("matchExpressions") or []
-        )
-    )
+    has_annotations = (selector.get("annotations") or {}).items() <= namespace_annotations.items()
+    return has_annotations and is_selected_by_labels(selector.get("labels") or {}, namespace_labels)
+
+
+def is_selected_by_labels(selector: ApiObject, labels: Mapping[str, str]) -> bool:
+    """Evaluate a LabelSelector. An empty one matches everything."""
+    if not (selector.get("matchLabels") or {}).items() <= labels.items():
+        return False
+    return all(_is_expression_met(expression, labels) for expression in selector.get("matchExpressions") or [])
 
 
 def _is_expression_met(expression: Mapping[str, Any], namespace_labels: Mapping[str, str]) -> bool:
@@ -442,17 +445,40 @@ def _is_job_live(job: ApiObject) -> bool:
 def sum_node_requests(node: str, pods: Sequence[ApiObject]) -> NodeRequests:
     """Sum the requests of one node's pods."""
     others = [pod for pod in pods if RUN_LABEL not in get_labels(pod)]
+    in_pod_network = [pod for pod in pods if not (pod.get("spec") or {}).get("hostNetwork")]
     return NodeRequests(
         node=node,
         cpu_cores=sum_pod_requests(pods, "cpu"),
         memory_bytes=sum_pod_requests(pods, "memory"),
         pods=len(pods),
-        addresses=sum(not (pod.get("spec") or {}).get("hostNetwork") for pod in pods),
+        addresses=len(in_pod_network),
         containers=sum(_count_long_running(pod.get("spec") or {}) for pod in pods),
         images=tuple(sorted({pair for pod in pods if _is_system_pod(pod) for pair in _list_images(pod)})),
         without_load=sum_node_requests(node, others) if len(others) < len(pods) else None,
         lowest_pod=min(map(_parse_priority, others), key=lambda pod: pod.value, default=None),
+        movable=_group_by_requests(filter(_is_movable, others)),
+        pod_ips=tuple(ip for pod in in_pod_network if (ip := (pod.get("status") or {}).get("podIP"))),
     )
+
+
+def _is_movable(pod: ApiObject) -> bool:
+    """The owner of a static pod is its Node. A terminating pod's replacement is counted instead of it."""
+    meta = get_metadata(pod)
+    controllers = [owner for owner in _filter_objects(meta.get("ownerReferences")) if owner.get("controller")]
+    if not controllers or meta.get("deletionTimestamp"):
+        return False
+    return controllers[0].get("kind") not in ("DaemonSet", "Node")
+
+
+def _group_by_requests(pods: Iterable[ApiObject]) -> tuple[EqualPods, ...] | None:
+    """Return None if a quantity cannot be parsed."""
+    counts = Counter[tuple[float, float]]()
+    for pod in pods:
+        cpu_cores, memory_bytes = _compute_pod_request(pod, "cpu"), _compute_pod_request(pod, "memory")
+        if cpu_cores is None or memory_bytes is None:
+            return None
+        counts[cpu_cores, memory_bytes] += 1
+    return tuple(EqualPods(count, *requests) for requests, count in sorted(counts.items()))
 
 
 def _parse_priority(pod: ApiObject) -> PodPriority:

@@ -29,9 +29,17 @@ _CONTAINERS: Shape = (
     },
 )
 _CURRENT_SIZE: Mapping[str, Shape] = {"allocatedResources": dict, "resources": {"requests": dict}}
+_CONTAINER_STATE: Shape = {ANY_KEY: {**_make_string_fields("reason message"), "exitCode": int}}
 _CONTAINER_STATUSES: Shape = (
-    {"name": str, **_CURRENT_SIZE, "state": {ANY_KEY: {**_make_string_fields("reason message"), "exitCode": int}}},
+    {"name": str, **_CURRENT_SIZE, "state": _CONTAINER_STATE, "lastState": _CONTAINER_STATE, "restartCount": int},
 )
+_WEBHOOK: Shape = {
+    "name": str,
+    "clientConfig": {"service": {"namespace": str}},
+    "namespaceSelector": _SELECTOR,
+    "objectSelector": _SELECTOR,
+    "rules": (dict.fromkeys(("operations", "apiGroups", "apiVersions", "resources"), (str,)),),
+}
 _OBJECT: Mapping[str, Shape] = {
     **_make_string_fields("kind reason message provisioner volumeBindingMode reclaimPolicy"),
     "count": int,
@@ -40,6 +48,7 @@ _OBJECT: Mapping[str, Shape] = {
     "reportingInstance": str,
     "involvedObject": _make_string_fields("kind namespace name fieldPath"),
     "parameters": _LABELS,
+    "webhooks": (_WEBHOOK,),
     "metadata": {
         **_make_string_fields("name namespace uid resourceVersion continue creationTimestamp deletionTimestamp"),
         "labels": _LABELS,

@@ -4,6 +4,7 @@ The cluster's identity is read first. If that fails or differs from the pinned U
 cause gives one finding.
 """
 
+import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -41,7 +42,17 @@ from stressor.base.model.plans import Plan, Suite
 from stressor.engine.controller.parts import expand_parts
 from stressor.engine.controller.rate_limit import is_apiserver_load
 from stressor.load.plan.service import list_pod_placements, list_storage_kinds
-from stressor.load.preflight.checks import admission, capacity, images, pod_priority, rbac, routes, storage
+from stressor.load.preflight.checks import (
+    admission,
+    capacity,
+    images,
+    pod_priority,
+    rbac,
+    routes,
+    storage,
+    system_pods,
+    webhooks,
+)
 from stressor.load.preflight.checks.admission import SUBSTITUTE_NAMESPACE
 from stressor.load.preflight.checks.capacity import build_dry_run_manifests, list_step_demands
 from stressor.load.preflight.checks.storage import NO_PROVISIONER
@@ -66,7 +77,7 @@ from stressor.safety.storage import isolation
 from stressor.safety.storage.mount_collector import read_etcd_mounts, read_load_mounts
 from stressor.safety.storage.parse import CsiVolume, parse_persistent_volume, parse_storage_class
 
-MAX_CONCURRENT_CHECKS = 12
+MAX_CONCURRENT_CHECKS = 13
 NODE_CAPACITY_QUERY = f"{capacity.QUOTA_CHECK}: room"
 """A separate query of the quota check, which works even if quotas cannot be listed."""
 API_CHECK_NAMES = (
@@ -82,6 +93,8 @@ API_CHECK_NAMES = (
     capacity.QUOTA_CHECK,
     admission.ADMISSION_CHECK,
     pod_priority.NAME,
+    system_pods.NAME,
+    webhooks.NAME,
 )
 _KUBECONFIG_REMEDY = "check stressor_kubeconfig, the context and the server"
 
@@ -151,6 +164,8 @@ class ClusterChecker:
             NODE_CAPACITY_QUERY: self._check_node_capacity,
             admission.ADMISSION_CHECK: self._check_admission,
             pod_priority.NAME: self._check_pod_priority,
+            system_pods.NAME: _check_system_pods,
+            webhooks.NAME: _check_webhooks,
         }
         selected = [
             name for name in checks if self.is_selected(capacity.QUOTA_CHECK if name == NODE_CAPACITY_QUERY else name)
@@ -215,7 +230,7 @@ class ClusterChecker:
     def _check_failure_domains(self, kube: Kube) -> tuple[CheckFinding, ...]:
         if self.inventory.workers_only:
             return (Check(storage.FAILURE_DOMAIN_CHECK).skip(ETCD_NOT_WATCHED),)
-        all_nodes = kube.list_nodes(deadline_s=API_DEADLINE_S)
+        all_nodes = self.readings.nodes = kube.list_nodes(deadline_s=API_DEADLINE_S)
         workers = match_nodes(self.inventory.list_hosts_with_role(Role.WORKER), all_nodes)
         names = {node.name: host for host, node in workers.items()}
         nodes = tuple(
@@ -282,9 +297,11 @@ class ClusterChecker:
         return capacity.check_quotas(capacity.list_step_demands(plan), quotas, ranges, run_namespace=plan.namespace)
 
     def _check_node_capacity(self, kube: Kube) -> tuple[CheckFinding, ...]:
-        if self.plan is None:
+        if self.plan is None and self.config_collector is None:
             return ()
-        return capacity.check_node_capacity(capacity.list_step_demands(self.plan), self._read_node_capacities(kube))
+        # The cluster's record needs the requests even without a plan.
+        nodes = self._read_node_capacities(kube)
+        return () if self.plan is None else capacity.check_node_capacity(capacity.list_step_demands(self.plan), nodes)
 
     def _read_node_capacities(self, kube: Kube) -> tuple[capacity.NodeCapacity, ...]:
         requests = {entry.node: entry for entry in kube.list_node_requests(deadline_s=API_DEADLINE_S)}
@@ -332,6 +349,21 @@ class ClusterChecker:
             names.update(extra_hosts)
             hosts = tuple(host for host in self.inventory.hosts if host.name in names)
         return tuple(match_nodes(hosts, kube.list_nodes(deadline_s=API_DEADLINE_S)).items())
+
+
+def _check_system_pods(kube: Kube) -> tuple[CheckFinding, ...]:
+    try:
+        pods, nodes = kube.list_system_pods(deadline_s=API_DEADLINE_S), kube.list_nodes(deadline_s=API_DEADLINE_S)
+    except KubeError as error:
+        return (system_pods.report_unreadable_pods(str(error)),)
+    return system_pods.check_system_pods(pods, nodes, time.time())
+
+
+def _check_webhooks(kube: Kube) -> tuple[CheckFinding, ...]:
+    try:
+        return webhooks.check_webhooks(kube.list_pod_webhooks(deadline_s=API_DEADLINE_S))
+    except KubeError as error:
+        return (webhooks.report_unreadable_webhooks(str(error)),)
 
 
 def _report_unreadable_uid(error: KubeError) -> CheckFinding:

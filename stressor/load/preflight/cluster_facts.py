@@ -4,20 +4,28 @@ What was not read is unknown, never fine (I11). No error text of a host or a sto
 quote a secret.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from stressor.access.kube.capacity import FreeResources, compute_free_capacity
-from stressor.access.kube.model import NodeFacts, StorageClassFacts
+from stressor.access.kube.capacity import FreeResources, are_pod_cidrs_unused, compute_free_capacity
+from stressor.access.kube.model import NodeFacts, NodeRequests, StorageClassFacts
 from stressor.access.kube.nodes import detect_provider, is_windows_node, match_nodes
 from stressor.access.kube.taints import find_blocking_taints
-from stressor.base.common.checks import CheckLevel
+from stressor.base.common.checks import CheckFinding, CheckLevel, select_problems, sort_by_host
+from stressor.base.common.codes import Trait, get_finding_kind
 from stressor.base.common.text import format_name_list, mask_url_credentials
 from stressor.base.common.workers_only import ETCD_NOT_WATCHED
 from stressor.base.model.hosts import Host, Inventory
-from stressor.load.preflight.checks import storage
+from stressor.load.preflight.checks import api_endpoint, storage
 from stressor.load.preflight.readings import ClusterReadings
-from stressor.measure.report.model import ClusterFacts, ClusterFinding, ClusterNodeFacts, ClusterTopic, FindingState
+from stressor.measure.report.model import (
+    ClusterFacts,
+    ClusterFinding,
+    ClusterNodeFacts,
+    ClusterTopic,
+    FindingState,
+    PodGroup,
+)
 from stressor.safety.cluster.config_snapshot import ConfigSnapshot, ConfigTopic
 from stressor.safety.etcd.model.readings import Distro
 from stressor.safety.kubelet import audit
@@ -26,6 +34,8 @@ from stressor.safety.storage.isolation import Isolation
 
 _DISTRIBUTION_NAMES = {Distro.RKE2: "RKE2", Distro.OPENSHIFT: "OpenShift"}
 _NODE_TOPICS = (ClusterTopic.MEMORY_EVICTION, ClusterTopic.DISK_EVICTION, ClusterTopic.OVERCOMMIT)
+_STORAGE_CODES = ("storage-shared-with-etcd", "storage-isolation-unknown", "storage-query-failed")
+"""The topic SHARED_STORAGE reports these, from the comparisons that concern the cluster's pods."""
 _MAX_NAMES = 3
 
 
@@ -37,20 +47,74 @@ def build_cluster_facts(
     distros = {config.origin.distro for config in readings.node_configs.values() if config.origin.distro}
     distribution = " and ".join(_DISTRIBUTION_NAMES.get(distro, distro.value) for distro in sorted(distros))
     provider = detect_provider(nodes)
-    findings = (
+    findings = [
         _report_quorum(readings, inventory),
         *_report_node_settings(readings.node_configs, nodes, hosts_by_node),
         _report_shared_storage(readings, inventory),
         _report_storage_classes(readings.storage_classes, distros, provider),
-    )
+    ]
+    reported_codes = {finding.code for finding in findings if finding.code}.union(_STORAGE_CODES)
+    findings += _report_other_problems(readings, inventory, reported_codes)
+    if are_pod_cidrs_unused(nodes, readings.node_requests or {}):
+        nodes = [replace(node, pod_cidr="") for node in nodes]
     return ClusterFacts(
         uid,
         provider or distribution,
         _list_versions(snapshot, ConfigTopic.API_SERVER),
         _list_versions(snapshot, ConfigTopic.ETCD),
         tuple(_describe_node(node, hosts_by_node.get(node.name), readings) for node in nodes),
-        findings,
+        tuple(findings),
+        _list_checks(readings),
     )
+
+
+def _list_checks(readings: ClusterReadings) -> tuple[str, ...]:
+    """A check that was skipped has no result."""
+    names = {finding.check for finding in readings.findings if finding.level is not CheckLevel.SKIP}
+    if readings.node_configs:
+        names.add(audit.NODE_CONFIG_CHECK)
+    return tuple(sorted(names))
+
+
+def _report_other_problems(
+    readings: ClusterReadings, inventory: Inventory, reported_codes: Collection[str]
+) -> list[ClusterFinding]:
+    """Return one finding for each code of each check, for all hosts that have it."""
+    settings = set[CheckFinding]()
+    for host, config in readings.node_configs.items():
+        settings.update(audit.check_node_config(host, config))
+    groups: dict[tuple[str, str, bool], list[CheckFinding]] = {}
+    for problem in sort_by_host(select_problems(readings.findings), (host.name for host in inventory.hosts)):
+        if problem not in settings and problem.code not in reported_codes:
+            groups.setdefault((problem.check, problem.code, problem.unknown), []).append(problem)
+    return [_merge_problems(problems) for problems in groups.values()]
+
+
+def _merge_problems(problems: Sequence[CheckFinding]) -> ClusterFinding:
+    first = problems[0]
+    # These are about stressor's own access, and their texts quote the errors of hosts and servers.
+    if first.unknown or Trait.REMARK in get_finding_kind(first.code).traits:
+        finding = _refer_to_check(first.check, first.code, is_unknown=first.unknown)
+    else:
+        text, remedy = mask_url_credentials((_join_texts(problems), first.remedy))
+        finding = ClusterFinding(ClusterTopic.OTHER, FindingState.FAULTY, text, remedy, first.code, check=first.check)
+    if first.code in api_endpoint.CODES:
+        finding = replace(finding, topic=ClusterTopic.QUORUM, is_serious=not first.unknown)
+    return replace(finding, hosts=tuple(dict.fromkeys(problem.host for problem in problems if problem.host)))
+
+
+def _join_texts(problems: Sequence[CheckFinding]) -> str:
+    if len({problem.text for problem in problems}) == 1:
+        return problems[0].text
+    texts = [f"{problem.host}: {problem.text}" if problem.host else problem.text for problem in problems]
+    rest = [f"and {len(texts) - _MAX_NAMES} more"] if len(texts) > _MAX_NAMES else []
+    return "; ".join((*texts[:_MAX_NAMES], *rest))
+
+
+def _refer_to_check(check: str, code: str, *, is_unknown: bool) -> ClusterFinding:
+    state, event = (FindingState.UNKNOWN, "got no answer") if is_unknown else (FindingState.FAULTY, "found a problem")
+    text, remedy = f"preflight's check {check} {event} ({code})", f"run `stressor preflight --only {check}`"
+    return ClusterFinding(ClusterTopic.OTHER, state, text, remedy, code, check=check)
 
 
 def _list_versions(snapshot: ConfigSnapshot, topic: ConfigTopic) -> tuple[str, ...]:
@@ -59,10 +123,12 @@ def _list_versions(snapshot: ConfigSnapshot, topic: ConfigTopic) -> tuple[str, .
 
 
 def _describe_node(node: NodeFacts, host: Host | None, readings: ClusterReadings) -> ClusterNodeFacts:
-    free = FreeResources(None, None, None)
+    free, movable = FreeResources(None, None, None), None
     if readings.node_requests is not None:
-        requests = readings.node_requests.get(node.name)
-        free = compute_free_capacity(node, requests and (requests.without_load or requests))
+        requests = readings.node_requests.get(node.name) or NodeRequests(node.name, 0.0, 0.0, 0)
+        free = compute_free_capacity(node, requests.without_load or requests)
+        if requests.movable is not None:
+            movable = tuple(PodGroup(pods.count, pods.cpu_cores, pods.memory_bytes) for pods in requests.movable)
     is_blocked = is_windows_node(node) or find_blocking_taints(node.taints, (), cordoned=node.unschedulable)
     return ClusterNodeFacts(
         node.name,
@@ -75,6 +141,7 @@ def _describe_node(node: NodeFacts, host: Host | None, readings: ClusterReadings
         versions=node.versions,
         is_etcd_voter=host is not None and host.name in readings.etcd_voters,
         hypervisor=(host and host.hypervisor) or "",
+        movable=movable,
     )
 
 
@@ -105,30 +172,37 @@ def _report_node_settings(
         if is_windows_node(node):
             continue
         host = hosts_by_node.get(node.name)
-        known = {} if host is None or host.name not in configs else dict(_audit_node(configs[host.name]))
-        for topic in _NODE_TOPICS:
-            finding = known.get(topic) or _report_unread_node(topic, is_listed=host is not None)
+        known = [] if host is None or host.name not in configs else list(_audit_node(configs[host.name]))
+        answered = {finding.topic for finding in known}
+        unread = [_report_unread_node(t, is_listed=host is not None) for t in _NODE_TOPICS if t not in answered]
+        for finding in (*known, *unread):
             names_by_finding.setdefault(finding, []).append(node.name)
-    findings = [replace(finding, hosts=tuple(names)) for finding, names in names_by_finding.items()]
-    return sorted(findings, key=lambda finding: _NODE_TOPICS.index(finding.topic))
+    findings = []
+    for finding, names in names_by_finding.items():
+        findings.append(replace(finding, hosts=tuple(names), check=audit.NODE_CONFIG_CHECK))
+    return sorted(findings, key=lambda finding: list(ClusterTopic).index(finding.topic))
 
 
-def _audit_node(config: NodeConfig) -> Iterator[tuple[ClusterTopic, ClusterFinding]]:
+def _audit_node(config: NodeConfig) -> Iterator[ClusterFinding]:
+    """Yield every problem, and the fine settings that have a topic. `_report_unread_node` answers for other topics."""
     for setting in audit.audit_node_config(config):
-        topic = _get_topic(setting)
-        if topic is None or setting.severity is SettingSeverity.UNKNOWN:
-            continue
-        text, is_serious = f"{setting.setting}: {setting.reason}", setting.severity is SettingSeverity.SERIOUS
-        if setting.is_fine:
-            yield topic, ClusterFinding(topic, FindingState.FINE, text)
-        else:
-            yield topic, ClusterFinding(topic, FindingState.FAULTY, text, setting.fix, setting.code, (), is_serious)
+        topic, text = _get_topic(setting), f"{setting.setting}: {setting.reason}"
+        if setting.severity is SettingSeverity.UNKNOWN:
+            if topic is ClusterTopic.OTHER:
+                yield _refer_to_check(audit.NODE_CONFIG_CHECK, setting.code, is_unknown=True)
+        elif not setting.is_fine:
+            is_serious = setting.severity is SettingSeverity.SERIOUS
+            yield ClusterFinding(topic, FindingState.FAULTY, text, setting.fix, setting.code, (), is_serious)
+        elif topic is not ClusterTopic.OTHER:
+            yield ClusterFinding(topic, FindingState.FINE, text)
 
 
-def _get_topic(setting: SettingFinding) -> ClusterTopic | None:
-    if setting.setting == "evictionHard":
-        return ClusterTopic.MEMORY_EVICTION if setting.is_memory_threshold else ClusterTopic.DISK_EVICTION
-    return ClusterTopic.OVERCOMMIT if setting.setting == "vm.overcommit_memory" else None
+def _get_topic(setting: SettingFinding) -> ClusterTopic:
+    # "kubelet" stands for its whole configuration, if that could not be read.
+    if setting.is_memory_threshold or setting.setting == "kubelet":
+        return ClusterTopic.MEMORY_EVICTION
+    topics = {"evictionHard": ClusterTopic.DISK_EVICTION, "vm.overcommit_memory": ClusterTopic.OVERCOMMIT}
+    return topics.get(setting.setting, ClusterTopic.OTHER)
 
 
 def _report_unread_node(topic: ClusterTopic, *, is_listed: bool) -> ClusterFinding:

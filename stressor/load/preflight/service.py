@@ -50,7 +50,9 @@ from stressor.load.preflight import cluster_collector, etcd_access, health_check
 from stressor.load.preflight.api_credentials import check_api_credentials
 from stressor.load.preflight.checks import (
     admission,
+    api_endpoint,
     capacity,
+    certificates,
     cold_abort,
     credentials,
     etcd,
@@ -94,6 +96,7 @@ from stressor.load.preflight.unused_workers import downgrade_failures
 from stressor.measure.workloads.registry import WORKLOADS
 from stressor.safety.abort.manual_commands import list_manual_abort_commands
 from stressor.safety.cluster import api_checks, checks, config_snapshot, stored_routes
+from stressor.safety.cluster.api_checks import ReadyzResult
 from stressor.safety.cluster.api_servers import ApiServers
 from stressor.safety.cluster.config_collector import ConfigCollector
 from stressor.safety.cluster.config_snapshot import ConfigTopic
@@ -139,6 +142,7 @@ CLUSTER_CHECK_NAMES = (
     etcd.DB_SIZE_CHECK,
     etcd_access.ETCDCTL_CHECK,
     api_checks.API_CHECK,
+    certificates.NAME,
     credentials.NAME,
     profile_access.NAME,
     health_checks.NAME,
@@ -153,7 +157,7 @@ NEEDS_DISCOVERY = frozenset(
     {
         *(etcd_metrics.NAME, etcd.BASELINE_CHECK, etcd.PROBE_RATE_CHECK, etcd.DB_SIZE_CHECK, etcd_snapshot.NAME),
         *(guard.GUARD_CHECK, checks.BYSTANDERS_CHECK, storage.ISOLATION_CHECK, free_disk.NAME),
-        storage.FAILURE_DOMAIN_CHECK,
+        *(storage.FAILURE_DOMAIN_CHECK, certificates.NAME),
     }
 )
 """Checks that use the hosts' etcd settings."""
@@ -350,11 +354,17 @@ def _list_topics(suite: Suite | None) -> frozenset[Topic]:
 
 
 def run_preflight(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckFinding, ...]]]:
-    """Yield each host's name and findings as they arrive, then the cluster's under an empty name."""
+    """Yield each host's name and findings as they arrive, then the cluster's under an empty name.
+
+    They are also kept in `request.readings`, in place of those of an earlier call.
+    """
     unused_workers = request.unused_workers
+    request.readings.findings.clear()
     for name, findings in _run_checks(request):
         downgraded = downgrade_failures(findings, unused_workers)
-        yield name, tuple(_advise_exclusion(finding, request.inventory) for finding in downgraded)
+        advised = tuple(_advise_exclusion(finding, request.inventory) for finding in downgraded)
+        request.readings.findings.extend(advised)
+        yield name, advised
 
 
 def _advise_exclusion(finding: CheckFinding, inventory: Inventory) -> CheckFinding:
@@ -375,16 +385,8 @@ def _run_checks(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckFin
     if request.config_collector is not None and request.api_servers is not None:
         request.config_collector.query_api_servers(request.api_servers)
     with ThreadPoolExecutor(max_workers=MAX_CONCURRENT_CHECKS, thread_name_prefix="cluster") as pool:
-        kubelets = pool.submit(_read_live_kubelets, request)
-        node_config_check = NodeConfigCheck(
-            partial(_get_live_kubelet, kubelets),
-            request.record_settings,
-            _get_image(request),
-            request.inventory.workers_only,
-            request.readings.node_configs,
-            capacity.list_memory_loads(request.plan),
-        )
-        memory_check = capacity.build_memory_check(request.plan)
+        node_config_check = _build_node_config_check(request, pool.submit(_read_live_kubelets, request))
+        certificate_files, endpoints = certificates.CertificateCollector(), api_endpoint.EndpointCollector()
         inspector = HostInspector(
             request.discovery.connect,
             _select_host_checks(request),
@@ -392,8 +394,10 @@ def _run_checks(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckFin
             request.inventory.disposable,
             request.get_guard_limits(),
             (
+                certificate_files,
+                endpoints,
                 node_config_check,
-                memory_check,
+                capacity.build_memory_check(request.plan),
                 *selinux.build_checks(request.plan),
                 EtcdMetricsCheck(request.inventory, request.discovery.hosts, 2 * request.slow_fsync_s),
                 etcd_flags,
@@ -402,7 +406,8 @@ def _run_checks(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckFin
             probe=request.discovery.probes.probe,
             reads_route_boot_ids=compares_boot_ids,
         )
-        cluster_checks = _build_cluster_checks(request, pool.submit(_read_etcd_members, request))
+        probes = pool.submit(_probe_api_servers, request)
+        cluster_checks = _build_cluster_checks(request, pool.submit(_read_etcd_members, request), probes)
         futures = [pool.submit(check) for name, check in cluster_checks.items() if request.is_selected(name)]
         if request.config_collector is not None:
             futures.append(pool.submit(_record_worker_mounts, request))
@@ -414,6 +419,8 @@ def _run_checks(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckFin
             yield host.name, findings
         cluster_findings = tuple(finding for future in futures for finding in future.result())
         cluster_findings += _check_snapshot(request, host_findings)
+        cluster_findings += _check_certificates(request, certificate_files, probes.result())
+        cluster_findings += _check_api_failure_domains(request, endpoints.addresses)
         cluster_findings += tuple(finding for finding in request.fit_failures if request.is_selected(finding.check))
         verified_uid = None
         if compares_boot_ids and not _list_failed_hosts(checks.PIN_CHECK, cluster_findings):
@@ -433,6 +440,19 @@ def _run_checks(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckFin
             passed = (stored_routes.LIFELINE_UP_TO_DATE,) if request.is_selected(stored_routes.LIFELINE_CHECK) else ()
             cluster_findings = (*cluster_findings, *(list_findings(update) or passed))
         yield "", cluster_findings
+
+
+def _build_node_config_check(
+    request: PreflightRequest, kubelets: Future[Mapping[str, KubeletConfig]]
+) -> NodeConfigCheck:
+    return NodeConfigCheck(
+        partial(_get_live_kubelet, kubelets),
+        request.record_settings,
+        _get_image(request),
+        request.inventory.workers_only,
+        request.readings.node_configs,
+        capacity.list_memory_loads(request.plan),
+    )
 
 
 def _build_cluster_checker(request: PreflightRequest) -> ClusterChecker:
@@ -561,7 +581,9 @@ def require_preflight(
     return tuple(accepted)
 
 
-def _build_cluster_checks(request: PreflightRequest, members: Future[EtcdMembers]) -> Mapping[str, ClusterCheck]:
+def _build_cluster_checks(
+    request: PreflightRequest, members: Future[EtcdMembers], probes: Future[tuple[ReadyzResult, ...]]
+) -> Mapping[str, ClusterCheck]:
     inventory, state = request.inventory, get_state_dir(os.environ)
     remote = [host for host in inventory.hosts if host.transport is not Transport.LOCAL]
     unused_workers = request.unused_workers
@@ -584,7 +606,7 @@ def _build_cluster_checks(request: PreflightRequest, members: Future[EtcdMembers
         etcd.DB_SIZE_CHECK: lambda: _check_db_sizes(request, members.result()),
         storage.FAILURE_DOMAIN_CHECK: lambda: _check_quorum(request, members.result()),
         etcd_access.ETCDCTL_CHECK: lambda: etcd_access.check_etcd_access(request.plan, inventory),
-        api_checks.API_CHECK: lambda: _check_api_servers(request),
+        api_checks.API_CHECK: lambda: api_checks.check_api_servers(probes.result()),
         credentials.NAME: lambda: _check_api_credentials(request),
         profile_access.NAME: lambda: profile_access.check_profiles(request.plan, inventory, request.api_servers),
         health_checks.NAME: lambda: health_checks.check_services(inventory.health_checks, os.environ),
@@ -649,6 +671,12 @@ def _check_storage(request: PreflightRequest) -> tuple[CheckFinding, ...]:
     load = list_possible_load_locations(inventory) if suite is None else list_load_locations(suite)
     needed = suite is not None and bool(load)
     result = query_storage_isolation(load, inventory, None, request.discovery.connect)
+    pairs = list(result.pairs)
+    if suite is None:
+        # Ordinary pods run on workers. A control-plane node's own disk says nothing about the storage that they use.
+        workers = {host.name for host in inventory.list_hosts_with_role(Role.WORKER)} - request.unused_workers
+        pairs = [pair for pair in pairs if pair.load_host in workers]
+    request.readings.storage_pairs += pairs
     return storage.check_storage_isolation(result.pairs, inventory, needed=needed, unknown_reason=None)
 
 
@@ -743,8 +771,28 @@ def _check_snapshot(request: PreflightRequest, host_findings: Iterable[CheckFind
     return etcd_snapshot.check_cluster_snapshot(host_findings, taken_unix_s, time.time(), needed=needed)
 
 
-def _check_api_servers(request: PreflightRequest) -> tuple[CheckFinding, ...]:
+def _probe_api_servers(request: PreflightRequest) -> tuple[ReadyzResult, ...]:
+    """Probe each server once, for the two checks that need it."""
+    if not request.is_selected(api_checks.API_CHECK) and not request.is_selected(certificates.NAME):
+        return ()
     if request.api_servers is not None:
-        return api_checks.check_api_servers(request.api_servers.probe_all())
+        return request.api_servers.probe_all()
     with closing(ApiServers(request.inventory, connect=request.discovery.connect)) as servers:
-        return api_checks.check_api_servers(servers.probe_all())
+        return servers.probe_all()
+
+
+def _check_certificates(
+    request: PreflightRequest, collector: certificates.CertificateCollector, probes: Sequence[ReadyzResult]
+) -> tuple[CheckFinding, ...]:
+    if not request.is_selected(certificates.NAME):
+        return ()
+    if request.inventory.workers_only:
+        return (Check(certificates.NAME).skip("the provider renews the control plane's certificates"),)
+    return certificates.check_certificates(collector, probes, time.time())
+
+
+def _check_api_failure_domains(request: PreflightRequest, endpoints: Mapping[str, str]) -> tuple[CheckFinding, ...]:
+    if not request.is_selected(storage.FAILURE_DOMAIN_CHECK):
+        return ()
+    readings = request.readings
+    return api_endpoint.check_api_failure_domains(request.inventory, readings.nodes, endpoints, readings.etcd_voters)

@@ -24,7 +24,8 @@ class Area(StrEnum):
 
 _CHECKS_BY_AREA = {
     Area.SSH: "login privileges sshd routes lifeline",
-    Area.CLUSTER: "pin nodes boot-id rbac bystanders failure-domain leftover-runs orchestrator journal-room",
+    Area.CLUSTER: "pin nodes boot-id rbac bystanders failure-domain leftover-runs orchestrator journal-room"
+    " certificates system-pods webhooks",
     Area.ETCD: "probe-pace",
     Area.API: "access-path",
     Area.WORKLOAD: "placement quotas admission pod-priority memory-room",

@@ -11,6 +11,7 @@ from stressor.access.kube.model import (
     KubeThrottled,
     UntrustedServerError,
 )
+from stressor.access.net.http import PeerCertificate
 from stressor.base.common.checks import ALLOW_FORWARDING, Check, CheckFinding
 from stressor.base.errors import KubeError
 from stressor.base.model.signals import API_ENDPOINT_SOURCE
@@ -43,7 +44,7 @@ class ApiProblem(Enum):
 class ReadyzResult:
     """An API server's /readyz response. `status` is None if there was none; `problem` gives the reason.
 
-    `way` says how the server was reached, such as "through SSH".
+    `way` says how the server was reached, such as "through SSH". `certificate` is the one that it presented.
     """
 
     host: str
@@ -53,6 +54,7 @@ class ReadyzResult:
     kind: ApiProblem | None = None
     way: str = "directly"
     is_tunnelled: bool = False
+    certificate: PeerCertificate | None = None
 
 
 def check_api_servers(results: Sequence[ReadyzResult]) -> tuple[CheckFinding, ...]:

@@ -233,9 +233,8 @@ def _fetch_result(source: str, probe: HealthProbe, way: str) -> ReadyzResult:
     except KubeError as error:
         kinds = {CredentialError: ApiProblem.CREDENTIAL, UntrustedServerError: ApiProblem.UNTRUSTED}
         return ReadyzResult(source, None, None, str(error), kinds.get(type(error)), way)
-    return ReadyzResult(
-        source, status, took_s, "", ApiProblem.REJECTED if status in ACCESS_DENIED_STATUSES else None, way
-    )
+    kind = ApiProblem.REJECTED if status in ACCESS_DENIED_STATUSES else None
+    return ReadyzResult(source, status, took_s, "", kind, way, certificate=probe.certificate)
 
 
 def _try_identity(source: str, target: ApiTarget, way: str, *, keep_s: float) -> ApiServerAccess:

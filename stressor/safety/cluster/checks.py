@@ -70,10 +70,12 @@ class ClusterNode:
     control_plane: bool
     ready: bool | None
     is_windows: bool = False
+    problem_conditions: tuple[str, ...] = ()
 
 
 def to_cluster_node(node: NodeFacts) -> ClusterNode:
-    return ClusterNode(node.name, node.addresses, node.is_control_plane_or_etcd, node.ready, is_windows_node(node))
+    is_control_plane, is_windows = node.is_control_plane_or_etcd, is_windows_node(node)
+    return ClusterNode(node.name, node.addresses, is_control_plane, node.ready, is_windows, node.problem_conditions)
 
 
 def check_nodes(
@@ -149,16 +151,16 @@ def _find_unusable_nodes(
         is_used = node.control_plane or node.name in used_names
         level = CheckLevel.FAIL if is_used else CheckLevel.WARN
         remedy = f"`kubectl describe node {node.name}`"
-        if node.is_windows:
-            if is_used:
-                text = f"node {node.name} runs Windows, which can run neither a guard nor the load image"
-                yield _NODES.report(level, text, "place the load on Linux nodes", code="node-is-windows")
-        elif node.ready is None:
-            text = f"readiness of node {node.name}"
-            yield _NODES.report_unknown(level, text, remedy, code="node-readiness-unknown")
-        elif not node.ready:
-            text = f"node {node.name} is not ready"
-            yield _NODES.report(level, text, remedy, code="node-not-ready")
+        if node.is_windows and is_used:
+            text = f"node {node.name} runs Windows, which can run neither a guard nor the load image"
+            yield _NODES.report(level, text, "place the load on Linux nodes", code="node-is-windows")
+        if not node.ready:
+            # Ready is Unknown once the kubelet stops posting its status. That is an answer, and no missing reading.
+            cause = ": its kubelet posts no status" if node.ready is None else ""
+            yield _NODES.report(level, f"node {node.name} is not ready{cause}", remedy, code="node-not-ready")
+        if node.problem_conditions:
+            text = f"node {node.name} has {' and '.join(node.problem_conditions)}"
+            yield _NODES.warn(text, remedy, code="node-pressure")
 
 
 def check_bystanders(inventory: Inventory, *, required: bool = False) -> tuple[CheckFinding, ...]:

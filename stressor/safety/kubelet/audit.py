@@ -104,6 +104,7 @@ DISABLED_THRESHOLDS = frozenset({"0%", "100%"})
 MEMORY_SIGNAL = "memory.available"
 SUGGESTED_RESERVATION = "1Gi"
 """OpenShift's default systemReserved: a starting point until usage is measured."""
+FAILS_AT_RESTART = "kubelet-fails-at-restart"
 
 
 class SettingSeverity(StrEnum):
@@ -120,7 +121,8 @@ class SettingSeverity(StrEnum):
 class SettingFinding:
     """The evaluation of one setting. `fix` says how to correct or inspect it on this distribution, if needed.
 
-    `is_memory_threshold`: it evaluates the hard eviction threshold for memory.
+    `is_memory_threshold`: it evaluates the hard eviction threshold for memory. `problem_code` names one of several
+    problems that the setting can have.
     """
 
     severity: SettingSeverity
@@ -128,6 +130,7 @@ class SettingFinding:
     reason: str
     fix: str = ""
     is_memory_threshold: bool = False
+    problem_code: str = ""
 
     @property
     def is_fine(self) -> bool:
@@ -139,7 +142,7 @@ class SettingFinding:
         slug = "".join(f"-{char.lower()}" if char.isupper() else char for char in self.setting)
         slug = slug.replace(".", "-").replace("_", "-")
         code = f"{slug}-unknown" if self.severity is SettingSeverity.UNKNOWN else f"{slug}-unsafe"
-        return "" if self.is_fine else code
+        return "" if self.is_fine else self.problem_code or code
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,6 +162,7 @@ class KubeletConfig:
     """preloadedImagesVerificationAllowlist."""
     memory_throttling_factor: float | None = None
     """None if it is not set, or the MemoryQoS feature is turned off."""
+    protects_kernel_defaults: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,7 +180,7 @@ class NodeConfig:
 def audit_node_config(config: NodeConfig) -> tuple[SettingFinding, ...]:
     """Evaluate every setting, most severe first."""
     order = list(SettingSeverity)
-    findings = (*_audit_kubelet(config), *_audit_swap(config), *_audit_sysctls(config))
+    findings = (*_audit_kubelet(config), *_audit_swap(config), *_audit_sysctls(config), *_audit_protection(config))
     return tuple(sorted(findings, key=lambda finding: order.index(finding.severity)))
 
 
@@ -237,9 +241,11 @@ def _audit_disk_thresholds(hard: Mapping[str, str], fix: str) -> SettingFinding:
     upstream = {signal: threshold for signal, threshold in UPSTREAM_EVICTION_HARD.items() if signal != MEMORY_SIGNAL}
     missing = [signal for signal in upstream if signal not in hard]
     if "nodefs.available" in missing or "nodefs.inodesFree" in missing:
-        event = "fills up" if "nodefs.available" in missing else "runs out of inodes"
+        event, code = "runs out of inodes", "eviction-inodes-missing"
+        if "nodefs.available" in missing:
+            event, code = "fills up", "eviction-disk-missing"
         reason = f"no {', '.join(missing)}: no pods are evicted when a disk {event}"
-        return SettingFinding(SettingSeverity.MINOR, "evictionHard", reason, fix)
+        return SettingFinding(SettingSeverity.MINOR, "evictionHard", reason, fix, problem_code=code)
     thresholds, severity = [], SettingSeverity.GOOD
     for signal, default in upstream.items():
         if hard.get(signal) == default:
@@ -279,7 +285,7 @@ def _audit_swap(config: NodeConfig) -> Iterator[SettingFinding]:
             yield SettingFinding(SettingSeverity.GOOD, "swap", "swap is off")
     elif fail_swap_on:
         reason = "swap is on and failSwapOn is true: the kubelet will fail at its next restart"
-        yield SettingFinding(SettingSeverity.SERIOUS, "swap", reason, fix)
+        yield SettingFinding(SettingSeverity.SERIOUS, "swap", reason, fix, problem_code=FAILS_AT_RESTART)
     elif kubelet is not None and kubelet.swap_behavior == "LimitedSwap":
         yield SettingFinding(SettingSeverity.NOTE, "swap", "swap is on and pods may use it (LimitedSwap)")
     else:
@@ -329,7 +335,26 @@ def _audit_sysctls(config: NodeConfig) -> Iterator[SettingFinding]:
             severity, reason = sysctl.risks.get(value, (SettingSeverity.NOTE, "a custom value"))
             message = f"{value}: {reason}; the kubelet expects {sysctl.expected}"
             fix = "" if severity is SettingSeverity.NOTE else format_sysctl_fix(sysctl.name, sysctl.expected)
-            yield SettingFinding(severity, sysctl.name, message, fix)
+            code = "vm-overcommit-strict" if (sysctl.name, value) == ("vm.overcommit_memory", 2) else ""
+            yield SettingFinding(severity, sysctl.name, message, fix, problem_code=code)
+
+
+_KEY_QUOTAS = {"kernel.keys.root_maxkeys": 1_000_000, "kernel.keys.root_maxbytes": 25_000_000}
+"""The kubelet expects these too. They matter only with protectKernelDefaults."""
+
+
+def _audit_protection(config: NodeConfig) -> Iterator[SettingFinding]:
+    """With protectKernelDefaults, the kubelet exits instead of setting a sysctl that differs."""
+    if config.kubelet is None or not config.kubelet.protects_kernel_defaults:
+        return
+    expected_values = {sysctl.name: sysctl.expected for sysctl in _SYSCTLS} | _KEY_QUOTAS
+    for name, expected in expected_values.items():
+        value = config.sysctls.get(name)
+        if value is not None and value != expected:
+            reason = f"{name} is {value} instead of {expected}: the kubelet will fail at its next restart"
+            fix = format_sysctl_fix(name, expected)
+            setting = "protectKernelDefaults"
+            yield SettingFinding(SettingSeverity.SERIOUS, setting, reason, fix, problem_code=FAILS_AT_RESTART)
 
 
 # The preflight check. Problems are only warnings: none prevents stopping load, and several are k3s and RKE2

@@ -6,7 +6,8 @@ command -v timeout >/dev/null 2>&1 && limit='timeout -s KILL 3'
 # With hidepid, pid 1 is invisible, and finding no kubelet proves nothing.
 [ -r /proc/1/comm ] && echo looked=yes
 grep -Es '^(ID|OPENSHIFT_VERSION)=' /etc/os-release </dev/null | sed 's/^/os=/'
-for name in vm/overcommit_memory vm/panic_on_oom kernel/panic kernel/panic_on_oops; do
+for name in vm/overcommit_memory vm/panic_on_oom kernel/panic kernel/panic_on_oops \
+    kernel/keys/root_maxkeys kernel/keys/root_maxbytes; do
     # Do not use `read`: a shell that reads byte by byte gets only the first byte from the kernel.
     sed "s|^|sysctl=$name |" "/proc/sys/$name" 2>/dev/null </dev/null
 done

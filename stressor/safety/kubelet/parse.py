@@ -33,6 +33,7 @@ _MAP_FLAGS = {
     "kube-reserved": ("kubeReserved", "="),
     "system-reserved": ("systemReserved", "="),
 }
+_BOOLEAN_FLAGS = {"fail-swap-on": "failSwapOn", "protect-kernel-defaults": "protectKernelDefaults"}
 
 KubeletSettings = dict[str, Any]
 
@@ -240,8 +241,9 @@ def _convert_flags(flags: Mapping[str, str]) -> Iterator[tuple[str, Any]]:
         if name in flags:
             pairs = (item.partition(separator) for item in flags[name].split(",") if item.strip())
             yield setting, {key.strip(): value.strip() for key, _, value in pairs}
-    if "fail-swap-on" in flags:
-        yield "failSwapOn", flags["fail-swap-on"].lower() in ("true", "t", "1")
+    for name, setting in _BOOLEAN_FLAGS.items():
+        if name in flags:
+            yield setting, flags[name].lower() in ("true", "t", "1")
 
 
 def _build_kubelet_config(settings: Mapping[str, Any]) -> KubeletConfig:
@@ -257,6 +259,7 @@ def _build_kubelet_config(settings: Mapping[str, Any]) -> KubeletConfig:
         image_verification=str(settings.get("imagePullCredentialsVerificationPolicy") or ""),
         unverified_images=tuple(map(str, settings.get("preloadedImagesVerificationAllowlist") or ())),
         memory_throttling_factor=_get_throttling_factor(settings),
+        protects_kernel_defaults=settings.get("protectKernelDefaults") is True,
     )
 
 

@@ -64,6 +64,7 @@ def list_permissions(profile: RbacProfile, extras: ExtraPermissions) -> tuple[Ac
         api_pod_writes=extras.api_pods,
         calico=True,
         network_policies=True,
+        webhooks=True,
         pod_watch=True,
         rancher=extras.rancher,
         sccs=sccs,

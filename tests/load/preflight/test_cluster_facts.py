@@ -9,6 +9,7 @@ import pytest
 from stressor.access.kube.model import NodeFacts, StorageClassFacts
 from stressor.access.kube.parse import sum_node_requests
 from stressor.access.state.lifeline import Lifeline
+from stressor.base.common.checks import Check
 from stressor.base.decoding import try_decode_record
 from stressor.base.model.hosts import Host, Inventory, Role, Taint, Transport
 from stressor.engine.journal.reader import parse_journal
@@ -23,13 +24,19 @@ from stressor.measure.report.builder import build_report
 from stressor.measure.report.formats.json import render_json_report
 from stressor.measure.report.formats.markdown import render_markdown_report
 from stressor.measure.report.formats.text import render_text_report
-from stressor.measure.report.model import ClusterTopic, FindingState
+from stressor.measure.report.model import ClusterTopic, FindingState, PodGroup
 from stressor.measure.report.results.cluster_text import describe_cluster, list_cluster_lines
 from stressor.safety.cluster.config_collector import ConfigCollector
 from stressor.safety.cluster.config_snapshot import ConfigTopic, SettingsGroup
 from stressor.safety.discovery.model import EtcdStatus, HostDiscovery
 from stressor.safety.etcd.model.readings import Distro
-from stressor.safety.kubelet.audit import UPSTREAM_EVICTION_HARD, KubeletConfig, KubeletConfigSource, NodeConfig
+from stressor.safety.kubelet.audit import (
+    UPSTREAM_EVICTION_HARD,
+    KubeletConfig,
+    KubeletConfigSource,
+    NodeConfig,
+    check_node_config,
+)
 from stressor.safety.storage.isolation import Isolation, IsolationFinding, Mount
 from tests.support.fake_kube import FakeKube
 from tests.support.journals import build_passed_run, encode_journal
@@ -37,6 +44,7 @@ from tests.support.paths import FIXTURE_DIR
 
 FAULTY, UNKNOWN, FINE = FindingState
 GIB = 2**30
+TOPICS = [topic for topic in ClusterTopic if topic is not ClusterTopic.OTHER]
 
 
 def make_server(name, hypervisor, **fields):
@@ -49,8 +57,10 @@ def make_node(name, **fields):
     return replace(node, **{"pod_limit": 110, "kubelet_version": "v1.34.1", **fields})
 
 
-def make_config(hard=UPSTREAM_EVICTION_HARD, overcommit=1, distro=Distro.KUBEADM):
-    return NodeConfig(1, KubeletConfig(hard), KubeletConfigSource(distro), 0, {"vm.overcommit_memory": overcommit})
+def make_config(hard=UPSTREAM_EVICTION_HARD, overcommit=1, distro=Distro.KUBEADM, swap_kib=0, **settings):
+    kubelet = KubeletConfig(hard, **{"system_reserved": {"memory": "1Gi"}, **settings})
+    sysctls = {"vm.overcommit_memory": overcommit, "vm.panic_on_oom": 0, "kernel.panic": 10, "kernel.panic_on_oops": 1}
+    return NodeConfig(1, kubelet, KubeletConfigSource(distro), swap_kib, sysctls)
 
 
 SERVERS = tuple(make_server(f"cp{number}", f"h{number}") for number in (1, 2, 3))
@@ -84,12 +94,17 @@ def drop_thresholds(*prefixes):
 
 
 def map_problems(facts):
-    return {topic: facts.get_state(topic) for topic in ClusterTopic if facts.get_state(topic) is not FINE}
+    return {topic: facts.get_state(topic) for topic in TOPICS if facts.get_state(topic) is not FINE}
+
+
+def list_problem_codes(facts):
+    return [finding.code for finding in facts.findings if finding.state is not FINE]
 
 
 def test_a_healthy_cluster_is_fine_on_every_topic():
     facts = build_facts()
     assert map_problems(facts) == {}
+    assert list_problem_codes(facts) == []
     assert describe_cluster(facts) == (
         "kubeadm, Kubernetes v1.34.1, etcd 3.6.4; 3 control-plane nodes with 2 CPU and 4GiB;"
         " 1 worker with 2 CPU and 4GiB"
@@ -123,6 +138,96 @@ def test_a_planted_fault_is_the_only_problem(changes, topic, remedy):
     assert remedy in list_cluster_lines(facts)[2]
 
 
+@pytest.mark.parametrize(
+    ("config", "codes"),
+    [
+        (make_config(drop_thresholds("memory")), ["eviction-hard-unsafe"]),
+        (make_config(drop_thresholds("nodefs")), ["eviction-disk-missing"]),
+        (make_config(drop_thresholds("nodefs.i")), ["eviction-inodes-missing"]),
+        (make_config(overcommit=2), ["vm-overcommit-strict"]),
+        (make_config(overcommit=0), ["vm-overcommit-memory-unsafe"]),
+        (make_config(system_reserved={}), ["reserved-unsafe"]),
+        (make_config(swap_kib=1), ["kubelet-fails-at-restart"]),
+        (make_config(swap_kib=1, fail_swap_on=False), ["swap-unsafe"]),
+        (make_config(swap_kib=None), ["swap-unknown"]),
+        (make_config(protects_kernel_defaults=True), []),
+        (
+            make_config(overcommit=0, protects_kernel_defaults=True),
+            ["vm-overcommit-memory-unsafe", "kubelet-fails-at-restart"],
+        ),
+    ],
+)
+def test_every_node_setting_is_recorded_once(config, codes):
+    facts = build_facts(findings=list(check_node_config("w1", config)), **change_worker(config))
+    assert list_problem_codes(facts) == codes
+    assert {(f.check, f.hosts) for f in facts.findings if f.code} <= {("node-config", ("w1",))}
+
+
+def test_every_other_problem_is_recorded_once_for_all_hosts():
+    quorum, room = check_hypervisors(SERVERS[:1]), Check("etcd-room")
+    findings = [
+        quorum,
+        Check("failure-domain").warn("one", "add more", code="single-api-server"),
+        *(room.warn(f"db of {name}", "compact", name, code="etcd-db-nearly-full") for name in ("cp2", "cp1")),
+        room.fail_unknown("size", "look", "cp3", code="etcd-db-size-unknown"),
+        Check("storage").warn("load on cp1, etcd on cp1", "move it", code="storage-shared-with-etcd"),
+        Check("admission").skip("no plan"),
+        Check("webhooks").ok("none"),
+    ]
+    facts = build_facts(quorum=quorum, findings=findings)
+    assert [(f.topic, f.state, f.code, f.hosts) for f in facts.findings if f.code] == [
+        ("quorum", FAULTY, "too-few-etcd-voters", ()),
+        ("quorum", FAULTY, "single-api-server", ()),
+        ("other", FAULTY, "etcd-db-nearly-full", ("cp1", "cp2")),
+        ("other", UNKNOWN, "etcd-db-size-unknown", ("cp3",)),
+    ]
+    assert facts.checks == ("etcd-room", "failure-domain", "node-config", "storage", "webhooks")
+    assert any(line.startswith("etcd-room, faulty: cp1: db of cp1; cp2") for line in list_cluster_lines(facts))
+
+
+@pytest.mark.parametrize(
+    "finding",
+    [
+        Check("api").fail_unknown("bad token hunter2", "replace hunter2", code="apiserver-unreachable"),
+        Check("sshd").warn("banner hunter2", "remove hunter2", code="sshd-gssapi"),
+        Check("new").warn("https://me:hunter2@a fails", "check https://me:hunter2@a", code="undeclared"),
+    ],
+)
+def test_no_secret_of_a_finding_reaches_the_record(finding):
+    facts = build_facts(findings=[finding])
+    assert list_problem_codes(facts) == [finding.code]
+    assert "hunter2" not in json.dumps(encode_value(facts))
+
+
+def make_pod(owner="ReplicaSet", cpu="1", ip="10.244.0.2", **metadata):
+    metadata["ownerReferences"] = [{"kind": owner, "controller": True}] if owner else []
+    spec = {"containers": [{"resources": {"requests": {"cpu": cpu, "memory": "1Gi"}}}]}
+    return {"metadata": metadata, "spec": spec, "status": {"podIP": ip}}
+
+
+def test_movable_pods_are_those_that_a_controller_would_create_elsewhere():
+    staying = [*map(make_pod, ("DaemonSet", "Node", "")), make_pod("Job", labels={"stressor.dev/run": "r1"})]
+    pods = [*staying, make_pod(deletionTimestamp="now"), make_pod(), make_pod("StatefulSet"), make_pod(cpu="2")]
+    requests = {"w1": sum_node_requests("w1", pods), "cp3": sum_node_requests("cp3", [make_pod(cpu="?")])}
+    movable = [node.movable for node in build_facts(node_requests=requests).nodes[1:]]
+    assert movable == [(), None, (PodGroup(2, 1.0, GIB), PodGroup(1, 2.0, GIB))]
+    assert build_facts(node_requests=None).nodes[-1].movable is None
+
+
+@pytest.mark.parametrize(
+    ("ips", "addresses"),
+    [
+        (("10.244.0.2", "10.244.0.3"), [251, 253]),
+        (("10.88.0.2", "10.88.0.3"), [None, None]),
+        (("10.244.0.2", "10.244.0.3", "10.88.0.2"), [None, 253]),
+    ],
+)
+def test_a_pod_cidr_counts_only_where_pods_use_it(ips, addresses):
+    nodes = (make_node("w1", pod_cidr="10.244.0.0/24"), make_node("empty", pod_cidr="10.244.1.0/24"))
+    requests = {"w1": sum_node_requests("w1", [make_pod(ip=ip) for ip in ips])}
+    assert [node.free.addresses for node in build_facts(nodes, node_requests=requests).nodes] == addresses
+
+
 def test_thresholds_for_the_nodes_file_system_are_enough_and_the_gap_is_named():
     facts = build_facts(**change_worker(make_config(drop_thresholds("imagefs"))))
     assert map_problems(facts) == {}
@@ -131,7 +236,7 @@ def test_thresholds_for_the_nodes_file_system_are_enough_and_the_gap_is_named():
 
 def test_i11_without_readings_every_topic_is_unknown():
     facts = build_cluster_facts(ClusterReadings(), INVENTORY, "uid", NODES, ())
-    assert map_problems(facts) == dict.fromkeys(ClusterTopic, UNKNOWN)
+    assert map_problems(facts) == dict.fromkeys(TOPICS, UNKNOWN)
     assert all(finding.remedy for finding in facts.findings)
     assert {node.free.pods for node in facts.nodes} == {None}
 
@@ -224,7 +329,8 @@ def check_quorum(monkeypatch):
         inventory, only = Inventory("c", hosts), frozenset({"failure-domain"})
         request = service.PreflightRequest(inventory, Lifeline("c", 1.0, hosts), 0.5, only, **fields)
         findings = [finding for _, findings in service.run_preflight(request) for finding in findings]
-        assert findings == [request.readings.quorum]
+        assert findings == request.readings.findings
+        assert findings[0] == request.readings.quorum
         return request.readings
 
     return check
@@ -266,6 +372,22 @@ def test_a_run_without_storage_load_compares_the_mounts(check_quorum, monkeypatc
     hosts = [replace(host, roles=host.roles | {Role.WORKER}) for host in SERVERS]
     pairs = check_quorum(*hosts, config_collector=ConfigCollector()).mount_pairs
     assert [pair.load_host for pair in pairs if pair.isolation is Isolation.SHARED] == ["cp1", "cp2", "cp3"]
+
+
+def test_requests_are_read_for_the_record_without_a_plan():
+    checker = cluster_collector.ClusterChecker(INVENTORY, None, lambda name: name == "quotas", ConfigCollector())
+    checker.check_cluster(FakeKube())
+    assert checker.readings.node_requests == {}
+
+
+def test_without_a_plan_only_the_workers_storage_is_recorded(monkeypatch):
+    pairs = (IsolationFinding("cp1", "cp1", Isolation.SHARED, "same device"), *HEALTHY.storage_pairs)
+    monkeypatch.setattr(service, "query_storage_isolation", lambda *_: SimpleNamespace(pairs=pairs))
+    request = service.PreflightRequest(INVENTORY, Lifeline("c", 1.0, ()), 0.5, frozenset({"storage"}))
+    list(service.run_preflight(request))
+    facts = build_cluster_facts(request.readings, INVENTORY, "uid", NODES, ())
+    assert facts.get_state(ClusterTopic.SHARED_STORAGE) is FINE
+    assert "storage-shared-with-etcd" not in list_problem_codes(facts)
 
 
 def test_the_api_checks_keep_what_they_read():

@@ -61,7 +61,7 @@ def test_worker_outside_cluster_fails_but_bystander_passes() -> None:
 def test_i4_unready_or_unknown_node_fails(*, ready: bool | None) -> None:
     silent = ClusterNode("w-1", (), control_plane=False, ready=ready)
     (findings,) = check_nodes(Inventory("c", (CP, W)), (CP_NODE, silent))
-    assert (findings.level, findings.unknown) == (CheckLevel.FAIL, ready is None)
+    assert (findings.level, findings.code, findings.unknown) == (CheckLevel.FAIL, "node-not-ready", False)
 
 
 def test_i4_empty_node_list_is_unknown() -> None:

@@ -101,19 +101,24 @@ def _format_latency(value_s: float | None) -> str:
 
 DB_SIZE_CHECK = ETCD_SPACE_CHECK
 _DB_SIZE = Check(DB_SIZE_CHECK)
+_DB_WARNINGS = ((0.85, "etcd-db-nearly-full"), (0.75, "etcd-db-filling"))
+"""The shares of the quota at which OpenShift's alert etcdDatabaseQuotaLowSpace is critical, and a warning."""
 
 
 def check_etcd_db_size(host: str, usage: DbUsage | None) -> CheckFinding:
     """Check a member's database size, because etcd rejects writes at its quota.
 
-    FAIL above 95 % of the quota or if unknown. WARN if more than half of a large file is unused.
+    FAIL above 95 % of the quota or if unknown. WARN above 75 %, or if more than half of a large file is unused.
     """
     if usage is None or usage.size is None or usage.quota is None:
         reason = "the size or quota of the etcd database"
         return _DB_SIZE.fail_unknown(reason, "stressor etcd status", host, code="etcd-db-size-unknown")
+    remedy = "run `stressor etcd compact`, then defrag, or raise the quota"
     if usage.is_nearly_full:
-        remedy = "run `stressor etcd compact`, then defrag, or raise the quota"
         return _DB_SIZE.fail(format_db_usage(usage), remedy, host, code="etcd-db-near-quota")
+    for limit, code in _DB_WARNINGS:
+        if usage.filled_ratio is not None and usage.filled_ratio > limit:
+            return _DB_SIZE.warn(f"{format_db_usage(usage)} (limit {limit:.0%})", remedy, host, code=code)
     if usage.is_fragmented:
         return _DB_SIZE.warn(format_db_usage(usage), "stressor etcd defrag", host, code="etcd-db-fragmented")
     return _DB_SIZE.ok(format_db_usage(usage), host)

@@ -10,11 +10,13 @@ from collections.abc import Iterator, Sequence
 from stressor.access.kube.api_reader_role import list_reader_role_permissions, list_writer_role_permissions
 from stressor.access.kube.job import LEASE_NAME
 from stressor.access.kube.model import (
+    ADMISSION_GROUP,
     CALICO_GROUP,
     LOCK_NAMESPACE,
     NETWORKING_GROUP,
     OPENSHIFT_QUOTA_GROUP,
     RANCHER_GROUP,
+    WEBHOOK_RESOURCES,
     AccessQuery,
     AccessResult,
 )
@@ -30,6 +32,7 @@ without the webhook; the namespace's dry run decides."""
 _OPTION_BY_GROUP = {RANCHER_GROUP: "--rancher", SCC_GROUP: "--openshift", RBAC_GROUP: "--openshift"}
 """The option of `manifests rbac` that adds the permissions of an API group."""
 _API_PODS_OPTION = "--api-distributed"
+_LIST_WEBHOOKS = tuple(AccessQuery("list", name, ADMISSION_GROUP, is_optional=True) for name in WEBHOOK_RESOURCES)
 
 
 def list_run_permissions(
@@ -44,6 +47,7 @@ def list_run_permissions(
     kubelet_metrics: bool = False,
     calico: bool = False,
     network_policies: bool = False,
+    webhooks: bool = False,
     rancher: bool = False,
     pod_watch: bool = False,
     needs_pod_watch: bool = False,
@@ -55,6 +59,7 @@ def list_run_permissions(
     `api_pods` and `api_pod_writes` give generator pods their Roles.
     `kubelet_metrics` lets a fill count the kubelet's work.
     `network_policies` lets a run name the policies that may block its pods.
+    `webhooks` is for the check of that name, which reports a missing permission itself.
     `pod_watch` times pod startup in `density` phases.
     With `needs_pod_watch`, a phase has no result without that watch.
     `sccs` are the OpenShift SCCs that the run binds in its namespace.
@@ -74,6 +79,7 @@ def list_run_permissions(
         *_list_optional_permissions(storage_class=storage_class, cluster_quotas=cluster_quotas, ceph=ceph),
         *((AccessQuery("list", "felixconfigurations", CALICO_GROUP, is_optional=True),) if calico else ()),
         *((list_policies,) if network_policies else ()),
+        *(_LIST_WEBHOOKS if webhooks else ()),
         *((watch,) if pod_watch or needs_pod_watch else ()),
         *((_UPDATE_PSA,) if rancher else ()),
         *(_list_scc_permissions(namespace, sccs) if sccs else ()),
@@ -85,7 +91,7 @@ def list_preflight_permissions(
 ) -> tuple[AccessQuery, ...]:
     """List the permissions for preflight's reads. Its dry runs need the same permissions as a run."""
     optional = _list_optional_permissions(storage_class=storage_class, cluster_quotas=cluster_quotas, ceph=ceph)
-    return (*_list_cluster_permissions(), *optional)
+    return (*_list_cluster_permissions(), *optional, *_LIST_WEBHOOKS)
 
 
 def list_profiling_permissions() -> tuple[AccessQuery, ...]:

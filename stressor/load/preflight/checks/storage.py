@@ -178,7 +178,7 @@ QUORUM_LOSS_CODES = ("too-few-etcd-voters", "quorum-on-one-hypervisor")
 _MIN_VOTERS = 3
 """The smallest etcd cluster that tolerates the loss of a member."""
 _CONTROL_PLANE_TAINT = "node-role.kubernetes.io/control-plane:NoSchedule"
-_SET_HYPERVISOR_REMEDY = "set stressor_hypervisor for each in the inventory (on bare metal, to the host's name)"
+SET_HYPERVISOR_REMEDY = "set stressor_hypervisor for each in the inventory (on bare metal, to the host's name)"
 
 
 @dataclass(frozen=True, slots=True)
@@ -211,7 +211,7 @@ def check_hypervisors(voters: Sequence[Host], unread: Sequence[str] = ()) -> Che
     unassigned = [host.name for host in voters if not host.hypervisor]
     if unassigned and _is_quorum_lost(count + len(unassigned), total):
         reason = f"the hypervisor of {', '.join(unassigned)} is not declared"
-        return _FAILURE_DOMAIN.warn_unknown(reason, _SET_HYPERVISOR_REMEDY, code="hypervisor-unknown")
+        return _FAILURE_DOMAIN.warn_unknown(reason, SET_HYPERVISOR_REMEDY, code="hypervisor-unknown")
     if unread or not voters:
         reason = f"whether etcd on {', '.join(unread)} has a vote" if unread else "no host runs a voting member of etcd"
         remedy = "fix what `stressor preflight --only etcd-metrics` reports"

@@ -30,7 +30,8 @@ def list_cluster_lines(facts: ClusterFacts | None) -> list[str]:
         for finding in facts.findings:
             if finding.state is state:
                 remedy = f" -> {finding.remedy}" if finding.remedy else ""
-                lines.append(f"{TOPIC_NAMES[finding.topic]}, {state}: {describe_finding(finding)}{remedy}")
+                subject = TOPIC_NAMES.get(finding.topic, finding.check)
+                lines.append(f"{subject}, {state}: {describe_finding(finding)}{remedy}")
     return lines
 
 

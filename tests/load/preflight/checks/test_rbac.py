@@ -34,6 +34,7 @@ ALL_PERMISSIONS = (
         api_load=True,
         calico=True,
         network_policies=True,
+        webhooks=True,
         pod_watch=True,
     ),
     *(
@@ -116,6 +117,8 @@ CALLS: dict[str, Callable[[Kube, MemoryApi], object]] = {
     "read_secret": read_secret,
     "list_node_images": lambda kube, _: kube.list_node_images(deadline_s=1.0),
     "list_node_requests": lambda kube, _: kube.list_node_requests(deadline_s=1.0),
+    "list_system_pods": lambda kube, _: kube.list_system_pods(deadline_s=1.0),
+    "list_pod_webhooks": lambda kube, _: kube.list_pod_webhooks(deadline_s=1.0),
     "list_storage_classes": lambda kube, _: kube.list_storage_classes(deadline_s=1.0),
     "list_free_volumes": lambda kube, _: kube.list_free_volumes(deadline_s=1.0),
     "list_quotas": lambda kube, _: kube.list_quotas(deadline_s=1.0),
@@ -257,6 +260,7 @@ def test_api_load_adds_configmap_permissions() -> None:
         ceph=True,
         calico=True,
         network_policies=True,
+        webhooks=True,
         pod_watch=True,
     )
     added = [query for query in ALL_PERMISSIONS if query not in without and query.resource != "secrets"]
