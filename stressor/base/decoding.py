@@ -1,7 +1,8 @@
 """Build dataclasses from stored JSON, by their wire names and annotations.
 
 `decode_record` is strict: a record is intact or is refused. A `LenientDecoder` lets a damaged field lose only itself.
-Both ignore unknown keys, which a later version may have added. Each annotation is compiled to a function once.
+Both ignore unknown keys, which a later version may have added. `decode_exact_record` does not, and is for what READY
+rests on. Each annotation is compiled to a function once.
 Lifelines and plan files do not come through here: they refuse unknown keys.
 """
 
@@ -23,6 +24,34 @@ _Reader = Callable[[Any], Any]
 def decode_record[T](cls: type[T], data: object) -> T:
     """Return the record. Raises ValueError if any part of it is damaged."""
     return cast(T, _compile(cast(Any, cls), None)(data))
+
+
+def decode_exact_record[T](cls: type[T], data: object) -> T:
+    """Like `decode_record`, but also raise ValueError for an unknown key, and for a missing one that is always written.
+
+    A field whose key is damaged would otherwise read as its default.
+    """
+    record = decode_record(cls, data)
+    _check_keys(record, data)
+    return record
+
+
+def _check_keys(value: object, data: Any) -> None:
+    if is_dataclass(value):
+        members = wire.get_fields(type(value))
+        if unknown := data.keys() - {member.key for member in members}:
+            raise ValueError(f"{type(value).__name__} has the unknown key {min(unknown)!r}")
+        for member in members:
+            if member.key in data:
+                _check_keys(getattr(value, member.attribute), data[member.key])
+            elif member.omitted_value is MISSING:
+                raise ValueError(f"{type(value).__name__} has no key {member.key!r}")
+    elif isinstance(value, tuple):
+        for item, item_data in zip(value, data, strict=True):
+            _check_keys(item, item_data)
+    elif isinstance(value, dict):
+        for item, item_data in zip(value.values(), data.values(), strict=True):
+            _check_keys(item, item_data)
 
 
 def try_decode_record[T](cls: type[T], data: object) -> T | None:

@@ -24,6 +24,8 @@ from stressor.access.state.lifeline import (
 )
 from stressor.base.errors import ConfigError
 
+_JOURNAL_NAMES = ("journal.jsonl", "journal.jsonl.gz")
+
 
 @dataclass(frozen=True, slots=True)
 class LifelineSelection:
@@ -146,27 +148,41 @@ def find_journal(run: str | None) -> Path:
     runs = get_runs_dir(state)
     names = sorted(folder.name for folder in runs.glob("*"))
     if run is not None:
-        path = get_journal_path(state, run)
-        if not path.exists():
+        path = find_journal_in(get_journal_path(state, run).parent)
+        if path is None:
             known_runs = ", ".join(names) or "none"
             raise ConfigError((f"no run `{run}` in {runs}; known runs: {known_runs}",))
         return path
-    journals = [path for path in (get_journal_path(state, name) for name in names) if path.exists()]
+    journals = [path for name in names if (path := find_journal_in(runs / name))]
     if not journals:
         raise ConfigError((f"no run in {runs} yet. Start one with `stressor run capacity`.",))
     return max(journals, key=lambda path: path.stat().st_mtime)
 
 
+def find_journal_in(directory: Path) -> Path | None:
+    """Return the journal in a run's directory. The plain file comes first, because a gzipped copy may be older."""
+    for name in _JOURNAL_NAMES:
+        if os.path.exists(directory / name):
+            return directory / name
+    return None
+
+
 def format_run_argument(journal: Path) -> str:
     """Return the shell-quoted run ID or path that selects this journal."""
     name = journal.parent.name
-    return shlex.quote(name if journal == get_journal_path(get_state_dir(os.environ), name) else str(journal))
+    is_local = journal.parent.parent == get_runs_dir(get_state_dir(os.environ))
+    is_found_by_name = is_local and journal.name == _choose_journal(journal.parent).name
+    return shlex.quote(name if is_found_by_name else str(journal))
+
+
+def _choose_journal(directory: Path) -> Path:
+    return find_journal_in(directory) or directory / _JOURNAL_NAMES[0]
 
 
 def _resolve_journal_path(given: Path) -> Path:
     path = given.absolute()
     try:
-        path = path / "journal.jsonl" if path.is_dir() else path
+        path = _choose_journal(path) if path.is_dir() else path
         # Allow `<(ssh host cat journal.jsonl)`. A named pipe could block, and a device might never end.
         if path.is_char_device() or (path.is_fifo() and not path.is_symlink()):
             raise ConfigError((f"{path}: is not a regular file: specify a journal or its directory",))

@@ -1,7 +1,6 @@
 """`stressor report` and `stressor status`. Both read only the journal, so they work with the API down and after the run
 was killed. `status` reads no config file, because it is used in emergencies."""
 
-import shlex
 from pathlib import Path
 
 import click
@@ -37,17 +36,16 @@ def report_command(
     """
     from stressor.access.state.lookup import find_journal, format_run_argument
     from stressor.measure.report.formats.render import render_runs
+    from stressor.measure.report.live.state import read_run_clock_s
     from stressor.measure.report.requirements_file import load_requirements
     from stressor.measure.report.runs import load_reported_runs
 
     paths = [find_journal(run) for run in runs or (None,)]
-    arguments, requirements = [format_run_argument(path) for path in paths], None
-    if requirements_file is not None:
-        requirements = load_requirements(Path(requirements_file))
-        arguments += ["--requirements", shlex.quote(requirements_file)]
+    requirements = None if requirements_file is None else load_requirements(Path(requirements_file))
+    reported = load_reported_runs(paths, requirements, requirements_file or "", read_run_clock_s)
     # This command logs nothing, so `stressor -v report` can only be a request for the details.
     has_details = verbose or output == "wide" or bool(ctx.find_root().params.get("verbose"))
-    text = render_runs(load_reported_runs(paths, requirements), output, " ".join(arguments), verbose=has_details)
+    text = render_runs(reported, output, format_run_argument(paths[0]), verbose=has_details)
     # The page declares UTF-8, whatever the terminal's encoding.
     click.echo(text.encode() if output == "html" else text, nl=False)
 

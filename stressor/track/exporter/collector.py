@@ -86,7 +86,10 @@ def is_run_open(run: str, cluster: str) -> bool | None:
 
 def _find_live_journals() -> Iterator[Path]:
     with suppress(ConfigError):
-        yield find_journal(None)
+        latest = find_journal(None)
+        # A gzipped journal is an archive, and cannot be followed.
+        if latest.suffix != ".gz":
+            yield latest
     readable, _ = read_all_lifelines(get_state_dir(os.environ))
     for stored in readable:
         newest = sorted(stored.lifeline.open_runs, key=lambda entry: entry.started_unix_s)[-1:]

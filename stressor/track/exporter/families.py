@@ -40,6 +40,8 @@ HELP: Mapping[str, str] = MappingProxyType(
         "stressor_run_end_timestamp_seconds": "End time of the run.",
         "stressor_run_load_unproven": "1 if the run has ended and its load is not proven dead.",
         "stressor_run_figures": "Measurements by state: valid, void (invalid) or left_out (too many sources).",
+        "stressor_assessment_verdict": "1 for the assessment's verdict, 0 for the others.",
+        "stressor_requirement_status": "1 for the requirement's status in the assessment, 0 for the others.",
         "stressor_phase_verdict": "1 for the phase's verdict, 0 for the others.",
         "stressor_capacity_lower_bound": "1 if a capacity search found no limit, so that the cluster may carry more.",
         "stressor_regression": "1 for the metric's regression state, compared with earlier runs.",

@@ -2,11 +2,15 @@
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 
 from stressor.base.common.results import PhaseResult
 from stressor.base.common.series_names import split_condition
 from stressor.base.model.outcomes import Verdict
 from stressor.base.stats.changepoint import ChangeStatus
+from stressor.measure.report.formats.assessment_text import name_requirements
+from stressor.measure.report.results.assessment.model import Readiness, Status
+from stressor.measure.report.runs import ReportedRuns
 from stressor.track.exporter.families import (
     MEASUREMENT_PREFIX,
     MetricFamilies,
@@ -51,6 +55,29 @@ def build_finished_run_metrics(
     _add_regression_states(families, run_labels, history)
     add_phase_request_metrics(families, run_labels, phases)
     return families
+
+
+def merge_stored_runs(runs: Sequence[StoredRun]) -> StoredRun:
+    """Return the last run of a suite, with the latest result of each phase of all its runs."""
+    phases = {phase.phase: phase for run in runs for phase in run.phases}
+    return replace(runs[-1], phases=tuple(phases.values()))
+
+
+def add_suite_metrics(
+    families: MetricFamilies, last: StoredRun, runs: ReportedRuns, earlier_histories: Sequence[HistoryVerdict] = ()
+) -> None:
+    """Add the assessment, if there is one, and the regressions of the suite's runs before `last`."""
+    run_labels = {"cluster": last.cluster, "suite": last.suite}
+    for history in reversed(earlier_histories):
+        _add_regression_states(families, run_labels, history)
+    if runs.assessment is None:
+        return
+    verdict, verdicts = runs.assessment.verdict.name.lower(), [member.name.lower() for member in Readiness]
+    families.add_state_set("stressor_assessment_verdict", verdict, verdicts, "verdict", **run_labels)
+    statuses = [member.name.lower() for member in Status]
+    for name, row in name_requirements(runs.assessment).items():
+        labels = {"code": row.code, "requirement": name, **run_labels}
+        families.add_state_set("stressor_requirement_status", row.status.name.lower(), statuses, "status", **labels)
 
 
 def _add_regression_states(families: MetricFamilies, run_labels: Mapping[str, str], history: HistoryVerdict) -> None:

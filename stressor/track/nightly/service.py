@@ -19,14 +19,16 @@ from stressor.base.common.fs import write_report_file
 from stressor.base.common.process import print_stderr
 from stressor.base.common.verdict import exit_code_to_verdict
 from stressor.base.errors import COMPLETED_CODES, NOT_STARTED_CODES, ExitCode, StressorError
-from stressor.engine.journal.reader import JournalHeader
+from stressor.engine.journal.reader import JournalHeader, read_journal
 from stressor.load.preflight.checks.cold_abort import NIGHTLY_VARIABLE
 from stressor.load.run.child_process import ChildRunResult, build_run_command, preserve_exit_code, supervise_run
 from stressor.load.run.follow_up import RESERVE_VARIABLE
+from stressor.measure.report.runs import ReportedRuns, load_reported_runs, read_requirements
 from stressor.track.exporter.collector import is_run_open, read_journal_header
 from stressor.track.exporter.families import MetricFamilies
-from stressor.track.exporter.metrics import build_finished_run_metrics
+from stressor.track.exporter.metrics import add_suite_metrics, build_finished_run_metrics, merge_stored_runs
 from stressor.track.exporter.textfile import write_textfile
+from stressor.track.history.ingest import build_stored_run
 from stressor.track.history.model import StoredRun
 from stressor.track.history.service import load_run_from_journal
 from stressor.track.history.store import open_store
@@ -191,7 +193,20 @@ def _build_nightly_metrics(
         version=header.version,
     )
     is_open = is_run_open(run.run, run.cluster)
-    return build_finished_run_metrics(run, ended_unix_s, is_open, nightly.history, nightly.report.all_phases)
+    # A run that was not stored may have load alive, so the exit must not wait for its journal.
+    reported = None if nightly.run is None else _load_assessed_runs(run.run)
+    if reported is not None:
+        run = merge_stored_runs([build_stored_run(part.journal, part.report) for part in reported.runs])
+    families = build_finished_run_metrics(run, ended_unix_s, is_open, nightly.history, nightly.report.all_phases)
+    if reported is not None:
+        add_suite_metrics(families, run, reported)
+    return families
+
+
+def _load_assessed_runs(run: str) -> ReportedRuns | None:
+    """Return None for an ordinary run, without evaluating it again."""
+    path = get_journal_path(get_state_dir(os.environ), run)
+    return None if read_requirements(read_journal(path)) is None else load_reported_runs([path])
 
 
 def _find_run_header(outcome: ChildRunResult, ended_unix_s: float) -> JournalHeader | None:

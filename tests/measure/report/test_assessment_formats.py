@@ -1,8 +1,11 @@
 """Which reports are assessments, which runs they include, and that every format says the same."""
 
+import gzip
 import html
 import json
 import re
+import socket
+import time
 from dataclasses import replace
 from xml.etree import ElementTree
 
@@ -10,14 +13,19 @@ import pytest
 from click.testing import CliRunner
 
 from stressor.access.state.lifeline import get_journal_path
+from stressor.base.errors import JournalError
+from stressor.base.model.plans import DeferredPhase
+from stressor.engine.controller import effects as fx
 from stressor.engine.controller.dependencies import ResumedRun
 from stressor.engine.journal.records import RecordKind
 from stressor.main import stressor
 from stressor.measure.report import runs
-from stressor.measure.report.model import Requirements
+from stressor.measure.report.model import PodRequirement, Requirements
 from stressor.measure.report.results.assessment.model import Assessment, ClusterFix, Readiness, RequirementRow, Status
 from stressor.safety.cluster.reservation import derive_follow_up_name
 from tests.support import journals
+from tests.support.assessed_runs import build_facts
+from tests.support.exposition import get_value, parse_exposition
 
 FORMATS = ("text", "json", "junit", "markdown", "html")
 ROWS = (
@@ -39,21 +47,23 @@ NOT_READY = Assessment(
     ("Few reads.",),
 )
 BURST = Requirements(burst_pods=60)
+FOLLOW_UP = derive_follow_up_name("r1")
 
 
 @pytest.fixture
 def write_run(tmp_path, monkeypatch):
     monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
 
-    def write(name, *, items=None, requirements=None, continues=None, hour=0):
+    def write(name, *, items=None, requirements=None, continues=None, hour=0, **header_changes):
         plan, *rest = items or journals.build_passed_run()
         notes = [] if requirements is None else [(0.0, RecordKind.REQUIREMENTS, requirements)]
         notes += [] if continues is None else [(0.0, RecordKind.CONTINUED, ResumedRun(continues, ()))]
         header, _, records = journals.encode_journal([plan, *notes, *rest]).partition(b"\n")
-        changed = json.loads(header) | {"run": name, "anchor_unix_s": 1.79e9 + 3600 * hour}
+        changed = json.loads(header) | {"run": name, "anchor_unix_s": 1.79e9 + 3600 * hour} | header_changes
         path = get_journal_path(tmp_path, name)
         path.parent.mkdir(parents=True)
         path.write_bytes(json.dumps(changed).encode() + b"\n" + records)
+        return path
 
     return write
 
@@ -62,7 +72,8 @@ def write_run(tmp_path, monkeypatch):
 def judge(monkeypatch):
     """Replaces the judge. It returns `assessment`, and records the runs and requirements that it was given."""
 
-    def assess(reports, requirements):
+    def assess(reports, requirements, **options):
+        assess.options = options
         assess.given = ([report.run for report in reports], requirements)
         return assess.assessment
 
@@ -121,13 +132,94 @@ def test_missing_or_circular_earlier_run_is_left_out(write_run, judge, earlier):
     write_run("r1", requirements=BURST, continues=earlier)
     report("r1")
     assert judge.given == (["r1"], BURST)
+    assert set(judge.options["damaged"]) == {earlier} - {"r1"}
 
 
-def test_i11_damaged_stored_requirements_are_not_read_as_none(write_run, judge):
-    write_run("r1", requirements={"burst_pods": "many"})
-    result = CliRunner().invoke(stressor, ["report", "r1"])
-    assert result.exit_code != 0
-    assert judge.given is None
+@pytest.mark.parametrize(
+    ("intact", "damaged"),
+    [
+        ('"burst_pods": 60', '"burst_pods":"many"'),
+        ('"burst_pods"', '"burst_podw"'),
+        ('"burst_pods": 60,', ""),
+        ('"with_one_worker_lost"', '"with_one_worker_losu"'),
+        ('"accept"', '"accepu"'),
+    ],
+)
+def test_i11_damaged_stored_requirements_are_not_read_as_defaults(write_run, judge, intact, damaged):
+    required = replace(BURST, pods=(PodRequirement(2, 250, 0, True),), accept={"etcd-disk": "known"})
+    path = write_run("r1", requirements=required)
+    report("r1")
+    assert judge.given == (["r1"], required)
+    path.write_text(path.read_text().replace(intact, damaged))
+    assert isinstance(CliRunner().invoke(stressor, ["report", "r1"]).exception, JournalError)
+
+
+def test_i11_requirements_that_differ_between_a_run_and_its_follow_up_are_refused(write_run, judge):
+    write_run("r1", requirements=BURST)
+    write_run(FOLLOW_UP, requirements=Requirements(burst_pods=20), continues="r1", hour=1)
+    assert isinstance(CliRunner().invoke(stressor, ["report", "r1"]).exception, JournalError)
+
+
+@pytest.fixture
+def write_suite(write_run):
+    """Writes a run that defers a phase, and its follow-up. Returns both journals."""
+
+    def write(follow_up_items=None):
+        (at_s, kind, plan), *rest = journals.build_passed_run()
+        deferring = [(at_s, kind, replace(plan, deferred=(DeferredPhase("soak", "soak"),))), *rest]
+        deferring.insert(1, (0.0, RecordKind.CLUSTER, build_facts()))
+        first = write_run("r1", items=deferring, requirements=BURST)
+        return first, write_run(FOLLOW_UP, items=follow_up_items, requirements=BURST, continues="r1", hour=1)
+
+    return write
+
+
+def test_gzipped_suite_is_found_by_id_as_the_latest_and_by_directory(write_suite, judge):
+    paths = write_suite()
+    for path in paths:
+        path.with_name("journal.jsonl.gz").write_bytes(gzip.compress(path.read_bytes()))
+        path.unlink()
+    for args in (["r1"], [FOLLOW_UP], [], [str(paths[0].parent)]):
+        judge.given = None
+        report(*args)
+        assert (judge.given, judge.options["damaged"]) == ((["r1", FOLLOW_UP], BURST), {})
+    assert judge.options["arguments"] == "r1"
+
+
+@pytest.mark.parametrize(("content", "damaged"), [(None, "r1"), (b"", FOLLOW_UP), (b"no journal\n", FOLLOW_UP)])
+def test_i11_missing_or_unreadable_follow_up_is_damage(write_suite, judge, content, damaged):
+    _, follow_up = write_suite()
+    follow_up.unlink()
+    if content is not None:
+        follow_up.write_bytes(content)
+    report("r1")
+    assert list(judge.options["damaged"]) == [damaged]
+
+
+def test_i11_refused_follow_up_is_missing_until_the_run_is_resumed(write_suite, write_run, judge):
+    write_suite([*journals.build_armed_run(), journals.build_effect_item(5.0, fx.Finish(3, "refused"))])
+    report("r1")
+    assert list(judge.options["damaged"]) == ["r1"]
+    write_run("r2", requirements=BURST, continues="r1", hour=2)
+    report("r1", "r2")
+    assert judge.options["damaged"] == {}
+
+
+@pytest.mark.parametrize(
+    ("intact", "damaged"),
+    [
+        ('"findings"', '"findingw"'),
+        ('"is_serious": false', '"is_serious":0'),
+        ('"note.Cluster"', '"note.Clustes"'),
+        ('"problems"', '"problemw"'),
+        ('"effect.WarnOperator"', '"effect.WarnOperatos"'),
+    ],
+)
+def test_i11_record_that_is_read_in_part_is_damage(write_suite, judge, intact, damaged):
+    first, _ = write_suite()
+    first.write_text(first.read_text().replace(intact, damaged, 1))
+    report("r1")
+    assert list(judge.options["damaged"]) == ["r1"]
 
 
 def test_i12_assessed_run_does_not_pass_before_its_assessment_is_recorded(write_run):
@@ -201,6 +293,114 @@ def test_user_text_stays_text(write_run, judge):
     assert json.loads(outputs["json"])["assessment"]["sentence"] == text
 
 
-def test_running_assessment_warns_of_its_load_once(write_run):
+def test_killed_assessment_warns_of_its_load_once(write_run):
     write_run("r1", items=journals.build_loading_run(), requirements=BURST)
     assert report("r1").count("may still be running") == 1
+
+
+def write_loading_run(write_run, silent_s, requirements, host=None):
+    """The last record was written `silent_s` ago, here or on `host`."""
+    items = journals.build_loading_run()
+    age_s = items[-1][0] + silent_s
+    clocks = {"anchor_unix_s": time.time() - age_s, "anchor_boot_s": time.clock_gettime(time.CLOCK_BOOTTIME) - age_s}
+    write_run("r1", items=items, requirements=requirements, host=host or socket.gethostname(), **clocks)
+
+
+@pytest.fixture
+def stopped_clocks(monkeypatch):
+    """A slow test must not make a journal look silent."""
+    now_unix_s, now_boot_s = time.time(), time.clock_gettime(time.CLOCK_BOOTTIME)
+    monkeypatch.setattr(time, "time", lambda: now_unix_s)
+    monkeypatch.setattr(time, "clock_gettime", lambda _: now_boot_s)
+    monkeypatch.setattr(time, "monotonic", lambda: now_boot_s)
+
+
+@pytest.mark.parametrize("requirements", [None, BURST])
+@pytest.mark.parametrize("output", [*FORMATS, "wide"])
+def test_live_run_is_running_and_is_not_to_be_aborted(write_run, stopped_clocks, output, requirements):
+    write_loading_run(write_run, 1.0, requirements)
+    text = read_visible("r1", "-o", output)
+    assert "The run is still running" in text
+    assert "stressor watch r1" in text
+    assert not re.search("stressor abort|may still be running|not proven dead|UNPROVEN|was killed", text)
+
+
+@pytest.mark.parametrize("requirements", [None, BURST])
+@pytest.mark.parametrize(("silent_s", "host"), [(6.0, None), (6.0, "elsewhere"), (-6.0, "elsewhere")])
+def test_i5_silent_run_keeps_its_abort_command(write_run, stopped_clocks, silent_s, host, requirements):
+    write_loading_run(write_run, silent_s, requirements, host)
+    document = json.loads(report("r1", "-o", "json"))
+    assert document["next_command"] == "stressor abort --run r1"
+    assert "is_running" not in document
+
+
+@pytest.mark.parametrize("output", ["text", "json", "junit", "markdown"])
+def test_next_command_keeps_the_runs_and_the_requirements(write_run, judge, tmp_path, monkeypatch, output):
+    write_run("r1")
+    write_run("r2", hour=1)
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "needs.yaml").write_text("burst_pods: 60\n")
+    text = report("r1", "r2", "--requirements", "./needs.yaml", "-o", output)
+    commands = re.findall(r"stressor report r.*", text)
+    assert commands
+    assert all(command.startswith("stressor report r1 r2 --requirements ./needs.yaml") for command in commands)
+    assert (judge.options["arguments"], judge.options["requirements_file"]) == ("r1 r2", "./needs.yaml")
+
+
+def test_resume_command_takes_the_requirements_of_the_report(write_run, judge, tmp_path, monkeypatch):
+    (at_s, kind, plan), *rest = journals.build_passed_run()
+    items = [(at_s, kind, replace(plan, deferred=(DeferredPhase("soak", "soak"),))), *rest]
+    write_run("r1", items=items, argv=["stressor", "run", "--requirements=old.yaml", "--", "suite.yaml"])
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "new.yaml").write_text("burst_pods: 60\n")
+    document = json.loads(report("r1", "--requirements", "new.yaml", "-o", "json"))
+    assert document["next_command"] == "stressor run --resume r1 --requirements new.yaml -- suite.yaml"
+
+
+ACCEPTING = replace(
+    NOT_READY,
+    requirements=(ROWS[2], replace(ROWS[2], needed="9 pods"), replace(ROWS[0], status=Status.ACCEPTED)),
+    fixes=(
+        ClusterFix("node-down", "A node is down.", "w1", "run `systemctl start kubelet`", True, command="check-it"),
+        ClusterFix("slow-disk", "The disk is slow.", "43 ms", "buy one", accepted="ordered in May"),
+    ),
+    accepted=("slow-disk: until June",),
+)
+
+
+@pytest.mark.parametrize("output", ["text", "junit", "markdown", "html"])
+def test_every_format_has_what_is_accepted_and_the_code_and_check_of_each_fix(write_run, judge, output):
+    judge.assessment = ACCEPTING
+    write_run("r1", requirements=BURST)
+    text = read_visible("r1", "-o", output)
+    expected = ("until June", ACCEPTING.scope, "node-down; blocks", "check-it", "slow-disk; accepted: ordered in May")
+    assert re.search(".*".join((*expected, "1 not shown")), text)
+    if output == "html":
+        assert "run <code>systemctl start kubelet</code>" in text
+
+
+def test_junit_skips_an_accepted_requirement_and_gives_each_case_its_own_name(write_run, judge):
+    judge.assessment = ACCEPTING
+    write_run("r1", requirements=BURST)
+    suite = ElementTree.fromstring(report("r1", "-o", "junit"))[0]
+    assert (suite.get("skipped"), suite[3][0].tag) == ("1", "skipped")
+    assert len({case.get("name") for case in suite}) == 4
+
+
+def test_exporter_has_the_verdict_each_requirement_and_the_phases_of_both_runs(write_suite, judge, tmp_path):
+    judge.assessment = ACCEPTING
+    _, follow_up = write_suite()
+    follow_up.write_text(follow_up.read_text().replace(f'"{journals.STEP.phase}"', '"soak"'))
+    texts = []
+    for run in ("r1", FOLLOW_UP):
+        out = tmp_path / f"{run}.prom"
+        CliRunner().invoke(stressor, ["exporter", "textfile", run, "--out", str(out)], catch_exceptions=False)
+        texts.append(out.read_text())
+    assert texts[0] == texts[1]
+    series = parse_exposition(texts[0])
+    assert get_value(series, "stressor_assessment_verdict", verdict="not_ready") == 1
+    assert get_value(series, "stressor_assessment_verdict", verdict="ready") == 0
+    assert get_value(series, "stressor_requirement_status", code="disk", status="accepted") == 1
+    assert get_value(series, "stressor_requirement_status", requirement="Pods fit (9 pods)", status="met") == 1
+    for phase in (journals.STEP.phase, "soak"):
+        assert get_value(series, "stressor_phase_verdict", phase=phase, verdict="fail") == 0

@@ -1,8 +1,16 @@
 """An assessment as terminal text, and the wording that its formats share. It needs no run."""
 
+from collections import Counter
 from collections.abc import Iterator
 
-from stressor.base.common.text import escape_unprintable, format_command, format_item, format_row, wrap_hanging
+from stressor.base.common.text import (
+    escape_unprintable,
+    format_command,
+    format_item,
+    format_row,
+    qualify_command,
+    wrap_hanging,
+)
 from stressor.measure.report.results.assessment.model import Assessment, ClusterFix, RequirementRow
 
 CHECK_LABEL = "check it with"
@@ -23,7 +31,7 @@ def render_assessment_lines(assessment: Assessment, *, verbose: bool = False) ->
     details: list[str] = []
     for number, fix in enumerate(assessment.fixes, 1):
         details += _render_fix(number, fix)
-    details += _render_texts("REMARK", assessment.remarks if verbose else (describe_hidden_remarks(assessment),))
+    details += _render_texts("REMARK", list_shown_remarks(assessment, verbose=verbose))
     return [*lines, "", *details] if details else lines
 
 
@@ -48,7 +56,7 @@ def _render_fix(number: int, fix: ClusterFix) -> Iterator[str]:
         yield from format_item(f"-> {fix.remedy}", _FIX_INDENT)
     if fix.command:
         # Not wrapped, so that it can be copied.
-        yield f"{' ' * _FIX_INDENT}{CHECK_LABEL}: {escape_unprintable(fix.command)}"
+        yield f"{' ' * _FIX_INDENT}{CHECK_LABEL}: {escape_unprintable(qualify_command(fix.command))}"
 
 
 def describe_requirement(row: RequirementRow) -> str:
@@ -63,6 +71,20 @@ def describe_fix_state(fix: ClusterFix) -> str:
     return f"code: {fix.code}; {'blocks' if fix.is_blocking else 'does not block'} READY"
 
 
-def describe_hidden_remarks(assessment: Assessment) -> str:
-    """Count the remarks for a report without -v; "" if there are none."""
-    return f"{len(assessment.remarks)} not shown; add -v to see them" if assessment.remarks else ""
+def list_shown_remarks(assessment: Assessment, *, verbose: bool) -> tuple[str, ...]:
+    """Without `verbose`, the remarks are only counted."""
+    if verbose or not assessment.remarks:
+        return assessment.remarks
+    return (f"{len(assessment.remarks)} not shown; add -v to see them",)
+
+
+def name_requirements(assessment: Assessment) -> dict[str, RequirementRow]:
+    """Return the rows by a unique name: the title, with the need and a number only where the title is not enough."""
+    title_counts = Counter(row.title for row in assessment.requirements)
+    rows: dict[str, RequirementRow] = {}
+    name_counts = Counter[str]()
+    for row in assessment.requirements:
+        name = row.title if title_counts[row.title] == 1 else f"{row.title} ({row.needed})"
+        name_counts[name] += 1
+        rows[name if name_counts[name] == 1 else f"{name} #{name_counts[name]}"] = row
+    return rows

@@ -13,11 +13,11 @@ from stressor.measure.report.formats.scorecard import (
     summarize_overrides,
     truncate_lines,
 )
-from stressor.measure.report.model import CapacityLine, Fix, Headline, Outcome, RunReport
-from stressor.measure.report.results.assessment.model import RequirementRow
+from stressor.measure.report.model import CapacityLine, Fix, Headline, Outcome
 from stressor.measure.report.results.headline import build_headline
 from stressor.measure.report.results.run_end import describe_safety
 from stressor.measure.report.results.soak.loads import STAGE_TABLE_CAPTION, build_stage_table
+from stressor.measure.report.runs import LoadedRun
 
 _RESOURCE_WIDTH = 11
 
@@ -115,17 +115,13 @@ def format_capacity(line: CapacityLine) -> str:
     return f"{line.resource}: {'FAIL, ' if line.verdict is Verdict.FAIL else ''}{line.amount}{detail}"
 
 
-def describe_requirement(row: RequirementRow) -> str:
-    source = f"; source: {row.source}" if row.source else ""
-    return f"needed: {row.needed}; found: {row.found}{source}"
-
-
-def list_run_notes(reports: Sequence[RunReport]) -> list[str]:
+def list_run_notes(runs: Sequence[LoadedRun]) -> list[str]:
     """Return a sentence or a few for each run. A stop, an exclusion and an override are never left out (I12)."""
     notes = []
-    for report in reports:
-        headline = build_headline(report)
-        clauses = [describe_safety(report), describe_exclusions(report), *summarize_overrides(report)]
+    for run in runs:
+        report, headline = run.report, build_headline(run.report, is_running=run.is_running)
+        safety = "" if run.is_running else describe_safety(report)
+        clauses = [safety, describe_exclusions(report), *summarize_overrides(report)]
         if report.plan is not None and report.plan.workers_only:
             clauses.append(describe_unwatched_etcd(report.plan.omitted_gates))
         ending = [] if headline.outcome is Outcome.COMPLETED else [f"{headline.title}.", *headline.sentences]

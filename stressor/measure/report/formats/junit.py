@@ -11,53 +11,74 @@ from stressor.base.common.verdict import exit_code_to_verdict, format_verdict
 from stressor.base.common.workers_only import ETCD_NOT_WATCHED
 from stressor.base.errors import ExitCode
 from stressor.base.model.outcomes import Verdict
-from stressor.measure.report.formats.headline_text import describe_requirement, format_capacity, list_run_notes
+from stressor.measure.report.formats.assessment_text import (
+    CHECK_LABEL,
+    describe_fix_state,
+    describe_requirement,
+    list_shown_remarks,
+    name_requirements,
+)
+from stressor.measure.report.formats.headline_text import format_capacity, list_run_notes
 from stressor.measure.report.formats.scorecard import describe_exclusions
 from stressor.measure.report.model import RunReport
-from stressor.measure.report.results.assessment.model import Assessment, Status
+from stressor.measure.report.results.assessment.model import Status
+from stressor.measure.report.results.headline import RUNNING_TITLE
 from stressor.measure.report.results.headline_requests import describe_objectives, describe_phase_misses, describe_soaks
-from stressor.measure.report.results.next_step import find_most_urgent_run
 from stressor.measure.report.results.search.headline import NOT_MEASURED, build_resource_line, describe_limit
 from stressor.measure.report.results.soak.loads import NOT_STARTED, describe_stage
+from stressor.measure.report.runs import ReportedRuns
 
 _JUNIT_ELEMENTS = {Verdict.FAIL: "failure", Verdict.UNKNOWN: "error"}
 _STATUS_VERDICTS = {Status.MET: Verdict.PASS, Status.NOT_MET: Verdict.FAIL, Status.NOT_MEASURED: Verdict.UNKNOWN}
 
 
-def render_junit_report(report: RunReport) -> str:
+def render_junit_report(report: RunReport, *, is_running: bool = False) -> str:
     """Render one test suite, with a case for the run, for each phase and for each stage of a soak."""
-    cases = [_build_run_case(report)]
+    cases = [_build_run_case(report, is_running=is_running)]
     for phase in report.all_phases:
         cases += [_build_phase_case(phase), *map(_build_stage_case, phase.stages)]
     for entry in report.unmeasured:
         cases.append(_build_skipped_case(f"phase {entry.name}", f"{NOT_MEASURED}: {entry.reason}", entry.command))
+    return _render_suite(f"{report.cluster or '?'}.{report.suite or '?'}", cases)
+
+
+def render_junit_assessment(runs: ReportedRuns, *, verbose: bool = False) -> str:
+    """Render a case for the verdict and one for each requirement. A fix that is no requirement fails no case."""
+    assessment = runs.assessment
+    assert assessment is not None
+    opening = [f"{assessment.verdict}: {assessment.sentence}", RUNNING_TITLE if runs.live_runs else ""]
+    opening += [f"accepted: {text}" for text in assessment.accepted]
+    message = "; ".join(filter(None, opening))
+    details = [message, assessment.scope, *assessment.changes]
+    for number, fix in enumerate(assessment.fixes, 1):
+        details += [f"fix {number}: {fix.problem}", describe_fix_state(fix), fix.evidence, fix.remedy]
+        if fix.command:
+            details.append(f"{CHECK_LABEL}: {fix.command}")
+    details += [f"remarks: {text}" for text in list_shown_remarks(assessment, verbose=verbose)]
+    details += [*list_run_notes(runs.runs), f"next: {runs.urgent.next_command}"]
+    cases = [_build_case("run", exit_code_to_verdict(assessment.exit_code), message, "; ".join(filter(None, details)))]
+    for name, row in name_requirements(assessment).items():
+        message = f"{row.status}; {describe_requirement(row)}"
+        text = "; ".join(filter(None, (message, row.command)))
+        if row.status is Status.ACCEPTED:
+            cases.append(_build_skipped_case(f"requirement {name}", message, text))
+        else:
+            cases.append(_build_case(f"requirement {name}", _STATUS_VERDICTS[row.status], message, text))
+    return _render_suite(f"{assessment.cluster or '?'}.assessment", cases)
+
+
+def _render_suite(name: str, cases: Sequence[ElementTree.Element]) -> str:
     skipped = count_cases(cases, "skipped")
     counts = {} if skipped == "0" else {"skipped": skipped}
-    name = f"{report.cluster or '?'}.{report.suite or '?'}"
     return render_test_suite("stressor run", name, cases, **counts)
 
 
-def render_junit_assessment(assessment: Assessment, reports: Sequence[RunReport]) -> str:
-    """Render a case for the verdict and one for each requirement. A fix that is no requirement fails no case."""
-    message = f"{assessment.verdict}: {assessment.sentence}"
-    details = [message, assessment.scope, *assessment.changes]
-    for number, fix in enumerate(assessment.fixes, 1):
-        details += [f"fix {number}: {fix.problem}", fix.evidence, fix.remedy]
-    details += [*list_run_notes(reports), f"next: {find_most_urgent_run(reports).next_command}"]
-    cases = [_build_case("run", exit_code_to_verdict(assessment.exit_code), message, "; ".join(filter(None, details)))]
-    for row in assessment.requirements:
-        message = f"{row.status}; {describe_requirement(row)}"
-        text = "; ".join(filter(None, (message, row.command)))
-        cases.append(_build_case(f"requirement {row.title}", _STATUS_VERDICTS[row.status], message, text))
-    return render_test_suite("stressor run", f"{assessment.cluster or '?'}.assessment", cases)
-
-
-def _build_run_case(report: RunReport) -> ElementTree.Element:
+def _build_run_case(report: RunReport, *, is_running: bool) -> ElementTree.Element:
     """Load that may be alive is an error, not a test failure."""
     is_unproven = report.exit_code in (None, ExitCode.NOT_PROVEN_DEAD)
     operator_stop = report.operator_stop
     verdict = Verdict.UNKNOWN if is_unproven else report.verdict
-    message = report.summary
+    message = RUNNING_TITLE if is_running else report.summary
     if operator_stop is not None:
         message = f"{format_verdict(verdict, operator_stop)}; {message}"
     note = f"{ETCD_NOT_WATCHED}; " if report.plan is not None and report.plan.workers_only else ""

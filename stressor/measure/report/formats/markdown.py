@@ -1,12 +1,14 @@
 """Markdown. The scorecard omits the user and machine that ran it, so that it can be committed."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
+from functools import partial
 
 from stressor.base.common.markup import escape_markdown, render_markdown_table
 from stressor.base.common.results import Measurement, PhaseResult
 from stressor.base.common.text import escape_unprintable, format_compact, format_sample_count, format_timestamp
 from stressor.base.common.workers_only import describe_unwatched_etcd
 from stressor.base.model.outcomes import Verdict
+from stressor.measure.report.formats.assessment_text import CHECK_LABEL, describe_fix_state, list_shown_remarks
 from stressor.measure.report.formats.headline_text import list_run_notes
 from stressor.measure.report.formats.scorecard import (
     SCORECARD_COLUMNS,
@@ -17,42 +19,59 @@ from stressor.measure.report.formats.scorecard import (
     rank_findings,
 )
 from stressor.measure.report.model import CapacityLine, Headline, RunReport
-from stressor.measure.report.results.assessment.model import Assessment
 from stressor.measure.report.results.cluster_text import list_cluster_lines
-from stressor.measure.report.results.headline import build_headline
-from stressor.measure.report.results.next_step import find_most_urgent_run
+from stressor.measure.report.results.headline import RUNNING_TITLE, build_headline
 from stressor.measure.report.results.run_end import format_run_verdict
 from stressor.measure.report.results.soak.loads import STAGE_TABLE_CAPTION, build_stage_table
+from stressor.measure.report.runs import ReportedRuns
 
 
-def render_markdown_report(report: RunReport) -> str:
-    return "\n".join(_render_markdown_lines(report)) + "\n"
+def render_markdown_report(report: RunReport, *, is_running: bool = False) -> str:
+    return "\n".join(_render_markdown_lines(report, is_running=is_running)) + "\n"
 
 
-def render_markdown_assessment(assessment: Assessment, reports: Sequence[RunReport], *, verbose: bool) -> str:
+def render_markdown_assessment(runs: ReportedRuns, *, verbose: bool) -> str:
+    assessment = runs.assessment
+    assert assessment is not None
+    format_command = partial(_format_assessment_command, {report.user for report in runs.reports})
     lines = [f"# {assessment.verdict}: {escape_markdown(assessment.cluster or '?')}"]
-    for text in filter(None, (assessment.sentence, assessment.scope, *assessment.changes)):
+    lines += ["", f"{RUNNING_TITLE}."] if runs.live_runs else []
+    lines += ["", escape_markdown(assessment.sentence)]
+    lines += _render_list("Accepted", assessment.accepted)
+    for text in filter(None, (assessment.scope, *assessment.changes)):
         lines += ["", escape_markdown(text)]
     rows = [(row.title, row.needed, row.found, row.status, row.source) for row in assessment.requirements]
     lines += ["", "## Requirements", ""]
     lines += render_markdown_table(("Requirement", "Needed", "Found", "State", "Source"), rows)
     for row in assessment.requirements:
         if row.command:
-            lines += ["", f"{escape_markdown(row.title)}: measure it with {_format_command(row.command)}"]
+            lines += ["", f"{escape_markdown(row.title)}: measure it with {format_command(row.command)}"]
     lines += ["", "## What to fix", ""] if assessment.fixes else []
     for number, fix in enumerate(assessment.fixes, 1):
         lines.append(f"{number}. {escape_markdown(fix.problem)}")
-        lines += [f"    - {escape_markdown(text)}" for text in (fix.evidence, fix.remedy) if text]
-    lines += _render_list("Remarks on the measurement", assessment.remarks if verbose else ())
-    lines += _render_list("Runs", list_run_notes(reports))
-    next_command = _format_command(find_most_urgent_run(reports).next_command)
-    lines += ["", f"Exit code {assessment.exit_code}. Next: {next_command}"]
+        for text in filter(None, (describe_fix_state(fix), fix.evidence, fix.remedy)):
+            lines.append(f"    - {escape_markdown(text)}")
+        if fix.command:
+            lines.append(f"    - {CHECK_LABEL} {format_command(fix.command)}")
+    lines += _render_list("Remarks", list_shown_remarks(assessment, verbose=verbose))
+    lines += _render_list("Runs", list_run_notes(runs.runs))
+    lines += ["", f"Exit code {assessment.exit_code}. Next: {format_command(runs.urgent.next_command)}"]
     return "\n".join(lines) + "\n"
 
 
-def _render_markdown_lines(report: RunReport) -> Iterator[str]:
+def _format_assessment_command(users: Collection[str], command: str) -> str:
+    """Show a command whole or not at all: without its runs and requirements, it could give another verdict."""
+    if any(f"/{name}/" in command for name in ("home", "Users", *filter(None, users))):
+        return "the command in the text report (its path names the operator)"
+    if any(character in command for character in "`<["):
+        return escape_markdown(command)
+    return f"`{escape_unprintable(command)}`"
+
+
+def _render_markdown_lines(report: RunReport, *, is_running: bool) -> Iterator[str]:
     phases = report.all_phases
-    yield from _render_headline(build_headline(report))
+    yield from _render_headline(build_headline(report, is_running=is_running))
+    yield from ("", f"Next: {_format_command(report.next_command)}") if is_running else ()
     yield ""
     yield f"## Scorecard: {escape_markdown(report.suite or '?')} on {escape_markdown(report.cluster or '?')}"
     yield ""

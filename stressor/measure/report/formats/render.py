@@ -9,26 +9,31 @@ from stressor.measure.report.formats.text import render_run_details, render_text
 from stressor.measure.report.runs import ReportedRuns
 
 
-def render_runs(runs: ReportedRuns, output: str, arguments: str = "", *, verbose: bool = False) -> str:
-    """`arguments` select the same report in a `stressor report` command; by default, the run's ID."""
+def render_runs(runs: ReportedRuns, output: str, run_argument: str = "", *, verbose: bool = False) -> str:
+    """`run_argument` selects an ordinary report's journal in a command; by default, the run's ID."""
+    report, is_running = runs.named.report, runs.named.is_running
     if output == "html":
         # Imported lazily, so that the JSON report at the end of a run starts quickly.
         from stressor.measure.report.formats.html.render import render_html_assessment, render_html_report
 
         if runs.assessment is None:
-            return render_html_report(runs.named.journal, runs.named.report)
+            return render_html_report(runs.named.journal, report, is_running=is_running)
         return render_html_assessment(runs, verbose=verbose)
-    report, assessment, width = runs.named.report, runs.assessment, get_table_width(output)
-    if assessment is None:
+    width = get_table_width(output)
+    if runs.assessment is None:
         renderers = {"json": render_json_report, "markdown": render_markdown_report, "junit": render_junit_report}
         if output in renderers:
-            return renderers[output](report)
-        return render_text_report(report, width, arguments) if verbose else render_screen_report(report, arguments)
+            return renderers[output](report, is_running=is_running)
+        if verbose:
+            return render_text_report(report, width, run_argument, is_running=is_running)
+        return render_screen_report(report, run_argument, is_running=is_running)
     if output == "json":
-        return render_json_assessment(assessment, runs.reports, report)
+        return render_json_assessment(runs)
     if output == "markdown":
-        return render_markdown_assessment(assessment, runs.reports, verbose=verbose)
+        return render_markdown_assessment(runs, verbose=verbose)
     if output == "junit":
-        return render_junit_assessment(assessment, runs.reports)
-    details = [render_run_details(report, width) for report in runs.reports] if verbose else []
-    return "".join(details) + render_screen_assessment(assessment, runs.reports, arguments, verbose=verbose)
+        return render_junit_assessment(runs, verbose=verbose)
+    details = []
+    for run in runs.runs if verbose else ():
+        details.append(render_run_details(run.report, width, runs.requirements_file, is_running=run.is_running))
+    return "".join(details) + render_screen_assessment(runs, verbose=verbose)

@@ -5,11 +5,11 @@ from collections.abc import Iterable, Iterator
 
 from stressor.base.common.excluded_nodes import describe_excluded_nodes
 from stressor.base.common.results import Finding, PhaseResult
-from stressor.base.common.run_command import build_resume_command
 from stressor.base.common.table import render_table
 from stressor.base.common.text import WIDTH, escape_unprintable, format_command, format_item, format_row
 from stressor.base.model.outcomes import Verdict
 from stressor.measure.report.model import RunReport
+from stressor.measure.report.results.next_step import format_resume_command
 from stressor.measure.report.results.search.text import format_answer
 
 SCORECARD_COLUMNS = ("phase", "measured", "limit", "verdict", "bottleneck", "confidence")
@@ -19,7 +19,7 @@ MAX_FINDING_LINES = 4
 """For a finding and for its advice. The phase's details have the full text."""
 
 
-def render_scorecard(report: RunReport, width: float = WIDTH) -> Iterator[str]:
+def render_scorecard(report: RunReport, width: float = WIDTH, requirements_file: str = "") -> Iterator[str]:
     """Render the section; nothing if no phase was planned."""
     if not report.phases:
         return
@@ -28,7 +28,7 @@ def render_scorecard(report: RunReport, width: float = WIDTH) -> Iterator[str]:
     yield "SCORECARD"
     yield from render_table(SCORECARD_COLUMNS, [build_scorecard_row(phase) for phase in phases], width)
     yield from _render_inherited_note(report)
-    yield from _render_resume_hint(report)
+    yield from _render_resume_hint(report, requirements_file)
     yield from _render_findings(phases)
     rules = list_overrides(report)
     if rules:
@@ -89,7 +89,7 @@ def _describe_overrides(storage_reasons: Iterable[str], accepted_notes: Iterable
     return lines
 
 
-def get_resume_hint(report: RunReport) -> tuple[tuple[str, ...], str]:
+def get_resume_hint(report: RunReport, requirements_file: str = "") -> tuple[tuple[str, ...], str]:
     """Return the interrupted soak and the phases that were not run, and the command that resumes them."""
     # A new run would add to load that may be alive (I5).
     if report.verified_unix_s is None and (report.exit_code is None or report.has_unproven_load):
@@ -98,7 +98,7 @@ def get_resume_hint(report: RunReport) -> tuple[tuple[str, ...], str]:
     pending = [phase.phase for phase in report.phases if phase.is_pending]
     if not soaks and not pending:
         return (), ""
-    return (*soaks, *pending), build_resume_command(report.run, report.suite, report.argv)
+    return (*soaks, *pending), format_resume_command(report, requirements_file)
 
 
 def _build_invalid_finding(phase: PhaseResult) -> Iterator[Finding]:
@@ -114,8 +114,8 @@ def _render_inherited_note(report: RunReport) -> Iterator[str]:
         yield from format_item(f"{', '.join(names)}: measured by run {report.continued.run}")
 
 
-def _render_resume_hint(report: RunReport) -> Iterator[str]:
-    remaining, command = get_resume_hint(report)
+def _render_resume_hint(report: RunReport, requirements_file: str) -> Iterator[str]:
+    remaining, command = get_resume_hint(report, requirements_file)
     if remaining:
         yield from format_item(f"to resume with {', '.join(remaining)}:")
         yield escape_unprintable(f"      {command}")

@@ -14,8 +14,6 @@ from functools import partial
 from stressor.base.common.results import PhaseResult
 from stressor.base.common.text import (
     NextStep,
-    format_command,
-    format_item,
     format_name_list,
     format_next_step,
     format_row,
@@ -27,8 +25,8 @@ from stressor.base.common.workers_only import describe_unwatched_etcd
 from stressor.base.errors import COMPLETED_CODES, ExitCode
 from stressor.base.model.outcomes import Verdict
 from stressor.base.objective.render import format_time
+from stressor.measure.report.formats.assessment_text import render_assessment_lines
 from stressor.measure.report.formats.headline_text import (
-    describe_requirement,
     format_capacity,
     render_fix,
     render_limits,
@@ -45,14 +43,13 @@ from stressor.measure.report.formats.scorecard import (
     truncate_lines,
 )
 from stressor.measure.report.model import BreachFact, CapacityLine, Headline, NextAction, Outcome, RunReport
-from stressor.measure.report.results.assessment.model import Assessment
 from stressor.measure.report.results.capacity import rank_fixes
 from stressor.measure.report.results.headline import build_headline
 from stressor.measure.report.results.headline_requests import MAX_MISS_SENTENCES, describe_phase_misses, has_light_load
-from stressor.measure.report.results.next_step import find_most_urgent_run
 from stressor.measure.report.results.run_end import UNFINISHED_NOTE, render_recovery_outcome
 from stressor.measure.report.results.search.headline import NOT_MEASURED, list_advisable_phases
 from stressor.measure.report.results.signal_text import describe_breach
+from stressor.measure.report.runs import ReportedRuns
 from stressor.measure.workloads.registry import SOAK_KINDS
 
 MAX_LINES = 40
@@ -61,7 +58,6 @@ _STOP_CODES = (ExitCode.BREACH, ExitCode.NOT_PROVEN_DEAD, ExitCode.INTERRUPTED, 
 _SEE_DETAILS = "see `stressor report -v`"
 _FEW_HOSTS = 10
 _FEW_PHASES = 4
-_STATUS_INDENT = len("NOT MEASURED  ")
 
 
 @dataclass(slots=True)
@@ -72,50 +68,35 @@ class _Section:
     shown: int
 
 
-def render_screen_report(report: RunReport, run_argument: str = "") -> str:
+def render_screen_report(report: RunReport, run_argument: str = "", *, is_running: bool = False) -> str:
     """Render the summary of a journal. `run_argument` selects that journal in a command; by default, the run's ID."""
-    headline = build_headline(report, is_short=True)
-    commands = _render_next_steps(report, report.next_action, run_argument)
-    return _render_summary(report, headline, _choose_note(report), commands)
+    headline = build_headline(report, is_short=True, is_running=is_running)
+    if is_running:
+        commands = _render_commands("", report.next_command)
+    else:
+        commands = _render_next_steps(report, f"stressor report {run_argument or shlex.quote(report.run)}")
+    return _render_summary(report, headline, _choose_note(report), commands, is_running=is_running)
 
 
-def render_screen_assessment(
-    assessment: Assessment, reports: Sequence[RunReport], arguments: str = "", *, verbose: bool = False
-) -> str:
-    """Render an assessment. It is the answer to a long test, so no requirement or fix is left out to fit a screen."""
-    urgent = find_most_urgent_run(reports)
-    lines = format_row("VERDICT", f"{assessment.verdict}  exit code {assessment.exit_code}")
+def render_screen_assessment(runs: ReportedRuns, *, verbose: bool = False) -> str:
+    """Render an assessment, then its runs and the next step."""
+    assert runs.assessment is not None
+    urgent = runs.urgent
+    is_running = urgent.run in runs.live_runs
+    verdict_line, *answer = render_assessment_lines(runs.assessment, verbose=verbose)
     # A warning that load may be alive precedes the answer.
-    lines += _render_title(build_headline(urgent, is_short=True))
-    lines += wrap_hanging(assessment.sentence, 0)
-    lines += render_rows("SCOPE", [assessment.scope], MAX_LINES)
-    lines += render_rows("CHANGED", assessment.changes, MAX_LINES)
-    lines += ["", *_render_requirements(assessment), ""]
-    for number, fix in enumerate(assessment.fixes, 1):
-        lines += format_row(f"FIX {number}", fix.problem)
-        lines += render_rows("", [fix.evidence], MAX_LINES)
-        lines += format_item(f"-> {fix.remedy}", 10) if fix.remedy else []
-    lines += render_rows("REMARK", assessment.remarks if verbose else (), MAX_LINES)
-    lines += [""] if assessment.fixes else []
-    for report in reports:
-        lines += _render_assessed_run(report, with_title=report is not urgent)
-    # The rows and fixes have the advice on a search without an answer.
-    is_search_advice = urgent.next_action in (NextAction.DIAGNOSE, NextAction.REPEAT_SEARCH)
-    action = NextAction.REPORT if is_search_advice else urgent.next_action
-    lines += _render_layout(_render_next_steps(urgent, action, arguments))
-    return "\n".join(lines) + "\n"
+    lines = [verdict_line, *_render_title(build_headline(urgent, is_short=True, is_running=is_running)), *answer, ""]
+    for run in runs.runs:
+        lines += _render_assessed_run(run.report, with_title=run.report is not urgent, is_running=run.is_running)
+    if is_running:
+        commands = _render_commands("", urgent.next_command)
+    else:
+        commands = _render_next_steps(urgent, urgent.next_command, runs.requirements_file)
+    return "\n".join((*lines, *_render_layout(commands))) + "\n"
 
 
-def _render_requirements(assessment: Assessment) -> Iterator[str]:
-    for row in assessment.requirements:
-        yield from wrap_hanging(f"{row.status.upper():<{_STATUS_INDENT}}{row.title}", _STATUS_INDENT)
-        yield from wrap_hanging(" " * _STATUS_INDENT + describe_requirement(row), _STATUS_INDENT)
-        if row.command:
-            yield format_command(row.command, _STATUS_INDENT)
-
-
-def _render_assessed_run(report: RunReport, *, with_title: bool) -> Iterator[str]:
-    headline, overrides = build_headline(report, is_short=True), summarize_overrides(report)
+def _render_assessed_run(report: RunReport, *, with_title: bool, is_running: bool) -> Iterator[str]:
+    headline, overrides = build_headline(report, is_short=True, is_running=is_running), summarize_overrides(report)
     yield from _render_run(report)
     yield from _render_title(headline) if with_title else ()
     yield from _render_first("WARNING", _describe_warnings(report), 3)
@@ -123,22 +104,23 @@ def _render_assessed_run(report: RunReport, *, with_title: bool) -> Iterator[str
     # The assessment explains the exit code of a completed run.
     note = report.leader_note if report.exit_code in COMPLETED_CODES else _choose_note(report)
     yield from render_rows("NOTE", [note, headline.etcd_growth])
-    yield from _render_journal_notes(report)
+    yield from () if is_running else _render_journal_notes(report)
     yield from _render_layout(list(_list_scope_rows(report, ())))
     yield from _render_overrides(overrides, len(overrides))
     yield from render_rows("SAFETY", [headline.safety])
-    yield from _render_unproven(report, len(report.proofs))
+    yield from () if is_running else _render_unproven(report, len(report.proofs))
     yield from _render_recovery(report)
 
 
-def _render_next_steps(report: RunReport, action: NextAction, run_argument: str) -> list[list[str]]:
-    resume_command, next_command = get_resume_hint(report)[1], report.next_command
-    if action in (NextAction.RESUME, NextAction.PLAN_DEFERRED):
+def _render_next_steps(report: RunReport, report_command: str, requirements_file: str = "") -> list[list[str]]:
+    """`report_command` prints this report again."""
+    resume_command, next_command = get_resume_hint(report, requirements_file)[1], report.next_command
+    if report.next_action in (NextAction.RESUME, NextAction.PLAN_DEFERRED):
         resume_command = ""
-    elif action is NextAction.REPORT:
+    elif report.next_action is NextAction.REPORT:
         # The operator has just read the text, so the next step is the report with charts.
         page = shlex.quote(f"stressor-{report.run}.html")
-        next_command = f"stressor report {run_argument or shlex.quote(report.run)} -o html > {page}"
+        next_command = f"{report_command} -o html > {page}"
     return _render_commands(resume_command, next_command)
 
 
@@ -153,7 +135,9 @@ def render_brief_report(report: RunReport, headline: Headline, resume_command: s
     return _render_summary(report, headline, report.summary, commands)
 
 
-def _render_summary(report: RunReport, headline: Headline, note: str, commands: list[list[str]]) -> str:
+def _render_summary(
+    report: RunReport, headline: Headline, note: str, commands: list[list[str]], *, is_running: bool = False
+) -> str:
     phases, warning_texts = report.all_phases, _describe_warnings(report)
     misses = _Section(partial(_render_misses, headline, phases), MAX_MISS_SENTENCES)
     answers = _Section(partial(_render_answers, headline, phases), len(headline.capacities))
@@ -183,11 +167,11 @@ def _render_summary(report: RunReport, headline: Headline, note: str, commands: 
         _render_reboots(report),
         fixes,
         render_rows("NOTE", [note, headline.etcd_growth]),
-        list(_render_journal_notes(report)),
+        [] if is_running else list(_render_journal_notes(report)),
         *_list_scope_rows(report, phases),
         overrides,
         render_rows("SAFETY", [headline.safety]),
-        unproven,
+        [] if is_running else unproven,
         _render_recovery(report),
         *commands,
     ]

@@ -35,17 +35,22 @@ from stressor.measure.report.results.run_end import render_recovery_details
 from stressor.measure.report.results.search.text import describe_trial
 
 
-def render_text_report(report: RunReport, width: float = WIDTH, run_argument: str = "") -> str:
+def render_text_report(
+    report: RunReport, width: float = WIDTH, run_argument: str = "", *, is_running: bool = False
+) -> str:
     """Render the full report. `width` applies to its table."""
-    return render_run_details(report, width) + render_screen_report(report, run_argument)
+    details = render_run_details(report, width, is_running=is_running)
+    return details + render_screen_report(report, run_argument, is_running=is_running)
 
 
-def render_run_details(report: RunReport, width: float) -> str:
-    return "\n".join(_render_report_lines(report, width)) + "\n"
+def render_run_details(
+    report: RunReport, width: float, requirements_file: str = "", *, is_running: bool = False
+) -> str:
+    return "\n".join(_render_report_lines(report, width, requirements_file, is_running=is_running)) + "\n"
 
 
-def _render_report_lines(report: RunReport, width: float) -> Iterator[str]:
-    yield from render_headline(build_headline(report))
+def _render_report_lines(report: RunReport, width: float, requirements_file: str, *, is_running: bool) -> Iterator[str]:
+    yield from render_headline(build_headline(report, is_running=is_running))
     yield RULE
     yield from _render_header(report)
     for index, line in enumerate(list_cluster_lines(report.cluster_facts)):
@@ -62,7 +67,7 @@ def _render_report_lines(report: RunReport, width: float) -> Iterator[str]:
         yield ""
         yield from render_recovery_details(report.recovery)
     yield from _render_manual_abort(report)
-    yield from render_scorecard(report, width)
+    yield from render_scorecard(report, width, requirements_file)
     yield RULE
 
 

@@ -30,12 +30,18 @@ class LivePage:
         with self._lock:
             self._tail.poll_records(self._apply_records)
             if self._board.finish is not None:
-                self._final = self._final or render_runs(load_reported_runs([self._tail.path]), "html")
-                return self._final
+                return self._final or self._render_report()
             if (header := self._tail.header) is None:
                 raise JournalError("the run has not started its journal")
             now_s = read_run_clock_s(header)
             return render_live_page(self._present.build_status(header), self._timeline, self._board, now_s)
+
+    def _render_report(self) -> str:
+        runs = load_reported_runs([self._tail.path], read_clock_s=read_run_clock_s)
+        page = render_runs(runs, "html")
+        # The assessment changes for as long as a follow-up is running.
+        self._final = None if runs.live_runs else page
+        return page
 
     def _apply_records(self, records: Iterable[JournalRecord]) -> None:
         for view in (self._present, self._timeline, self._board):

@@ -59,6 +59,7 @@ _TITLES = {
     Outcome.UNFINISHED: "The run has not finished",
     Outcome.NO_LOAD: "No load was started",
 }
+RUNNING_TITLE = "The run is still running"
 _OPERATOR_TITLE = "Stopped by the operator"
 _VERIFIED_TITLE = "The run ended without proof that its load was dead"
 _OUTCOMES_BY_REASON: dict[str, Outcome] = {
@@ -74,13 +75,17 @@ _LEADER_SENTENCES = {
 }
 
 
-def build_headline(report: RunReport, *, is_short: bool = False, is_provisional: bool = False) -> Headline:
+def build_headline(
+    report: RunReport, *, is_short: bool = False, is_provisional: bool = False, is_running: bool = False
+) -> Headline:
     """Build the headline of a run, including the phases of the runs that it resumes.
 
     `is_short`: it is for the one-screen summary, which gives each fact once.
     `is_provisional`: the run is cleaning up, and has not stored its profiles yet.
+    `is_running`: the run is still writing its journal, so no proof is due yet.
     """
-    phases, outcome, is_capacity = report.all_phases, _classify_run(report), report.is_capacity
+    phases, is_capacity = report.all_phases, report.is_capacity
+    outcome = Outcome.UNFINISHED if is_running else _classify_run(report)
     is_completed = outcome is Outcome.COMPLETED
     measured = phases if is_completed else [phase for phase in phases if _has_result(phase)]
     bottleneck, breach_fixes = ("", ()) if is_completed else _explain_breach(report)
@@ -105,11 +110,18 @@ def build_headline(report: RunReport, *, is_short: bool = False, is_provisional:
         elif not bottleneck and (measured or is_completed):
             bottleneck = find_first_bottleneck(measured)
 
+    if is_running:
+        title, sentences, safety = RUNNING_TITLE, _describe_progress(report), ""
+    else:
+        title = _choose_title(report, outcome, is_provisional=is_provisional)
+        sentences = _describe_end_shortly(report, outcome) if is_short else _describe_end(report, outcome)
+        safety = _describe_safety_row(report, is_short=is_short)
+
     search_objective = describe_search_objective(phases)
     return Headline(
         outcome=outcome,
-        title=_choose_title(report, outcome, is_provisional=is_provisional),
-        sentences=tuple(_describe_end_shortly(report, outcome) if is_short else _describe_end(report, outcome)),
+        title=title,
+        sentences=tuple(sentences),
         capacities=capacities,
         bottleneck=bottleneck,
         fixes=fixes,
@@ -122,7 +134,7 @@ def build_headline(report: RunReport, *, is_short: bool = False, is_provisional:
         limits=tuple(filter(None, (describe_limit(phase, with_level=not is_short) for phase in phases))),
         expected_misses=describe_expected_misses(phases),
         idle=describe_idle_checks(phases, only_problems=is_short),
-        safety=_describe_safety_row(report, is_short=is_short),
+        safety=safety,
         next_command=report.next_command if is_capacity else "",
         cluster_limit=cluster_limit,
         request_limit=search_objective or describe_request_limits(phases),
@@ -144,6 +156,13 @@ def _choose_title(report: RunReport, outcome: Outcome, *, is_provisional: bool) 
     if unchecked and not is_provisional:
         title += f"; functions were not checked in {format_name_list(unchecked)}"
     return title
+
+
+def _describe_progress(report: RunReport) -> Iterator[str]:
+    if report.stop is not None:
+        yield describe_cause(report)
+        yield "It is stopping its load."
+    yield f"These are its results so far (stage {report.stage})."
 
 
 def _describe_safety_row(report: RunReport, *, is_short: bool) -> str:

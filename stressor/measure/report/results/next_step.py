@@ -1,12 +1,18 @@
 """Choose the one thing to do after a run, and format its command."""
 
 import shlex
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 
 from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import PhaseResult
-from stressor.base.common.run_command import build_rerun_command, build_resume_command, replace_option, select_phases
+from stressor.base.common.run_command import (
+    build_rerun_command,
+    build_resume_command,
+    replace_option,
+    select_phases,
+    split_operands,
+)
 from stressor.base.errors import ExitCode
 from stressor.base.model.outcomes import Verdict
 from stressor.engine.journal.reader import JournalHeader
@@ -17,6 +23,32 @@ def add_next_step(report: RunReport, header: JournalHeader | None, *, needs_clea
     """Set `next_action` and `next_command`. `needs_cleanup`: the run may have left Kubernetes objects."""
     action = choose_next_action(report, header, needs_cleanup=needs_cleanup)
     return replace(report, next_action=action, next_command=format_next_command(action, report, header))
+
+
+def add_running_next_step(report: RunReport, run_argument: str) -> RunReport:
+    """A live run guards its own load, and an abort would discard what it has measured."""
+    command = f"stressor watch {run_argument}"
+    return replace(report, next_action=NextAction.REPORT, next_command=command, manual_abort_commands=())
+
+
+def add_assessed_next_step(report: RunReport, arguments: str, requirements_file: str) -> RunReport:
+    """Give the next command what an assessment rests on: the named runs in `arguments`, and the requirements."""
+    if report.next_action is NextAction.RESUME:
+        return replace(report, next_command=format_resume_command(report, requirements_file))
+    # The assessment's rows and fixes have the advice on a search without an answer.
+    if report.next_action in (NextAction.REPORT, NextAction.DIAGNOSE, NextAction.REPEAT_SEARCH):
+        option = f" --requirements {shlex.quote(requirements_file)}" if requirements_file else ""
+        return replace(report, next_action=NextAction.REPORT, next_command=f"stressor report {arguments}{option}")
+    return report
+
+
+def format_resume_command(report: RunReport, requirements_file: str = "") -> str:
+    """`requirements_file` replaces the one that the run was started with."""
+    argv = report.argv
+    if requirements_file:
+        args, operands = split_operands(argv if "run" in argv else ("stressor", "run", report.suite))
+        argv = (*replace_option(args, "--requirements", requirements_file), *operands)
+    return build_resume_command(report.run, report.suite, argv)
 
 
 def choose_next_action(report: RunReport, header: JournalHeader | None, *, needs_cleanup: bool) -> NextAction:
@@ -49,12 +81,12 @@ def _choose_after_completion(report: RunReport, header: JournalHeader) -> NextAc
     return NextAction.REPORT
 
 
-def find_most_urgent_run(reports: Sequence[RunReport]) -> RunReport:
-    """Return the run whose next step counts: the last, unless the load of an earlier one may be alive (I5)."""
+def find_most_urgent_run(reports: Sequence[RunReport], live_runs: Collection[str] = ()) -> RunReport:
+    """Return the run whose next step counts: one whose load is not proven dead (I5), a live one, or else the last."""
     for report in reversed(reports):
         if report.next_action is NextAction.ABORT:
             return report
-    return reports[-1]
+    return next((report for report in reports if report.run in live_runs), reports[-1])
 
 
 def format_next_command(action: NextAction, report: RunReport, header: JournalHeader | None) -> str:
@@ -70,7 +102,7 @@ def format_next_command(action: NextAction, report: RunReport, header: JournalHe
                 # The run's own recovery may still be at work, and a second one must not start beside it.
                 command = shlex.join(("stressor", "diagnose", "--cluster", report.cluster))
         case NextAction.RESUME:
-            command = build_resume_command(report.run, report.suite, report.argv)
+            command = format_resume_command(report)
         case NextAction.CLEAN_UP:
             command = f"stressor cleanup --run {run}"
         case NextAction.PLAN_DEFERRED:

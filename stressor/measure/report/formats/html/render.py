@@ -9,6 +9,7 @@ style, by hash.
 import base64
 import hashlib
 import json
+import re
 from dataclasses import replace
 from functools import cache
 from importlib.resources import files
@@ -32,14 +33,14 @@ from stressor.base.objective.render import describe_misses, describe_objective, 
 from stressor.engine.journal.reader import Journal
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.formats import scorecard
+from stressor.measure.report.formats.assessment_text import CHECK_LABEL, describe_fix_state, list_shown_remarks
 from stressor.measure.report.formats.html import charts, figures, misses, plots, soak
 from stressor.measure.report.formats.html.charts import Timeline
 from stressor.measure.report.formats.json import render_json_assessment, render_json_report
 from stressor.measure.report.formats.scorecard import describe_exclusions
 from stressor.measure.report.model import RunReport
 from stressor.measure.report.results.cluster_text import list_cluster_lines
-from stressor.measure.report.results.headline import build_headline, get_headline_tone
-from stressor.measure.report.results.next_step import find_most_urgent_run
+from stressor.measure.report.results.headline import RUNNING_TITLE, build_headline, get_headline_tone
 from stressor.measure.report.results.run_end import UNFINISHED_NOTE
 from stressor.measure.report.results.search.text import describe_trial
 from stressor.measure.report.results.soak.loads import (
@@ -52,11 +53,11 @@ from stressor.measure.report.results.soak.loads import (
 from stressor.measure.report.runs import ReportedRuns
 
 
-def render_html_report(journal: Journal, report: RunReport | None = None) -> str:
+def render_html_report(journal: Journal, report: RunReport | None = None, *, is_running: bool = False) -> str:
     """Render the report of a run, as far as its journal goes. The journal is evaluated unless its `report` is given."""
     report = report or build_report(journal)
-    data = json.loads(render_json_report(report))
-    return render_page("page.html.j2", live="", data=data, **_build_run_context(journal, report))
+    data = json.loads(render_json_report(report, is_running=is_running))
+    return render_page("page.html.j2", live="", data=data, **_build_run_context(journal, report, is_running=is_running))
 
 
 def render_html_assessment(runs: ReportedRuns, *, verbose: bool) -> str:
@@ -69,22 +70,24 @@ def render_html_assessment(runs: ReportedRuns, *, verbose: bool) -> str:
         report = replace(run.report, phases=tuple(phase for phase in run.report.phases if not phase.is_pending))
         if report.continued is not None and report.continued.run in run_ids:
             report = replace(report, continued=replace(report.continued, phases=(), unmeasured=()))
-        contexts.append(_build_run_context(run.journal, report))
+        contexts.append(_build_run_context(run.journal, report, is_running=run.is_running))
     return render_page(
         "assessment.html.j2",
         assessment=runs.assessment,
         runs=contexts,
-        urgent=find_most_urgent_run(runs.reports),
+        urgent=runs.urgent,
+        live_runs=runs.live_runs,
+        requirements_file=runs.requirements_file,
         cluster_facts=next((report.cluster_facts for report in reversed(runs.reports) if report.cluster_facts), None),
-        verbose=verbose,
-        data=json.loads(render_json_assessment(runs.assessment, runs.reports, runs.named.report)),
+        remarks=list_shown_remarks(runs.assessment, verbose=verbose),
+        data=json.loads(render_json_assessment(runs)),
     )
 
 
-def _build_run_context(journal: Journal, report: RunReport) -> dict[str, object]:
+def _build_run_context(journal: Journal, report: RunReport, *, is_running: bool) -> dict[str, object]:
     timeline = Timeline()
     timeline.apply_digest(journal.digest)
-    headline, phases = build_headline(report), report.all_phases
+    headline, phases = build_headline(report, is_running=is_running), report.all_phases
     periods: list[MissPeriod] = []
     soak_timelines = {}
     for phase in phases:
@@ -94,6 +97,7 @@ def _build_run_context(journal: Journal, report: RunReport) -> dict[str, object]
             soak_timelines[phase.phase] = soak_timeline
     return build_signal_context(report, timeline) | {
         "headline": headline,
+        "is_running": is_running,
         "tone": get_headline_tone(headline, report.exit_code),
         "phases": phases,
         "misses": misses.build_miss_marks(periods, report.started_unix_s or 0.0, timeline.end_s),
@@ -145,6 +149,7 @@ def load_environment() -> jinja2.Environment:
         "moment": format_timestamp,
         "clock": format_elapsed,
         "of": _format_percent,
+        "split_code": _split_code,
     }
     environment.globals |= {
         "list_overrides": scorecard.list_overrides,
@@ -179,6 +184,9 @@ def load_environment() -> jinja2.Environment:
         "SEVERITY_LABELS": scorecard.SEVERITY_LABELS,
         "VALUE_STEPS": charts.VALUE_STEPS,
         "UNFINISHED_NOTE": UNFINISHED_NOTE,
+        "RUNNING_TITLE": RUNNING_TITLE,
+        "CHECK_LABEL": CHECK_LABEL,
+        "describe_fix_state": describe_fix_state,
     }
     return environment
 
@@ -188,6 +196,11 @@ def _escape_unprintable(value: object) -> object:
     if type(value) is not str or value.isprintable():
         return value
     return "".join(c if c.isprintable() else ascii(c)[1:-1] for c in value)
+
+
+def _split_code(text: str) -> list[str]:
+    """Return the parts of a text. Every second one was in backquotes."""
+    return re.split(r"`([^`]+)`", text)
 
 
 def _format_percent(value: float, total: float) -> str:
