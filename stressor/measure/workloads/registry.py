@@ -11,6 +11,7 @@ from stressor.engine.controller.traits import TraitsByKind
 from stressor.measure.workloads.base.analysis import PhaseEvidence, evaluate_load_only_phase
 from stressor.measure.workloads.base.api_latency import add_api_recovery
 from stressor.measure.workloads.base.capacity import add_ramp_stop
+from stressor.measure.workloads.base.faults import add_faults
 from stressor.measure.workloads.base.process_costs import CostPlan
 from stressor.measure.workloads.base.requests import add_requests, summarize_requests
 from stressor.measure.workloads.base.search_result import evaluate_search
@@ -106,6 +107,10 @@ def is_podless_step(step: Step) -> bool:
 def evaluate_phase(phase: PhaseEvidence) -> PhaseResult:
     """Evaluate a phase, including whether API latency returned to baseline afterwards. A phase of an unknown kind is
     only checked for having run its load."""
+    return add_faults(phase, _evaluate_kind(phase))
+
+
+def _evaluate_kind(phase: PhaseEvidence) -> PhaseResult:
     workload = WORKLOADS_BY_KIND.get(phase.kind)
     if phase.is_capacity_search and workload and workload.search:
         # The search checks the idle cluster itself, against the objective.

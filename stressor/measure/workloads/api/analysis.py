@@ -330,9 +330,10 @@ def _report_failures(phase: PhaseEvidence, steps: Sequence[ApiStep], bounds: Cap
         has_lower_rate = any(not r.level.failure and r.level.load < entry.rate_per_s for r in bounds.results)
         is_failure = not has_lower_rate or (phase.ramp is None and any(_describe_failures(entry)))
         text = f"{entry.rate_per_s} requests/s per API server was not sustained: {'; '.join(lines)}"
-        yield Finding(
-            Verdict.FAIL if is_failure else Verdict.PASS, text, _RATE_ADVICE, code=Code.API_RATE_NOT_SUSTAINED
-        )
+        if is_failure:
+            yield Finding(Verdict.FAIL, text, _RATE_ADVICE, code=Code.API_RATE_NOT_SUSTAINED)
+        else:
+            yield Finding(Verdict.PASS, text, _RATE_ADVICE, code="api-rate-limit-found")
 
 
 def _report_exemption(api_steps: Sequence[ApiStep]) -> Iterator[Finding]:

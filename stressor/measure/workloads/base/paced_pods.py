@@ -10,6 +10,7 @@ from stressor.access.kube import pod_causes
 from stressor.access.kube.capacity import FreeResources, compute_pod_capacity
 from stressor.access.kube.job import MIB, LoadRequirements
 from stressor.base import wire
+from stressor.base.common.codes import Code
 from stressor.base.common.results import Finding, PhaseResult
 from stressor.base.common.units import parse_quantity
 from stressor.base.model.outcomes import LoadResult, Verdict
@@ -233,6 +234,27 @@ def list_outcomes(step: StepEvidence) -> list[NodeOutcome]:
 
 def list_step_outcomes(phase: PhaseEvidence, index: int | None) -> list[NodeOutcome]:
     return next((list_outcomes(step) for step in phase.steps if step.index == index), [])
+
+
+def report_obstacle(outcome: NodeOutcome, text: str, severity: Verdict) -> Finding:
+    """Report why a node got too few pods. `severity` is that of a node that is not known to be full."""
+    if not outcome.is_node_full:
+        advice = "check the node with `kubectl describe node`, and the logs of its kubelet and network plug-in"
+        return Finding(severity, text, advice, code="pods-not-started" if outcome.reason else "pods-start-late")
+    if outcome.component != SANDBOX_COMPONENT:
+        return Finding(Verdict.PASS, text, "check the node with `kubectl describe node`", code=Code.FILL_LIMITED)
+    advice = "give the network plug-in more pod addresses for each node, or lower the kubelet's maxPods to match them"
+    return Finding(Verdict.PASS, f"no pod address was left: {text}", advice, code=ADDRESSES_EXHAUSTED)
+
+
+def report_lost_pods(phase: PhaseEvidence) -> Iterator[Finding]:
+    """A search goes on below a fill whose pods or node failed, but that failure still counts (I12)."""
+    for step in phase.steps:
+        results = step.results_before_stop if step.stopped else step.results
+        if failed := [result for result in results if result.verdict is Verdict.FAIL]:
+            text = f"step {step.index}: {'; '.join(failed[0].problems)}"
+            advice = "check the node's kubelet, runtime and network plug-in"
+            yield Finding(Verdict.FAIL, text, advice, code=Code.PODS_NOT_HELD)
 
 
 def evaluate_fixed_levels(

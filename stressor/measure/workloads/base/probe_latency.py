@@ -110,7 +110,8 @@ def drop_unbounded(value: float | None) -> float | None:
 def report_unjudged_latency(severity: Verdict) -> Finding:
     text = "API latency was not judged, because the latency probe did not measure it"
     advice = "remove `probe: off`, or apply the role from `stressor manifests rbac --profile run`"
-    return Finding(severity, text, advice, code=Code.LATENCY_NOT_JUDGED)
+    code = "latency-not-compared" if severity is Verdict.PASS else Code.LATENCY_NOT_JUDGED
+    return Finding(severity, text, advice, code=code)
 
 
 def report_long_round_trip(phase: PhaseEvidence, servers: Sequence[ProbedServer]) -> Iterator[Finding]:

@@ -111,10 +111,8 @@ class ApiReadiness:
 
 def evaluate_readiness(phase: PhaseEvidence) -> ApiReadiness:
     """Evaluate the whole phase. Invalid steps are included, because an outage during one still counts."""
-    loaded = tuple(TimeWindow(entry.ordered_s, entry.held.to_s) for entry in phase.steps if entry.held)
+    loaded, load_flaps = _list_loaded_windows(phase), _list_load_flaps(phase)
     ready_series = phase.get_tested_series("apiserver_ready")
-    flaps = (flap for entry in ready_series for flap in find_unexplained_flaps(phase, entry))
-    load_flaps = select_flaps_started_in(flaps, loaded)
     reasons = tuple(
         reason for entry in ready_series for span in loaded if (reason := describe_missing_readings(entry, span))
     )
@@ -129,6 +127,20 @@ def evaluate_readiness(phase: PhaseEvidence) -> ApiReadiness:
     measurements = (*flap_stats, *latencies, *throttled)
     findings = (*_report_flaps(phase, load_flaps), *_report_throttling(throttled), *_report_latencies(latencies))
     return ApiReadiness(verdict, measurements, findings, reasons, _find_longest_flap_s(outages))
+
+
+def report_readiness_outages(phase: PhaseEvidence) -> list[Finding]:
+    return [finding for finding in _report_flaps(phase, _list_load_flaps(phase)) if finding.severity is Verdict.FAIL]
+
+
+def _list_loaded_windows(phase: PhaseEvidence) -> tuple[TimeWindow, ...]:
+    return tuple(TimeWindow(step.ordered_s, step.held.to_s) for step in phase.steps if step.held)
+
+
+def _list_load_flaps(phase: PhaseEvidence) -> tuple[ReadinessFlap, ...]:
+    ready_series = phase.get_tested_series("apiserver_ready")
+    flaps = (flap for series in ready_series for flap in find_unexplained_flaps(phase, series))
+    return select_flaps_started_in(flaps, _list_loaded_windows(phase))
 
 
 def _report_unready_before_load(ready_series: Sequence[SignalSeries], loaded: Sequence[TimeWindow]) -> Iterator[str]:
@@ -172,7 +184,7 @@ def _report_flaps(phase: PhaseEvidence, load_flaps: Sequence[ReadinessFlap]) -> 
             f"API servers reported not ready: {'; '.join(map(_describe_flap, reported))}"
             f"{_describe_restarts(phase)}{_describe_baseline_flaps(phase)}",
             "clients lose the server for that long: give etcd faster disks, or reduce write bursts",
-            code=Code.APISERVER_NOT_READY,
+            code=Code.APISERVER_NOT_READY if is_outage else "apiserver-briefly-not-ready",
         )
     timeouts = [flap for flap in load_flaps if not flap.is_reported and flap.timeout_count >= OUTAGE_POLL_COUNT]
     if timeouts:

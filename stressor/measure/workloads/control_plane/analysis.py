@@ -291,7 +291,8 @@ def _collect_findings(
             slowest = _find_slowest_leader_fsync(phase, [step])
             is_disk_fast = slowest is not None and slowest[1] < SLOW_MEAN_FSYNC_S
             advice = _choose_advice(perf, is_disk_fast=is_disk_fast)
-            yield Finding(severity, text, advice, code="etcd-write-rate-not-sustained")
+            code = "etcd-write-rate-not-sustained" if severity is Verdict.FAIL else "etcd-write-rate-limit-found"
+            yield Finding(severity, text, advice, code=code)
     yield from ready
     yield from _report_gateway_client([step for step, _ in valid_steps if is_gateway_client(step.params)])
     yield from report_etcd_leftovers(phase)

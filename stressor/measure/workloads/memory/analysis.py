@@ -28,7 +28,7 @@ from stressor.measure.workloads.base.probe_latency import (
 )
 from stressor.measure.workloads.base.slowdown import review_slowdown_advice
 from stressor.measure.workloads.memory import latency, parse
-from stressor.measure.workloads.memory.kernel_log import OomLimit
+from stressor.measure.workloads.memory.kernel_log import CONTROL_PLANE_PROGRAMS, OomLimit
 from stressor.measure.workloads.memory.latency import MemoryLatency, format_size
 from stressor.measure.workloads.memory.parse import SETUP_TOPIC, CollectionPoint, get_node_state
 
@@ -36,6 +36,12 @@ LIMIT_WITHOUT_LATENCY = "no OOM kill or eviction"
 LIMIT_WITH_LATENCY = f"no OOM kill or eviction, API below {SLO_RATIO:g}x"
 _SETUP_KEYS = ("severity", "reason", "fix")
 _MIB = 2**20
+_CODES_BY_SETUP_SEVERITY = {
+    "serious": Code.NODE_EVICTION_CONFIG,
+    "minor": "node-eviction-threshold-low",
+    "unknown": "node-eviction-unknown",
+}
+UNIDENTIFIED_OOM_KILL = "oom-kill-unidentified"
 HOLD_TIME, WRITTEN_BYTES = Metric("held_s", EITHER, TIME), Metric("written_bytes", EITHER, OTHER)
 """The load's duration and volume should stay as requested."""
 OOM_KILLS = Metric("oom_kills_count", HIGHER, OTHER, decides=True)
@@ -153,9 +159,13 @@ def find_oom_uncertainties(step: StepEvidence) -> Iterator[str]:
     """Yield why it is unknown whether anything was OOM-killed or evicted."""
     yield from parse.describe_missing_memory_facts(step)
     for node in step.nodes:
-        unidentified = (parse.count_oom_kills(step, node) or 0) - len(parse.list_oom_victims(step, node))
-        if unidentified > 0:
-            yield f"{node}: the kernel OOM-killed {unidentified} unidentified processes"
+        yield from _describe_unidentified_kills(step, node)
+
+
+def _describe_unidentified_kills(step: StepEvidence, node: str) -> Iterator[str]:
+    unidentified = (parse.count_oom_kills(step, node) or 0) - len(parse.list_oom_victims(step, node))
+    if unidentified > 0:
+        yield f"{node}: the kernel OOM-killed {unidentified} unidentified processes"
 
 
 def _summarize_load(valid_steps: Sequence[StepEvidence], steps: int) -> str:
@@ -219,15 +229,23 @@ def _collect_findings(phase: PhaseEvidence, slow: Iterable[str]) -> Iterator[Fin
 
 
 def report_notes(phase: PhaseEvidence) -> Iterator[Finding]:
-    """Report the nodes' eviction settings, and the processes that were killed at their own limits."""
+    """Report the nodes' eviction settings, and the OOM kills that do not show a node without memory."""
     yield from _report_eviction_config(phase)
+    control_plane = {*phase.etcd_members, *(series.source for series in phase.get_tested_series("apiserver_ready"))}
     for step in phase.steps:
         for node in step.nodes:
             for victim in dict.fromkeys(parse.list_oom_victims(step, node)):
                 limit, process = parse.parse_oom_victim(victim)
-                if limit is OomLimit.OWN:
-                    text = f"{node}: {process} was OOM-killed at its memory limit"
+                if limit is not OomLimit.OWN:
+                    continue
+                text = f"{node}: {process} was OOM-killed at its memory limit"
+                # On a worker, these names are those of applications.
+                if node in control_plane and process.partition("[")[0] in CONTROL_PLANE_PROGRAMS:
+                    yield Finding(Verdict.FAIL, text, "raise its memory limit", code=Code.CONTROL_PLANE_OOM_KILL)
+                else:
                     yield Finding(Verdict.PASS, text, "raise the limit if the pod is yours", code=Code.CGROUP_OOM_KILL)
+            for text in _describe_unidentified_kills(step, node):
+                yield Finding(Verdict.UNKNOWN, text, "run `journalctl -k` on the host", code=UNIDENTIFIED_OOM_KILL)
 
 
 def _report_eviction_config(phase: PhaseEvidence) -> Iterator[Finding]:
@@ -240,7 +258,8 @@ def _report_eviction_config(phase: PhaseEvidence) -> Iterator[Finding]:
     for (severity, reason, fix), names in nodes.items():
         level = Verdict.FAIL if severity == "serious" else Verdict.PASS
         prefix = "could not determine the out-of-memory behaviour: " if severity == "unknown" else ""
-        yield Finding(level, f"{', '.join(names)}: {prefix}{reason}", fix, code=Code.NODE_EVICTION_CONFIG)
+        code = _CODES_BY_SETUP_SEVERITY.get(severity, "node-eviction-checked")
+        yield Finding(level, f"{', '.join(names)}: {prefix}{reason}", fix, code=code)
 
 
 def find_evidence_gaps(planned: PlannedEvidence) -> Iterator[EvidenceGap]:

@@ -12,6 +12,8 @@ $limit dmesg 2>/dev/null </dev/null | grep -E 'oom-kill:constraint=|Killed proce
 """
 """Run it after reading the kernel's counter, so that the log has every kill that was counted."""
 LOG_KEY = "kill"
+CONTROL_PLANE_PROGRAMS = frozenset({"etcd", "kube-apiserver", "kube-scheduler", "k3s-server"})
+"""The kernel cuts a name to 15 characters, so kube-controller-manager looks the same as Calico's kube-controllers."""
 # [123.4] oom-kill:constraint=CONSTRAINT_MEMCG,…,oom_memcg=/a/b,task_memcg=/a/b/c,task=x,pid=7,uid=0
 # [123.4] oom-kill:constraint=CONSTRAINT_NONE,…,global_oom,task_memcg=/a/b/c,task=x,pid=7,uid=0
 _SUMMARY_MARKER = "oom-kill:constraint="

@@ -14,7 +14,7 @@ from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence
 from stressor.measure.workloads.base.metric import CAPACITY
 from stressor.measure.workloads.base.requests import describe_first_outage
 from stressor.measure.workloads.base.written_objective import apply_objective, check_objective
-from stressor.measure.workloads.network import analysis, host_port
+from stressor.measure.workloads.network import analysis, host_port, pod_path
 from stressor.measure.workloads.network.analysis import VariantResult
 from stressor.measure.workloads.network.overlay import MIN_OVERLAY_RATIO, format_gbit
 
@@ -37,11 +37,11 @@ def evaluate_phase(phase: PhaseEvidence) -> PhaseResult:
     for step in stalled:
         text = f"the API stalled once during step {step.index}, so only its repeat counts"
         result = replace(result, findings=(*result.findings, Finding(Verdict.PASS, text, code="network-step-repeated")))
-    if not blocked:
-        return result
-    severity = Verdict.UNKNOWN if result.verdict is Verdict.UNKNOWN else Verdict.PASS
-    finding = host_port.build_finding(phase.phase, blocked, severity)
-    return replace(result, findings=sort_findings((finding, *result.findings)))
+    if blocked:
+        severity = Verdict.UNKNOWN if result.verdict is Verdict.UNKNOWN else Verdict.PASS
+        finding = host_port.build_finding(phase.phase, blocked, severity)
+        result = replace(result, findings=sort_findings((finding, *result.findings)))
+    return pod_path.add_failed_connections(phase, result)
 
 
 def _is_host_step(step: StepEvidence) -> bool:

@@ -15,9 +15,13 @@ from stressor.measure.workloads.network import spec
 
 
 def is_port_closed(step: Step | StepEvidence, results: Iterable[LoadResult]) -> bool:
-    """Return whether this is a host step whose client made no connection, and whose server waited in vain."""
+    return step.params.get("path") == "host" and has_failed_to_connect(step, results)
+
+
+def has_failed_to_connect(step: Step | StepEvidence, results: Iterable[LoadResult]) -> bool:
+    """Return whether the step's client made no connection, and its server waited in vain."""
     by_node = {result.node: result for result in results}
-    if step.params.get("path") != "host" or set(by_node) != set(step.nodes):
+    if set(by_node) != set(step.nodes):
         return False
     server, client = by_node[step.nodes[0]], by_node[step.nodes[-1]]
     # A server that crashed, or could not bind, refuses its client too. That is no firewall.
@@ -44,4 +48,5 @@ def build_finding(phase: str, blocked: Sequence[StepEvidence], severity: Verdict
     server, client, ports = blocked[0].nodes[0], blocked[0].nodes[-1], format_ports(blocked)
     text = f"the share of host throughput is unknown: {client} could not connect to TCP {ports} on {server}"
     advice = f"allow {ports} between the nodes, or choose an open port with --set {phase}.params.port=PORT"
-    return Finding(severity, text, advice, code=Code.HOST_PORT_CLOSED)
+    code = Code.HOST_PORT_CLOSED if severity is Verdict.PASS else "host-network-not-measured"
+    return Finding(severity, text, advice, code=code)

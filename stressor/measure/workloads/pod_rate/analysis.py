@@ -28,7 +28,12 @@ from stressor.measure.workloads.base.metric import (
     Metric,
     MetricType,
 )
-from stressor.measure.workloads.base.paced_pods import PACED_TOPIC, evaluate_fixed_levels, list_outcomes
+from stressor.measure.workloads.base.paced_pods import (
+    PACED_TOPIC,
+    evaluate_fixed_levels,
+    list_outcomes,
+    report_obstacle,
+)
 from stressor.measure.workloads.base.process_counters import Program
 from stressor.measure.workloads.base.requests import add_requests, summarize_requests
 from stressor.measure.workloads.base.start_metrics import KUBELET_CPU, RUNTIME_CPU, START_TIME
@@ -160,10 +165,9 @@ def _report_fewer_pods(step: StepEvidence, pods: int, planned: int) -> Iterator[
     for outcome in list_outcomes(step):
         if not outcome.shortfall:
             continue
-        # Unless the node is known to be full, its runtime or network plug-in may be broken or very slow.
-        severity = Verdict.PASS if outcome.is_node_full else Verdict.UNKNOWN
         text = f"{node} started only {pods} of {planned} pods: {outcome.reason or outcome.shortfall}"
-        yield Finding(severity, text, "check the node with `kubectl describe node`", code=Code.FILL_LIMITED)
+        # Unless the node is known to be full, its runtime or network plug-in may be broken or very slow.
+        yield report_obstacle(outcome, text, Verdict.UNKNOWN)
 
 
 def _describe_fill(step: StepEvidence, pods: int, measurements: Sequence[Measurement]) -> str:

@@ -10,7 +10,7 @@ from statistics import median
 from stressor.base.model.plans import Step
 from stressor.engine.controller.pod_schedule import PodSchedule, round_up
 from stressor.measure.workloads.base import fill_rules, pod_fill
-from stressor.measure.workloads.base.paced_pods import EARLIER_PODS_LIMIT_S, SLOT_SHARE
+from stressor.measure.workloads.base.paced_pods import EARLIER_PODS_LIMIT_S, SLOT_SHARE, find_obstacle
 from stressor.measure.workloads.base.pod_ledger import PodLedger
 from stressor.measure.workloads.pod_rate import fill, fill_timings
 from stressor.measure.workloads.pod_rate.fill_timings import MEDIAN_METRIC, RATE_METRIC, SLOWEST_METRIC
@@ -20,6 +20,8 @@ LIMIT_PARAM, START_LIMIT_S = "ready_within_s", 5.0
 STARTED_METRIC, TIMELY_METRIC, STUCK_METRIC = "pods_started_count", "pods_timely_count", "pods_stuck_count"
 LONE_METRIC, CREATION_METRIC = "startup_alone_p50_s", "creation_p50_s"
 SCHEDULING_METRIC = "scheduling_p50_s"
+EARLY_STUCK_METRIC = "pods_stuck_before_full_count"
+"""The stuck pods before the first one that found its node full. It is absent if none did, and in release 0.5."""
 MIN_STARTS = 3
 _RESERVED_S = EARLIER_PODS_LIMIT_S + pod_fill.STUCK_AFTER_S + fill_rules.END_BY_S
 """Of a step's deadline: to wait for earlier pods, for the last start, and for the last pod's end."""
@@ -97,6 +99,9 @@ def build_metrics(ledger: PodLedger, node: str) -> Mapping[str, float]:
         LONE_METRIC: median(lone_durations_s),
         CREATION_METRIC: median(pod.created_s - job.requested_s for job in jobs for pod in job.pods.values()),
     }
+    found_full = [find_obstacle(ledger, job).is_node_full for job in jobs if job.is_abandoned]
+    if any(found_full):
+        metrics[EARLY_STUCK_METRIC] = found_full.index(True)
     scheduling_s = []
     for job in jobs:
         scheduling_s += [pod.scheduled_s - pod.created_s for pod in job.pods.values() if pod.scheduled_s is not None]

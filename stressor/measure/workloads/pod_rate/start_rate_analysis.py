@@ -1,10 +1,9 @@
 """The details of a search for the pod start rate: how long the starts took, and what limited their rate."""
 
-from collections.abc import Mapping
 from dataclasses import replace
 
 from stressor.base.common.codes import Code
-from stressor.base.common.results import Finding
+from stressor.base.common.results import PhaseResult
 from stressor.base.common.search_results import SearchLimit, SearchTrial, StartTimes
 from stressor.base.common.text import format_name_list
 from stressor.base.common.units import format_duration
@@ -12,7 +11,15 @@ from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base import pod_fill
 from stressor.measure.workloads.base.analysis import PhaseEvidence
 from stressor.measure.workloads.base.limiting_component import LimitingComponent
-from stressor.measure.workloads.base.paced_pods import NODE_COMPONENT, SCHEDULER, is_self_paced, list_step_outcomes
+from stressor.measure.workloads.base.paced_pods import (
+    NODE_COMPONENT,
+    SCHEDULER,
+    NodeOutcome,
+    is_self_paced,
+    list_step_outcomes,
+    report_lost_pods,
+    report_obstacle,
+)
 from stressor.measure.workloads.base.search_result import find_limit_trial, list_confirmations
 from stressor.measure.workloads.base.search_spec import Answer, AnswerDetails, AnswerLimit
 from stressor.measure.workloads.pod_rate import start_rate
@@ -45,8 +52,9 @@ def find_component(phase: PhaseEvidence) -> LimitingComponent:
 
 
 def find_details(phase: PhaseEvidence, answer: Answer | None) -> AnswerDetails:
+    findings = list(report_lost_pods(phase)) if is_self_paced(phase.steps[0].params) else []
     if answer is None:
-        return AnswerDetails()
+        return AnswerDetails(findings=tuple(findings))
     confirmations = list_confirmations(phase)
     starts = sum(outcome.pods for trial in confirmations for outcome in list_step_outcomes(phase, trial.step))
     limit_s = start_rate.get_start_limit_s(phase.steps[0].params)
@@ -59,31 +67,40 @@ def find_details(phase: PhaseEvidence, answer: Answer | None) -> AnswerDetails:
     trial = min(confirmations, key=lambda confirmation: confirmation.achieved or 0.0)
     outcomes = list_step_outcomes(phase, trial.step)
     if not outcomes or not outcomes[0].metrics.keys() >= _NEEDED_METRICS:
-        return AnswerDetails(withdrawal=f"the journal lacks the start times of step {trial.step}")
-    metrics, limit_trial, limit = outcomes[0].metrics, find_limit_trial(phase), None
+        return AnswerDetails(
+            withdrawal=f"the journal lacks the start times of step {trial.step}", findings=tuple(findings)
+        )
+    limit_trial, limit = find_limit_trial(phase), None
     if limit_trial is None:
-        limit = _find_limit_of_fill(answer.carried, trial, metrics)
+        limit = _find_limit_of_fill(answer.carried, trial, outcomes[0])
     elif answer.limit.exceeded is not None and limit_trial.achieved:
         # The level of that fill was only its cap.
         limit = replace(answer.limit, exceeded=max(limit_trial.achieved, answer.carried))
-    findings = []
     for outcome in outcomes:
         if outcome.reason:
-            text = f"a pod on {outcome.node} did not start: {outcome.reason}"
-            findings.append(
-                Finding(Verdict.PASS, text, "check it with `kubectl describe node`", code=Code.FILL_LIMITED)
-            )
+            text = f"{outcome.node} started {outcome.pods} pods, but others did not start: {outcome.reason}"
+            findings.append(report_obstacle(outcome, text, Verdict.FAIL))
     return AnswerDetails(
         measured=f"{starts} pods started, {answer.carried:g} a second",
         limit=limit,
         findings=tuple(findings),
         pod_starts=starts,
-        start_times=_build_start_times(metrics, limit_s),
+        start_times=_build_start_times(outcomes[0], limit_s),
     )
 
 
-def _build_start_times(metrics: Mapping[str, float], limit_s: float) -> StartTimes:
+def has_unknown_start_times(phase: PhaseResult) -> bool:
+    """Release 0.5 stored pods beyond a full node's limit as late, and not whether its node was full."""
+    times = phase.search.start_times if phase.search else None
+    return times is not None and times.slowest_s is None and phase.has_finding(Code.FILL_LIMITED)
+
+
+def _build_start_times(outcome: NodeOutcome, limit_s: float) -> StartTimes:
+    """Pods beyond the limit of a full node are no starts. Those that were stuck before it was full are late."""
+    metrics = outcome.metrics
     stuck = int(metrics[start_rate.STUCK_METRIC])
+    if outcome.is_node_full:
+        stuck = int(metrics.get(start_rate.EARLY_STUCK_METRIC, 0))
     return StartTimes(
         pods=int(metrics[start_rate.STARTED_METRIC]) + stuck,
         timely_pods=int(metrics[start_rate.TIMELY_METRIC]),
@@ -93,8 +110,9 @@ def _build_start_times(metrics: Mapping[str, float], limit_s: float) -> StartTim
     )
 
 
-def _find_limit_of_fill(carried: float, trial: SearchTrial, metrics: Mapping[str, float]) -> AnswerLimit | None:
+def _find_limit_of_fill(carried: float, trial: SearchTrial, outcome: NodeOutcome) -> AnswerLimit | None:
     """Say what set the pace of a fill that met the objective. Only a queue shows that it was the node (I12)."""
+    metrics = outcome.metrics
     together_s, alone_s = metrics[MEDIAN_METRIC], metrics[start_rate.LONE_METRIC]
     creation_s = metrics[start_rate.CREATION_METRIC]
     if carried >= NEAR_RATE_LIMIT * trial.value:
@@ -112,6 +130,8 @@ def _find_limit_of_fill(carried: float, trial: SearchTrial, metrics: Mapping[str
     elif creation_s > MAX_CREATION_S:
         cause = f"it took {format_duration(creation_s)} to create a pod; see kube-controller-manager's --kube-api-qps"
         component = "the Job controller"
+    elif outcome.is_node_full:
+        cause, component = f"{outcome.node} was full after {outcome.pods} pods, which ended the fill", "a full node"
     elif metrics[start_rate.STUCK_METRIC] > 1:
         cause = f"pods were not ready within {pod_fill.STUCK_AFTER_S:g} s, which ended the fill"
         component = "pods that did not start"

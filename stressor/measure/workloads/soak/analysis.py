@@ -29,6 +29,7 @@ from stressor.measure.workloads.base.analysis import (
     sort_findings,
 )
 from stressor.measure.workloads.base.evidence_gaps import EvidenceGap, PlannedEvidence, describe_short_span
+from stressor.measure.workloads.base.faults import report_api_restarts
 from stressor.measure.workloads.base.probe_latency import list_probed_servers
 from stressor.measure.workloads.base.readiness import (
     ApiReadiness,
@@ -269,11 +270,7 @@ def _report_instability(phase: PhaseEvidence, drifts: Sequence[_SignalDrift]) ->
             advice = "unless it was moved on purpose, members missed its heartbeats: check disk and CPU"
             yield Finding(Verdict.FAIL, text, advice, code=Code.ETCD_LEADER_CHANGED)
     yield from memory_analysis.report_node_failures(phase)
-    if servers := find_restarted_servers(phase):
-        text = f"API servers were restarted: {', '.join(sorted(servers))}"
-        yield Finding(
-            Verdict.FAIL, text, "to find the cause, run `kubectl logs --previous`", code=Code.APISERVER_RESTARTED
-        )
+    yield from report_api_restarts(phase)
 
 
 def _collect_notes(phase: PhaseEvidence, drifts: Sequence[_SignalDrift]) -> Iterator[Finding]:

@@ -1,6 +1,7 @@
 """Evaluate the events of a soak, and list them for its timeline.
 
-Events on loaded nodes and on control-plane and etcd hosts count. Those on other workers and on bystanders are context.
+Events on loaded nodes and on control-plane and etcd hosts decide the soak. A fault of another worker does not, but it
+has a finding that counts in an assessment. Events on bystanders are context.
 """
 
 from collections import defaultdict
@@ -15,6 +16,7 @@ from stressor.base.decoding import decode_record
 from stressor.base.model.outcomes import Verdict
 from stressor.base.objective.render import format_time
 from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence
+from stressor.measure.workloads.memory.analysis import UNIDENTIFIED_OOM_KILL
 from stressor.measure.workloads.soak import events_model as model
 from stressor.measure.workloads.soak.events_model import Cause, CoverageGap, HostScope, Poll, PolledEvent
 from stressor.measure.workloads.soak.events_signals import list_leader_changes, list_readiness_flaps
@@ -50,16 +52,22 @@ _NODE_RESTART = Finding(
     code=Code.NODE_PROGRAM_RESTARTED,
 )
 _UNIDENTIFIED = Finding(
-    Verdict.UNKNOWN, "OOM kills have an unknown cause", "run `journalctl -k` on the host", code=Code.SOAK_EVENTS_UNKNOWN
+    Verdict.UNKNOWN, "OOM kills have an unknown cause", "run `journalctl -k` on the host", code=UNIDENTIFIED_OOM_KILL
 )
 _UNLOCATED = Finding(
     Verdict.UNKNOWN,
     "events may have been on a loaded or control-plane node",
     "find the node with `kubectl get pods -A -o wide`",
-    code=Code.SOAK_EVENTS_UNKNOWN,
+    code="soak-fault-on-unknown-node",
 )
 _UNLOADED = Finding(
-    Verdict.PASS, "events on unloaded workers and bystanders do not count", code=Code.SOAK_EVENTS_CONTEXT
+    Verdict.UNKNOWN,
+    "a worker without load had a fault, which this load need not have caused",
+    "check the node with `kubectl describe node`, and read its kubelet's log for that time",
+    code="soak-fault-on-unloaded-worker",
+)
+_OUTSIDE = Finding(
+    Verdict.PASS, "events on bystanders and on removed workers do not count", code=Code.SOAK_EVENTS_CONTEXT
 )
 _UNRELATED = Finding(
     Verdict.PASS, "events that show no new fault of a node do not count", code=Code.SOAK_EVENTS_CONTEXT
@@ -93,7 +101,8 @@ class SoakEvents:
     @property
     def reasons(self) -> tuple[str, ...]:
         """Why the soak cannot pass."""
-        return tuple(finding.text for finding in self.findings if finding.severity is Verdict.UNKNOWN)
+        doubts = (finding for finding in self.findings if finding.severity is Verdict.UNKNOWN)
+        return tuple(finding.text for finding in doubts if finding.code != _UNLOADED.code)
 
 
 def has_polls(step: StepEvidence) -> bool:
@@ -156,7 +165,7 @@ def _decode_polls(step: StepEvidence, topic: str) -> Iterator[Poll]:
 
 def _excuse_bystanders(poll: Poll, hosts: frozenset[str]) -> Poll:
     """Make the events of these hosts context. A gap in their polls then hides nothing that counts."""
-    events = [replace(event, scope=HostScope.UNLOADED) if event.host in hosts else event for event in poll.events]
+    events = [replace(event, scope=HostScope.OUTSIDE) if event.host in hosts else event for event in poll.events]
     lost = tuple(gap for gap in poll.lost if gap.host not in hosts)
     pending = tuple(gap for gap in poll.pending if gap.host not in hosts)
     return replace(poll, events=tuple(events), lost=lost, pending=pending)
@@ -168,14 +177,16 @@ def _group_events(polls: Sequence[Poll], anchor_unix_s: float) -> dict[Finding, 
     groups = defaultdict(list)
     for event in sorted(events, key=lambda event: event.at_s):
         kind, template = _classify_event(event)
-        is_context = template.severity is Verdict.PASS
+        is_context = template.severity is Verdict.PASS or template is _UNLOADED
         groups[template].append(TimelineEvent(anchor_unix_s + event.at_s, kind, event.host, event.text, is_context))
     return groups
 
 
 def _classify_event(event: PolledEvent) -> tuple[EventKind, Finding]:
     kind, template = _RULES[event.cause]
-    if event.scope is HostScope.UNLOADED:
+    if event.scope is HostScope.OUTSIDE:
+        return kind, _OUTSIDE
+    if event.scope is HostScope.UNLOADED and template.severity is not Verdict.PASS:
         return kind, _UNLOADED
     if event.scope is HostScope.UNKNOWN and template.severity is Verdict.FAIL:
         return kind, _UNLOCATED

@@ -132,7 +132,10 @@ class ApiPoller:
                 continue
             cause, text = parsed
             at_s = clamp_time(at_s, self._listed_s.get(_EVENTS, self.started_s), now_s)
-            events.append(PolledEvent(at_s, cause, *self._locate_node(event.node), text[:MAX_TEXT_LENGTH]))
+            scope, host = self._locate_node(event.node)
+            if cause is Cause.NOT_READY and scope is HostScope.UNLOADED and event.node not in self._locations:
+                scope = HostScope.OUTSIDE
+            events.append(PolledEvent(at_s, cause, scope, host, text[:MAX_TEXT_LENGTH]))
             changes.pop((event.node, event.reason), None)
         self._event_counts = {event.uid: event.count for event in listed}
         return events

@@ -37,8 +37,6 @@ _CAUSES_BY_LIMIT = {
     kernel_log.OomLimit.OWN: Cause.LIMIT_OOM_KILL,
     None: Cause.UNIDENTIFIED_OOM_KILL,
 }
-_CONTROL_PLANE_PROGRAMS = frozenset({"etcd", "kube-apiserver", "kube-scheduler", "k3s-server"})
-"""The kernel cuts a name to 15 characters, so kube-controller-manager looks the same as Calico's kube-controllers."""
 _TICKS_PER_S = 100
 """USER_HZ, the unit of a process's start time."""
 
@@ -228,7 +226,7 @@ def _parse_kills(host: Host, lines: Iterable[str]) -> Iterator[_OomKill]:
     for kill in kernel_log.parse_kills(lines):
         cause = _CAUSES_BY_LIMIT[kill.limit]
         # On a worker, these names are those of applications.
-        is_control_plane = kill.program in _CONTROL_PLANE_PROGRAMS and is_control_plane_or_etcd(host)
+        is_control_plane = kill.program in kernel_log.CONTROL_PLANE_PROGRAMS and is_control_plane_or_etcd(host)
         if cause is not Cause.NODE_OOM_KILL and is_control_plane:
             cause = Cause.CONTROL_PLANE_OOM_KILL
         yield _OomKill(kill.uptime_s, cause, kill.victim)

@@ -33,10 +33,14 @@ class Cause(StrEnum):
 
 
 class HostScope(StrEnum):
-    """Where it happened. TESTED is a loaded node, or a control-plane or etcd host."""
+    """Where it happened. TESTED is a loaded node, or a control-plane or etcd host. UNLOADED is any other worker.
+
+    OUTSIDE is a bystander, or a worker that became NotReady as it left the cluster, as under an autoscaler.
+    """
 
     TESTED = "tested"
     UNLOADED = "unloaded"
+    OUTSIDE = "outside"
     UNKNOWN = "unknown"
 
 

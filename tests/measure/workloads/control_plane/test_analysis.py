@@ -82,7 +82,7 @@ def test_missed_larger_load_is_informational() -> None:
     assert result.measured == "149 of 150 writes/s (99%), 620 of 1000 writes/s (62%)"
     (finding,) = result.findings
     assert finding.severity is Verdict.PASS
-    assert finding.code == "etcd-write-rate-not-sustained"
+    assert finding.code == "etcd-write-rate-limit-found"
     assert "620 writes/s (minimum 900)" in finding.text
     assert evaluate_steps([build_write_step(0, larger, "m")]).verdict is Verdict.FAIL
 

@@ -170,6 +170,13 @@ def test_unidentified_oom_kill_is_unknown() -> None:
     result = evaluate_phase(build_memory_phase((*FACTS, *build_node_facts("n1", {"oom_kills": 5}))))
     assert result.verdict is Verdict.UNKNOWN
     assert result.reasons == ("step 0: n1: the kernel OOM-killed 2 unidentified processes",)
+    assert result.has_finding("oom-kill-unidentified")
+
+
+@pytest.mark.parametrize(("members", "code"), [(("n1",), "control-plane-oom-kill"), ((), "cgroup-oom-kill")])
+def test_etcd_killed_at_its_own_limit_is_harmless_only_on_a_worker(members, code) -> None:
+    facts = (*FACTS, *build_node_facts("n1", {"oom_kills": 4, "killed": ["own etcd[7]"]}))
+    assert evaluate_phase(replace(build_memory_phase(facts), etcd_members=members)).findings[0].code == code
 
 
 def test_less_memory_written_than_requested_is_unknown() -> None:
@@ -210,7 +217,7 @@ def test_i12_without_the_probe_the_verdict_says_that_latency_was_not_judged(duri
     result = evaluate_phase(build_memory_phase(FACTS, build_latency_series(during_s)))
     assert (result.verdict, result.limit) == (Verdict.PASS, "no OOM kill or eviction")
     assert result.measured == "4 GiB held on 2 nodes for 20 s, API latency not judged"
-    assert [finding.code for finding in result.findings] == ["latency-not-judged"]
+    assert [finding.code for finding in result.findings] == ["latency-not-compared"]
     assert "apiserver_readyz_ratio" not in get_values(result)
 
 

@@ -13,6 +13,7 @@ from stressor.access.kube import model as kube_model
 from stressor.access.kube.job import RUN_LABEL, build_job_name
 from stressor.access.ssh.base import CommandOutcome, Completed
 from stressor.base.model.hosts import Host, Route
+from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.base.model.plans import Step
 from stressor.engine.controller import events as ev
 from stressor.engine.journal.writer import encode_value
@@ -185,3 +186,14 @@ def test_felix_settings_are_per_node_or_unknown(lacks: str) -> None:
     settings = [end.felix for end, _ in facts_of(replace(phase_evidence.build_step(0, NODES), facts=(fact,)))]
     assert settings == ([None, None] if lacks else [FelixSettings(True, 1450), FelixSettings(False, 1450)])
     assert sum(request.path == kube_model.FELIX_PATH for request in harness.kube.api.requests) == 1
+
+
+def test_policies_are_recorded_when_a_client_could_not_connect() -> None:
+    harness = Harness()
+    collector = harness.build_collector()
+    harness.kube.api.groups.add(kube_model.NETWORKING_GROUP)
+    path = f"/apis/networking.k8s.io/v1/namespaces/{collector.plan.namespace}/networkpolicies"
+    harness.kube.api.add_object(path, {"kind": "NetworkPolicy", "metadata": {"name": "default-deny"}})
+    finished = ev.LoadFinished(1.0, 0, LoadResult("n2", Verdict.UNKNOWN, {"connections_count": 0.0}))
+    collector.observe_event(ControllerScenario(collector.plan).advance_to_starting().state, finished, ())
+    assert harness.written.get(timeout=10.0) == (0, "network_policies", {"names": ["default-deny"]})

@@ -17,6 +17,7 @@ from stressor.lab.simulation.incident import to_journal_records
 from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.results import phases
+from stressor.measure.workloads.base.analysis import StepFact
 from stressor.measure.workloads.network import spec
 from stressor.measure.workloads.registry import evaluate_phase
 from tests.measure.workloads.network.test_analysis import ABBA
@@ -89,9 +90,9 @@ def add_healthy_probe(_journal, evidence):
         ((0, 3), 0, 0.8),
         ((0,), 0, 0.8),
         ((3,), 0, 0.8),
-        ((1, 2), 6, None),
-        ((0, 1, 3), 6, None),
-        ((0, 1, 2, 3), 6, None),
+        ((1, 2), 7, None),
+        ((0, 1, 3), 7, None),
+        ((0, 1, 2, 3), 7, None),
     ],
 )
 def test_run_passes_only_if_the_pod_path_works(monkeypatch, firewall, blocked, exit_code, gbit):
@@ -123,3 +124,22 @@ def test_answer_names_the_port_and_gives_no_share():
 )
 def test_other_failures_are_not_excused(phase, verdict):
     assert evaluate_phase(phase).verdict is verdict
+
+
+@pytest.mark.parametrize(
+    ("server", "policies", "verdict", "code"),
+    [
+        (IDLE_SERVER, None, Verdict.FAIL, "pod-network-unreachable"),
+        (IDLE_SERVER, [], Verdict.FAIL, "pod-network-unreachable"),
+        (IDLE_SERVER, ["default-deny"], Verdict.UNKNOWN, "pod-network-policy"),
+        (spec.parse_result("", 1, 11.0, "n1"), [], Verdict.UNKNOWN, None),
+    ],
+)
+def test_pods_that_cannot_connect_fail_unless_a_policy_or_a_crash_explains_it(server, policies, verdict, code):
+    phase, facts = HEALTHY, () if policies is None else (StepFact(1.0, "network_policies", {"names": policies}),)
+    for index in (1, 2):
+        phase = change_step(phase, index, results=(server, CLIENT), facts=facts)
+    result = evaluate_phase(phase)
+    findings = [finding for finding in result.findings if finding.code.startswith("pod-network-")]
+    assert (result.verdict, [finding.code for finding in findings]) == (verdict, [code] if code else [])
+    assert all("n1" in finding.text and "n2" in finding.text for finding in findings)

@@ -154,7 +154,7 @@ def test_a_process_with_several_components_is_named():
 def test_a_node_without_more_addresses_is_measured_with_the_pods_that_it_got():
     result = FillRun(addresses=30).finish_with_counters()
     assert (result.verdict, map_values(result)["fill_reached_ratio"]) == (Verdict.PASS, 0.75)
-    assert NO_ADDRESS in list_texts(result, "fill-limited")[0]
+    assert NO_ADDRESS in list_texts(result, "pod-addresses-exhausted")[0]
 
 
 def test_i11_a_pod_that_is_stuck_for_no_known_reason_does_not_pass():

@@ -13,7 +13,9 @@ from stressor.engine.controller.schedule import validate_plan
 from stressor.measure.report.replay.searches import SearchTracker
 from stressor.measure.report.results.search.headline import build_resource_line, describe_limit
 from stressor.measure.report.results.search.progress import describe_answer
+from stressor.measure.workloads.pod_rate.start_rate_analysis import has_unknown_start_times
 from stressor.measure.workloads.registry import TRAITS_BY_KIND
+from tests.support import paced_cluster
 from tests.support.journals import build_journal
 from tests.support.paced_cluster import ClusterModel, PacedRun, plan_paced_phase
 
@@ -135,10 +137,32 @@ def test_one_stuck_pod_decides_nothing():
 
 
 @pytest.mark.slow
-def test_node_that_runs_out_of_addresses_gets_its_rate_and_a_note():
+def test_pods_beyond_the_nodes_addresses_are_no_starts():
     result = finish(start_search(ClusterModel(setups_per_s=1.0, addresses=40)))
     assert result.capacity.carried == pytest.approx(1.0, rel=0.1)
-    assert any("no IP addresses" in finding.text for finding in result.findings)
+    times = result.search.start_times
+    assert (times.pods, times.timely_pods, times.slowest_s is None) == (40, 40, False)
+    assert result.has_finding("pod-addresses-exhausted")
+    assert not has_unknown_start_times(result)
+
+
+@pytest.mark.slow
+def test_pods_whose_sandbox_fails_for_another_reason_are_late(monkeypatch):
+    monkeypatch.setattr(paced_cluster, "NO_ADDRESS_EVENT", "Failed to create pod sandbox: too many open files")
+    result = finish(start_search(ClusterModel(setups_per_s=1.0, addresses=12)))
+    assert (result.search.start_times.slowest_s, result.first_failure.code) == (None, "pods-not-started")
+
+
+@pytest.mark.slow
+def test_pod_that_was_stuck_before_the_addresses_ran_out_is_late():
+    delays_s = iter([1.0, 60.0])
+
+    class Node(ClusterModel):
+        def __getattribute__(self, name):
+            return next(delays_s, 1.0) if name == "start_s" else super().__getattribute__(name)
+
+    times = finish(start_search(Node(setups_per_s=1.0, addresses=12))).search.start_times
+    assert (times.pods - times.timely_pods, times.slowest_s) == (1, None)
 
 
 def test_node_that_starts_no_pod_fails():

@@ -99,6 +99,22 @@ def test_answer_is_the_ready_count_if_addresses_run_out(addresses):
     last_decision = [decision for _, decision in run.list_effects(fx.RecordDecision) if decision.stop][-1]
     assert "pods was not reached: Ready pods on n1" in last_decision.text
     assert run.api.most_on_a_node <= addresses + MAX_PODS_IN_PROGRESS
+    assert run.evaluate().has_finding("pod-addresses-exhausted")
+
+
+@pytest.mark.parametrize("harm", ["none", "eviction", "unready node"])
+def test_search_that_goes_on_after_a_fault_reports_it(harm):
+    run = fill_one_node(slots=10)
+    run.run_until(lambda: len(run.api.starts_s) == 8).run_for(3.0)
+    ready = run.api.objects["/api/v1/nodes/n1"]["status"]["conditions"][1]
+    if harm == "eviction":
+        run.api.end_pod(run.api.pods[-1], 137, reason="Evicted", message="low on memory")
+    elif harm == "unready node":
+        ready["status"] = "Unknown"
+        run.run_until(lambda: run.list_events(ev.LoadMissed))
+        ready["status"] = "True"
+    result = run.run_to_end().evaluate()
+    assert (result.verdict, result.has_finding("pods-not-held")) == (Verdict.PASS, harm != "none")
 
 
 @pytest.mark.parametrize("slots", [45, *(pytest.param(slots, marks=pytest.mark.slow) for slots in (95, 250))])

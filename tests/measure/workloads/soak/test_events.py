@@ -232,7 +232,9 @@ def test_finding_names_the_cause_of_an_event(soak, reason, message, code):
 
 
 @pytest.mark.parametrize("has_event", [True, False])
-@pytest.mark.parametrize(("node", "code"), [("node-cp", "node-not-ready"), ("node-idle", "soak-events-context")])
+@pytest.mark.parametrize(
+    ("node", "code"), [("node-cp", "node-not-ready"), ("node-idle", "soak-fault-on-unloaded-worker")]
+)
 def test_not_ready_node_is_reported_once_and_not_as_memory_exhaustion(soak, node, code, has_event):
     soak.run_until(100)
     soak.get_node_status(node)["conditions"][1]["status"] = "Unknown"
@@ -262,10 +264,21 @@ def test_oom_kills_have_times_and_victims(soak, host, cgroup, programs, verdict)
     assert victims == [(100, host, program) for program in programs]
 
 
+@pytest.mark.parametrize(
+    ("node", "code"), [("node-idle", "soak-fault-on-unloaded-worker"), ("node-removed", "soak-events-context")]
+)
+def test_not_ready_worker_without_load_is_reported_and_the_soak_passes(soak, node, code):
+    soak.run_until(100)
+    soak.add_event(node, "NodeNotReady")
+    result = evaluate_phase(soak.finish())
+    assert (result.verdict, result.has_finding(code)) == (Verdict.PASS, True)
+
+
 def test_i4_kill_that_the_log_lacks_is_unknown(soak):
     soak.run_until(100)
     soak.kill_counts["n1"] += 1
-    assert evaluate_phase(soak.finish()).verdict is Verdict.UNKNOWN
+    result = evaluate_phase(soak.finish())
+    assert (result.verdict, result.has_finding("oom-kill-unidentified")) == (Verdict.UNKNOWN, True)
 
 
 def test_old_kill_is_not_new_after_the_log_was_unreadable(soak):

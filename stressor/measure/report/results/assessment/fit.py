@@ -428,12 +428,14 @@ def _describe_shortage(
     lost: _Worker | None,
     limits: Sequence[_FillLimit],
 ) -> Iterator[str]:
-    # Name the entry of which the largest share still fits: the least change makes room for all.
-    index = max(range(len(required)), key=lambda entry: most[entry] / required[entry][1] % 1)
-    size, count = required[index]
-    text = f"no more than {most[index]} of {count} pods of {_describe_size(size)} fit"
+    # Name the entry that is closest to fitting, because the smallest change to it makes space for all.
+    short = [
+        (pods / count, pods, size, count) for pods, (size, count) in zip(most, required, strict=True) if pods < count
+    ]
+    _, pods, size, count = max(short)
+    text = f"no more than {pods} of {count} pods of {_describe_size(size)} fit"
     if len(required) > 1:
-        text += " beside the other required pods"
+        text += f" beside the other required pods; all of them request {_describe_size(_sum_requests(required))}"
     yield text if lost is None else f"if {lost.node.name} is lost, {text}"
     if lost is not None and lost.least_moved:
         moved = _sum_requests(lost.least_moved)
@@ -469,7 +471,9 @@ def _advise_on_workers(
     empty = _sum_requests(((model.most_free, 1), *model.least_moved))
 
     def is_enough(added: int) -> bool:
-        shares = (_compute_share(_count_most_pods(required, capacity, lost, (empty, added)), required) for lost in losses)
+        shares = (
+            _compute_share(_count_most_pods(required, capacity, lost, (empty, added)), required) for lost in losses
+        )
         return all(share >= 1 for share in shares)
 
     cpu_cores, memory_bytes = model.node.cpu_cores, model.node.memory_bytes
