@@ -46,7 +46,7 @@ class HealthProbe:
         self._keep_s = keep_s
 
     @property
-    def certificate(self) -> PeerCertificate | None:
+    def server_certificate(self) -> PeerCertificate | None:
         """The certificate that the server presented last."""
         return self.__target.certificate
 

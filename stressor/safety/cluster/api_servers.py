@@ -234,7 +234,7 @@ def _fetch_result(source: str, probe: HealthProbe, way: str) -> ReadyzResult:
         kinds = {CredentialError: ApiProblem.CREDENTIAL, UntrustedServerError: ApiProblem.UNTRUSTED}
         return ReadyzResult(source, None, None, str(error), kinds.get(type(error)), way)
     kind = ApiProblem.REJECTED if status in ACCESS_DENIED_STATUSES else None
-    return ReadyzResult(source, status, took_s, "", kind, way, certificate=probe.certificate)
+    return ReadyzResult(source, status, took_s, "", kind, way, certificate=probe.server_certificate)
 
 
 def _try_identity(source: str, target: ApiTarget, way: str, *, keep_s: float) -> ApiServerAccess:

@@ -89,3 +89,8 @@ def test_images_and_requests_are_listed_by_node(cluster: Cluster) -> None:
 def test_only_node_events_and_evictions_are_listed(cluster: Cluster) -> None:
     events = cluster.kube.list_node_events(deadline_s=BUDGET_S)
     assert {item.kind for item in events if item.reason != "Evicted"} <= {"Node"}
+
+
+def test_system_pods_and_webhooks_can_be_listed(cluster: Cluster) -> None:
+    assert all(pod.name for pod in cluster.kube.list_system_pods(deadline_s=BUDGET_S))
+    assert all(webhook.service_namespace for webhook in cluster.kube.list_pod_webhooks(deadline_s=BUDGET_S))

@@ -199,6 +199,13 @@ def test_no_secret_of_a_finding_reaches_the_record(finding):
     assert "hunter2" not in json.dumps(encode_value(facts))
 
 
+def test_remarks_share_one_line_of_the_report():
+    codes = ("sshd-gssapi", "webhooks-unknown")
+    lines = list_cluster_lines(build_facts(findings=[Check(code).warn("a", "b", code=code) for code in codes]))
+    assert len(lines) == len(list_cluster_lines(build_facts())) + 1
+    assert all(code in lines[-1] for code in codes)
+
+
 def make_pod(owner="ReplicaSet", cpu="1", ip="10.244.0.2", **metadata):
     metadata["ownerReferences"] = [{"kind": owner, "controller": True}] if owner else []
     spec = {"containers": [{"resources": {"requests": {"cpu": cpu, "memory": "1Gi"}}}]}

@@ -209,6 +209,7 @@ def test_rancher_token_never_reaches_the_server_and_host_identity_only_probes(
     assert {name for name in dir(HealthProbe) if name[0] != "_"} == {
         "fetch_readyz",
         "has_certificate_for",
+        "server_certificate",
         "stream_metrics",
         "close",
     }

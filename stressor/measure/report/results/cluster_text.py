@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Sequence
 
+from stressor.base.common.codes import Trait, get_finding_kind
 from stressor.base.common.text import format_name_list
 from stressor.measure.report.model import ClusterFacts, ClusterFinding, ClusterNodeFacts, ClusterTopic, FindingState
 from stressor.safety.cluster.config_snapshot import format_gib
@@ -26,13 +27,21 @@ def list_cluster_lines(facts: ClusterFacts | None) -> list[str]:
     if facts is None:
         return lines
     lines += _describe_node_software(facts.nodes)
+    remarks = [finding for finding in facts.findings if _is_remark(finding)]
     for state in FindingState:
         for finding in facts.findings:
-            if finding.state is state:
+            if finding.state is state and finding not in remarks:
                 remedy = f" -> {finding.remedy}" if finding.remedy else ""
                 subject = TOPIC_NAMES.get(finding.topic, finding.check)
                 lines.append(f"{subject}, {state}: {describe_finding(finding)}{remedy}")
+    if remarks:
+        codes = ", ".join(dict.fromkeys(finding.code for finding in remarks))
+        lines.append(f"preflight's other remarks: {codes} -> run `stressor preflight --all`")
     return lines
+
+
+def _is_remark(finding: ClusterFinding) -> bool:
+    return finding.topic is ClusterTopic.OTHER and Trait.REMARK in get_finding_kind(finding.code).traits
 
 
 def describe_cluster(facts: ClusterFacts | None) -> str:
