@@ -152,7 +152,19 @@ def render_findings(table: CodeTable, codes: set[str]) -> str:
     # One line for each code, so that changes to different codes merge without a conflict.
     names = [f"`{code}`" for code in sorted(table.never_fails)]
     paragraphs += ["## Other warnings and notes", _NEVER_FAILS_INTRODUCTION, ",\n".join(names) + "."]
-    return "\n\n".join(paragraphs) + "\n"
+    return "\n\n".join((*paragraphs, *_render_classes())) + "\n"
+
+
+def _render_classes() -> Iterator[str]:
+    yield "## What a code means for READY"
+    yield "Every code that is not listed here [blocks READY](../assessment.md#what-blocks)."
+    groups: dict[tuple[str, str], list[str]] = {}
+    for code, kind in sorted(KINDS_BY_CODE.items()):
+        if Trait.BLOCKS not in kind.traits:
+            groups.setdefault(("A fix" if Trait.FIX in kind.traits else "A remark", kind.reason), []).append(code)
+    for (name, reason), codes in sorted(groups.items()):
+        yield f"**{name}.** {reason}"
+        yield ",\n".join(f"`{code}`" for code in codes) + "."
 
 
 def _validate_table(table: CodeTable, codes: set[str]) -> None:

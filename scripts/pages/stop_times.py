@@ -18,13 +18,18 @@ def _evaluate_abort(data: dict[str, Any]) -> Evaluation:
     return f"{abort_s:.2f} s against {ssh_s:.2f} s with ssh", None
 
 
-def _describe_abort_times(tries: list[dict[str, float]]) -> str:
-    gone, verified = (format_range([times[key] for times in tries], ".1f") for key in ("gone_s", "verified_s"))
-    return f"load gone after {gone} s, verified after {verified} s"
+def _describe_abort_times(tries: list[dict[str, Any]]) -> str:
+    text = f"load gone after {format_range([times['gone_s'] for times in tries], '.1f')} s"
+    verified_s = [times["verified_s"] for times in tries if times["verified_s"] is not None]
+    if verified_s:
+        text += f", verified after {format_range(verified_s, '.1f')} s"
+    unverified = len(tries) - len(verified_s)
+    return f"{text}; not verified in {unverified} of {len(tries)}" if unverified else text
 
 
 def _evaluate_full_node(data: dict[str, Any]) -> Evaluation:
-    in_time = [times for times in data["stage"] if times["gone_s"] <= GONE_S and times["verified_s"] <= VERIFIED_S]
+    verified = [times for times in data["stage"] if times["verified_s"] is not None]
+    in_time = [times for times in verified if times["gone_s"] <= GONE_S and times["verified_s"] <= VERIFIED_S]
     return _describe_abort_times(data["stage"]), len(in_time) == len(data["stage"]) >= FULL_NODE_TRIES
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from scripts.pages import findings
 from scripts.pages.findings import find_codes, parse_table, render_findings
-from stressor.base.common.codes import KINDS_BY_CODE
+from stressor.base.common.codes import Code
 
 TABLE = """
 not_codes = ["kube-system"]
@@ -92,4 +92,4 @@ def test_only_a_finding_that_spells_out_pass_is_a_note():
 def test_declared_code_is_not_spelled_out_again():
     for path in (findings.SOURCE / "measure").rglob("*.py"):
         spelled = set(re.findall(r'"([a-z0-9-]+)"', path.read_text()))
-        assert spelled & KINDS_BY_CODE.keys() == set(), f"use `Code` in {path}"
+        assert spelled & set(vars(Code).values()) == set(), f"use `Code` in {path}"

@@ -116,7 +116,7 @@ class Code:
     IDLE_OBJECTIVE_MISSED = _declare("idle-objective-missed", _FAULT, Trait.SLOW_WRITES)
     OBJECTIVE_MISSED = _declare("objective-missed", _SLOWNESS, Trait.SLOW_WRITES)
     PHASE_OBJECTIVE_MISSED = _declare("phase-objective-missed", _FAULT, Trait.SLOW_WRITES)
-    FILL_LIMITED = _declare("fill-limited", _SPEED, Trait.CAVEAT, "A node runs fewer pods than it has room for")
+    FILL_LIMITED = _declare("fill-limited", _METHOD, Trait.CAVEAT)
     FUNCTIONS_NOT_CHECKED = _declare("functions-not-checked", _METHOD, Trait.NOTE | Trait.CAVEAT)
     PROCESS_COMBINED = _declare("process-combined", _METHOD, Trait.NOTE | Trait.CAVEAT)
     PROCESS_NOT_FOUND = _declare("process-not-found", _METHOD, Trait.NOTE | Trait.CAVEAT)
@@ -136,6 +136,7 @@ class Code:
     API_LOAD_SLOWS_API = _declare("api-load-slows-api", _SPEED, Trait.NOTE | _SLOWDOWN, _API_SLOWER)
     API_FLOW_CONTROL_THROTTLED = _declare("api-flow-control-throttled", _RESULT, Trait.NOTE | Trait.CLUSTER_ADVICE)
     API_RATE_NOT_SUSTAINED = _declare("api-rate-not-sustained", _FAULT)
+    API_RATE_LIMIT_FOUND = _declare("api-rate-limit-found", _RESULT, Trait.NOTE)
     API_LOAD_GENERATOR_LIMIT = _declare(
         "api-load-generator-limit", _METHOD, Trait.NOTE, factors={"clients": 1.5, "pods": 2.0}
     )
@@ -268,11 +269,11 @@ _declare_all(_FAULT, "soak-pods-lost", "Pods did not start, or did not stay Read
 _declare_all(_FAULT, "pod-network-unreachable", "Pods on different nodes cannot connect to each other")
 _declare_all(_SLOWNESS, "soak-churn-failed", "New pods start too slowly beside a steady load")
 _declare_all(_SLOWNESS, "pressure-rising", "A node comes under more and more pressure at a steady load")
-_declare_all(_DOUBT, """api-latency-not-recovered fio-out-of-space soak-events-before-stop""")
-_declare_all(_SPEED, "pod-addresses-exhausted", "A node runs out of addresses for its pods")
+_declare_all(_DOUBT, """api-latency-not-recovered fio-out-of-space""")
 _declare_all(_SPEED, "apiserver-readyz-timeout", "An API server answered its health checks late under load")
+# An assessment lists a failure with one of these codes as `Code.OVERLAY_COST`.
 _declare_all(
-    _SPEED, """overlay-cause-encapsulation overlay-cause-offload overlay-cause-rate-limit overlay-cause-unknown"""
+    _RESULT, """overlay-cause-encapsulation overlay-cause-offload overlay-cause-rate-limit overlay-cause-unknown"""
 )
 _declare_all(_BRIEF, "apiserver-briefly-not-ready", "An API server was not ready for a moment")
 _declare_all(
@@ -292,6 +293,16 @@ _declare_all(
     pressure-trend-unknown probe-round-trip-long ramp-level-disturbed soak-churn-short soak-events-left-out
     soak-level-unchecked soak-part-too-short soak-requests-denied""",
 )
+_declare_all(_FAULT, "soak-fault-on-unloaded-worker", "A worker without load failed during a test")
+_declare_all(_DOUBT, "oom-kill-unidentified", "A program was killed for lack of memory, and it is not known which")
+_declare_all(_DOUBT, "soak-fault-on-unknown-node pod-network-policy")
+_declare("pod-addresses-exhausted", _SPEED, Trait.CAVEAT, "A node runs out of addresses for its pods")
+_declare_all(_SPEED, "pods-do-not-fit", "A node has too little room for a test's pods")
+_declare_all(_SPEED, "pods-start-late", "Some of a test's pods started late")
+_declare_all(_BRIEF, "load-oom-killed load-evicted", "A test's own pod was killed or evicted")
+_declare_all(_JUDGED, "node-eviction-threshold-low")
+_declare_all(_RESULT, "etcd-write-rate-limit-found node-eviction-checked")
+_declare_all(_METHOD, "host-network-not-measured latency-not-compared node-eviction-unknown soak-events-before-stop")
 
 # The other codes of preflight.
 _declare_all(_FAULT, "system-pod-unhealthy", "A part of Kubernetes in kube-system is crashing or not ready")
@@ -318,7 +329,7 @@ _declare_all(
     _DOUBT,
     """api-request-failed api-unreachable apiserver-unreachable check-output-missing etcd-db-size-unknown
     etcd-flags-unknown etcd-members-not-listed etcd-metrics-unreadable etcd-voters-unknown kubelet-unknown
-    no-nodes node-not-listed node-readiness-unknown nodes-unknown server-certificate-unknown swap-unknown
+    no-nodes node-not-listed nodes-unknown server-certificate-unknown swap-unknown
     system-pods-unknown""",
 )
 _declare_all(
@@ -392,7 +403,7 @@ _declare_all(
     max-duration-exceeded memory-insufficient memory-load-throttled nightly-needs-agent node-boot-id-unknown
     node-capacity-insufficient node-capacity-unknown node-images-unknown node-smaller-than-load not-root
     nothing-to-measure object-rejected-in-substitute oom-protection-denied optional-tool-missing
-    permission-denied permissions-unknown plan-invalid plan-out-of-date pod-capacity-unknown pods-do-not-fit
+    permission-denied permissions-unknown plan-invalid plan-out-of-date pod-capacity-unknown
     pods-not-dry-run preflight-failed priority-class-unusable priority-denied privileged-namespace
     probe-not-allowed probe-rate-too-high profile-unavailable pull-secret-denied pull-secret-unusable
     quota-exceeded quota-usage-unknown quotas-unknown removed-host-retained required-tool-missing

@@ -6,7 +6,7 @@ from itertools import islice
 from pathlib import Path
 
 from stressor.access.state.lifeline import get_runs_dir, get_state_dir
-from stressor.access.state.lookup import find_journal
+from stressor.access.state.lookup import find_journal, find_journal_in
 from stressor.base import wire
 from stressor.base.common.units import format_duration_literal
 from stressor.base.decoding import decode_record
@@ -69,7 +69,7 @@ def list_soak_runs(run: str | None) -> tuple[SoakRun, ...]:
     if given is None:
         return ()
     runs = {given.header.run: given}
-    for other_path in get_runs_dir(get_state_dir(os.environ)).glob("*/journal.jsonl"):
+    for other_path in filter(None, map(find_journal_in, get_runs_dir(get_state_dir(os.environ)).glob("*"))):
         try:
             other = _read_soak_run(other_path)
         except JournalError as error:

@@ -7,7 +7,7 @@ import time
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NoReturn
 
 import click
 
@@ -16,6 +16,7 @@ from stressor.base.common.options import (
     image_file_option,
     output_option_with,
     pull_secret_option,
+    requirements_option,
 )
 from stressor.base.common.startup import announce_startup
 from stressor.base.common.text import format_row
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
     from stressor.load.plan.service import PlanOptions
     from stressor.load.preflight import render, service
     from stressor.load.preflight.prepare import Echo, RunChecks
+    from stressor.measure.report.model import Requirements
 
 _print_note = partial(click.echo, err=True)
 
@@ -44,6 +46,8 @@ _print_note = partial(click.echo, err=True)
     is_flag=True,
     help="The cluster was rebuilt: first archive the files of the previous cluster with this name.",
 )
+@click.option("--assess", is_flag=True, help="Say what already rules out READY, and what only load can show.")
+@requirements_option
 @click.option("--all", "show_all", is_flag=True, help="Also show general advice, and each finding of each host.")
 @click.option("--inventory", help="Ansible inventory (YAML). Default: $STRESSOR_INVENTORY or stressor.yaml.")
 @click.option(
@@ -67,6 +71,8 @@ def preflight(
     phasefile: Path | None,
     prepare: bool,
     replace_cluster: bool,
+    assess: bool,
+    requirements_file: str | None,
     show_all: bool,
     ssh_config: str | None,
     image_file: str | None,
@@ -88,10 +94,13 @@ def preflight(
     missing, then checks again. Without PHASEFILE, it loads the image for the suites capacity and smoke, creates
     the directory on every worker, and checks the suite capacity.
 
+    --assess and --requirements never say READY. They exit with 7 if a requirement is not met, and else with 6.
+
     \b
     Example:
       stressor preflight --prepare
       stressor preflight capacity
+      stressor preflight --requirements needs.yaml
       stressor preflight --only login --only clock
     """
     with announce_startup():
@@ -104,6 +113,8 @@ def preflight(
         from stressor.safety.cluster.pull_secret import override_pull_secret
 
     _check_prepare_options(prepare, image_file, is_partial=bool(only or script or answers is not None))
+    has_other_job = bool(prepare or only or script) or answers is not None or output == "junit"
+    requirements = _load_requirements(requirements_file, assess=assess, has_other_job=has_other_job)
     if replace_cluster and (phasefile is not None or script or answers is not None):
         raise click.UsageError("--replace-cluster acts on the inventory: leave out PHASEFILE, --script and --answers")
     if script:
@@ -134,12 +145,49 @@ def preflight(
     cluster = override_image_file(override_pull_secret(request.inventory, pull_secret), image_file)
     request = replace(request, invocation=invocation, inventory=cluster)
     _announce_checks(request)
-    if prepare:
-        result = _prepare_or_exit(request, run_checks, echo, for_builtin_suites=phasefile is None)
-    else:
-        result = run_checks(request)
+    if requirements is not None:
+        _assess_and_exit(request, run_checks, requirements, requirements_file, output, show_all=show_all)
+    prepare_and_check = partial(
+        _prepare_or_exit, run_checks=run_checks, echo=echo, for_builtin_suites=phasefile is None
+    )
+    result = prepare_and_check(request) if prepare else run_checks(request)
     click.echo(_render_result(result, output, show_all=show_all), nl=False)
     sys.exit(int(result.exit_code))
+
+
+def _load_requirements(file: str | None, *, assess: bool, has_other_job: bool) -> Requirements | None:
+    """Return None unless the cluster is to be assessed."""
+    from stressor.measure.report.model import Requirements
+    from stressor.measure.report.requirements_file import load_requirements
+
+    if file is None and not assess:
+        return None
+    if has_other_job:
+        raise click.UsageError("--assess and --requirements do not go with --prepare, --only or -o junit")
+    return Requirements() if file is None else load_requirements(Path(file))
+
+
+def _assess_and_exit(
+    request: service.PreflightRequest,
+    run_checks: RunChecks,
+    requirements: Requirements,
+    requirements_file: str | None,
+    output: str,
+    *,
+    show_all: bool,
+) -> NoReturn:
+    from stressor.load.preflight import assess
+
+    options = assess.build_kept_options(request.invocation.inventory, requirements_file)
+    result, assessment = assess.assess_preflight(request, run_checks, requirements, options)
+    if assessment is None:
+        click.echo(_render_result(result, output, show_all=show_all), nl=False)
+        sys.exit(int(result.exit_code))
+    if output == "json":
+        click.echo(assess.render_assessed_json(result, assessment, options), nl=False)
+    else:
+        click.echo(assess.render_assessed_text(result, assessment, options, show_all=show_all), nl=False)
+    sys.exit(int(assessment.exit_code))
 
 
 def _check_prepare_options(prepare: bool, image_file: str | None, *, is_partial: bool) -> None:

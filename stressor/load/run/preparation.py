@@ -46,7 +46,7 @@ from stressor.load.plan.service import (
 )
 from stressor.load.plan.verdict_warnings import list_verdict_warnings, list_warning_changes
 from stressor.load.plan.workers_only import UNWATCHED_ETCD_CHECK
-from stressor.load.preflight import cluster_collector, health_checks
+from stressor.load.preflight import assess, cluster_collector, health_checks
 from stressor.load.preflight.checks.etcd import DB_SIZE_CHECK
 from stressor.load.preflight.cluster_collector import IsolationResult
 from stressor.load.preflight.cluster_facts import build_cluster_facts
@@ -135,6 +135,9 @@ def prepare_request(options: RunOptions, screen: NonBlockingStream, log: Logger)
     discovery = DiscoverySession()
     loaded = _reload_if_hosts_changed(options, loaded, discovery)
     loaded, dropped_checks = _drop_health_checks_if_accepted(loaded, reasons)
+    # A follow-up is part of a run that has given this answer already.
+    answers_early = requirements is not None and not options.follows
+    fsyncs = assess.start_fsync_watch(loaded.inventory, discovery.connect) if answers_early else None
     preflight = _run_preflight(options, loaded, lifeline, discovery, reasons, log)
     loaded = replace(loaded, source=preflight.source)
     cluster = _verify_cluster(loaded, preflight.api_servers, log)
@@ -143,6 +146,10 @@ def prepare_request(options: RunOptions, screen: NonBlockingStream, log: Logger)
     log.info("plan built", run=plan.run, steps=len(plan.steps), image=plan.image, deadline_s=plan.deadline_s)
     print_plan(plan, loaded.source, loaded.resumed_from, preflight.request.invocation)
     request = _add_cluster_facts(request, cluster, preflight)
+    if fsyncs is not None and requirements is not None and request.cluster_facts is not None:
+        kept = assess.build_kept_options(options.plan.inventory, options.requirements_file)
+        assessment = assess.assess_facts(loaded.inventory, request.cluster_facts, fsyncs.result(), requirements, kept)
+        print_stderr("\n".join(assess.render_early_answer(assessment)))
     request = _add_continuation(request, loaded.source)
     return replace(request, requirements=requirements), loaded.source
 

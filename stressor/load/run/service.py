@@ -195,7 +195,7 @@ def _print_verdict(outcome: RunOutcome, options: RunOptions, screen: NonBlocking
 
 def _print_completed_chain(journal: Path, options: RunOptions) -> int:
     """Print the result again, for a script that resumes a suite whose follow-up has already run."""
-    runs = load_reported_runs([journal], options.requirements)
+    runs = load_reported_runs([journal], options.requirements, options.requirements_file or "")
     assert runs.exit_code is not None
     print_stderr(f"NOTE  nothing to resume: run {runs.named.report.run} completed the suite. Nothing was started.")
     if options.output == "json":

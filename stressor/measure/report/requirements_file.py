@@ -115,7 +115,7 @@ def _parse_accepted(value: object) -> dict[str, str]:
         if code == "completed" or Trait.FINAL in get_finding_kind(str(code)).traits:
             raise ValueError(f"`{code}` cannot be accepted: a run must end, be whole, and prove its load dead")
         if code not in codes:
-            hint = did_you_mean(code, codes) or ": copy it from a fix in `stressor report`"
+            hint = did_you_mean(str(code), codes) or ": copy it from a fix in `stressor report`"
             raise ValueError(f"`{code}` is not the code of a finding or a published requirement{hint}")
         if not isinstance(reason, str) or not 0 < len(reason.strip()) <= MAX_REASON_LENGTH:
             raise ValueError(f"`{code}` needs a reason, as text of up to {MAX_REASON_LENGTH} characters")

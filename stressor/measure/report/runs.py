@@ -114,7 +114,6 @@ def load_reported_runs(
     assessment = assess_runs(
         reported.reports,
         requirements or _choose_stored_requirements(runs),
-        arguments=arguments,
         requirements_file=requirements_file,
         live_runs=reported.live_runs,
         damaged=chains.damaged,

@@ -25,7 +25,12 @@ def list_incidents(journal: Journal) -> Iterator[Finding]:
     series, anchor_unix_s = journal.digest.series, journal.header.anchor_unix_s if journal.header else 0.0
     first_lost_s: dict[str, float] = {}
     restarted = []
-    for member in records.get_etcd_members(replay_journal(journal).plan):
+    plan = replay_journal(journal).plan
+    members = records.get_etcd_members(plan)
+    if not members and not plan.workers_only:
+        # An old inventory may list the cluster's external etcd as bystanders.
+        members = plan.sources.get(LEADER_CHANGES_SIGNAL, ())
+    for member in members:
         changes = series.get((LEADER_CHANGES_SIGNAL, member), Readings())
         has_leader = series.get((_HAS_LEADER_SIGNAL, member), Readings())
         lost_s = [at_s for at_s, count in zip(changes.times_s, changes.values, strict=True) if count > 0]

@@ -107,7 +107,8 @@ def _is_harmless_slowdown(phase: PhaseResult) -> bool:
     if phase.verdict is not Verdict.PASS or phase.requests is None or not phase.requests.has_wide_margin:
         return False
     # The probe can stay fast while the load's own requests fail at a higher rate, and no failure may be hidden (I12).
-    return phase.has_trait(Trait.SLOWDOWN) and not phase.has_finding(Code.API_RATE_NOT_SUSTAINED)
+    has_failed_rate = phase.has_finding(Code.API_RATE_NOT_SUSTAINED) or phase.has_finding(Code.API_RATE_LIMIT_FOUND)
+    return phase.has_trait(Trait.SLOWDOWN) and not has_failed_rate
 
 
 def select_fixes(phases: Sequence[PhaseResult], first: Sequence[Fix] = ()) -> tuple[Fix, ...]:

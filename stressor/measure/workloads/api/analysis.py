@@ -333,7 +333,7 @@ def _report_failures(phase: PhaseEvidence, steps: Sequence[ApiStep], bounds: Cap
         if is_failure:
             yield Finding(Verdict.FAIL, text, _RATE_ADVICE, code=Code.API_RATE_NOT_SUSTAINED)
         else:
-            yield Finding(Verdict.PASS, text, _RATE_ADVICE, code="api-rate-limit-found")
+            yield Finding(Verdict.PASS, text, _RATE_ADVICE, code=Code.API_RATE_LIMIT_FOUND)
 
 
 def _report_exemption(api_steps: Sequence[ApiStep]) -> Iterator[Finding]:

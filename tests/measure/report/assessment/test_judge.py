@@ -6,10 +6,12 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.base.common.request_results import RequestType
-from stressor.base.common.results import Finding, PhaseResult
+from stressor.base.common.request_results import MissPeriod, RequestSummary, RequestType
+from stressor.base.common.results import NOT_RUN, Finding, PhaseResult
+from stressor.base.common.search_results import SearchTrial, TrialOutcome, TrialPurpose
 from stressor.base.errors import ConfigError
 from stressor.base.model.plans import Objective
+from stressor.engine.controller.dependencies import ResumedRun
 from stressor.engine.journal.reader import parse_journal
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.model import (
@@ -17,8 +19,10 @@ from stressor.measure.report.model import (
     ClusterFinding,
     ClusterTopic,
     FindingState,
+    GuardFact,
     HealthFact,
     HealthFailure,
+    PlanFact,
     PodRequirement,
     Requirements,
     ResultFact,
@@ -75,6 +79,25 @@ def with_fault(topic):
     return build_staging_runs(cluster_facts=build_facts(build_fault(topic)))
 
 
+def with_fsyncs(fsyncs):
+    return [replace(run, idle_fsyncs=fsyncs) for run in build_staging_runs()]
+
+
+def with_finding(code, state=FindingState.FAULTY):
+    return build_staging_runs(cluster_facts=build_facts(build_fault(code=code, state=state)))
+
+
+def with_misses(phase, outage_s, *, is_expected=False):
+    period = MissPeriod("cp-a", RequestType.WRITES, 1e9, 1e9 + outage_s, 43, 0, 29, "timeout", outage_s)
+    periods = {"expected_periods" if is_expected else "periods": (period,)}
+    requests = replace(RequestSummary(Objective(), RequestType.WRITES, (), (), ()), **periods)
+    return build_staging_runs(replace(phase, requests=requests))
+
+
+def get_worst_row(assessment):
+    return min(assessment.requirements, key=lambda row: list(Status).index(row.status))
+
+
 def with_newer(*phases, **changes):
     return [*build_staging_runs(), build_run(3, *phases, **changes)]
 
@@ -94,12 +117,21 @@ def assert_plain_first_screen(assessment):
 
 
 HEALTHY = build_staging_runs()
+LATER_SUITE = [build_run(3, *HEALTHY[0].phases), build_run(4, *HEALTHY[1].phases, continued=ResumedRun("r000003", ()))]
+ELECTION = Finding(FAIL, "etcd on cp-a lost its leader", "read its log", "etcd-leader-changed")
+TRIAL_AT_500 = SearchTrial(TrialPurpose.RISE, 3, 500.0, TrialOutcome.MISSED)
+FEW_FAST = build_fsyncs(count=110)
+ONE_SLOW_FSYNC = tuple(
+    replace(fact, scrape_means=(*fact.scrape_means, (0.4, 5)), scrape_p99s=(*fact.scrape_p99s, (2.048, 5)))
+    for fact in build_fsyncs(count=60)
+)
+UPGRADED = build_facts(apiserver_versions=("v1.32.0",))
 GOOD_NIGHT = build_soak(PASS, PASS, PASS, stage_s=9600)
 LEAKING_NIGHT = build_soak(PASS, PASS, FAIL, code="memory-leak", stage_s=9600)
 UNDECIDED_NIGHT = build_soak(PASS, PASS, UNKNOWN, code="memory-growth-undecided", stage_s=9600)
 FAULTS = {
     "slow etcd disk": (
-        build_staging_runs(idle_fsyncs=build_fsyncs(0.032)),
+        with_fsyncs(build_fsyncs(0.032)),
         DEFAULTS,
         "etcd-disk",
         "etcd's disk limits",
@@ -130,7 +162,7 @@ FAULTS = {
             *build_staging_runs(build_soak(FAIL, code="pod-leftovers-growing", stage_s=9600)),
             build_run(3, build_soak(PASS, PASS, PASS)),
         ],
-        *(DEFAULTS, "failures", "Ended pods leave"),
+        *(DEFAULTS, "half-load", "Ended pods leave"),
     ),
     "failed service at half": (
         build_staging_runs(build_soak(PASS, FAIL, code="health-check-missed")),
@@ -163,7 +195,54 @@ FAULTS = {
     "newer slow disk": (with_newer(idle_fsyncs=build_fsyncs(0.064, count=30)), DEFAULTS, "etcd-disk", "etcd's disk"),
     "failure, then no answer": (
         [*build_staging_runs(build_soak(FAIL, code="memory-leak")), build_run(3, build_soak(UNKNOWN))],
-        *(DEFAULTS, "failures", "keeps growing"),
+        *(DEFAULTS, "half-load", "keeps growing"),
+    ),
+    "outage at 75%": (build_staging_runs(build_soak(PASS, PASS, FAIL, code="api-outage")), DEFAULTS, "writes", "75%"),
+    "restart at 75%": (
+        build_staging_runs(build_soak(PASS, PASS, FAIL, code="apiserver-restarted")),
+        *(DEFAULTS, "failures", "restarted"),
+    ),
+    "outage that ended a search": (
+        with_misses(build_api(), 12, is_expected=True),
+        DEFAULTS,
+        "writes",
+        "stopped answering",
+    ),
+    "lost leader in the first run": (
+        [replace(HEALTHY[0], incidents=(ELECTION,)), HEALTHY[1]],
+        *(DEFAULTS, "failures", "lost its leader"),
+    ),
+    "lost leader, then one search again": (
+        [replace(HEALTHY[0], incidents=(ELECTION,)), HEALTHY[1], build_run(3, build_api())],
+        *(DEFAULTS, "failures", "lost its leader"),
+    ),
+    "reboot": (build_staging_runs(guards=(GuardFact("w1", has_rebooted=True),)), DEFAULTS, "failures", "rebooted"),
+    "NotReady node": (with_finding("node-not-ready"), DEFAULTS, "idle-health", "not Ready"),
+    "undeclared check": (with_finding("of-a-later-version"), DEFAULTS, "idle-health", "found a fault"),
+    "drift in eight hours, then five minutes": (
+        [*build_staging_runs(build_soak(PASS, FAIL, code="latency-drift", stage_s=9600)), *LATER_SUITE],
+        *(DEFAULTS, "half-load", "slower and slower"),
+    ),
+    "failure, then a search with a lower ceiling": (
+        [*with_misses(build_api(trials=(TRIAL_AT_500,)), 12), build_run(3, build_api(100.0, None))],
+        *(DEFAULTS, "writes", "stopped answering"),
+    ),
+    "fault, then a check that could not tell": (
+        [*with_fault(ClusterTopic.QUORUM), build_run(3, cluster_facts=build_facts(UNDECLARED))],
+        *(DEFAULTS, "quorum", "single host"),
+    ),
+    "mean fsync of 12 ms": (with_fsyncs(build_fsyncs(0.016, 0.012)), DEFAULTS, "etcd-disk", "etcd's disk"),
+    "slow disk, then a follow-up with few fast fsyncs": (
+        [replace(HEALTHY[0], idle_fsyncs=build_fsyncs(0.064, count=900)), replace(HEALTHY[1], idle_fsyncs=FEW_FAST)],
+        *(DEFAULTS, "etcd-disk", "etcd's disk"),
+    ),
+    "slow disk, then a run with few fast fsyncs": (
+        [*with_fsyncs(build_fsyncs(0.064)), build_run(3, idle_fsyncs=FEW_FAST)],
+        *(DEFAULTS, "etcd-disk", "etcd's disk"),
+    ),
+    "outage, although slow writes are accepted": (
+        with_misses(build_api(), 12),
+        *(Requirements(accept={"slow-writes": "known"}), "writes", "stopped answering"),
     ),
 }
 GAPS = {
@@ -181,13 +260,27 @@ GAPS = {
     "search without an answer": (build_staging_runs(NO_ANSWER), DEFAULTS, "writes"),
     "newer search without an answer": (with_newer(NO_ANSWER), DEFAULTS, "writes"),
     "newer soak without an answer": (
-        [*build_staging_runs(build_soak(PASS, PASS, FAIL)), build_run(3, build_soak(UNKNOWN))],
-        *(DEFAULTS, "half-load"),
+        [*HEALTHY, build_run(3, build_soak(UNKNOWN))],
+        *(DEFAULTS, "failures"),
     ),
     "reads only": (build_staging_runs(build_api(judged=RequestType.READS)), DEFAULTS, "writes"),
     "looser objective": (build_staging_runs(build_api(objective=Objective(2.0))), DEFAULTS, "writes"),
     "etcd not watched": ([replace(run, idle_fsyncs=()) for run in HEALTHY], DEFAULTS, "etcd-disk"),
-    "usual fsync of 12 ms": (build_staging_runs(idle_fsyncs=build_fsyncs(0.016, 0.012)), DEFAULTS, "etcd-disk"),
+    "mean fsync of 9 ms": (with_fsyncs(build_fsyncs(0.016, 0.009)), DEFAULTS, "etcd-disk"),
+    "follow-up run alone": (HEALTHY[1:], DEFAULTS, "run-incomplete"),
+    "network test without an answer": (
+        build_staging_runs(replace(build_network(), verdict=UNKNOWN, reasons=("no data",))),
+        *(DEFAULTS, "failures"),
+    ),
+    "burst that never ran": (
+        build_staging_runs(PhaseResult("density", "density", UNKNOWN, NOT_RUN)),
+        *(DEFAULTS, "failures"),
+    ),
+    "system pods not read": (with_finding("system-pods-unknown", FindingState.UNKNOWN), DEFAULTS, "idle-health"),
+    "soak before an upgrade": (
+        [*HEALTHY, build_run(3, *HEALTHY[0].phases, cluster_facts=UPGRADED)],
+        *(DEFAULTS, "half-load"),
+    ),
     "one late pod of 88": (build_staging_runs(build_pod_starts(87)), DEFAULTS, "pod-startup"),
     "unread kubelet": (build_staging_runs(cluster_facts=build_facts(UNREAD)), DEFAULTS, "memory_eviction"),
     "older runs": ([replace(run, cluster_facts=None) for run in HEALTHY], DEFAULTS, "quorum"),
@@ -206,7 +299,31 @@ GAPS = {
 CONTROLS = {
     "published requirements": (HEALTHY, DEFAULTS, None),
     "every requirement, just met": (HEALTHY, EVERYTHING, None),
-    "follow-up run alone": (HEALTHY[1:], EVERYTHING, None),
+    "one more worker": (
+        with_newer(cluster_facts=build_facts(nodes=(*build_facts().nodes, build_node("w3")))),
+        DEFAULTS,
+        None,
+    ),
+    "lighter soak afterwards": (with_newer(build_soak(PASS, stage_s=60)), DEFAULTS, None),
+    "repaired setting": ([*with_finding("node-not-ready"), build_run(3)], DEFAULTS, None),
+    "lost leader, then the whole suite again": (
+        [replace(HEALTHY[0], incidents=(ELECTION,)), HEALTHY[1], *LATER_SUITE],
+        *(DEFAULTS, None),
+    ),
+    "new disk": ([*with_fsyncs(build_fsyncs(0.064)), *LATER_SUITE], DEFAULTS, None),
+    "one slow fsync": (
+        [replace(HEALTHY[0], idle_fsyncs=ONE_SLOW_FSYNC), replace(HEALTHY[1], idle_fsyncs=build_fsyncs(count=60))],
+        DEFAULTS,
+        None,
+    ),
+    "p99 within 16 ms": (with_fsyncs(build_fsyncs(0.016, 0.004)), DEFAULTS, "close to its limit"),
+    "stall in a burst": (with_misses(build_burst(), 4), DEFAULTS, "API requests failed or were slow"),
+    "no inode threshold": (
+        build_staging_runs(
+            cluster_facts=build_facts(build_fault(ClusterTopic.DISK_EVICTION, "eviction-inodes-missing"))
+        ),
+        *(DEFAULTS, "inodes"),
+    ),
     "undeclared hypervisors": (build_staging_runs(cluster_facts=build_facts(UNDECLARED)), DEFAULTS, None),
     "newer run with few fsyncs": (with_newer(idle_fsyncs=build_fsyncs(count=30)), DEFAULTS, None),
     "repaired": ([*build_staging_runs(build_soak(FAIL)), build_run(3, build_soak(PASS, PASS, PASS))], DEFAULTS, None),
@@ -218,7 +335,7 @@ CONTROLS = {
     "slow burst": (build_staging_runs(build_burst(FAIL)), DEFAULTS, "not for the scheduler"),
     "slow overlay": (build_staging_runs(build_network(1.0, OVERLAY)), DEFAULTS, "network between pods"),
     "slow worker disk": (with_newer(build_failure("fsync", "disk", "fsync-p99-above-limit")), DEFAULTS, "node's disk"),
-    "service that is not required": (build_staging_runs(health_checks=SHOP_DOWN), DEFAULTS, "shop failed"),
+    "service that is not required": (build_staging_runs(health_checks=SHOP_DOWN), DEFAULTS, "service failed"),
     "no StorageClass": (with_fault(ClusterTopic.STORAGE_CLASS), DEFAULTS, "StorageClass"),
 }
 
@@ -227,10 +344,11 @@ CONTROLS = {
 def test_planted_fault_is_not_ready_and_is_named_first(runs, requirements, code, cause):
     assessment = assess_runs(runs, requirements)
     assert (assessment.verdict, assessment.exit_code) == (NOT_READY, 7)
-    assert (assessment.requirements[0].code, assessment.requirements[0].status) == (code, Status.NOT_MET)
+    assert (get_worst_row(assessment).code, get_worst_row(assessment).status) == (code, Status.NOT_MET)
     fix = assessment.fixes[0]
     assert cause in assessment.sentence
     assert (fix.problem, fix.is_blocking, bool(fix.evidence), bool(fix.remedy)) == (assessment.sentence, *[True] * 3)
+    assert fix.command.startswith("stressor ")
     assert_plain_first_screen(assessment)
     assert assess_runs(runs[::-1], requirements) == assessment
 
@@ -238,7 +356,7 @@ def test_planted_fault_is_not_ready_and_is_named_first(runs, requirements, code,
 @pytest.mark.parametrize(("runs", "requirements", "code"), GAPS.values(), ids=GAPS)
 def test_planted_gap_cannot_be_told_and_is_named_first(runs, requirements, code):
     assessment = assess_runs(runs, requirements)
-    row = assessment.requirements[0]
+    row = get_worst_row(assessment)
     assert (assessment.verdict, assessment.exit_code) == (CANNOT_TELL, 6)
     assert (row.code, row.status) == (code, Status.NOT_MEASURED)
     assert row.title in assessment.sentence
@@ -259,7 +377,7 @@ def test_i12_healthy_cluster_is_ready_and_lists_what_was_found(runs, requirement
     assessment = assess_runs(runs, requirements)
     assert (assessment.verdict, assessment.exit_code) == (READY, 0)
     assert [finding in fix.problem for fix in assessment.fixes] == ([True] if finding else [])
-    assert ("no requirement covers" in assessment.scope) == bool(finding)
+    assert ("do not rule out READY" in assessment.scope) == bool(finding)
     assert_plain_first_screen(assessment)
 
 
@@ -345,6 +463,60 @@ def test_resumed_run_is_judged_by_its_successor():
     assert assess_runs([replace(first, stop=OPERATOR_STOP, exit_code=130), second], DEFAULTS).exit_code == 0
 
 
+def test_managed_cluster_is_ready_without_its_etcd():
+    unwatched = build_fault(ClusterTopic.QUORUM, "etcd-not-watched", FindingState.UNKNOWN)
+    changes = {"idle_fsyncs": (), "cluster_facts": build_facts(unwatched)}
+    for workers_only, verdict in ((True, READY), (False, CANNOT_TELL)):
+        plan = PlanFact((), 0, None, "", (), (), (), workers_only=workers_only)
+        assessment = assess_runs([replace(run, plan=plan, **changes) for run in HEALTHY], DEFAULTS)
+        assert (assessment.verdict, "provider" in assessment.scope) == (verdict, workers_only)
+
+
+@pytest.mark.parametrize(
+    ("fault", "code"),
+    [
+        ("NotReady node", "node-not-ready"),
+        ("one hypervisor", "quorum"),
+        ("one hypervisor", "quorum-on-one-hypervisor"),
+        ("slow etcd disk", "etcd-disk"),
+        ("slow pod starts", "pod-startup"),
+        ("restart at 75%", "apiserver-restarted"),
+    ],
+)
+def test_accepted_fault_is_ready_and_is_named(fault, code):
+    runs = FAULTS[fault][0]
+    assessment = assess_runs(runs, Requirements(accept={code: "we know", "memory-leak": "does not apply"}))
+    assert (assessment.verdict, assessment.accepted) == (READY, (f"{code}: we know",))
+    assert [(fix.is_blocking, fix.accepted) for fix in assessment.fixes] == [(False, "we know")]
+
+
+def test_accepting_a_failure_below_half_does_not_show_that_half_holds():
+    runs = build_staging_runs(build_soak(FAIL, code="latency-drift"))
+    assert assess_runs(runs, Requirements(accept={"latency-drift": "we know"})).verdict is not READY
+
+
+def test_stop_and_damage_cannot_be_accepted():
+    accept = Requirements(accept=dict.fromkeys(("completed", "load-stopped", "run-incomplete"), "we know"))
+    assert assess_runs(build_staging_runs(stop=GATE_STOP, exit_code=99), accept).verdict is NOT_READY
+    assert assess_runs(HEALTHY, accept, damaged={"r000001": "it is cut"}).verdict is CANNOT_TELL
+
+
+def test_users_requirement_leads_unless_another_fault_explains_it():
+    for code, first in (("server-certificate-expiring", "pods"), ("node-not-ready", "node-not-ready")):
+        assessment = assess_runs(with_finding(code), require_pods(21))
+        assert (assessment.requirements[0].code, assessment.fixes[0].code) == ("pods", first)
+
+
+def test_advised_commands_keep_the_inventory_and_the_requirements():
+    argv = ("stressor", "run", "staging-full", "--inventory=my hosts.yaml", "--requirements", "old.yaml")
+    runs = [replace(run, argv=argv) for run in build_staging_runs(build_burst(FAIL))]
+    assessment = assess_runs(runs, replace(require_pods(21), disk_iops=1), requirements_file="new.yaml")
+    commands = [entry.command for entry in (*assessment.fixes, get_row(assessment, "disk"))]
+    assert [command.endswith(" --inventory 'my hosts.yaml' --requirements new.yaml") for command in commands] == [
+        True
+    ] * 3
+
+
 def test_lower_bound_gives_the_command_that_goes_higher():
     runs, requirements, _ = GAPS["lower bound"]
     row = get_row(assess_runs(runs, requirements), "api")
@@ -378,7 +550,7 @@ def test_changed_version_and_size_are_named():
     facts = build_facts(apiserver_versions=("v1.32.0",), nodes=(build_node("w1"),))
     version, size = assess_runs(with_newer(cluster_facts=facts, cluster="renamed"), DEFAULTS).changes
     assert "from v1.31.1 in run r000002 to v1.32.0 in run r000003" in version
-    assert "from 3 with 4 CPU, 8 GiB and 110 pods" in size
+    assert "from 2 with 4 CPU, 8 GiB and 110 pods" in size
     assert assess_runs(HEALTHY, DEFAULTS).changes == ()
 
 
@@ -405,11 +577,12 @@ def load_stored_run(release, run):
 def test_capacity_run_alone_cannot_tell_about_a_required_burst():
     report = replace(load_stored_run("82dea3a3", "r7fe15f"), cluster_facts=build_facts())
     assessment = assess_runs([report], Requirements(burst_pods=60))
-    assert (assessment.verdict, assessment.exit_code, assessment.fixes) == (CANNOT_TELL, 6, ())
+    assert (assessment.verdict, assessment.exit_code) == (CANNOT_TELL, 6)
+    assert [fix.code for fix in assessment.fixes if fix.is_blocking] == []
     row = get_row(assessment, "burst")
     assert (row.status, row.command) == (Status.NOT_MEASURED, "stressor run density --set density.params.pods=30")
     assert get_row(assessment, "etcd-disk").status is Status.MET
-    assert "Tests without a result: Disk." in assessment.scope
+    assert "Tests that the plan left out: Disk." in assessment.scope
     assert any("to search higher" in remark for remark in assessment.remarks)
 
 
@@ -425,10 +598,11 @@ def test_storage_bound_run_lists_each_finding_of_the_field_report():
     assessment = assess_runs([replace(report, phases=(*report.phases, build_burst(FAIL)))], DEFAULTS)
     assert assessment.verdict is NOT_READY
     assert assessment.sentence.startswith("etcd's disk limits this cluster")
-    assert "mean 34.2 ms to 42.3 ms" in assessment.fixes[0].evidence
-    assert [fix.code for fix in assessment.fixes] == [
-        *("etcd-disk", "quorum", "memory_eviction", "pod-startup", "shared_storage"),
-        *("kubelet-startup-slow", "overlay-cost", "storage_class"),
+    assert "mean of 34 ms to 41.9 ms" in assessment.fixes[0].evidence
+    others = {"storage-shared-with-etcd", "kubelet-startup-slow", "overlay-cost", "no-storage-classes"}
+    assert {fix.code for fix in assessment.fixes if not fix.is_blocking} >= others
+    assert [fix.code for fix in assessment.fixes if fix.is_blocking] == [
+        *("etcd-disk", "quorum-on-one-hypervisor", "eviction-hard-unsafe", "pod-startup"),
     ]
     assert_plain_first_screen(assessment)
 

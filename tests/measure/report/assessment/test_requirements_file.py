@@ -22,7 +22,21 @@ def test_example_has_every_key(tmp_path):
     pods = (PodRequirement(6, 250, 256 * 2**20, True),)
     assert load_requirements(EXAMPLE) == Requirements(pods, 100, 0.5, None, 1)
     uncommented = re.sub(r"(?m)^# (\w+: )", r"\1", EXAMPLE.read_text())
-    assert load(tmp_path, uncommented) == Requirements(pods, 100, 0.5, 40, 1, 100, ("shop",), True)
+    accept = {"reserved-unsafe": "the nodes are replaced next month"}
+    assert load(tmp_path, uncommented) == Requirements(pods, 100, 0.5, 40, 1, 100, ("shop",), True, accept)
+
+
+@pytest.mark.parametrize(
+    "entry",
+    [
+        *("{completed: x}", "{load-stopped: x}", "{load-not-proven-dead: x}", "{run-incomplete: x}"),
+        *("{pods: x}", "{node-not-redy: x}", "{5: x}", "{quorum: }", "{quorum: ' '}", "{quorum: true}", "[quorum]"),
+    ],
+)
+def test_accept_refuses_stops_unknown_codes_and_missing_reasons(tmp_path, entry):
+    assert load(tmp_path, "accept: {quorum: one rack}").accept == {"quorum": "one rack"}
+    with pytest.raises(ConfigError, match="accept"):
+        load(tmp_path, f"accept: {entry}")
 
 
 @pytest.mark.parametrize(

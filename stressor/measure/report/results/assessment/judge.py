@@ -50,7 +50,6 @@ def assess_runs(
     reports: Sequence[RunReport],
     requirements: Requirements,
     *,
-    arguments: str = "",
     requirements_file: str = "",
     live_runs: Collection[str] = (),
     damaged: Mapping[str, str] = MappingProxyType({}),
@@ -121,7 +120,7 @@ def _judge(
     rows.sort(key=lambda row: (row.source != rules.USER_SOURCE, list(Status).index(row.status)))
     worst = min(rows, key=lambda row: list(Status).index(row.status))
     fixes = _sort_fixes(_merge_fixes(fixes), rows, blocking)
-    applied = {row.code for row in rows if row.status is Status.ACCEPTED} | {fix.code for fix in fixes if fix.accepted}
+    applied = {row.code for row in rows if row.status is Status.ACCEPTED} | {entry.code for entry in observations}
     verdict, exit_code = _VERDICTS[worst.status]
     return Assessment(
         verdict,
@@ -242,7 +241,7 @@ def _list_damage_rules(evidence: Evidence, damaged: Mapping[str, str], commands:
     """What a lost or damaged part of a run saw is unknown (I11)."""
     runs = {report.run for report in evidence.reports}
     earlier = [report.continued.run for report in evidence.reports if report.continued]
-    problems = {run: "its journal is missing" for run in earlier if run not in runs} | dict(damaged)
+    problems = {run: "its record is missing" for run in earlier if run not in runs} | dict(damaged)
     if problems:
         run, problem = next(iter(problems.items()))
         answer = Answer(Status.NOT_MEASURED, f"a run is incomplete: {problem}", run, commands.build_rerun(run))

@@ -62,9 +62,9 @@ def get_test_name(kind: str) -> str:
 def list_observations(evidence: Evidence, requirements: Requirements) -> list[Observation]:
     """Return those of preflight, then those of the phases and runs, newest first."""
     observations = []
-    for run, finding in evidence.findings:
-        if finding.state is not FindingState.FINE:
-            observations.append(_observe_setting(run, finding))
+    for run, setting in evidence.findings:
+        if setting.state is not FindingState.FINE:
+            observations.append(_observe_setting(run, setting))
     stopped_runs = {report.run for report in evidence.stopped}
     for phase in evidence.phases:
         for finding in _list_phase_findings(phase):
@@ -117,7 +117,6 @@ def _observe_phase(phase: RunPhase, finding: Finding) -> Observation:
     problem = (
         f"The test '{get_test_name(result.kind)}' gave no answer" if is_doubt else f"The cluster failed under {test}"
     )
-    finding = replace(finding, code=_classify_finding(result, finding))
     observation = _weigh_finding(finding, phase.run, problem)
     observation = replace(observation, evidence=f"{result.phase}: {finding.text}", phase=result.phase)
     if finding.code == Code.KUBELET_STARTUP_SLOW and result.burst and result.burst.scheduler.verdict is Verdict.PASS:
@@ -149,7 +148,8 @@ def _classify_finding(phase: PhaseResult, finding: Finding) -> str:
 def _list_phase_findings(phase: RunPhase) -> list[Finding]:
     """Add what a phase observed without giving it a finding (I12)."""
     result = phase.result
-    findings = [*result.findings, *_list_missed_requests(result), *_list_tool_failures(phase)]
+    findings = [replace(finding, code=_classify_finding(result, finding)) for finding in result.findings]
+    findings += (*_list_missed_requests(result), *_list_tool_failures(phase))
     failures = [finding for finding in findings if finding.severity is Verdict.FAIL]
     # A node's settings do not fail a phase, so they explain no failure.
     causes = [finding for finding in failures if finding.code != Code.NODE_EVICTION_CONFIG]

@@ -34,6 +34,7 @@ from stressor.measure.report.results.search.phases import get_resource_name
 from stressor.measure.report.results.search.text import describe_start_times, format_answer
 from stressor.measure.report.results.soak.loads import describe_soak_load
 from stressor.measure.workloads.base.paced_pods import SCHEDULER
+from stressor.measure.workloads.pod_rate.start_rate_analysis import has_unknown_start_times
 from stressor.measure.workloads.registry import WORKLOADS_BY_KIND
 
 START_LIMIT_S = 5.0
@@ -282,6 +283,8 @@ def _evaluate_pod_startup(evidence: Evidence) -> Answer:
     times = search.start_times
     if phase.verdict is not Verdict.PASS or times is None or times.limit_s != START_LIMIT_S:
         return Answer(Status.NOT_MEASURED, _NO_ANSWER, run, command)
+    if has_unknown_start_times(phase):
+        return Answer(Status.NOT_MEASURED, "some pods did not start, perhaps because the node was full", run, command)
     is_met = times.slowest_s is not None and 100 * times.timely_pods >= 99 * times.pods
     found = f"{times.timely_pods} of {times.pods} within 5 s, typically {format_duration(times.median_s)}"
     # Among fewer than a hundred pods, one late pod neither shows 99% nor refutes it.
