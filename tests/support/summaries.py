@@ -8,7 +8,7 @@ from stressor.load.run.evaluation import RunEvaluation
 from stressor.load.run.final_summary import EndedRun, encode_summary, render_final_summary
 from stressor.load.run.subcommand import SubcommandResult
 from stressor.measure.report.results.headline import build_headline
-from stressor.measure.report.runs import LoadedRun, ReportedRuns
+from stressor.measure.report.results.reported_runs import LoadedRun, ReportedRuns
 from tests.support.journals import PLAN
 
 

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from stressor.access.kube.connection import ApiTarget, HttpsConnection
 from stressor.access.kube.model import KubeRefused, UntrustedServerError
-from stressor.access.net.http import PeerCertificate
+from stressor.access.net.certificate import PeerCertificate
 from stressor.base.common.concurrency import Deadline
 from stressor.base.errors import KubeError, RemoteError
 

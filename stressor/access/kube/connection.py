@@ -26,7 +26,8 @@ from stressor.access.kube.dialers import (
 )
 from stressor.access.kube.kubeconfig import read_pem
 from stressor.access.kube.model import Credential, KubeLogin, UntrustedServerError
-from stressor.access.net.http import FinalResponse, PeerCertificate, TlsError, TlsStream
+from stressor.access.net.certificate import PeerCertificate
+from stressor.access.net.http import FinalResponse, TlsError, TlsStream
 from stressor.access.net.tls import create_verifying_context
 from stressor.access.ssh.base import Stream
 from stressor.base.common.concurrency import Deadline

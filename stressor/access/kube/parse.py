@@ -87,7 +87,7 @@ def parse_node(node: ApiObject) -> NodeFacts:
         pod_cidr=spec.get("podCIDR") or "",
         boot_id=info.get("bootID") or "",
         provider_id=spec.get("providerID") or "",
-        problem_conditions=tuple(kind for kind in _PROBLEM_CONDITIONS if _get_condition_status(status, kind)),
+        problem_conditions=tuple(name for name in _PROBLEM_CONDITIONS if _get_condition_status(status, name)),
     )
 
 

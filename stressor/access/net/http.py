@@ -15,6 +15,7 @@ from email.utils import parsedate_to_datetime
 from functools import partial
 
 from stressor import USER_AGENT
+from stressor.access.net.certificate import PeerCertificate
 from stressor.access.net.tls import load_client_certificate
 from stressor.access.ssh.base import Stream
 from stressor.base.common.concurrency import Deadline
@@ -265,15 +266,6 @@ _NO_CHECK_TIME = ssl.VerifyFlags(0x200000)
 
 class TlsError(RemoteError):
     """The handshake failed, or the server rejected it afterwards. The message is OpenSSL's."""
-
-
-@dataclass(frozen=True, slots=True)
-class PeerCertificate:
-    """A server certificate's validity period in Unix seconds, and its subject."""
-
-    not_before_unix_s: float
-    not_after_unix_s: float
-    subject: str
 
 
 def create_client_context(authorities: str, certificate: str = "", key: str = "") -> ssl.SSLContext:

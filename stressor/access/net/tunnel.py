@@ -13,10 +13,10 @@ from enum import StrEnum
 from urllib.parse import urlsplit
 
 from stressor import USER_AGENT
+from stressor.access.net.certificate import PeerCertificate
 from stressor.access.net.http import (
     HttpError,
     HttpResponse,
-    PeerCertificate,
     TlsError,
     TlsStream,
     create_client_context,

@@ -177,7 +177,7 @@ class Code:
     API_SLOWER_AFTER_LOAD = _declare("api-slower-after-load", _RESULT, Trait.NOTE)
     APISERVER_RESTARTED = _declare("apiserver-restarted", _FAULT, problem=_RESTART)
     NODE_PROGRAM_RESTARTED = _declare("node-program-restarted", _FAULT, problem=_RESTART)
-    NODE_NOT_READY = _declare("node-not-ready", _FAULT, problem="A node is not Ready, or was not under load")
+    NODE_NOT_READY = _declare("node-not-ready", _FAULT, problem="A node is or was not Ready")
     ETCD_LEADER_CHANGED = _declare(
         "etcd-leader-changed", _FAULT, problem="etcd, the cluster's database, lost its leader under load"
     )
@@ -299,7 +299,7 @@ _declare_all(_DOUBT, "soak-fault-on-unknown-node pod-network-policy")
 _declare("pod-addresses-exhausted", _SPEED, Trait.CAVEAT, "A node runs out of addresses for its pods")
 _declare_all(_SPEED, "pods-do-not-fit", "A node has too little room for a test's pods")
 _declare_all(_SPEED, "pods-start-late", "Some of a test's pods started late")
-_declare_all(_BRIEF, "load-oom-killed load-evicted", "A test's own pod was killed or evicted")
+_declare_all(_DOUBT, "load-oom-killed load-evicted", "A test's pod was killed or evicted, perhaps for its node's sake")
 _declare_all(_JUDGED, "node-eviction-threshold-low")
 _declare_all(_RESULT, "etcd-write-rate-limit-found node-eviction-checked")
 _declare_all(_METHOD, "host-network-not-measured latency-not-compared node-eviction-unknown soak-events-before-stop")
@@ -338,7 +338,7 @@ _declare_all(
 )
 _declare_all(_RISK, "etcd-db-filling", "etcd's database is over 75% of its quota")
 _declare_all(_RISK, "etcd-db-fragmented", "Over half of etcd's database file is unused space")
-_declare_all(_RISK, "etcd-baseline-unstable", "etcd was unsteady for a moment, without load")
+_declare_all(_RISK, "etcd-baseline-unstable", "One of etcd's disk writes was very slow, without load")
 _declare_all(_RISK, "reserved-unsafe", "No memory is reserved for the system, so pods can starve the kubelet")
 _declare_all(
     _RISK, "eviction-inodes-missing", "No eviction threshold for inodes: a node that runs out of them stops working"

@@ -23,7 +23,7 @@ from stressor.load.preflight.cluster_facts import build_cluster_facts
 from stressor.load.preflight.render import PreflightResult, render_preflight_json, render_preflight_text
 from stressor.measure.report.formats.assessment_text import render_assessment_lines
 from stressor.measure.report.model import ClusterFacts, IdleFsyncFact, Requirements
-from stressor.measure.report.results.assessment.commands import Commands
+from stressor.measure.report.results.assessment.commands import Commands, Options
 from stressor.measure.report.results.assessment.etcd_disk import pool_fsyncs
 from stressor.measure.report.results.assessment.judge import assess_idle_cluster
 from stressor.measure.report.results.assessment.model import Assessment, Readiness, Status
@@ -81,7 +81,7 @@ def assess_preflight(
     request: service.PreflightRequest,
     run_checks: Callable[[service.PreflightRequest], PreflightResult],
     requirements: Requirements,
-    options: dict[str, str],
+    options: Options,
 ) -> tuple[PreflightResult, Assessment | None]:
     """Run the checks and assess the cluster. Without its nodes there is no assessment, and the checks say why."""
     inventory, collector = request.inventory, ConfigCollector()
@@ -106,22 +106,20 @@ def assess_facts(
     facts: ClusterFacts,
     fsyncs: tuple[IdleFsyncFact, ...],
     requirements: Requirements,
-    options: dict[str, str],
+    options: Options,
 ) -> Assessment:
     return assess_idle_cluster(
         inventory.cluster, facts, fsyncs, requirements, is_managed=inventory.workers_only, options=options
     )
 
 
-def build_kept_options(inventory: str | None, requirements_file: str | None) -> dict[str, str]:
+def build_kept_options(inventory: str | None, requirements_file: str | None) -> Options:
     """Return the options that each advised command must repeat."""
     options = {"--inventory": inventory, "--requirements": requirements_file}
-    return {name: value for name, value in options.items() if value}
+    return tuple((name, value) for name, value in options.items() if value)
 
 
-def render_assessed_text(
-    result: PreflightResult, assessment: Assessment, options: dict[str, str], *, show_all: bool
-) -> str:
+def render_assessed_text(result: PreflightResult, assessment: Assessment, options: Options, *, show_all: bool) -> str:
     """`show_all` puts the checks first, and shows the remarks."""
     lines = render_assessment_lines(assessment if show_all else replace(assessment, remarks=()), verbose=True)
     if result.verdict is CheckLevel.FAIL and not show_all:
@@ -130,7 +128,7 @@ def render_assessed_text(
     return (render_preflight_text(result, show_all=True) if show_all else "") + "\n".join(lines) + "\n"
 
 
-def render_assessed_json(result: PreflightResult, assessment: Assessment, options: dict[str, str]) -> str:
+def render_assessed_json(result: PreflightResult, assessment: Assessment, options: Options) -> str:
     """Render preflight's document with the assessment. Its verdict and exit code are the assessment's."""
     document = json.loads(render_preflight_json(result))
     document["verdict"] = exit_code_to_verdict(assessment.exit_code)
@@ -141,7 +139,7 @@ def render_assessed_json(result: PreflightResult, assessment: Assessment, option
     return json.dumps(document, indent=2) + "\n"
 
 
-def _choose_next_command(result: PreflightResult, assessment: Assessment, options: dict[str, str]) -> str:
+def _choose_next_command(result: PreflightResult, assessment: Assessment, options: Options) -> str:
     if assessment.verdict is Readiness.NOT_READY:
         return Commands((), options).add_options(ASSESS_COMMAND)
     if result.verdict is CheckLevel.FAIL:

@@ -15,7 +15,7 @@ from stressor.base.common.checks import CheckFinding, CheckLevel, select_problem
 from stressor.base.common.codes import Trait, get_finding_kind
 from stressor.base.common.text import format_name_list, mask_url_credentials
 from stressor.base.common.workers_only import ETCD_NOT_WATCHED
-from stressor.base.model.hosts import Host, Inventory
+from stressor.base.model.hosts import Host, Inventory, Role
 from stressor.load.preflight.checks import api_endpoint, storage
 from stressor.load.preflight.readings import ClusterReadings
 from stressor.measure.report.model import (
@@ -84,10 +84,13 @@ def _report_other_problems(
     for host, config in readings.node_configs.items():
         settings.update(audit.check_node_config(host, config))
     groups: dict[tuple[str, str, bool], list[CheckFinding]] = {}
-    for problem in sort_by_host(select_problems(readings.findings), (host.name for host in inventory.hosts)):
+    # Another cluster's faults say nothing about this one.
+    bystanders = {host.name for host in inventory.hosts if host.roles == {Role.BYSTANDER}}
+    problems = [replace(f, code="bystander-context") if f.host in bystanders else f for f in readings.findings]
+    for problem in sort_by_host(select_problems(problems), (host.name for host in inventory.hosts)):
         if problem not in settings and problem.code not in reported_codes:
             groups.setdefault((problem.check, problem.code, problem.unknown), []).append(problem)
-    return [_merge_problems(problems) for problems in groups.values()]
+    return [_merge_problems(group) for group in groups.values()]
 
 
 def _merge_problems(problems: Sequence[CheckFinding]) -> ClusterFinding:

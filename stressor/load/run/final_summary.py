@@ -25,8 +25,9 @@ from stressor.measure.report.formats.render import render_runs
 from stressor.measure.report.formats.screen import render_brief_report
 from stressor.measure.report.model import RecoveryFact
 from stressor.measure.report.results.headline import build_brief_headline
+from stressor.measure.report.results.reported_runs import ReportedRuns
 from stressor.measure.report.results.summary import summarize_unread_run
-from stressor.measure.report.runs import ReportedRuns, load_reported_runs
+from stressor.measure.report.runs import load_reported_runs
 
 STOPPED_LIMIT_S = 10.0
 UNPROVEN_LIMIT_S = 2.9

@@ -15,61 +15,20 @@ from stressor.base.errors import COMPLETED_CODES, NOT_STARTED_CODES, ConfigError
 from stressor.engine.journal.reader import Journal, JournalHeader, read_journal
 from stressor.engine.journal.records import RecordKind
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.model import NextAction, Requirements, RunReport
+from stressor.measure.report.model import NextAction, Requirements
 from stressor.measure.report.replay.run import replay_journal
 from stressor.measure.report.results.assessment.judge import assess_runs
-from stressor.measure.report.results.assessment.model import Assessment
 from stressor.measure.report.results.damage import describe_damage
 from stressor.measure.report.results.next_step import (
     add_assessed_next_step,
     add_running_next_step,
-    find_most_urgent_run,
 )
 from stressor.measure.report.results.phases import get_phase_spans
+from stressor.measure.report.results.reported_runs import LoadedRun, ReportedRuns
 from stressor.safety.cluster.reservation import derive_follow_up_name
 
 RunClock = Callable[[JournalHeader], float]
 """Returns the seconds since a run's anchor."""
-
-
-@dataclass(frozen=True, slots=True)
-class LoadedRun:
-    """`is_running`: the run was still writing its journal when that was read."""
-
-    path: Path
-    journal: Journal
-    report: RunReport
-    is_running: bool = False
-
-
-@dataclass(frozen=True, slots=True)
-class ReportedRuns:
-    """`named` is the newest run that the user named. `runs` are oldest first. Without an assessment there is one.
-
-    `requirements_file` is the value of --requirements, or "". Each report's `next_command` already has it.
-    """
-
-    named: LoadedRun
-    runs: tuple[LoadedRun, ...]
-    assessment: Assessment | None
-    requirements_file: str = ""
-
-    @property
-    def reports(self) -> list[RunReport]:
-        return [run.report for run in self.runs]
-
-    @property
-    def live_runs(self) -> list[str]:
-        return [run.report.run for run in self.runs if run.is_running]
-
-    @property
-    def urgent(self) -> RunReport:
-        """The run whose next command every format shows."""
-        return find_most_urgent_run(self.reports, self.live_runs)
-
-    @property
-    def exit_code(self) -> int | None:
-        return self.named.report.exit_code if self.assessment is None else self.assessment.exit_code
 
 
 def load_run(path: Path, read_clock_s: RunClock | None = None) -> LoadedRun:

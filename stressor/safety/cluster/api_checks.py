@@ -11,7 +11,7 @@ from stressor.access.kube.model import (
     KubeThrottled,
     UntrustedServerError,
 )
-from stressor.access.net.http import PeerCertificate
+from stressor.access.net.certificate import PeerCertificate
 from stressor.base.common.checks import ALLOW_FORWARDING, Check, CheckFinding
 from stressor.base.errors import KubeError
 from stressor.base.model.signals import API_ENDPOINT_SOURCE

@@ -10,7 +10,7 @@ from stressor.base.model.outcomes import Verdict
 from stressor.base.stats.changepoint import ChangeStatus
 from stressor.measure.report.formats.assessment_text import name_requirements
 from stressor.measure.report.results.assessment.model import Readiness, Status
-from stressor.measure.report.runs import ReportedRuns
+from stressor.measure.report.results.reported_runs import ReportedRuns
 from stressor.track.exporter.families import (
     MEASUREMENT_PREFIX,
     MetricFamilies,

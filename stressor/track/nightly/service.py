@@ -23,7 +23,8 @@ from stressor.engine.journal.reader import JournalHeader, read_journal
 from stressor.load.preflight.checks.cold_abort import NIGHTLY_VARIABLE
 from stressor.load.run.child_process import ChildRunResult, build_run_command, preserve_exit_code, supervise_run
 from stressor.load.run.follow_up import RESERVE_VARIABLE
-from stressor.measure.report.runs import ReportedRuns, load_reported_runs, read_requirements
+from stressor.measure.report.results.reported_runs import ReportedRuns
+from stressor.measure.report.runs import load_reported_runs, read_requirements
 from stressor.track.exporter.collector import is_run_open, read_journal_header
 from stressor.track.exporter.families import MetricFamilies
 from stressor.track.exporter.metrics import add_suite_metrics, build_finished_run_metrics, merge_stored_runs

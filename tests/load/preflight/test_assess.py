@@ -40,7 +40,7 @@ def test_fsyncs_are_watched_until_the_disk_can_be_judged(fsync_s, per_s, status,
 
 
 def assess_idle(requirements, *findings):
-    options = {"--requirements": "needs.yaml"}
+    options = (("--requirements", "needs.yaml"),)
     return assess_idle_cluster(
         "c", build_facts(*findings), build_fsyncs(), requirements, is_managed=False, options=options
     )

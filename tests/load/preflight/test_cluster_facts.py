@@ -409,3 +409,11 @@ def test_a_known_way_to_lose_quorum_is_always_shown(voters):
     for text in (render_preflight_text(result), render_run_notice(result)):
         assert "loses quorum" in " ".join(text.split())
     assert "PASS      cluster c is ready to be tested: 1 warning" in render_preflight_text(result)
+
+
+@pytest.mark.parametrize(("role", "code"), [(Role.BYSTANDER, "bystander-context"), (Role.ETCD, "etcd-no-leader")])
+def test_a_bystanders_fault_is_not_this_clusters(role, code):
+    host = Host("other", (), frozenset({role}), transport=Transport.LOCAL)
+    finding = Check("etcd-baseline").fail("has no leader", "diagnose it", "other", code="etcd-no-leader")
+    facts = build_facts(inventory=replace(INVENTORY, hosts=(*INVENTORY.hosts, host)), findings=[finding])
+    assert [entry.code for entry in facts.findings if entry.hosts == ("other",)] == [code]

@@ -183,7 +183,6 @@ def test_gzipped_suite_is_found_by_id_as_the_latest_and_by_directory(write_suite
         judge.given = None
         report(*args)
         assert (judge.given, judge.options["damaged"]) == ((["r1", FOLLOW_UP], BURST), {})
-    assert judge.options["arguments"] == "r1"
 
 
 @pytest.mark.parametrize(("content", "damaged"), [(None, "r1"), (b"", FOLLOW_UP), (b"no journal\n", FOLLOW_UP)])
@@ -344,7 +343,7 @@ def test_next_command_keeps_the_runs_and_the_requirements(write_run, judge, tmp_
     commands = re.findall(r"stressor report r.*", text)
     assert commands
     assert all(command.startswith("stressor report r1 r2 --requirements ./needs.yaml") for command in commands)
-    assert (judge.options["arguments"], judge.options["requirements_file"]) == ("r1 r2", "./needs.yaml")
+    assert judge.options["requirements_file"] == "./needs.yaml"
 
 
 def test_resume_command_takes_the_requirements_of_the_report(write_run, judge, tmp_path, monkeypatch):

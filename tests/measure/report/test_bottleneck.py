@@ -66,7 +66,7 @@ def test_disk_that_is_always_slow_is_named_under_the_verdict(end, monkeypatch):
     assert render_markdown_report(report).splitlines()[2] == sentence.replace("<", r"\<")
     limit = json.loads(render_json_report(report))["headline"]["cluster_limit"]
     assert (limit["component"], limit["phases"], limit["idle_fsync_s"]) == ("etcd's disk (fsync)", ["api"], 0.043)
-    monkeypatch.setattr(html, "build_headline", lambda _: build_headline(report))
+    monkeypatch.setattr(html, "build_headline", lambda _, **__: build_headline(report))
     page = html.render_html_report(build_search_journal("limited"))
     assert "disk limits" in page.split('id="headline"')[1].split("</section>")[0]
 

@@ -38,7 +38,11 @@ class EndpointCollector:
     NAME: str = FAILURE_DOMAIN_CHECK
 
     def build_command(self, host: Host) -> tuple[str, ...]:
-        return build_script_argv(self.NAME, _SCRIPT if has_node_role(host) else ":")
+        return (
+            build_script_argv(FAILURE_DOMAIN_CHECK, _SCRIPT)
+            if has_node_role(host)
+            else build_script_argv(FAILURE_DOMAIN_CHECK, ":")
+        )
 
     def evaluate_reading(self, reading: HostReading) -> tuple[CheckFinding, ...]:
         if address := _parse_address((reading.facts.get_last("server") or "").strip("\"'")):

@@ -42,7 +42,10 @@ def check_etcd_baseline(host: str, windows: Sequence[Sequence[Sample]]) -> tuple
     ]
     if earlier_failures and all(finding.level is not CheckLevel.FAIL for finding in last):
         text = f"{len(earlier_failures)} of {len(windows)} windows: {earlier_failures[0].text}"
-        return (_BASELINE.warn(text, earlier_failures[0].remedy, host, code="etcd-baseline-unstable"),)
+        # A lost leader rules out READY, and one slow fsync does not.
+        has_lost_leader = any(finding.code == "etcd-no-leader" for finding in earlier_failures)
+        code = "etcd-no-leader" if has_lost_leader else "etcd-baseline-unstable"
+        return (_BASELINE.warn(text, earlier_failures[0].remedy, host, code=code),)
     return last
 
 

@@ -15,9 +15,9 @@ from stressor.measure.report.formats.scorecard import (
 )
 from stressor.measure.report.model import CapacityLine, Fix, Headline, Outcome
 from stressor.measure.report.results.headline import build_headline
+from stressor.measure.report.results.reported_runs import LoadedRun
 from stressor.measure.report.results.run_end import describe_safety
 from stressor.measure.report.results.soak.loads import STAGE_TABLE_CAPTION, build_stage_table
-from stressor.measure.report.runs import LoadedRun
 
 _RESOURCE_WIDTH = 11
 

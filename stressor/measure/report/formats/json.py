@@ -8,7 +8,7 @@ from stressor.engine.journal.writer import encode_value
 from stressor.measure.report.model import RunReport
 from stressor.measure.report.results.cluster_text import list_cluster_lines
 from stressor.measure.report.results.headline import build_headline
-from stressor.measure.report.runs import ReportedRuns
+from stressor.measure.report.results.reported_runs import ReportedRuns
 
 SCHEMA_VERSION = 1
 

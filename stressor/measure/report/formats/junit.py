@@ -24,9 +24,9 @@ from stressor.measure.report.model import RunReport
 from stressor.measure.report.results.assessment.model import Status
 from stressor.measure.report.results.headline import RUNNING_TITLE
 from stressor.measure.report.results.headline_requests import describe_objectives, describe_phase_misses, describe_soaks
+from stressor.measure.report.results.reported_runs import ReportedRuns
 from stressor.measure.report.results.search.headline import NOT_MEASURED, build_resource_line, describe_limit
 from stressor.measure.report.results.soak.loads import NOT_STARTED, describe_stage
-from stressor.measure.report.runs import ReportedRuns
 
 _JUNIT_ELEMENTS = {Verdict.FAIL: "failure", Verdict.UNKNOWN: "error"}
 _STATUS_VERDICTS = {Status.MET: Verdict.PASS, Status.NOT_MET: Verdict.FAIL, Status.NOT_MEASURED: Verdict.UNKNOWN}

@@ -21,9 +21,9 @@ from stressor.measure.report.formats.scorecard import (
 from stressor.measure.report.model import CapacityLine, Headline, RunReport
 from stressor.measure.report.results.cluster_text import list_cluster_lines
 from stressor.measure.report.results.headline import RUNNING_TITLE, build_headline
+from stressor.measure.report.results.reported_runs import ReportedRuns
 from stressor.measure.report.results.run_end import format_run_verdict
 from stressor.measure.report.results.soak.loads import STAGE_TABLE_CAPTION, build_stage_table
-from stressor.measure.report.runs import ReportedRuns
 
 
 def render_markdown_report(report: RunReport, *, is_running: bool = False) -> str:

@@ -6,7 +6,7 @@ from stressor.measure.report.formats.junit import render_junit_assessment, rende
 from stressor.measure.report.formats.markdown import render_markdown_assessment, render_markdown_report
 from stressor.measure.report.formats.screen import render_screen_assessment, render_screen_report
 from stressor.measure.report.formats.text import render_run_details, render_text_report
-from stressor.measure.report.runs import ReportedRuns
+from stressor.measure.report.results.reported_runs import ReportedRuns
 
 
 def render_runs(runs: ReportedRuns, output: str, run_argument: str = "", *, verbose: bool = False) -> str:

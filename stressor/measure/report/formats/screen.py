@@ -46,10 +46,10 @@ from stressor.measure.report.model import BreachFact, CapacityLine, Headline, Ne
 from stressor.measure.report.results.capacity import rank_fixes
 from stressor.measure.report.results.headline import build_headline
 from stressor.measure.report.results.headline_requests import MAX_MISS_SENTENCES, describe_phase_misses, has_light_load
+from stressor.measure.report.results.reported_runs import ReportedRuns
 from stressor.measure.report.results.run_end import UNFINISHED_NOTE, render_recovery_outcome
 from stressor.measure.report.results.search.headline import NOT_MEASURED, list_advisable_phases
 from stressor.measure.report.results.signal_text import describe_breach
-from stressor.measure.report.runs import ReportedRuns
 from stressor.measure.workloads.registry import SOAK_KINDS
 
 MAX_LINES = 40

@@ -16,15 +16,15 @@ _TERMINATIONS = {
         "schedule less on this node, or give it more memory",
         code=Code.NODE_OUT_OF_MEMORY,
     ),
-    # The API does not say whether these were at the pod's own limits, so neither proves a fault of the node.
+    # The API does not say whether these were at the pod's own limits, so a fault of the node is not ruled out.
     Termination.OOM_KILL: Finding(
-        Verdict.PASS,
+        Verdict.UNKNOWN,
         "was OOM-killed, at its own memory limit or the node's",
         "to find out which, run `journalctl -k` on the node",
         code="load-oom-killed",
     ),
     Termination.OTHER_EVICTION: Finding(
-        Verdict.PASS, "was evicted", "check the node's events with `kubectl describe node`", code="load-evicted"
+        Verdict.UNKNOWN, "was evicted", "check the node's events with `kubectl describe node`", code="load-evicted"
     ),
 }
 

@@ -2,8 +2,6 @@
 
 from dataclasses import replace
 
-from stressor.base.common.codes import Code
-from stressor.base.common.results import PhaseResult
 from stressor.base.common.search_results import SearchLimit, SearchTrial, StartTimes
 from stressor.base.common.text import format_name_list
 from stressor.base.common.units import format_duration
@@ -87,12 +85,6 @@ def find_details(phase: PhaseEvidence, answer: Answer | None) -> AnswerDetails:
         pod_starts=starts,
         start_times=_build_start_times(outcomes[0], limit_s),
     )
-
-
-def has_unknown_start_times(phase: PhaseResult) -> bool:
-    """Release 0.5 stored pods beyond a full node's limit as late, and not whether its node was full."""
-    times = phase.search.start_times if phase.search else None
-    return times is not None and times.slowest_s is None and phase.has_finding(Code.FILL_LIMITED)
 
 
 def _build_start_times(outcome: NodeOutcome, limit_s: float) -> StartTimes:

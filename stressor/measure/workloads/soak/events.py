@@ -47,8 +47,8 @@ _RESTART = Finding(
 )
 _NODE_RESTART = Finding(
     Verdict.FAIL,
-    "a kubelet or container runtime was restarted",
-    "to find the cause, read its log with `journalctl` on that node",
+    "a kubelet, container runtime, scheduler or controller manager was restarted",
+    "to find the cause, read its log with `journalctl` on that node, or with `kubectl logs --previous`",
     code=Code.NODE_PROGRAM_RESTARTED,
 )
 _UNIDENTIFIED = Finding(

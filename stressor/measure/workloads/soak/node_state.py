@@ -45,7 +45,7 @@ def list_restarts(previous: HostCounters | None, current: HostCounters) -> Itera
 
     The time is None if it has exited. Without `previous`, every daemon is yielded.
     """
-    for program in trends.NODE_PROGRAMS:
+    for program in (*trends.NODE_PROGRAMS, *trends.CONTROLLER_PROGRAMS):
         running = _find_daemons(current, program)
         for name, earlier in (running if previous is None else _find_daemons(previous, program)).items():
             if name not in running:

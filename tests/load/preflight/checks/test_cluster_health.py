@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from stressor.access.kube.model import ADMISSION_GROUP, WEBHOOK_RESOURCES, NodeFacts
-from stressor.access.net.http import PeerCertificate
+from stressor.access.net.certificate import PeerCertificate
 from stressor.base.common.checks import CheckLevel, ScriptOutput, evaluate_check, select_problems
 from stressor.base.model.hosts import Host, Inventory, Role, Route
 from stressor.load.preflight.checks.api_endpoint import EndpointCollector, check_api_failure_domains

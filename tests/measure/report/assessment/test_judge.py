@@ -2,6 +2,7 @@
 
 import gzip
 import re
+import shlex
 from dataclasses import replace
 
 import pytest
@@ -10,7 +11,7 @@ from stressor.base.common.request_results import MissPeriod, RequestSummary, Req
 from stressor.base.common.results import NOT_RUN, Finding, PhaseResult
 from stressor.base.common.search_results import SearchTrial, TrialOutcome, TrialPurpose
 from stressor.base.errors import ConfigError
-from stressor.base.model.plans import Objective
+from stressor.base.model.plans import Objective, UnmeasuredPhase
 from stressor.engine.controller.dependencies import ResumedRun
 from stressor.engine.journal.reader import parse_journal
 from stressor.measure.report.builder import build_report
@@ -94,6 +95,11 @@ def with_misses(phase, outage_s, *, is_expected=False):
     return build_staging_runs(replace(phase, requests=requests))
 
 
+def search_memory(number, node, *findings):
+    phase = replace(build_search("memory", "memory", "Memory", "bytes", GIB), findings=findings)
+    return build_run(number, phase, steps=(StepFact(0, "memory", "memory", (node,), {}, PASS),))
+
+
 def get_worst_row(assessment):
     return min(assessment.requirements, key=lambda row: list(Status).index(row.status))
 
@@ -119,6 +125,7 @@ def assert_plain_first_screen(assessment):
 HEALTHY = build_staging_runs()
 LATER_SUITE = [build_run(3, *HEALTHY[0].phases), build_run(4, *HEALTHY[1].phases, continued=ResumedRun("r000003", ()))]
 ELECTION = Finding(FAIL, "etcd on cp-a lost its leader", "read its log", "etcd-leader-changed")
+OUT_OF_MEMORY = Finding(FAIL, "w1 killed a program", "reserve memory", "node-out-of-memory")
 TRIAL_AT_500 = SearchTrial(TrialPurpose.RISE, 3, 500.0, TrialOutcome.MISSED)
 FEW_FAST = build_fsyncs(count=110)
 ONE_SLOW_FSYNC = tuple(
@@ -227,6 +234,14 @@ FAULTS = {
         [*with_misses(build_api(trials=(TRIAL_AT_500,)), 12), build_run(3, build_api(100.0, None))],
         *(DEFAULTS, "writes", "stopped answering"),
     ),
+    "outage, then a search that met its limit far below": (
+        [*with_misses(build_api(trials=(TRIAL_AT_500,)), 12), build_run(3, build_api(6.0, 12.0))],
+        *(DEFAULTS, "writes", "stopped answering"),
+    ),
+    "OOM kill, then the same search on another worker": (
+        [*HEALTHY, search_memory(3, "w1", OUT_OF_MEMORY), search_memory(4, "w2")],
+        *(DEFAULTS, "failures", "out of memory"),
+    ),
     "fault, then a check that could not tell": (
         [*with_fault(ClusterTopic.QUORUM), build_run(3, cluster_facts=build_facts(UNDECLARED))],
         *(DEFAULTS, "quorum", "single host"),
@@ -308,6 +323,31 @@ CONTROLS = {
     "repaired setting": ([*with_finding("node-not-ready"), build_run(3)], DEFAULTS, None),
     "lost leader, then the whole suite again": (
         [replace(HEALTHY[0], incidents=(ELECTION,)), HEALTHY[1], *LATER_SUITE],
+        *(DEFAULTS, None),
+    ),
+    "OOM kill, then the same search again": (
+        [*HEALTHY, search_memory(3, "w1", OUT_OF_MEMORY), search_memory(4, "w1")],
+        *(DEFAULTS, None),
+    ),
+    "lost leader, then the suite with the same slow burst": (
+        [
+            *build_staging_runs(build_burst(FAIL), incidents=(ELECTION,)),
+            LATER_SUITE[0],
+            replace(LATER_SUITE[1], phases=(build_soak(PASS, PASS, PASS), build_burst(FAIL))),
+        ],
+        *(DEFAULTS, "not for the scheduler"),
+    ),
+    "restart at 75%, then only slowness there": (
+        [
+            *build_staging_runs(build_soak(PASS, PASS, FAIL, code="apiserver-restarted")),
+            build_run(3, build_soak(PASS, PASS, FAIL, code="latency-drift")),
+        ],
+        *(DEFAULTS, "at 75%"),
+    ),
+    "node of another size added within the suite": (
+        build_staging_runs(
+            cluster_facts=build_facts(nodes=(*build_facts().nodes, replace(build_node("w3"), cpu_cores=64.0)))
+        ),
         *(DEFAULTS, None),
     ),
     "new disk": ([*with_fsyncs(build_fsyncs(0.064)), *LATER_SUITE], DEFAULTS, None),
@@ -515,6 +555,22 @@ def test_advised_commands_keep_the_inventory_and_the_requirements():
     assert [command.endswith(" --inventory 'my hosts.yaml' --requirements new.yaml") for command in commands] == [
         True
     ] * 3
+
+
+def test_advised_run_keeps_what_the_operator_accepted():
+    accepted = ("--accept", "snapshot=none needed", "--accept", "unwatched-etcd=agreed")
+    runs = [replace(run, argv=("stressor", "run", "staging-full", *accepted)) for run in HEALTHY]
+    assessment = assess_runs(runs, replace(require_pods(21), disk_iops=1))
+    assert tuple(shlex.split(get_row(assessment, "disk").command)[-4:]) == accepted
+    assert assessment.fixes[0].command == "stressor preflight --assess"
+
+
+def test_deferred_test_that_the_next_plan_left_out_is_no_gap():
+    first = replace(HEALTHY[0], phases=(*HEALTHY[0].phases, PhaseResult("density", "density", UNKNOWN, NOT_RUN)))
+    for left_out, verdict in (((), CANNOT_TELL), ((UnmeasuredPhase("density", "density", "no room", ""),), READY)):
+        plan = PlanFact((), 0, None, "", (), (), (), unmeasured=left_out)
+        second = replace(HEALTHY[1], phases=HEALTHY[1].phases[:1], plan=plan)
+        assert assess_runs([first, second], DEFAULTS).verdict is verdict
 
 
 def test_lower_bound_gives_the_command_that_goes_higher():

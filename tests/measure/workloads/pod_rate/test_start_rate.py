@@ -13,7 +13,6 @@ from stressor.engine.controller.schedule import validate_plan
 from stressor.measure.report.replay.searches import SearchTracker
 from stressor.measure.report.results.search.headline import build_resource_line, describe_limit
 from stressor.measure.report.results.search.progress import describe_answer
-from stressor.measure.workloads.pod_rate.start_rate_analysis import has_unknown_start_times
 from stressor.measure.workloads.registry import TRAITS_BY_KIND
 from tests.support import paced_cluster
 from tests.support.journals import build_journal
@@ -143,7 +142,7 @@ def test_pods_beyond_the_nodes_addresses_are_no_starts():
     times = result.search.start_times
     assert (times.pods, times.timely_pods, times.slowest_s is None) == (40, 40, False)
     assert result.has_finding("pod-addresses-exhausted")
-    assert not has_unknown_start_times(result)
+    assert not result.has_finding("fill-limited")
 
 
 @pytest.mark.slow

@@ -41,6 +41,7 @@ from stressor.measure.report.formats.scorecard import describe_exclusions
 from stressor.measure.report.model import RunReport
 from stressor.measure.report.results.cluster_text import list_cluster_lines
 from stressor.measure.report.results.headline import RUNNING_TITLE, build_headline, get_headline_tone
+from stressor.measure.report.results.reported_runs import ReportedRuns
 from stressor.measure.report.results.run_end import UNFINISHED_NOTE
 from stressor.measure.report.results.search.text import describe_trial
 from stressor.measure.report.results.soak.loads import (
@@ -50,7 +51,6 @@ from stressor.measure.report.results.soak.loads import (
     describe_soak_load,
     list_levels,
 )
-from stressor.measure.report.runs import ReportedRuns
 
 
 def render_html_report(journal: Journal, report: RunReport | None = None, *, is_running: bool = False) -> str:

@@ -10,36 +10,40 @@ from stressor.measure.report.model import RunReport
 from stressor.measure.report.results.assessment.observations import Observation
 from stressor.measure.report.results.assessment.rules import ASSESS_COMMAND
 
-_KEPT_OPTIONS = ("--inventory", "--requirements")
+Options = tuple[tuple[str, str], ...]
+"""The name and value of each option."""
+_SHARED_OPTIONS = ("--inventory", "--image", "--pull-secret", "--requirements")
+_RUN_OPTIONS = (*_SHARED_OPTIONS, "--accept", "--accept-unknown-storage")
 
 
 @dataclass(frozen=True, slots=True)
 class Commands:
-    """`options` has a value for each of the kept options that was used."""
+    """`reports` are sorted newest first. Every command that takes one of the `options` gets it."""
 
     reports: Sequence[RunReport]
-    options: dict[str, str]
+    options: Options
 
     @classmethod
     def from_runs(cls, reports: Sequence[RunReport], requirements_file: str) -> Commands:
-        """`reports` are sorted newest first."""
-        options: dict[str, str] = {}
-        for report in reversed(reports):
+        """Each option comes from the newest run that had it."""
+        options = [("--requirements", requirements_file)] if requirements_file else []
+        for report in reports:
+            known = {name for name, _ in options}
             for previous, word in zip(("", *report.argv), report.argv, strict=False):
-                name, _, value = word.partition("=")
-                if previous in _KEPT_OPTIONS:
-                    options[previous] = word
-                elif name in _KEPT_OPTIONS and value:
-                    options[name] = value
-        return cls(reports, options | ({"--requirements": requirements_file} if requirements_file else {}))
+                name, _, value = (previous, "", word) if previous in _RUN_OPTIONS else word.partition("=")
+                if name in _RUN_OPTIONS and value and name not in known:
+                    options.append((name, value))
+        return cls(reports, tuple(sorted(options)))
 
     def add_options(self, command: str) -> str:
         words = shlex.split(command)
-        if words[1:2] not in (["run"], ["preflight"]):
-            return command
-        for name, value in self.options.items():
-            words[2:] = _add_option(drop_option(words[2:], name), name, value)
-        return shlex.join(words)
+        names = {"run": _RUN_OPTIONS, "preflight": _SHARED_OPTIONS}.get("".join(words[1:2]), ())
+        options = [(name, value) for name, value in self.options if name in names]
+        for name, _ in options:
+            words[2:] = drop_option(words[2:], name)
+        for name, value in options:
+            words[2:] = _add_option(words[2:], name, value)
+        return shlex.join(words) if options else command
 
     def choose_check(self, observation: Observation) -> str:
         """Return the command that looks for the same problem again."""

@@ -13,6 +13,8 @@ from stressor.base.model.outcomes import Verdict
 from stressor.measure.report.model import ClusterFacts, StepFact
 from stressor.measure.report.results.search.phases import get_resource_name
 
+_LARGEST_RISE = 2.0
+"""A search at most doubles its load from one trial to the next."""
 Demand = Mapping[str, float]
 """What a test asked of the cluster, by measure. More is harder."""
 
@@ -37,8 +39,11 @@ def get_share(stage: SoakStage) -> float:
     return try_parse_percent(stage.share) or 0.0
 
 
-def is_as_hard(newer: RunPhase, older: RunPhase, facts: ClusterFacts | None) -> bool:
-    """Return whether `newer` passed what `older` asked. `facts` say which nodes still exist."""
+def is_as_hard(newer: RunPhase, older: RunPhase, facts: ClusterFacts | None, *, has_passed: bool) -> bool:
+    """Return whether `newer` passed what `older` asked. `facts` say which nodes still exist.
+
+    `has_passed`: it had an answer, and saw nothing that blocks.
+    """
     new, old = newer.result, older.result
     if get_resource_name(new.kind) != get_resource_name(old.kind) or not newer.has_run:
         return False
@@ -47,13 +52,11 @@ def is_as_hard(newer: RunPhase, older: RunPhase, facts: ClusterFacts | None) -> 
     if not _is_at_least(_measure_objective(new), _measure_objective(old)):
         return False
     if new.soak and old.soak:
-        return _is_soak_as_hard(new, old)
-    if new.verdict is not Verdict.PASS or bool(new.search) != bool(old.search):
+        return _is_soak_as_hard(new, old, has_passed=has_passed)
+    if not has_passed or bool(new.search) != bool(old.search):
         return False
     if new.search and old.search:
-        # A search that met the cluster's limit could go no higher.
-        has_met_limit = new.capacity is not None and new.capacity.exceeded is not None
-        return has_met_limit or _find_highest_level(new) >= _find_highest_level(old)
+        return _is_search_as_hard(newer, older, facts)
     if new.burst and old.burst:
         return _is_at_least(_measure_burst(new), _measure_burst(old))
     if not newer.steps or not older.steps:
@@ -71,6 +74,20 @@ def _measure_objective(phase: PhaseResult) -> Demand:
         return {}
     objective = requests.objective
     return {"writes": requests.judged is RequestType.WRITES, "share": objective.share, "speed": -objective.within_s}
+
+
+def _is_search_as_hard(newer: RunPhase, older: RunPhase, facts: ClusterFacts | None) -> bool:
+    """A search that met the cluster's limit could go no higher. It must still have come within one rise."""
+    new, old = newer.result, older.result
+    has_met_limit = new.capacity is not None and new.capacity.exceeded is not None
+    if _find_highest_level(new) * (_LARGEST_RISE if has_met_limit else 1.0) < _find_highest_level(old):
+        return False
+    holds_s = [max((step.hold_s for step in phase.steps), default=0.0) for phase in (newer, older)]
+    # A search on the control plane follows etcd's leader, but a fault of one worker shows only on that worker.
+    workers = {node.name for node in facts.nodes if not node.is_control_plane} if facts else set()
+    has_failed = any(finding.severity is Verdict.FAIL for finding in old.findings)
+    needed = {node for step in older.steps for node in step.nodes} & workers if has_failed else set()
+    return holds_s[0] >= holds_s[1] and needed <= {node for step in newer.steps for node in step.nodes}
 
 
 def _find_highest_level(phase: PhaseResult) -> float:
@@ -93,15 +110,13 @@ def _has_repeated(steps: Sequence[StepFact], old: StepFact, facts: ClusterFacts 
     return False
 
 
-def _is_soak_as_hard(new: PhaseResult, old: PhaseResult) -> bool:
+def _is_soak_as_hard(new: PhaseResult, old: PhaseResult, *, has_passed: bool) -> bool:
     """A soak that ended in a higher stage has still passed the lower ones."""
     assert new.soak is not None
     assert old.soak is not None
-    if new.stages:
-        passed = {stage.share for stage in new.stages if stage.verdict is Verdict.PASS}
-        segments = [segment for segment in new.soak.segments if segment.stage in passed]
-    else:
-        segments = list(new.soak.segments) if new.verdict is Verdict.PASS else []
+    passed = [stage for stage in new.stages if stage.verdict is Verdict.PASS or (has_passed and stage.verdict)]
+    shares = {stage.share for stage in passed}
+    segments = [segment for segment in new.soak.segments if has_passed or segment.stage in shares]
     if not segments:
         return False
     lengths_s = [segment.length_s for segment in segments]
@@ -111,7 +126,7 @@ def _is_soak_as_hard(new: PhaseResult, old: PhaseResult) -> bool:
     if all(phase.stages and phase.has_finding(Code.SOAK_LEVEL_DERIVED) for phase in (new, old)):
         # The levels follow the capacities, which differ a little in every run. So the share decides.
         tried = [get_share(stage) for stage in old.stages if stage.verdict is not None]
-        highest = max(get_share(stage) for stage in new.stages if stage.verdict is Verdict.PASS)
+        highest = max(map(get_share, passed), default=0.0)
         loads = [_measure_load(segment.load).keys() for segment in segments]
         has_same_loads = all(_measure_load(segment.load).keys() <= loads[-1] for segment in old.soak.segments)
         return has_same_loads and highest >= max(tried, default=0.0)

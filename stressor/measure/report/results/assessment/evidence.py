@@ -7,9 +7,10 @@
 import math
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import pairwise
 
+from stressor.base.common.codes import Trait, get_finding_kind
 from stressor.base.common.units import format_amount, format_number
 from stressor.base.errors import COMPLETED_CODES, ConfigError
 from stressor.base.model.outcomes import Verdict
@@ -19,9 +20,17 @@ from stressor.measure.report.model import (
     ClusterNodeFacts,
     FindingState,
     IdleFsyncFact,
+    Requirements,
     RunReport,
 )
 from stressor.measure.report.results.assessment.demand import RunPhase, is_as_hard
+from stressor.measure.report.results.assessment.model import Status
+from stressor.measure.report.results.assessment.observations import (
+    Observation,
+    observe_phase,
+    observe_run,
+    observe_setting,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +64,21 @@ class Evidence:
         ran = [phase for phase in self.phases if phase.has_run]
         return [phase for phase in ran if phase.run not in self.outdated or phase.result.verdict is Verdict.FAIL]
 
+    def list_observations(self, requirements: Requirements) -> list[Observation]:
+        """Return those of preflight, then those of the phases and runs."""
+        problems = [(run, finding) for run, finding in self.findings if finding.state is not FindingState.FINE]
+        observations = [observe_setting(run, finding) for run, finding in problems]
+        stopped_runs = {report.run for report in self.stopped}
+        for phase in self.phases:
+            for observation in observe_phase(phase):
+                # The stop of a run is a requirement of its own.
+                is_stop = Trait.FINAL in get_finding_kind(observation.code).traits and phase.run in stopped_runs
+                if not is_stop:
+                    observations.append(observation)
+        for report in self.standing:
+            observations += observe_run(report, requirements)
+        return observations
+
 
 def select_evidence(reports: Sequence[RunReport]) -> Evidence:
     """Raises ConfigError if the runs are of different clusters."""
@@ -72,7 +96,7 @@ def select_evidence(reports: Sequence[RunReport]) -> Evidence:
         successor = next((other for other in newer if _replaces(other, phase, newest.cluster_facts, suites)), None)
         if successor is None:
             phases.append(phase)
-        elif phase.result.verdict is Verdict.FAIL:
+        elif phase.result.verdict is Verdict.FAIL and successor.result.verdict is Verdict.PASS:
             changes.append(f"{phase.result.phase} failed in run {phase.run}, and passed in run {successor.run}.")
     standing = tuple(report for report in newest_first if _is_standing(report, phases, newest_first))
     fsyncs: dict[str, tuple[str, tuple[IdleFsyncFact, ...]]] = {}
@@ -108,7 +132,9 @@ def _replaces(newer: RunPhase, older: RunPhase, facts: ClusterFacts | None, suit
     # A run that resumes a phase finishes the same test.
     if is_continued and older.result.verdict is Verdict.UNKNOWN and (older.result.was_stopped or not older.has_run):
         return True
-    return is_as_hard(newer, older, facts)
+    # A test with only fixes has passed. Otherwise a cluster with a slow burst could never show a repair.
+    has_passed = all(observation.status is Status.MET for observation in observe_phase(newer))
+    return is_as_hard(newer, older, facts, has_passed=has_passed)
 
 
 def _is_standing(report: RunReport, phases: Sequence[RunPhase], reports: Sequence[RunReport]) -> bool:
@@ -165,7 +191,11 @@ def _list_phases(reports: Sequence[RunReport]) -> list[RunPhase]:
     runs = {report.run for report in reports}
     phases = []
     for report in reports:
+        successors = [later for later in reports if later.continued and later.continued.run == report.run]
+        left_out = {entry.name for later in successors for entry in later.unmeasured}
         for result in reversed(report.phases):
+            if result.is_pending and result.phase in left_out:
+                continue
             steps = tuple(step for step in report.steps if step.phase == result.phase)
             phases.append(RunPhase(report.run, result, steps))
         if report.continued and report.continued.run not in runs:
@@ -178,10 +208,14 @@ def _is_same_setup(report: RunReport, newest: RunReport, suites: dict[str, str])
     if report.cluster_facts is None or newest.cluster_facts is None:
         return suites[report.run] == suites[newest.run]
     old, new = report.cluster_facts, newest.cluster_facts
+    is_same_suite = suites[report.run] == suites[newest.run]
+    if is_same_suite:
+        # An autoscaler may add or remove a node between the runs of one suite.
+        names = {node.name for node in old.nodes} & {node.name for node in new.nodes}
+        old, new = (replace(facts, nodes=tuple(n for n in facts.nodes if n.name in names)) for facts in (old, new))
     has_same_sizes = set(map(_describe_size, old.nodes)) == set(map(_describe_size, new.nodes))
     old_versions, new_versions = _describe_versions(old), _describe_versions(new)
     # One reading that failed, minutes after another in the same suite, is no upgrade.
-    is_same_suite = suites[report.run] == suites[newest.run]
     for name, version in new_versions.items():
         if version != old_versions[name] and not (is_same_suite and "" in (version, old_versions[name])):
             return False

@@ -19,7 +19,6 @@ from stressor.measure.report.model import ClusterFacts, ClusterNodeFacts, PodReq
 from stressor.measure.report.results.assessment.model import Answer, Status
 from stressor.measure.workloads.base.fill_rules import READY_METRIC
 from stressor.measure.workloads.base.paced_pods import ADDRESSES_EXHAUSTED, ALLOCATABLE_COMPONENT
-from stressor.measure.workloads.pods_held.spec import KIND as PODS_HELD
 
 _UNLIMITED = 1 << 62
 _MAX_EXACT_WORK = 150_000
@@ -114,7 +113,7 @@ def _list_fill_limits(phases: Sequence[PhaseResult]) -> Iterator[_FillLimit]:
 def _read_fill(phase: PhaseResult) -> tuple[int, int | None]:
     """Return the pods that a phase added to a node, and the most that fit. That is None if it met no limit."""
     search, capacity = phase.search, phase.capacity
-    if search and capacity and phase.kind == PODS_HELD and capacity.carried is not None:
+    if search and capacity and capacity.unit == "pods" and capacity.carried is not None:
         held = int(capacity.carried)
         if capacity.exceeded is not None and search.component != ALLOCATABLE_COMPONENT:
             return held, max(held, int(capacity.exceeded) - 1)

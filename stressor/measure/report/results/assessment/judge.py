@@ -12,7 +12,7 @@ from stressor.base.common.codes import Code, Trait, get_finding_kind
 from stressor.base.errors import COMPLETED_CODES, ExitCode
 from stressor.measure.report.model import ClusterFacts, ClusterTopic, IdleFsyncFact, Requirements, RunReport
 from stressor.measure.report.results.assessment import rules
-from stressor.measure.report.results.assessment.commands import Commands
+from stressor.measure.report.results.assessment.commands import Commands, Options
 from stressor.measure.report.results.assessment.etcd_disk import evaluate_disks
 from stressor.measure.report.results.assessment.evidence import Evidence, select_evidence
 from stressor.measure.report.results.assessment.model import (
@@ -24,7 +24,7 @@ from stressor.measure.report.results.assessment.model import (
     RequirementRow,
     Status,
 )
-from stressor.measure.report.results.assessment.observations import Observation, list_observations
+from stressor.measure.report.results.assessment.observations import Observation
 from stressor.measure.report.results.assessment.scope import describe_scope
 from stressor.measure.report.results.headline import describe_cause
 from stressor.measure.report.results.search.bottleneck import find_cluster_limit
@@ -79,7 +79,7 @@ def assess_idle_cluster(
     requirements: Requirements,
     *,
     is_managed: bool,
-    options: dict[str, str],
+    options: Options,
 ) -> Assessment:
     """Say what is known before any load. That is never READY, whatever the requirements accept."""
     findings = tuple(("", finding) for finding in facts.findings)
@@ -94,7 +94,7 @@ def assess_idle_cluster(
 def _judge(
     evidence: Evidence, requirements: Requirements, commands: Commands, run_rules: Sequence[rules.Rule]
 ) -> Assessment:
-    observations = [*list_observations(evidence, requirements), *_observe_marginal_disks(evidence)]
+    observations = [*evidence.list_observations(requirements), *_observe_marginal_disks(evidence)]
     accept = {code: reason for code, reason in requirements.accept.items() if _can_accept(code)}
     rows, fixes = [], []
     for rule in (*run_rules, *rules.list_rules(evidence, requirements, observations)):

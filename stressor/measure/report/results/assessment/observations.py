@@ -12,7 +12,6 @@ from stressor.base.objective.render import describe_misses
 from stressor.measure.report.model import ClusterFinding, ClusterTopic, FindingState, Requirements, RunReport
 from stressor.measure.report.replay.health_checks import describe_health_checks
 from stressor.measure.report.results.assessment.demand import RunPhase, get_share
-from stressor.measure.report.results.assessment.evidence import Evidence
 from stressor.measure.report.results.assessment.model import Status
 from stressor.measure.report.results.cluster_text import describe_finding
 from stressor.measure.report.results.search.phases import get_resource_name
@@ -59,22 +58,14 @@ def get_test_name(kind: str) -> str:
     return _TEST_NAMES.get(name, name)
 
 
-def list_observations(evidence: Evidence, requirements: Requirements) -> list[Observation]:
-    """Return those of preflight, then those of the phases and runs, newest first."""
-    observations = []
-    for run, setting in evidence.findings:
-        if setting.state is not FindingState.FINE:
-            observations.append(_observe_setting(run, setting))
-    stopped_runs = {report.run for report in evidence.stopped}
-    for phase in evidence.phases:
-        for finding in _list_phase_findings(phase):
-            # The stop of a run is a requirement of its own.
-            if not (finding.has_trait(Trait.FINAL) and phase.run in stopped_runs):
-                observations.append(_observe_phase(phase, finding))
-    for report in evidence.standing:
-        for finding in _list_run_findings(report, requirements):
-            observations.append(_weigh_finding(finding, report.run, "Something failed during a test"))
-    return observations
+def observe_phase(phase: RunPhase) -> list[Observation]:
+    return [_observe_finding(phase, finding) for finding in _list_phase_findings(phase)]
+
+
+def observe_run(report: RunReport, requirements: Requirements) -> list[Observation]:
+    """Return what the run saw outside of any one phase."""
+    findings = _list_run_findings(report, requirements)
+    return [_weigh_finding(finding, report.run, "Something failed during a test") for finding in findings]
 
 
 def _weigh_finding(finding: Finding, run: str, default_problem: str) -> Observation:
@@ -95,7 +86,7 @@ def _weigh_finding(finding: Finding, run: str, default_problem: str) -> Observat
     )
 
 
-def _observe_setting(run: str, finding: ClusterFinding) -> Observation:
+def observe_setting(run: str, finding: ClusterFinding) -> Observation:
     is_unknown = finding.state is FindingState.UNKNOWN
     severity = Verdict.UNKNOWN if is_unknown else Verdict.FAIL
     problem = "A check without load found a fault"
@@ -110,7 +101,7 @@ def _observe_setting(run: str, finding: ClusterFinding) -> Observation:
     return replace(observation, topic=finding.topic)
 
 
-def _observe_phase(phase: RunPhase, finding: Finding) -> Observation:
+def _observe_finding(phase: RunPhase, finding: Finding) -> Observation:
     result = phase.result
     test = "sustained load" if result.kind in SOAK_KINDS else f"the test '{get_test_name(result.kind)}'"
     is_doubt = finding.has_trait(Trait.DOUBT) or finding.severity is Verdict.UNKNOWN

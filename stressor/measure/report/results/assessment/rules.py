@@ -34,7 +34,6 @@ from stressor.measure.report.results.search.phases import get_resource_name
 from stressor.measure.report.results.search.text import describe_start_times, format_answer
 from stressor.measure.report.results.soak.loads import describe_soak_load
 from stressor.measure.workloads.base.paced_pods import SCHEDULER
-from stressor.measure.workloads.pod_rate.start_rate_analysis import has_unknown_start_times
 from stressor.measure.workloads.registry import WORKLOADS_BY_KIND
 
 START_LIMIT_S = 5.0
@@ -200,6 +199,9 @@ def find_etcd_disks(evidence: Evidence) -> tuple[str, list[MemberDisk]]:
 def _evaluate_fsync(evidence: Evidence) -> Answer:
     run, disks = find_etcd_disks(evidence)
     answer = evaluate_disks(disks, run)
+    if answer.status is Status.NOT_MEASURED and answer.remedy:
+        # More fsyncs would fall into the same bucket.
+        return replace(answer, found=f"{answer.found}: use a faster disk, or accept etcd-disk", command=_SHORT_RUN)
     return replace(answer, command=ASSESS_COMMAND if answer.status is Status.NOT_MET else _FULL_RUN)
 
 
@@ -236,11 +238,19 @@ def _evaluate_writes(observations: Sequence[Observation], evidence: Evidence) ->
         result = phase.result
         if result.verdict is not Verdict.PASS or not _has_published_objective(result.search):
             command = _find_command(result, _CAPACITY_RUN) if result.verdict is Verdict.UNKNOWN else _CAPACITY_RUN
-            return Answer(Status.NOT_MEASURED, f"no answer in the test '{resource}'", phase.run, command)
+            if evidence.is_managed and result.search and result.search.judged is not RequestType.WRITES:
+                command = f"{_CAPACITY_RUN} --accept unwatched-etcd=REASON"
+            causes = _list_causes(observations, phase)
+            return Answer(Status.NOT_MEASURED, f"no answer in the test '{resource}'", phase.run, command, causes=causes)
     if not searches:
         return Answer(Status.NOT_MEASURED, _describe_untested(evidence), command=_CAPACITY_RUN)
     found = f"yes, up to the capacity found for {format_name_list(reversed(searches))}"
     return Answer(Status.MET, found, next(iter(searches.values())).run)
+
+
+def _list_causes(observations: Sequence[Observation], phase: RunPhase) -> tuple[str, ...]:
+    own = [entry for entry in observations if (entry.run, entry.phase) == (phase.run, phase.result.phase)]
+    return tuple(entry.code for entry in own if entry.status is Status.NOT_MET)
 
 
 def _evaluate_half_load(observations: Sequence[Observation], evidence: Evidence) -> Answer:
@@ -249,10 +259,9 @@ def _evaluate_half_load(observations: Sequence[Observation], evidence: Evidence)
     for soak in soaks:
         for stage in soak.result.stages:
             if stage.verdict is Verdict.FAIL and get_share(stage) <= HALF:
-                own = [entry for entry in observations if (entry.run, entry.phase) == (soak.run, soak.result.phase)]
                 # Whatever is accepted, a soak that ended below half has not tested half.
-                causes = [entry.code for entry in own if entry.status is Status.NOT_MET and get_share(stage) == HALF]
-                return Answer(Status.NOT_MET, f"does not hold at {stage.share}", soak.run, causes=tuple(causes))
+                causes = _list_causes(observations, soak) if get_share(stage) == HALF else ()
+                return Answer(Status.NOT_MET, f"does not hold at {stage.share}", soak.run, causes=causes)
     answers = [_evaluate_soak(soak.run, soak.result) for soak in soaks if soak.run not in evidence.outdated]
     untested = Answer(Status.NOT_MEASURED, _describe_untested(evidence), command=_FULL_RUN)
     return next((answer for answer in answers if answer.status is Status.MET), next(iter(answers), untested))
@@ -283,7 +292,8 @@ def _evaluate_pod_startup(evidence: Evidence) -> Answer:
     times = search.start_times
     if phase.verdict is not Verdict.PASS or times is None or times.limit_s != START_LIMIT_S:
         return Answer(Status.NOT_MEASURED, _NO_ANSWER, run, command)
-    if has_unknown_start_times(phase):
+    # Release 0.5 stored pods beyond a full node's limit as late, and not whether its node was full.
+    if times.slowest_s is None and phase.has_finding(Code.FILL_LIMITED):
         return Answer(Status.NOT_MEASURED, "some pods did not start, perhaps because the node was full", run, command)
     is_met = times.slowest_s is not None and 100 * times.timely_pods >= 99 * times.pods
     found = f"{times.timely_pods} of {times.pods} within 5 s, typically {format_duration(times.median_s)}"
