@@ -94,9 +94,7 @@ class HostPoller:
                 continue
             if problem := self._explain_lost_kills(previous, reading):
                 lost.append(CoverageGap(SUBJECT, name, since_s, reading.at_s, problem))
-            restarts = list(self._find_restart(previous, reading))
-            if name in self.nodes.loaded:
-                restarts += self._find_node_restarts(previous, reading)
+            restarts = (*self._find_restart(previous, reading), *self._find_node_restarts(previous, reading))
             for event_s, cause, text in (*self._find_kills(name, reading), *restarts):
                 events.append(
                     PolledEvent(clamp_time(event_s, since_s, reading.at_s), cause, HostScope.TESTED, name, text)

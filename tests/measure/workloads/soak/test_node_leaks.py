@@ -135,11 +135,11 @@ def test_restart_of_a_kubelet_or_runtime_fails(soak, later, expected):
     assert result.verdict is (Verdict.FAIL if expected else Verdict.PASS)
 
 
-def test_control_plane_host_has_its_scheduler_read_and_its_kubelet_ignored(soak):
+def test_control_plane_host_has_its_scheduler_read_and_its_kubelet_watched(soak):
     soak.logs["cp"] = [describe_process("kubelet", 7, -500), describe_process("kube-scheduler", 8, -500)]
     soak.run_until(100)
     soak.logs["cp"][0] = describe_process("kubelet", 70, 90)
-    assert evaluate_phase(soak.finish()).verdict is Verdict.PASS
+    assert evaluate_phase(soak.finish()).has_finding("node-program-restarted")
     assert {"scheduler": {"cp": 100 * 2**20}} in [fact.data for fact in soak.facts]
 
 
