@@ -39,8 +39,19 @@ def assert_compatible(name, current, release=RELEASE):
     announced = read_announced_names()
     if name.startswith(STORED_OUTPUTS):
         announced -= STORED_KEYS
+    if "assessment" in released and "assessment" in current:
+        released, current = (_sort_assessment(document, announced) for document in (released, current))
     breaks = list(find_breaks(released, current, announced=announced))
     assert not breaks, "\n".join(breaks)
+
+
+def _sort_assessment(document, announced):
+    """0.6 announces another order, and other codes for some fixes. A row's `source` is a message."""
+    assessment = document["assessment"]
+    rows = [{**row, "source": bool(row["source"])} for row in assessment["requirements"]]
+    fixes = [fix for fix in assessment["fixes"] if fix["code"] not in announced]
+    rows, fixes = (sorted(items, key=lambda item: item["code"]) for items in (rows, fixes))
+    return {**document, "assessment": {**assessment, "requirements": rows, "fixes": fixes}}
 
 
 def _find_missing_items(released, current, path, announced):

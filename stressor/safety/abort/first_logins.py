@@ -21,7 +21,8 @@ FIRST_LOGIN_S = 1.0
 
 
 class FirstLogins:
-    """Holds back the other hosts for at most FIRST_LOGIN_S, and HEAD_START_S more if a first host stopped a run."""
+    """Holds back the other hosts: FIRST_LOGIN_S for a first host to log in, then while it kills, and HEAD_START_S more
+    if it stopped a run."""
 
     def __init__(self, hosts: Sequence[Host] = ()) -> None:
         # Every run guards the etcd members, but only the workers that it loads.
@@ -44,6 +45,13 @@ class FirstLogins:
             while (wait_s := self._until_s - time.monotonic()) > 0:
                 self._changed.wait(wait_s)
 
+    def record_login(self, host: str, answers_within_s: float) -> None:
+        """Record that a host has its kill command. The other logins would now take the CPU that it needs."""
+        with self._changed:
+            now_s = time.monotonic()
+            if host in self._awaited and now_s < self._until_s:
+                self._until_s = max(self._until_s, now_s + answers_within_s)
+
     def record_answer(self, host: str, stopped_runs: Iterable[StoppedRun] = ()) -> None:
         """Record that a host has killed, or has failed."""
         with self._changed:
@@ -54,6 +62,7 @@ class FirstLogins:
             if any(stopped.age_s <= now_s - self._created_s for stopped in stopped_runs):
                 self._awaited.clear()
                 self._until_s = now_s + HEAD_START_S
+                self._changed.notify_all()
             elif not self._awaited:
                 self.release_all()
 

@@ -36,7 +36,7 @@ from stressor.base.model.hosts import Host
 from stressor.base.model.outcomes import PROVEN, HostProof, HostState
 from stressor.safety.abort.route_history import RouteHistory
 from stressor.safety.abort.scan_deadline import ScanDeadline
-from stressor.safety.abort.staging import ProofQueue, run_staged_kill
+from stressor.safety.abort.staging import KILL_WAIT_S, MIN_QUIET_S, ProofQueue, run_staged_kill
 from stressor.safety.guard import protocol
 from stressor.safety.guard.script import build_kill_command
 
@@ -240,7 +240,11 @@ def _run_in_stages(
     def record_first_stage(output: bytes) -> None:
         proofs.first_logins.record_answer(name, protocol.parse_stopped_runs(output))
 
-    outcome = run_staged_kill(remote, argv, KILL_DEADLINE_S, hold_turn, progress.record_progress, record_first_stage)
+    # The first stage is recorded just after KILL_WAIT_S at the latest.
+    record_login = partial(proofs.first_logins.record_login, name, KILL_WAIT_S + MIN_QUIET_S)
+    outcome = run_staged_kill(
+        remote, argv, KILL_DEADLINE_S, hold_turn, progress.record_progress, record_first_stage, record_login
+    )
     proofs.stop_waiting_for(name)
     return outcome
 

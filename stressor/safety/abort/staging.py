@@ -119,6 +119,7 @@ def run_staged_kill(
     hold_turn: Callable[[bool], AbstractContextManager[object]],
     on_progress: Callable[[], None] = lambda: None,
     on_first_stage: Callable[[bytes], None] = lambda _output: None,
+    on_login: Callable[[], None] = lambda: None,
 ) -> CommandOutcome:
     """Run a staged kill command. Waiting in `hold_turn`, or for a scan that advances, extends `deadline_s`."""
     deadline = Deadline.after(deadline_s)
@@ -126,6 +127,7 @@ def run_staged_kill(
     if isinstance(channel, Unreachable | TimedOut):
         return channel
     with contextlib.closing(channel):
+        on_login()
         reader = _OutputReader(channel)
         has_killed = reader.read_until(Deadline.after(min(KILL_WAIT_S, deadline.remaining_s())), KILL_SENT_LINE)
         on_first_stage(bytes(reader.output))

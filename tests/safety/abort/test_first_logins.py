@@ -57,3 +57,14 @@ def test_i6_silent_first_hosts_and_a_frozen_run_delay_no_host_for_long(monkeypat
     if stopped_runs:
         logins.record_answer("cp1", stopped_runs)
     assert may_log_in(logins, "w0", 10)
+
+
+@pytest.mark.parametrize(("host", "is_held"), [("cp1", True), ("w1", False)])
+def test_workers_wait_while_a_first_host_that_has_logged_in_kills(monkeypatch, host, is_held):
+    monkeypatch.setattr(first_logins, "FIRST_LOGIN_S", 0.5)
+    monkeypatch.setattr(first_logins, "HEAD_START_S", 0.0)
+    logins = FirstLogins(HOSTS)
+    logins.record_login(host, FOREVER_S)
+    assert may_log_in(logins, "w0", 0.8 if is_held else 10) is not is_held
+    logins.record_answer("cp1", [StoppedRun("r1", 0, 0.0)])
+    assert may_log_in(logins, "w0", 10)

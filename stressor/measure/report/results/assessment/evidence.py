@@ -101,8 +101,8 @@ def select_evidence(reports: Sequence[RunReport]) -> Evidence:
     standing = tuple(report for report in newest_first if _is_standing(report, phases, newest_first))
     fsyncs: dict[str, tuple[str, tuple[IdleFsyncFact, ...]]] = {}
     for report in newest_first:
-        run, known = fsyncs.get(suites[report.run], (report.run, ()))
-        fsyncs[suites[report.run]] = run, (*known, *report.idle_fsyncs)
+        _, known = fsyncs.get(suites[report.run], ("", ()))
+        fsyncs[suites[report.run]] = report.run, (*known, *report.idle_fsyncs)
     return Evidence(
         newest.cluster,
         newest.cluster_facts,
