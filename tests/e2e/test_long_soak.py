@@ -13,7 +13,7 @@ from scripts.pages.long_soak import CUT_COUNT, SOAK_S, list_long_soak_problems
 from stressor.access.state.lifeline import get_journal_path, get_state_dir
 from stressor.engine.journal.reader import read_journal
 from stressor.lab.access import exec_plugin, token_plugin
-from stressor.measure.workloads.soak.trends import RESIDENT_BYTES_TOPIC
+from stressor.measure.soak.trends import RESIDENT_BYTES_TOPIC
 from tests.e2e.attempts import OUTPUT_DIR, record_attempt
 from tests.e2e.harness import wait_for
 from tests.e2e.test_quick_start import RUN_LIMIT_S, commit, operator, prepare_cluster, run_with_log

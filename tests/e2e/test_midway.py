@@ -10,7 +10,7 @@ import pytest
 
 from stressor.lab.paths import SCRATCH_DIR, resolve_lab_paths
 from stressor.lab.state import LabState
-from stressor.measure.workloads.registry import WORKLOADS
+from stressor.measure.registry import WORKLOADS
 from tests.e2e.harness import LabHarness, RunProcess, wait_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.evidence, pytest.mark.timeout(400)]

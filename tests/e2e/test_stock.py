@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from stressor.lab.paths import IMAGE_REPOSITORY, PAUSE_TAG, SCRATCH_DIR, resolve_lab_paths
+from stressor.measure.registry import WORKLOADS
 from stressor.measure.workloads.base.start_metrics import RATIO_NUMERATORS
-from stressor.measure.workloads.registry import WORKLOADS
 from stressor.track.history.service import load_run_from_journal
 from stressor.track.regression.series import list_phase_runs
 from tests.e2e.harness import LabHarness, wait_for

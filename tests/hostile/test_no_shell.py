@@ -23,7 +23,7 @@ ALLOWED_SCRIPTS = {
     ("safety/etcd/probes/scripts.py", "name"): "one of two literals",
     ("safety/etcd/probes/scripts.py", "frame"): "the name of a preflight check",
     ("load/preflight/host_collector.py", "self.NAME"): "the name of a preflight check",
-    ("measure/workloads/soak/events_hosts.py", "body"): "up to four constants, joined",
+    ("measure/soak/events_hosts.py", "body"): "up to four constants, joined",
     ("access/net/tunnel.py", "script"): "one of two constants",
     ("track/psi/reboot/policy.py", "_REQUIRE_SAME_BOOT + setting"): "a constant with 0 or 1 substituted",
     (

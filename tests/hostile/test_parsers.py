@@ -20,6 +20,7 @@ from stressor.engine.journal.reader import parse_journal
 from stressor.engine.journal.writer import encode_value
 from stressor.engine.signals import apiserver_metrics, etcd
 from stressor.load.plan.phase_file import load_suite
+from stressor.measure.registry import get_workload
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.formats import json as as_json
 from stressor.measure.report.formats import markdown, text
@@ -30,7 +31,6 @@ from stressor.measure.report.live.tui.state import DashboardState
 from stressor.measure.workloads.api import parse as api_parse
 from stressor.measure.workloads.control_plane import parse as control_plane_parse
 from stressor.measure.workloads.network import parse as network_parse
-from stressor.measure.workloads.registry import get_workload
 from stressor.safety.etcd.probes import api as probes_api
 from stressor.safety.etcd.probes import discovery, flags
 from stressor.safety.etcd.probes import host as probes_host

@@ -28,8 +28,8 @@ from stressor.engine.journal.summarizing import SoakHold
 from stressor.engine.journal.writer import JournalWriter, get_record_kind
 from stressor.load.plan.service import make_plan
 from stressor.load.run.execution import RULES_VERSION
+from stressor.measure.registry import SOAK_KINDS, TRAITS_BY_KIND
 from stressor.measure.report.live.requests import LiveRequests
-from stressor.measure.workloads.registry import SOAK_KINDS, TRAITS_BY_KIND
 from tests.support.journals import HEADER
 
 _FIXED_VALUES = {

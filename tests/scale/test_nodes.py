@@ -25,7 +25,7 @@ from stressor.load.plan.phase_file import load_suite
 from stressor.load.plan.service import make_plan
 from stressor.load.run.job_watcher import JobWatcher
 from stressor.load.run.launcher import LoadLauncher
-from stressor.measure.workloads.pod_startup import CAPACITY_TOPIC, PODS_TOPIC, PodStartupRecorder
+from stressor.measure.pod_startup import CAPACITY_TOPIC, PODS_TOPIC, PodStartupRecorder
 from stressor.safety.cluster.connect import open_cluster
 from tests.e2e.harness import wait_for
 from tests.load.run.test_launcher import LauncherHarness

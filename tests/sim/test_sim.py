@@ -19,8 +19,8 @@ from stressor.engine.controller import schedule
 from stressor.engine.journal.writer import get_record_kind
 from stressor.lab.simulation.cluster import InvariantViolation, SimCluster, SimFault
 from stressor.lab.simulation.scenarios import FSYNC_GATE, HOSTS, make_plan
+from stressor.measure.registry import evaluate_phase
 from stressor.measure.report.results.phases import collect_evidence
-from stressor.measure.workloads.registry import evaluate_phase
 from tests.support.journals import build_journal
 from tests.support.seeded_clusters import create_seeded_cluster
 from tests.support.simulated_abort import simulate_abort

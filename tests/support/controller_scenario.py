@@ -12,7 +12,7 @@ from stressor.engine.controller.machine import handle_event, start_run
 from stressor.engine.controller.state import RunState, Stage
 from stressor.engine.controller.traits import TraitsByKind
 from stressor.lab.simulation.scenarios import NODES, make_plan
-from stressor.measure.workloads.registry import TRAITS_BY_KIND
+from stressor.measure.registry import TRAITS_BY_KIND
 
 LOAD_GATE = Gate("load_1m", Comparison.ABOVE, 8.0)
 WARN_GATE = Gate("fsync_p99_s", Comparison.ABOVE, 0.01, action=GateAction.WARN)

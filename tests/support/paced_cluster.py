@@ -23,10 +23,10 @@ from stressor.load.run.job_watcher import JobWatcher
 from stressor.load.run.launcher import LoadLauncher
 from stressor.load.run.pacing.paced_step import PacerContext
 from stressor.load.run.pacing.pod_pacer import PodPacer
+from stressor.measure.pod_startup import PodStartupRecorder
+from stressor.measure.registry import TRAITS_BY_KIND
 from stressor.measure.report.results.phases import evaluate_phases
 from stressor.measure.workloads.base.scaling import UsableResources
-from stressor.measure.workloads.pod_startup import PodStartupRecorder
-from stressor.measure.workloads.registry import TRAITS_BY_KIND
 from tests.support.fake_clock import ManualClock
 from tests.support.fake_kube import FakeKube, MemoryApi
 from tests.support.journals import build_effect_item, build_event_item, build_journal

@@ -13,7 +13,7 @@ from stressor.engine.signals.etcd import DB_SIZE_SIGNAL
 from stressor.lab.simulation.cluster import READYZ_SIGNAL, SimCluster, SimFault
 from stressor.lab.simulation.invariants import SLACK_S, InvariantChecker
 from stressor.lab.simulation.scenarios import FSYNC_GATE, NODES, make_plan, make_step
-from stressor.measure.workloads.registry import TRAITS_BY_KIND
+from stressor.measure.registry import TRAITS_BY_KIND
 
 MEMBERS = ("cp", "cp2", "cp3")
 BYSTANDER = "other"

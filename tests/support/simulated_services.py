@@ -18,8 +18,8 @@ from stressor.lab.simulation.capacity_runs import make_cpu_search
 from stressor.lab.simulation.cluster import SimFault
 from stressor.lab.simulation.invariants import SLACK_S, InvariantChecker
 from stressor.lab.simulation.scenarios import NODES
-from stressor.measure.workloads.registry import TRAITS_BY_KIND
-from stressor.measure.workloads.soak.parts import CHURN_PER_S, plan_parts
+from stressor.measure.registry import TRAITS_BY_KIND
+from stressor.measure.soak.parts import CHURN_PER_S, plan_parts
 from tests.support.capacity_plans import NODE_CORES, SHORT_HOLD_S, make_short_plan
 from tests.support.silent_soak import SilenceChecker, SilentSoak, create_silent_soak
 

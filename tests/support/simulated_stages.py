@@ -13,8 +13,8 @@ from stressor.engine.controller.schedule import compute_run_deadline_s
 from stressor.lab.simulation.cluster import API_DOWN_FAULTS, SimFault
 from stressor.lab.simulation.invariants import SLACK_S, InvariantChecker
 from stressor.load.plan.stages import allow_stage_time
-from stressor.measure.workloads.registry import TRAITS_BY_KIND
-from stressor.measure.workloads.soak.parts import plan_parts
+from stressor.measure.registry import TRAITS_BY_KIND
+from stressor.measure.soak.parts import plan_parts
 from tests.support.simulated_services import WORKERS, ChurnChecker, ChurningSoak, create_churning_soak
 
 SHARES = (25, 50, 75)

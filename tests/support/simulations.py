@@ -11,9 +11,9 @@ from stressor.engine.controller.state import Stage
 from stressor.engine.journal.reader import Journal
 from stressor.lab.simulation.cluster import SimCluster
 from stressor.lab.simulation.incident import to_journal_records
+from stressor.measure.registry import TRAITS_BY_KIND
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.replay.stages import StageTracker
-from stressor.measure.workloads.registry import TRAITS_BY_KIND
 from tests.safety.etcd.recover.test_simulated_clusters import plan_for_seed
 from tests.support.journals import HEADER
 from tests.support.seeded_clusters import (

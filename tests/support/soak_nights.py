@@ -21,9 +21,9 @@ from stressor.engine.journal.records import RecordKind
 from stressor.load.run.execution import RULES_VERSION
 from stressor.load.run.monitors import MAX_MEMORY_RECORDS
 from stressor.measure.report.results.phases import evaluate_phases
-from stressor.measure.workloads.soak import events_model as polls
-from stressor.measure.workloads.soak import trends
-from stressor.measure.workloads.soak.node_state import compute_poll_period_s
+from stressor.measure.soak import events_model as polls
+from stressor.measure.soak import trends
+from stressor.measure.soak.node_state import compute_poll_period_s
 from tests.support.journals import HEADER, build_effect_item, build_event_item, build_proof_item
 from tests.support.paths import ROOT
 from tests.support.soak_parts import ImitatedSoak, _write_journal

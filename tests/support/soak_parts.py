@@ -21,10 +21,10 @@ from stressor.load.plan.service import PlanOptions, apply_usable_resources, load
 from stressor.load.plan.soak_runs import inherit_options
 from stressor.load.run.execution import RULES_VERSION
 from stressor.load.run.soak_resume import build_soak_inputs, find_stopped_soak
+from stressor.measure.registry import SOAK_KINDS
 from stressor.measure.report.builder import build_report
+from stressor.measure.soak.events_model import API_POLL_TOPIC, HOST_POLL_TOPIC, HOSTS_TOPIC, Poll
 from stressor.measure.workloads.base.scaling import UsableResources
-from stressor.measure.workloads.registry import SOAK_KINDS
-from stressor.measure.workloads.soak.events_model import API_POLL_TOPIC, HOST_POLL_TOPIC, HOSTS_TOPIC, Poll
 from tests.load.plan.test_cli import make_inventory_without_bystanders
 from tests.support.journals import HEADER, build_effect_item, build_event_item, build_proof_item
 

@@ -11,7 +11,7 @@ from stressor.engine.controller.dependencies import ResumedRun
 from stressor.engine.journal.reader import PACKED_SCHEMA, read_journal
 from stressor.engine.journal.records import RecordKind
 from stressor.measure.report.results.phases import list_resumable_parts
-from stressor.measure.workloads.soak.events_model import API_POLL_TOPIC, HOST_POLL_TOPIC, HOSTS_TOPIC, Poll
+from stressor.measure.soak.events_model import API_POLL_TOPIC, HOST_POLL_TOPIC, HOSTS_TOPIC, Poll
 from tests.support.journals import HEADER, build_effect_item, build_event_item, build_proof_item
 from tests.support.soak_parts import ImitatedSoak, _measure_second, _write_journal
 

@@ -15,10 +15,10 @@ from stressor.engine.journal.records import RecordKind
 from stressor.load.run.follow_up import is_follow_up_due
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.results.phases import evaluate_latest_stage
+from stressor.measure.soak.events_model import API_POLL_TOPIC, HOST_POLL_TOPIC, HOSTS_TOPIC, Poll
+from stressor.measure.soak.step_levels import read_step_levels
 from stressor.measure.workloads.api_distributed.parse import OFFERED
 from stressor.measure.workloads.base.fill_rules import READY_METRIC
-from stressor.measure.workloads.soak.events_model import API_POLL_TOPIC, HOST_POLL_TOPIC, HOSTS_TOPIC, Poll
-from stressor.measure.workloads.soak.step_levels import read_step_levels
 from tests.support.journals import build_event_item, build_journal
 from tests.support.pod_events import build_timing, build_watched_step
 from tests.support.suite_clusters import fit_command

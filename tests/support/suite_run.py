@@ -24,11 +24,11 @@ from stressor.lab.simulation.capacity_cluster import ProbeSchedule
 from stressor.lab.simulation.capacity_invariants import find_step_level
 from stressor.lab.simulation.cluster import READYZ_SIGNAL
 from stressor.load.run.execution import RULES_VERSION
+from stressor.measure.registry import get_workload
 from stressor.measure.report.builder import build_report
 from stressor.measure.workloads.api_distributed import spec as api_spec
 from stressor.measure.workloads.disk.fio import SYNC_TAIL_METRIC
 from stressor.measure.workloads.network.overlay import MachineIdentity, NodeNetwork
-from stressor.measure.workloads.registry import get_workload
 from tests.measure.workloads.network.test_analysis import BUSY, CALICO, VIRTIO, build_facts
 from tests.support.capacity_models import EtcdDisk
 from tests.support.journals import build_journal

@@ -25,7 +25,7 @@ from stressor.lab.simulation.invariants import InvariantChecker
 from stressor.lab.simulation.latency import LatencyModel
 from stressor.lab.simulation.probe import SimProbe
 from stressor.lab.simulation.scenarios import HOSTS, make_plan, make_step
-from stressor.measure.workloads.registry import TRAITS_BY_KIND
+from stressor.measure.registry import TRAITS_BY_KIND
 
 # Simulated hosts and faults. Times are absolute.
 

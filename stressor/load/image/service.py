@@ -21,7 +21,7 @@ from stressor.load.plan.fitting import replace_phases
 from stressor.load.plan.level_service import read_node_requests
 from stressor.load.plan.node_choice import add_standby_hosts, choose_node
 from stressor.load.plan.service import PlanOptions, PlanSource, load_plan_source
-from stressor.measure.workloads.registry import is_podless_step
+from stressor.measure.registry import is_podless_step
 from stressor.safety.cluster.connect import API_DEADLINE_S, open_cluster
 from stressor.safety.cluster.identity import verify_cluster_identity
 

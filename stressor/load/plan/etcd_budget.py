@@ -10,9 +10,9 @@ from stressor.load.plan.obstacles import FitOptions, Obstacle
 from stressor.load.plan.search_ranges import is_capacity_search
 from stressor.load.plan.workers_only import UNWATCHED_ETCD_CHECK
 from stressor.measure.probe.planning import ETCD_SPACE, ETCD_SPACE_CHECK, find_read_only_reason
+from stressor.measure.registry import get_workload
+from stressor.measure.soak.stage_parts import fit_api_load, leave_out_api_load
 from stressor.measure.workloads.base.etcd_space import MIN_POD_START_SPACE_BYTES, compute_usable_bytes
-from stressor.measure.workloads.registry import get_workload
-from stressor.measure.workloads.soak.stage_parts import fit_api_load, leave_out_api_load
 from stressor.safety.etcd.model.readings import DbUsage, format_db_usage
 
 

@@ -23,7 +23,7 @@ from stressor.load.plan.obstacles import (
 from stressor.load.plan.placement import list_available_hosts
 from stressor.load.plan.search_ranges import is_capacity_search
 from stressor.load.plan.service import PlanSource, make_plan, replace_suite
-from stressor.measure.workloads.registry import get_workload
+from stressor.measure.registry import get_workload
 
 NOTHING_TO_MEASURE = "no phase of the suite can run on this cluster"
 NOTHING_TO_MEASURE_CODE = "nothing-to-measure"

@@ -20,7 +20,7 @@ from stressor.access.config.yaml_loader import (
 )
 from stressor.load.plan.stages import STAGES_KEY, drop_stage_levels
 from stressor.load.plan.suites import resolve_phase_file
-from stressor.measure.workloads.registry import WORKLOADS_BY_KIND
+from stressor.measure.registry import WORKLOADS_BY_KIND
 
 INCLUDE_KEY, INCLUDE_FILTER_KEY = "from", "phases"
 """Keys of an include: the file, and the names of the phases to include."""

@@ -14,10 +14,10 @@ from stressor.load.plan.levels import (
     resolve_levels,
 )
 from stressor.load.plan.search_ranges import is_capacity_search
+from stressor.measure.registry import get_workload
+from stressor.measure.soak.stages import has_stages
 from stressor.measure.workloads.base.paced_pods import TOTAL_PARAM, limit_total_pods
 from stressor.measure.workloads.base.scaling import LoadScale
-from stressor.measure.workloads.registry import get_workload
-from stressor.measure.workloads.soak.stages import has_stages
 
 _RESOURCE_NAMES = {
     "cpu": "usable CPU",

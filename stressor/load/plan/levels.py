@@ -20,20 +20,20 @@ from stressor.load.plan.search_ranges import (
     list_search_amounts,
 )
 from stressor.load.plan.turns import build_turns
-from stressor.measure.workloads.base.paced_pods import IDLE_POD
-from stressor.measure.workloads.base.scaling import LoadScale, UsableResources, is_relative
-from stressor.measure.workloads.base.spec import ParamError, Params, parse_int_param, parse_ratio_param
-from stressor.measure.workloads.cpu import spec as cpu_spec
-from stressor.measure.workloads.memory import spec as memory_spec
-from stressor.measure.workloads.pods_held import spec as pods_held_spec
-from stressor.measure.workloads.registry import WORKLOADS, get_workload
-from stressor.measure.workloads.soak.stages import (
+from stressor.measure.registry import WORKLOADS, get_workload
+from stressor.measure.soak.stages import (
     HELD_PODS,
     has_stages,
     has_unscaled_pods,
     limit_full_pods,
     scale_stage,
 )
+from stressor.measure.workloads.base.paced_pods import IDLE_POD
+from stressor.measure.workloads.base.scaling import LoadScale, UsableResources, is_relative
+from stressor.measure.workloads.base.spec import ParamError, Params, parse_int_param, parse_ratio_param
+from stressor.measure.workloads.cpu import spec as cpu_spec
+from stressor.measure.workloads.memory import spec as memory_spec
+from stressor.measure.workloads.pods_held import spec as pods_held_spec
 
 UsableByHost = Mapping[str, UsableResources]
 NO_NODES: UsableByHost = MappingProxyType({})

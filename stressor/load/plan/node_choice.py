@@ -8,8 +8,8 @@ from stressor.access.kube.model import NodeFacts, NodeRequests
 from stressor.access.kube.taints import find_blocking_taints
 from stressor.base.model.hosts import Inventory, Role
 from stressor.base.model.plans import NodeRule, Phase, Plan
+from stressor.measure.registry import get_workload
 from stressor.measure.workloads.base.scaling import UsableResources
-from stressor.measure.workloads.registry import get_workload
 
 _TARGETS = {
     NodeRule.ETCD_LEADER: "the etcd leader's host",

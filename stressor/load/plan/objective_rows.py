@@ -9,7 +9,7 @@ from stressor.base.model.plans import Plan
 from stressor.engine.controller.capacity.duration import estimate_search_s
 from stressor.measure.probe.planning import list_probe_hosts
 from stressor.measure.probe.spec import WRITE_SHARE
-from stressor.measure.workloads.registry import SOAK_KINDS, get_workload
+from stressor.measure.registry import SOAK_KINDS, get_workload
 
 _REVISION_BYTES = 1024
 """An estimate for one revision of the probe's ConfigMap, with its managed fields and etcd's page overhead."""

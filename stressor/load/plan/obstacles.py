@@ -14,7 +14,7 @@ from stressor.load.plan.search_ranges import is_capacity_search
 from stressor.load.plan.service import PlanSource, build_plan_args
 from stressor.load.plan.suites import format_phase_file_argument
 from stressor.load.plan.workers_only import UNWATCHED_ETCD_CHECK, list_phases_needing_reason
-from stressor.measure.workloads.registry import get_workload, has_judged_objective, list_unmet_requirements
+from stressor.measure.registry import get_workload, has_judged_objective, list_unmet_requirements
 from stressor.safety.storage.isolation import Isolation, IsolationFinding, check_bystanders_declared
 
 _STEP_LABEL = re.compile(r"^step \d+ \([^)]*\): ")

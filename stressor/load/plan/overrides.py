@@ -14,7 +14,7 @@ from stressor.base.common.units import format_duration_literal, parse_duration
 from stressor.base.errors import ConfigError
 from stressor.load.plan.includes import has_own_levels
 from stressor.load.plan.stages import DEADLINE_MARGIN_S, STAGES_KEY, add_default_deadline, drop_stage_levels
-from stressor.measure.workloads.registry import SOAK_KINDS
+from stressor.measure.registry import SOAK_KINDS
 
 
 @dataclass(frozen=True, slots=True)

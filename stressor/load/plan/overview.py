@@ -17,7 +17,7 @@ from stressor.engine.controller.state import sum_planned_s
 from stressor.load.plan.objective_rows import render_objectives
 from stressor.load.plan.silence import render_tolerated_silence
 from stressor.measure.probe.planning import describe_probe
-from stressor.measure.workloads.registry import TRAITS_BY_KIND, count_step_jobs, get_workload
+from stressor.measure.registry import TRAITS_BY_KIND, count_step_jobs, get_workload
 
 _HEADINGS = ("PHASE", "KIND", "STEPS", "TIME", "NODES")
 _MAX_PHASE_WIDTH = 24

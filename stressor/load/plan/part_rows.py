@@ -6,10 +6,10 @@ from stressor.base.common.text import format_name_list, format_row
 from stressor.base.common.units import format_number
 from stressor.base.model.hosts import Inventory
 from stressor.base.model.plans import Plan, Step
-from stressor.measure.workloads.registry import get_workload
-from stressor.measure.workloads.soak.parts import describe_part
-from stressor.measure.workloads.soak.stages import HELD_PODS, NO_CPU, NO_MEMORY, STAGE
-from stressor.measure.workloads.soak.step_levels import read_step_levels
+from stressor.measure.registry import get_workload
+from stressor.measure.soak.parts import describe_part
+from stressor.measure.soak.stages import HELD_PODS, NO_CPU, NO_MEMORY, STAGE
+from stressor.measure.soak.step_levels import read_step_levels
 
 _FREE_RESOURCES = (
     "without --levels-from, shares are of the nodes' free resources: cores, 80% of the pod slots, and the memory"

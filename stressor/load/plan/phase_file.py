@@ -71,9 +71,9 @@ from stressor.load.plan.search_ranges import is_capacity_search, validate_search
 from stressor.load.plan.stages import STAGES_KEY, add_stages, validate_stages
 from stressor.load.plan.turns import build_turns, validate_turn_limits
 from stressor.load.plan.workers_only import NO_CONTROL_PLANE, NO_RECOVERY, describe_unsupported_phase
+from stressor.measure.registry import WORKLOADS, WORKLOADS_BY_KIND, get_workload
 from stressor.measure.workloads.base.spec import IndivisibleLoad
 from stressor.measure.workloads.base.workload import Workload
-from stressor.measure.workloads.registry import WORKLOADS, WORKLOADS_BY_KIND, get_workload
 
 MAX_STEPS = 1000
 

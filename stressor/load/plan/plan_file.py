@@ -45,7 +45,7 @@ from stressor.load.plan.search_ranges import validate_search_range
 from stressor.load.plan.silence import SILENCE_MAX_S, SILENCE_MIN_S, SILENCE_RANGE
 from stressor.load.plan.turns import validate_phase_turns
 from stressor.load.plan.workers_only import NO_RECOVERY, describe_unsupported_phase
-from stressor.measure.workloads.registry import WORKLOADS_BY_KIND
+from stressor.measure.registry import WORKLOADS_BY_KIND
 
 SCHEMA = 10
 MARKER = "stressor_plan"

@@ -39,8 +39,8 @@ from stressor.load.plan.service import (
 )
 from stressor.load.plan.suites import format_phase_file_argument, list_builtin_suites
 from stressor.load.plan.verdict_warnings import list_warning_changes
-from stressor.measure.workloads.registry import TRAITS_BY_KIND, get_workload, list_unmet_requirements
-from stressor.measure.workloads.soak.parts import list_node_changes, list_timing_changes
+from stressor.measure.registry import TRAITS_BY_KIND, get_workload, list_unmet_requirements
+from stressor.measure.soak.parts import list_node_changes, list_timing_changes
 from stressor.safety.cluster import checks
 from stressor.safety.cluster.checks import check_nodes, to_cluster_node
 from stressor.safety.storage import isolation

@@ -51,7 +51,7 @@ from stressor.load.plan.part_rows import render_parts
 from stressor.load.plan.silence import render_tolerated_silence
 from stressor.load.plan.verdict_warnings import list_verdict_warnings
 from stressor.load.plan.workers_only import ACCEPT_OPTION, describe_workers_only_plan, list_phases_needing_reason
-from stressor.measure.workloads.registry import (
+from stressor.measure.registry import (
     count_step_jobs,
     count_step_pods,
     get_workload,

@@ -27,12 +27,12 @@ from stressor.engine.journal.reader import read_journal
 from stressor.load.plan.drift import detect_suite_drift
 from stressor.load.plan.service import PlanSource, build_plan_args, restrict_to_phases
 from stressor.load.plan.soak_runs import SoakInputs, SoakRun
+from stressor.measure.registry import SOAK_KINDS
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.model import RunReport
 from stressor.measure.report.results.phases import list_resumable_parts, list_sustained_loads
-from stressor.measure.workloads.registry import SOAK_KINDS
-from stressor.measure.workloads.soak.inherited_levels import apply_sustained_levels
-from stressor.measure.workloads.soak.stages import has_stages
+from stressor.measure.soak.inherited_levels import apply_sustained_levels
+from stressor.measure.soak.stages import has_stages
 
 MIN_HOLD_S = 60.0
 """A shorter part would have too few requests to judge."""

@@ -6,11 +6,11 @@ from collections.abc import Iterator
 from stressor.base.common.units import try_parse_percent
 from stressor.base.model.plans import ParamValue, Phase, Ramp, RampRange
 from stressor.engine.controller.capacity.rule import MAX_EXTRA_HOLDS, RETREAT_SHARES, list_rises
+from stressor.measure.registry import WORKLOADS
 from stressor.measure.workloads.base.scaling import LoadScale, is_relative
 from stressor.measure.workloads.base.search_spec import SearchSpec
 from stressor.measure.workloads.base.spec import parse_ratio_param
 from stressor.measure.workloads.base.workload import Workload
-from stressor.measure.workloads.registry import WORKLOADS
 
 MIN_GROWTH, MAX_GROWTH = 0.1, 0.25
 """Near the limit, a larger rise overshoots so far that a gate fires before the step can be ended."""

@@ -61,12 +61,7 @@ from stressor.load.plan.soak_options import list_soak_settings
 from stressor.load.plan.stages import allow_stage_time, leave_out_unwatched_writes
 from stressor.load.plan.suites import format_phase_file_argument, format_saved_phase_file
 from stressor.measure.probe.planning import add_probe, share_probe_budget
-from stressor.measure.report.builder import build_report
-from stressor.measure.report.model import RunReport
-from stressor.measure.report.results.phases import list_sustained_loads
-from stressor.measure.workloads.base.spec import STORAGE_GATES, build_safety_gates
-from stressor.measure.workloads.base.work_counts import IDLE_FROM_S
-from stressor.measure.workloads.registry import (
+from stressor.measure.registry import (
     SOAK_KINDS,
     WORKLOADS,
     get_workload,
@@ -74,13 +69,18 @@ from stressor.measure.workloads.registry import (
     is_podless_step,
     list_unmet_requirements,
 )
-from stressor.measure.workloads.soak.inherited_levels import (
+from stressor.measure.report.builder import build_report
+from stressor.measure.report.model import RunReport
+from stressor.measure.report.results.phases import list_sustained_loads
+from stressor.measure.soak.inherited_levels import (
     apply_sustained_levels,
     override_levels,
     select_level_sources,
 )
-from stressor.measure.workloads.soak.parts import list_timing_changes
-from stressor.measure.workloads.soak.stages import has_stages
+from stressor.measure.soak.parts import list_timing_changes
+from stressor.measure.soak.stages import has_stages
+from stressor.measure.workloads.base.spec import STORAGE_GATES, build_safety_gates
+from stressor.measure.workloads.base.work_counts import IDLE_FROM_S
 from stressor.safety.discovery.render import describe_member_limits
 
 

@@ -9,7 +9,7 @@ from stressor.base.common.units import format_duration_literal, parse_duration
 from stressor.base.errors import ConfigError, Refused
 from stressor.base.model.plans import Plan, Suite
 from stressor.engine.controller.parts import expand_parts
-from stressor.measure.workloads.registry import get_workload
+from stressor.measure.registry import get_workload
 
 SILENCE_MIN_S, SILENCE_MAX_S = 3.0, 20.0
 SILENCE_RANGE = f"between {SILENCE_MIN_S:g}s and {SILENCE_MAX_S:g}s"

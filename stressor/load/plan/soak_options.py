@@ -7,8 +7,8 @@ from stressor.base.common.text import escape_unprintable
 from stressor.base.errors import ConfigError
 from stressor.load.plan.includes import expand_includes
 from stressor.load.plan.stages import STAGES_KEY, find_stages_problem
-from stressor.measure.workloads.registry import SOAK_KINDS
-from stressor.measure.workloads.soak.parts import CHURN_PER_S, validate_churn_rate
+from stressor.measure.registry import SOAK_KINDS
+from stressor.measure.soak.parts import CHURN_PER_S, validate_churn_rate
 
 
 def list_soak_settings(churn_per_s: float | None, stages: str | None, phasefile: Path) -> tuple[str, ...]:

@@ -20,7 +20,7 @@ from stressor.load.plan.excluded_nodes import list_operator_exclusions
 from stressor.load.plan.levels import resolve_levels
 from stressor.load.plan.service import PlanOptions, PlanSource
 from stressor.load.plan.silence import format_tolerated_silence
-from stressor.measure.workloads.registry import SOAK_KINDS
+from stressor.measure.registry import SOAK_KINDS
 
 _OPENING_LINES = 4
 """The record follows the header, the plan and the verdict rules."""

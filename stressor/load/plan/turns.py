@@ -7,7 +7,7 @@ from stressor.access.config.schema import (
 )
 from stressor.base.model.plans import BlockDesign, ParamValue, Phase
 from stressor.engine.controller.schedule import STEP_OVERHEAD_S
-from stressor.measure.workloads.registry import WORKLOADS
+from stressor.measure.registry import WORKLOADS
 
 MAX_TURN_BLOCKS = 12
 """Twelve blocks give p = 0.0005; the sign-flip test gains nothing from more."""

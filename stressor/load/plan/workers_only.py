@@ -8,8 +8,8 @@ from stressor.base.model.plans import Phase, Plan, Step
 from stressor.engine.controller.parts import expand_parts
 from stressor.engine.controller.rate_limit import is_apiserver_load
 from stressor.engine.controller.traits import LoadOrigin
-from stressor.measure.workloads.registry import TRAITS_BY_KIND, WORKLOADS_BY_KIND, get_workload
-from stressor.measure.workloads.soak.parts import CHURN_PER_S, REQUESTS_PER_S
+from stressor.measure.registry import TRAITS_BY_KIND, WORKLOADS_BY_KIND, get_workload
+from stressor.measure.soak.parts import CHURN_PER_S, REQUESTS_PER_S
 
 UNWATCHED_ETCD_CHECK = "unwatched-etcd"
 ACCEPT_OPTION = f"--accept '{UNWATCHED_ETCD_CHECK}=REASON'"

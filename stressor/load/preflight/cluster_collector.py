@@ -60,14 +60,14 @@ from stressor.load.preflight.image_collector import RuntimeInspector, check_load
 from stressor.load.preflight.readings import ClusterReadings
 from stressor.measure.probe.planning import list_needed_permissions
 from stressor.measure.probe.spec import build_config_map
-from stressor.measure.workloads.network import spec as network_spec
-from stressor.measure.workloads.registry import (
+from stressor.measure.registry import (
     POD_STARTUP_KINDS,
     POD_WATCH_KINDS,
     TRAITS_BY_KIND,
     get_workload,
     plan_step_costs,
 )
+from stressor.measure.workloads.network import spec as network_spec
 from stressor.safety.cluster import api_checks
 from stressor.safety.cluster import checks as cluster_checks
 from stressor.safety.cluster.config_collector import ConfigCollector

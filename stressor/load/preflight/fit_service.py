@@ -54,7 +54,7 @@ from stressor.load.plan.obstacles import FitOptions, Obstacle
 from stressor.load.plan.service import API_DEADLINE_S, PlanSource
 from stressor.load.preflight.phase_obstacles import ObstacleFinder
 from stressor.load.preflight.readings import ClusterReadings
-from stressor.measure.workloads.registry import get_workload
+from stressor.measure.registry import get_workload
 from stressor.safety.cluster.api_servers import ApiServers
 from stressor.safety.cluster.connect import open_cluster
 from stressor.safety.etcd.model.readings import DbUsage, MemberCounters, get_db_usage

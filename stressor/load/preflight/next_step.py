@@ -12,7 +12,7 @@ from stressor.load.plan.advised_options import CHECK_SETTINGS, add_changes, add_
 from stressor.load.plan.workers_only import UNWATCHED_ETCD_CHECK, list_phases_needing_reason
 from stressor.load.preflight.checks import capacity, etcd, etcd_snapshot, selinux, storage
 from stressor.load.preflight.summary import PREPARATION_FAILURE_CODES, Area, Problem, get_area
-from stressor.measure.workloads.registry import get_workload
+from stressor.measure.registry import get_workload
 
 DEFAULT_SUITE = "capacity"
 """The built-in suite to suggest if no phase file was given."""

@@ -30,7 +30,7 @@ from stressor.load.preflight.checks import admission, capacity, etcd_snapshot, i
 from stressor.load.preflight.cluster_collector import ClusterChecker, list_load_locations, query_storage_isolation
 from stressor.load.preflight.image_collector import RuntimeInspector
 from stressor.load.preflight.readings import ClusterReadings
-from stressor.measure.workloads.registry import get_workload
+from stressor.measure.registry import get_workload
 from stressor.safety.etcd.maintenance.snapshot import find_latest_snapshot_time, get_snapshot_dir
 
 _API_CHECKS = frozenset(

@@ -93,7 +93,7 @@ from stressor.load.preflight.readings import ClusterReadings
 from stressor.load.preflight.render import PreflightResult, format_host_line, render_refusal, render_run_notice
 from stressor.load.preflight.summary import Topic
 from stressor.load.preflight.unused_workers import downgrade_failures
-from stressor.measure.workloads.registry import WORKLOADS
+from stressor.measure.registry import WORKLOADS
 from stressor.safety.abort.manual_commands import list_manual_abort_commands
 from stressor.safety.cluster import api_checks, checks, config_snapshot, stored_routes
 from stressor.safety.cluster.api_checks import ReadyzResult

@@ -17,12 +17,12 @@ from stressor.engine.controller import events as ev
 from stressor.engine.controller.quorum import list_etcd_hosts
 from stressor.engine.controller.state import RunState, Stage, estimate_remaining_time, sum_planned_s
 from stressor.load.run.work_reader import WorkReader
+from stressor.measure.registry import plan_step_costs
 from stressor.measure.workloads.base.collector_threads import start_collector
 from stressor.measure.workloads.base.driver import PROCESS_QUERY_TIMEOUT_S, FactRecorder
 from stressor.measure.workloads.base.process_costs import COUNTERS_TOPIC, CounterReading, ReadingPoint
 from stressor.measure.workloads.base.process_counters import COUNTERS_QUERY, Program
 from stressor.measure.workloads.base.work_counts import IDLE_FROM_S, IDLE_UNTIL_S, WORK_TOPIC, Window, WorkReading
-from stressor.measure.workloads.registry import plan_step_costs
 
 
 @dataclass(slots=True)

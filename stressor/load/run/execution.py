@@ -34,8 +34,8 @@ from stressor.load.run.progress import describe_late_load_killers
 from stressor.load.run.recorder import RunRecorder
 from stressor.load.run.soak_resume import build_soak_resume_command
 from stressor.load.run.step_profiler import StepProfiler
+from stressor.measure.registry import TRAITS_BY_KIND
 from stressor.measure.report.model import RecoveryFact
-from stressor.measure.workloads.registry import TRAITS_BY_KIND
 from stressor.safety.abort.control_client import get_socket_path
 from stressor.safety.abort.factory import describe_origin
 from stressor.safety.abort.manual_commands import list_manual_abort_commands

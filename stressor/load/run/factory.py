@@ -50,7 +50,9 @@ from stressor.load.run.stage_judge import StageJudge
 from stressor.load.run.step_profiler import StepProfiler
 from stressor.load.run.subcommand import SubcommandResult, run_subcommand
 from stressor.load.run.work_reader import build_work_reader
+from stressor.measure.registry import SOAK_KINDS
 from stressor.measure.report.model import ClusterFacts, Requirements
+from stressor.measure.soak.events_collector import SoakEventCollector
 from stressor.measure.workloads.api.driver import ApiLoadDriver, build_api_driver
 from stressor.measure.workloads.base.driver import FactRecorder, RunObserver
 from stressor.measure.workloads.control_plane.etcdctl_driver import Etcdctl, EtcdctlLoadDriver
@@ -58,8 +60,6 @@ from stressor.measure.workloads.control_plane.gateway_driver import EtcdGateway,
 from stressor.measure.workloads.density.collector import ImagePullCollector
 from stressor.measure.workloads.memory.collector import MemoryCollector
 from stressor.measure.workloads.network.collector import NetworkCollector
-from stressor.measure.workloads.registry import SOAK_KINDS
-from stressor.measure.workloads.soak.events_collector import SoakEventCollector
 from stressor.safety.abort.factory import create_ssh_killer
 from stressor.safety.abort.kill import SshKiller
 from stressor.safety.cluster.api_servers import ApiServers

@@ -29,9 +29,9 @@ from stressor.engine.controller.pod_start import describe_blocked_pods
 from stressor.load.run.pod_list_trigger import PodListTrigger
 from stressor.load.run.pod_monitor import PodMonitor
 from stressor.load.run.startup_watcher import StartupWatcher
+from stressor.measure.pod_startup import PodStartupRecorder
+from stressor.measure.registry import get_workload
 from stressor.measure.workloads.base.driver import FactRecorder
-from stressor.measure.workloads.pod_startup import PodStartupRecorder
-from stressor.measure.workloads.registry import get_workload
 
 POLL_S = 1.0
 POLL_DEADLINE_S = 2.0

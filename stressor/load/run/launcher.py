@@ -44,7 +44,7 @@ from stressor.engine.controller.parts import expand_parts, find_fill_part, find_
 from stressor.engine.controller.rate_limit import is_gateway_client
 from stressor.engine.controller.schedule import START_MARGIN_S, compute_load_bounds_unix_s
 from stressor.load.run.load_creation import CreationAttempts, PacedOrder, split_batches
-from stressor.measure.workloads.registry import (
+from stressor.measure.registry import (
     TRAITS_BY_KIND,
     count_step_jobs,
     count_step_pods,

@@ -26,8 +26,8 @@ from stressor.engine.controller.silence import suggest_option
 from stressor.engine.journal.notes import TextNote
 from stressor.engine.journal.records import RecordKind
 from stressor.engine.journal.writer import get_record_kind
+from stressor.measure.registry import TRAITS_BY_KIND
 from stressor.measure.workloads.base.driver import RunObserver
-from stressor.measure.workloads.registry import TRAITS_BY_KIND
 
 TICK_S = 0.25
 """Half of SSH_KILL_AFTER_S, so that no limit is noticed later than that."""

@@ -26,12 +26,12 @@ from stressor.engine.signals.sampler import (
     build_etcd_scraper,
     compute_readyz_delay_s,
 )
+from stressor.measure.registry import SOAK_KINDS, WORKLOADS
+from stressor.measure.soak import trends
 from stressor.measure.workloads.api import parse as api_parse
 from stressor.measure.workloads.base import api_latency
 from stressor.measure.workloads.base.driver import FactRecorder
 from stressor.measure.workloads.base.slowest_webhook import SLOWEST_WEBHOOK_TOPIC, SlowestWebhook
-from stressor.measure.workloads.registry import SOAK_KINDS, WORKLOADS
-from stressor.measure.workloads.soak import trends
 
 VERB_STATISTICS_KINDS = frozenset(workload.kind for workload in WORKLOADS if workload.analysis.needs_verb_latencies)
 MAX_PENDING_WINDOWS = 36

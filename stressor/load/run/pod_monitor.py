@@ -23,7 +23,7 @@ from stressor.engine.controller.pod_coverage import UIDS_LIMIT, has_pods
 from stressor.engine.controller.pod_start import list_awaited_nodes
 from stressor.engine.controller.state import RunState, Stage
 from stressor.engine.controller.stop import START_BY_S
-from stressor.measure.workloads.registry import POD_STARTUP_KINDS, get_workload, is_podless_step
+from stressor.measure.registry import POD_STARTUP_KINDS, get_workload, is_podless_step
 from stressor.safety.guard.script import is_pod_uid
 
 JOB_LIST_DEADLINE_S = 2.0

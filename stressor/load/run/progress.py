@@ -32,13 +32,13 @@ from stressor.engine.controller.state import RunState, Stage
 from stressor.engine.controller.thresholds import GateState, evaluate_gate
 from stressor.engine.controller.trip_reasons import describe_trip_reason
 from stressor.load.run.pacing.slow_cleanup import has_paced_pods
+from stressor.measure.registry import count_step_jobs
 from stressor.measure.report.live.requests import LiveRequests
 from stressor.measure.report.model import summarize_breach
 from stressor.measure.report.replay.searches import SearchTracker
 from stressor.measure.report.results.search.progress import describe_activity, describe_answer
 from stressor.measure.report.results.signal_text import describe_breach, describe_proof_detail, get_signal_title
-from stressor.measure.workloads.registry import count_step_jobs
-from stressor.measure.workloads.soak.stages import STAGE
+from stressor.measure.soak.stages import STAGE
 from stressor.safety.abort.console import DRAIN_S, start_stream_writer
 
 VERBOSE_STATUS_INTERVAL_S = 5.0

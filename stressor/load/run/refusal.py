@@ -11,7 +11,7 @@ from stressor.load.plan.fitting import plan_phases
 from stressor.load.plan.other_phases import list_other_phases
 from stressor.load.plan.service import PlanSource
 from stressor.load.preflight.next_step import Invocation
-from stressor.measure.workloads.registry import list_unmet_requirements
+from stressor.measure.registry import list_unmet_requirements
 
 
 @contextmanager

@@ -21,9 +21,9 @@ from stressor.engine.journal.reader import JournalHeader, read_journal
 from stressor.load.plan.service import PlanSource
 from stressor.load.plan.soak_runs import SoakInputs, SoakRun, collect_soak_inputs, list_soak_runs, select_latest_part
 from stressor.load.run.cleanup.service import clean_up_run
+from stressor.measure.registry import SOAK_KINDS
 from stressor.measure.report.model import JOURNAL_SILENCE_S, RunReport
 from stressor.measure.report.results.summary import summarize_run
-from stressor.measure.workloads.registry import SOAK_KINDS
 from stressor.safety.cluster.connect import API_DEADLINE_S, load_inventory_kubeconfig
 
 CLEANUP_LIMIT_S = 60.0

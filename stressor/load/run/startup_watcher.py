@@ -21,6 +21,7 @@ from stressor.base.common.concurrency import Deadline
 from stressor.base.errors import KubeError
 from stressor.base.model.plans import Plan, Step
 from stressor.engine.controller.schedule import START_MARGIN_S
+from stressor.measure.registry import POD_STARTUP_KINDS
 from stressor.measure.workloads.base.driver import FactRecorder
 from stressor.measure.workloads.density.timeline import (
     NOT_STARTED_METRIC,
@@ -28,7 +29,6 @@ from stressor.measure.workloads.density.timeline import (
     WATCH_TOPIC,
     StartupTimeline,
 )
-from stressor.measure.workloads.registry import POD_STARTUP_KINDS
 
 OPEN_DEADLINE_S = 3.0
 WATCH_DURATION_S = START_MARGIN_S + 30.0

@@ -21,7 +21,7 @@ from stressor.measure.profiling.model import (
     ProfileProblem,
     find_profiled_component,
 )
-from stressor.measure.workloads.registry import plan_step_costs
+from stressor.measure.registry import plan_step_costs
 from stressor.safety.cluster.api_servers import ApiServers
 from stressor.safety.etcd.diagnose.collector import connect_host
 

@@ -8,8 +8,8 @@ from stressor.base.common.results import MIN_READINGS_RATIO, Measurement, PhaseR
 from stressor.base.common.series_names import STEP_REFERENCE, find_step
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import Ramp, Step
+from stressor.measure.registry import WORKLOADS_BY_KIND
 from stressor.measure.workloads.base.metric import CAPACITY
-from stressor.measure.workloads.registry import WORKLOADS_BY_KIND
 from stressor.track.history.search_answers import is_search_answer
 
 CAPACITY_SOURCE = "the highest level carried"

@@ -24,8 +24,8 @@ from stressor.measure.profiling.store import (
     read_profiles,
     read_raw_profile,
 )
+from stressor.measure.registry import WORKLOADS_BY_KIND
 from stressor.measure.workloads.base.process_costs import PROFILE_PARAM, ReadingPoint
-from stressor.measure.workloads.registry import WORKLOADS_BY_KIND
 from stressor.track.history.model import ALLOCATIONS_SUFFIX, StoredPhase, StoredProfile, StoredRun
 
 

@@ -5,8 +5,8 @@ from dataclasses import replace
 from functools import lru_cache
 
 from stressor.base.stats.changepoint import WorseDirection
+from stressor.measure.registry import WORKLOADS_BY_KIND
 from stressor.measure.workloads.base.metric import CAPACITY, CEILING_LATENCY, Metric, find_unit
-from stressor.measure.workloads.registry import WORKLOADS_BY_KIND
 from stressor.track.history.model import PROMETHEUS_PREFIXES
 
 

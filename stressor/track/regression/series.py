@@ -15,9 +15,9 @@ from stressor.base.common.search_results import SearchLimit
 from stressor.base.common.text import format_name_list
 from stressor.base.common.units import format_amount, format_number
 from stressor.base.objective.render import format_objective
+from stressor.measure.registry import WORKLOADS_BY_KIND
 from stressor.measure.workloads.base.metric import CEILING_LATENCY
 from stressor.measure.workloads.base.start_metrics import RATIO_NUMERATORS, RUNTIME_CPU
-from stressor.measure.workloads.registry import WORKLOADS_BY_KIND
 from stressor.safety.cluster.config_snapshot import ConfigSnapshot, ConfigTopic
 from stressor.safety.cluster.node_hardware import NodeHardware, parse_hardware
 from stressor.track.history.model import (

@@ -17,7 +17,7 @@ from stressor.access.kube.job import (
     get_ephemeral_limit_bytes,
 )
 from stressor.base.model.plans import Step
-from stressor.measure.workloads.registry import WORKLOADS, get_workload
+from stressor.measure.registry import WORKLOADS, get_workload
 from tests.support.param_errors import list_messages
 
 IN_PODS = [module.kind for module in WORKLOADS if not module.get_requirements(module.defaults).on_host]

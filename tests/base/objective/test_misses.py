@@ -13,7 +13,7 @@ from stressor.base.objective.misses import find_miss_periods, select_outages
 from stressor.base.objective.render import describe_misses
 from stressor.base.objective.windows import count_requests, evaluate_server, split_hold
 from stressor.engine.controller.outage_log import OutageLog
-from stressor.measure.workloads.soak.join import join_summaries
+from stressor.measure.soak.join import join_summaries
 from tests.base.objective.requests import ERROR, SILENT, SKIPPED, TIMEOUT, plant, record_requests
 
 OBJECTIVE = Objective()

@@ -7,7 +7,7 @@ from stressor.base.model.plans import BlockDesign, Phase, Plan, Suite
 from stressor.base.model.signals import Comparison, Gate, GateAction, SignalSpec, SignalSubject
 from stressor.engine.controller.schedule import build_plan, compute_run_deadline_s, validate_plan
 from stressor.engine.controller.stop import ABORT_BUDGET_S
-from stressor.measure.workloads.registry import TRAITS_BY_KIND
+from stressor.measure.registry import TRAITS_BY_KIND
 
 
 def build_host(name: str, *roles: Role, etcd: bool = False, api: bool = False) -> Host:

@@ -6,7 +6,7 @@ from stressor.base.model.outcomes import LoadResult, Termination, Verdict
 from stressor.engine.controller.capacity.trial import _describe_margin, _is_margin_transient
 from stressor.engine.controller.state import RunState, Stage
 from stressor.lab.simulation.scenarios import make_plan, make_step
-from stressor.measure.workloads.registry import TRAITS_BY_KIND
+from stressor.measure.registry import TRAITS_BY_KIND
 
 
 @pytest.mark.parametrize(

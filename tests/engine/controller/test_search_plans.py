@@ -8,7 +8,7 @@ import pytest
 from stressor.base.model.plans import Plan, RampLevel
 from stressor.engine.controller.schedule import validate_plan
 from stressor.lab.simulation.capacity_runs import make_cpu_search
-from stressor.measure.workloads.registry import TRAITS_BY_KIND
+from stressor.measure.registry import TRAITS_BY_KIND
 from tests.support.capacity_plans import make_repeating_phase, make_short_plan
 
 SEARCH = make_cpu_search(4)

@@ -11,8 +11,8 @@ from stressor.load.plan.level_summary import render_level_rows
 from stressor.load.plan.phase_file import load_suite
 from stressor.load.plan.service import make_plan
 from stressor.load.plan.verdict_warnings import list_verdict_warnings
+from stressor.measure.registry import get_workload
 from stressor.measure.workloads.base.scaling import UsableResources
-from stressor.measure.workloads.registry import get_workload
 from tests.load.plan.test_overview import INVENTORY
 from tests.support.inventories import load_inventory
 

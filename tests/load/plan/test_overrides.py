@@ -20,9 +20,9 @@ from stressor.load.preflight.cli import preflight
 from stressor.load.run.cli import run
 from stressor.load.run.detach import rebuild_arguments
 from stressor.load.run.follow_up import list_follow_up_plans
-from stressor.measure.workloads.registry import list_unmet_requirements
-from stressor.measure.workloads.soak.inherited_levels import apply_sustained_levels
-from stressor.measure.workloads.soak.parts import plan_parts, validate_parts
+from stressor.measure.registry import list_unmet_requirements
+from stressor.measure.soak.inherited_levels import apply_sustained_levels
+from stressor.measure.soak.parts import plan_parts, validate_parts
 from stressor.track.nightly import rerun
 from stressor.track.nightly.cli import nightly_command
 

@@ -11,8 +11,8 @@ from stressor.base.model.hosts import Host, Inventory, Role, Route
 from stressor.base.model.plans import ParamValue, Suite
 from stressor.base.model.signals import Comparison, Gate, GateAction, SignalSpec, SignalSubject
 from stressor.load.plan.phase_file import load_suite
+from stressor.measure.registry import get_workload
 from stressor.measure.workloads.base.spec import ParamError
-from stressor.measure.workloads.registry import get_workload
 
 
 def validate_two_params(params: Mapping[str, ParamValue]) -> tuple[ParamError, ...]:

@@ -9,8 +9,8 @@ from stressor.engine.controller.capacity.rule import list_rises
 from stressor.engine.controller.schedule import validate_plan
 from stressor.load.plan.service import PlanOptions, apply_usable_resources, load_plan_source
 from stressor.load.plan.suites import resolve_phase_file
+from stressor.measure.registry import TRAITS_BY_KIND
 from stressor.measure.workloads.base.scaling import UsableResources
-from stressor.measure.workloads.registry import TRAITS_BY_KIND
 from tests.load.plan.test_overview import INVENTORY
 
 GIB = 2**30

@@ -21,11 +21,11 @@ from stressor.load.plan.service import (
     load_plan_source,
     restrict_to_phases,
 )
+from stressor.measure.registry import evaluate_phase
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.formats.screen import render_screen_report
 from stressor.measure.report.model import RunReport, StepFact
-from stressor.measure.workloads.registry import evaluate_phase
-from stressor.measure.workloads.soak.inherited_levels import apply_sustained_levels
+from stressor.measure.soak.inherited_levels import apply_sustained_levels
 from tests.load.plan.test_cli import make_inventory_without_bystanders
 from tests.measure.workloads.cpu.test_analysis import build_ramp
 from tests.support.journals import PLAN, build_aborted_run, build_journal, build_passed_run

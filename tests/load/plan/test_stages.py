@@ -17,12 +17,12 @@ from stressor.load.plan.soak_runs import collect_soak_inputs
 from stressor.load.plan.suites import resolve_phase_file
 from stressor.load.preflight import fit_service
 from stressor.load.preflight.checks.capacity import build_memory_check
+from stressor.measure.registry import list_unmet_requirements
 from stressor.measure.report.results.phases import list_resumable_parts
+from stressor.measure.soak import part_results
+from stressor.measure.soak.inherited_levels import apply_sustained_levels
+from stressor.measure.soak.step_levels import read_step_levels
 from stressor.measure.workloads.base.analysis import StepEvidence
-from stressor.measure.workloads.registry import list_unmet_requirements
-from stressor.measure.workloads.soak import part_results
-from stressor.measure.workloads.soak.inherited_levels import apply_sustained_levels
-from stressor.measure.workloads.soak.step_levels import read_step_levels
 from tests.load.plan.test_overview import INVENTORY
 from tests.support.fitting_cluster import MANAGED_INVENTORY, MIB, FittingCluster
 from tests.support.staged_soak import write_staged_soak

@@ -13,7 +13,7 @@ from stressor.engine.controller.schedule import validate_plan
 from stressor.load.plan import cli
 from stressor.load.plan.phase_file import load_suite
 from stressor.load.plan.service import PlanOptions, load_plan_source
-from stressor.measure.workloads.registry import TRAITS_BY_KIND
+from stressor.measure.registry import TRAITS_BY_KIND
 from tests.support.workers_only import MANAGED, WITH_BYSTANDER, WORKERS, load_built_in_suite, plan_suite
 
 SELF_HOSTED = replace(MANAGED, hosts=(Host("cp", (), frozenset({Role.CONTROL_PLANE})), *WORKERS), workers_only=False)

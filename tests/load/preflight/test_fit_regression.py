@@ -5,7 +5,7 @@ from click.testing import CliRunner
 
 from stressor.load.plan.workers_only import list_phases_needing_reason
 from stressor.main import stressor
-from stressor.measure.workloads.registry import get_workload, list_unmet_requirements
+from stressor.measure.registry import get_workload, list_unmet_requirements
 from tests.load.plan.test_overview import INVENTORY
 from tests.support.fitting_cluster import MANAGED_INVENTORY, FittingCluster
 

@@ -10,7 +10,7 @@ from stressor.engine.controller.machine import start_run
 from stressor.engine.controller.state import Stage
 from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.load.run.detach import DETACHED_VARIABLE, ArmingReporter, format_armed_record, parse_armed_record
-from stressor.measure.workloads.registry import TRAITS_BY_KIND
+from stressor.measure.registry import TRAITS_BY_KIND
 from tests.support.child_process import run_isolated
 
 PARENT = """

@@ -12,7 +12,7 @@ from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.state import RunState, Stage
 from stressor.load.run.event_log import EventLogger
-from stressor.measure.workloads.registry import TRAITS_BY_KIND
+from stressor.measure.registry import TRAITS_BY_KIND
 from tests.support.journals import PLAN, SLOW, STEP
 
 NOTHING: tuple[fx.Effect, ...] = ()

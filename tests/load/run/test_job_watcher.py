@@ -19,9 +19,9 @@ from stressor.engine.controller import events as ev
 from stressor.engine.controller.state import RunState, Stage
 from stressor.lab.simulation.scenarios import NODES, make_plan, make_step
 from stressor.load.run.job_watcher import JobProgress, JobWatcher, merge_pod_results
+from stressor.measure.pod_startup import PodStartupRecorder
+from stressor.measure.registry import TRAITS_BY_KIND, evaluate_phase, get_workload
 from stressor.measure.report.results.phases import collect_evidence
-from stressor.measure.workloads.pod_startup import PodStartupRecorder
-from stressor.measure.workloads.registry import TRAITS_BY_KIND, evaluate_phase, get_workload
 from tests.support import journals
 from tests.support.fake_clock import ManualClock
 from tests.support.fake_kube import ApiFault, FakeKube, Object

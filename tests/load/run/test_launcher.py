@@ -21,7 +21,7 @@ from stressor.engine.controller.schedule import START_MARGIN_S
 from stressor.lab.simulation.scenarios import NODES, make_plan, make_step
 from stressor.load.run.launcher import JOB_EXIT_MARGIN_S, LoadLauncher
 from stressor.load.run.load_creation import MAX_CONCURRENT_CREATES
-from stressor.measure.workloads.registry import TRAITS_BY_KIND
+from stressor.measure.registry import TRAITS_BY_KIND
 from tests.support.fake_clock import ManualClock
 from tests.support.fake_kube import ApiFault, FakeKube, make_quota_conflict
 from tests.support.thread_limits import exhaust_threads

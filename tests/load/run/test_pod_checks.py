@@ -14,8 +14,8 @@ from stressor.engine.controller.pod_coverage import has_pods
 from stressor.engine.controller.state import Stage
 from stressor.engine.journal.writer import get_record_kind
 from stressor.lab.simulation.scenarios import make_plan, make_step
+from stressor.measure.registry import TRAITS_BY_KIND, WORKLOADS, is_podless_step
 from stressor.measure.report.builder import build_report
-from stressor.measure.workloads.registry import TRAITS_BY_KIND, WORKLOADS, is_podless_step
 from tests.load.run.test_job_watcher import WatcherHarness
 from tests.load.run.test_pod_monitor import TAINT, unschedulable
 from tests.support.controller_scenario import ControllerScenario

@@ -13,7 +13,7 @@ from stressor.engine.controller.state import RunState, Stage
 from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.load.run import pod_list_trigger
 from stressor.load.run.pod_list_trigger import RESYNC_PERIOD_S
-from stressor.measure.workloads.registry import TRAITS_BY_KIND
+from stressor.measure.registry import TRAITS_BY_KIND
 from tests.load.run.test_job_watcher import WatcherHarness
 from tests.load.run.test_pod_checks import Run
 from tests.measure.workloads.api.test_driver import wait_until

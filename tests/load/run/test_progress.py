@@ -18,7 +18,7 @@ from stressor.engine.controller.machine import start_run
 from stressor.engine.controller.state import Stage, StopCause
 from stressor.lab.simulation.scenarios import make_step
 from stressor.load.run.progress import NonBlockingStream, ProgressPrinter, describe_late_load_killers
-from stressor.measure.workloads.registry import TRAITS_BY_KIND
+from stressor.measure.registry import TRAITS_BY_KIND
 from tests.safety.abort.test_cli import open_blocked_output
 from tests.support.journals import PLAN
 

@@ -14,10 +14,10 @@ from stressor.engine.signals import apiserver_metrics, etcd
 from stressor.engine.signals.apiserver_metrics import ApiScrape
 from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.load.run.monitors import MAX_MEMORY_RECORDS, ServerStatsRecorder
+from stressor.measure.registry import evaluate_phase
 from stressor.measure.workloads.base import api_latency
 from stressor.measure.workloads.base.analysis import StepFact, TimeWindow
 from stressor.measure.workloads.base.slowest_webhook import SlowestWebhook, list_slowest_webhooks
-from stressor.measure.workloads.registry import evaluate_phase
 from tests.engine.signals.test_apiserver_metrics import (
     FIXTURES,
     GET,

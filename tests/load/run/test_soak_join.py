@@ -12,8 +12,8 @@ from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.journal.reader import read_journal
 from stressor.measure.report.results.phases import list_resumable_parts
-from stressor.measure.workloads.soak.events import MAX_TIMELINE_EVENTS
-from stressor.measure.workloads.soak.join import join_parts
+from stressor.measure.soak.events import MAX_TIMELINE_EVENTS
+from stressor.measure.soak.join import join_parts
 from tests.support.journals import build_event_item
 from tests.support.soak_parts import CUT, START_S, ImitatedSoak
 

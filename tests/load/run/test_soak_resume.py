@@ -26,11 +26,11 @@ from stressor.load.run.cleanup import service as cleanup
 from stressor.load.run.cleanup.reboots import record_verified_hosts
 from stressor.load.run.cleanup.service import CleanupResult
 from stressor.load.run.options import RunOptions
+from stressor.measure.registry import TRAITS_BY_KIND
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.formats.scorecard import get_resume_hint
 from stressor.measure.report.formats.screen import render_screen_report
 from stressor.measure.report.results.soak.loads import describe_soak_parts
-from stressor.measure.workloads.registry import TRAITS_BY_KIND
 from stressor.track.history.ingest import build_stored_run
 from tests.support.fake_kube import FakeKube
 from tests.support.journals import BREACH, HEADER, build_event_item

@@ -12,8 +12,8 @@ from stressor.engine.controller import events as ev
 from stressor.engine.controller.state import Stage
 from stressor.load.plan.overview import _estimate_typical_s
 from stressor.load.run.stage_judge import StageJudge
+from stressor.measure.registry import WORKLOADS_BY_KIND
 from stressor.measure.report.results.phases import collect_evidence
-from stressor.measure.workloads.registry import WORKLOADS_BY_KIND
 from tests.support.fake_clock import ManualClock
 from tests.support.journals import build_journal
 from tests.support.paced_cluster import NODES, ClusterModel, PacedRun, plan_paced_phase

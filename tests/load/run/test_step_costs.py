@@ -15,8 +15,8 @@ from stressor.load.run.step_profiler import StepProfiler
 from stressor.measure.profiling import store
 from stressor.measure.profiling.collector import RawProfile
 from stressor.measure.profiling.model import KubeComponent, ProfileProblem, RecordingState
+from stressor.measure.registry import TRAITS_BY_KIND
 from stressor.measure.workloads.base.collector_threads import wait_for_collectors
-from stressor.measure.workloads.registry import TRAITS_BY_KIND
 from tests.measure.workloads.base.test_process_counters import build_line, build_output
 from tests.support.fake_ssh import FakeHost, FakeRemote
 from tests.support.paced_cluster import plan_paced_phase

@@ -22,11 +22,11 @@ from stressor.lab.simulation.incident import to_journal_records
 from stressor.load.plan.levels import resolve_levels
 from stressor.load.preflight.cluster_collector import check_plan_admission
 from stressor.load.run.execution import RULES_VERSION
+from stressor.measure.registry import list_unmet_requirements
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.formats.screen import render_screen_report
 from stressor.measure.report.results.search.api_advice import find_api_limit
 from stressor.measure.workloads.api_distributed import spec
-from stressor.measure.workloads.registry import list_unmet_requirements
 from stressor.safety.cluster.config_snapshot import ConfigTopic, SettingsGroup, serialize_snapshot
 from tests.support.fitting_cluster import MIB, FittingCluster
 from tests.support.search_runs import build_search_journal

@@ -11,6 +11,7 @@ from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import RampStop, RampStopReason
 from stressor.engine.journal.records import JournalRecord, RecordKind
 from stressor.engine.signals.etcd import DB_SIZE_SIGNAL
+from stressor.measure.registry import evaluate_phase
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.formats.html import render as html
 from stressor.measure.report.formats.json import render_json_report
@@ -21,7 +22,6 @@ from stressor.measure.report.model import IdleFsyncFact
 from stressor.measure.report.results.capacity import find_first_bottleneck
 from stressor.measure.report.results.headline import build_headline
 from stressor.measure.report.results.search.bottleneck import find_cluster_limit, measure_idle_fsyncs
-from stressor.measure.workloads.registry import evaluate_phase
 from tests.measure.report.test_search_report import flatten
 from tests.support.journals import build_journal
 from tests.support.search_evidence import LIMIT_STEP, add_series, build_search, change_trial

@@ -8,9 +8,9 @@ from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.base.model.plans import DEFAULT_OBJECTIVE
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
+from stressor.measure.registry import evaluate_phase
 from stressor.measure.report.results.phases import collect_evidence
 from stressor.measure.workloads.base.analysis import StepFact, TimeWindow
-from stressor.measure.workloads.registry import evaluate_phase
 from tests.support.journals import (
     PLAN,
     STEP,

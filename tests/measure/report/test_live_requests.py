@@ -20,13 +20,13 @@ from stressor.engine.journal.writer import encode_value
 from stressor.load.run.child_output import RunOutput, decode_output
 from stressor.load.run.notifications import build_end_notification
 from stressor.load.run.progress import MissReporter
+from stressor.measure.registry import TRAITS_BY_KIND
 from stressor.measure.report.live.requests import MAX_PERIODS, LiveRequests
 from stressor.measure.report.live.state import CompactedJournal
 from stressor.measure.report.live.status import render_status_text
 from stressor.measure.report.live.status_reader import read_status
 from stressor.measure.report.live.tui.render import Viewport, render_frame
 from stressor.measure.report.live.tui.state import DashboardState
-from stressor.measure.workloads.registry import TRAITS_BY_KIND
 from stressor.track.exporter.collector import add_live_metrics
 from stressor.track.exporter.families import MetricFamilies
 from stressor.track.exporter.request_metrics import add_phase_request_metrics

@@ -13,12 +13,12 @@ from stressor.engine.controller.machine import handle_event, start_run
 from stressor.engine.journal.records import JournalRecord
 from stressor.engine.journal.writer import encode_value
 from stressor.load.run.progress import MissReporter, ProgressPrinter
+from stressor.measure.registry import TRAITS_BY_KIND
 from stressor.measure.report.live.requests import LiveRequests
 from stressor.measure.report.live.tui.render import Viewport, render_frame
 from stressor.measure.report.live.tui.state import DashboardState
 from stressor.measure.report.replay.searches import SearchTracker
 from stressor.measure.report.results.search.progress import describe_answer
-from stressor.measure.workloads.registry import TRAITS_BY_KIND
 from stressor.track.exporter.families import MetricFamilies
 from stressor.track.exporter.request_metrics import add_live_request_metrics, add_phase_request_metrics
 from tests.support.fitting_cluster import FittingCluster

@@ -23,9 +23,9 @@ from stressor.measure.report.replay.records import parse_stored_results
 from stressor.measure.report.results.headline import build_headline
 from stressor.measure.report.results.phases import evaluate_latest_stage, list_resumable_parts
 from stressor.measure.report.results.soak.loads import describe_soak_load
+from stressor.measure.soak.join import join_parts
+from stressor.measure.soak.stage_results import measure_load
 from stressor.measure.workloads.base.analysis import StepEvidence
-from stressor.measure.workloads.soak.join import join_parts
-from stressor.measure.workloads.soak.stage_results import measure_load
 from tests.support.soak_parts import ImitatedSoak
 from tests.support.staged_soak import HOLD_S, STAGE_S, START_S, write_staged_soak
 

@@ -13,10 +13,10 @@ from stressor.engine.controller.effects import Finish
 from stressor.engine.journal.reader import read_journal
 from stressor.load.run import evaluation
 from stressor.load.run.evaluation import evaluate_run, record_results
+from stressor.measure import registry
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.formats.json import render_json_report
 from stressor.measure.report.results import phases
-from stressor.measure.workloads import registry
 
 COMPAT = Path(__file__).parents[2] / "compat"
 RUNS = sorted(path.parent.name for path in COMPAT.glob("*/state/runs/*/journal.jsonl.gz"))

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from stressor.measure.workloads.registry import WORKLOADS_BY_KIND
+from stressor.measure.registry import WORKLOADS_BY_KIND
 from tests.support.paths import ROOT
 
 PACKAGE = ROOT / "stressor"

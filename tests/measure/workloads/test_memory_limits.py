@@ -8,8 +8,8 @@ import pytest
 from stressor.base.model.outcomes import Verdict
 from stressor.load.plan.phase_file import load_suite
 from stressor.load.plan.service import make_plan
+from stressor.measure.registry import get_workload
 from stressor.measure.workloads.cpu import spec as cpu_spec
-from stressor.measure.workloads.registry import get_workload
 from stressor.safety.kubelet.throttling import FORMER_DEFAULT_FACTOR
 from tests.load.plan.test_overview import INVENTORY
 from tests.support.inventories import load_inventory

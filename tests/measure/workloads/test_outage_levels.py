@@ -6,7 +6,7 @@ import pytest
 
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.signals import ProbeVerb, ProbeWindow
-from stressor.measure.workloads.registry import evaluate_phase
+from stressor.measure.registry import evaluate_phase
 from tests.measure.workloads.api import test_analysis as api
 from tests.measure.workloads.api_distributed import test_workload as distributed
 from tests.measure.workloads.control_plane import test_analysis as control_plane

@@ -8,8 +8,8 @@ import pytest
 import stressor.measure.workloads
 from stressor.base.model.outcomes import Verdict
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
+from stressor.measure.registry import WORKLOADS, evaluate_phase
 from stressor.measure.workloads.base.workload import Workload
-from stressor.measure.workloads.registry import WORKLOADS, evaluate_phase
 from tests.support.phase_evidence import build_phase, build_step
 
 

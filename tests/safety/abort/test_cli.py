@@ -27,7 +27,7 @@ from stressor.engine.controller import events as ev
 from stressor.engine.controller.machine import start_run
 from stressor.lab.simulation.scenarios import make_plan
 from stressor.load.run.control_server import ControlServer
-from stressor.measure.workloads.registry import TRAITS_BY_KIND
+from stressor.measure.registry import TRAITS_BY_KIND
 from stressor.safety.abort.console import BackgroundWriter, start_stream_writer
 from stressor.safety.abort.control_client import get_socket_path
 from tests.support.child_process import run_as, run_isolated

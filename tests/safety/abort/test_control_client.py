@@ -19,7 +19,7 @@ from stressor.engine.controller import events as ev
 from stressor.engine.controller.machine import start_run
 from stressor.lab.simulation.scenarios import make_plan
 from stressor.load.run.control_server import ControlServer
-from stressor.measure.workloads.registry import TRAITS_BY_KIND
+from stressor.measure.registry import TRAITS_BY_KIND
 from stressor.safety.abort import control_client
 from stressor.safety.abort.control_client import (
     AbortRequest,
@@ -337,7 +337,7 @@ from stressor.base.model.outcomes import HostProof
 from stressor.base.model.outcomes import HostState
 from tests.support.fake_clock import ManualClock
 from stressor.lab.simulation.scenarios import make_plan
-from stressor.measure.workloads.registry import TRAITS_BY_KIND
+from stressor.measure.registry import TRAITS_BY_KIND
 
 run = ControlServer("r1", ManualClock(), queue.SimpleQueue())
 assert run.listen(Path(sys.argv[1])) is None

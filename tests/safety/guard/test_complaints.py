@@ -28,8 +28,8 @@ import pytest
 from stressor.access.kube.job import MARK_MOUNT, PEER
 from stressor.access.ssh.base import Completed
 from stressor.base.model.outcomes import PROVEN, HostState
+from stressor.measure.registry import WORKLOADS, get_workload
 from stressor.measure.workloads.pod_rate import fill
-from stressor.measure.workloads.registry import WORKLOADS, get_workload
 from stressor.safety.abort.kill import evaluate_kill_outcome
 from stressor.safety.guard.script import GuardShell, build_kill_command
 from tests.safety.guard.client import TIME_LIMIT, run_one_shot_kill, start_guard

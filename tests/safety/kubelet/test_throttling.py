@@ -6,7 +6,7 @@ import pytest
 
 from stressor.base.common.checks import CheckLevel, HostReading
 from stressor.load.preflight.checks.capacity import list_memory_loads
-from stressor.measure.workloads.registry import get_workload
+from stressor.measure.registry import get_workload
 from stressor.safety.kubelet.audit import NodeConfig
 from stressor.safety.kubelet.collector import NodeConfigCheck
 from stressor.safety.kubelet.parse import parse_configz

@@ -4,8 +4,8 @@ import sys
 
 import pytest
 
+from stressor.measure.registry import WORKLOADS
 from stressor.measure.workloads.base.metric import CAPACITY, CEILING_LATENCY, Metric
-from stressor.measure.workloads.registry import WORKLOADS
 from stressor.track.regression.metrics import is_deciding
 
 

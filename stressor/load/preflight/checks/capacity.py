@@ -26,9 +26,9 @@ from stressor.base.model.plans import Plan, Step
 from stressor.base.model.signals import ProbeVerb
 from stressor.engine.controller.parts import expand_parts, list_part_steps
 from stressor.engine.journal.records import STEADY_AFTER_S
+from stressor.measure.registry import count_step_jobs, count_step_pods, get_workload, is_podless_step
 from stressor.measure.workloads.base.analysis import READYZ_LATENCY_SIGNAL
 from stressor.measure.workloads.disk import spec as disk_spec
-from stressor.measure.workloads.registry import count_step_jobs, count_step_pods, get_workload, is_podless_step
 from stressor.safety.kubelet.limits import compute_memory_reserve_bytes
 
 QUOTA_CHECK = "quotas"

@@ -8,9 +8,9 @@ from stressor.base.model.plans import Plan, Step
 from stressor.engine.controller.parts import expand_parts
 from stressor.load.image.model import OPTIONAL_TOOL, TOOLS, RuntimeState
 from stressor.load.preflight.checks.images import IMAGES_CHECK
+from stressor.measure.registry import get_workload, is_podless_step
 from stressor.measure.workloads.base.spec import parse_int_param
 from stressor.measure.workloads.network import spec as network_spec
-from stressor.measure.workloads.registry import get_workload, is_podless_step
 
 OLDEST_TESTED = {"fio": "3.33", "stress-ng": "0.15.06", "iperf3": "3.12", "vegeta": "12.13.0"}
 """The oldest versions whose output the parsers are tested with. The first three are Debian 12's."""

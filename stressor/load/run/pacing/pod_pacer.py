@@ -20,9 +20,9 @@ from stressor.load.run.load_creation import PacedOrder
 from stressor.load.run.pacing.churn_step import ChurnStep
 from stressor.load.run.pacing.paced_step import API_DEADLINE_S, HeldStep, PacedStep, PacerContext
 from stressor.load.run.pod_list_trigger import REOPEN_PAUSE_S
+from stressor.measure.registry import get_workload, schedule_paced_pods
 from stressor.measure.workloads.base.paced_pods import EARLIER_PODS_LIMIT_S, count_free_slots
 from stressor.measure.workloads.base.pod_ledger import PodLedger
-from stressor.measure.workloads.registry import get_workload, schedule_paced_pods
 
 ADVANCE_PERIOD_S = 0.05
 HOLD_PERIOD_S = 0.5

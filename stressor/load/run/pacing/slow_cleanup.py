@@ -16,8 +16,8 @@ from stressor.engine.controller.parts import expand_parts
 from stressor.engine.controller.state import RunState
 from stressor.load.run.cleanup_process import build_cleanup_command, describe_cleanup_output
 from stressor.load.run.subcommand import SubcommandRunner
+from stressor.measure.registry import get_workload
 from stressor.measure.report.model import CleanupFact
-from stressor.measure.workloads.registry import get_workload
 
 DELETION_TIMEOUT_S = 300.0
 HOST_CLEANUP_S = 90.0

@@ -25,6 +25,7 @@ from stressor.base.common.workers_only import describe_unwatched_etcd
 from stressor.base.errors import COMPLETED_CODES, ExitCode
 from stressor.base.model.outcomes import Verdict
 from stressor.base.objective.render import format_time
+from stressor.measure.registry import SOAK_KINDS
 from stressor.measure.report.formats.assessment_text import render_assessment_lines
 from stressor.measure.report.formats.headline_text import (
     format_capacity,
@@ -50,7 +51,6 @@ from stressor.measure.report.results.reported_runs import ReportedRuns
 from stressor.measure.report.results.run_end import UNFINISHED_NOTE, render_recovery_outcome
 from stressor.measure.report.results.search.headline import NOT_MEASURED, list_advisable_phases
 from stressor.measure.report.results.signal_text import describe_breach
-from stressor.measure.workloads.registry import SOAK_KINDS
 
 MAX_LINES = 40
 PASSED_CAPACITY_LINES = 25

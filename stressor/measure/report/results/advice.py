@@ -21,16 +21,16 @@ from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import Step
 from stressor.engine.journal.reader import Journal
 from stressor.engine.journal.records import RecordKind
+from stressor.measure.registry import SOAK_KINDS, WORKLOADS, WORKLOADS_BY_KIND
 from stressor.measure.report.model import RecordData, RunReport
 from stressor.measure.report.replay import records
 from stressor.measure.report.replay.run import replay_journal
 from stressor.measure.report.results.next_step import get_run_args
 from stressor.measure.report.results.search.advice import advise_on_search
+from stressor.measure.soak.parts import list_node_changes
+from stressor.measure.soak.trends import MIN_LEAK_HOLD_S
 from stressor.measure.workloads.base.spec import Params
 from stressor.measure.workloads.disk.fio import is_out_of_space
-from stressor.measure.workloads.registry import SOAK_KINDS, WORKLOADS, WORKLOADS_BY_KIND
-from stressor.measure.workloads.soak.parts import list_node_changes
-from stressor.measure.workloads.soak.trends import MIN_LEAK_HOLD_S
 
 _MEASURE_LONGER = Finding(
     Verdict.UNKNOWN,

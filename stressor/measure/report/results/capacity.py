@@ -10,10 +10,10 @@ from stressor.base.common.request_results import RequestType
 from stressor.base.common.results import Capacity, Finding, PhaseResult
 from stressor.base.common.units import format_amount, format_number
 from stressor.base.model.outcomes import Verdict
+from stressor.measure.registry import SOAK_KINDS, WORKLOADS_BY_KIND
 from stressor.measure.report.model import CapacityLine, Fix
 from stressor.measure.workloads.base.capacity import describe_latency_bounds
 from stressor.measure.workloads.base.slowdown import append_latency_change
-from stressor.measure.workloads.registry import SOAK_KINDS, WORKLOADS_BY_KIND
 
 MAX_FIXES = 3
 

@@ -13,6 +13,7 @@ from stressor.base.model.outcomes import OperatorStop, StopReason, Verdict
 from stressor.base.model.signals import HEALTH_SIGNAL
 from stressor.engine.controller.effects import Finish
 from stressor.engine.signals.etcd import DB_SIZE_SIGNAL
+from stressor.measure.registry import SOAK_KINDS
 from stressor.measure.report.model import Fix, Headline, LeaderOutcome, Outcome, RunReport, StopFact
 from stressor.measure.report.replay.health_checks import describe_health_checks
 from stressor.measure.report.results.capacity import build_capacity_lines, find_first_bottleneck, select_fixes
@@ -46,9 +47,8 @@ from stressor.measure.report.results.search.headline import (
     select_search_fixes,
 )
 from stressor.measure.report.results.signal_text import describe_breach, describe_breached_component
+from stressor.measure.soak.stage_results import describe_stage_answer
 from stressor.measure.workloads.base.process_costs import has_unchecked_functions
-from stressor.measure.workloads.registry import SOAK_KINDS
-from stressor.measure.workloads.soak.stage_results import describe_stage_answer
 
 _MAX_DB_GROWTH = 10
 _TITLES = {

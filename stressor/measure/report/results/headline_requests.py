@@ -10,8 +10,8 @@ from stressor.base.common.soak_results import EventKind, TimelineEvent
 from stressor.base.common.text import format_name_list
 from stressor.base.model.outcomes import Verdict
 from stressor.base.objective.render import describe_misses, describe_objective, describe_windows, format_time
+from stressor.measure.registry import SOAK_KINDS
 from stressor.measure.report.results.soak.loads import describe_soak_load, describe_soak_parts
-from stressor.measure.workloads.registry import SOAK_KINDS
 
 MAX_MISS_SENTENCES = 4
 _MIN_SENTENCES_PER_PHASE = 2

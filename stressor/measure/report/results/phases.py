@@ -19,6 +19,7 @@ from stressor.engine.journal import notes
 from stressor.engine.journal.reader import Journal
 from stressor.engine.journal.records import JournalRecord, RecordKind
 from stressor.engine.journal.values import DEFAULT_PERIOD_S, UNKNOWN_INT
+from stressor.measure.registry import SOAK_KINDS, WORKLOADS_BY_KIND
 from stressor.measure.report.model import RunReport, StepFact
 from stressor.measure.report.replay import records
 from stressor.measure.report.replay.phase_progress import list_phase_results
@@ -32,15 +33,14 @@ from stressor.measure.report.results.soak.parts import (
     list_parts,
     read_earlier_parts,
 )
+from stressor.measure.soak.inherited_levels import CPU, CPU_SHARE, MEMORY
+from stressor.measure.soak.levels import derive_capacity_share, derive_search_load
+from stressor.measure.soak.stage_results import get_share
 from stressor.measure.workloads.base import analysis
 from stressor.measure.workloads.base.analysis import PhaseEvidence, SignalSeries, Silence, StepEvidence, TimeWindow
 from stressor.measure.workloads.base.paced_pods import is_self_paced
 from stressor.measure.workloads.base.readyz_figures import KNEE_CORES
 from stressor.measure.workloads.memory import spec as memory_spec
-from stressor.measure.workloads.registry import SOAK_KINDS, WORKLOADS_BY_KIND
-from stressor.measure.workloads.soak.inherited_levels import CPU, CPU_SHARE, MEMORY
-from stressor.measure.workloads.soak.levels import derive_capacity_share, derive_search_load
-from stressor.measure.workloads.soak.stage_results import get_share
 
 _StepRecord = notes.FactNote | fx.GrantRequests | fx.EndStep | ev.PodsFilled | ev.LoadMissed | ev.LoadFinished
 """These name their step by its index."""

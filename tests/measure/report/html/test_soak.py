@@ -22,11 +22,11 @@ from stressor.base.objective.windows import split_hold
 from stressor.engine.controller.dependencies import ResumedRun
 from stressor.engine.controller.events import ProbeMeasured
 from stressor.engine.journal.reader import Journal
+from stressor.measure.registry import evaluate_phase
 from stressor.measure.report.formats.html.charts import Timeline, build_signal_charts
 from stressor.measure.report.formats.html.render import render_html_report
 from stressor.measure.report.formats.html.soak import build_soak_timeline
 from stressor.measure.report.live.page import LivePage
-from stressor.measure.workloads.registry import evaluate_phase
 from tests.load.run.watch.test_commands import write_journal
 from tests.measure.report.html.test_figures import get_line_chart
 from tests.measure.report.html.test_render import HOSTILE, build_chart

@@ -6,11 +6,11 @@ import pytest
 
 from stressor.base import wire
 from stressor.base.model.outcomes import Verdict
+from stressor.measure.registry import evaluate_phase
 from stressor.measure.report.results.headline_requests import describe_objectives
 from stressor.measure.workloads.base.analysis import StepFact
 from stressor.measure.workloads.base.process_costs import COUNTERS_TOPIC, CounterReading, ReadingPoint
 from stressor.measure.workloads.base.process_counters import HostCounters, ProcessCounters
-from stressor.measure.workloads.registry import evaluate_phase
 from tests.measure.workloads.api.test_analysis import HEALTHY, READY, SLOW, build_api_step
 from tests.support.phase_evidence import build_phase
 from tests.support.probe_windows import add_probe

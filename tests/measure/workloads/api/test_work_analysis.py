@@ -6,11 +6,11 @@ import pytest
 
 from stressor.base import wire
 from stressor.base.model.outcomes import Verdict
+from stressor.measure.registry import evaluate_phase
 from stressor.measure.workloads.base import work_counts as counts
 from stressor.measure.workloads.base.analysis import StepFact
 from stressor.measure.workloads.base.process_costs import ReadingPoint
 from stressor.measure.workloads.base.process_counters import Program
-from stressor.measure.workloads.registry import evaluate_phase
 from tests.measure.workloads.api.test_analysis import READY, build_api_step
 from tests.measure.workloads.api.test_cpu_cost import build_readings
 from tests.support.phase_evidence import build_phase

@@ -28,6 +28,7 @@ from stressor.engine.controller.persistent import PersistentMap
 from stressor.load.plan.overview import render_risks
 from stressor.load.plan.phase_file import load_suite
 from stressor.load.plan.service import make_plan
+from stressor.measure.registry import TRAITS_BY_KIND, get_workload, list_unmet_requirements
 from stressor.measure.report.results.search.text import describe_confirmation, describe_search_end
 from stressor.measure.workloads.api import search as api_search
 from stressor.measure.workloads.api.client import ApiReply, ClientStats
@@ -37,7 +38,6 @@ from stressor.measure.workloads.api_distributed import budget, parse, search, sp
 from stressor.measure.workloads.api_distributed.analysis import evaluate_phase
 from stressor.measure.workloads.api_distributed.histogram import BOUNDS_US, estimate_quantile_s
 from stressor.measure.workloads.base.search_result import evaluate_search
-from stressor.measure.workloads.registry import TRAITS_BY_KIND, get_workload, list_unmet_requirements
 from stressor.track.manifests.rbac import ExtraPermissions, RbacProfile, list_permissions
 from tests.load.run.test_launcher import LauncherHarness
 from tests.measure.workloads.api_distributed.test_workload import FAST_US, READY, build_load_step, build_report

@@ -7,8 +7,8 @@ import pytest
 from stressor.base.common.results import Finding
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.signals import ProbeVerb
+from stressor.measure.registry import evaluate_phase, get_workload
 from stressor.measure.workloads.base.analysis import PhaseEvidence, TimeWindow
-from stressor.measure.workloads.registry import evaluate_phase, get_workload
 from tests.measure.workloads.cpu.test_analysis import build_latency_series, build_ramp
 from tests.support.phase_evidence import BASELINE_S, build_phase, build_step
 from tests.support.probe_windows import add_probe

@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.model.outcomes import LoadResult, Termination, Verdict
+from stressor.measure.registry import evaluate_phase
 from stressor.measure.workloads.base.analysis import StepFact
 from stressor.measure.workloads.base.readiness import STARTS_AFTER_TOPIC, STARTS_BEFORE_TOPIC, evaluate_readiness
-from stressor.measure.workloads.registry import evaluate_phase
 from tests.support.phase_evidence import build_phase, build_series, build_step
 
 STEP = build_step(0, ("n1",))

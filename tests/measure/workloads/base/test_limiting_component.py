@@ -6,10 +6,10 @@ import pytest
 
 from stressor.base.common.search_results import TrialOutcome, TrialPurpose
 from stressor.base.model.plans import RampStop, RampStopReason
+from stressor.measure.registry import evaluate_phase
 from stressor.measure.workloads.base.analysis import SignalSeries, StepFact
 from stressor.measure.workloads.base.limiting_component import find_limiting_component
 from stressor.measure.workloads.base.slowest_webhook import SLOWEST_WEBHOOK_TOPIC
-from stressor.measure.workloads.registry import evaluate_phase
 from tests.support.phase_evidence import build_series
 from tests.support.probe_windows import add_probe
 from tests.support.search_evidence import LIMIT_STEP, add_series, build_search, change_step, change_trial

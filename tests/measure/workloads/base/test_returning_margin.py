@@ -6,7 +6,7 @@ import pytest
 
 from stressor.base.common.search_results import TrialOutcome, TrialPurpose
 from stressor.base.model.plans import RampStop, RampStopReason
-from stressor.measure.workloads.registry import evaluate_phase
+from stressor.measure.registry import evaluate_phase
 from tests.support.search_evidence import CONFIRM_STEP, LIMIT_STEP, RISE_STEP, build_search, change_trial
 
 MARGIN = {"outcome": TrialOutcome.MARGIN, "margin_signal": "etcd_wal_fsync_p99_s", "is_transient": True}

@@ -8,7 +8,7 @@ from stressor.base.common.search_results import SearchLimit, TrialOutcome, Trial
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import RampStop, RampStopReason
 from stressor.base.model.signals import ProbeVerb, ProbeWindow
-from stressor.measure.workloads.registry import evaluate_phase
+from stressor.measure.registry import evaluate_phase
 from tests.support.search_evidence import (
     BRACKETED,
     CONFIRM_STEP,

@@ -13,6 +13,7 @@ from stressor.base.model.plans import Objective
 from stressor.base.model.signals import ProbeVerb, ProbeWindow
 from stressor.base.stats.latency import count_by_bucket
 from stressor.engine.journal.writer import encode_value
+from stressor.measure.registry import evaluate_phase
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.formats.junit import render_junit_report
 from stressor.measure.report.formats.markdown import render_markdown_report
@@ -22,7 +23,6 @@ from stressor.measure.report.replay.records import decode_fields
 from stressor.measure.report.results.capacity import build_capacity_line, find_first_bottleneck, select_fixes
 from stressor.measure.workloads.api.parse import PriorityLevelStats
 from stressor.measure.workloads.base.analysis import PhaseEvidence
-from stressor.measure.workloads.registry import evaluate_phase
 from tests.measure.workloads.api import test_analysis as api_tests
 from tests.measure.workloads.cpu.test_knee import build_ramp
 from tests.measure.workloads.density import test_levels as density_tests

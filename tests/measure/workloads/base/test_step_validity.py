@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.model.outcomes import LoadResult, Verdict
+from stressor.measure.registry import evaluate_phase
 from stressor.measure.workloads.base.analysis import (
     StepEvidence,
     TimeWindow,
@@ -12,7 +13,6 @@ from stressor.measure.workloads.base.analysis import (
     find_etcd_leaders,
     find_invalid_reasons,
 )
-from stressor.measure.workloads.registry import evaluate_phase
 from tests.support.phase_evidence import build_phase, build_series, build_step
 
 GOOD = build_step(0, ["n1", "n2"])

@@ -6,9 +6,9 @@ import pytest
 
 from stressor.access.kube.model import PodFacts
 from stressor.lab.simulation.scenarios import make_step
+from stressor.measure.registry import schedule_paced_pods
 from stressor.measure.workloads.base.fill_rules import count_ready_pods, find_fault
 from stressor.measure.workloads.base.pod_ledger import PacedJob, PodLedger
-from stressor.measure.workloads.registry import schedule_paced_pods
 
 REAL = PodFacts("ns", "real", "real", "r", "0", "job", "n1", "Running", "running", is_owned_by_job=True)
 SURPLUS = replace(REAL, name="surplus", uid="surplus")

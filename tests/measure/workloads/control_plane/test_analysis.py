@@ -5,8 +5,8 @@ from dataclasses import replace
 
 from stressor.base.common.results import PhaseResult
 from stressor.base.model.outcomes import LoadResult, Verdict
+from stressor.measure.registry import evaluate_phase
 from stressor.measure.workloads.base.analysis import SignalSeries, StepEvidence, StepFact
-from stressor.measure.workloads.registry import evaluate_phase
 from tests.support.phase_evidence import build_phase, build_series, build_step
 
 SECONDS = [float(second) for second in range(200)]

@@ -19,6 +19,7 @@ from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.schedule import START_MARGIN_S
 from stressor.lab.simulation.scenarios import make_plan, make_step
+from stressor.measure.registry import evaluate_phase
 from stressor.measure.report.results.phases import collect_evidence
 from stressor.measure.workloads.control_plane.etcdctl_driver import (
     Etcdctl,
@@ -26,7 +27,6 @@ from stressor.measure.workloads.control_plane.etcdctl_driver import (
     build_key_prefix,
 )
 from stressor.measure.workloads.control_plane.planning import validate_etcd_write_plan
-from stressor.measure.workloads.registry import evaluate_phase
 from tests.load.run.test_launcher_peer import ClockAdvancingEvent
 from tests.measure.workloads.control_plane.test_parse import build_status_output
 from tests.support.fake_clock import ManualClock

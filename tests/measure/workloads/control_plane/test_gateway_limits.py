@@ -5,8 +5,8 @@ import pytest
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller.rate_limit import is_apiserver_load
 from stressor.lab.simulation.scenarios import make_plan, make_step
+from stressor.measure.registry import TRAITS_BY_KIND
 from stressor.measure.workloads.control_plane.spec import WriteTimings, explain_client_bottleneck
-from stressor.measure.workloads.registry import TRAITS_BY_KIND
 from tests.support.controller_scenario import ControllerScenario
 
 STEP = make_step(kind="control_plane", params={"client": "gateway"}, hold_s=60.0, deadline_s=150.0)

@@ -6,9 +6,9 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.model.outcomes import Verdict
+from stressor.measure.registry import evaluate_phase
 from stressor.measure.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence
 from stressor.measure.workloads.cpu.analysis import measure_busy_cores
-from stressor.measure.workloads.registry import evaluate_phase
 from tests.support.phase_evidence import BASELINE_S, GAP_S, HOLD_S, build_phase, build_series, build_step
 
 NODES = ("n1", "n2", "n3")

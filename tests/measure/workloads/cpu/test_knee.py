@@ -12,9 +12,9 @@ from stressor.base.model.plans import Ramp, RampLevel, RampStop, RampStopReason
 from stressor.base.model.signals import ProbeVerb
 from stressor.base.stats.knee import interpolate_crossing
 from stressor.base.stats.latency import count_by_bucket
+from stressor.measure.registry import evaluate_phase
 from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence
 from stressor.measure.workloads.cpu.cores import measure_busy_cores
-from stressor.measure.workloads.registry import evaluate_phase
 from tests.support.phase_evidence import build_phase, build_step
 from tests.support.probe_windows import SERVERS, add_probe, shorten_hold
 

@@ -8,8 +8,8 @@ import pytest
 from stressor.base.common.results import Measurement, PhaseResult
 from stressor.base.model.outcomes import Verdict
 from stressor.engine.controller.arms import order_arms
+from stressor.measure.registry import evaluate_phase
 from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence
-from stressor.measure.workloads.registry import evaluate_phase
 from tests.support.phase_evidence import build_phase, build_series, build_step
 from tests.support.probe_windows import SERVERS, add_probe, shorten_hold
 

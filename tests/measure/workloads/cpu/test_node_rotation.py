@@ -8,9 +8,9 @@ import pytest
 from stressor.base.common.results import PhaseResult
 from stressor.base.model.outcomes import Verdict
 from stressor.engine.controller import schedule
+from stressor.measure.registry import evaluate_phase
 from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence
 from stressor.measure.workloads.cpu.analysis import evaluate_placement
-from stressor.measure.workloads.registry import evaluate_phase
 from tests.support.phase_evidence import BASELINE_S, GAP_S, HOLD_S, build_phase, build_series, build_step
 
 NODES = ("n1", "n2", "n3")

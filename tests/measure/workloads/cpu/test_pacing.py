@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from stressor.base.model.outcomes import Verdict
+from stressor.measure.registry import get_workload
 from stressor.measure.workloads.base.stress_ng import build_common_options, compute_busy_cores
 from stressor.measure.workloads.cpu import spec
-from stressor.measure.workloads.registry import get_workload
 from tests.e2e.harness import wait_for
 from tests.support.load_container import RUN, list_descendants, measure_cpu_s, read_process_files, start_load
 

@@ -6,9 +6,9 @@ import pytest
 
 from stressor.access.kube.capacity import FreeResources
 from stressor.base.model.plans import RampStop, RampStopReason
+from stressor.measure.registry import evaluate_phase, get_workload
 from stressor.measure.workloads.base.scaling import UsableResources
 from stressor.measure.workloads.cpu import search, spec
-from stressor.measure.workloads.registry import evaluate_phase, get_workload
 from tests.load.plan.test_levels import plan_phase  # noqa: F401
 from tests.measure.workloads.cpu.test_spec import read_fixture
 from tests.support.inventories import load_inventory

@@ -7,8 +7,8 @@ import pytest
 
 from stressor.base.common.results import Measurement, PhaseResult
 from stressor.base.model.outcomes import LoadResult, Verdict
+from stressor.measure.registry import evaluate_phase
 from stressor.measure.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence, StepFact
-from stressor.measure.workloads.registry import evaluate_phase
 from tests.support.phase_evidence import build_phase, build_series, build_step
 
 NODES = ("n1", "n2", "n3")

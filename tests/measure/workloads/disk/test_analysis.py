@@ -6,8 +6,8 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.model.outcomes import LoadResult, Verdict
+from stressor.measure.registry import evaluate_phase
 from stressor.measure.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence
-from stressor.measure.workloads.registry import evaluate_phase
 from tests.support.phase_evidence import BASELINE_S, HOLD_S, build_phase, build_series, build_step
 
 PROBE = {"profile": "fsync"}

@@ -11,11 +11,11 @@ from stressor.base.model.plans import DEFAULT_OBJECTIVE, RampStop, RampStopReaso
 from stressor.base.model.signals import Comparison, GateAction, Sample
 from stressor.engine.controller.capacity.rule import NextTrial, choose_next_trial
 from stressor.engine.controller.gate_margin import build_margin_monitors, check_margins
+from stressor.measure.registry import evaluate_phase
 from stressor.measure.report.results.search.headline import build_resource_line
 from stressor.measure.workloads.base.search_result import find_limit_trial
 from stressor.measure.workloads.base.spec import STORAGE_GATES
 from stressor.measure.workloads.disk import fio, search, spec
-from stressor.measure.workloads.registry import evaluate_phase
 from tests.load.plan.test_levels import plan_phase  # noqa: F401
 from tests.support.inventories import load_inventory
 from tests.support.paths import FIXTURE_DIR

@@ -4,9 +4,9 @@ import pytest
 
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import ParamValue
+from stressor.measure.registry import get_workload
 from stressor.measure.workloads.disk import fio
 from stressor.measure.workloads.disk import spec as disk_spec
-from stressor.measure.workloads.registry import get_workload
 from tests.support.param_errors import list_messages
 from tests.support.paths import FIXTURE_DIR
 

@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.model.outcomes import Verdict
+from stressor.measure.registry import evaluate_phase
 from stressor.measure.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence
 from stressor.measure.workloads.isolation.analysis import PulseArm
-from stressor.measure.workloads.registry import evaluate_phase
 from tests.support.phase_evidence import build_phase, build_series, build_step
 from tests.support.pulses import plan_pulse_rounds
 

@@ -8,8 +8,8 @@ import pytest
 from stressor.base.common.results import PhaseResult
 from stressor.base.model.outcomes import LoadResult, Termination, Verdict
 from stressor.base.model.plans import Ramp, RampLevel, RampStop, RampStopReason
+from stressor.measure.registry import evaluate_phase
 from stressor.measure.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence, StepFact, TimeWindow
-from stressor.measure.workloads.registry import evaluate_phase
 from tests.support.phase_evidence import BASELINE_S, GAP_S, HOLD_S, build_phase, build_series, build_step
 from tests.support.probe_windows import add_probe
 

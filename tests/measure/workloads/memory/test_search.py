@@ -7,9 +7,9 @@ import pytest
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import RampStop, RampStopReason
 from stressor.engine.controller.capacity.rule import list_rises
+from stressor.measure.registry import evaluate_phase
 from stressor.measure.workloads.base.analysis import StepFact
 from stressor.measure.workloads.memory import spec
-from stressor.measure.workloads.registry import evaluate_phase
 from tests.load.plan.test_levels import GIB, plan_phase, size_nodes  # noqa: F401
 from tests.support.search_evidence import RISE_STEP, build_search, change_step
 

@@ -10,8 +10,8 @@ import pytest
 
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import ParamValue
+from stressor.measure.registry import evaluate_phase
 from stressor.measure.workloads.memory import spec as memory_spec
-from stressor.measure.workloads.registry import evaluate_phase
 from tests.support.param_errors import list_messages
 from tests.support.paths import FIXTURE_DIR
 from tests.support.phase_evidence import build_phase, build_step

@@ -9,6 +9,7 @@ import pytest
 from stressor.base.common.results import Measurement, PhaseResult
 from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.engine.journal.writer import encode_value
+from stressor.measure.registry import evaluate_phase
 from stressor.measure.workloads.base.analysis import StepEvidence, StepFact
 from stressor.measure.workloads.network.analysis import read_node_facts
 from stressor.measure.workloads.network.overlay import (
@@ -18,7 +19,6 @@ from stressor.measure.workloads.network.overlay import (
     NodeTraffic,
     QdiscStats,
 )
-from stressor.measure.workloads.registry import evaluate_phase
 from tests.support.phase_evidence import build_phase, build_step
 from tests.support.probe_windows import add_probe
 

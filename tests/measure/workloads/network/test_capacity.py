@@ -7,8 +7,8 @@ import pytest
 from stressor.base.common.request_results import ServerRequests
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import Objective
+from stressor.measure.registry import evaluate_phase
 from stressor.measure.workloads.base import written_objective
-from stressor.measure.workloads.registry import evaluate_phase
 from tests.measure.workloads.network.test_analysis import ABBA, LAB, build_steps
 from tests.support.phase_evidence import build_phase
 from tests.support.probe_windows import add_probe

@@ -15,11 +15,11 @@ from stressor.engine.journal.reader import parse_journal
 from stressor.engine.journal.writer import encode_value
 from stressor.lab.simulation.incident import to_journal_records
 from stressor.lab.simulation.scenarios import make_plan, make_step
+from stressor.measure.registry import evaluate_phase
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.results import phases
 from stressor.measure.workloads.base.analysis import StepFact
 from stressor.measure.workloads.network import spec
-from stressor.measure.workloads.registry import evaluate_phase
 from tests.measure.workloads.network.test_analysis import ABBA
 from tests.measure.workloads.network.test_capacity import HEALTHY, build_pairs
 from tests.support.controller_scenario import ControllerScenario

@@ -9,6 +9,7 @@ from stressor.base import wire
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import Objective
 from stressor.engine.controller import effects as fx
+from stressor.measure.registry import get_workload
 from stressor.measure.workloads.base.process_costs import (
     COUNTERS_TOPIC,
     PROFILE_TOPIC,
@@ -17,7 +18,6 @@ from stressor.measure.workloads.base.process_costs import (
     ReadingPoint,
 )
 from stressor.measure.workloads.base.process_counters import HostCounters, ProcessCounters
-from stressor.measure.workloads.registry import get_workload
 from tests.support.paced_cluster import NO_ADDRESS, NODES, ClusterModel, PacedRun, plan_paced_phase
 
 MIB = 2**20

@@ -8,8 +8,8 @@ from stressor.base.errors import ExitCode
 from stressor.base.model.outcomes import Verdict
 from stressor.engine.controller import events as ev
 from stressor.load.preflight.checks.rbac import list_run_permissions
+from stressor.measure.registry import POD_WATCH_KINDS
 from stressor.measure.workloads.pod_rate import spec
-from stressor.measure.workloads.registry import POD_WATCH_KINDS
 from tests.support.paced_cluster import ClusterModel, PacedRun, plan_paced_phase
 from tests.support.param_errors import list_messages
 from tests.support.plan_inputs import INVENTORY

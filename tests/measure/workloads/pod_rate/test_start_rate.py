@@ -10,10 +10,10 @@ from stressor.base.common.search_results import SearchLimit, TrialOutcome
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import RampRange
 from stressor.engine.controller.schedule import validate_plan
+from stressor.measure.registry import TRAITS_BY_KIND
 from stressor.measure.report.replay.searches import SearchTracker
 from stressor.measure.report.results.search.headline import build_resource_line, describe_limit
 from stressor.measure.report.results.search.progress import describe_answer
-from stressor.measure.workloads.registry import TRAITS_BY_KIND
 from tests.support import paced_cluster
 from tests.support.journals import build_journal
 from tests.support.paced_cluster import ClusterModel, PacedRun, plan_paced_phase

@@ -17,6 +17,7 @@ from stressor.engine.controller.capacity.duration import estimate_trial_s
 from stressor.engine.controller.machine import start_run
 from stressor.load.plan.cli import plan as plan_command
 from stressor.load.run.progress import ProgressPrinter
+from stressor.measure.registry import TRAITS_BY_KIND
 from stressor.measure.report.replay.searches import SearchTracker
 from stressor.measure.report.results.phases import collect_evidence
 from stressor.measure.report.results.search.progress import describe_answer
@@ -24,7 +25,6 @@ from stressor.measure.report.results.search.text import describe_search_end
 from stressor.measure.workloads.base import pod_fill
 from stressor.measure.workloads.base.pod_fill import MAX_PODS_IN_PROGRESS
 from stressor.measure.workloads.pods_held import spec
-from stressor.measure.workloads.registry import TRAITS_BY_KIND
 from tests.load.plan.test_overview import INVENTORY
 from tests.support.fake_kube import ApiFault, make_quota_conflict
 from tests.support.journals import build_journal

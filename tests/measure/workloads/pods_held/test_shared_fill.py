@@ -12,11 +12,11 @@ from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.capacity.shared_fill import find_rate_step
 from stressor.engine.signals.etcd import DB_SIZE_SIGNAL
+from stressor.measure.registry import TRAITS_BY_KIND
 from stressor.measure.report.replay.searches import SearchTracker
 from stressor.measure.report.results.phases import evaluate_phases
 from stressor.measure.report.results.search.progress import build_answer
 from stressor.measure.workloads.pod_rate.spec import fit_to_etcd_space
-from stressor.measure.workloads.registry import TRAITS_BY_KIND
 from tests.support.journals import build_journal
 from tests.support.paced_cluster import ClusterModel, PacedRun, plan_paced_phases
 

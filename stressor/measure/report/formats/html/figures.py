@@ -12,6 +12,7 @@ from stressor.base.common.text import format_compact, format_elapsed, format_nam
 from stressor.base.common.units import format_amount, format_duration, format_number
 from stressor.base.model.outcomes import Verdict
 from stressor.base.stats.knee import SLO_RATIO
+from stressor.measure.registry import POD_STARTUP_KINDS, SOAK_KINDS
 from stressor.measure.report.formats.html.misses import build_miss_marks
 from stressor.measure.report.formats.html.plots import (
     Axis,
@@ -28,7 +29,6 @@ from stressor.measure.report.formats.html.soak import list_loaded_segments
 from stressor.measure.report.results.capacity import describe_capacity
 from stressor.measure.workloads.base.readyz_figures import KNEE_CORES, READYZ_MEDIAN
 from stressor.measure.workloads.base.spec import ETCD_FSYNC_P99_LIMIT_S
-from stressor.measure.workloads.registry import POD_STARTUP_KINDS, SOAK_KINDS
 
 _CONTRAST = re.compile(r"(without_load_)?(\w+)_against_(\w+)_ratio")
 _STARTUP_STAGE = re.compile(r"(startup_)?(total|scheduler|kubelet|sandbox|container)_(p50|p90|p99)_s")

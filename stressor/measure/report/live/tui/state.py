@@ -22,13 +22,13 @@ from stressor.engine.controller.thresholds import GateMonitor, apply_sample, bui
 from stressor.engine.journal.notes import RunVerdict
 from stressor.engine.journal.records import JournalRecord, RecordKind
 from stressor.engine.journal.values import EMPTY_PLAN, UNKNOWN_INT, get_known, list_known_gates
+from stressor.measure.registry import TRAITS_BY_KIND
 from stressor.measure.report.formats.record_text import describe_record
 from stressor.measure.report.live.requests import LiveRequests
 from stressor.measure.report.model import JOURNAL_SILENCE_S, BreachFact, ProofFact, summarize_breach
 from stressor.measure.report.replay.searches import SearchTracker
 from stressor.measure.report.replay.stages import StageTracker
 from stressor.measure.report.results.search.progress import build_answer, describe_answer
-from stressor.measure.workloads.registry import TRAITS_BY_KIND
 
 NEAR_LIMIT_RATIO = 0.75
 """For display only; it affects no decision."""

@@ -9,6 +9,7 @@ from stressor.base.common.search_results import TrialOutcome
 from stressor.base.model.outcomes import Verdict
 from stressor.base.objective.misses import select_outages
 from stressor.base.objective.render import describe_misses
+from stressor.measure.registry import SOAK_KINDS, WORKLOADS_BY_KIND
 from stressor.measure.report.model import ClusterFinding, ClusterTopic, FindingState, Requirements, RunReport
 from stressor.measure.report.replay.health_checks import describe_health_checks
 from stressor.measure.report.results.assessment.demand import RunPhase, get_share
@@ -17,7 +18,6 @@ from stressor.measure.report.results.cluster_text import describe_finding
 from stressor.measure.report.results.search.phases import get_resource_name
 from stressor.measure.report.results.signal_text import describe_breach, describe_breached_component
 from stressor.measure.workloads.base.requests import build_log_advice
-from stressor.measure.workloads.registry import SOAK_KINDS, WORKLOADS_BY_KIND
 
 HALF = 0.5
 _TEST_NAMES = {"Soak": "Sustained load", "Soak disk": "Sustained disk load", "Density": "Burst"}

@@ -16,6 +16,7 @@ from stressor.base.model.plans import DEFAULT_OBJECTIVE
 from stressor.base.objective.render import format_length
 from stressor.engine.controller.slow_disk import FASTER_DISK_ADVICE
 from stressor.engine.signals.etcd import QUANTILE_MIN_COUNT
+from stressor.measure.registry import WORKLOADS_BY_KIND
 from stressor.measure.report.model import ClusterTopic, FindingState, PodRequirement, Requirements
 from stressor.measure.report.replay.health_checks import describe_health_checks
 from stressor.measure.report.results.assessment.demand import RunPhase, get_share
@@ -34,7 +35,6 @@ from stressor.measure.report.results.search.phases import get_resource_name
 from stressor.measure.report.results.search.text import describe_start_times, format_answer
 from stressor.measure.report.results.soak.loads import describe_soak_load
 from stressor.measure.workloads.base.paced_pods import SCHEDULER
-from stressor.measure.workloads.registry import WORKLOADS_BY_KIND
 
 START_LIMIT_S = 5.0
 ASSESS_COMMAND = "stressor preflight --assess"

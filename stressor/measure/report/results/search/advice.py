@@ -12,6 +12,7 @@ from stressor.base.common.units import format_amount, format_number
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import Plan, Ramp, RampStopReason
 from stressor.engine.journal.reader import Journal
+from stressor.measure.registry import WORKLOADS_BY_KIND
 from stressor.measure.report.model import RunReport
 from stressor.measure.report.replay.probe_windows import read_probe_windows
 from stressor.measure.report.replay.run import replay_journal
@@ -29,7 +30,6 @@ from stressor.measure.report.results.search.api_advice import (
 from stressor.measure.report.results.search.text import describe_search_end
 from stressor.measure.workloads.base.scaling import LoadScale
 from stressor.measure.workloads.base.workload import Workload
-from stressor.measure.workloads.registry import WORKLOADS_BY_KIND
 
 GO_HIGHER_CODES = (Code.CAPACITY_AT_CEILING, Code.CAPACITY_AT_GENERATOR_LIMIT)
 _CEILING_FACTOR = 2.0

@@ -11,6 +11,7 @@ from stressor.base.common.text import format_name_list
 from stressor.base.common.units import format_amount, format_duration, format_number
 from stressor.base.model.outcomes import Verdict
 from stressor.base.objective.render import format_objective
+from stressor.measure.registry import SOAK_KINDS, WORKLOADS_BY_KIND
 from stressor.measure.report.model import CapacityLine, Fix, RunReport
 from stressor.measure.report.results.capacity import build_capacity_line, name_shared_resources, select_fixes
 from stressor.measure.report.results.search.advice import GO_HIGHER_CODES
@@ -29,7 +30,6 @@ from stressor.measure.report.results.search.text import (
 from stressor.measure.report.results.signal_text import describe_breach
 from stressor.measure.workloads.disk import spec as disk_spec
 from stressor.measure.workloads.disk.search import SYNC_MEAN, SYNC_P99
-from stressor.measure.workloads.registry import SOAK_KINDS, WORKLOADS_BY_KIND
 
 NOT_MEASURED = "not measured"
 _THROUGHPUT_UNIT = "Gbit/s"

@@ -11,12 +11,12 @@ from stressor.base.objective.misses import find_miss_periods
 from stressor.base.objective.windows import is_caused_by_search, select_started_in
 from stressor.engine.journal.reader import Journal
 from stressor.engine.journal.records import RecordKind
+from stressor.measure.registry import WORKLOADS_BY_KIND
 from stressor.measure.report.replay.probe_windows import read_probe_windows
 from stressor.measure.report.replay.run import replay_journal
 from stressor.measure.report.replay.searches import SearchProgress
 from stressor.measure.report.results.search.api_advice import find_api_limit
 from stressor.measure.workloads.base import api_rate
-from stressor.measure.workloads.registry import WORKLOADS_BY_KIND
 from stressor.safety.cluster.config_snapshot import ConfigSnapshot, deserialize_snapshot
 from stressor.safety.cluster.node_hardware import count_like_nodes
 

@@ -59,7 +59,7 @@ def describe_range(search: SearchProgress) -> str:
 def build_answer(search: SearchProgress) -> Capacity | None:
     """Return the answer by the report's own rule, once the search and its idle check are over."""
     # Not at the top: `status` rarely needs the workloads, and they take half of its import time.
-    from stressor.measure.workloads.registry import WORKLOADS_BY_KIND
+    from stressor.measure.registry import WORKLOADS_BY_KIND
 
     workload = WORKLOADS_BY_KIND.get(search.step.kind)
     if workload is None or workload.search is None or not search.started_steps:

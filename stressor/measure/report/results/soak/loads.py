@@ -6,7 +6,7 @@ from dataclasses import astuple
 from stressor.base.common.request_results import RequestType
 from stressor.base.common.soak_results import MIN_DELIVERED_RATIO, SoakLoad, SoakStage, SoakSummary
 from stressor.base.common.units import format_amount, format_duration, format_loaded_time
-from stressor.measure.workloads.soak.stage_results import list_good_stages
+from stressor.measure.soak.stage_results import list_good_stages
 
 STAGE_TABLE_CAPTION = "planned cores, memory and pods on each node, and requests in all"
 NOT_STARTED = "not started"

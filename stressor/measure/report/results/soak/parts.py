@@ -13,17 +13,17 @@ from stressor.base.model.plans import Step
 from stressor.base.objective.windows import WINDOW_S
 from stressor.engine.journal.reader import Journal, cache_per_journal
 from stressor.engine.journal.records import RecordKind
+from stressor.measure.registry import SOAK_KINDS, evaluate_phase
 from stressor.measure.report.model import RecordData
 from stressor.measure.report.replay import records
 from stressor.measure.report.replay.run import replay_journal
 from stressor.measure.report.results.soak.end import EarlyEnd, add_late_misses, find_early_end, has_unexplained_misses
 from stressor.measure.report.results.soak.reboots import find_lost_boot_ids, read_boot_ids, report_reboots
+from stressor.measure.soak.join import join_parts
+from stressor.measure.soak.joined_drift import map_harmless_latencies_s, sample_latencies
+from stressor.measure.soak.stage_results import get_share, measure_load, measure_stage, split_into_stages
+from stressor.measure.soak.trends import list_memory_floors
 from stressor.measure.workloads.base.analysis import PhaseEvidence
-from stressor.measure.workloads.registry import SOAK_KINDS, evaluate_phase
-from stressor.measure.workloads.soak.join import join_parts
-from stressor.measure.workloads.soak.joined_drift import map_harmless_latencies_s, sample_latencies
-from stressor.measure.workloads.soak.stage_results import get_share, measure_load, measure_stage, split_into_stages
-from stressor.measure.workloads.soak.trends import list_memory_floors
 
 MIN_MEASURED_S = 10.0
 """An interrupted part that is shorter has too few readings to judge. Its time is repeated, and its failures stay."""

@@ -1,0 +1,47 @@
+"""The definition of the `soak` workload."""
+
+from dataclasses import replace
+
+from stressor.engine.controller.traits import KindTraits, LoadOrigin
+from stressor.measure.soak import analysis, disk_spec, parts, spec, stage_parts, stages, trends
+from stressor.measure.workloads.base.workload import Analysis, Planning, Tracking, Workload
+
+WORKLOAD = Workload(
+    kind=spec.KIND,
+    defaults=spec.DEFAULTS,
+    validate_params=spec.validate_params,
+    get_requirements=spec.get_requirements,
+    build_command=spec.build_command,
+    parse_result=spec.parse_result,
+    traits=KindTraits(origin=LoadOrigin.PODS, is_soak=True),
+    touches_storage=False,
+    writes_to_etcd=False,
+    planning=Planning(
+        needs_node_memory=True,
+        needs_addresses=lambda phase: stages.get_highest_api_rate(phase) > 0,
+        choose_addresses=stage_parts.choose_api_addresses,
+        planned_params=stages.PLANNED_PARAMS,
+        plan_parts=parts.plan_parts,
+        validate_plan=parts.validate_parts,
+        find_evidence_gaps=analysis.find_evidence_gaps,
+    ),
+    analysis=Analysis(
+        evaluate=analysis.evaluate_soak_phase,
+        evaluates_api_recovery=lambda phase: True,
+        gains_from_time=True,
+    ),
+    tracking=Tracking(
+        metrics=(trends.DRIFT, trends.LAST_MEDIAN, trends.LAST_TIME, *trends.RESIDENT_MEMORY.values()),
+        tools=("fio", "iperf3", "stress-ng"),
+    ),
+)
+DISK_WORKLOAD = replace(
+    WORKLOAD,
+    kind=disk_spec.KIND,
+    defaults=disk_spec.DEFAULTS,
+    validate_params=disk_spec.validate_params,
+    get_requirements=disk_spec.get_requirements,
+    build_command=disk_spec.build_command,
+    parse_result=disk_spec.parse_result,
+    touches_storage=True,
+)

@@ -1,1 +1,0 @@
-"""The `soak_disk` workload: a soak that also writes to disk."""
