@@ -1,5 +1,5 @@
 # The image of the load pods. `stressor image build` builds it. By hand, from the parent folder:
-#   podman build -f containers/load.Containerfile -t REGISTRY/stressor-load:1 image
+#   podman build -f containers/load.Containerfile -t REGISTRY/stressor-load:1 containers
 # Debian 13 has iperf3 3.18, which runs each stream in its own thread.
 ARG BASE=docker.io/library/debian:13-slim
 FROM ${BASE} AS tools

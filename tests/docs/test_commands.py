@@ -62,7 +62,7 @@ def test_site_has_the_help_of_every_command(monkeypatch, tmp_path) -> None:
 
 
 def test_source_points_only_to_existing_pages() -> None:
-    folders = ("stressor", "phases", "playbooks", "inventories", "containers", "image", "scripts", "bench")
+    folders = ("stressor", "phases", "playbooks", "inventories", "containers", "scripts", "bench")
     files = [path for folder in folders for path in (ROOT / folder).rglob("*") if path.suffix in _SOURCE_SUFFIXES]
     text = "\n".join(path.read_text() for path in (*files, ROOT / "Makefile"))
     paths, topics = set(re.findall(r"\bdocs/[\w/-]+\.md", text)), set(re.findall(r"`stressor docs ([\w-]+)`", text))

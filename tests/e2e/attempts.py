@@ -14,7 +14,7 @@ from tests.support.paths import ROOT
 from tests.support.wheel import install_wheel
 
 OUTPUT_DIR = ROOT / "build" / "experiments"
-PRODUCT_PATHS = ("stressor", "phases", "image", "pyproject.toml", "requirements.lock")
+PRODUCT_PATHS = ("stressor", "phases", "containers", "pyproject.toml", "requirements.lock")
 
 
 def resolve_commit():

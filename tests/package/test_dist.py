@@ -100,7 +100,7 @@ def test_both_images_are_built_without_an_engine_and_run(tmp_path: Path) -> None
     buildah("add", "debian", sys.base_prefix, "/opt/python")
     buildah("config", "--env", "PATH=/opt/python/bin:/usr/local/bin:/usr/sbin:/usr/bin", "debian")
     buildah("commit", "debian", "base")
-    for name, context in (("load", "image"), ("cronjob", "dist")):
+    for name, context in (("load", "containers"), ("cronjob", "dist")):
         file = f"containers/{name}.Containerfile"
         buildah("build", "--build-arg", "BASE=localhost/base", "-f", file, "-t", name, context)
         buildah("from", "--name", name, f"localhost/{name}")

@@ -14,11 +14,11 @@ DEFAULT_REPOSITORY = "localhost/stressor-load"
 
 
 def get_containerfile_path() -> Path:
-    return shipped.get_data_dir("containers") / "load.Containerfile"
+    return get_build_context_dir() / "load.Containerfile"
 
 
 def get_build_context_dir() -> Path:
-    return shipped.get_data_dir("image")
+    return shipped.get_data_dir("containers")
 
 
 @cache

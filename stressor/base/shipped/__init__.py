@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-DATA_DIRS = ("containers", "image", "inventories", "phases", "playbooks")
+DATA_DIRS = ("containers", "inventories", "phases", "playbooks")
 """The directories that `stressor examples` copies."""
 
 

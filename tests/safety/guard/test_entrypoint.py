@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.paths import ROOT
 
-ENTRY = ROOT / "image" / "entrypoint.sh"
+ENTRY = ROOT / "containers" / "entrypoint.sh"
 SHELLS = (("dash",), ("bash",), ("busybox", "ash"))
 
 
