@@ -5,7 +5,6 @@ Adapters convert third-party exceptions to these, with the cause chained, so cal
 
 from collections.abc import Mapping
 from enum import IntEnum
-from types import MappingProxyType
 
 
 class ExitCode(IntEnum):
@@ -27,7 +26,7 @@ class ExitCode(IntEnum):
     TERMINATED = 143
 
 
-EXIT_CODE_DESCRIPTIONS: Mapping[ExitCode, str] = MappingProxyType(
+EXIT_CODE_DESCRIPTIONS: Mapping[ExitCode, str] = frozendict(
     {
         ExitCode.PASS: "passed, READY, or every host is proven clean",
         ExitCode.INTERNAL: "unexpected error, or a bug",

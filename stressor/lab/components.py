@@ -5,7 +5,6 @@ import signal
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
-from types import MappingProxyType
 
 from stressor.lab import host as lab_host
 from stressor.lab.errors import LabError
@@ -23,7 +22,7 @@ class Component(StrEnum):
     CONTAINERD = "containerd"
 
 
-EXECUTABLES: Mapping[Component, str] = MappingProxyType(
+EXECUTABLES: Mapping[Component, str] = frozendict(
     {
         Component.APISERVER: "kube-apiserver",
         Component.ETCD: "etcd",

@@ -9,7 +9,6 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from types import MappingProxyType
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
@@ -254,7 +253,7 @@ def _restore_cni_plugin(node: LabNode) -> None:
     _run_on_node(node, "sh", "-euc", _RESTORE_PLUGIN_SCRIPT, "sh", _CNI_PLUGIN)
 
 
-HOST_FAULTS: Mapping[str, HostFault] = MappingProxyType(
+HOST_FAULTS: Mapping[str, HostFault] = frozendict(
     {
         "freeze": HostFault(lambda node: _set_host_frozen(node, True), lambda node: _set_host_frozen(node, False)),
         "cut": HostFault(
@@ -287,7 +286,7 @@ def _get_root(node: LabNode) -> Path:
     return node.paths.get_root(node.host)
 
 
-HOST_LIMITS: Mapping[LabFault, HostLimit] = MappingProxyType(
+HOST_LIMITS: Mapping[LabFault, HostLimit] = frozendict(
     {
         LabFault.PODRATE: HostLimit(
             lambda node, limit: pod_network_limits.limit_pod_rate(_get_root(node), limit),
@@ -310,7 +309,7 @@ class PathFault:
     revert: Callable[[LabNode, LabHost], None]
 
 
-PATH_FAULTS: Mapping[str, PathFault] = MappingProxyType(
+PATH_FAULTS: Mapping[str, PathFault] = frozendict(
     {
         LabFault.PODCUT: PathFault(pod_path_faults.cut_path, pod_path_faults.restore_path),
         LabFault.PODMTU: PathFault(pod_path_faults.drop_large_packets, pod_path_faults.allow_large_packets),

@@ -7,7 +7,6 @@ The `rke2` flavour imitates RKE2's paths and static pods (see `stressor.lab.rke2
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
-from types import MappingProxyType
 
 from stressor.lab import paths
 from stressor.lab.slow_disk import DEFAULT_DELAY_MS
@@ -61,7 +60,7 @@ class FlavourLayout:
         )
 
 
-_LAYOUTS: Mapping[Flavour, FlavourLayout] = MappingProxyType(
+_LAYOUTS: Mapping[Flavour, FlavourLayout] = frozendict(
     {
         Flavour.KUBEADM: FlavourLayout(),
         Flavour.RKE2: FlavourLayout(
@@ -115,7 +114,7 @@ class ProfileName(StrEnum):
     STORAGE_BOUND = "storage-bound"
 
 
-_EVICTION = MappingProxyType({"memory.available": "100Mi", "nodefs.available": "1%", "imagefs.available": "1%"})
+_EVICTION = frozendict({"memory.available": "100Mi", "nodefs.available": "1%", "imagefs.available": "1%"})
 """The upstream memory threshold. Disk thresholds are minimal, because the disk is the machine's."""
 
 
@@ -141,7 +140,7 @@ class LabProfile:
     flavour: Flavour = Flavour.KUBEADM
     cgroup_driver: CgroupDriver = CgroupDriver.CGROUPFS
     flush_ms: float = DEFAULT_DELAY_MS
-    eviction_hard: Mapping[str, str] = field(default_factory=lambda: _EVICTION)
+    eviction_hard: Mapping[str, str] = _EVICTION
     pods_cpu_m: int | None = None
     pod_start_s: float = 0.0
     overlay: bool = False
@@ -176,7 +175,7 @@ _STOCK = LabProfile(
 )
 _ACCESS = replace(_STOCK, base=ProfileName.STOCK)
 
-PROFILES: Mapping[ProfileName, LabProfile] = MappingProxyType(
+PROFILES: Mapping[ProfileName, LabProfile] = frozendict(
     {
         ProfileName.PLAIN: LabProfile(description=("a small healthy cluster with 1 ms flushes",)),
         ProfileName.STOCK: _STOCK,
@@ -234,7 +233,7 @@ PROFILES: Mapping[ProfileName, LabProfile] = MappingProxyType(
             # search's probe running is over three times the flush. With 20 ms, the disk is too slow for any load.
             flush_ms=12.5,
             # As RKE2 and k3s set it (k3s, pkg/daemons/agent).
-            eviction_hard=MappingProxyType({"imagefs.available": "5%", "nodefs.available": "5%"}),
+            eviction_hard=frozendict({"imagefs.available": "5%", "nodefs.available": "5%"}),
             # node1's static pods request 650m of this.
             pods_cpu_m=1200,
             pod_start_s=2.8,

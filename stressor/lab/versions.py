@@ -5,14 +5,13 @@ A user asks for a minor version, such as 1.34. The lab runs a release of it, suc
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from types import MappingProxyType
 
 DEFAULT_KUBERNETES = "1.34"
 DEFAULT_ETCD = "3.6"
 
-COMPILED_KUBERNETES_RELEASES: Mapping[str, str] = MappingProxyType({"1.34": "v1.34.4", "1.37": "v1.37.2"})
+COMPILED_KUBERNETES_RELEASES: Mapping[str, str] = frozendict({"1.34": "v1.34.4", "1.37": "v1.37.2"})
 """The releases of Kubernetes that have Go pins."""
-ETCD_RELEASES: Mapping[str, str] = MappingProxyType({"3.5": "3.5.37", "3.6": "3.6.16", "3.7": "3.7.4"})
+ETCD_RELEASES: Mapping[str, str] = frozendict({"3.5": "3.5.37", "3.6": "3.6.16", "3.7": "3.7.4"})
 """All have Go pins. conda-forge's etcd is too old."""
 COREDNS_RELEASE = "v1.15.0"
 """It has Go pins. conda-forge's CoreDNS is too old for kubeadm's Corefile."""
@@ -33,7 +32,7 @@ class CondaPin:
         return f"v{self.version}"
 
 
-CONDA_PINS: Mapping[str, CondaPin] = MappingProxyType(
+CONDA_PINS: Mapping[str, CondaPin] = frozendict(
     {
         "1.29": CondaPin("1.29.4", "hca7a7c1_0"),
         "1.30": CondaPin("1.30.3", "haa56f51_0"),

@@ -11,7 +11,6 @@ import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
-from types import MappingProxyType
 
 from stressor.base.model.outcomes import StopReason
 from stressor.lab import host as hosting
@@ -41,8 +40,8 @@ class MatrixLoad(StrEnum):
     STRESS_NG = "cpu"
 
 
-PROGRAM: Mapping[MatrixLoad, str] = MappingProxyType({MatrixLoad.FIO: "fio", MatrixLoad.STRESS_NG: "stress-ng"})
-BOUND_S: Mapping[Trigger, float] = MappingProxyType(
+PROGRAM: Mapping[MatrixLoad, str] = frozendict({MatrixLoad.FIO: "fio", MatrixLoad.STRESS_NG: "stress-ng"})
+BOUND_S: Mapping[Trigger, float] = frozendict(
     {
         # Time for a gate to see a slow fsync or go stale (3 periods), plus the kill behind 250 ms flushes.
         Trigger.THRESHOLD: 12.0,
@@ -299,7 +298,7 @@ def _trigger_network_cut(bed: LabHarness, run: RunProcess) -> EndWaiter:
     return wait_for_end
 
 
-TRIGGERS: Mapping[Trigger, Callable[[LabHarness, RunProcess], EndWaiter]] = MappingProxyType(
+TRIGGERS: Mapping[Trigger, Callable[[LabHarness, RunProcess], EndWaiter]] = frozendict(
     {
         Trigger.THRESHOLD: _trigger_threshold,
         Trigger.MANUAL_ABORT: _trigger_manual_abort,

@@ -16,7 +16,6 @@ from enum import StrEnum
 from http.client import HTTPException
 from pathlib import Path
 from random import Random
-from types import MappingProxyType
 
 from tests.support.etcd_cluster import EtcdCluster, EtcdMember, running_etcds
 from tests.support.faulty_disks import slow_disk, stalling_disk
@@ -44,7 +43,7 @@ class LoadKind(StrEnum):
     DEFRAG = "defragmentation"
 
 
-BOUNDS: Mapping[LoadKind, tuple[float, float, str]] = MappingProxyType(
+BOUNDS: Mapping[LoadKind, tuple[float, float, str]] = frozendict(
     {
         LoadKind.FSYNCS: (0.02, 4.0, "s at most"),
         LoadKind.PROCESSORS: (2, 12, "processes"),
@@ -295,7 +294,7 @@ def _b64(text: str) -> str:
     return base64.b64encode(text.encode()).decode()
 
 
-_APPLY: Mapping[LoadKind, LoadFunction] = MappingProxyType(
+_APPLY: Mapping[LoadKind, LoadFunction] = frozendict(
     {
         LoadKind.FSYNCS: _slow_fsyncs,
         LoadKind.PROCESSORS: _load_cpu,

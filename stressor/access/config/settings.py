@@ -13,7 +13,6 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 from pathlib import Path
-from types import MappingProxyType
 
 from stressor.access.config.values import parse_text, require_literal
 from stressor.access.config.yaml_loader import (
@@ -282,7 +281,7 @@ def _resolve_path(config_path: str, path: str, env: Mapping[str, str]) -> str:
 NO_INVENTORY_ERROR = (
     "no inventory: pass --inventory FILE, set $STRESSOR_INVENTORY, or add `inventory: FILE` to stressor.yaml"
 )
-_NO_FLAGS: Mapping[str, object] = MappingProxyType({})
+_NO_FLAGS: Mapping[str, object] = frozendict()
 _ANNOUNCED_KEYS = ("election_timeout", "image", "inventory")
 """Keys that decide what a run does to which cluster. A value that comes from a file is announced."""
 

@@ -14,7 +14,6 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
-from types import MappingProxyType
 from typing import Any
 
 from stressor.base import wire
@@ -262,7 +261,7 @@ def record_drills(
     state: Path,
     cluster: str,
     entries: tuple[DrillEntry, ...],
-    failed: Mapping[str, frozenset[str]] = MappingProxyType({}),
+    failed: Mapping[str, frozenset[str]] = frozendict(),
 ) -> Path:
     """Merge new drill results into the file. Raises ConfigError.
 

@@ -6,7 +6,6 @@ Requests are sent only as the controller grants them (I2).
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
-from types import MappingProxyType
 
 from stressor.base.model.plans import ApiVerb, ParamValue, Step
 from stressor.engine.controller.effects import GrantRequests
@@ -26,7 +25,7 @@ class PerfLoad:
     clients: int
 
 
-PERF_LOADS: Mapping[str, PerfLoad] = MappingProxyType(
+PERF_LOADS: Mapping[str, PerfLoad] = frozendict(
     {"s": PerfLoad(150, 50), "m": PerfLoad(1000, 200), "l": PerfLoad(8000, 500), "xl": PerfLoad(15000, 1000)}
 )
 """`s` is etcd's minimum for any cluster. By etcd's hardware guide it suits up to 50 nodes, `m` 250, `l` 1000 and `xl`

@@ -1,10 +1,8 @@
 """Explain the reason that a guard gives when it kills the load itself."""
 
-from types import MappingProxyType
-
 from stressor.base.model.outcomes import RECOVERY_KILL_REASON
 
-_LIMIT_TRIP_TEXT = MappingProxyType(
+_LIMIT_TRIP_TEXT = frozendict(
     {
         "psi_cpu_some": "tasks waited for a CPU for {} % of the time",
         "psi_io_some": "tasks waited for I/O for {} % of the time",
@@ -15,7 +13,7 @@ _LIMIT_TRIP_TEXT = MappingProxyType(
         "etcd_fsync": "{} etcd fsyncs took longer than half the election timeout",
     }
 )
-_TRIP_TEXT = MappingProxyType(
+_TRIP_TEXT = frozendict(
     {
         "beat": "heartbeat timed out",
         "eof": "its SSH channel closed",
@@ -27,7 +25,7 @@ _TRIP_TEXT = MappingProxyType(
     }
 )
 _UNKNOWN_WRITER = "another process, whose tombstone gives no reason"
-_AUTOMATIC_WRITERS = MappingProxyType(
+_AUTOMATIC_WRITERS = frozendict(
     {
         "deadline": "the host timer, because the run's deadline passed",
         "watcher": "the guard's worker, because the guard's main process hung",

@@ -9,7 +9,6 @@ import os
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from types import MappingProxyType
 
 from stressor.access.config.values import (
     CLUSTER_VARIABLES,
@@ -40,7 +39,7 @@ _WORKER_GROUPS = (
     "k3s_workers", "k3s_worker", "k3s_agents", "k3s_agent", "k3s_nodes", "k3s_node", "agents",
     "agent", "nodes", "node",
 )  # fmt: skip
-KNOWN_GROUPS: Mapping[Role, tuple[str, ...]] = MappingProxyType(
+KNOWN_GROUPS: Mapping[Role, tuple[str, ...]] = frozendict(
     {Role.CONTROL_PLANE: _CONTROL_PLANE_GROUPS, Role.WORKER: _WORKER_GROUPS, Role.BYSTANDER: ("bystanders",)}
 )
 """Group names of kubespray, k3s-ansible, the RKE2 roles of lablabs and Rancher, openshift-ansible;

@@ -8,7 +8,6 @@ k0s FAQ; MicroK8s' default kubelet arguments. etcd's default election timeout is
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from types import MappingProxyType
 
 from stressor.access.kube.model import NodeFacts
 from stressor.access.kube.nodes import is_windows_node
@@ -37,7 +36,7 @@ class EtcdDefaults:
     election_timeout_s: float
 
 
-ETCD_DEFAULTS: Mapping[Distro, EtcdDefaults] = MappingProxyType(
+ETCD_DEFAULTS: Mapping[Distro, EtcdDefaults] = frozendict(
     {
         Distro.KUBEADM: EtcdDefaults("kubeadm", DEFAULT_URL, "/var/lib/etcd", 1.0),
         Distro.RKE2: EtcdDefaults("rke2", DEFAULT_URL, "/var/lib/rancher/rke2/server/db/etcd", 5.0),
@@ -47,9 +46,7 @@ ETCD_DEFAULTS: Mapping[Distro, EtcdDefaults] = MappingProxyType(
         Distro.TALOS: EtcdDefaults("talos", DEFAULT_URL, "/var/lib/etcd", 1.0),
     }
 )
-DISTROS_BY_NAME: Mapping[str, Distro] = MappingProxyType(
-    {layout.name: distro for distro, layout in ETCD_DEFAULTS.items()}
-)
+DISTROS_BY_NAME: Mapping[str, Distro] = frozendict({layout.name: distro for distro, layout in ETCD_DEFAULTS.items()})
 
 
 @dataclass(frozen=True, slots=True)

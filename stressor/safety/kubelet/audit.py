@@ -9,7 +9,6 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 from fnmatch import fnmatchcase
-from types import MappingProxyType
 
 from stressor.access.kube.images import parse_reference
 from stressor.base.common.checks import CheckFinding, CheckLevel, make_unknown_finding
@@ -85,7 +84,7 @@ def _format_yaml_map(values: Mapping[str, str]) -> str:
 
 # The audit.
 
-UPSTREAM_EVICTION_HARD: Mapping[str, str] = MappingProxyType(
+UPSTREAM_EVICTION_HARD: Mapping[str, str] = frozendict(
     {
         "memory.available": "100Mi",
         "nodefs.available": "10%",
@@ -95,8 +94,8 @@ UPSTREAM_EVICTION_HARD: Mapping[str, str] = MappingProxyType(
     }
 )
 """The kubelet's default evictionHard on Linux (eviction.DefaultEvictionHard). Setting one drops the others."""
-_RANCHER_EVICTION_HARD = MappingProxyType({"imagefs.available": "5%", "nodefs.available": "5%"})
-DISTRO_EVICTION_HARD: Mapping[Distro, Mapping[str, str]] = MappingProxyType(
+_RANCHER_EVICTION_HARD = frozendict({"imagefs.available": "5%", "nodefs.available": "5%"})
+DISTRO_EVICTION_HARD: Mapping[Distro, Mapping[str, str]] = frozendict(
     {Distro.RKE2: _RANCHER_EVICTION_HARD, Distro.K3S: _RANCHER_EVICTION_HARD}
 )
 DISABLED_THRESHOLDS = frozenset({"0%", "100%"})

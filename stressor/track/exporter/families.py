@@ -6,7 +6,6 @@ so the other series continue across runs.
 
 import math
 from collections.abc import Iterable, Mapping
-from types import MappingProxyType
 
 from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, Metric
 
@@ -31,7 +30,7 @@ _UNIT_SUFFIXES = (
 )
 """Our suffix, the Prometheus base-unit suffix, and the conversion factor."""
 
-HELP: Mapping[str, str] = MappingProxyType(
+HELP: Mapping[str, str] = frozendict(
     {
         "stressor_run_info": "ID and stressor version of the latest run.",
         "stressor_run_exit_code": "Exit code of stressor run, see `stressor docs cli`.",
@@ -63,7 +62,7 @@ HELP: Mapping[str, str] = MappingProxyType(
 )
 """Help for metrics with a fixed name. Textfiles that share a metric must use the same text."""
 MEASUREMENT_PREFIX, SIGNAL_PREFIX = "stressor_figure_", "stressor_signal_"
-_HELP_BY_PREFIX: Mapping[str, str] = MappingProxyType(
+_HELP_BY_PREFIX: Mapping[str, str] = frozendict(
     {
         MEASUREMENT_PREFIX: "Valid measurement of a phase, see `stressor docs results`.",
         SIGNAL_PREFIX: "Latest value of a signal, see `stressor docs signals`.",

@@ -4,7 +4,6 @@ import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
-from types import MappingProxyType
 
 from stressor.access.prometheus.query import QueryResult
 from stressor.base import wire
@@ -227,7 +226,7 @@ class HistoryPoint:
 # Measurements queried from Prometheus.
 
 PROMETHEUS_SOURCE = "Prometheus"
-PROMETHEUS_PREFIXES: Mapping[WorseDirection, str] = MappingProxyType(
+PROMETHEUS_PREFIXES: Mapping[WorseDirection, str] = frozendict(
     {WorseDirection.HIGHER: "prom_highest_", WorseDirection.LOWER: "prom_lowest_", WorseDirection.EITHER: "prom_mean_"}
 )
 """The prefix says which series counts, and so which direction is worse. The unit cannot: fewer cores are better for a

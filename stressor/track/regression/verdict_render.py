@@ -1,7 +1,6 @@
 """Word judgements and regressions, for `compare`, `changepoints` and `nightly` alike."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from types import MappingProxyType
 
 from stressor.base.common.text import (
     RULE,
@@ -211,7 +210,7 @@ def render_body(verdict: HistoryVerdict) -> Iterator[str]:
         yield from format_row(label, text)
 
 
-def render_reasons(verdict: HistoryVerdict, rerun_notes: Mapping[str, str] = MappingProxyType({})) -> Iterator[str]:
+def render_reasons(verdict: HistoryVerdict, rerun_notes: Mapping[str, str] = frozendict()) -> Iterator[str]:
     """Yield the lines below the verdict. `rerun_notes` has each suspected metric's rerun result."""
     for regression in verdict.list_regressions(ChangeStatus.CONFIRMED, ChangeStatus.UNDECIDED, ChangeStatus.SUSPECT):
         when = format_timestamp(regression.first.run.started_unix_s)

@@ -10,7 +10,6 @@ import threading
 from dataclasses import dataclass
 from enum import StrEnum
 from pathlib import Path
-from types import MappingProxyType
 
 import pytest
 from hypothesis import given
@@ -202,7 +201,7 @@ class Colour(StrEnum):
 
 
 def test_encode_returns_json_data_and_rejects_other_values() -> None:
-    given_value = MappingProxyType({"a": (1, True, None, Colour.RED), "b": frozenset({"y", "x"})})
+    given_value = frozendict({"a": (1, True, None, Colour.RED), "b": frozenset({"y", "x"})})
     assert encode_value(given_value) == {"a": [1, True, None, "red"], "b": ["x", "y"]}
     assert type(encode_value(Colour.RED)) is str
     assert encode_value(1_790_000_000.12345678) == 1_790_000_000.123457

@@ -6,7 +6,6 @@ stressor never changes offload settings: on some kernels and NICs, it is an enab
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
-from types import MappingProxyType
 
 from stressor.base import wire
 from stressor.base.common.units import format_number
@@ -31,7 +30,7 @@ class TunnelKind:
 
 
 _UDP_TUNNEL_FEATURES = ("tx-udp_tnl-segmentation", "tx-udp_tnl-csum-segmentation")
-TUNNELS: Mapping[str, TunnelKind] = MappingProxyType(
+TUNNELS: Mapping[str, TunnelKind] = frozendict(
     {
         "vxlan": TunnelKind(50, _UDP_TUNNEL_FEATURES),
         "geneve": TunnelKind(50, _UDP_TUNNEL_FEATURES),

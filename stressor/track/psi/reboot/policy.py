@@ -8,7 +8,6 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
-from types import MappingProxyType
 
 from stressor.access.kube.nodes import is_same_node, match_nodes
 from stressor.base.common.framing import HostQuery, build_script_argv, join_scripts, parse_facts
@@ -195,7 +194,7 @@ for file in /proc/[0-9]*/comm; do
 done
 """
 
-SET_PSI_SCRIPTS: Mapping[BootLoader, str] = MappingProxyType(
+SET_PSI_SCRIPTS: Mapping[BootLoader, str] = frozendict(
     {
         BootLoader.GRUB: """\
 mkdir -p /etc/default/grub.d

@@ -6,7 +6,6 @@ requirements. Every observation that blocks reaches a row, so the worst row is t
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
-from types import MappingProxyType
 
 from stressor.base.common.codes import Code, Trait, get_finding_kind
 from stressor.base.errors import COMPLETED_CODES, ExitCode
@@ -52,7 +51,7 @@ def assess_runs(
     *,
     requirements_file: str = "",
     live_runs: Collection[str] = (),
-    damaged: Mapping[str, str] = MappingProxyType({}),
+    damaged: Mapping[str, str] = frozendict(),
 ) -> Assessment:
     """Assess one or more runs, in any order. Raises ConfigError if they are of different clusters.
 
