@@ -217,6 +217,7 @@ def require_health_check_mapping(value: object) -> dict[str, object]:
 
 
 HEALTH_CHECKS_VARIABLE = "stressor_health_checks"
+HEALTH_CHECK_NAME = re.compile(r"[A-Za-z0-9][-A-Za-z0-9_.]{0,39}")
 HEALTH_CHECK_KEYS = ("url", "timeout", "ca_file", "token_file", "token_env", "proxy")
 HOST_VARIABLES: Mapping[str, ValueParser] = {
     "ansible_host": parse_host_address,

@@ -6,7 +6,7 @@ No error quotes a value, because a URL or a misplaced token may be a secret.
 import re
 from collections.abc import Callable, Collection, Mapping
 
-from stressor.access.config.values import HEALTH_CHECK_KEYS, MultipleValueErrors
+from stressor.access.config.values import HEALTH_CHECK_KEYS, HEALTH_CHECK_NAME, MultipleValueErrors
 from stressor.access.config.yaml_loader import did_you_mean, mask_key
 from stressor.access.inventory.ansible_features import is_unresolved
 from stressor.access.net.client import parse_server_url
@@ -18,7 +18,6 @@ MAX_HEALTH_CHECKS = 10
 DEFAULT_TIMEOUT_S, MIN_TIMEOUT_S, MAX_TIMEOUT_S = 2.0, 0.01, 5.0
 """A service that gives no good answer for 5 s stops the run, so a longer limit could not apply."""
 CREDENTIALS_HINT = "give a bearer token with `token_file` or `token_env`"
-_NAME = re.compile(r"[A-Za-z0-9][-A-Za-z0-9_.]{0,39}")
 _VARIABLE_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _QUERY = re.compile(r"(https?://[^\s?]*)\?[^\s\"']+")
 
@@ -33,7 +32,7 @@ def parse_health_checks(
     if len(entries) > MAX_HEALTH_CHECKS:
         messages.append(f"has {len(entries)} entries (limit {MAX_HEALTH_CHECKS}): remove some")
     for number, (name, entry) in enumerate(entries.items(), 1):
-        if not _NAME.fullmatch(name):
+        if not HEALTH_CHECK_NAME.fullmatch(name):
             messages.append(f"entry {number} needs a name of up to 40 letters, digits, dots, dashes and underscores")
         elif name in host_names or name == API_ENDPOINT_SOURCE:
             # Both are sources of signals, and a host's tolerated silence must not excuse a service.

@@ -6,26 +6,49 @@ The `try_parse_*` functions return None and leave the error message to the calle
 
 import math
 import re
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from decimal import Decimal
 
-_BYTES_PER_UNIT: dict[str, int] = {
-    "B": 1,
-    **{prefix + "iB": 1 << 10 * (power + 1) for power, prefix in enumerate(("K", "M", "G", "T"))},
-    **{prefix + "B": int(1e3) ** (power + 1) for power, prefix in enumerate(("k", "M", "G", "T"))},
-}
-# Fifteen digits are exact as a float. Without a bound, 400 digits would overflow to infinity.
-_NUMBER = r"(\d{1,15}(?:\.\d+)?)"
-_SIZE = re.compile(_NUMBER + r"\s?([A-Za-z]+)")
-_PERCENT = re.compile(_NUMBER + r"\s?%")
+_DECIMAL_SCALES = {"": 1, "k": 10**3, "M": 10**6, "G": 10**9, "T": 10**12, "P": 10**15}
+_BINARY_SCALES = {"Ki": 2**10, "Mi": 2**20, "Gi": 2**30, "Ti": 2**40, "Pi": 2**50}
+_FRACTION_SCALES = {"n": Decimal("1e-9"), "u": Decimal("1e-6"), "m": Decimal("1e-3")}
+_MULTIPLE_SCALES = _DECIMAL_SCALES | _BINARY_SCALES
+_SIZE_SCALES = _MULTIPLE_SCALES | {f"{suffix}B": scale for suffix, scale in _MULTIPLE_SCALES.items()}
+"""Without `m`: as a size, `256m` is a quarter of a byte, and always a mistake for `256Mi`."""
+_ALL_SCALES: Mapping[str, int | Decimal] = {**_SIZE_SCALES, **_FRACTION_SCALES}
+# The digits are bounded, because 400 of them would overflow to infinity.
+_QUANTITY = re.compile(r"([+-]?(?:\d{1,30}(?:\.\d*)?|\.\d+)(?:[eE][+-]?\d{1,2})?)(?:\s?([a-zA-Z]+))?")
+_PERCENT = re.compile(r"(\d{1,15}(?:\.\d+)?)\s?%")
+
+
+def parse_quantity(value: object, suffixes: Container[str] = _ALL_SCALES) -> float | None:
+    """Parse a Kubernetes quantity (`1900m`, `.5Gi`, `1e3`) to its base unit; None if invalid.
+
+    A size may also end in `B`, as in `256MiB`. `suffixes` narrows the accepted ones; the empty one is a plain number.
+    """
+    match = _QUANTITY.fullmatch(str(value))
+    if match is None:
+        return None
+    number, suffix = match.groups("")
+    if suffix not in suffixes:
+        return None
+    return float(Decimal(number) * _ALL_SCALES[suffix])
 
 
 def try_parse_size(value: object) -> int | None:
-    """Parse `64MiB` (powers of 1024) or `64MB` (powers of 1000) to whole bytes; None if invalid."""
-    match = _SIZE.fullmatch(value) if isinstance(value, str) else None
-    if match is None or match[2] not in _BYTES_PER_UNIT:
+    """Parse `64Mi` or `64MiB` (powers of 1024), `64M` or `64MB` (powers of 1000) or a number to whole bytes."""
+    size_bytes = parse_quantity(value, _SIZE_SCALES)
+    if size_bytes is None or size_bytes < 0:
         return None
-    return round(float(match[1]) * _BYTES_PER_UNIT[match[2]])
+    return round(size_bytes)
+
+
+def try_parse_number(value: object) -> int | float | None:
+    """Parse a quantity without a suffix, such as `1e3` or `"1000"`. A whole number becomes an int."""
+    number = parse_quantity(value, suffixes=("",))
+    if number is not None and number.is_integer():
+        return int(number)
+    return number
 
 
 def try_parse_percent(value: object) -> float | None:
@@ -34,23 +57,7 @@ def try_parse_percent(value: object) -> float | None:
     return None if match is None else float(match[1]) / 100.0
 
 
-_QUANTITY = re.compile(r"([+-]?\d{1,30}(?:\.\d*)?(?:[eE][+-]?\d{1,2})?)([a-zA-Z]*)")
-_QUANTITY_SCALES: Mapping[str, Decimal] = {
-    **{unit: Decimal(10) ** power for unit, power in zip("num", (-9, -6, -3), strict=True)},
-    **{unit: Decimal(1000) ** power for power, unit in enumerate(("", "k", "M", "G", "T", "P"))},
-    **{f"{unit}i": Decimal(1024) ** (power + 1) for power, unit in enumerate("KMGTP")},
-}
-
-
-def parse_quantity(text: object) -> float | None:
-    """Parse a Kubernetes quantity (`1900m`, `16Gi`) to its base unit; None if invalid."""
-    match = _QUANTITY.fullmatch(str(text)) if text is not None else None
-    if match is None or match[2] not in _QUANTITY_SCALES:
-        return None
-    return float(Decimal(match[1]) * _QUANTITY_SCALES[match[2]])
-
-
-# Phase-file literals need a unit, because tools variously read `hold: 10` as seconds, minutes or milliseconds. Only
+# A duration needs a unit, because tools variously read `hold: 10` as seconds, minutes or milliseconds. Only
 # zero may omit it.
 
 _SECONDS_PER_UNIT = {"us": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
@@ -72,8 +79,6 @@ def parse_duration(value: object) -> float:
 
 def parse_size(value: object) -> int:
     """Parse `4GiB` or `500MB` to bytes. Raises ValueError."""
-    if _is_zero(value):
-        return 0
     size = try_parse_size(value)
     if size is None:
         raise ValueError(f"{_quote_value(value)} is not a size: write it like 4KiB, 16MiB or 4GiB")
@@ -92,12 +97,13 @@ def parse_percent(value: object) -> float:
 
 def parse_plain_number(value: object) -> float:
     """Return a finite number without a unit. Raises ValueError for anything else, including a bool."""
-    if isinstance(value, bool) or not isinstance(value, int | float):
-        raise ValueError(f"{_quote_value(value)} is not a number without a unit")
-    if isinstance(value, float) and not math.isfinite(value):
+    number = try_parse_number(value) if isinstance(value, str) else value
+    if isinstance(number, bool) or not isinstance(number, int | float):
+        raise ValueError(f"{_quote_value(value)} is not a number without a unit: write it like 1000 or 0.5")
+    if isinstance(number, float) and not math.isfinite(number):
         raise ValueError(f"{_quote_value(value)} is not a finite number")
     try:
-        return float(value)
+        return float(number)
     except OverflowError as error:
         raise ValueError(f"{_quote_value(value)} is too large") from error
 
@@ -159,12 +165,12 @@ def format_duration(seconds: float) -> str:
     return f"{format_number(seconds, 3)} s"
 
 
-def format_amount(value: float, unit: str) -> str:
+def format_amount(value: float, unit: str, digits: int = 3) -> str:
     """Format a load level with its unit: `1 core`, `2.5 GiB`, `200 requests/s`."""
     if unit == "bytes":
         power = min(4, int(math.log2(max(1.0, value)) // 10))
-        return f"{format_number(value / 1024**power, 3)} {('B', 'KiB', 'MiB', 'GiB', 'TiB')[power]}"
-    number = format_number(value, 3)
+        return f"{format_number(value / 1024**power, digits)} {('B', 'KiB', 'MiB', 'GiB', 'TiB')[power]}"
+    number = format_number(value, digits)
     return f"{number} {unit.removesuffix('s') if number == '1' and unit.isalpha() else unit}".rstrip()
 
 

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from stressor.access.config.values import ValueParser, parse_bool, parse_text, require_literal
+from stressor.access.config.values import HEALTH_CHECK_NAME, ValueParser, parse_bool, parse_text, require_literal
 from stressor.access.config.yaml_loader import (
     FileError,
     YamlDocument,
@@ -15,14 +15,15 @@ from stressor.access.config.yaml_loader import (
     read_yaml,
 )
 from stressor.base.common.codes import KINDS_BY_CODE, Trait, get_finding_kind
-from stressor.base.common.units import parse_plain_number, parse_quantity, try_parse_size
+from stressor.base.common.units import parse_plain_number, parse_quantity, try_parse_number, try_parse_size
 from stressor.measure.report.model import PodRequirement, Requirements
 from stressor.measure.report.results.assessment.model import PUBLISHED_CODES
 
 MAX_AMOUNT = 1_000_000
 MAX_ENTRIES = 20
 MAX_ACCEPTED, MAX_REASON_LENGTH = 50, 300
-MAX_CORES = 64
+MAX_CORES = 1024
+MAX_CORES_WITHOUT_SUFFIX = 64
 """A larger number is nearly always millicores without the `m`."""
 MIN_MEMORY_BYTES, MAX_MEMORY_BYTES = 2**20, 2**44
 
@@ -86,14 +87,17 @@ def _parse_millicores(value: object) -> int:
     cores = parse_quantity(value)
     if cores is None or not 0 < cores <= MAX_CORES:
         raise ValueError(f"`{value}` is not a CPU request from 1m to {MAX_CORES} cores: write it like 250m or 2")
+    if cores > MAX_CORES_WITHOUT_SUFFIX and try_parse_number(value) is not None:
+        problem = f"`{value}` is more than {MAX_CORES_WITHOUT_SUFFIX} cores"
+        raise ValueError(f"{problem}: write {cores:g}m for millicores, or {cores * 1000:.0f}m if you mean cores")
     return max(1, math.ceil(round(cores * 1000, 6)))  # Kubernetes also rounds up.
 
 
 def _parse_memory(value: object) -> int:
-    size_bytes = parse_quantity(value) or try_parse_size(str(value)[:40])
+    size_bytes = try_parse_size(value)
     if size_bytes is None or not MIN_MEMORY_BYTES <= size_bytes <= MAX_MEMORY_BYTES:
         raise ValueError(f"`{value}` is not a memory request from 1Mi to 16Ti: write it like 256Mi or 4Gi")
-    return math.ceil(size_bytes)
+    return size_bytes
 
 
 def _parse_list(value: object) -> list[object]:
@@ -103,7 +107,13 @@ def _parse_list(value: object) -> list[object]:
 
 
 def _parse_names(value: object) -> tuple[str, ...]:
-    return tuple(dict.fromkeys(map(parse_text, _parse_list(value))))
+    names = [parse_text(entry) for entry in _parse_list(value)]
+    for number, name in enumerate(names, 1):
+        # The entry is not quoted, because a URL may hold a token.
+        if not HEALTH_CHECK_NAME.fullmatch(name):
+            problem = f"entry {number} is not a name of up to 40 letters, digits, dots, dashes and underscores"
+            raise ValueError(f"{problem}: put the URL in the inventory's `stressor_health_checks`, and its name here")
+    return tuple(dict.fromkeys(names))
 
 
 def _parse_accepted(value: object) -> dict[str, str]:

@@ -16,8 +16,17 @@ SIZES = {
     "3GB": 3_000_000_000,
     "1TB": 10**12,
     "999999999999999B": 999_999_999_999_999,
+    "256Mi": 256 << 20,
+    ".5Gi": 1 << 29,
+    ".5GiB": 1 << 29,
+    "500M": 500_000_000,
+    "1e3": 1000,
+    "1000": 1000,
+    1000: 1000,
+    1e9: 10**9,
+    0: 0,
 }
-NO_SIZES = ("64", "-1MiB", "1KB", "1mib", "MiB", "1e3B", "1 .5MiB", "1MiB ", "", 64, 0, None, True)
+NO_SIZES = ("256m", "-1MiB", "1KB", "1mib", "MiB", ".Gi", "1BB", "1 .5MiB", "1MiB ", "1 ", "", "nan", None, True)
 NO_SHARES = ("40", "-1%", "%", "1e1%", "40%%", "nan%", "", 40, 0.4, None, True)
 ENDLESS = "9" * 400
 
@@ -25,7 +34,7 @@ ENDLESS = "9" * 400
 def test_a_size_is_the_same_for_a_parameter_and_a_limit() -> None:
     for text, size in SIZES.items():
         read = {units.try_parse_size(text), workload_spec.parse_size_param(text), units.parse_size(text)}
-        assert read == {size}, text
+        assert read == {size} == {units.parse_quantity(text)}, text
 
 
 def test_a_share_is_the_same_for_a_parameter_and_a_limit() -> None:
@@ -53,10 +62,8 @@ def test_parameter_and_limit_parsers_explain_invalid_values() -> None:
         units.parse_percent("40")
 
 
-def test_zero_needs_a_unit_in_a_parameter_and_none_in_a_limit() -> None:
+def test_zero_percent_needs_a_unit_in_a_parameter_and_none_in_a_limit() -> None:
     assert (units.parse_size(0), units.parse_percent(0)) == (0, 0.0)
-    with pytest.raises(ValueError, match="is not a size: 0"):
-        workload_spec.parse_size_param(0)
     with pytest.raises(ValueError, match="is not a percentage: 0"):
         workload_spec.parse_ratio_param(0)
 
@@ -64,3 +71,10 @@ def test_zero_needs_a_unit_in_a_parameter_and_none_in_a_limit() -> None:
 def test_number_that_no_float_can_hold_is_refused():
     with pytest.raises(ValueError, match="is too large"):
         units.parse_plain_number(10**400)
+
+
+@pytest.mark.parametrize("value", ["5m", "1k", "1Gi", "1,000", "inf", "1e999", "", None, True, [1]])
+def test_plain_number_has_no_suffix(value):
+    assert units.try_parse_number(value) is None
+    with pytest.raises(ValueError, match="is not a number"):
+        units.parse_plain_number(value)

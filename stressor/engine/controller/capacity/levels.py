@@ -4,7 +4,7 @@ import math
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
 
-from stressor.base.common.units import format_number, parse_quantity, try_parse_percent, try_parse_size
+from stressor.base.common.units import format_number, parse_quantity, try_parse_percent
 from stressor.base.model.plans import ParamValue, Ramp, Step
 
 
@@ -44,7 +44,7 @@ def _exceeds_ceiling(params: Mapping[str, ParamValue], ceiling: Mapping[str, Par
 def _parse_amount(value: ParamValue) -> float | None:
     if isinstance(value, bool):
         return None
-    return try_parse_percent(value) if str(value).endswith("%") else try_parse_size(value) or parse_quantity(value)
+    return try_parse_percent(value) if str(value).endswith("%") else parse_quantity(value)
 
 
 def format_level(ramp: Ramp, level: int) -> str:

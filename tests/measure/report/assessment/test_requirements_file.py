@@ -41,7 +41,13 @@ def test_accept_refuses_stops_unknown_codes_and_missing_reasons(tmp_path, entry)
 
 @pytest.mark.parametrize(
     ("requests", "millicores", "memory_bytes"),
-    [("cpu: 2", 2000, 0), ("cpu: 0.1, memory: 1GiB", 100, 2**30), ("cpu: '1.1', memory: 500M", 1100, 500_000_000)],
+    [
+        ("cpu: 2", 2000, 0),
+        ("cpu: 0.1, memory: 1GiB", 100, 2**30),
+        ("cpu: '1.1', memory: 500M", 1100, 500_000_000),
+        ("cpu: 96000m, memory: .5Gi", 96_000, 2**29),
+        ("cpu: .5, memory: 1e9", 500, 10**9),
+    ],
 )
 def test_requests_are_read_as_kubernetes_reads_them(tmp_path, requests, millicores, memory_bytes):
     assert load(tmp_path, f"pods: [{{count: 3, {requests}}}]").pods == (PodRequirement(3, millicores, memory_bytes),)
@@ -65,7 +71,7 @@ def test_requests_are_read_as_kubernetes_reads_them(tmp_path, requests, millicor
         ("pods: {count: 6, cpu: 250m}", "must be a list"),
         ("pods: [60]", "expected a mapping with the keys count, cpu"),
         ("pods:\n  - count: 6", ":2: pods need `count` and `cpu`"),
-        ("pods:\n  - count: 6\n    cpu: 250", ":3: `cpu`: `250` is not a CPU request"),
+        ("pods:\n  - count: 6\n    cpu: 250", ":3: `cpu`: `250` is more than 64 cores"),
         ("pods: [{count: 6, cpu: 0}]", "not a CPU request"),
         ("pods: [{count: 6, cpu: 1, memory: 256m}]", "not a memory request"),
         ("pods: [{count: 6, cpu: 1, memory: 256}]", "not a memory request"),
@@ -81,3 +87,15 @@ def test_every_bad_entry_is_reported(tmp_path):
     with pytest.raises(ConfigError) as error:
         load(tmp_path, "burst_pods: -1\npods: [{count: x, cpu: y}]")
     assert len(error.value.problems) == 3
+
+
+@pytest.mark.parametrize("number", ["1e3", '"1000"', "1.0e+3", "'1e3'"])
+def test_number_means_the_same_in_every_spelling(tmp_path, number):
+    requirements = load(tmp_path, f"api_requests_per_s: {number}\nburst_pods: {number}")
+    assert requirements == Requirements(api_requests_per_s=1000, burst_pods=1000)
+
+
+def test_url_as_a_health_check_is_refused_without_its_token(tmp_path):
+    with pytest.raises(ConfigError, match=":1: `health_checks`: entry 2") as error:
+        load(tmp_path, "health_checks: [shop, 'https://shop.example/healthz?token=SECRET']")
+    assert "SECRET" not in str(error.value)

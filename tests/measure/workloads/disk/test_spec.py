@@ -21,7 +21,7 @@ def read_fixture(name: str) -> str:
 @pytest.mark.parametrize(
     ("params", "text"),
     [
-        ({"size": 64}, "`size` is not a size: 64; write it like 4KiB, 64MiB or 2GiB"),
+        ({"size": 64}, "`size` must be 1MiB to 64GiB: 64"),
         ({"size": "65GiB"}, "`size` must be 1MiB to 64GiB: '65GiB'"),
         ({"size": "1KiB"}, "`size` must be 1MiB to 64GiB: '1KiB'"),
         ({"block": "1B"}, "`block` must be 512B to 16MiB: '1B'"),
@@ -38,7 +38,7 @@ def read_fixture(name: str) -> str:
         ({"profile": "fsync", "rate_iops": 21}, "`rate_iops` must be 1 to 20 for fsync: 21"),
         ({"profile": "randwrite", "block": "2300B"}, "`block` must be a multiple of 4KiB for randwrite: '2300B'"),
         ({"profile": "read", "size": "1500KiB"}, "`size` must be a multiple of 1MiB for read: '1500KiB'"),
-        ({"profile": "read", "size": 3}, "`size` is not a size: 3; write it like 4KiB, 64MiB or 2GiB"),
+        ({"profile": "read", "size": "3m"}, "`size` is not a size: '3m'; write it like 4KiB, 64MiB or 2GiB"),
         ({"host_path": "data"}, "`host_path` must be an absolute path: 'data'"),
         ({"host_path": 3}, "`host_path` must be an absolute path: 3"),
         ({"storage_class": ""}, "`storage_class` must be the name of a StorageClass: ''"),
