@@ -6,6 +6,7 @@ Anchors, merge keys and multiple documents are rejected. Tagged values (`!vault`
 import difflib
 import re
 import sys
+import unicodedata
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -21,6 +22,11 @@ _TEXT_TAGS = frozenset(f"tag:yaml.org,2002:{name}" for name in ("str", "timestam
 _GLUED_VALUE = re.compile(r"(?<=[:=/]).+", re.DOTALL)
 _TOKEN_LIKE = re.compile(r"[A-Za-z0-9]{17}|(\d\D*){4}")
 """A longer word, or more digits, than a name has."""
+_UNUSUAL_SPACE = re.compile(r"[\xa0\u2000-\u200b\u202f\u205f\u3000\ufeff]")
+"""Web pages and word processors insert these. They are invisible, and YAML reads them as letters."""
+_SWALLOWED_SYNTAX = re.compile(rf"(?:-|[\w.-]+:)?({_UNUSUAL_SPACE.pattern})")
+"""The start of unquoted text that was meant as indentation, a list item or a key."""
+_QUOTED_OR_COMMENT = re.compile(r"""\"[^"]*"|'[^']*'|(?<!\S)#.*""")
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,25 +165,47 @@ def _get_mark_line(mark: object) -> int:
 
 def suggest_syntax_fix(text: str, line: int) -> str:
     """Return a hint for a syntax error that is hard to see, without quoting file content."""
-    lines = text.splitlines()[max(0, line - 2) : line]
-    for number, content in reversed(list(enumerate(lines, start=max(1, line - 1)))):
-        if content.startswith("```"):
-            return f" (line {number} is a Markdown code fence: remove it)"
-        if "\xa0" in content:
-            return f" (line {number} has a no-break space: replace it with a space)"
-        if content.lstrip(" ").startswith("\t"):
-            return f" (line {number} is indented with a tab: use spaces)"
-    return ""
+    cause = _find_hidden_cause(text, line)
+    return "" if cause is None else f" ({cause.message})"
+
+
+def _find_hidden_cause(text: str, error_line: int) -> FileError | None:
+    """Search upwards, because the parser may notice an error many lines after its cause."""
+    lines = text.splitlines()[:error_line]
+    for number in range(len(lines), 0, -1):
+        content = lines[number - 1]
+        # Further up, a fence or a tab is part of a valid block of text.
+        is_near = number >= error_line - 1
+        if is_near and content.startswith("```"):
+            return FileError(number, f"line {number} is a Markdown code fence: remove it")
+        if is_near and content.lstrip(" ").startswith("\t"):
+            return FileError(number, f"line {number} is indented with a tab: use spaces")
+        syntax = _QUOTED_OR_COMMENT.sub(lambda match: " " * len(match[0]), content)
+        if space := _UNUSUAL_SPACE.search(syntax):
+            return FileError(number, _describe_unusual_space(space[0], number, space.start() + 1))
+    return None
+
+
+def _describe_unusual_space(character: str, line: int, column: int) -> str:
+    name = f"{unicodedata.name(character).lower()} (U+{ord(character):04X})"
+    return f"line {line} has a {name} in column {column}: replace it with a space, or remove it"
 
 
 def _describe_syntax_error(path: str, text: str, error: yaml.YAMLError) -> str:
-    if isinstance(error, yaml.MarkedYAMLError):
-        line = _get_mark_line(error.problem_mark or error.context_mark)
-        problem = error.problem or error.context or "cannot be parsed"
-        return f"{path}:{line}: not valid YAML: {problem}{suggest_syntax_fix(text, line)}"
-    position = getattr(error, "position", 0)
-    line = text.count("\n", 0, position if isinstance(position, int) else 0) + 1
-    return f"{path}:{line}: not valid YAML: {getattr(error, 'reason', 'cannot be parsed')}"
+    if isinstance(error, yaml.reader.ReaderError):
+        lines = f"{text[: error.position]}?".splitlines()
+        problem = f"the character U+{ord(text[error.position]):04X} in column {len(lines[-1])} is not allowed"
+        return f"{path}:{len(lines)}: not valid YAML: {problem}: remove it, or save the file as UTF-8"
+    if not isinstance(error, yaml.MarkedYAMLError):
+        return f"{path}:1: not valid YAML: cannot be parsed"
+    line = _get_mark_line(error.problem_mark or error.context_mark)
+    if isinstance(error, yaml.composer.ComposerError):
+        # Its two fields are halves of one sentence, about a second `---` or a repeated anchor.
+        return f"{path}:{line}: not valid YAML: {error.context}, {error.problem}: remove it"
+    problem = error.problem or error.context or "cannot be parsed"
+    if cause := _find_hidden_cause(text, line):
+        return f"{path}:{cause.line}: not valid YAML: {cause.message} (the parser stopped on line {line}: {problem})"
+    return f"{path}:{line}: not valid YAML: {problem}"
 
 
 def _walk_tagged_values(value: object, location: YamlPath) -> Iterator[tuple[YamlPath, TaggedValue]]:
@@ -209,6 +237,7 @@ class _NodeConverter:
         return self._convert_mapping(node, location)
 
     def _convert_scalar(self, node: yaml.ScalarNode) -> object:
+        self._check_spaces(node)
         if node.tag in _TEXT_TAGS:
             # JSON writes an emoji as two escapes, which YAML's parser leaves apart.
             return node.value.encode("utf-16", "surrogatepass").decode("utf-16", "surrogatepass")
@@ -234,9 +263,16 @@ class _NodeConverter:
                 first = self.lines[(*location, key_node.value)]
                 self._add_error(key_node, f"duplicate key `{key_node.value}` (first on line {first})")
             else:
+                self._check_spaces(key_node)
                 self.lines[(*location, key_node.value)] = key_node.start_mark.line + 1
                 data[key_node.value] = self.convert_node(value_node, (*location, key_node.value))
         return data
+
+    def _check_spaces(self, node: yaml.ScalarNode) -> None:
+        """A key that is indented with no-break spaces is valid YAML, but has another name and another parent."""
+        if not node.style and (match := _SWALLOWED_SYNTAX.match(node.value)):
+            line, column = node.start_mark.line + 1, node.start_mark.column + match.end()
+            self._add_error(node, _describe_unusual_space(match[1], line, column))
 
     def _add_error(self, node: yaml.Node, message: str) -> None:
         self.errors.append(FileError(node.start_mark.line + 1, message))

@@ -14,6 +14,7 @@ from stressor.access.config.yaml_loader import FileError, TaggedValue, YamlDocum
 from stressor.access.inventory.files import OTHER_SUFFIXES, VARS_FOLDERS, YAML_SUFFIXES, is_program, read_regular_file
 from stressor.access.inventory.parse import InventoryVariable, has_port, is_range, read_groups
 from stressor.access.inventory.routes import ALL_HOST_VARIABLES
+from stressor.base.common import userfile
 from stressor.base.errors import ConfigError
 
 RESOLVED_VARIABLES = (*ALL_HOST_VARIABLES, *CLUSTER_VARIABLES, *RESTRICTED_VARIABLES)
@@ -49,7 +50,7 @@ def _scan_inventory(path: Path) -> tuple[FileError, ...]:
         return (FileError(1, "a file encrypted by ansible-vault"),)
     if path.suffix in OTHER_SUFFIXES:
         return (_NOT_YAML_REASON,)
-    alias = _find_first_alias(text) if b"*" in text else None
+    alias = _find_first_alias(userfile.decode_text(text, "replace")) if b"*" in text else None
     if alias is not None:
         return (alias,)
     try:
@@ -124,7 +125,9 @@ def _scan_vars_file(file: Path) -> str | None:
     if content.startswith(_VAULT_FILE):
         return "variables encrypted by ansible-vault"
     try:
-        data = yaml.compose(content, Loader=yaml.SafeLoader)
+        data = yaml.compose(userfile.decode_text(content), Loader=yaml.SafeLoader)
+    except UnicodeDecodeError as error:
+        raise ConfigError((userfile.describe_error(file, error),)) from error
     except yaml.YAMLError:
         return "variables that are not plain YAML"
     if data is None:
@@ -142,7 +145,7 @@ def _is_needed(key: yaml.Node) -> bool:
     return key.value in _RELEVANT_VARIABLES or key.value == "<<" or key.value.startswith("stressor_")
 
 
-def _find_first_alias(text: bytes) -> FileError | None:
+def _find_first_alias(text: str) -> FileError | None:
     try:
         for event in yaml.parse(text, Loader=yaml.SafeLoader):
             if isinstance(event, yaml.AliasEvent):

@@ -1,6 +1,6 @@
 """Find and read the files of an inventory, including group_vars and host_vars, within size limits."""
 
-import json
+import codecs
 import os
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -17,6 +17,7 @@ OTHER_SUFFIXES = (".ini", ".cfg", ".toml")
 
 IGNORED_SUFFIXES = (".pyc", ".pyo", ".swp", ".bak", ".rpm", ".md", ".txt", ".rst", ".orig", ".cfg", ".retry")
 """Ansible's default for INVENTORY_IGNORE_EXTS."""
+_BYTE_ORDER_MARKS = (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,9 +51,9 @@ def read_inventory_files(path: Path, folders: tuple[Path, ...]) -> Iterator[Inve
         if total_bytes > MAX_TOTAL_BYTES:
             limit = f"{MAX_TOTAL_BYTES >> 20} MiB"
             raise ConfigError((f"{path}: its files are larger than {limit} together, at {file}",))
-        encoding = json.detect_encoding(content)
-        has_mark = encoding in ("utf-8-sig", "utf-16", "utf-32")
-        yield InventoryFile(file, content.decode(encoding, "replace"), vars_folder, has_mark)
+        # Ansible allows any byte in a comment of an INI file. This text only serves the limits and the lint.
+        text = userfile.decode_text(content, "replace")
+        yield InventoryFile(file, text, vars_folder, content.startswith(_BYTE_ORDER_MARKS))
 
 
 def read_regular_file(path: Path) -> bytes:

@@ -121,7 +121,7 @@ def _read_known_hosts(paths: tuple[str, ...], _versions: Hashable) -> str:
     for path in paths:
         try:
             content = userfile.read_bytes(path, _MAX_BYTES, timeout_s=_PIPE_TIMEOUT_S)
-            # A crash can leave zero bytes before the entries. Read as UTF-32, the file would hide its revocations.
+            # A crash can leave zero bytes before the entries. They would hide a revocation in the first line.
             texts.append(userfile.decode_text(content.lstrip(b"\0"), "replace"))
         except OSError as error:
             errors.append((path, error))

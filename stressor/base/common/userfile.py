@@ -5,7 +5,6 @@ memory or passed to another program. docs/reference/inventory.md lists the limit
 """
 
 import errno
-import json
 import os
 import select
 import stat
@@ -64,8 +63,8 @@ def read_stream(stream: IO[bytes], max_bytes: int = MAX_BYTES) -> bytes:
 
 
 def decode_text(content: bytes, errors: str = "strict") -> str:
-    """Decode as UTF-8, or the encoding that a byte order mark or leading zero bytes show. Raises UnicodeDecodeError."""
-    return content.decode(json.detect_encoding(content), errors)
+    """Decode as UTF-8, with or without a byte order mark. Raises UnicodeDecodeError."""
+    return content.decode("utf-8-sig", errors)
 
 
 def load_text(path: FilePath) -> str:
@@ -79,7 +78,11 @@ def load_text(path: FilePath) -> str:
 def describe_error(path: FilePath, error: OSError | UnicodeDecodeError) -> str:
     """Build the message for an error of `read_bytes`, `read_stream` or `decode_text`."""
     if isinstance(error, UnicodeDecodeError):
-        return f"{path}:1: is not {error.encoding.upper()} text (byte {error.start})"
+        # The lines end with the invalid byte, so the length of the last one is its column.
+        lines = error.object[: error.start + 1].splitlines()
+        column = len(decode_text(lines[-1], "replace"))
+        problem = f"the byte 0x{error.object[error.start]:02X} in column {column} is not UTF-8"
+        return f"{path}:{len(lines)}: {problem}: save the file as UTF-8, not as UTF-16 or Windows-1252"
     if error.errno in (errno.EFBIG, errno.EINVAL):
         return f"{path}:1: {error.strerror}"
     return f"{path}:1: cannot be read: {error.strerror}"

@@ -161,6 +161,10 @@ def test_ini_inventory_with_a_byte_order_mark_is_refused_by_name(tmp_path):
     [
         ("```yaml\nall:\n```", "line 1 is a Markdown code fence"),
         ("all:\n  a:\xa0b\n  c: d\n", "line 2 has a no-break space"),
+        ("all:\n  a:\xa0b\n  # note\n\n  c: d\n", r":2: .*U\+00A0\) in column 5"),
+        ("all:\n  a: 'x\xa0y'  # x\xa0y\n  b: c: d\n", ":3: not valid YAML: mapping values"),
+        ("all:\n  vars:\n\xa0\xa0\xa0\xa0protected: true\n", r":3: .*U\+00A0\) in column 1"),
+        ("all:\n  vars:\n    protected:\u202ftrue\n", r":3: .*U\+202F\) in column 15"),
         ("all:\n\tvars:\n", "line 2 is indented with a tab"),
     ],
 )

@@ -55,9 +55,24 @@ def test_pipe_that_never_ends_times_out():
         userfile.read_bytes(f"/dev/fd/{reader}", timeout_s=0.01)
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-32"])
-def test_byte_order_mark_selects_the_encoding(encoding):
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
+def test_byte_order_mark_is_dropped(encoding):
     assert userfile.decode_text("größe: 1".encode(encoding)) == "größe: 1"
+
+
+@pytest.mark.parametrize(
+    ("content", "place"),
+    [
+        ("a: 1\r\n\r\n# später\r\n".encode("cp1252"), ":3: the byte 0xE4 in column 5 "),
+        ("a: 1\rü".encode("cp1252"), ":2: the byte 0xFC in column 1 "),
+        ("größe: ".encode("utf-8-sig") + b"\x96", ":1: the byte 0x96 in column 8 "),
+        ("\ufeffa: 1".encode("utf-16-le"), ":1: the byte 0xFF in column 1 "),
+    ],
+)
+def test_other_encoding_is_refused_with_line_and_column(tmp_path, content, place):
+    (tmp_path / "file").write_bytes(content)
+    with pytest.raises(ConfigError, match=place):
+        userfile.load_text(tmp_path / "file")
 
 
 def test_aliases_count_as_their_expansion():

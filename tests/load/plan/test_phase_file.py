@@ -169,8 +169,11 @@ def test_each_error_is_reported_once_with_its_line(tmp_path: Path, old: str, new
         ("", ":1: the file is empty"),
         ("suite: a\nphases: [\n", ":3: not valid YAML: "),
         ("suite: a\n  b: c\n", ":2: not valid YAML: mapping values are not allowed here"),
-        ("suite: a\x01b\n", ":1: not valid YAML: special characters are not allowed"),
-        ("a: 1\n---\nb: 2\n", ":2: not valid YAML: but found another document"),
+        ("suite: a\x01b\n", ":1: not valid YAML: the character U+0001 in column 9 "),
+        (
+            "a: 1\n---\nb: 2\n",
+            ":2: not valid YAML: expected a single document in the stream, but found another document",
+        ),
         ("suite: &s demo\nbaseline: *s\n", ":2: alias `*s` is not supported"),
         ("suite: demo\n<<: {baseline: 5s}\n", ":1: missing `phases`"),
         ("<<: {baseline: 5s}\n", ":1: merge keys and non-text keys are not supported"),
@@ -186,7 +189,7 @@ def test_missing_or_non_utf8_file_is_an_error(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="cannot be read: No such file"):
         load_suite(path, inventory=None, signals=(), workloads=())
     path.write_bytes(b"suite: \xff\n")
-    with pytest.raises(ConfigError, match=r"not UTF-8 text \(byte 7\)"):
+    with pytest.raises(ConfigError, match=":1: the byte 0xFF in column 8 is not UTF-8"):
         load_suite(path, inventory=None, signals=(), workloads=())
 
 
