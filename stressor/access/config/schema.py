@@ -11,7 +11,7 @@ from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, StringConstr
 from pydantic_core import ErrorDetails
 
 from stressor.access.config.yaml_loader import YamlPath, did_you_mean, mask_key
-from stressor.base.common.units import format_duration, parse_duration, parse_percent
+from stressor.base.common.units import format_duration, parse_duration, parse_percent, try_parse_number
 from stressor.base.model.plans import DEFAULT_OBJECTIVE, ParamValue, RampRange
 from stressor.base.model.signals import TRIP_LIMITS, GateAction, GuardRules, Trip, TripLimit
 
@@ -124,8 +124,9 @@ def parse_probe_rate(value: object) -> float:
     """Parse the latency probe's requests per second and API server, or 0 for `off`. Raises ValueError."""
     if _is_off(value):
         return 0.0
-    rate = value["requests_per_s"] if isinstance(value, dict) and set(value) == {"requests_per_s"} else None
-    if not isinstance(rate, int | float) or isinstance(rate, bool):
+    written = value["requests_per_s"] if isinstance(value, dict) and set(value) == {"requests_per_s"} else None
+    rate = try_parse_number(written)
+    if rate is None:
         raise ValueError("must be `off`, or `{requests_per_s: 10}` with a number")
     if not PROBE_MIN_PER_S <= rate <= PROBE_MAX_PER_S:
         raise ValueError(f"{rate} requests/s is not between {PROBE_MIN_PER_S:g} and {PROBE_MAX_PER_S:g}")

@@ -6,7 +6,6 @@ This validates the file only; it does not decide whether a phase may run.
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
-from types import MappingProxyType
 
 from pydantic import ValidationError
 
@@ -32,7 +31,7 @@ from stressor.access.config.yaml_loader import (
     raise_if_errors,
     read_yaml,
 )
-from stressor.base.common.units import format_number, parse_duration, parse_signal_limit
+from stressor.base.common.units import format_number, parse_duration, parse_signal_limit, try_parse_number
 from stressor.base.errors import ConfigError
 from stressor.base.model.hosts import Inventory, Role
 from stressor.base.model.plans import (
@@ -96,12 +95,15 @@ def load_suite(
     """
     document = apply_overrides(expand_includes(read_yaml(path)), overrides)
     _require_step_limit(document)
+    workloads_by_kind = {workload.kind: workload for workload in workloads}
+    for phase_data in _list_mappings(document.data, "phases"):
+        _convert_numbers(phase_data, workloads_by_kind.get(str(phase_data.get("kind"))))
     validator = _SuiteValidator(
         document,
         inventory,
         selected,
         {signal.name for signal in signals},
-        {workload.kind: workload for workload in workloads},
+        workloads_by_kind,
     )
     errors = [*document.errors, *validator.find_errors()]
     entry: SuiteEntry | None = None
@@ -136,6 +138,37 @@ def _require_step_limit(document: YamlDocument) -> None:
     if count > MAX_STEPS:
         message = f"the phases have {count:,} steps (limit {MAX_STEPS:,}): split the file, or use `ramp`"
         raise_if_errors(document.path, [document.make_error(("phases",), message)])
+
+
+def _list_mappings(data: object, key: str) -> list[dict[str, object]]:
+    """Return the mapping under `key`, or those in the list under it. The schema reports any other shape."""
+    value = data.get(key) if isinstance(data, dict) else None
+    items = value if isinstance(value, list) else [value]
+    return [item for item in items if isinstance(item, dict)]
+
+
+def _convert_numbers(phase: dict[str, object], workload: Workload | None) -> None:
+    """Where a number is expected, replace `1e3` and `"1000"` with it. YAML reads both as text."""
+    for placement in _list_mappings(phase, "placement"):
+        for selection in (placement, *_list_mappings(placement, "workers_only")):
+            _convert_values(selection, ("count", "max_count", "turns", "seed"))
+    for ramp in _list_mappings(phase, "ramp"):
+        _convert_values(ramp, ("from", "to"))
+    if workload is None:
+        return
+    params = next(iter(_list_mappings(phase, "params")), {})
+    for step in _list_mappings(phase, "steps") or [{}]:
+        # Only the kind knows which parameters are numbers: a storage class may be named `1000`.
+        for error in workload.validate_params(_filter_scalars({**params, **step})):
+            _convert_values(params, error.names)
+            _convert_values(step, error.names)
+
+
+def _convert_values(values: dict[str, object], keys: Iterable[str]) -> None:
+    for key in keys:
+        number = try_parse_number(values.get(key))
+        if number is not None and not isinstance(values[key], int):
+            values[key] = number
 
 
 def _is_selected(phase_name: object, selected: Collection[str]) -> bool:
@@ -199,8 +232,8 @@ def _build_phase(entry: PhaseEntry, inventory: Inventory | None) -> Phase:
         needs=tuple(entry.needs),
         depends_on=tuple(entry.stands_on),
         gates=tuple(_build_gate(gate) for gate in entry.gates),
-        params=MappingProxyType(entry.params),
-        steps=tuple(MappingProxyType(step) for step in entry.steps),
+        params=frozendict(entry.params),
+        steps=tuple(frozendict(step) for step in entry.steps),
         turns=_build_phase_turns(entry, len(nodes)),
         tolerations=tolerations,
         control_plane_nodes=select_control_plane_nodes(entry.placement, inventory, nodes),
