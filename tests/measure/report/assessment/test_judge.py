@@ -679,3 +679,12 @@ def test_evaluated_soak_decides_the_load_at_half(tmp_path, options, status, foun
     assert found in row.found
     assert "Memory leaks were not checked" in assessment.scope
     assert_plain_first_screen(assessment)
+
+
+@pytest.mark.parametrize(
+    ("need", "carried", "found"), [(728.4, 728.0, "728"), (728, 727.6, "727.6"), (728.2, 728.4, "728.4")]
+)
+def test_rounding_does_not_contradict_the_status(need, carried, found):
+    runs = build_staging_runs(build_api(carried, 900.0))
+    row = get_row(assess_runs(runs, Requirements(api_requests_per_s=need)), "api")
+    assert (row.needed, row.found) == (f"{need} requests/s", f"{found} requests/s")

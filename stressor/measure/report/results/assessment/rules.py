@@ -10,7 +10,7 @@ from stressor.base.common.request_results import RequestSummary, RequestType
 from stressor.base.common.results import PhaseResult
 from stressor.base.common.search_results import SearchSummary
 from stressor.base.common.text import format_name_list
-from stressor.base.common.units import format_amount, format_duration, format_duration_literal
+from stressor.base.common.units import format_amount, format_duration, format_duration_literal, format_number
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import DEFAULT_OBJECTIVE
 from stressor.base.objective.render import format_length
@@ -43,6 +43,7 @@ _SAME_LENGTH_RATIO = 0.75
 _QUORUM_SOURCE = "etcd's FAQ on fault tolerance"
 _FULL_RUN, _SHORT_RUN, _CAPACITY_RUN = "stressor run staging-full", "stressor run smoke", "stressor run capacity"
 _LONG_SOAK_S = 12 * 3600.0
+_ALL_DIGITS = 15
 _NO_ANSWER = "the test gave no answer"
 _API_SLO = "based on Kubernetes' SLO for API call latency"
 _START_SLO = "Kubernetes' SLO for pod startup latency"
@@ -121,7 +122,7 @@ def _list_user_rules(requirements: Requirements) -> Iterator[Rule]:
         ("disk", "Disk", "Disk writes on one node", "IOPS", requirements.disk_iops),
     ):
         if need is not None:
-            needed = format_amount(need, unit)
+            needed = format_amount(need, unit, _ALL_DIGITS)
             problem = f"{title}: the cluster does not reach the required {needed}"
             yield Rule(phase, title, needed, USER_SOURCE, problem, partial(_evaluate_rate, phase, resource, need))
     if count := requirements.burst_pods:
@@ -350,7 +351,7 @@ def _evaluate_rate(name: str, resource: str, need: float, evidence: Evidence) ->
     if phase.verdict is Verdict.UNKNOWN or capacity is None or capacity.carried is None:
         return Answer(Status.NOT_MEASURED, _NO_ANSWER, run, _find_command(phase, command))
     if search is None:
-        found = format_amount(capacity.carried, capacity.unit)
+        found = _format_found(capacity.carried, capacity.unit, need)
         # Only the network phase of a capacity run is known to take all the throughput that it can get.
         if capacity.carried < need and not phase.is_objective_judged:
             return Answer(Status.NOT_MEASURED, f"at least {found}", run, command)
@@ -362,7 +363,18 @@ def _evaluate_rate(name: str, resource: str, need: float, evidence: Evidence) ->
         higher = f"{command} --set {name}.ramp.to={math.ceil(1.25 * need)}"
         return Answer(Status.NOT_MEASURED, format_answer(capacity), run, _find_command(phase, higher))
     text = describe_limit(phase) or phase.measured
-    return Answer(_decide(capacity.carried >= need), format_answer(capacity), run, evidence=text, remedy=remedy)
+    found = (
+        format_answer(capacity) if capacity.exceeded is None else _format_found(capacity.carried, capacity.unit, need)
+    )
+    return Answer(_decide(capacity.carried >= need), found, run, evidence=text, remedy=remedy)
+
+
+def _format_found(found: float, unit: str, need: float) -> str:
+    """Show more than three digits if rounding would put the value on the other side of the need."""
+    digits = 3
+    while digits < _ALL_DIGITS and (float(format_number(found, digits)) >= need) != (found >= need):
+        digits += 1
+    return format_amount(found, unit, digits)
 
 
 def _evaluate_burst(count: int, evidence: Evidence) -> Answer:
