@@ -1,7 +1,6 @@
-"""The registry of workload kinds."""
+"""Every kind of phase: the loads, and the soak that is made of them."""
 
 from collections.abc import Iterable, Mapping
-from importlib import import_module
 
 from stressor.base.common.results import PhaseResult
 from stressor.base.model.hosts import Inventory
@@ -17,24 +16,8 @@ from stressor.measure.workloads.base.process_costs import CostPlan
 from stressor.measure.workloads.base.requests import add_requests, summarize_requests
 from stressor.measure.workloads.base.search_result import evaluate_search
 from stressor.measure.workloads.base.workload import Workload
+from stressor.measure.workloads.catalog import LOADS
 
-_PACKAGES = (
-    "cpu",
-    "disk",
-    "isolation",
-    "memory",
-    "network",
-    "control_plane",
-    "api",
-    "api_distributed",
-    "density",
-    "pods_held",
-    "pod_rate",
-)
-
-LOADS: tuple[Workload, ...] = tuple(
-    import_module(f"stressor.measure.workloads.{name}.workload").WORKLOAD for name in _PACKAGES
-)
 WORKLOADS = (*LOADS, soak.WORKLOAD, soak.DISK_WORKLOAD)
 WORKLOADS_BY_KIND: Mapping[str, Workload] = {workload.kind: workload for workload in WORKLOADS}
 """For a kind from a journal or a history, which this version may not have."""

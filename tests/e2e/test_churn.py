@@ -10,8 +10,8 @@ import pytest
 
 from scripts.pages.services import evaluate_churn_hour, evaluate_leftovers
 from stressor.lab.host import build_enter_prefix, run_in_host
-from stressor.measure.soak.leftovers import ADVISED_HOLD_S
 from stressor.measure.soak.trends import NODE_PROGRAMS, RESIDENT_BYTES_TOPIC
+from stressor.measure.workloads.base.leftovers import ADVISED_HOLD_S
 from tests.e2e.access import WORKERS, start_profile, start_stock_lab
 from tests.e2e.health_service import Service, watch_service
 from tests.e2e.test_long_soak import read_usage

@@ -22,8 +22,8 @@ from stressor.load.preflight.checks.registry import HOST_CHECKS
 from stressor.measure.notify import silence_rules
 from stressor.measure.profiling import model as profiling_model
 from stressor.measure.workloads.api import parse as api_parse
+from stressor.measure.workloads.base import host_memory
 from stressor.measure.workloads.control_plane import parse as control_plane_parse
-from stressor.measure.workloads.memory import parse as memory_parse
 from stressor.safety.cluster import config_snapshot
 from stressor.safety.etcd.diagnose.diagnosis import diagnose_cluster
 from stressor.safety.etcd.probes import ansible
@@ -161,7 +161,7 @@ def evaluate_memory(output: str) -> object:
 
 PARSER_CASES: Mapping[str, tuple[tuple[str, ...], Callable[[str], object]]] = {
     "boot": (tuple(BOOT + s for s in read_fixtures(f"{PROBES}/psi_support/*.txt")), policy.parse_boot_state),
-    "memory": ((MEMORY,), lambda s: memory_parse.parse_host_memory(parse_frame("memory", s))),
+    "memory": ((MEMORY,), lambda s: host_memory.parse_host_memory(parse_frame("memory", s))),
     "listeners": ((LISTENER,), lambda s: profiling_model.find_port_owner(s, 2379)),
     "cpu-busy": (
         (STAT,),

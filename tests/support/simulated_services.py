@@ -19,7 +19,8 @@ from stressor.lab.simulation.cluster import SimFault
 from stressor.lab.simulation.invariants import SLACK_S, InvariantChecker
 from stressor.lab.simulation.scenarios import NODES
 from stressor.measure.registry import TRAITS_BY_KIND
-from stressor.measure.soak.parts import CHURN_PER_S, plan_parts
+from stressor.measure.soak.parts import plan_parts
+from stressor.measure.workloads.base.soak_part import CHURN_PER_S
 from tests.support.capacity_plans import NODE_CORES, SHORT_HOLD_S, make_short_plan
 from tests.support.silent_soak import SilenceChecker, SilentSoak, create_silent_soak
 

@@ -7,7 +7,7 @@ from stressor.base.common.phase_change import PhaseChange
 from stressor.base.model.plans import Phase
 from stressor.load.plan.drift import PlanDifference
 from stressor.load.plan.levels import UsableByHost, list_sized_scales, map_usable_amounts
-from stressor.measure.workloads.cpu import spec as cpu_spec
+from stressor.measure.workloads.base import cpu_stress
 
 USAGE_TOLERANCE = 0.1
 """Free memory and pod slots change all the time, so only a larger change is drift. Every change of CPU is."""
@@ -56,7 +56,7 @@ def detect_size_drift(
 
 def _diff_sizes(phase: Phase, planned: UsableByHost, current: UsableByHost) -> Iterator[PlanDifference]:
     for scale in list_sized_scales(phase):
-        tolerance = 0.0 if scale is cpu_spec.SCALE else USAGE_TOLERANCE
+        tolerance = 0.0 if scale is cpu_stress.SCALE else USAGE_TOLERANCE
         before, now = (map_usable_amounts(phase, scale, usable) for usable in (planned, current))
         for node in phase.nodes:
             old, new = before[node], now[node]

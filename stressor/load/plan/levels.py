@@ -7,7 +7,6 @@ can be shown and saved, but not run.
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
-from types import MappingProxyType
 
 from stressor.base.model.plans import DEFAULT_OBJECTIVE, Phase, Ramp, RampLevel, RampRange, SearchRules
 from stressor.engine.controller.capacity.duration import compute_time_budget_s
@@ -21,28 +20,22 @@ from stressor.load.plan.search_ranges import (
 )
 from stressor.load.plan.turns import build_turns
 from stressor.measure.registry import WORKLOADS, get_workload
-from stressor.measure.soak.stages import (
-    HELD_PODS,
-    has_stages,
-    has_unscaled_pods,
-    limit_full_pods,
-    scale_stage,
-)
+from stressor.measure.soak.stages import has_stages, has_unscaled_pods, limit_full_pods, scale_stage
+from stressor.measure.workloads.base import cpu_stress, memory_stress
 from stressor.measure.workloads.base.paced_pods import IDLE_POD
 from stressor.measure.workloads.base.scaling import LoadScale, UsableResources, is_relative
+from stressor.measure.workloads.base.soak_part import HELD_PODS
 from stressor.measure.workloads.base.spec import ParamError, Params, parse_int_param, parse_ratio_param
-from stressor.measure.workloads.cpu import spec as cpu_spec
-from stressor.measure.workloads.memory import spec as memory_spec
-from stressor.measure.workloads.pods_held import spec as pods_held_spec
 
 UsableByHost = Mapping[str, UsableResources]
-NO_NODES: UsableByHost = MappingProxyType({})
+NO_NODES: UsableByHost = frozendict()
 PERCENT_UNIT = "%"
 """The unit of a ramp whose levels are not resolved."""
 _ALL_SCALES = [scale for item in WORKLOADS for scale in (item.scale, item.pacing.fill_scale if item.pacing else None)]
 _SCALES = tuple(scale for scale in _ALL_SCALES if scale and scale.get_usable)
 """A parameter means the same in every kind that accepts it, such as a soak."""
-_CPU, _MEMORY = cpu_spec.SCALE, memory_spec.SCALE
+_CPU, _MEMORY = cpu_stress.SCALE, memory_stress.SCALE
+_PODS = next(scale for scale in _SCALES if scale.param == HELD_PODS)
 _TOLERANCE = 1e-9
 
 
@@ -72,7 +65,7 @@ def list_sized_scales(phase: Phase) -> tuple[LoadScale, ...]:
     """Return the scales for which the phase needs the size of its nodes."""
     limited = get_workload(phase.kind).scale if phase.ramp_range else None
     if has_unscaled_pods(phase):
-        limited = pods_held_spec.SCALE
+        limited = _PODS
     return tuple(
         scale
         for scale in _SCALES
@@ -122,7 +115,7 @@ def _list_step_params(phase: Phase) -> Iterator[Params]:
 def _resolve_stages(phase: Phase, usable: UsableByHost) -> Phase:
     """The time for a stage's pods is added to its step, because it depends on the share."""
     if has_unscaled_pods(phase):
-        free_slots = find_smallest_amount(map_usable_amounts(phase, pods_held_spec.SCALE, usable))
+        free_slots = find_smallest_amount(map_usable_amounts(phase, _PODS, usable))
         phase = replace(phase, params={**phase.params, **limit_full_pods(phase, free_slots)})
     steps = []
     for params in _list_step_params(phase):
@@ -176,7 +169,7 @@ def _build_level_params(
         share = scale.build_params(total / len(phase.nodes))
         return {**share, "workers": parse_int_param(share["workers"]) * len(phase.nodes)}
     if is_full:
-        return cpu_spec.build_saturating_params(_find_host_cores(phase, usable, amount))
+        return cpu_stress.build_saturating_params(_find_host_cores(phase, usable, amount))
     return scale.build_params(amount)
 
 

@@ -8,8 +8,9 @@ from stressor.base.model.hosts import Inventory
 from stressor.base.model.plans import Plan, Step
 from stressor.measure.registry import get_workload
 from stressor.measure.soak.parts import describe_part
-from stressor.measure.soak.stages import HELD_PODS, NO_CPU, NO_MEMORY, STAGE
+from stressor.measure.soak.stages import NO_CPU, NO_MEMORY
 from stressor.measure.soak.step_levels import read_step_levels
+from stressor.measure.workloads.base.soak_part import HELD_PODS, STAGE
 
 _FREE_RESOURCES = (
     "without --levels-from, shares are of the nodes' free resources: cores, 80% of the pod slots, and the memory"

@@ -8,7 +8,8 @@ from stressor.base.errors import ConfigError
 from stressor.load.plan.includes import expand_includes
 from stressor.load.plan.stages import STAGES_KEY, find_stages_problem
 from stressor.measure.registry import SOAK_KINDS
-from stressor.measure.soak.parts import CHURN_PER_S, validate_churn_rate
+from stressor.measure.soak.parts import CHECKS
+from stressor.measure.workloads.base.soak_part import CHURN_PER_S
 
 
 def list_soak_settings(churn_per_s: float | None, stages: str | None, phasefile: Path) -> tuple[str, ...]:
@@ -18,7 +19,7 @@ def list_soak_settings(churn_per_s: float | None, stages: str | None, phasefile:
     """
     settings = []
     if churn_per_s is not None:
-        if problem := validate_churn_rate(churn_per_s):
+        if problem := CHECKS[CHURN_PER_S](churn_per_s):
             raise ConfigError((f"--churn {problem}",))
         for name in _list_soak_names(phasefile, "--churn"):
             settings.append(f"{name}.params.{CHURN_PER_S}={churn_per_s:g}")

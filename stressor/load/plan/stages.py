@@ -9,8 +9,9 @@ from stressor.access.config.yaml_loader import YamlPath
 from stressor.base.common.units import format_duration_literal, parse_duration, try_parse_percent
 from stressor.base.model.plans import Phase, Step, Suite
 from stressor.measure.registry import SOAK_KINDS
-from stressor.measure.soak.stage_parts import leave_out_api_load
-from stressor.measure.soak.stages import FREE_RESOURCES, LEVEL_PARAMS, STAGE
+from stressor.measure.soak.parts import leave_out_api_load
+from stressor.measure.soak.stages import FREE_RESOURCES, LEVEL_PARAMS
+from stressor.measure.workloads.base.soak_part import STAGE
 
 STAGES_KEY = "stages"
 MAX_STAGES = 10

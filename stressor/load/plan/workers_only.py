@@ -9,7 +9,7 @@ from stressor.engine.controller.parts import expand_parts
 from stressor.engine.controller.rate_limit import is_apiserver_load
 from stressor.engine.controller.traits import LoadOrigin
 from stressor.measure.registry import TRAITS_BY_KIND, WORKLOADS_BY_KIND, get_workload
-from stressor.measure.soak.parts import CHURN_PER_S, REQUESTS_PER_S
+from stressor.measure.soak.parts import WRITING_PARAMS
 
 UNWATCHED_ETCD_CHECK = "unwatched-etcd"
 ACCEPT_OPTION = f"--accept '{UNWATCHED_ETCD_CHECK}=REASON'"
@@ -57,7 +57,7 @@ def list_phases_needing_reason(phases: Iterable[Phase | Step]) -> tuple[str, ...
 def _has_writing_part(item: Phase | Step) -> bool:
     overrides = item.steps if isinstance(item, Phase) else ()
     names = {name for params in (item.params, *overrides) for name in params}
-    return get_workload(item.kind).is_soak and not names.isdisjoint((REQUESTS_PER_S, CHURN_PER_S))
+    return get_workload(item.kind).is_soak and not names.isdisjoint(WRITING_PARAMS)
 
 
 def describe_workers_only_plan(plan: Plan) -> Iterator[str]:

@@ -12,12 +12,10 @@ from itertools import chain
 from stressor.base.common.codes import Code
 from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import Finding, Measurement, PhaseResult
-from stressor.base.common.verdict import merge_verdicts
 from stressor.base.model.outcomes import Verdict
 from stressor.base.objective.render import format_length
 from stressor.base.stats.inference import count_pairs_needed
 from stressor.measure.soak import part_results, probe_drift, trends
-from stressor.measure.soak.churn import evaluate_churn
 from stressor.measure.soak.events import SoakEvents, evaluate_events, has_polls
 from stressor.measure.soak.events_model import EVENT_TTL_S
 from stressor.measure.soak.events_signals import describe_election_times
@@ -25,9 +23,7 @@ from stressor.measure.soak.gaps import drop_unanswered_in_gaps, report_gaps
 from stressor.measure.soak.light_load import evaluate_load_size
 from stressor.measure.soak.objective import evaluate_objective, report_failing_services
 from stressor.measure.soak.resource_trends import evaluate_resource_trends, report_bystander
-from stressor.measure.soak.stages import STAGE
-from stressor.measure.soak.trends import LatencyDrift, get_outer_thirds, measure_drift
-from stressor.measure.workloads.base import api_latency
+from stressor.measure.workloads.base import api_latency, host_memory
 from stressor.measure.workloads.base.analysis import (
     FSYNC_MEAN_SIGNAL,
     READYZ_LATENCY_SIGNAL,
@@ -38,6 +34,20 @@ from stressor.measure.workloads.base.analysis import (
     find_invalid_reasons,
     format_step_reasons,
     sort_findings,
+)
+from stressor.measure.workloads.base.drift import (
+    DRIFT,
+    DRIFT_ADVICE,
+    LAST_TIME,
+    LONGER_HOLD_ADVICE,
+    MIN_GROUP_SIZE,
+    LatencyDrift,
+    compute_harmless_latency_s,
+    describe_drift,
+    describe_drift_limit,
+    explain_unknown_drift,
+    get_outer_thirds,
+    measure_drift,
 )
 from stressor.measure.workloads.base.evidence_gaps import EvidenceGap, PlannedEvidence, describe_short_span
 from stressor.measure.workloads.base.faults import report_api_restarts
@@ -50,7 +60,7 @@ from stressor.measure.workloads.base.readiness import (
     select_flaps_started_in,
 )
 from stressor.measure.workloads.base.requests import add_requests, summarize_requests
-from stressor.measure.workloads.memory import analysis as memory_analysis
+from stressor.measure.workloads.base.soak_part import STAGE
 
 DRIFT_SIGNALS: Mapping[str, str] = {
     READYZ_LATENCY_SIGNAL: "answers of the API on {}",
@@ -76,7 +86,7 @@ class _SignalDrift:
         return DRIFT_SIGNALS[self.signal].format(self.drift.source)
 
     def describe(self) -> str:
-        return trends.describe_drift(self.subject, self.drift)
+        return describe_drift(self.subject, self.drift)
 
 
 def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
@@ -88,7 +98,7 @@ def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
     phase, excused_windows = drop_unanswered_in_gaps(phase)
     gap_findings = report_gaps(phase, excused_windows)
     holds = [step.held for step in phase.steps if step.held is not None]
-    harmless_s = trends.compute_harmless_latency_s(phase)
+    harmless_s = compute_harmless_latency_s(phase)
     probed = tuple(probe_drift.measure_probe_drifts(list_probed_servers(phase), holds, harmless_s))
     # Without the probe, the drift of /readyz is shown in its place, but judged only with `has_readyz_figures`.
     all_drifts = tuple(_iter_drifts(phase, (FSYNC_MEAN_SIGNAL,) if probed else tuple(DRIFT_SIGNALS)))
@@ -99,7 +109,7 @@ def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
     usage = evaluate_resource_trends(phase)
     requests = summarize_requests(phase, is_soak=True)
     objective = evaluate_objective(phase, requests)
-    events, load_note, churn = evaluate_events(phase), evaluate_load_size(phase), evaluate_churn(phase)
+    events, load_note, parts = evaluate_events(phase), evaluate_load_size(phase), part_results.evaluate_parts(phase)
     # Once the objective has answered, a doubt about relative slowdown is only a note.
     doubt_notes, doubt_reasons = _report_latency_doubts(
         phase, drifts, probed, recoveries, as_notes=objective.is_decided
@@ -112,39 +122,30 @@ def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
         *_report_instability(phase, drifts),
         *load_note.findings,
         *events.findings,
-        *churn.findings,
-        *dict.fromkeys(finding for step in phase.steps for finding in part_results.report_parts(step)),
+        *parts.findings,
         *ready.findings,
         *_collect_notes(phase, all_drifts),
         *usage.findings,
         *doubt_notes,
         *probe_drift.report_smallest_visible_drift(probed),
     )
-    drifted = (
-        *(entry.subject for entry in probed if entry.is_above_limit),
-        *(entry.subject for entry in drifts if entry.drift.verdict is Verdict.FAIL),
-    )
     reasons = (*_collect_reasons(phase, events), *objective.reasons, *doubt_reasons, *ready.reasons)
-    reasons += tuple(finding.text for finding in gap_findings if finding.severity is Verdict.UNKNOWN)
-    reasons += (*churn.reasons, *usage.reasons)
-    has_failure = any(entry.severity is Verdict.FAIL for entry in findings)
-    verdict = merge_verdicts(
-        (Verdict.FAIL if has_failure else Verdict.PASS, Verdict.UNKNOWN if reasons else Verdict.PASS)
-    )
+    doubts = (entry.text for entry in (*gap_findings, *parts.findings) if entry.severity is Verdict.UNKNOWN)
+    reasons += (*doubts, *usage.reasons)
     limit = ", ".join(filter(None, (_describe_limit(phase), usage.limit)))
     result = PhaseResult(
         phase=phase.phase,
         kind=phase.kind,
-        verdict=verdict,
+        verdict=_decide_verdict(findings, reasons),
         measured="",
         limit=f"{objective.limit}, {limit}" if objective.limit else limit,
-        bottleneck="; ".join((*drifted, *usage.bottlenecks)),
+        bottleneck="; ".join((*_list_drifted(drifts, probed), *usage.bottlenecks)),
         confidence=_format_confidence(drifts, probed),
         measurements=(
             *probe_drift.list_drift_measurements(probed),
             *_collect_measurements(phase, all_drifts, ready),
             *usage.measurements,
-            *churn.measurements,
+            *parts.measurements,
             *api_latency.measure_recovery_time(recoveries),
         ),
         reasons=reasons,
@@ -156,6 +157,17 @@ def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
     result = add_requests(phase, result, requests)
     measured = _summarize_stability(phase, result.verdict, load_note.label)
     return replace(result, measured=f"{measured}, {objective.scope}" if objective.scope and holds else measured)
+
+
+def _decide_verdict(findings: Sequence[Finding], reasons: Sequence[str]) -> Verdict:
+    if any(finding.severity is Verdict.FAIL for finding in findings):
+        return Verdict.FAIL
+    return Verdict.UNKNOWN if reasons else Verdict.PASS
+
+
+def _list_drifted(drifts: Sequence[_SignalDrift], probed: Sequence[probe_drift.ProbeDrift]) -> Iterator[str]:
+    yield from (entry.subject for entry in probed if entry.is_above_limit)
+    yield from (entry.subject for entry in drifts if entry.drift.verdict is Verdict.FAIL)
 
 
 def _report_latency_doubts(
@@ -200,7 +212,7 @@ def _iter_drifts(phase: PhaseEvidence, signals: Sequence[str]) -> Iterator[_Sign
         for signal in signals:
             is_judged = signal != READYZ_LATENCY_SIGNAL or phase.has_readyz_figures
             missing_value = math.inf if signal == READYZ_LATENCY_SIGNAL else None
-            harmless_s = trends.compute_harmless_latency_s(phase, signal)
+            harmless_s = compute_harmless_latency_s(phase, signal)
             for series in phase.get_series(signal):
                 drift = measure_drift(series, step.held, missing_value=missing_value)
                 yield _SignalDrift(signal, replace(drift, harmless_s=harmless_s), is_judged)
@@ -221,7 +233,7 @@ def _collect_reasons(phase: PhaseEvidence, events: SoakEvents) -> Iterator[str]:
         invalid[step.index] = _find_soak_invalid_reasons(phase, step)
         # A run without polls collected no memory facts for a stopped step.
         if not invalid[step.index] and not has_polls(step):
-            invalid[step.index] = tuple(memory_analysis.find_oom_uncertainties(step))
+            invalid[step.index] = tuple(host_memory.find_oom_uncertainties(step))
     is_stage = any(STAGE in step.params for step in phase.steps)
     # A stage is judged alone, and its share names it.
     yield from chain.from_iterable(invalid.values()) if is_stage else format_step_reasons(invalid)
@@ -243,7 +255,7 @@ def _explain_unknown_drifts(drifts: Sequence[_SignalDrift]) -> Iterator[str]:
     unknown: dict[tuple[str, str], list[str]] = {}
     for signal_drift in drifts:
         if signal_drift.drift.verdict is Verdict.UNKNOWN:
-            reason = trends.explain_unknown_drift(signal_drift.drift)
+            reason = explain_unknown_drift(signal_drift.drift)
             unknown.setdefault((signal_drift.signal, reason), []).append(signal_drift.drift.source)
     for (signal, reason), sources in unknown.items():
         yield f"{DRIFT_SIGNALS[signal].format(', '.join(sources))}: {reason}"
@@ -261,15 +273,15 @@ def _has_readiness_gaps(phase: PhaseEvidence) -> bool:
 def _report_instability(phase: PhaseEvidence, drifts: Sequence[_SignalDrift]) -> Iterator[Finding]:
     for signal_drift in drifts:
         if signal_drift.drift.verdict is Verdict.FAIL:
-            limit = trends.describe_drift_limit(signal_drift.drift.harmless_s)
+            limit = describe_drift_limit(signal_drift.drift.harmless_s)
             text = f"{signal_drift.describe()}, under the same load ({limit})"
-            yield Finding(Verdict.FAIL, text, trends.DRIFT_ADVICE, code=Code.LATENCY_DRIFT)
+            yield Finding(Verdict.FAIL, text, DRIFT_ADVICE, code=Code.LATENCY_DRIFT)
     for step in phase.steps:
         if step.held is not None and (leader_change := describe_leader_change(phase, step.held)):
             text = f"step {step.index}: {leader_change} under load{describe_election_times(phase, step)}"
             advice = "unless it was moved on purpose, members missed its heartbeats: check disk and CPU"
             yield Finding(Verdict.FAIL, text, advice, code=Code.ETCD_LEADER_CHANGED)
-    yield from memory_analysis.report_node_failures(phase)
+    yield from host_memory.report_node_failures(phase)
     yield from report_api_restarts(phase)
 
 
@@ -282,7 +294,7 @@ def _collect_notes(phase: PhaseEvidence, drifts: Sequence[_SignalDrift]) -> Iter
         if entry.drift.has_increased and entry.drift.source in phase.context_hosts:
             yield report_bystander(entry.describe())
         elif entry.drift.has_increased and (entry.drift.verdict is Verdict.PASS or not entry.is_judged):
-            yield Finding(Verdict.PASS, entry.describe(), trends.LONGER_HOLD_ADVICE, code=Code.LATENCY_DRIFT_MINOR)
+            yield Finding(Verdict.PASS, entry.describe(), LONGER_HOLD_ADVICE, code=Code.LATENCY_DRIFT_MINOR)
     if any(entry.held and entry.held.length_s > EVENT_TTL_S and not has_polls(entry) for entry in phase.steps):
         text = "evictions are known only for the last hour, because older events expire"
         yield Finding(
@@ -317,9 +329,9 @@ def _collect_measurements(
         ratio = result.ratio
         limits = (None, None) if ratio is None else (ratio.low, ratio.high)
         value = None if ratio is None else ratio.ratio
-        yield Measurement(trends.DRIFT.name.format(signal=name), value, signal_drift.subject, result.n, None, *limits)
+        yield Measurement(DRIFT.name.format(signal=name), value, signal_drift.subject, result.n, None, *limits)
         yield Measurement(f"first third: {signal_drift.signal}", result.first, signal_drift.subject, result.n)
-        yield Measurement(trends.LAST_TIME.name.format(signal=name), result.last, signal_drift.subject, result.n)
+        yield Measurement(LAST_TIME.name.format(signal=name), result.last, signal_drift.subject, result.n)
     for held in (step.held for step in phase.steps if step.held is not None):
         for signal in trends.PRESSURE_RESOURCES:
             if series := phase.get_series(signal):
@@ -333,7 +345,7 @@ def find_evidence_gaps(planned: PlannedEvidence) -> Iterator[EvidenceGap]:
     """Without the probe, the verdict rests on the drift of etcd's fsyncs: the hold's first third against its last."""
     if planned.probe_per_s:
         return  # The objective decides, and an undecided drift is only a note.
-    phase, needed_s = planned.phase, 3 * trends.MIN_GROUP_SIZE * count_pairs_needed()
+    phase, needed_s = planned.phase, 3 * MIN_GROUP_SIZE * count_pairs_needed()
     for gap in describe_short_span(planned, "hold", phase.hold_s, needed_s, "latency samples to show drift"):
         # The command may already have --for, which refuses a `hold` beside it.
         yield EvidenceGap(gap.text, PhaseChange(phase.name, soak_for_s=needed_s * len(phase.steps)))

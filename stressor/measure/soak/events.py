@@ -19,7 +19,7 @@ from stressor.measure.soak import events_model as model
 from stressor.measure.soak.events_model import Cause, CoverageGap, HostScope, Poll, PolledEvent
 from stressor.measure.soak.events_signals import list_leader_changes, list_readiness_flaps
 from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence
-from stressor.measure.workloads.memory.analysis import UNIDENTIFIED_OOM_KILL
+from stressor.measure.workloads.base.host_memory import UNIDENTIFIED_OOM_KILL
 
 MAX_TIMELINE_EVENTS, MAX_EVENTS_PER_FINDING = 100, 3
 MAX_UNPOLLED_S = model.POLL_PERIOD_S + 60.0

@@ -16,7 +16,7 @@ from stressor.measure.soak.events_model import (
     PolledEvent,
     clamp_time,
 )
-from stressor.measure.workloads.memory.parse import OOM_EVENT_REASONS
+from stressor.measure.workloads.base.host_memory import OOM_EVENT_REASONS
 
 LIST_DEADLINE_S = 30.0
 BASELINE_LIMIT_S = 5.0

@@ -27,9 +27,9 @@ from stressor.measure.soak.events_api import ApiPoller
 from stressor.measure.soak.events_hosts import HostPoller, is_control_plane_or_etcd
 from stressor.measure.soak.light_load import sum_node_sizes
 from stressor.measure.soak.node_state import NodeRecorder, compute_poll_period_s
+from stressor.measure.soak.parts import get_spec
 from stressor.measure.workloads.base.collector_threads import start_collector
 from stressor.measure.workloads.base.driver import FactRecorder
-from stressor.measure.workloads.pod_rate import spec as pod_rate_spec
 
 MAX_EVENTS_PER_CAUSE = 50
 """Per step, cause, scope and tested host, so that a flood of harmless events never displaces one that counts."""
@@ -142,7 +142,7 @@ class SoakEventCollector:
         record(model.HOSTS_TOPIC, {"unloaded": sorted(set(guarded) - tested), "reads_node_programs": True})
         hosts_by_label = {label: name for name, label in self.hostnames.items()}
         api = ApiPoller(self.kube, self.clock, at_s, tested, hosts_by_label, record_sizes)
-        churn_nodes = {node for part in step.parts if part.kind == pod_rate_spec.KIND for node in part.nodes}
+        churn_nodes = {node for part in step.parts if get_spec(part).has_ending_pods for node in part.nodes}
         control_plane = frozenset(name for name, host in self.hosts.items() if Role.CONTROL_PLANE in host.roles)
         nodes = NodeRecorder(frozenset(step.nodes), frozenset(churn_nodes), control_plane, record, self._ended_uids)
         polled = [self.hosts[name] for name in guarded if name in tested]

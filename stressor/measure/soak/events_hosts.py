@@ -12,16 +12,16 @@ from stressor.base.common.clock import Clock
 from stressor.base.common.framing import ScriptFacts, build_script_query, parse_unsigned_int
 from stressor.base.model.hosts import Host, Role
 from stressor.measure.soak.events_model import Cause, CoverageGap, HostScope, Poll, PolledEvent, clamp_time
-from stressor.measure.soak.leftovers import LEFTOVERS_SCRIPT, Leftover
 from stressor.measure.soak.node_state import NodeRecorder, list_restarts
+from stressor.measure.workloads.base import kernel_log
 from stressor.measure.workloads.base.driver import API_PROCESS_SCRIPT, PROCESS_QUERY_TIMEOUT_S
+from stressor.measure.workloads.base.leftovers import LEFTOVERS_SCRIPT, Leftover
 from stressor.measure.workloads.base.process_counters import (
     PROCESSES_ARGS,
     PROCESSES_SCRIPT,
     HostCounters,
     parse_counter_facts,
 )
-from stressor.measure.workloads.memory import kernel_log
 
 MAX_LOGINS = 16
 """At the same time. Key exchanges share a core with the controller."""

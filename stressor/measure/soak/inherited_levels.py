@@ -8,20 +8,22 @@ from stressor.base.common.units import try_parse_percent
 from stressor.base.model.plans import ParamValue, Phase, SoakLevel
 from stressor.engine.controller.dependencies import SustainedLoad
 from stressor.measure.soak import stages
+from stressor.measure.workloads.base.soak_part import NO_API, NO_PODS, Resource
 
-CPU, MEMORY, API, DENSITY, NETWORK, DISK = "cpu", "memory", "api", "density", "network", "disk"
-"""The phase kinds that provide a level."""
+CPU, MEMORY, API, PODS = Resource.CPU, Resource.MEMORY, Resource.API, Resource.PODS
+NETWORK, DISK = Resource.NETWORK, Resource.DISK
 CPU_SHARE = 0.7
 """Fraction of the knee, or of the highest step of a ramp without one. This is a chosen margin: a step lasts seconds, a
 soak lasts hours, and its memory workers use CPU too."""
-_PARAMS = {CPU: ("workers", "load", "cpu"), MEMORY: ("bytes",)}
-_PART_PARAMS = {DENSITY: "idle_pods", NETWORK: "network_mbps", API: "requests_per_s", DISK: "rate_iops"}
-_STAGE_PARAMS = {
+_PARAMS: Mapping[str, tuple[str, ...]] = {CPU: ("workers", "load", "cpu"), MEMORY: ("bytes",)}
+_PART_PARAMS: Mapping[str, str] = {PODS: "idle_pods", NETWORK: "network_mbps", API: "requests_per_s", DISK: "rate_iops"}
+_STAGE_PARAMS: Mapping[str, tuple[str, str, str]] = {
     CPU: ("CPU", stages.FULL_CPU, stages.NO_CPU),
     MEMORY: ("memory", stages.FULL_BYTES, stages.NO_MEMORY),
-    DENSITY: ("pods", stages.FULL_PODS, stages.NO_PODS),
-    API: ("API rate", stages.FULL_API, stages.NO_API),
+    PODS: ("pods", stages.FULL_PODS, NO_PODS),
+    API: ("API rate", stages.FULL_API, NO_API),
 }
+_UNITS: Mapping[str, str] = {CPU: " cores", PODS: " pods", API: " requests/s"}
 
 
 def apply_sustained_levels(phase: Phase, loads: Iterable[SustainedLoad]) -> Phase:
@@ -91,7 +93,7 @@ def _derive_full_level(phase: Phase, kind: str, loads: Sequence[SustainedLoad]) 
         return SoakLevel({omission: reason}, f"{title} is left out, because {reason}")
     lowest = min(answered, key=lambda source: source.measured or 0.0)
     params = stages.build_full_params(full_name, lowest, phase.nodes)
-    unit = {CPU: " cores", DENSITY: " pods", API: " requests/s"}.get(kind, "")
+    unit = _UNITS.get(kind, "")
     if try_parse_percent(params[full_name]) is not None:
         unit = " of a node's cores"
     return SoakLevel(params, f"{title}: a stage of 100% is {params[full_name]}{unit}, from {_describe_source(lowest)}")

@@ -14,14 +14,14 @@ from stressor.base.objective.windows import count_requests
 from stressor.base.stats.inference import compare_pairs, count_pairs_needed, split_into_batches
 from stressor.base.stats.knee import SLO_RATIO
 from stressor.measure.soak.analysis import DRIFT_SIGNALS
-from stressor.measure.soak.trends import (
+from stressor.measure.workloads.base.analysis import FSYNC_MEAN_SIGNAL, PhaseEvidence, TimeWindow
+from stressor.measure.workloads.base.drift import (
     DRIFT_ADVICE,
     MAX_PAIRS,
     LatencyDrift,
     compute_harmless_latency_s,
     describe_drift_limit,
 )
-from stressor.measure.workloads.base.analysis import FSYNC_MEAN_SIGNAL, PhaseEvidence, TimeWindow
 
 POINTS_PER_SOAK = 72
 MIN_POINT_S = 3.0

@@ -8,10 +8,10 @@ from stressor.base.common.results import Capacity, PhaseResult
 from stressor.base.common.units import format_number
 from stressor.base.model.outcomes import Verdict
 from stressor.engine.controller.dependencies import SustainedLoad
-from stressor.measure.soak.inherited_levels import API, CPU, DENSITY, DISK, MEMORY, NETWORK
-from stressor.measure.soak.parts import MAX_IDLE_PODS, MAX_REQUESTS_PER_S
-from stressor.measure.workloads.api_distributed import spec as generator_spec
+from stressor.measure.soak.inherited_levels import API, CPU, DISK, MEMORY, NETWORK, PODS
 from stressor.measure.workloads.base.probe_latency import PROBE_SOURCE
+from stressor.measure.workloads.base.soak_part import MAX_IDLE_PODS, MAX_REQUESTS_PER_S
+from stressor.measure.workloads.catalog import LOADS
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,15 +33,14 @@ _RULES: Mapping[tuple[str, str], _Rule] = {
     (CPU, "cores"): _Rule(0.5, _TOGETHER, "cores"),
     (MEMORY, "bytes"): _Rule(0.5, "to leave room for the other pods and for growth", "MiB", 2**20),
     (API, "requests/s"): _Rule(0.5, _TOGETHER, "requests/s", maximum=MAX_REQUESTS_PER_S),
-    (DENSITY, "pods"): _Rule(0.5, "so that all start in time beside the other load", "pods", maximum=MAX_IDLE_PODS),
+    (PODS, "pods"): _Rule(0.5, "so that all start in time beside the other load", "pods", maximum=MAX_IDLE_PODS),
     (NETWORK, "Gbit/s"): _Rule(0.1, "because etcd may share the links", "Mbit/s", 1e-3, maximum=1000),
     (DISK, "IOPS"): _Rule(0.5, _SHARED_DISKS, "IOPS", maximum=_MAX_WRITES_PER_S),
     # This is the most that the disk could do, while IOPS are usually paced.
     (DISK, "fsyncs/s"): _Rule(0.1, _SHARED_DISKS, "fsyncs/s", maximum=_MAX_WRITES_PER_S),
 }
-"""By the phase's kind and the unit of its capacity."""
-_LEVEL_KINDS = {"api_distributed": API, "pods_held": DENSITY}
-"""The searches whose answer sets the level of another kind."""
+"""By the resource and the unit of its capacity."""
+_LOADS = {load.kind: load for load in LOADS if load.soak_resource}
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +74,10 @@ def derive_search_load(
     run: str, result: PhaseResult, nodes: tuple[str, ...], params: Mapping[str, object]
 ) -> SustainedLoad | None:
     """Return the level that a capacity search allows, or why it gives none. None if a soak has no such load."""
-    kind, capacity = _LEVEL_KINDS.get(result.kind, result.kind), result.capacity
+    load, capacity = _LOADS.get(result.kind), result.capacity
+    if load is None:
+        return None
+    kind = str(load.soak_resource)
     if capacity is None or capacity.search is None or (kind, capacity.unit) not in _RULES:
         return None
     share = derive_capacity_share(replace(result, kind=kind))
@@ -90,7 +92,7 @@ def derive_search_load(
         reason += f"; that share is divided among {server_count} API servers"
     if capacity.search.judged is RequestType.READS:
         reason += "; judged on reads"
-    writes = str({**generator_spec.DEFAULTS, **params}["writes"]) if result.kind == generator_spec.KIND else ""
+    writes = str({**load.defaults, **params}["writes"]) if "writes" in load.defaults else ""
     return SustainedLoad(run, result.phase, kind, nodes, amount, reason, share.fraction, capacity.carried, writes)
 
 

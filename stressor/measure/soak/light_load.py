@@ -11,9 +11,8 @@ from stressor.base.model.outcomes import Verdict
 from stressor.measure.soak import spec
 from stressor.measure.soak.events import has_polls
 from stressor.measure.soak.events_model import SIZES_TOPIC
+from stressor.measure.workloads.base import cpu_stress, memory_stress
 from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence, get_number
-from stressor.measure.workloads.cpu import spec as cpu_spec
-from stressor.measure.workloads.memory import spec as memory_spec
 
 LIGHT_SHARE = 0.15
 """Our own choice. The default load is a little over a tenth of a node with two cores."""
@@ -78,8 +77,8 @@ def _measure_shares(step: StepEvidence) -> _LoadShares | None:
         return None
     params = {name: value for name, value in step.params.items() if isinstance(value, str | int | float)}
     try:
-        busy_cores = cpu_spec.SCALE.measure_params({**spec.DEFAULTS, **params})
-        held_bytes = memory_spec.get_requirements(params).held_bytes
+        busy_cores = cpu_stress.SCALE.measure_params({**spec.DEFAULTS, **params})
+        held_bytes = memory_stress.get_requirements(params).held_bytes
     except ValueError:
         return None
     count = len(step.nodes)

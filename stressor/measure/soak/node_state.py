@@ -7,7 +7,7 @@ from stressor.base import wire
 from stressor.base.common.framing import ScriptFacts
 from stressor.measure.soak import trends
 from stressor.measure.soak.events_model import POLL_PERIOD_S
-from stressor.measure.soak.leftovers import (
+from stressor.measure.workloads.base.leftovers import (
     LEFTOVERS_TOPIC,
     Leftover,
     LeftoverTracker,

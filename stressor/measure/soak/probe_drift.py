@@ -24,7 +24,8 @@ from stressor.base.stats.sequential import (
     decide_interval,
     estimate_median,
 )
-from stressor.measure.soak.trends import (
+from stressor.measure.workloads.base.analysis import TimeWindow
+from stressor.measure.workloads.base.drift import (
     DRIFT,
     DRIFT_ADVICE,
     LAST_MEDIAN,
@@ -32,7 +33,6 @@ from stressor.measure.soak.trends import (
     describe_drift_limit,
     get_outer_thirds,
 )
-from stressor.measure.workloads.base.analysis import TimeWindow
 from stressor.measure.workloads.base.probe_latency import PROBE_SOURCE, ProbedServer, drop_unbounded
 
 CURVE_POINTS = 12

@@ -11,8 +11,8 @@ from stressor.base.model.outcomes import Verdict
 from stressor.base.objective.render import format_length
 from stressor.measure.soak import trends
 from stressor.measure.soak.events import is_unloaded_worker
-from stressor.measure.soak.stages import STAGE
 from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence, TimeWindow
+from stressor.measure.workloads.base.soak_part import STAGE
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,15 +10,13 @@ from stressor.access.kube.job import LoadRequirements
 from stressor.base.common.verdict import merge_verdicts
 from stressor.base.model.outcomes import LoadResult
 from stressor.measure.soak import parts
-from stressor.measure.workloads.base import stress_ng
+from stressor.measure.workloads.base import cpu_stress, memory_stress, stress_ng
 from stressor.measure.workloads.base.spec import ParamError, Params, ParamValidator, find_param_errors
-from stressor.measure.workloads.cpu import spec as cpu_spec
-from stressor.measure.workloads.memory import spec as memory_spec
 
 KIND = "soak"
-DEFAULTS: Params = {**cpu_spec.DEFAULTS, **memory_spec.DEFAULTS}
+DEFAULTS: Params = {**cpu_stress.DEFAULTS, **memory_stress.DEFAULTS}
 
-CHECKS: Mapping[str, ParamValidator] = {**cpu_spec.CHECKS, **memory_spec.CHECKS, **parts.CHECKS}
+CHECKS: Mapping[str, ParamValidator] = {**cpu_stress.CHECKS, **memory_stress.CHECKS, **parts.CHECKS}
 
 
 def validate_params(params: Params) -> tuple[ParamError, ...]:
@@ -27,10 +25,10 @@ def validate_params(params: Params) -> tuple[ParamError, ...]:
 
 def get_requirements(params: Params) -> LoadRequirements:
     """Combine both requirements: one core per CPU worker, and one for the memory worker."""
-    memory_needs = memory_spec.get_requirements(params)
-    worker_bytes = cpu_spec.estimate_worker_bytes(params) + memory_spec.estimate_worker_bytes(params)
+    memory_needs = memory_stress.get_requirements(params)
+    worker_bytes = cpu_stress.estimate_worker_bytes(params) + memory_stress.estimate_worker_bytes(params)
     return LoadRequirements(
-        cpu_limit_cores=cpu_spec.get_requirements(params).cpu_limit_cores + memory_needs.cpu_limit_cores,
+        cpu_limit_cores=cpu_stress.get_requirements(params).cpu_limit_cores + memory_needs.cpu_limit_cores,
         memory_limit_bytes=stress_ng.compute_memory_limit_bytes(memory_needs.held_bytes, worker_bytes),
         held_bytes=memory_needs.held_bytes,
     )
@@ -38,14 +36,14 @@ def get_requirements(params: Params) -> LoadRequirements:
 
 def build_command(params: Params, hold_s: float) -> tuple[str, ...]:
     """Return stress-ng's command line for `hold_s` seconds. The stressors run in parallel."""
-    command = memory_spec.build_command(params, hold_s, cpu_spec.build_cpu_options(params))
-    return (*cpu_spec.build_pacer(params, hold_s), *command)
+    command = memory_stress.build_command(params, hold_s, cpu_stress.build_cpu_options(params))
+    return (*cpu_stress.build_pacer(params, hold_s), *command)
 
 
 def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
     """Require both loads to have run. The CPU time is that of the CPU load alone."""
-    memory_result = memory_spec.parse_result(stdout, exit_code, requested_s, node)
-    return merge_load_results(memory_result, cpu_spec.parse_result(stdout, exit_code, requested_s, node))
+    memory_result = memory_stress.parse_result(stdout, exit_code, requested_s, node)
+    return merge_load_results(memory_result, cpu_stress.parse_result(stdout, exit_code, requested_s, node))
 
 
 def merge_load_results(first: LoadResult, second: LoadResult) -> LoadResult:

@@ -1,6 +1,7 @@
 """The stages of a soak: the evidence of each, the load that it really held, and the answer that they give together."""
 
 import math
+from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
@@ -10,11 +11,9 @@ from stressor.base.common.soak_results import MIN_DELIVERED_RATIO, LoadAmounts, 
 from stressor.base.common.units import format_number
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.signals import HEALTH_SIGNAL
-from stressor.engine.controller.parts import format_result_source
-from stressor.measure.soak.stages import STAGE
+from stressor.measure.soak.part_results import map_part_results
+from stressor.measure.soak.parts import get_spec
 from stressor.measure.soak.step_levels import read_step_levels
-from stressor.measure.workloads.api import spec as api_spec
-from stressor.measure.workloads.api_distributed import spec as generator_spec
 from stressor.measure.workloads.base.analysis import (
     FSYNC_MEAN_SIGNAL,
     PhaseEvidence,
@@ -22,12 +21,8 @@ from stressor.measure.workloads.base.analysis import (
     TimeWindow,
     find_highest_median,
 )
-from stressor.measure.workloads.base.fill_rules import READY_METRIC
+from stressor.measure.workloads.base.soak_part import STAGE, Resource
 from stressor.measure.workloads.base.stress_ng import compute_busy_cores
-from stressor.measure.workloads.density import spec as density_spec
-from stressor.measure.workloads.pods_held import spec as pods_held_spec
-
-_UNSERVED_METRICS = ("requests_failed_count", "requests_refused_count", "requests_denied_count")
 
 
 def get_share(params: Mapping[str, object]) -> str:
@@ -136,31 +131,19 @@ def _sum_held_load(step: StepEvidence, planned: LoadAmounts) -> LoadAmounts:
     metrics_by_source = {result.node: result.metrics for result in step.results if result.verdict is Verdict.PASS}
     cores: list[float | None] = []
     sizes_bytes: list[float | None] = []
-    pods: list[float | None] = []
-    rates_per_s: list[float | None] = []
     for node in step.nodes:
         metrics = metrics_by_source.get(node, {})
         cores.append(compute_busy_cores(metrics))
         written_bytes = metrics.get("written_bytes")
         # stress-ng counts a page again each time that it writes it.
         sizes_bytes.append(written_bytes and min(written_bytes, planned.memory_bytes or 0.0))
+    delivered = defaultdict[Resource | None, list[float | None]](list)
     for part in step.parts:
-        for node in part.nodes:
-            metrics = metrics_by_source.get(format_result_source(node, part.kind), {})
-            if part.kind == pods_held_spec.KIND:
-                pods.append(metrics.get(READY_METRIC))
-            elif part.kind == density_spec.KIND:
-                has_passed = format_result_source(node, part.kind) in metrics_by_source
-                pods.append(planned.pods if has_passed else None)  # It passes only if every pod ran to its end.
-            elif part.kind in (api_spec.KIND, generator_spec.KIND):
-                rates_per_s.append(_compute_served_per_s(metrics, part.duration_s))
-    return LoadAmounts(_sum_known(cores), _sum_known(sizes_bytes), _sum_known(pods), _sum_known(rates_per_s))
-
-
-def _compute_served_per_s(metrics: Mapping[str, float], duration_s: float) -> float | None:
-    if "requests_made_count" not in metrics or not duration_s:
-        return None
-    return (metrics["requests_made_count"] - sum(metrics.get(name, 0.0) for name in _UNSERVED_METRICS)) / duration_s
+        spec = get_spec(part)
+        for result in map_part_results(step, part).values():
+            has_passed = result is not None and result.verdict is Verdict.PASS
+            delivered[spec.resource].append(spec.measure_delivered(part, result) if result and has_passed else None)
+    return LoadAmounts(*map(_sum_known, (cores, sizes_bytes, delivered[Resource.PODS], delivered[Resource.API])))
 
 
 def _sum_known(amounts: Sequence[float | None]) -> float | None:

@@ -6,16 +6,13 @@ from stressor.access.kube.job import MIB
 from stressor.base.common.units import parse_quantity, try_parse_percent
 from stressor.base.model.plans import ParamValue, Phase
 from stressor.engine.controller.dependencies import SustainedLoad
-from stressor.measure.workloads.api_distributed.spec import ADDRESS_PARAMS
 from stressor.measure.workloads.base.scaling import is_relative
+from stressor.measure.workloads.base.soak_part import API_PER_S, API_WRITES, HELD_PODS, NO_API, NO_PODS, STAGE
 from stressor.measure.workloads.base.spec import Params, parse_size_param
-from stressor.measure.workloads.pods_held import spec as pods_held_spec
 
-STAGE = "stage"
-"""The parameter that makes a step a stage. Its value is the share, such as 25%."""
 FULL_CPU, FULL_BYTES, FULL_PODS, FULL_API = "full_cpu", "full_bytes", "full_pods", "full_api_per_s"
 """What a stage of 100% would have: an amount, or a percentage of the node."""
-NO_CPU, NO_MEMORY, NO_PODS, NO_API = "no_cpu", "no_memory", "no_pods", "no_api"
+NO_CPU, NO_MEMORY = "no_cpu", "no_memory"
 """Planning sets these to the reason why that load is left out."""
 FEWER_PODS = "fewer_pods"
 """Planning sets this to the reason why 100% has fewer pods than were measured, or than would fit."""
@@ -23,16 +20,13 @@ MAX_TOTAL_PODS = 500
 """As in the suite psi-containers. The run lists all of its pods again and again, and each list may take 2 s."""
 FULL_SLOT_SHARE = 0.8
 """Of the free pod slots, as in a capacity search. The stage's other pods and the cluster's own need the rest."""
-HELD_PODS = pods_held_spec.PARAM
-API_PER_S, API_WRITES = "api_per_s", "api_writes"
-"""A stage's requests to all API servers together, and the share of them that write."""
 DEFAULT_API_WRITES = "30%"
 """As in the suite capacity."""
 FREE_RESOURCES: Params = {FULL_CPU: "100%", FULL_BYTES: "100%", FULL_PODS: f"{FULL_SLOT_SHARE:.0%}"}
 LEVEL_PARAMS = ("cpu", "workers", "load", "smooth", "bytes", "idle_pods", "requests_per_s")
 """The parameters of a soak that its stages replace."""
 _REASON_PARAMS = (NO_CPU, NO_MEMORY, NO_PODS, NO_API, FEWER_PODS)
-PLANNED_PARAMS = (STAGE, *FREE_RESOURCES, FULL_API, *_REASON_PARAMS, API_WRITES, *ADDRESS_PARAMS)
+PLANNED_PARAMS = (STAGE, *FREE_RESOURCES, FULL_API, *_REASON_PARAMS, API_WRITES)
 _AMOUNTS = {
     FULL_CPU: ("cpu", NO_CPU),
     FULL_BYTES: ("bytes", NO_MEMORY),
@@ -91,10 +85,9 @@ def _scale_amount(name: str, full: ParamValue, share: float) -> ParamValue:
     return amount if name == "cpu" else max(1, int(amount))
 
 
-def get_highest_api_rate(phase: Phase) -> int:
-    """Return the requests a second of the last stage; 0 if the phase has no stages with API load."""
-    params = scale_stage({**phase.params, **phase.steps[-1]})
-    return 0 if NO_API in params else int(params.get(API_PER_S, 0))
+def get_highest_params(phase: Phase) -> Params:
+    """Return the levels of the soak's last step."""
+    return scale_stage({**phase.params, **phase.steps[-1]})
 
 
 def build_full_params(full_name: str, source: SustainedLoad, nodes: tuple[str, ...]) -> Mapping[str, ParamValue]:

@@ -6,13 +6,10 @@ from dataclasses import dataclass
 from stressor.base.common.units import parse_quantity, try_parse_percent, try_parse_size
 from stressor.base.model.plans import StepPart
 from stressor.measure.soak import spec
-from stressor.measure.soak.parts import PART_TITLES, REQUESTS_PER_S
-from stressor.measure.soak.stages import FEWER_PODS, NO_CPU, NO_MEMORY, STAGE
-from stressor.measure.workloads.api import spec as api_spec
-from stressor.measure.workloads.api_distributed import spec as generator_spec
+from stressor.measure.soak.parts import get_spec
+from stressor.measure.soak.stages import FEWER_PODS, NO_CPU, NO_MEMORY
 from stressor.measure.workloads.base.analysis import get_number
-from stressor.measure.workloads.density import spec as density_spec
-from stressor.measure.workloads.pods_held import spec as pods_held_spec
+from stressor.measure.workloads.base.soak_part import STAGE, Resource
 
 _LEFT_OUT_TITLES = {NO_CPU: "CPU", NO_MEMORY: "memory", FEWER_PODS: "part of the idle pods"}
 
@@ -37,24 +34,20 @@ def read_step_levels(params: Mapping[str, object], parts: Iterable[StepPart]) ->
     """Return the levels of a step, which may come from a journal."""
     merged = {**spec.DEFAULTS, **params}
     left_out = {title: str(params[name]) for name, title in _LEFT_OUT_TITLES.items() if name in params}
-    pods = requests_per_s = None
+    amounts = {}
     for part in parts:
-        if not part.nodes:
-            left_out[PART_TITLES.get(part.kind, part.kind)] = part.omission_reason
-        elif part.kind == density_spec.KIND:
-            pods = get_number(part.params, "pods")
-        elif part.kind == pods_held_spec.KIND:
-            pods = get_number(part.params, pods_held_spec.PARAM)
-        elif part.kind == api_spec.KIND:
-            requests_per_s = (get_number(part.params, REQUESTS_PER_S) or 0.0) * len(part.nodes)
-        elif part.kind == generator_spec.KIND:
-            requests_per_s = get_number(part.params, REQUESTS_PER_S)
+        part_spec = get_spec(part)
+        if part.nodes:
+            amounts[part_spec.resource] = part_spec.read_level(part)
+        else:
+            left_out[part_spec.title] = part.omission_reason
+    pods = amounts.get(Resource.PODS)
     return StepLevels(
         stage=str(params.get(STAGE, "")),
         cores=None if NO_CPU in params else _read_cores(merged),
         memory_bytes=None if NO_MEMORY in params else try_parse_size(merged["bytes"]),
         pods=None if pods is None else int(pods),
-        requests_per_s=requests_per_s,
+        requests_per_s=amounts.get(Resource.API),
         left_out=left_out,
     )
 

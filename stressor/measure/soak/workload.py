@@ -3,7 +3,8 @@
 from dataclasses import replace
 
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
-from stressor.measure.soak import analysis, disk_spec, parts, spec, stage_parts, stages, trends
+from stressor.measure.soak import analysis, disk_spec, parts, spec, stages, trends
+from stressor.measure.workloads.base.drift import DRIFT, LAST_MEDIAN, LAST_TIME
 from stressor.measure.workloads.base.workload import Analysis, Planning, Tracking, Workload
 
 WORKLOAD = Workload(
@@ -18,9 +19,9 @@ WORKLOAD = Workload(
     writes_to_etcd=False,
     planning=Planning(
         needs_node_memory=True,
-        needs_addresses=lambda phase: stages.get_highest_api_rate(phase) > 0,
-        choose_addresses=stage_parts.choose_api_addresses,
-        planned_params=stages.PLANNED_PARAMS,
+        needs_addresses=parts.needs_addresses,
+        choose_addresses=parts.choose_addresses,
+        planned_params=(*stages.PLANNED_PARAMS, *parts.PLANNED_PARAMS),
         plan_parts=parts.plan_parts,
         validate_plan=parts.validate_parts,
         find_evidence_gaps=analysis.find_evidence_gaps,
@@ -31,7 +32,7 @@ WORKLOAD = Workload(
         gains_from_time=True,
     ),
     tracking=Tracking(
-        metrics=(trends.DRIFT, trends.LAST_MEDIAN, trends.LAST_TIME, *trends.RESIDENT_MEMORY.values()),
+        metrics=(DRIFT, LAST_MEDIAN, LAST_TIME, *trends.RESIDENT_MEMORY.values()),
         tools=("fio", "iperf3", "stress-ng"),
     ),
 )

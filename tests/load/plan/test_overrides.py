@@ -74,13 +74,13 @@ def test_too_long_a_soak_names_the_longest_that_works(suite, longest):
     for soak_for in ("24h", "10d", f"{longest}1s"):
         assert read_error(suite, soak_for=soak_for).endswith(f"use {longest} or less")
     source = load(suite, soak_for=longest)
-    assert source.plan.steps[0].deadline_s == 86400
+    assert source.plan.steps[0].load_deadline_s == 86400
     assert not list_unmet_requirements(source.plan, source.inventory)
 
 
 def test_warm_up_that_takes_traffic_past_a_day_is_refused():
     source = load("soak-full", soak_for="23h58m")
-    step = replace(source.plan.steps[0], warm_up_s=600, deadline_s=87000)
+    step = replace(source.plan.steps[0], warm_up_s=600, deadline_s=87050)
     plan = replace(source.plan, steps=(replace(step, parts=plan_parts(step, source.inventory)),))
     (error,) = validate_parts(plan, source.inventory)
     assert error.endswith("use --for 23h50m or less")

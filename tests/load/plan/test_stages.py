@@ -24,6 +24,7 @@ from stressor.measure.soak.inherited_levels import apply_sustained_levels
 from stressor.measure.soak.step_levels import read_step_levels
 from stressor.measure.workloads.base.analysis import StepEvidence
 from tests.load.plan.test_overview import INVENTORY
+from tests.measure.soak.test_analysis import build_soak
 from tests.support.fitting_cluster import MANAGED_INVENTORY, MIB, FittingCluster
 from tests.support.staged_soak import write_staged_soak
 
@@ -256,5 +257,7 @@ def test_an_api_that_serves_less_fails_the_stage_and_a_slow_generator_does_not(
     metrics = {"requests_offered_per_s": served_per_s, "requests_mean_latency_s": latency_s}
     results = (LoadResult("w1/api_distributed", Verdict.PASS, metrics),)
     evidence = StepEvidence(2, step.nodes, step.params, 0.0, None, results=results, parts=step.parts[1:])
-    assert [finding.code for finding in part_results.report_parts(evidence)] == codes
+    assert [
+        finding.code for finding in part_results.evaluate_parts(replace(build_soak(), steps=(evidence,))).findings
+    ] == codes
     assert len(list(part_results.find_part_problems(evidence))) == problems

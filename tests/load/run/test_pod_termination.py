@@ -17,7 +17,7 @@ from stressor.load.run.job_watcher import (
     list_termination_causes,
     merge_pod_results,
 )
-from stressor.measure.workloads.cpu import spec as cpu_spec
+from stressor.measure.workloads.base import cpu_stress
 from tests.support.fake_clock import ManualClock
 from tests.support.fake_kube import FakeKube
 from tests.support.paths import FIXTURE_DIR
@@ -40,7 +40,7 @@ def build_pod(exit_code: int, cause: str, /, **status: Any) -> PodFacts:
 
 
 def evaluate_pod(facts: PodFacts) -> LoadResult:
-    return apply_termination_causes(cpu_spec.parse_result(NORMAL, facts.exit_code, 2.0, "n1"), facts)
+    return apply_termination_causes(cpu_stress.parse_result(NORMAL, facts.exit_code, 2.0, "n1"), facts)
 
 
 def test_pod_that_exits_normally_is_evaluated_by_its_output() -> None:

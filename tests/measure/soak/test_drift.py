@@ -6,8 +6,8 @@ import pytest
 
 from stressor.base.model.outcomes import Verdict
 from stressor.base.stats.inference import draw_uniform
-from stressor.measure.soak.trends import get_outer_thirds, measure_drift
 from stressor.measure.workloads.base.analysis import TimeWindow
+from stressor.measure.workloads.base.drift import get_outer_thirds, measure_drift
 from tests.support.phase_evidence import build_series
 
 TRIALS = 100

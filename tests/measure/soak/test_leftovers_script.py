@@ -8,8 +8,8 @@ import pytest
 from stressor.access.ssh.base import Completed
 from stressor.base.common.framing import build_script_argv, parse_facts
 from stressor.measure.soak.events_hosts import HostPoller
-from stressor.measure.soak.leftovers import LEFTOVERS_SCRIPT, LeftoverKind, parse_leftovers
 from stressor.measure.soak.node_state import NodeRecorder
+from stressor.measure.workloads.base.leftovers import LEFTOVERS_SCRIPT, LeftoverKind, parse_leftovers
 from tests.measure.soak.test_events import HOSTS
 from tests.support.crowded_host import SHELLS
 from tests.support.host_tree import HostTree

@@ -11,9 +11,9 @@ from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import StepPart
 from stressor.base.model.signals import HEALTH_SIGNAL
 from stressor.measure.registry import evaluate_phase
-from stressor.measure.soak.leftovers import LeftoverCount, LeftoverKind, report_leftovers
 from stressor.measure.soak.objective import report_failing_services
 from stressor.measure.workloads.base.analysis import Silence, TimeWindow
+from stressor.measure.workloads.base.leftovers import LeftoverCount, LeftoverKind, report_leftovers
 from tests.measure.soak.test_analysis import build_soak
 from tests.measure.soak.test_events import START_S, UPTIME_S, soak
 from tests.measure.soak.test_leftovers_script import get_uid

@@ -10,14 +10,15 @@ from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.base.model.plans import Suite
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
-from stressor.engine.controller.parts import expand_parts, list_result_sources
+from stressor.engine.controller.parts import expand_parts, find_fill_part, list_result_sources
 from stressor.engine.controller.state import Stage
 from stressor.lab.simulation.scenarios import NODES, make_plan, make_step
 from stressor.load.plan.drift import PlanInputs, detect_drift
 from stressor.load.plan.part_rows import render_parts
+from stressor.load.plan.stages import allow_stage_time
 from stressor.load.plan.workers_only import list_phases_needing_reason
 from stressor.load.run.launcher import LoadLauncher
-from stressor.measure.registry import evaluate_phase
+from stressor.measure.registry import evaluate_phase, schedule_paced_pods
 from stressor.measure.soak import parts
 from stressor.measure.workloads.api.planning import validate_api_plan
 from stressor.measure.workloads.network import spec as network_spec
@@ -42,7 +43,11 @@ INVENTORY = Inventory(
 def plan_step(**changes):
     step = replace(make_step(kind="soak", params=PARAMS), warm_up_s=1.0, hold_s=4.0, deadline_s=120.0)
     step = replace(step, **changes)
-    return replace(step, parts=parts.plan_parts(step, INVENTORY))
+    return allow_stage_time((replace(step, parts=parts.plan_parts(step, INVENTORY)),))[0]
+
+
+def plan_step_without_fill():
+    return plan_step(params={"network_mbps": 20, "requests_per_s": 4})
 
 
 def render_rows(step):
@@ -71,6 +76,12 @@ def test_plan_warns_of_parts_that_cannot_run():
     assert "CAUTION" not in render_rows(plan_step())
 
 
+def test_idle_pods_are_paced_without_stages_too():
+    fill = find_fill_part(plan_step(params={"idle_pods": 30}))
+    schedule = schedule_paced_pods(fill)
+    assert (schedule.jobs, schedule.jobs_per_s, schedule.is_fill) == (60, 2.0, True)
+
+
 def test_deadline_must_leave_time_to_start_the_parts():
     (error,) = parts.validate_parts(make_plan(plan_step(deadline_s=60.0)), INVENTORY)
     assert "set it to 90 s or more" in error
@@ -84,7 +95,7 @@ def test_tcp_rate_is_divided_among_the_streams():
 
 def launch(kube, stop_s=float("inf")):
     """Return the launcher's event, the stored Jobs and the servers that got API load."""
-    bench, api_load = LauncherHarness(plan=make_plan(plan_step()), kube=kube), FakeHostLoad()
+    bench, api_load = LauncherHarness(plan=make_plan(plan_step_without_fill()), kube=kube), FakeHostLoad()
     for node in NODES:
         kube.api.add_node(node)
     halted = ClockAdvancingEvent(bench.clock, stop_s)
@@ -97,28 +108,28 @@ def launch(kube, stop_s=float("inf")):
 
 def test_i2_every_part_is_a_marked_job_with_deadlines():
     event, jobs, servers = launch(FakeKube())
-    assert (event, len(jobs), servers) == (ev.LoadCreated(0.0, 0, 1), 6, ["cp"])
+    assert (event, len(jobs), servers) == (ev.LoadCreated(0.0, 0, 1), 4, ["cp"])
     for job in jobs:
         pod = job["spec"]["template"]["spec"]
         assert has_run_marker(pod, "r1")
         assert 0 < job["spec"]["activeDeadlineSeconds"] == pod["activeDeadlineSeconds"] <= 120
 
 
-class StuckIdlePodKube(FakeKube):
+class StuckPodKube(FakeKube):
     def list_pods(self, run, namespace, *, deadline_s):
-        stuck = build_job_name(run, 0, NODES[1], "density")
+        stuck = build_job_name(run, 0, NODES[1], "network")
         pods = super().list_pods(run, namespace, deadline_s=deadline_s)
         return tuple(replace(pod, container_state="waiting") if pod.job == stuck else pod for pod in pods)
 
 
 def test_i5_pod_that_has_not_started_keeps_the_start_deadline_open():
-    event, _, _ = launch(StuckIdlePodKube())
+    event, _, _ = launch(StuckPodKube())
     assert event.pods > 1
 
 
 def test_i3_stop_between_parts_starts_no_more_of_them():
     event, jobs, _ = launch(SlowPodKube(99), stop_s=2.0)
-    assert (type(event), event.created, len(jobs)) == (ev.StartDropped, 2, 2)
+    assert (type(event), event.created, len(jobs)) == (ev.StartDropped, 1, 1)
 
 
 def test_i11_unmarked_pod_of_a_part_is_reported_for_its_node():
@@ -138,14 +149,16 @@ def count_granted(scenario):
 
 
 def test_i2_requests_are_granted_only_while_the_load_is_seen_and_until_a_stop():
-    scenario = ControllerScenario(make_plan(plan_step())).advance_to_starting().report_created().run_healthy(2.0)
+    scenario = (
+        ControllerScenario(make_plan(plan_step_without_fill())).advance_to_starting().report_created().run_healthy(2.0)
+    )
     assert count_granted(scenario) == 0
     assert count_granted(scenario.report_load_seen().run_healthy(2.0)) == 8
     assert count_granted(scenario.request_stop().run_healthy(2.0)) == 8
 
 
 def test_step_ends_only_with_a_result_from_every_part():
-    step = plan_step()
+    step = plan_step_without_fill()
     scenario = ControllerScenario(make_plan(step)).advance_to_loading().run_healthy(6.0)
     assert count_granted(scenario) == 20
     *others, last = list_result_sources(step)
@@ -176,7 +189,7 @@ def test_result_names_the_parts_that_ran_and_those_left_out():
 @pytest.mark.parametrize(
     ("source", "result", "reason"),
     [
-        ("n2/density", None, "idle pods on n2: no result"),
+        ("n2/pods_held", None, "idle pods on n2: no result"),
         ("n1/network", (Verdict.UNKNOWN, {}, ("refused",)), "network traffic on n1: refused"),
         (
             "cp/api",

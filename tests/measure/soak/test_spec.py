@@ -13,8 +13,8 @@ from stressor.base.model.plans import ParamValue
 from stressor.measure.registry import get_workload
 from stressor.measure.soak import disk_spec as soak_disk_spec
 from stressor.measure.soak import spec as soak_spec
+from stressor.measure.workloads.base import memory_stress
 from stressor.measure.workloads.disk import spec as disk_spec
-from stressor.measure.workloads.memory import spec as memory_spec
 from tests.support.param_errors import list_messages
 from tests.support.paths import FIXTURE_DIR
 
@@ -39,7 +39,7 @@ def test_pod_limits_cover_cpu_and_memory_load() -> None:
     needs = soak_spec.get_requirements(LEVELS)
     assert needs.cpu_limit_cores == 3.0
     assert needs.held_bytes == 2**30
-    assert needs.memory_limit_bytes > memory_spec.get_requirements(LEVELS).memory_limit_bytes
+    assert needs.memory_limit_bytes > memory_stress.get_requirements(LEVELS).memory_limit_bytes
     assert needs.host_path is None
 
 
@@ -54,7 +54,7 @@ def test_missing_cpu_or_memory_metrics_give_unknown() -> None:
     result = soak_spec.parse_result(text, 0, 7.0, "w-1")
     assert (result.verdict, result.problems) == (Verdict.PASS, ())
     assert result.metrics["cpu_bogo_ops_count"] == 1067
-    assert result.metrics["written_bytes"] == 32 * memory_spec.BYTES_PER_BOGO_OP
+    assert result.metrics["written_bytes"] == 32 * memory_stress.BYTES_PER_BOGO_OP
     assert result.metrics["cpu_time_s"] == pytest.approx(0.97)
     for stressor in ("cpu", "vm"):
         without = "\n".join(line for line in text.splitlines() if f"] {stressor} " not in line)

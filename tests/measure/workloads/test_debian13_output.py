@@ -3,13 +3,12 @@
 import pytest
 
 from stressor.base.model.outcomes import Verdict
-from stressor.measure.workloads.cpu import spec as cpu
+from stressor.measure.workloads.base import cpu_stress, memory_stress
 from stressor.measure.workloads.disk import fio
-from stressor.measure.workloads.memory import spec as memory
 from stressor.measure.workloads.network import spec as network
 from tests.support.paths import FIXTURE_DIR
 
-FOLDERS = {cpu: "stress_ng", memory: "stress_ng", fio: "fio", network: "iperf3"}
+FOLDERS = {cpu_stress: "stress_ng", memory_stress: "stress_ng", fio: "fio", network: "iperf3"}
 
 
 def parse(parser, name, exit_code, requested_s):
@@ -20,8 +19,8 @@ def parse(parser, name, exit_code, requested_s):
 @pytest.mark.parametrize(
     ("parser", "name", "requested_s", "metric", "value"),
     [
-        (cpu, "cpu", 2, "cpu_bogo_ops_count", 2847),
-        (memory, "vm", 2, "written_bytes", 64 * 2**20),
+        (cpu_stress, "cpu", 2, "cpu_bogo_ops_count", 2847),
+        (memory_stress, "vm", 2, "written_bytes", 64 * 2**20),
         (fio, "fsync", 2, "fdatasync_count", 17607),
         (fio, "randread", 2, "read_count", 63559),
         (network, "tcp4_client", 3, "threads_count", 4),
@@ -39,10 +38,10 @@ def test_a_complete_run_passes(parser, name, requested_s, metric, value):
 @pytest.mark.parametrize(
     ("parser", "name", "exit_code", "requested_s", "verdict", "problem"),
     [
-        (cpu, "cpu-sigterm", 0, 10, Verdict.UNKNOWN, "ended early"),
-        (cpu, "bad-option", 1, 2, Verdict.UNKNOWN, "rejected its options"),
-        (memory, "vm-sigterm", 0, 10, Verdict.UNKNOWN, "ended early"),
-        (memory, "vm-killed", 0, 4, Verdict.UNKNOWN, "OOM-killed (1x)"),
+        (cpu_stress, "cpu-sigterm", 0, 10, Verdict.UNKNOWN, "ended early"),
+        (cpu_stress, "bad-option", 1, 2, Verdict.UNKNOWN, "rejected its options"),
+        (memory_stress, "vm-sigterm", 0, 10, Verdict.UNKNOWN, "ended early"),
+        (memory_stress, "vm-killed", 0, 4, Verdict.UNKNOWN, "OOM-killed (1x)"),
         (fio, "sigterm", 128, 10, Verdict.UNKNOWN, "ended early"),
         (fio, "enospc", 1, 3, Verdict.FAIL, "the storage is full"),
         (network, "sigterm_client", 1, 10, Verdict.UNKNOWN, "ended early"),

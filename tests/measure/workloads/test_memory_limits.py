@@ -9,7 +9,7 @@ from stressor.base.model.outcomes import Verdict
 from stressor.load.plan.phase_file import load_suite
 from stressor.load.plan.service import make_plan
 from stressor.measure.registry import get_workload
-from stressor.measure.workloads.cpu import spec as cpu_spec
+from stressor.measure.workloads.base import cpu_stress
 from stressor.safety.kubelet.throttling import FORMER_DEFAULT_FACTOR
 from tests.load.plan.test_overview import INVENTORY
 from tests.support.inventories import load_inventory
@@ -74,8 +74,8 @@ def test_smoke_fits_beside_a_large_cache(tmp_path, phase, numa_nodes):
     [
         ("cpu", {"workers": 192, "load": "50%", "smooth": True}),
         ("memory", {"bytes": "257MiB", "fill_workers": 16}),
-        ("soak", {**cpu_spec.build_core_params(0.1), "bytes": "256MiB"}),
-        ("soak", {**cpu_spec.build_core_params(96), "bytes": "1MiB"}),
+        ("soak", {**cpu_stress.build_core_params(0.1), "bytes": "256MiB"}),
+        ("soak", {**cpu_stress.build_core_params(96), "bytes": "1MiB"}),
         ("soak_disk", {"load": "10%", "bytes": "64MiB", "size": "8MiB"}),
     ],
 )
@@ -88,10 +88,10 @@ def test_worker_of_all_methods_needs_less_than_its_allowance():
     workers = min(2, len(os.sched_getaffinity(0)))
     peaks_bytes = []
     for count in (workers, 2 * workers):
-        with start_load(cpu_spec.build_command({"workers": count}, HOLD_S)) as load:
+        with start_load(cpu_stress.build_command({"workers": count}, HOLD_S)) as load:
             peaks_bytes.append(measure_peak_bytes(load))
     print(f"{(peaks_bytes[1] - peaks_bytes[0]) / workers / MIB:.1f} MiB for each worker")
-    assert 0 < peaks_bytes[1] - peaks_bytes[0] < cpu_spec.estimate_worker_bytes({"workers": workers})
+    assert 0 < peaks_bytes[1] - peaks_bytes[0] < cpu_stress.estimate_worker_bytes({"workers": workers})
 
 
 @pytest.mark.parametrize(("phase", "numa_nodes"), [("cpu-ramp", 1), ("memory", 1), ("cpu-ramp", 2)])

@@ -36,11 +36,10 @@ from stressor.measure.report.results.soak.parts import (
 from stressor.measure.soak.inherited_levels import CPU, CPU_SHARE, MEMORY
 from stressor.measure.soak.levels import derive_capacity_share, derive_search_load
 from stressor.measure.soak.stage_results import get_share
-from stressor.measure.workloads.base import analysis
+from stressor.measure.workloads.base import analysis, memory_stress
 from stressor.measure.workloads.base.analysis import PhaseEvidence, SignalSeries, Silence, StepEvidence, TimeWindow
 from stressor.measure.workloads.base.paced_pods import is_self_paced
 from stressor.measure.workloads.base.readyz_figures import KNEE_CORES
-from stressor.measure.workloads.memory import spec as memory_spec
 
 _StepRecord = notes.FactNote | fx.GrantRequests | fx.EndStep | ev.PodsFilled | ev.LoadMissed | ev.LoadFinished
 """These name their step by its index."""
@@ -457,6 +456,6 @@ def _get_sustained_cores(phase: PhaseResult) -> _AmountAndReason:
 
 def _get_sustained_bytes(steps: Sequence[StepFact]) -> _AmountAndReason:
     """Every step of a passed phase is valid."""
-    sizes = [try_parse_size({**memory_spec.DEFAULTS, **step.params}["bytes"]) for step in steps]
+    sizes = [try_parse_size({**memory_stress.DEFAULTS, **step.params}["bytes"]) for step in steps]
     largest = max((size for size in sizes if size), default=None)
     return largest, "the largest allocation that it sustained" if largest else "its allocation size is unknown"

@@ -1,8 +1,9 @@
 """The definition of the `api` workload."""
 
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
-from stressor.measure.workloads.api import analysis, costs, planning, search, spec, step_stats
+from stressor.measure.workloads.api import analysis, costs, planning, search, soak_part, spec, step_stats
 from stressor.measure.workloads.base.probe_latency import PROBE_MEDIAN
+from stressor.measure.workloads.base.soak_part import Resource
 from stressor.measure.workloads.base.workload import Analysis, Planning, Tracking, Workload
 
 _METRICS = (
@@ -26,6 +27,8 @@ WORKLOAD = Workload(
     writes_to_etcd=True,
     scale=spec.SCALE,
     search=search.SEARCH,
+    soak_part=soak_part.PART,
+    soak_resource=Resource.API,
     planning=Planning(
         validate_plan=planning.validate_api_plan,
         describe_step=planning.describe_api_load,

@@ -13,7 +13,7 @@ from stressor.base.errors import ConfigError, KubeError
 from stressor.base.model.hosts import Inventory
 from stressor.base.model.plans import Phase
 from stressor.measure.workloads.api_distributed import planning, spec, targets
-from stressor.measure.workloads.base.workload import HasCertificate
+from stressor.measure.workloads.base.soak_part import HasCertificate
 
 
 def choose_pod_addresses(

@@ -1,7 +1,8 @@
 """The definition of the `api_distributed` workload."""
 
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
-from stressor.measure.workloads.api_distributed import addresses, analysis, parse, planning, search, spec
+from stressor.measure.workloads.api_distributed import addresses, analysis, parse, planning, search, soak_part, spec
+from stressor.measure.workloads.base.soak_part import Resource
 from stressor.measure.workloads.base.workload import Analysis, Planning, Tracking, Workload
 
 WORKLOAD = Workload(
@@ -17,6 +18,8 @@ WORKLOAD = Workload(
     writes_to_etcd=False,  # With `writes`, its requirements say that it does.
     scale=spec.SCALE,
     search=search.SEARCH,
+    soak_part=soak_part.PART,
+    soak_resource=Resource.API,
     planning=Planning(
         startup_allowance_s=spec.STARTUP_ALLOWANCE_S,
         needs_addresses=planning.has_shared_servers,

@@ -17,10 +17,8 @@ from stressor.measure.workloads.base.paced_pods import PodPacing
 from stressor.measure.workloads.base.process_costs import CostPlan
 from stressor.measure.workloads.base.scaling import LoadScale
 from stressor.measure.workloads.base.search_spec import SearchSpec
+from stressor.measure.workloads.base.soak_part import HasCertificate, PartSpec, Resource
 from stressor.measure.workloads.base.spec import ParamError, Params
-
-HasCertificate = Callable[[str, str], bool]
-"""Whether the certificate of a host's API server names an address. Raises ConfigError or KubeError if unknown."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,6 +145,10 @@ class Workload:
     search: SearchSpec | None = None
     """Lets a capacity search vary that parameter."""
     pacing: Pacing | None = None
+    soak_part: PartSpec | None = None
+    """Lets a soak run it beside its other load."""
+    soak_resource: Resource | None = None
+    """A soak can take its level of this from the kind's result."""
     planning: Planning = Planning()
     analysis: Analysis = Analysis()
     tracking: Tracking = Tracking()

@@ -15,7 +15,7 @@ from stressor.base.common.series_names import format_cores_prefix
 from stressor.base.common.units import format_number
 from stressor.base.model.outcomes import Verdict
 from stressor.base.stats.inference import count_pairs_needed
-from stressor.measure.workloads.base import api_latency, readyz_figures, slowdown
+from stressor.measure.workloads.base import api_latency, cpu_stress, readyz_figures, slowdown
 from stressor.measure.workloads.base.analysis import (
     READYZ_LATENCY_SIGNAL,
     PhaseEvidence,
@@ -37,7 +37,7 @@ from stressor.measure.workloads.base.probe_latency import (
 )
 from stressor.measure.workloads.base.readyz_figures import READYZ_MEDIAN
 from stressor.measure.workloads.base.requests import describe_first_outage
-from stressor.measure.workloads.cpu import knee, leader_effect, placement, spec
+from stressor.measure.workloads.cpu import knee, leader_effect, placement
 from stressor.measure.workloads.cpu.cores import (
     BusyCores,
     find_ramp_invalid_reasons,
@@ -233,7 +233,7 @@ def _explain_starvation(busy: BusyCores, pressure: Sequence[float]) -> str:
 def find_evidence_gaps(planned: PlannedEvidence) -> Iterator[EvidenceGap]:
     """A phase with a single load is only checked for having run, so it has no gaps."""
     phase = planned.phase
-    loads = {(params.get("cpu"), spec.build_command(params, 0.0)) for params in planned.list_step_params()}
+    loads = {(params.get("cpu"), cpu_stress.build_command(params, 0.0)) for params in planned.list_step_params()}
     if not planned.probe_per_s and (phase.turns is not None or len(loads) > 1):
         yield EvidenceGap("it compares latencies, but the latency probe is off; see `stressor docs capacity-method`")
     if phase.turns is not None:

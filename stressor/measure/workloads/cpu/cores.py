@@ -4,6 +4,7 @@ from dataclasses import dataclass
 from statistics import fmean
 
 from stressor.base.common.units import format_number, try_parse_percent
+from stressor.measure.workloads.base import cpu_stress
 from stressor.measure.workloads.base.analysis import (
     PhaseEvidence,
     StepEvidence,
@@ -11,7 +12,6 @@ from stressor.measure.workloads.base.analysis import (
     find_invalid_reasons,
 )
 from stressor.measure.workloads.base.stress_ng import compute_busy_cores
-from stressor.measure.workloads.cpu import spec
 
 MIN_CPU_RATIO = 0.7
 """Of the requested CPU time; below it, the load is not comparable. Runs before 0.6.0 used stress-ng's own pacing, which
@@ -37,7 +37,7 @@ class BusyCores:
 
 def measure_busy_cores(step: StepEvidence) -> BusyCores:
     """Compute busy cores from the CPU time of stress-ng's workers, averaged over the nodes."""
-    params = {**spec.DEFAULTS, **step.params}
+    params = {**cpu_stress.DEFAULTS, **step.params}
     workers, load = params["workers"], try_parse_percent(params["load"])
     requested = workers * load if isinstance(workers, int) and load else 0.0
     achieved = [cores for result in step.results if (cores := compute_busy_cores(result.metrics)) is not None]

@@ -11,6 +11,7 @@ from stressor.base.model.hosts import Inventory
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import Plan, Step
 from stressor.engine.controller.quorum import list_etcd_hosts
+from stressor.measure.workloads.base import cpu_stress
 from stressor.measure.workloads.base.analysis import (
     READYZ_LATENCY_SIGNAL,
     PhaseEvidence,
@@ -21,7 +22,6 @@ from stressor.measure.workloads.base.scaling import UsableResources
 from stressor.measure.workloads.base.search_result import list_confirmations
 from stressor.measure.workloads.base.search_spec import Answer, AnswerDetails, SearchSpec
 from stressor.measure.workloads.base.spec import Params
-from stressor.measure.workloads.cpu import spec
 
 MIN_ETCD_MEMBERS = 3
 """With fewer, one starved member costs the quorum."""
@@ -34,8 +34,8 @@ def fit_request(params: Params, nodes: Sequence[UsableResources]) -> Params:
     if params.get("request_level") is not True:
         return {}
     free_cores = [(node.free.cpu_cores if node.free else None) or 0.0 for node in nodes]
-    cores = min(MAX_FREE_SHARE * min(free_cores, default=0.0), spec.get_max_request_cores(params))
-    return {"max_request": f"{math.floor(round(1000 * max(cores, spec.MIN_REQUEST_CORES), 6))}m"}
+    cores = min(MAX_FREE_SHARE * min(free_cores, default=0.0), cpu_stress.get_max_request_cores(params))
+    return {"max_request": f"{math.floor(round(1000 * max(cores, cpu_stress.MIN_REQUEST_CORES), 6))}m"}
 
 
 def validate_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
@@ -43,7 +43,7 @@ def validate_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
     members = {host.name for host in list_etcd_hosts(inventory.hosts)}
     watched = members.intersection(plan.sources.get("etcd_has_leader", ()))
     for step in plan.steps:
-        if step.kind != spec.KIND or step.params.get("request_level") is not True:
+        if step.kind != cpu_stress.KIND or step.params.get("request_level") is not True:
             continue
         loaded = [node for node in step.nodes if node in members]
         if len(loaded) > 1:
@@ -120,7 +120,7 @@ def _format_request(phase: PhaseEvidence) -> str:
     """Format the request of the step that confirmed the answer, or else of the last step."""
     confirming = {trial.step for trial in list_confirmations(phase)}
     step = next((step for step in phase.steps if step.index in confirming), phase.steps[-1])
-    return f"{1000 * spec.compute_request_cores(step.params):.0f}m"
+    return f"{1000 * cpu_stress.compute_request_cores(step.params):.0f}m"
 
 
 SEARCH = SearchSpec(
@@ -130,7 +130,7 @@ SEARCH = SearchSpec(
     ceiling="100%",
     skipped_rises=2,
     has_large_rises=True,
-    achieved_metric=spec.BUSY_CORES_METRIC,
+    achieved_metric=cpu_stress.BUSY_CORES_METRIC,
     fit_params=fit_request,
     find_details=find_details,
 )

@@ -1,10 +1,12 @@
 """The definition of the `cpu` workload."""
 
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
+from stressor.measure.workloads.base import cpu_stress
 from stressor.measure.workloads.base.probe_latency import PROBE_MEDIAN
 from stressor.measure.workloads.base.readyz_figures import KNEE_CORES, READYZ_MEDIAN
+from stressor.measure.workloads.base.soak_part import Resource
 from stressor.measure.workloads.base.workload import Analysis, Planning, Tracking, Workload
-from stressor.measure.workloads.cpu import analysis, leader_effect, placement, search, spec
+from stressor.measure.workloads.cpu import analysis, leader_effect, placement, search
 
 _METRICS = (
     PROBE_MEDIAN,
@@ -18,19 +20,20 @@ _METRICS = (
 
 # No gate on CPU pressure, which alone says little: a throttled pod shows 58 % on a healthy node.
 WORKLOAD = Workload(
-    kind=spec.KIND,
-    defaults=spec.DEFAULTS,
-    validate_params=spec.validate_params,
-    get_requirements=spec.get_requirements,
-    build_command=spec.build_command,
-    parse_result=spec.parse_busy_cores,
+    kind=cpu_stress.KIND,
+    defaults=cpu_stress.DEFAULTS,
+    validate_params=cpu_stress.validate_params,
+    get_requirements=cpu_stress.get_requirements,
+    build_command=cpu_stress.build_command,
+    parse_result=cpu_stress.parse_busy_cores,
     traits=KindTraits(origin=LoadOrigin.PODS),
     touches_storage=False,
     writes_to_etcd=False,
-    scale=spec.SCALE,
+    scale=cpu_stress.SCALE,
     search=search.SEARCH,
+    soak_resource=Resource.CPU,
     planning=Planning(
-        divide_load=spec.divide_workers,
+        divide_load=cpu_stress.divide_workers,
         validate_plan=search.validate_plan,
         find_evidence_gaps=analysis.find_evidence_gaps,
         describe_risks=search.describe_risks,

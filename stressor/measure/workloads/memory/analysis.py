@@ -8,7 +8,7 @@ from stressor.base.common.results import Finding, Measurement, PhaseResult
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import RampStopReason
 from stressor.base.stats.knee import SLO_RATIO
-from stressor.measure.workloads.base import capacity, readyz_figures
+from stressor.measure.workloads.base import capacity, host_memory, readyz_figures
 from stressor.measure.workloads.base.analysis import (
     PhaseEvidence,
     StepEvidence,
@@ -18,6 +18,16 @@ from stressor.measure.workloads.base.analysis import (
     sort_findings,
 )
 from stressor.measure.workloads.base.evidence_gaps import EvidenceGap, PlannedEvidence, find_latency_gaps
+from stressor.measure.workloads.base.host_memory import (
+    SETUP_TOPIC,
+    UNIDENTIFIED_OOM_KILL,
+    CollectionPoint,
+    describe_unidentified_kills,
+    find_oom_uncertainties,
+    get_node_state,
+    report_node_failures,
+)
+from stressor.measure.workloads.base.kernel_log import CONTROL_PLANE_PROGRAMS, OomLimit
 from stressor.measure.workloads.base.metric import EITHER, HIGHER, LOWER, OTHER, TIME, Metric
 from stressor.measure.workloads.base.probe_latency import (
     PROBE_MEDIAN,
@@ -27,10 +37,8 @@ from stressor.measure.workloads.base.probe_latency import (
     report_unjudged_latency,
 )
 from stressor.measure.workloads.base.slowdown import review_slowdown_advice
-from stressor.measure.workloads.memory import latency, parse
-from stressor.measure.workloads.memory.kernel_log import CONTROL_PLANE_PROGRAMS, OomLimit
+from stressor.measure.workloads.memory import latency
 from stressor.measure.workloads.memory.latency import MemoryLatency, format_size
-from stressor.measure.workloads.memory.parse import SETUP_TOPIC, CollectionPoint, get_node_state
 
 LIMIT_WITHOUT_LATENCY = "no OOM kill or eviction"
 LIMIT_WITH_LATENCY = f"no OOM kill or eviction, API below {SLO_RATIO:g}x"
@@ -41,7 +49,6 @@ _CODES_BY_SETUP_SEVERITY = {
     "minor": "node-eviction-threshold-low",
     "unknown": "node-eviction-unknown",
 }
-UNIDENTIFIED_OOM_KILL = "oom-kill-unidentified"
 HOLD_TIME, WRITTEN_BYTES = Metric("held_s", EITHER, TIME), Metric("written_bytes", EITHER, OTHER)
 """The load's duration and volume should stay as requested."""
 OOM_KILLS = Metric("oom_kills_count", HIGHER, OTHER, decides=True)
@@ -83,7 +90,9 @@ def evaluate_memory_phase(phase: PhaseEvidence) -> PhaseResult:
     notes = capacity.report_capacity_notes(phase, bounds, format_size) if is_known else ()
     answer = None if result.reasons or unexplained else bounds.build_capacity("memory", "bytes", scope, available)
     if is_latency_judged(phase) and not servers and valid_steps:
-        loads = [readyz_figures.HeldLoad(parse.get_requested_bytes(step) or 0.0, step.held) for step in valid_steps]
+        loads = [
+            readyz_figures.HeldLoad(host_memory.get_requested_bytes(step) or 0.0, step.held) for step in valid_steps
+        ]
         ratios, answer, has_knee, is_conclusive = readyz_figures.measure_memory_steps(phase, loads, answer)
         result = replace(result, measurements=ratios, slowdowns=("/readyz slowed down",) if has_knee else ())
         if not is_conclusive:
@@ -144,7 +153,7 @@ def is_latency_compared(phase: PhaseEvidence) -> bool:
 
 def _find_incomplete_reasons(step: StepEvidence) -> Iterator[str]:
     """Yield why it is unknown whether all memory was held, or what that caused."""
-    requested = parse.get_requested_bytes(step)
+    requested = host_memory.get_requested_bytes(step)
     if requested is None:
         yield "the requested amount of memory is unknown"
     for result in step.results:
@@ -155,32 +164,19 @@ def _find_incomplete_reasons(step: StepEvidence) -> Iterator[str]:
     yield from find_oom_uncertainties(step)
 
 
-def find_oom_uncertainties(step: StepEvidence) -> Iterator[str]:
-    """Yield why it is unknown whether anything was OOM-killed or evicted."""
-    yield from parse.describe_missing_memory_facts(step)
-    for node in step.nodes:
-        yield from _describe_unidentified_kills(step, node)
-
-
-def _describe_unidentified_kills(step: StepEvidence, node: str) -> Iterator[str]:
-    unidentified = (parse.count_oom_kills(step, node) or 0) - len(parse.list_oom_victims(step, node))
-    if unidentified > 0:
-        yield f"{node}: the kernel OOM-killed {unidentified} unidentified processes"
-
-
 def _summarize_load(valid_steps: Sequence[StepEvidence], steps: int) -> str:
     if not valid_steps:
         return f"0 of {steps} steps completed"
-    largest = max(valid_steps, key=lambda step: parse.get_requested_bytes(step) or 0.0)
+    largest = max(valid_steps, key=lambda step: host_memory.get_requested_bytes(step) or 0.0)
     held_s = 0.0 if largest.held is None else largest.held.length_s
     nodes = f"{len(largest.nodes)} node{'s' if len(largest.nodes) != 1 else ''}"
-    return f"{format_size(parse.get_requested_bytes(largest) or 0.0)} held on {nodes} for {held_s:.0f} s"
+    return f"{format_size(host_memory.get_requested_bytes(largest) or 0.0)} held on {nodes} for {held_s:.0f} s"
 
 
 def _collect_measurements(
     phase: PhaseEvidence, valid_steps: Sequence[StepEvidence], result: MemoryLatency
 ) -> Iterator[Measurement]:
-    labelled = [(f"at {format_size(parse.get_requested_bytes(step) or 0.0)}", step) for step in valid_steps]
+    labelled = [(f"at {format_size(host_memory.get_requested_bytes(step) or 0.0)}", step) for step in valid_steps]
     if phase.ramp is not None:
         labelled = [(capacity.FIRST_LEVEL, step) for step in valid_steps if step is phase.steps[0]]
     for label, step in labelled:
@@ -196,28 +192,17 @@ def _measure_step(label: str, step: StepEvidence) -> Iterator[Measurement]:
     written = [result.metrics.get("written_bytes", 0.0) for result in step.results]
     smallest = min(written, default=None)
     yield Measurement(f"{label}: {WRITTEN_BYTES.name}", smallest, "stress-ng", len(written), nodes)
-    kills = [parse.count_oom_kills(step, node) for node in step.nodes]
+    kills = [host_memory.count_oom_kills(step, node) for node in step.nodes]
     counts = [value for value in kills if value is not None]
     killed = sum(counts) if counts else None
     yield Measurement(f"{label}: {OOM_KILLS.name}", killed, "/proc/vmstat", len(counts), nodes)
-    yield Measurement(f"{label}: {EVICTIONS.name}", parse.count_evictions(step), "events of the API")
+    yield Measurement(f"{label}: {EVICTIONS.name}", host_memory.count_evictions(step), "events of the API")
     for when in CollectionPoint:
         # Report the node that had the least.
         values = [get_number(get_node_state(step, node, when), "available_bytes") for node in step.nodes]
         free = [value for value in values if value is not None]
         name = f"{label}: {AVAILABLE_BYTES[when].name}"
         yield Measurement(name, min(free, default=None), "/proc/meminfo", len(free), nodes)
-
-
-def report_node_failures(phase: PhaseEvidence) -> Iterator[Finding]:
-    for step in phase.steps:
-        unready = set(parse.describe_unready_nodes(step))
-        for reason in parse.describe_memory_exhaustion(step):
-            if reason in unready:
-                advice, code = "read the kubelet's log to find the cause", Code.NODE_NOT_READY
-            else:
-                advice, code = "schedule less on this node, or give it more memory", Code.NODE_OUT_OF_MEMORY
-            yield Finding(Verdict.FAIL, f"step {step.index}: {reason}", advice, code=code)
 
 
 def _collect_findings(phase: PhaseEvidence, slow: Iterable[str]) -> Iterator[Finding]:
@@ -234,8 +219,8 @@ def report_notes(phase: PhaseEvidence) -> Iterator[Finding]:
     control_plane = {*phase.etcd_members, *(series.source for series in phase.get_tested_series("apiserver_ready"))}
     for step in phase.steps:
         for node in step.nodes:
-            for victim in dict.fromkeys(parse.list_oom_victims(step, node)):
-                limit, process = parse.parse_oom_victim(victim)
+            for victim in dict.fromkeys(host_memory.list_oom_victims(step, node)):
+                limit, process = host_memory.parse_oom_victim(victim)
                 if limit is not OomLimit.OWN:
                     continue
                 text = f"{node}: {process} was OOM-killed at its memory limit"
@@ -244,7 +229,7 @@ def report_notes(phase: PhaseEvidence) -> Iterator[Finding]:
                     yield Finding(Verdict.FAIL, text, "raise its memory limit", code=Code.CONTROL_PLANE_OOM_KILL)
                 else:
                     yield Finding(Verdict.PASS, text, "raise the limit if the pod is yours", code=Code.CGROUP_OOM_KILL)
-            for text in _describe_unidentified_kills(step, node):
+            for text in describe_unidentified_kills(step, node):
                 yield Finding(Verdict.UNKNOWN, text, "run `journalctl -k` on the host", code=UNIDENTIFIED_OOM_KILL)
 
 

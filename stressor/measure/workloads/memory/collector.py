@@ -24,10 +24,16 @@ from stressor.engine.controller import events as ev
 from stressor.engine.controller.memory_check import MEMORY_CHECK_WAIT_S
 from stressor.engine.controller.state import LOAD_STAGES, RunState, Stage
 from stressor.engine.journal.writer import encode_value
+from stressor.measure.workloads.base import host_memory, memory_stress
 from stressor.measure.workloads.base.collector_threads import start_collector
 from stressor.measure.workloads.base.driver import FactRecorder
-from stressor.measure.workloads.memory import parse, spec
-from stressor.measure.workloads.memory.parse import EVENTS_TOPIC, LOAD_TOPIC, NODE_TOPIC, SETUP_TOPIC, CollectionPoint
+from stressor.measure.workloads.base.host_memory import (
+    EVENTS_TOPIC,
+    LOAD_TOPIC,
+    NODE_TOPIC,
+    SETUP_TOPIC,
+    CollectionPoint,
+)
 from stressor.measure.workloads.memory.watch import MemoryWatch
 from stressor.safety.kubelet import audit
 from stressor.safety.kubelet import parse as kubelet_parse
@@ -81,7 +87,7 @@ class MemoryCollector:
 
         After a slow login, the first reading would come too late to count. A node without memory may allow no login.
         """
-        if state.stage is Stage.ENDED or (state.stage is Stage.STARTING and state.step.kind != spec.KIND):
+        if state.stage is Stage.ENDED or (state.stage is Stage.STARTING and state.step.kind != memory_stress.KIND):
             while self._remotes:
                 _, remote = self._remotes.popitem()
                 # Closing waits for ssh and removes files. A hung disk must not stall the gates and heartbeats.
@@ -89,7 +95,7 @@ class MemoryCollector:
         if state.stage not in (Stage.BASELINE, Stage.COOLING):
             return
         for step in (state.step,) if state.stage is Stage.BASELINE else state.upcoming_steps:
-            if step.kind == spec.KIND and step.index != self._prepared_step:
+            if step.kind == memory_stress.KIND and step.index != self._prepared_step:
                 self._prepared_step = step.index
                 for name in step.nodes:
                     start_collector(partial(self._log_in, name), "memory-login")
@@ -104,7 +110,7 @@ class MemoryCollector:
     def get_due_point(self, state: RunState, at_s: float) -> CollectionPoint | None:
         """Return the collection point that is due, if any."""
         # A soak has its own polls. Other kinds do not fill memory, and their measurements should not be disturbed.
-        if state.step.kind != spec.KIND:
+        if state.step.kind != memory_stress.KIND:
             return None
         if state.stage is Stage.STARTING:
             return CollectionPoint.BEFORE
@@ -153,7 +159,7 @@ class MemoryCollector:
     def collect_from_api(self, step: Step, when: CollectionPoint) -> None:
         """Record every node's conditions, and new events."""
         if when is CollectionPoint.BEFORE:
-            held_bytes = spec.get_requirements(step.params).held_bytes
+            held_bytes = memory_stress.get_requirements(step.params).held_bytes
             self.record_fact(step.index, LOAD_TOPIC, {"held_bytes": held_bytes})
         try:
             nodes = fetch_nodes(self.kube, self.hostname, step.nodes)
@@ -188,11 +194,11 @@ class MemoryCollector:
         """Record the kernel's memory state and, before the load, the kubelet's configuration."""
         is_first = when is CollectionPoint.BEFORE
         argv = join_scripts(
-            (parse.MEMORY_QUERY.argv, *((kubelet_parse.build_node_config_command(),) if is_first else ()))
+            (host_memory.MEMORY_QUERY.argv, *((kubelet_parse.build_node_config_command(),) if is_first else ()))
         )
         # Each script has its own frame, so one that is cut off does not lose the other.
         text = get_value(run_query(self._get_remote(host.name), HostQuery(argv, str), HOST_DEADLINE_S)) or ""
-        memory = parse.MEMORY_QUERY.parse(text)
+        memory = host_memory.MEMORY_QUERY.parse(text)
         if memory is not None and (poller := self._pollers.get(step.phase)):
             poller.watch.add_host_memory(when, host.name, memory)
         self.record_fact(step.index, NODE_TOPIC, {"when": when, "node": host.name, **_encode_memory(memory)})
@@ -201,7 +207,7 @@ class MemoryCollector:
                 self.record_fact(step.index, SETUP_TOPIC, {"node": host.name, **finding})
 
 
-def _encode_memory(memory: parse.HostMemory | None) -> Mapping[str, object]:
+def _encode_memory(memory: host_memory.HostMemory | None) -> Mapping[str, object]:
     if memory is None:
         return {"problem": "the host did not respond"}
     record = encode_value(memory)
@@ -249,7 +255,7 @@ class MemoryPoller:
 
     def _find_next_rise_bytes(self, step: Step) -> float | None:
         """Return the level that a capacity search may try after this step, if it has not held that much before."""
-        held_bytes = spec.get_requirements(step.params).held_bytes
+        held_bytes = memory_stress.get_requirements(step.params).held_bytes
         if self.ramp is None or held_bytes < self._highest_bytes:
             return None
         self._highest_bytes = held_bytes
@@ -268,7 +274,7 @@ class MemoryPoller:
     def _poll_host(self, step: Step, host: str, load_ended: threading.Event) -> None:
         remote = self.get_remote(host)
         while not load_ended.wait(HOST_POLL_PERIOD_S):
-            memory = get_value(run_query(remote, parse.MEMORY_QUERY, HOST_DEADLINE_S))
+            memory = get_value(run_query(remote, host_memory.MEMORY_QUERY, HOST_DEADLINE_S))
             if memory is not None:
                 self.watch.add_host_memory(CollectionPoint.HELD, host, memory)
             self.report_faults(step)

@@ -8,7 +8,7 @@ from statistics import median
 from stressor.base.common.results import Finding, Measurement
 from stressor.base.common.units import format_number
 from stressor.base.stats.sequential import LatencyDecision
-from stressor.measure.workloads.base import api_latency, capacity
+from stressor.measure.workloads.base import api_latency, capacity, host_memory
 from stressor.measure.workloads.base.analysis import (
     READYZ_LATENCY_SIGNAL,
     PhaseEvidence,
@@ -22,7 +22,6 @@ from stressor.measure.workloads.base.metric import BASELINE_LABEL, QUIET_LABEL
 from stressor.measure.workloads.base.probe_latency import ProbedServer, measure_slowest_median, report_long_round_trip
 from stressor.measure.workloads.base.readyz_figures import READYZ_MEDIAN
 from stressor.measure.workloads.base.requests import describe_outage
-from stressor.measure.workloads.memory import parse
 
 _GIB, _MIB = 2**30, 2**20
 
@@ -45,8 +44,8 @@ def list_levels(phase: PhaseEvidence, valid_steps: Sequence[StepEvidence]) -> li
     groups = defaultdict[float, list[StepEvidence]](list)
     failures: dict[float, str] = {}
     for step in phase.steps:
-        size = parse.get_requested_bytes(step)
-        failure = next(iter(parse.describe_memory_exhaustion(step)), "") or describe_outage(phase, step)
+        size = host_memory.get_requested_bytes(step)
+        failure = next(iter(host_memory.describe_memory_exhaustion(step)), "") or describe_outage(phase, step)
         if size and (failure or step in valid_steps):
             groups[size].append(step)
             failures[size] = failures.get(size) or failure
@@ -61,9 +60,9 @@ def find_slow_incomplete_steps(
 ) -> Iterator[StepEvidence]:
     """Yield the steps that slowed the API although their load was incomplete, at sizes without a valid step. Such a
     step cannot show that its size is carried, but it does show that it is not."""
-    measured = set(map(parse.get_requested_bytes, valid_steps))
+    measured = set(map(host_memory.get_requested_bytes, valid_steps))
     for step in phase.steps:
-        if parse.get_requested_bytes(step) in measured or find_invalid_reasons(phase, step):
+        if host_memory.get_requested_bytes(step) in measured or find_invalid_reasons(phase, step):
             continue
         if any(server.compare_with_baseline(step.held).decision is LatencyDecision.ABOVE for server in servers):
             yield step

@@ -5,10 +5,11 @@ from dataclasses import replace
 
 from stressor.base.model.plans import LoadLimit
 from stressor.base.model.signals import Comparison
+from stressor.measure.workloads.base import memory_stress
 from stressor.measure.workloads.base.analysis import PhaseEvidence
 from stressor.measure.workloads.base.search_spec import Answer, AnswerDetails, SearchSpec
 from stressor.measure.workloads.base.spec import Params
-from stressor.measure.workloads.memory import analysis, spec
+from stressor.measure.workloads.memory import analysis
 
 BYTES_PER_FILL_WORKER = 32 * 2**30
 """One worker fills this in about a minute. Few machines have less than one core for this much memory."""
@@ -25,13 +26,13 @@ def count_fill_workers(size_bytes: float) -> int:
 
 
 def _build_level_params(size_bytes: float) -> Params:
-    return {**spec.SCALE.build_params(size_bytes), "fill_workers": count_fill_workers(size_bytes)}
+    return {**memory_stress.SCALE.build_params(size_bytes), "fill_workers": count_fill_workers(size_bytes)}
 
 
 def _estimate_fill_s(size_bytes: float) -> float:
     """Never less than for a smaller level, because the plan allows every level only the ceiling's time."""
     share_bytes = max(min(size_bytes, BYTES_PER_FILL_WORKER), size_bytes / MAX_FILL_WORKERS)
-    return spec.SCALE.estimate_warm_up_s(share_bytes)
+    return memory_stress.SCALE.estimate_warm_up_s(share_bytes)
 
 
 def find_details(phase: PhaseEvidence, _answer: Answer | None) -> AnswerDetails:
@@ -46,7 +47,7 @@ SEARCH = SearchSpec(
     metric_unit="bytes",
     start=None,
     ceiling="75%",
-    scale=replace(spec.SCALE, build_params=_build_level_params, estimate_warm_up_s=_estimate_fill_s),
+    scale=replace(memory_stress.SCALE, build_params=_build_level_params, estimate_warm_up_s=_estimate_fill_s),
     build_limits=lambda params, objective: (_FILL_LIMIT,),
     # stress-ng also exits with 0 if its time ends before the memory is filled.
     achieved_metric=_WRITTEN_METRIC,

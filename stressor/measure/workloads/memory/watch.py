@@ -11,9 +11,9 @@ from dataclasses import dataclass, field
 
 from stressor.access.kube.evictions import is_memory_eviction
 from stressor.access.kube.model import EventFacts
-from stressor.measure.workloads.memory.kernel_log import OomLimit
+from stressor.measure.workloads.base.host_memory import CollectionPoint, HostMemory, parse_oom_victim
+from stressor.measure.workloads.base.kernel_log import OomLimit
 from stressor.measure.workloads.memory.latency import format_size
-from stressor.measure.workloads.memory.parse import CollectionPoint, HostMemory, parse_oom_victim
 from stressor.safety.kubelet.limits import compute_memory_reserve_bytes
 
 

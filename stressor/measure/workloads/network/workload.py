@@ -1,8 +1,9 @@
 """The definition of the `network` workload."""
 
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
+from stressor.measure.workloads.base.soak_part import Resource
 from stressor.measure.workloads.base.workload import Analysis, Planning, Tracking, Workload
-from stressor.measure.workloads.network import analysis, capacity, host_port, spec
+from stressor.measure.workloads.network import analysis, capacity, host_port, soak_part, spec
 
 WORKLOAD = Workload(
     kind=spec.KIND,
@@ -19,6 +20,8 @@ WORKLOAD = Workload(
     ),
     touches_storage=False,
     writes_to_etcd=False,
+    soak_part=soak_part.PART,
+    soak_resource=Resource.NETWORK,
     planning=Planning(find_evidence_gaps=analysis.find_evidence_gaps),
     analysis=Analysis(
         evaluate=capacity.evaluate_phase,

@@ -13,6 +13,7 @@ from stressor.measure.workloads.pod_rate import (
     fill,
     fill_timings,
     rules,
+    soak_part,
     spec,
     start_rate,
     start_rate_analysis,
@@ -56,6 +57,7 @@ WORKLOAD = Workload(
         has_few_writes=fill.has_few_writes,
         reduce_writes=fill.reduce_writes,
     ),
+    soak_part=soak_part.PART,
     planning=Planning(
         startup_allowance_s=paced_pods.STARTUP_ALLOWANCE_S,
         planned_params=(fill.MAX_PODS_PARAM, fill.LIMIT_PARAM, paced_pods.SELF_PACED_PARAM),

@@ -25,6 +25,7 @@ from stressor.measure.workloads.base.pod_fill import (
     estimate_wind_down_s,
 )
 from stressor.measure.workloads.base.scaling import LoadScale, UsableResources, allow_relative, is_relative
+from stressor.measure.workloads.base.soak_part import HELD_PODS
 from stressor.measure.workloads.base.spec import (
     ParamError,
     Params,
@@ -36,7 +37,7 @@ from stressor.measure.workloads.base.spec import (
 from stressor.measure.workloads.pod_rate.fill import LIMIT_PARAM, get_rate_limit
 
 KIND = "pods_held"
-PARAM = "held_pods"
+PARAM = HELD_PODS
 DEFAULTS: Params = {PARAM: 10}
 MIN_PODS, MAX_PODS = 1, 500
 NODE_RATE_PER_S = 1.0

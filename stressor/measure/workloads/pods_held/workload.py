@@ -5,9 +5,10 @@ from dataclasses import replace
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
 from stressor.measure.workloads.base import fill_rules, paced_pods
 from stressor.measure.workloads.base.search_spec import SearchSpec
+from stressor.measure.workloads.base.soak_part import Resource
 from stressor.measure.workloads.base.workload import Analysis, Pacing, Planning, Workload
 from stressor.measure.workloads.pod_rate import fill, fill_timings, start_rate
-from stressor.measure.workloads.pods_held import analysis, spec
+from stressor.measure.workloads.pods_held import analysis, soak_part, spec
 
 _TIMED_PACING = replace(
     fill_timings.PACING,
@@ -39,6 +40,8 @@ WORKLOAD = Workload(
         find_details=analysis.find_details,
     ),
     pacing=Pacing(choose_rules=lambda params: _TIMED_PACING if paced_pods.is_self_paced(params) else fill_rules.PACING),
+    soak_part=soak_part.PART,
+    soak_resource=Resource.PODS,
     planning=Planning(
         needs_node_memory=True,
         startup_allowance_s=paced_pods.STARTUP_ALLOWANCE_S,

@@ -5,9 +5,8 @@ import json
 import pytest
 
 from stressor.base.model.outcomes import Verdict
-from stressor.measure.workloads.cpu import spec as cpu_spec
+from stressor.measure.workloads.base import cpu_stress, memory_stress
 from stressor.measure.workloads.disk import fio
-from stressor.measure.workloads.memory import spec as memory_spec
 from stressor.measure.workloads.network import spec as network_spec
 from tests.support.paths import FIXTURE_DIR
 
@@ -55,7 +54,7 @@ def test_impossible_datagram_loss_is_unknown(lost):
     assert not {"lost_ratio", "packets_per_s"} & metrics.keys()
 
 
-@pytest.mark.parametrize(("workload", "name"), [(cpu_spec, "normal"), (memory_spec, "vm-normal")])
+@pytest.mark.parametrize(("workload", "name"), [(cpu_stress, "normal"), (memory_stress, "vm-normal")])
 def test_older_stress_ng_prints_its_table_after_info(workload, name):
     output = read_fixture(f"stress_ng/{name}")
     current = workload.parse_result(output, 0, 1.0, "n1")
@@ -66,8 +65,8 @@ def test_older_stress_ng_prints_its_table_after_info(workload, name):
 @pytest.mark.parametrize(
     ("workload", "name", "duration"),
     [
-        (cpu_spec, "stress_ng/normal", "wall_s"),
-        (memory_spec, "stress_ng/vm-normal", "wall_s"),
+        (cpu_stress, "stress_ng/normal", "wall_s"),
+        (memory_stress, "stress_ng/vm-normal", "wall_s"),
         (fio, "fio/normal", "runtime_s"),
         (network_spec, "iperf3/tcp_client", "ran_s"),
     ],

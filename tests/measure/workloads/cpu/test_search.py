@@ -7,8 +7,9 @@ import pytest
 from stressor.access.kube.capacity import FreeResources
 from stressor.base.model.plans import RampStop, RampStopReason
 from stressor.measure.registry import evaluate_phase, get_workload
+from stressor.measure.workloads.base import cpu_stress
 from stressor.measure.workloads.base.scaling import UsableResources
-from stressor.measure.workloads.cpu import search, spec
+from stressor.measure.workloads.cpu import search
 from tests.load.plan.test_levels import plan_phase  # noqa: F401
 from tests.measure.workloads.cpu.test_spec import read_fixture
 from tests.support.inventories import load_inventory
@@ -80,7 +81,10 @@ def test_request_follows_the_level_as_far_as_it_fits(plan_phase, params, free_co
     _, plan = plan_phase(f"{PHASE}, placement: {{nodes: [cp1]}}, params: {params}", usable)
     ramp, planned = plan.ramps["p"], plan.steps[0].params
     levels = (ramp.levels[ramp.rules.first_level], ramp.levels[-1])
-    assert [spec.get_requirements({**planned, **level.params}).cpu_request_cores for level in levels] == [first, last]
+    assert [cpu_stress.get_requirements({**planned, **level.params}).cpu_request_cores for level in levels] == [
+        first,
+        last,
+    ]
 
 
 @pytest.mark.parametrize(("node", "watched", "is_refused"), [("cp1", 3, False), ("cp1", 2, True), ("w1", 1, False)])
@@ -91,4 +95,6 @@ def test_request_on_a_member_needs_three_watched_members(plan_phase, tmp_path, n
 
 
 def test_max_request_alone_is_refused():
-    assert list_messages(spec.validate_params({"max_request": 2})) == ("`max_request` requires request_level: true",)
+    assert list_messages(cpu_stress.validate_params({"max_request": 2})) == (
+        "`max_request` requires request_level: true",
+    )

@@ -20,9 +20,9 @@ from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.measure.registry import evaluate_phase
 from stressor.measure.workloads.base.analysis import StepFact
 from stressor.measure.workloads.base.collector_threads import wait_for_collectors
+from stressor.measure.workloads.base.host_memory import CollectionPoint
 from stressor.measure.workloads.memory import collector
 from stressor.measure.workloads.memory.collector import MAX_EVENTS, MemoryCollector
-from stressor.measure.workloads.memory.parse import CollectionPoint
 from tests.safety.guard.trees import eventually
 from tests.support.controller_scenario import ControllerScenario
 from tests.support.fake_clock import ManualClock

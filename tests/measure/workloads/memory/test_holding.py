@@ -7,14 +7,14 @@ from pathlib import Path
 import pytest
 
 from stressor.base.model.outcomes import Verdict
-from stressor.measure.workloads.memory import spec
+from stressor.measure.workloads.base import memory_stress
 from tests.e2e.harness import wait_for
 from tests.support.load_container import MIB, list_descendants, measure_cpu_s, measure_memory_bytes, start_load
 
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster]
 
 HELD_BYTES, HOLD_S = 256 * MIB, 10
-COMMAND = spec.build_command({"bytes": "256MiB"}, HOLD_S)
+COMMAND = memory_stress.build_command({"bytes": "256MiB"}, HOLD_S)
 
 
 def show_swap(folder, line):
@@ -36,7 +36,7 @@ def wait_until_filled(load):
 
 def read_written_bytes(load):
     output, _ = load.communicate(timeout=HOLD_S + 10)
-    result = spec.parse_result(output, load.returncode, HOLD_S, "n1")
+    result = memory_stress.parse_result(output, load.returncode, HOLD_S, "n1")
     assert result.verdict is Verdict.PASS, result.problems
     return result.metrics["written_bytes"]
 

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from stressor.base.common.framing import parse_facts
-from stressor.measure.workloads.memory import parse as memory_parse
-from stressor.measure.workloads.memory.kernel_log import LoggedKill, OomLimit
-from stressor.measure.workloads.memory.parse import HostMemory
+from stressor.measure.workloads.base import host_memory
+from stressor.measure.workloads.base.host_memory import HostMemory
+from stressor.measure.workloads.base.kernel_log import LoggedKill, OomLimit
 
 SHELLS = {"dash": ["dash"], "bash": ["bash"], "busybox": ["busybox", "ash"]}
 POD = "/kubepods/burstable/pod0d5c1f1e-7a52-4b3a-9c3f-2f8b5d6f1a11"
@@ -18,9 +18,9 @@ SLICE = "/kubepods.slice/kubepods-burstable.slice/kubepods-burstable-pod0d5c1f1e
 
 
 def parse_lines(*lines: str) -> HostMemory:
-    facts = parse_facts(memory_parse.SCRIPT_NAME, "\n".join(("stressor-facts memory", *lines, "end memory", "")))
+    facts = parse_facts(host_memory.SCRIPT_NAME, "\n".join(("stressor-facts memory", *lines, "end memory", "")))
     assert facts is not None
-    return memory_parse.parse_host_memory(facts)
+    return host_memory.parse_host_memory(facts)
 
 
 def build_kill_line(limit: str, task: str, pid: int) -> str:
@@ -66,11 +66,11 @@ def test_task_name_may_contain_commas_and_spaces() -> None:
 
 @pytest.mark.parametrize("shell", [shell for shell in SHELLS if shutil.which(shell)])
 def test_script_reports_this_machines_memory(shell: str) -> None:
-    argv = [*SHELLS[shell], *memory_parse.MEMORY_QUERY.argv[1:]]
+    argv = [*SHELLS[shell], *host_memory.MEMORY_QUERY.argv[1:]]
     done = subprocess.run(argv, capture_output=True, text=True, timeout=20)
-    facts = parse_facts(memory_parse.SCRIPT_NAME, done.stdout)
+    facts = parse_facts(host_memory.SCRIPT_NAME, done.stdout)
     assert facts is not None
-    memory = memory_parse.parse_host_memory(facts)
+    memory = host_memory.parse_host_memory(facts)
     assert (done.stderr, memory.oom_kills is None) == ("", False)
     assert memory.total_bytes is not None
     assert memory.available_bytes is not None
@@ -81,7 +81,7 @@ def test_the_script_is_clean_posix_sh() -> None:
     shellcheck = Path(sys.executable).parent / "shellcheck"
     done = subprocess.run(
         [shellcheck, "-s", "sh", "-"],
-        input=memory_parse.MEMORY_QUERY.argv[2],
+        input=host_memory.MEMORY_QUERY.argv[2],
         capture_output=True,
         text=True,
         timeout=30,
@@ -103,9 +103,9 @@ def test_group_kill_lists_every_counted_victim(limit: str, whose: str) -> None:
 
 @pytest.mark.parametrize(("limit", "stored"), [(OomLimit.NODE, "node a b[7]"), (OomLimit.OWN, "own a b[7]")])
 def test_oom_victim_is_stored_as_released_and_read_back(limit: OomLimit, stored: str) -> None:
-    assert memory_parse.format_oom_victim(LoggedKill("a b", "7", limit)) == stored
-    assert memory_parse.parse_oom_victim(stored) == (limit, "a b[7]")
+    assert host_memory.format_oom_victim(LoggedKill("a b", "7", limit)) == stored
+    assert host_memory.parse_oom_victim(stored) == (limit, "a b[7]")
 
 
 def test_oom_victim_in_another_format_has_no_limit() -> None:
-    assert memory_parse.parse_oom_victim("java[7]") == (None, "java[7]")
+    assert host_memory.parse_oom_victim("java[7]") == (None, "java[7]")

@@ -8,8 +8,8 @@ from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import RampStop, RampStopReason
 from stressor.engine.controller.capacity.rule import list_rises
 from stressor.measure.registry import evaluate_phase
+from stressor.measure.workloads.base import memory_stress
 from stressor.measure.workloads.base.analysis import StepFact
-from stressor.measure.workloads.memory import spec
 from tests.load.plan.test_levels import GIB, plan_phase, size_nodes  # noqa: F401
 from tests.support.search_evidence import RISE_STEP, build_search, change_step
 
@@ -42,7 +42,7 @@ def test_large_node_is_filled_by_several_workers_only_in_a_search(plan_phase):  
     _, plan = plan_phase(f"{PHASE}, ramp: {{growth: 25%}}", nodes)
     ramp, step = plan.ramps["p"], plan.steps[0]
     assert sum(ramp.levels[index].warm_up_s or step.warm_up_s for index in list_rises(ramp)) < 10 * 60
-    assert f"--vm 4 --vm-bytes {330 * GIB}b " in " ".join(spec.build_command(step.params, step.hold_s))
-    assert spec.get_requirements(step.params).cpu_limit_cores == 4
+    assert f"--vm 4 --vm-bytes {330 * GIB}b " in " ".join(memory_stress.build_command(step.params, step.hold_s))
+    assert memory_stress.get_requirements(step.params).cpu_limit_cores == 4
     _, written = plan_phase(f"{PHASE}, params: {{bytes: 75%}}", nodes)
-    assert "--vm 1 " in " ".join(spec.build_command(written.steps[0].params, step.hold_s))
+    assert "--vm 1 " in " ".join(memory_stress.build_command(written.steps[0].params, step.hold_s))

@@ -52,7 +52,9 @@ def test_command_holds_requested_bytes() -> None:
 
 @pytest.mark.parametrize(("size_mib", "workers", "filled_mib"), [(1, 1, 2), (931, 1, 932), (800, 3, 804)])
 def test_each_worker_fills_whole_operations(size_mib: int, workers: int, filled_mib: int) -> None:
-    assert f"{filled_mib * MIB}b" in memory_stress.build_command({"bytes": f"{size_mib}MiB", "fill_workers": workers}, 5)
+    assert f"{filled_mib * MIB}b" in memory_stress.build_command(
+        {"bytes": f"{size_mib}MiB", "fill_workers": workers}, 5
+    )
 
 
 def test_its_limit_is_above_what_it_holds_and_its_request_far_below() -> None:

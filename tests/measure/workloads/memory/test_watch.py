@@ -3,7 +3,7 @@
 import pytest
 
 from stressor.access.kube.model import EventFacts
-from stressor.measure.workloads.memory.parse import CollectionPoint, HostMemory
+from stressor.measure.workloads.base.host_memory import CollectionPoint, HostMemory
 from stressor.measure.workloads.memory.watch import MemoryWatch
 
 BEFORE, HELD, AFTER = CollectionPoint

@@ -6,12 +6,15 @@ from enum import StrEnum
 
 from stressor.access.kube.evictions import EVICTED, is_memory_eviction
 from stressor.base import wire
+from stressor.base.common.codes import Code
 from stressor.base.common.framing import ScriptFacts, build_script_query, parse_unsigned_int
-from stressor.base.model.outcomes import Termination
-from stressor.measure.workloads.base.analysis import StepEvidence, get_number
-from stressor.measure.workloads.memory import kernel_log
-from stressor.measure.workloads.memory.kernel_log import OomLimit
+from stressor.base.common.results import Finding
+from stressor.base.model.outcomes import Termination, Verdict
+from stressor.measure.workloads.base import kernel_log
+from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence, get_number
+from stressor.measure.workloads.base.kernel_log import OomLimit
 
+UNIDENTIFIED_OOM_KILL = "oom-kill-unidentified"
 SCRIPT_NAME = "memory"
 _COUNTERS_SCRIPT = """\
 grep -E '^Mem(Total|Available):' /proc/meminfo </dev/null | sed 's/^/meminfo=/'
@@ -198,3 +201,27 @@ def _iter_oom_events(step: StepEvidence) -> Iterator[tuple[str, str]]:
             reason, message = str(event.get("reason")), str(event.get("message"))
             if reason in OOM_EVENT_REASONS or is_memory_eviction(reason, message):
                 yield reason, f"{event.get('name')}: {reason}: {message}"
+
+
+def find_oom_uncertainties(step: StepEvidence) -> Iterator[str]:
+    """Yield why it is unknown whether anything was OOM-killed or evicted."""
+    yield from describe_missing_memory_facts(step)
+    for node in step.nodes:
+        yield from describe_unidentified_kills(step, node)
+
+
+def describe_unidentified_kills(step: StepEvidence, node: str) -> Iterator[str]:
+    unidentified = (count_oom_kills(step, node) or 0) - len(list_oom_victims(step, node))
+    if unidentified > 0:
+        yield f"{node}: the kernel OOM-killed {unidentified} unidentified processes"
+
+
+def report_node_failures(phase: PhaseEvidence) -> Iterator[Finding]:
+    for step in phase.steps:
+        unready = set(describe_unready_nodes(step))
+        for reason in describe_memory_exhaustion(step):
+            if reason in unready:
+                advice, code = "read the kubelet's log to find the cause", Code.NODE_NOT_READY
+            else:
+                advice, code = "schedule less on this node, or give it more memory", Code.NODE_OUT_OF_MEMORY
+            yield Finding(Verdict.FAIL, f"step {step.index}: {reason}", advice, code=code)

@@ -126,7 +126,7 @@ def build_pacer(params: Params, hold_s: float) -> tuple[str, ...]:
     workers, percent = parse_int_param(merged["workers"]), max(1, round(parse_ratio_param(merged["load"]) * 100))
     if percent == 100:
         return ()
-    script = load_scripts("stressor.measure.workloads.cpu", "pace_cpu")
+    script = load_scripts("stressor.measure.workloads.base", "pace_cpu")
     arguments = (workers, workers * percent, stress_ng.compute_timeout_s(hold_s), MAX_BACKLOG_S)
     return ("busybox", "sh", "-c", script, "pace_cpu", *map(str, arguments))
 

@@ -79,7 +79,7 @@ def build_command(params: Params, hold_s: float, other_stressors: tuple[str, ...
 
     `--verbose` reports killed workers.
     """
-    script = load_scripts("stressor.measure.workloads.memory", "hold_memory")
+    script = load_scripts("stressor.measure.workloads.base", "hold_memory")
     options = (*other_stressors, *_build_vm_options(params), *stress_ng.build_common_options(hold_s), "--verbose")
     return ("sh", "-c", script, "hold_memory", "stress-ng", *options)
 

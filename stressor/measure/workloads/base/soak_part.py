@@ -1,0 +1,145 @@
+"""What a load declares to be a part of a soak.
+
+A soak holds CPU and memory on each node, and its parameters ask for other loads beside them. Each of those runs as a
+`StepPart` of its own kind, so that kind's code builds, bounds and parses it. The kind only has to say what the soak
+cannot know: which level is asked for, where it runs, what it delivered, and what it found.
+"""
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from enum import StrEnum
+
+from stressor.access.kube.model import NodeFacts
+from stressor.base.common.codes import Code
+from stressor.base.common.phase_change import PhaseChange
+from stressor.base.common.results import Finding, Measurement
+from stressor.base.model.hosts import Inventory, Role
+from stressor.base.model.outcomes import LoadResult, Verdict
+from stressor.base.model.plans import Phase, Step, StepPart
+from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence
+from stressor.measure.workloads.base.spec import Params, ParamValidator
+
+HasCertificate = Callable[[str, str], bool]
+"""Whether the certificate of a host's API server names an address. Raises ConfigError or KubeError if unknown."""
+
+STAGE = "stage"
+"""The parameter that makes a step a stage. Its value is the share, such as 25%."""
+HELD_PODS = "held_pods"
+"""A stage's pods on each node."""
+API_PER_S, API_WRITES = "api_per_s", "api_writes"
+"""A stage's requests to all API servers together, and the share of them that write."""
+CHURN_PER_S = "churn_per_s"
+"""Short-lived pods a second, on all nodes together."""
+NO_PODS, NO_API = "no_pods", "no_api"
+"""Planning sets these to the reason why that load is left out."""
+MAX_IDLE_PODS, MAX_REQUESTS_PER_S = 100, 100
+"""Of a soak without stages: on each node, and to each API server."""
+MAX_FAILED_RATIO = 0.01
+"""Our own choice: hours of requests may meet a dropped connection."""
+
+
+class Resource(StrEnum):
+    """What a soak's load uses. Journals store these values."""
+
+    CPU = "cpu"
+    MEMORY = "memory"
+    API = "api"
+    PODS = "density"
+    NETWORK = "network"
+    DISK = "disk"
+
+
+@dataclass(frozen=True, slots=True)
+class PartEvidence:
+    """One part of one step. `results` are by node, and None where there is none."""
+
+    phase: PhaseEvidence
+    step: StepEvidence
+    part: StepPart
+    results: Mapping[str, LoadResult | None]
+
+    def list_results(self, verdict: Verdict) -> list[tuple[str, LoadResult]]:
+        return [(node, result) for node, result in self.results.items() if result and result.verdict is verdict]
+
+
+@dataclass(frozen=True, slots=True)
+class PartResult:
+    """A finding that is UNKNOWN keeps the soak from passing."""
+
+    findings: tuple[Finding, ...] = ()
+    measurements: tuple[Measurement, ...] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PartSpec:
+    title: str
+
+    # Its level
+    checks: Mapping[str, ParamValidator] = frozendict()
+    """The soak's parameters that ask for it."""
+    resource: Resource | None = None
+    read_level: Callable[[StepPart], float | None] = lambda part: None
+    """Returns the planned amount of `resource`: pods on each node, or requests a second in all."""
+    describe: Callable[[StepPart], str]
+    """Returns its size and place."""
+
+    # Its Jobs or driver
+    plan: Callable[[Step, Inventory], StepPart | None]
+    """Returns None if the step does not ask for it, and a part without nodes if it cannot run on this cluster."""
+    find_timing_errors: Callable[[Step, StepPart, int], Iterable[tuple[str, PhaseChange]]] = lambda *_: ()
+    """Returns why it cannot run for so short or so long, and the remedy. Also gets the number of the soak's steps."""
+    advise_on_omission: Callable[[Step], PhaseChange | None] = lambda step: None
+    planned_params: tuple[str, ...] = ()
+    """Parameters that `choose_addresses` may add to the soak."""
+    needs_addresses: Callable[[Params], bool] = lambda params: False
+    choose_addresses: Callable[[Phase, Inventory, Mapping[str, NodeFacts], HasCertificate], Phase] = lambda phase, *_: (
+        phase
+    )
+    fit_to_etcd_space: Callable[[Phase, Params, int, int], Phase | None] = lambda phase, *_: phase
+    """Takes the highest step's parameters, and etcd's size and quota. Returns None if its writes do not fit."""
+    has_ending_pods: bool = False
+    """Whether its pods end during the hold, so that its nodes are searched for what they leave behind."""
+
+    # What it delivered
+    measure_delivered: Callable[[StepPart, LoadResult], float | None] = lambda part, result: None
+    """Returns the amount of `resource` in one node's result, which has passed."""
+    describe_shortfall: Callable[[StepPart, LoadResult], str] = lambda part, result: ""
+    """Returns why such a result shows nothing about the level, or ""."""
+
+    # Its findings
+    evaluate: Callable[[PartEvidence], PartResult] = lambda evidence: PartResult()
+
+
+def select_workers(step: Step, inventory: Inventory) -> tuple[str, ...]:
+    """Pod starts and the API generator would slow an etcd, so its host gets them only if no other worker is loaded."""
+    workers = [name for name in step.nodes if Role.WORKER in inventory.get_host(name).roles]
+    plain_workers = [name for name in workers if inventory.get_host(name).roles == {Role.WORKER}]
+    return tuple(plain_workers or workers)
+
+
+# Shared by the loads that send API requests.
+
+_UNSERVED_METRICS = ("requests_failed_count", "requests_refused_count", "requests_denied_count")
+
+
+def measure_served_per_s(part: StepPart, result: LoadResult) -> float | None:
+    metrics = result.metrics
+    if "requests_made_count" not in metrics or not part.duration_s:
+        return None
+    unserved = sum(metrics.get(name, 0.0) for name in _UNSERVED_METRICS)
+    return (metrics["requests_made_count"] - unserved) / part.duration_s
+
+
+def report_failed_requests(server: str, result: LoadResult) -> Iterator[Finding]:
+    sent = result.metrics.get("requests_made_count", 0.0)
+    failed = result.metrics.get("requests_failed_count", 0.0) + result.metrics.get("requests_refused_count", 0.0)
+    if failed > MAX_FAILED_RATIO * sent:
+        text = (
+            f"{failed:.0f} of {sent:.0f} requests to {server} failed, timed out or were throttled "
+            f"(limit {MAX_FAILED_RATIO:.0%})"
+        )
+        advice = "read that API server's log, or send fewer requests"
+        yield Finding(Verdict.FAIL, text, advice, code=Code.SOAK_REQUESTS_FAILED)
+    if denied := result.metrics.get("requests_denied_count"):
+        text = f"{denied:.0f} of {sent:.0f} requests to {server} were denied (401 or 403) or had no credential"
+        yield Finding(Verdict.PASS, text, "check that the credential renews in time", code="soak-requests-denied")
