@@ -7,7 +7,6 @@ import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain, pairwise
-from types import MappingProxyType
 
 from stressor.base.common.search_results import TrialPurpose
 from stressor.base.common.units import format_number
@@ -38,7 +37,7 @@ STEP_OVERHEAD_S = 60.0
 """Worst case per step for arming, appearing and proving (see the limits in `controller.machine`)."""
 IDLE_REPORT_S = 20.0
 """Worst case for the probe to report the end of an idle check, with the longest time that an objective may allow."""
-_NO_RAMPS: Mapping[str, Ramp] = MappingProxyType({})
+_NO_RAMPS: Mapping[str, Ramp] = frozendict()
 
 
 def build_plan(
@@ -49,7 +48,7 @@ def build_plan(
     image: str,
     signals: Iterable[SignalSpec],
     safety_gates: tuple[Gate, ...],
-    kind_gates: Mapping[str, tuple[Gate, ...]] = MappingProxyType({}),
+    kind_gates: Mapping[str, tuple[Gate, ...]] = frozendict(),
     storage_notes: tuple[str, ...] = (),
     slow_fsync_s: float = 0.5,
 ) -> Plan:
