@@ -431,6 +431,7 @@ class AcceptedFailure:
         "shared_probe_phases",
         "tolerate_silence_s",
         "ends_after_outage",
+        "follow_up_s",
     ],
 )
 @dataclass(frozen=True, slots=True)
@@ -465,6 +466,7 @@ class Plan:
     `excluded_nodes`: the nodes that placement by role passed over.
     `tolerate_silence_s`: how long after a guard's last answer a soak continues. None: the default limits apply.
     `ends_after_outage`: after an outage or a failed idle check, all remaining steps and deferred phases are skipped.
+    `follow_up_s`: the usual time of the runs that follow automatically. It is only shown.
     """
 
     run: str
@@ -507,6 +509,7 @@ class Plan:
     shared_probe_phases: tuple[str, ...] = ()
     tolerate_silence_s: float | None = None
     ends_after_outage: bool = False
+    follow_up_s: float = 0.0
 
     def add_accepted_failures(self, failures: tuple[AcceptedFailure, ...]) -> Plan:
         """Return the plan with these failures in both fields that record them."""

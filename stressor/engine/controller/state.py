@@ -1,6 +1,6 @@
-"""The controller's immutable state, and the estimate of a run's remaining time."""
+"""The controller's immutable state."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import partial
@@ -249,53 +249,3 @@ class RunState:
 
     def _has_clean_scan(self, host: str) -> bool:
         return host in self.proofs and self.proofs[host].state in PROVEN
-
-
-@dataclass(frozen=True, slots=True)
-class RemainingTime:
-    """Planned seconds until the end of the current phase and of the run. Excludes leader transfers, load startup and
-    proving."""
-
-    phase_s: float
-    run_s: float
-
-
-def estimate_remaining_time(state: RunState, at_s: float) -> RemainingTime | None:
-    """Return None while arming and after a stop."""
-    if state.stage is Stage.ARMING or state.stage in STOPPED_STAGES:
-        return None
-    current_s = _estimate_step_remaining_s(state, at_s)
-    later_steps = state.plan.steps[state.next_step_index :]
-    same_phase = (step for step in later_steps if step.phase == state.step.phase)
-    return RemainingTime(current_s + sum_planned_s(same_phase), current_s + sum_planned_s(later_steps))
-
-
-def _estimate_step_remaining_s(state: RunState, at_s: float) -> float:
-    """Include the rest of the baseline if the step has not started."""
-    step, elapsed_s = state.step, at_s - state.stage_since_s
-    fill_s = _get_usual_fill_s(step)
-    load_s = step.warm_up_s + step.hold_s + fill_s
-    match state.stage:
-        case Stage.BASELINE:
-            return max(0.0, state.plan.baseline_s - elapsed_s) + sum_planned_s((step,))
-        case Stage.STARTING | Stage.FILLING if state.is_fill_pending:
-            return max(0.0, fill_s - elapsed_s) + load_s + step.cool_down_s
-        case Stage.LOADING if state.filled_s is not None:
-            return max(0.0, state.filled_s + step.hold_s - at_s) + step.cool_down_s
-        case Stage.LOADING:
-            return max(0.0, load_s - elapsed_s) + step.cool_down_s
-        case Stage.ENDING | Stage.PROVING:
-            return step.cool_down_s
-        case Stage.COOLING:
-            return max(0.0, step.cool_down_s - elapsed_s)
-        case _:
-            return load_s + step.cool_down_s
-
-
-def sum_planned_s(steps: Iterable[Step]) -> float:
-    """Return the planned duration of `steps`, without the time to start and to verify their load."""
-    return sum(step.warm_up_s + step.hold_s + step.cool_down_s + 2 * _get_usual_fill_s(step) for step in steps)
-
-
-def _get_usual_fill_s(step: Step) -> float:
-    return sum(part.usual_fill_s for part in step.parts)

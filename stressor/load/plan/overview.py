@@ -9,15 +9,13 @@ from stressor.base.common.text import WIDTH, escape_unprintable, format_count, f
 from stressor.base.model.hosts import Inventory, Role
 from stressor.base.model.plans import Plan, Step, UnmeasuredPhase
 from stressor.base.model.signals import HEALTH_GATE, HEALTH_SIGNAL
-from stressor.engine.controller.capacity.duration import USUAL_STEP_OVERHEAD_S, estimate_search_in_plan_s
 from stressor.engine.controller.capacity.shared_fill import find_rate_step
 from stressor.engine.controller.parts import expand_parts
-from stressor.engine.controller.probe_grants import add_probe_baselines
-from stressor.engine.controller.state import sum_planned_s
 from stressor.load.plan.objective_rows import render_objectives
 from stressor.load.plan.silence import render_tolerated_silence
 from stressor.measure.probe.planning import describe_probe
 from stressor.measure.registry import TRAITS_BY_KIND, count_step_jobs, get_workload
+from stressor.measure.report.live.duration import estimate_phases_s, estimate_run_s
 
 _HEADINGS = ("PHASE", "KIND", "STEPS", "TIME", "NODES")
 _MAX_PHASE_WIDTH = 24
@@ -32,13 +30,14 @@ def format_span(span_s: float) -> str:
     return f"{minutes}m{seconds:02}s" if minutes else f"{seconds}s"
 
 
-def render_phase_table(plan: Plan) -> Iterator[str]:
+def render_phase_table(plan: Plan, plan_for_estimate: Plan | None = None) -> Iterator[str]:
     """Render a row per phase. Nodes that do not fit the line are counted."""
+    times_s = estimate_phases_s(plan_for_estimate or plan)
     rows: list[tuple[Sequence[str], Sequence[str]]] = [(_HEADINGS[:-1], _HEADINGS[-1:])]
     for phase in dict.fromkeys(step.phase for step in plan.steps):
         steps = [step for step in plan.steps if step.phase == phase]
         count_text = f"up to {len(steps)}" if steps[-1].is_spare else str(len(steps))
-        cells = (escape_unprintable(phase), steps[0].kind, count_text, format_span(_estimate_typical_s(plan, steps)))
+        cells = (escape_unprintable(phase), steps[0].kind, count_text, format_span(times_s[phase]))
         rows.append((cells, _list_nodes(steps)))
     widths = [max(len(cells[column]) for cells, _ in rows) for column in range(len(_HEADINGS) - 1)]
     widths[0] = min(widths[0], _MAX_PHASE_WIDTH)
@@ -49,14 +48,6 @@ def render_phase_table(plan: Plan) -> Iterator[str]:
         name = "" if is_too_long else phase
         start = f"{name:<{widths[0]}}  {kind:<{widths[1]}}  {count:>{widths[2]}}  {span:>{widths[3]}}  "
         yield start + _fit_nodes(nodes, WIDTH - len(start))
-
-
-def _estimate_typical_s(plan: Plan, steps: Sequence[Step]) -> float:
-    """Return the expected time of a phase's steps if none is repeated. The last cool-down always counts."""
-    if steps[0].phase in plan.ramps:
-        return estimate_search_in_plan_s(plan, TRAITS_BY_KIND, steps[0].phase) + steps[-1].cool_down_s
-    used = [step for step in steps if not step.is_spare]
-    return sum_planned_s(used) + len(used) * USUAL_STEP_OVERHEAD_S - used[-1].cool_down_s + steps[-1].cool_down_s
 
 
 def _list_nodes(steps: Sequence[Step]) -> tuple[str, ...]:
@@ -131,7 +122,7 @@ def render_unmeasured(phases: Iterable[UnmeasuredPhase]) -> Iterator[str]:
         yield escape_unprintable(f"{'':<9} {phase.command}")
 
 
-def describe_total(plan: Plan) -> str:
+def describe_total(plan: Plan, plan_for_estimate: Plan | None = None) -> str:
     """Describe the size of a plan, its expected duration and its worst case."""
     jobs = count_step_jobs(expand_parts(plan.steps))
     counts = (
@@ -139,6 +130,8 @@ def describe_total(plan: Plan) -> str:
         ("up to " if any(step.is_spare for step in plan.steps) else "") + format_count(len(plan.steps), "step"),
         format_count(jobs, "Job"),
     )
-    phases = (list(steps) for _, steps in groupby(add_probe_baselines(plan).steps, key=lambda step: step.phase))
-    expected_s = plan.baseline_s + sum(_estimate_typical_s(plan, steps) for steps in phases)
-    return f"{', '.join(counts)}; about {format_span(expected_s)}, at most {format_span(plan.deadline_s)}"
+    estimated = plan_for_estimate or plan
+    usual, worst = format_span(estimate_run_s(estimated)), format_span(plan.deadline_s)
+    if estimated.follow_up_s:
+        return f"{', '.join(counts)}; about {usual} with the follow-up run; this run takes at most {worst}"
+    return f"{', '.join(counts)}; about {usual}, at most {worst}"

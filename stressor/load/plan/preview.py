@@ -38,6 +38,7 @@ from stressor.load.plan.service import (
     list_storage_kinds,
 )
 from stressor.load.plan.suites import format_phase_file_argument, list_builtin_suites
+from stressor.load.plan.usual_duration import build_plan_for_estimate
 from stressor.load.plan.verdict_warnings import list_warning_changes
 from stressor.measure.registry import TRAITS_BY_KIND, get_workload, list_unmet_requirements
 from stressor.measure.soak.parts import list_node_changes, list_timing_changes
@@ -78,6 +79,7 @@ def preview_plan(
         findings=findings,
         cluster=cluster,
         has_follow_up=source.has_follow_up and out is None,
+        plan_for_estimate=build_plan_for_estimate(source, has_follow_up=out is None),
         notes=(*source.notes, *fitted.notes),
         error_code=next(iter(errors.values()), None),
         argument=format_phase_file_argument(Path(source.path)),

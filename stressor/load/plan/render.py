@@ -4,7 +4,6 @@ import math
 import shlex
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
-from types import MappingProxyType
 
 from stressor.access.kube.job import LEASE_NAME, MARK_MOUNT, MIB, PEER, SCRATCH_MOUNT, LoadRequirements, build_job_name
 from stressor.access.kube.model import LOCK_NAMESPACE
@@ -77,7 +76,7 @@ def describe_deferred_phases(plan: Plan, *, has_follow_up: bool = False) -> Iter
 _RUN_ONLY = ("--max-duration",)
 """Plan options that `preflight` does not accept."""
 _STORAGE_NOTE = "the run first checks whether the load shares storage with etcd"
-_STALLS = MappingProxyType({"cpu": "CPU", "io": "I/O", "memory": "memory"})
+_STALLS = frozendict({"cpu": "CPU", "io": "I/O", "memory": "memory"})
 
 
 def describe_guard_limit(limit: TripLimit) -> str:
@@ -105,6 +104,7 @@ class PlanPreview:
     `phases` are the planned phases as written, and `usable` has what was read about the size of their nodes.
     For a built-in suite, `required_args` are `args` with the changes that fix a refusal, and `optional_args` also
     follow the advice of the warnings. Each is empty if it would add nothing.
+    `plan_for_estimate` assumes a size for the nodes that were not read, and has the time of the follow-up runs.
     """
 
     plan: Plan
@@ -127,6 +127,7 @@ class PlanPreview:
     has_follow_up: bool = False
     required_args: tuple[str, ...] = ()
     optional_args: tuple[str, ...] = ()
+    plan_for_estimate: Plan | None = None
 
     @property
     def warnings(self) -> tuple[str, ...]:
@@ -210,7 +211,7 @@ def _render_summary_lines(preview: PlanPreview) -> Iterator[str]:
     yield from _render_heading(preview)
     yield from format_row("guarded", format_name_list(plan.guarded))
     yield ""
-    yield from render_phase_table(plan)
+    yield from render_phase_table(plan, preview.plan_for_estimate)
     yield ""
     yield from render_parts(plan, preview.inventory)
     yield from render_level_rows(preview.phases, preview.usable)
@@ -340,7 +341,7 @@ def _render_verdict(preview: PlanPreview) -> Iterator[str]:
         yield from format_row("PLANNED", f"nothing was started; {sources}")
     elif not preview.is_refused:
         yield from format_row("PLANNED", "nothing was started; no host or API was contacted")
-    yield from format_row("TOTAL", describe_total(preview.plan))
+    yield from format_row("TOTAL", describe_total(preview.plan, preview.plan_for_estimate))
     yield from format_next_step(_suggest_next_step(preview))
 
 

@@ -11,27 +11,28 @@ from stressor.base import shipped
 
 _SUFFIX = ".yaml"
 
-# This is not in the phase files, because `--help` must not wait for them to be parsed.
+# `--help` must not wait for the suites to be planned, so the minutes are copied from the estimate of `stressor plan`.
+# They are for three control-plane nodes and two workers. tests/load/plan/test_usual_duration.py keeps them equal.
 SUITE_GROUPS = {
     "Main suites": (
         ("smoke", 2, "Does load start and stop on this cluster?"),
-        ("capacity", 25, "How much load can each resource carry?"),
+        ("capacity", 28, "How much load can each resource carry?"),
         ("soak", 6, "Does the cluster stay healthy under steady load?"),
-        ("regression", 5, "Did the kubelet, the runtime or the API get slower?"),
+        ("regression", 6, "Did the kubelet, the runtime or the API get slower?"),
     ),
     "Specialised suites": (
         ("cpu", 6, "How much CPU load can the etcd leader carry?"),
         ("cpu-placement", 3, "Does CPU load on the etcd leader slow writes?"),
-        ("memory", 4, "How much memory can pods hold on a worker?"),
-        ("api", 9, "How many requests can one API server answer?"),
+        ("memory", 5, "How much memory can pods hold on a worker?"),
+        ("api", 8, "How many requests can one API server answer?"),
         ("api-distributed", 3, "How many reads can all API servers answer?"),
-        ("control-plane", 6, "Do the API servers and etcd carry a fixed load?"),
+        ("control-plane", 5, "Do the API servers and etcd carry a fixed load?"),
         ("density", 2, "How fast does a burst of pods start?"),
         ("disk", 3, "Is a worker's disk fast enough for etcd and pods?"),
-        ("isolation", 5, "Does disk load on a worker slow any etcd?"),
+        ("isolation", 4, "Does disk load on a worker slow any etcd?"),
         ("network", 4, "Is the pod network slower than the node network?"),
         ("soak-full", 7, "Does a soak pass with all kinds of load at once?"),
-        ("staging-full", 50, "Is the cluster ready, and what must be fixed?"),
+        ("staging-full", 54, "Is the cluster ready, and what must be fixed?"),
     ),
 }
 """The name, usual minutes and question of each suite. Those for demos and experiments are left out, but still run."""

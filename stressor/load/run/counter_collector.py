@@ -15,9 +15,10 @@ from stressor.base.model.plans import Plan, Step
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.quorum import list_etcd_hosts
-from stressor.engine.controller.state import RunState, Stage, estimate_remaining_time, sum_planned_s
+from stressor.engine.controller.state import STOPPED_STAGES, RunState, Stage
 from stressor.load.run.work_reader import WorkReader
 from stressor.measure.registry import plan_step_costs
+from stressor.measure.report.live.duration import estimate_wait_s
 from stressor.measure.workloads.base.collector_threads import start_collector
 from stressor.measure.workloads.base.driver import PROCESS_QUERY_TIMEOUT_S, FactRecorder
 from stressor.measure.workloads.base.process_costs import COUNTERS_TOPIC, CounterReading, ReadingPoint
@@ -142,12 +143,13 @@ def _get_due_point(state: RunState, at_s: float) -> ReadingPoint | None:
 
 def _get_due_idle_point(state: RunState, index: int, at_s: float) -> ReadingPoint | None:
     """The plan leaves the node of that step without load for this long (`allow_idle_time`)."""
-    steps, remaining = state.plan.steps, estimate_remaining_time(state, at_s)
+    steps = state.plan.steps
+    is_active = state.stage is not Stage.ARMING and state.stage not in STOPPED_STAGES
     is_ahead = state.stage is Stage.BASELINE or state.step_index < index
     is_pause = state.stage in (Stage.BASELINE, Stage.COOLING)
-    if remaining is None or not is_ahead or not (is_pause or set(state.step.nodes).isdisjoint(steps[index].nodes)):
+    if not is_active or not is_ahead or not (is_pause or set(state.step.nodes).isdisjoint(steps[index].nodes)):
         return None
-    wait_s = remaining.run_s - sum_planned_s(steps[index:])
+    wait_s = estimate_wait_s(state, index, at_s)
     if wait_s <= IDLE_UNTIL_S:
         return ReadingPoint.AFTER
     return ReadingPoint.BEFORE if wait_s <= IDLE_FROM_S else None

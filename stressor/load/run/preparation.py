@@ -44,6 +44,7 @@ from stressor.load.plan.service import (
     refuse_cluster_drift,
     refuse_unmet_requirements,
 )
+from stressor.load.plan.usual_duration import add_follow_up_time
 from stressor.load.plan.verdict_warnings import list_verdict_warnings, list_warning_changes
 from stressor.load.plan.workers_only import UNWATCHED_ETCD_CHECK
 from stressor.load.preflight import assess, cluster_collector, health_checks
@@ -335,7 +336,7 @@ def _build_plan(
     isolation_proofs = isolation.collect_isolation_proofs(preflight.storage.pairs)
     plan = replace(plan, storage_apart=isolation_proofs, storage_overrides=preflight.storage.decision.overrides)
     plan = plan.add_accepted_failures(preflight.accepted_failures)
-    return adapt_probe(plan, loaded.inventory, kube, reasons)
+    return adapt_probe(add_follow_up_time(plan, source), loaded.inventory, kube, reasons)
 
 
 def _generate_run_name() -> str:

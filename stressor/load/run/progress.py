@@ -33,12 +33,14 @@ from stressor.engine.controller.thresholds import GateState, evaluate_gate
 from stressor.engine.controller.trip_reasons import describe_trip_reason
 from stressor.load.run.pacing.slow_cleanup import has_paced_pods
 from stressor.measure.registry import count_step_jobs
+from stressor.measure.report.live.duration import estimate_remaining
 from stressor.measure.report.live.requests import LiveRequests
+from stressor.measure.report.live.soak import LiveSoak
 from stressor.measure.report.model import summarize_breach
 from stressor.measure.report.replay.searches import SearchTracker
 from stressor.measure.report.results.search.progress import describe_activity, describe_answer
 from stressor.measure.report.results.signal_text import describe_breach, describe_proof_detail, get_signal_title
-from stressor.measure.soak.stages import STAGE
+from stressor.measure.workloads.base.soak_part import STAGE
 from stressor.safety.abort.console import DRAIN_S, start_stream_writer
 
 VERBOSE_STATUS_INTERVAL_S = 5.0
@@ -88,6 +90,7 @@ class ProgressPrinter:
     _last_step: int | None = field(default=None, init=False)
     _steps_ended_early: set[int] = field(default_factory=set, init=False)
     _searches: SearchTracker = field(default_factory=SearchTracker, init=False)
+    _soak: LiveSoak = field(default_factory=LiveSoak, init=False)
 
     def print_line(self, at_s: float, text: str) -> None:
         """Print a line stamped with the wall-clock time of `at_s`."""
@@ -115,6 +118,7 @@ class ProgressPrinter:
         if self._stage is None:
             self._searches.set_plan(state.plan)
         self._print_event(state, event)
+        self._follow_soak(state, event, effects)
         for effect in effects:
             self._searches.apply_effect(effect, event.at_s)
             if isinstance(effect, fx.RecordDecision):
@@ -126,6 +130,14 @@ class ProgressPrinter:
     def observe_fact(self, step: int, topic: str, data: Mapping[str, object], at_s: float) -> None:
         """Keep what a search's answer needs. Any thread may call this."""
         self._searches.add_fact(step, topic, data, at_s)
+
+    def _follow_soak(self, state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
+        """Print a line when a stage gets its verdict."""
+        earlier_verdicts = len(self._soak.verdicts)
+        for value in (event, *effects):
+            self._soak.apply_value(value)
+        if len(self._soak.verdicts) > earlier_verdicts and (stages := self._soak.describe_stages(state.plan)):
+            self.print_line(event.at_s, f"STAGE  {stages}")
 
     def _print_event(self, state: RunState, event: ev.Event) -> None:
         if not self.verbose and self._is_routine(state, event):
@@ -254,19 +266,22 @@ class ProgressPrinter:
             self._status_s = at_s
             progress = _format_progress(state, self._searches, at_s)
             self.print_line(at_s, f"       {state.stage}: {_describe_worst_gate(state, at_s)}{progress}")
+            if latency := self._soak.describe_latency(state.plan, at_s):
+                self.print_line(at_s, f"probe  {latency}")
 
 
 def _format_progress(state: RunState, searches: SearchTracker, at_s: float) -> str:
-    remaining = searches.estimate_remaining(state, at_s)
+    remaining = estimate_remaining(state, searches, at_s)
     if remaining is None:
         return ""
+    total = f"{format_elapsed(remaining.run_s)} in total{' with the follow-up run' if state.plan.follow_up_s else ''}"
     if searches.searches:
         # Most of a search's planned steps are never needed, so the steps are not counted.
         search = searches.current
         activity = "" if search is None else f"; {describe_activity(search)}"
         phase = state.step.phase if search is None else search.step.phase
         phase_left = f"about {format_elapsed(remaining.phase_s)} left in {phase}"
-        return f"{activity}; {phase_left}, {format_elapsed(remaining.run_s)} in total"
+        return f"{activity}; {phase_left}, {total}"
     steps, step = state.plan.steps, state.step
     later = steps[state.next_step_index :]
     # Steps that were dropped after the current one do not count towards its position.
@@ -274,8 +289,7 @@ def _format_progress(state: RunState, searches: SearchTracker, at_s: float) -> s
     number = step.index + 1 - state.dropped_steps + dropped_after
     at_most = "at most " if any(other.is_spare for other in later) else ""
     position = f"step {number} of {at_most}{len(steps) - state.dropped_steps}"
-    phase_left = f"{'up to ' if at_most else ''}{format_elapsed(remaining.phase_s)} left in {step.phase}"
-    return f"; {position}, {phase_left}, {format_elapsed(remaining.run_s)} in total"
+    return f"; {position}, about {format_elapsed(remaining.phase_s)} left in {step.phase}, {total}"
 
 
 def describe_late_load_killers(late_s: Mapping[str, float], now_unix_s: float) -> Iterator[str]:
@@ -319,8 +333,6 @@ def _format_event(event: ev.Event, *, verbose: bool) -> str | None:
             return _format_proof(event, verbose=verbose)
         case ev.StartDropped():
             return f"start  dropped: {event.reason}"
-        case ev.StageJudged() if event.verdict is Verdict.PASS:
-            return "STAGE  passed; the next one follows"
         case ev.CleanupDone():
             return f"api    {'cleaned' if event.ok else 'NOT cleaned'}: {event.detail}"
         case _:

@@ -96,8 +96,8 @@ def test_status_shows_remaining_phase_and_run_time(capsys: pytest.CaptureFixture
     for at_s in (7.0, 13.0):
         printer.observe_event(loading, ev.Tick(at_s, 0.0), ())
     first, status = capsys.readouterr().err.splitlines()
-    assert first.endswith("LOAD   phase disk runs on n1; step 1 of 1, 1:00 left in disk, 1:00 in total")
-    assert status.endswith("loading: no active gate; step 1 of 1, 0:54 left in disk, 0:54 in total")
+    assert first.endswith("LOAD   phase disk runs on n1; step 1 of 1, about 1:00 left in disk, 1:20 in total")
+    assert status.endswith("loading: no active gate; step 1 of 1, about 0:54 left in disk, 1:14 in total")
     assert (format_elapsed(0.4), format_elapsed(59.6), format_elapsed(3787.0)) == ("0:00", "1:00", "1:03:07")
 
 

@@ -10,9 +10,9 @@ from stressor.base.model.outcomes import LoadResult, StopReason, Verdict
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.state import Stage
-from stressor.load.plan.overview import _estimate_typical_s
 from stressor.load.run.stage_judge import StageJudge
 from stressor.measure.registry import WORKLOADS_BY_KIND
+from stressor.measure.report.live.duration import estimate_phases_s
 from stressor.measure.report.results.phases import collect_evidence
 from tests.support.fake_clock import ManualClock
 from tests.support.journals import build_journal
@@ -79,7 +79,7 @@ def test_each_stage_fills_holds_and_drains_in_turn():
 def test_the_planned_time_is_right_within_15_percent():
     run = StagedRun(ClusterModel(setups_per_s=1.2), pods=60, hold_s=120.0).run_to_end()
     assert run.finish.exit_code == 0
-    assert _estimate_typical_s(run.plan, run.plan.steps) == pytest.approx(run.clock.now_s(), rel=0.15)
+    assert sum(estimate_phases_s(run.plan).values()) == pytest.approx(run.clock.now_s(), rel=0.15)
 
 
 @pytest.mark.parametrize("after_s", [0.0, 0.5, 3.0])

@@ -14,6 +14,7 @@ from stressor.engine.journal.records import JournalRecord
 from stressor.engine.journal.writer import encode_value
 from stressor.load.run.progress import MissReporter, ProgressPrinter
 from stressor.measure.registry import TRAITS_BY_KIND
+from stressor.measure.report.live.duration import ENDING_S
 from stressor.measure.report.live.requests import LiveRequests
 from stressor.measure.report.live.tui.render import Viewport, render_frame
 from stressor.measure.report.live.tui.state import DashboardState
@@ -79,7 +80,7 @@ def test_remaining_time_is_near_the_real_one_and_far_below_the_plan(at_s):
     """The estimate counts on one fill, so this run has no memory search that must retreat."""
     cluster, dashboard = simulate("reads"), DashboardState()
     dashboard.apply_records([record for record in list_records("reads") if record.t <= at_s])
-    estimate_s = dashboard.estimate_remaining(at_s).run_s
+    estimate_s = dashboard.estimate_remaining(at_s).run_s - ENDING_S  # The simulator ends at once.
     assert 0.4 < estimate_s / (cluster.ended_s - at_s) < 2.5
     assert estimate_s < sum(step.warm_up_s + step.hold_s for step in cluster.plan.steps) / 3
 
@@ -90,7 +91,7 @@ def test_time_left_counts_no_idle_check_that_searches_share():
     cpu, memory = dashboard.searches.searches.values()
     alone_s = cpu.estimate_remaining_s(8.0) + estimate_search_s(memory.ramp, memory.step)
     check_s = estimate_trial_s(plan.ramps["memory"], memory.step, TrialPurpose.IDLE_BEFORE, IDLE_LEVEL)
-    assert dashboard.estimate_remaining(8.0).run_s == pytest.approx(alone_s - check_s)
+    assert dashboard.estimate_remaining(8.0).run_s == pytest.approx(alone_s - check_s + ENDING_S)
 
 
 def test_time_left_before_a_search_begins_is_the_plans_estimate():

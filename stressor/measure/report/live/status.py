@@ -80,6 +80,8 @@ def _render_summary(status: RunStatus, state: str, now_s: float | None) -> Itera
     step = f"{_describe_step(report)}: {report.stage}, {format_elapsed(last_s)} elapsed"
     if state == "running":
         remaining = "" if status.remaining_s is None else f", about {format_elapsed(status.remaining_s)} left"
+        if remaining and status.has_follow_up:
+            remaining += " with the follow-up run"
         yield from format_row("step", step + remaining)
         yield from format_row("NEXT", "stressor abort   (stops it; safe to repeat)")
         return

@@ -58,6 +58,11 @@ class RunStatus:
         remaining = self._dashboard.estimate_remaining(self.observed_s)
         return None if remaining is None else remaining.run_s
 
+    @property
+    def has_follow_up(self) -> bool:
+        """Whether `remaining_s` includes a follow-up run."""
+        return self._dashboard.plan.follow_up_s > 0
+
     @cached_property
     def _dashboard(self) -> DashboardState:
         dashboard = DashboardState()

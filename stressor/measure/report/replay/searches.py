@@ -7,9 +7,8 @@ from stressor.base.common.request_results import RequestType
 from stressor.base.common.search_results import IDLE_LEVEL, SearchTrial, TrialPurpose
 from stressor.base.model.plans import Objective, Plan, Ramp, RampStop, Step
 from stressor.engine.controller import effects as fx
-from stressor.engine.controller.capacity.duration import estimate_later_s, estimate_search_in_plan_s, estimate_trial_s
+from stressor.engine.controller.capacity.duration import estimate_later_s, estimate_trial_s
 from stressor.engine.controller.capacity.trial import find_capacity_ramp, get_judged_type
-from stressor.engine.controller.state import RemainingTime, RunState, estimate_remaining_time, sum_planned_s
 from stressor.engine.journal.notes import FactNote
 from stressor.engine.journal.records import JournalRecord
 from stressor.measure.workloads.base.analysis import StepFact
@@ -141,21 +140,3 @@ class SearchTracker:
             if search.purpose is not None and not search.is_over:
                 return search
         return None
-
-    def estimate_remaining(self, state: RunState, now_s: float) -> RemainingTime | None:
-        """Like `estimate_remaining_time`, with each search at its usual length."""
-        planned = estimate_remaining_time(state, now_s)
-        if planned is None or self.plan is None or not self.searches:
-            return planned
-        later_steps = state.plan.steps[state.next_step_index :]
-        run_s = sum_planned_s(step for step in later_steps if step.phase not in self.searches)
-        for phase, other in self.searches.items():
-            if other.purpose is None and not other.is_over:
-                run_s += estimate_search_in_plan_s(self.plan, state.traits, phase)
-            elif self.current is None or other is not self.current.sharer:
-                run_s += other.estimate_remaining_s(now_s)
-        search = self.current or self.searches.get(state.step.phase)
-        if search is not None:
-            return RemainingTime(search.estimate_remaining_s(now_s), run_s)
-        current_step_s = planned.run_s - sum_planned_s(later_steps)
-        return RemainingTime(planned.phase_s, current_step_s + run_s)

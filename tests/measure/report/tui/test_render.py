@@ -147,7 +147,7 @@ def test_screen_in_docs_matches_rendered_frame() -> None:
 
 
 def test_remaining_time_includes_step_overhead() -> None:
-    """Steps of 60 s; the first has taken 70."""
+    """Three steps of 60 s remain. Each takes 4 s to start and to prove, and the run 20 s to end."""
     steps = [
         replace(journals.STEP, index=n, phase=phase, params={"size": "1MiB", "jobs": n})
         for n, phase in enumerate(("one", "two", "two", "three"))
@@ -155,7 +155,7 @@ def test_remaining_time_includes_step_overhead() -> None:
     items: list[journals.Item] = [(0.0, "note.Plan", replace(journals.PLAN, steps=tuple(steps)))]
     items += [journals.build_effect_item(70.0 * n, fx.StartLoad(steps[n], 0.0)) for n in range(2)]
     output = render_screen(items, 70.0)
-    assert "left 3:20 (phase 2:10)" in output
+    assert "left about 3:32 (phase 2:08)" in output
     assert "done  one 1:10\nnext  three" in output
     assert "starting  fio_jobs=1 size=1MiB" in output
     assert "START two on node1, node2  fio_jobs=1" in output

@@ -24,6 +24,7 @@ from stressor.engine.controller.state import LOAD_STAGES, STOPPED_STAGES, Stage
 from stressor.engine.controller.thresholds import GateMonitor, GateState, evaluate_gate
 from stressor.engine.journal.reader import JournalHeader
 from stressor.engine.journal.records import RecordKind
+from stressor.measure.report.live.duration import ENDING_S
 from stressor.measure.report.live.tui.state import (
     SPARKLINE_WINDOW_S,
     DashboardEvent,
@@ -248,12 +249,24 @@ def _render_header(header: JournalHeader, dashboard: DashboardState, now_s: floa
     if (search := dashboard.searches.current) is not None:
         current = search.step.phase
         yield ScreenLine(f"range {describe_range(search)}")
+    yield from _render_soak(dashboard, now_s, width)
     yield from _render_requests(header, dashboard, now_s, width)
     if done := _describe_done_phases(dashboard, current):
         yield ScreenLine(f"done  {_join_latest(done, width - 6)}")
-    upcoming = dict.fromkeys(step.phase for step in dashboard.upcoming if step.phase != current)
+    upcoming = list(dict.fromkeys(step.phase for step in dashboard.upcoming if step.phase != current))
+    if dashboard.plan.follow_up_s:
+        upcoming.append("the follow-up run")
     if upcoming and dashboard.stage not in STOPPED_STAGES:
         yield ScreenLine(f"next  {', '.join(upcoming)}")
+
+
+def _render_soak(dashboard: DashboardState, now_s: float, width: int) -> Iterator[ScreenLine]:
+    if stages := dashboard.soak.describe_stages(dashboard.plan):
+        for line in textwrap.wrap(f"stage {escape_unprintable(stages)}", width)[:MAX_NOTICE_LINES]:
+            yield ScreenLine(line)
+    # The probe ends with the load.
+    if dashboard.stage not in STOPPED_STAGES and (latency := dashboard.soak.describe_latency(dashboard.plan, now_s)):
+        yield ScreenLine(f"probe {latency}")
 
 
 def _describe_done_phases(dashboard: DashboardState, current: str | None) -> list[str]:
@@ -340,10 +353,10 @@ def _render_progress(header: JournalHeader, dashboard: DashboardState, now_s: fl
     elapsed, remaining = f"elapsed {format_elapsed(max(0.0, now_s))}", dashboard.estimate_remaining(now_s)
     if remaining is None:
         return ScreenLine(elapsed)
-    phase_note = f" (phase {format_elapsed(remaining.phase_s)})" if remaining.phase_s < remaining.run_s else ""
+    is_last_phase = round(remaining.run_s - remaining.phase_s) <= ENDING_S
+    phase_note = "" if is_last_phase else f" (phase {format_elapsed(remaining.phase_s)})"
     deadline = format_time_of_day(header, dashboard.plan.deadline_s)
-    about = "about " if dashboard.searches.searches else ""
-    times = f"{elapsed}  left {about}{format_elapsed(remaining.run_s)}{phase_note}  deadline {deadline}"
+    times = f"{elapsed}  left about {format_elapsed(remaining.run_s)}{phase_note}  deadline {deadline}"
     length = width - len(times) - 3
     done = round(length * max(0.0, now_s) / max(1.0, abs(now_s) + remaining.run_s))
     return ScreenLine(times if length < 10 else f"[{'#' * done:-<{length}}] {times}")

@@ -17,14 +17,17 @@ from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.election_timeout import adjust_gate
 from stressor.engine.controller.machine import ARMING_LIMIT_S
-from stressor.engine.controller.state import LOAD_STAGES, RemainingTime, RunState, Stage
+from stressor.engine.controller.probe_grants import add_probe_baselines
+from stressor.engine.controller.state import LOAD_STAGES, RunState, Stage
 from stressor.engine.controller.thresholds import GateMonitor, apply_sample, build_monitors
 from stressor.engine.journal.notes import RunVerdict
 from stressor.engine.journal.records import JournalRecord, RecordKind
 from stressor.engine.journal.values import EMPTY_PLAN, UNKNOWN_INT, get_known, list_known_gates
 from stressor.measure.registry import TRAITS_BY_KIND
 from stressor.measure.report.formats.record_text import describe_record
+from stressor.measure.report.live.duration import RemainingTime, estimate_remaining
 from stressor.measure.report.live.requests import LiveRequests
+from stressor.measure.report.live.soak import LiveSoak
 from stressor.measure.report.model import JOURNAL_SILENCE_S, BreachFact, ProofFact, summarize_breach
 from stressor.measure.report.replay.searches import SearchTracker
 from stressor.measure.report.replay.stages import StageTracker
@@ -41,23 +44,13 @@ class StepTimings:
 
     took_s: dict[str, float] = field(default_factory=dict)
     _last: tuple[Step, float] | None = None
-    _finished_steps: int = 0
-    _total_overhead_s: float = 0.0
 
     def record_start(self, step: Step, at_s: float) -> None:
         """Start timing `step`, which ends the previous one."""
         if self._last is not None:
             last, since_s = self._last
-            planned_s = last.warm_up_s + last.hold_s + last.cool_down_s
             self.took_s[last.phase] = self.took_s.get(last.phase, 0.0) + at_s - since_s
-            self._total_overhead_s += max(0.0, at_s - since_s - planned_s)
-            self._finished_steps += 1
         self._last = (step, at_s)
-
-    @property
-    def mean_overhead_s(self) -> float:
-        """The mean time per step beyond its plan, for pod startup and proofs. About 10 s in the lab."""
-        return self._total_overhead_s / self._finished_steps if self._finished_steps else 0.0
 
 
 def format_step_params(plan: Plan, step: Step, *, only_varying: bool = False) -> str:
@@ -108,6 +101,8 @@ class DashboardState:
     event_count: int = 0
     requests: LiveRequests = field(default_factory=LiveRequests)
     searches: SearchTracker = field(default_factory=SearchTracker)
+    soak: LiveSoak = field(default_factory=LiveSoak)
+    is_load_added: bool = False
 
     @property
     def stage(self) -> Stage:
@@ -125,6 +120,7 @@ class DashboardState:
                 continue
             self.requests.apply_record(record)
             self.searches.apply_record(record)
+            self.soak.apply_value(record.value)
             self._follow_stage(record)
             self._follow_guards(record.value, record.t)
             self._follow_load(record.value, record.t)
@@ -157,16 +153,13 @@ class DashboardState:
         return tuple(s for s in self.plan.steps if s.index > after and s.phase not in self.skipped)
 
     def estimate_remaining(self, now_s: float) -> RemainingTime | None:
-        """Return the planned remaining time, plus the average overhead so far for each upcoming step."""
+        """Rebuild as much of the controller's state as the estimate needs."""
         steps = (*(() if self.step is None else (self.step,)), *self.upcoming)
-        state = RunState(replace(self.plan, steps=steps), self.stage, self.since_s, TRAITS_BY_KIND)
-        planned = self.searches.estimate_remaining(state, now_s) if steps else None
-        if planned is None:
+        if not steps:
             return None
-        fixed_steps = [step for step in steps[1:] if step.phase not in self.searches.searches]
-        more_s = [(step.phase, self.timings.mean_overhead_s) for step in fixed_steps]
-        same_s = sum(span_s for phase, span_s in more_s if phase == steps[0].phase)
-        return RemainingTime(planned.phase_s + same_s, planned.run_s + sum(s for _, s in more_s))
+        plan = replace(self.plan, steps=steps)
+        state = RunState(plan, self.stage, self.since_s, TRAITS_BY_KIND, is_load_added=self.is_load_added)
+        return estimate_remaining(state, self.searches, now_s)
 
     def _describe_event(self, record: JournalRecord) -> str | None:
         """During cleanup a guard may stop responding; that does not revoke its proof."""
@@ -224,11 +217,13 @@ class DashboardState:
     def _follow_load(self, value: object, at_s: float) -> None:
         match value:
             case Plan():
-                self.plan = value
+                self.plan = add_probe_baselines(value)
             case fx.StartLoad(step):
-                self.step, self.load = step, {}
+                self.step, self.load, self.is_load_added = step, {}, False
                 self.timings.record_start(step, at_s)
                 self._watch_gates((step,), at_s)
+            case fx.AddLoad():
+                self.is_load_added = True
             case ev.LoadSeen(host=host, processes=count) if self.stage in LOAD_STAGES and (count or host in self.load):
                 self.load[host] = f"{count} running"
             case fx.GrantRequests(is_churn=False) if self.step is not None:
