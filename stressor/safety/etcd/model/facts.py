@@ -140,6 +140,7 @@ def format_set_aside_args(hosts: Iterable[str]) -> tuple[str, ...]:
         "data",
         "pod_data_dir",
         "installed_version",
+        "is_installation_unread",
     ]
 )
 @dataclass(frozen=True, slots=True)
@@ -242,6 +243,8 @@ class MemberFacts:
     """etcd's `--data-dir`, if the manifest mounts the host's `data_dir` at this other path."""
     installed_version: str = ""
     """The version that the next start would run, from kubeadm's manifest or the unit's program. Empty if unknown."""
+    is_installation_unread: bool = False
+    """True if the login worked, but the manifests and units that start etcd could not all be read."""
 
     @property
     def is_restart_safe(self) -> bool:

@@ -74,6 +74,8 @@ class EtcdInstallation:
     """The first image in etcd's manifest."""
     unit_version: str = ""
     """The version of the program that etcd.service starts."""
+    are_units_unread: bool = False
+    """True if systemctl did not answer, so that `units` proves nothing."""
 
     def get_installed_version(self, distro: Distro | None, unit: str | None) -> str:
         """Return the version of the member's next start. RKE2 rewrites its manifest first, so its tag says nothing."""
@@ -120,6 +122,7 @@ def parse_installation(text: str) -> EtcdInstallation | None:
         _parse_host_paths(facts.get_all("volume")),
         next(iter(facts.get_all("image")), "").strip(),
         facts.get_last("version") or "",
+        bool(facts.get_last("are_units_unread")),
     )
 
 

@@ -123,52 +123,25 @@ class HostResponses:
 
 
 def build_member_facts(host: str, responses: HostResponses) -> MemberFacts:
-    identity, installation = responses.identity, responses.installation or EtcdInstallation()
-    if identity.other_data_dir is not None:
-        # The responses may have come from another etcd.
-        responses = HostResponses(
-            responses.data_dir,
-            installation=responses.installation,
-            problems=responses.problems,
-            addresses=responses.addresses,
-        )
-    elif identity.other_etcd_ports and not identity.etcds:
-        # The inventory's metrics URL may belong to one of the other clusters.
-        responses = replace(responses, counters=(), health=None, livez=None, readyz=None, linearizable=())
-    main, scan, directory = identity.main, responses.scan, responses.data_dir_info
-    distro, evidence = responses.distro
-    unit = installation.units.get(responses.unit or "")
-    rescan = _find_same_process(responses.rescan, main)
+    identity = responses.identity
+    responses = _drop_responses_of_other_etcd(responses, identity)
+    directory = responses.data_dir_info
     files = None if responses.client_files is None else replace(responses.client_files, root=identity.root)
-    certificates = list_client_certificates(identity.flags)
-    installed_version = installation.get_installed_version(distro, responses.unit)
-    return MemberFacts(
+    problems = [*responses.problems, *_describe_ambiguity(responses, identity)]
+    if responses.installation is not None and responses.installation.are_units_unread:
+        problems.append("units: systemctl failed, or did not answer within 3 s")
+    facts = MemberFacts(
         host,
         has_login_error=responses.has_login_error,
-        problem="; ".join(dict.fromkeys((*responses.problems, *_describe_ambiguity(responses, identity)))),
+        problem="; ".join(dict.fromkeys(problems)),
         addresses=responses.addresses,
-        member_name=identity.flags.get("name") or None,
-        distro=distro,
-        distro_evidence=evidence,
         data_dir=identity.data_dir,
         other_data_dir=identity.other_data_dir,
-        unit=responses.unit,
-        unit_state=None if unit is None else unit.state,
-        manifest=installation.manifest,
-        client_port=identity.client_port if identity.flags else None,
-        peer_port=identity.peer_port if identity.flags else None,
-        gateway=find_gateway(identity.flags),
-        processes=None if identity.etcds is None else tuple(process.info for process in identity.etcds),
-        threads=None if main is None else main.threads,
-        threads_again=None if rescan is None else rescan.threads,
-        listeners=None if scan is None or _has_unknown_ports(identity) else list_member_listeners(scan, identity),
-        queued_again=None if responses.rescan is None else list_member_listeners(responses.rescan, identity),
-        lock_owner=identity.lock_owner,
-        io_bytes=_pair_io_bytes(main, rescan),
-        disk=_pair_device_counters(responses),
-        watched_s=_get_scan_interval_s(responses.scan, responses.rescan),
-        psi_io_full_ratio=_compute_psi_ratio(responses.scan, responses.rescan),
+        pod_data_dir=identity.pod_data_dir,
         storage=None if directory is None else directory.storage,
+        replacing=None if directory is None else directory.replacing,
+        has_db=None if directory is None else directory.has_db,
+        data=_build_member_data(responses, identity),
         counters=responses.counters,
         health=responses.health,
         livez=responses.livez,
@@ -180,36 +153,91 @@ def build_member_facts(host: str, responses: HostResponses) -> MemberFacts:
         alarms=_get_alarms(responses),
         hashes=responses.hashes,
         certificates=responses.certificates,
+        client_files=files,
         log_tail=None if responses.log is None else responses.log.lines,
         clock_offset_s=responses.clock_offset_s,
-        uptime_ticks=None if responses.scan is None else convert_to_ticks(responses.scan.uptime_s),
-        election_timeout_s=identity.flags.election_timeout_s,
-        heartbeat_s=identity.flags.heartbeat_s,
-        initial_corrupt_check=identity.flags.has_initial_corrupt_check(installed_version),
-        restarts=_count_restarts(responses, unit.restarts if unit is not None else None),
+    )
+    facts = _add_process_facts(facts, responses, identity)
+    return _add_configuration_facts(facts, responses, identity)
+
+
+def _drop_responses_of_other_etcd(responses: HostResponses, identity: DiscoveredMember) -> HostResponses:
+    if identity.other_data_dir is not None:
+        # The responses may have come from another etcd.
+        return HostResponses(
+            responses.data_dir,
+            installation=responses.installation,
+            problems=responses.problems,
+            addresses=responses.addresses,
+        )
+    if identity.other_etcd_ports and not identity.etcds:
+        # The inventory's metrics URL may belong to one of the other clusters.
+        return replace(responses, counters=(), health=None, livez=None, readyz=None, linearizable=())
+    return responses
+
+
+def _add_process_facts(facts: MemberFacts, responses: HostResponses, identity: DiscoveredMember) -> MemberFacts:
+    """Add what the scans of /proc show."""
+    main, scan = identity.main, responses.scan
+    rescan = _find_same_process(responses.rescan, main)
+    return replace(
+        facts,
+        is_scan_missing=responses.has_logged_in and scan is None,
+        processes=None if identity.etcds is None else tuple(process.info for process in identity.etcds),
+        threads=None if main is None else main.threads,
+        threads_again=None if rescan is None else rescan.threads,
+        listeners=None if scan is None or _has_unknown_ports(identity) else list_member_listeners(scan, identity),
+        queued_again=None if responses.rescan is None else list_member_listeners(responses.rescan, identity),
+        lock_owner=identity.lock_owner,
+        lock_owner_name=scan.lock_holders.get(identity.lock_owner or 0) if scan else None,
+        io_bytes=_pair_io_bytes(main, rescan),
+        disk=_pair_device_counters(responses),
+        watched_s=_get_scan_interval_s(scan, responses.rescan),
+        psi_io_full_ratio=_compute_psi_ratio(scan, responses.rescan),
+        uptime_ticks=None if scan is None else convert_to_ticks(scan.uptime_s),
         shim=None if main is None else main.shim,
-        apiserver=None if responses.scan is None else responses.scan.apiserver,
+        apiserver=None if scan is None else scan.apiserver,
+    )
+
+
+def _add_configuration_facts(facts: MemberFacts, responses: HostResponses, identity: DiscoveredMember) -> MemberFacts:
+    """Add what starts the member, and with which flags."""
+    installation, flags = responses.installation or EtcdInstallation(), identity.flags
+    is_installation_missing = responses.has_logged_in and responses.installation is None
+    distro, evidence = responses.distro
+    unit = installation.units.get(responses.unit or "")
+    certificates = list_client_certificates(flags)
+    installed_version = installation.get_installed_version(distro, responses.unit)
+    return replace(
+        facts,
+        is_installation_unread=is_installation_missing or installation.are_units_unread,
+        member_name=flags.get("name") or None,
+        distro=distro,
+        distro_evidence=evidence,
+        unit=responses.unit,
+        unit_state=None if unit is None else unit.state,
+        kill_mode=None if unit is None else unit.kill_mode,
+        restarts=_count_restarts(responses, unit.restarts if unit is not None else None),
+        manifest=installation.manifest,
+        installed_version=installed_version,
+        client_port=identity.client_port if flags else None,
+        peer_port=identity.peer_port if flags else None,
+        gateway=find_gateway(flags),
+        election_timeout_s=flags.election_timeout_s,
+        heartbeat_s=flags.heartbeat_s,
+        initial_corrupt_check=flags.has_initial_corrupt_check(installed_version),
         serves_api=_should_serve_api(responses),
         api_port=parse_int(installation.get_server_setting(distro, "https-listen-port")),
-        runtime_socket=installation.get_runtime_socket(_parse_shim_socket(None if main is None else main.shim)),
-        client_files=files,
-        kill_mode=None if unit is None else unit.kill_mode,
-        replacing=None if directory is None else directory.replacing,
-        has_db=None if directory is None else directory.has_db,
-        lock_owner_name=responses.scan.lock_holders.get(identity.lock_owner or 0) if responses.scan else None,
-        peer_urls=tuple(url.geturl() for url in identity.flags.get_urls("initial-advertise-peer-urls")),
-        client_urls=tuple(url.geturl() for url in identity.flags.get_urls("advertise-client-urls")),
+        runtime_socket=installation.get_runtime_socket(_parse_shim_socket(facts.shim)),
+        peer_urls=tuple(url.geturl() for url in flags.get_urls("initial-advertise-peer-urls")),
+        client_urls=tuple(url.geturl() for url in flags.get_urls("advertise-client-urls")),
         wal_dir=_get_separate_wal_dir(identity, responses.wal_dir),
         server_files=certificates[-1] if certificates else None,
         reset_flags=_list_reset_flags(responses, identity),
         is_start_config_unread=_is_start_config_unread(responses),
-        other_datastore=detect_other_datastore(scan, responses.installation, identity),
+        other_datastore=detect_other_datastore(responses.scan, responses.installation, identity),
         api_etcd_urls=identity.api_datastore.urls,
         other_etcd_ports=identity.other_etcd_ports,
-        is_scan_missing=responses.has_logged_in and scan is None,
-        data=_build_member_data(responses, identity),
-        pod_data_dir=identity.pod_data_dir,
-        installed_version=installed_version,
     )
 
 

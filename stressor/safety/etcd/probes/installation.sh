@@ -30,6 +30,11 @@ for distro in rke2 k3s; do
 done
 units=$($limit systemctl show --no-pager -p Id,LoadState,ActiveState,SubState,KillMode,NRestarts -- \
     rke2-server.service k3s.service kubelet.service etcd.service "$@" 2>/dev/null </dev/null)
+status=$?
+# 137: killed at the time limit. Where systemd runs, no other failure means that there are no units either.
+if [ $status -eq 137 ] || { [ $status -ne 0 ] && [ -d /run/systemd/system ]; }; then
+    echo are_units_unread=yes
+fi
 printf '%s\n' "$units" | sed 's/^/unit=/'
 # After a timeout, systemctl is not asked again.
 etcd_unit=''

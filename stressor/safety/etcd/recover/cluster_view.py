@@ -152,6 +152,14 @@ class MemberView:
         return not has_scan and not facts.counters and not facts.status and facts.health is None
 
     @property
+    def is_unread(self) -> bool:
+        """Whether the host accepted the login, and looks lost only because its answers are incomplete."""
+        if self.finding.state is MemberState.WEDGED_DISK:
+            return False  # The hung disk is proven, and explains the missing answers.
+        is_incomplete = self.facts.is_scan_missing or self.facts.is_installation_unread
+        return is_incomplete and (self.is_unreachable or self.facts.distro is None)
+
+    @property
     def kill_target(self) -> KillTarget | None:
         """The process that may be killed, if any."""
         verified = verify_kill_target(self.facts)
@@ -288,6 +296,11 @@ class ClusterView:
 
     def was_attempted(self, level: RecoveryLevel, host: str = "") -> bool:
         return (level, host) in self.options.attempted
+
+
+def describe_unread_host(member: MemberView) -> str:
+    problem = member.facts.problem or "its answers are incomplete"
+    return f"{member.host} accepts the login, but could not be read in time: {problem}"
 
 
 PROVE_COMMAND = "stressor recover --prove"

@@ -114,6 +114,7 @@ def refuse_lost_majority(view: ClusterView, reasons: tuple[str, ...], code: str)
     # The procedure keeps a lost host powered off, so its flags do not matter.
     remaining = [member for member in view.list_included() if not restore.is_lost(view, member)]
     unsafe = [member for member in remaining if not member.facts.is_restart_safe]
+    unread = [member for member in view.list_included() if member.is_unread]
     next_step = choose_next_step(view)
     # A quorum that needs the vote of a member without the data is no reason to keep the cluster as it is.
     is_data_lost = view.diagnosis.data.remedy is DataRemedy.RESTORE
@@ -127,6 +128,10 @@ def refuse_lost_majority(view: ClusterView, reasons: tuple[str, ...], code: str)
         for member in unsafe:
             reasons += (f"no restore is printed that starts {member.host}: {describe_restart_risk(member.facts)}",)
         next_step = cluster_view.describe_safe_start_step(view, unsafe[0])
+    elif unread and is_requested:
+        # The procedure would leave these hosts out, although they may hold the newest data.
+        reasons += tuple(f"no restore is printed: {cluster_view.describe_unread_host(member)}" for member in unread)
+        next_step = "check the load and the disks of these hosts, then repeat this command"
     elif steps and is_requested:
         return RecoveryRefusal(
             (*reasons, restore.describe_survivor(survivor), INSTRUCTIONS), manual_steps=steps, code=RESTORE_REQUIRED

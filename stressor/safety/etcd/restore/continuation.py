@@ -146,6 +146,7 @@ def require_unchanged_data(
     progress: RestoreProgress, inspections: Mapping[str, HostInspection], journal_age_s: float, abandon_command: str
 ) -> None:
     """Refuse, before the swap, if a member has run since. Its writes are in no copy, and were never weighed."""
+    refusals.require_complete_inspections(inspections, {})
     was_stopped = RestoreAction.STOP_ETCD in progress.done or RestoreAction.COPY_DATA in progress.started
     margin_s = _CLOCK_MARGIN_S if was_stopped else _STOP_MARGIN_S
     for member in progress.plan.inputs.members:

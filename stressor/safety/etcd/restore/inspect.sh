@@ -4,7 +4,16 @@
 # $6: the directory for the copies, if any. On a host without a member, $2 to $4 are empty.
 distro=$1 data=$2 wal=$3 unit=$4 copies=$6
 manifests=/etc/kubernetes/manifests
-limit='timeout -s KILL 10'
+exec 3>&1
+# Say when a program is killed at its limit: its empty output would otherwise read as "not there".
+run_limited() {
+    timeout -s KILL 10 "$@" 3>&-
+    status=$?
+    [ "$1" != env ] || shift 2
+    [ $status -ne 137 ] || echo "timed_out=${1##*/}" >&3
+    return $status
+}
+limit=run_limited
 for program in dd find flock pgrep pkill ps sha256sum sync systemctl timeout; do
     command -v "$program" >/dev/null || echo "missing=$program"
 done

@@ -64,6 +64,7 @@ def parse_inspection(text: str) -> HostInspection | None:
         is_rancher_managed=bool(facts.get_last("is_rancher_managed")),
         copy_free_bytes=None if copy_free_kib is None else copy_free_kib * 1024,
         is_copy_dir_on_data_disk=len(set(facts.get_all("device"))) == 1,
+        timed_out_programs=tuple(dict.fromkeys(facts.get_all("timed_out"))),
     )
 
 

@@ -14,6 +14,7 @@ from stressor.safety.etcd.recover.restore_steps.model import RestoreAction
 from stressor.safety.etcd.restore.executor import StageChecker, list_stages
 from stressor.safety.etcd.restore.host_checks import PERFORMED_DISTROS
 from stressor.safety.etcd.restore.planner import is_etcd_only, list_api_hosts, list_kubelet_hosts
+from stressor.safety.etcd.restore.refusals import list_inspection_timeouts
 from stressor.safety.etcd.restore.render import (
     ACTION_TITLES,
     ENCRYPTION_NOTE,
@@ -50,6 +51,7 @@ def verify_restore(request: RestoreRequest) -> RestoreResult:
         api_hosts = list_api_hosts(inspections, is_performed=is_performed)
         api_names = [api_host.host for api_host in api_hosts]
         problems = [f"{host} could not be inspected: {failure}" for host, failure in failures.items()]
+        problems += list_inspection_timeouts(inspections)
         problems += [f"{api_host.host} has no kubectl or kubeconfig" for api_host in api_hosts if not api_host.kubectl]
         declared_hosts = [host for host in powered_off if host in connections.hosts]
         for host in list_answering_hosts(connections, declared_hosts):
@@ -61,7 +63,7 @@ def verify_restore(request: RestoreRequest) -> RestoreResult:
             if inspection.claim is not None:
                 problems.append(f"{host} is claimed by the unfinished restore {inspection.claim}")
         for host in target.control_plane_hosts:
-            if host in inspections and host not in api_names:
+            if host in inspections and host not in api_names and not inspections[host].timed_out_programs:
                 problems.append(f"{host} has no API server. Its manifest may still be parked")
         if problems or not api_hosts:
             verdict = "etcd is healthy, but the control plane is not verified"

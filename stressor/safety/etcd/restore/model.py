@@ -103,6 +103,8 @@ class HostInspection:
     is_data_dir_mount_point: bool = False
     copy_free_bytes: int | None = None
     is_copy_dir_on_data_disk: bool = False
+    timed_out_programs: tuple[str, ...] = ()
+    """What was killed at its time limit. The other fields may then lack a file, a tool or a unit that exists."""
 
 
 @wire.names(optional=["set_aside", "checksum_reason", "copy_dir", "majority_reason"])

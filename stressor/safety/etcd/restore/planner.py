@@ -172,7 +172,8 @@ def plan_restore(survey: ClusterSurvey, source: RestoreSource, choice: RestoreCh
     refusals.require_silence(
         [member.facts for member in view.members], (*survey.inspections, *survey.answering_hosts), choice
     )
-    refusals.require_powered_off(absent_names, choice, target_args)
+    problems = {member.host: member.facts.problem for member in view.members} | dict(survey.failures)
+    refusals.require_powered_off(absent_names, problems, choice, target_args)
 
     api_hosts = _list_api_hosts(survey, inputs.members[0])
     nodes = list_kubelet_hosts(api_hosts, survey.inspections)
@@ -249,10 +250,6 @@ def _fit_to_source(inputs: RestoreInputs, source: RestoreSource, first_revision:
 
 
 def _require_usable_members(survey: ClusterSurvey, inputs: RestoreInputs) -> None:
-    for member in (*inputs.members, *inputs.dropped):
-        if member.host not in survey.inspections:
-            reason = f"{member.host} could not be inspected: {survey.failures[member.host]}"
-            raise RestoreRefused("inspection-failed", reason, next_step="check the host")
     kinds = {member.distro in PERFORMED_DISTROS for member in inputs.members}
     if len(kinds) != 1:
         distros = ", ".join(f"{member.host}: {member.distro}" for member in inputs.members) or "no host is usable"

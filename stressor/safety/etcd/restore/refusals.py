@@ -4,14 +4,14 @@ Each function raises RestoreRefused. All are decided before anything is stopped.
 """
 
 import shlex
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from stressor.safety.etcd.diagnose import symptoms
 from stressor.safety.etcd.model.diagnosis import Diagnosis
 from stressor.safety.etcd.model.facts import DataDecision, DataRemedy, MemberFacts, format_set_aside_args
 from stressor.safety.etcd.model.readings import Alarm
-from stressor.safety.etcd.recover.cluster_view import ClusterView, has_quorum
+from stressor.safety.etcd.recover.cluster_view import ClusterView, describe_unread_host, has_quorum
 from stressor.safety.etcd.recover.distros import VENDOR_COMMANDS
 from stressor.safety.etcd.recover.model import RecoveryLevel, RecoveryOptions, RecoveryPlan, RecoveryRefusal
 from stressor.safety.etcd.recover.planner import build_cluster_view, preview_recovery
@@ -21,7 +21,7 @@ from stressor.safety.etcd.recover.restore_steps.model import FileLocation, Resto
 from stressor.safety.etcd.recover.restore_steps.planner import is_lost, list_viable_voters
 from stressor.safety.etcd.recover.restore_steps.services import PARKED_DIR
 from stressor.safety.etcd.restore.host_checks import PERFORMED_DISTROS
-from stressor.safety.etcd.restore.model import RestoreChoice, RestoreRefused, RestoreSource
+from stressor.safety.etcd.restore.model import HostInspection, RestoreChoice, RestoreRefused, RestoreSource
 
 SOURCE_FAULT_CODES = frozenset(
     {"snapshot-damaged", "snapshot-unreadable", "source-unusable", "source-too-new", "other-cluster"}
@@ -91,6 +91,11 @@ def require_lost_majority(
     # A wiped member can still vote. A quorum that depends on its vote is no intact majority.
     if diagnosis.data.remedy is not DataRemedy.RESTORE:
         require_no_quorum(facts, diagnose_command)
+    members = build_cluster_view(facts, diagnosis, options).members
+    # A slow host is not a lost one, and may hold the newest data.
+    unread = [member for member in members if member.is_unread]
+    require_silence((), [member.host for member in unread], choice)
+    _refuse_unread_hosts([describe_unread_host(member) for member in unread])
     view = _require_no_recovery(facts, diagnosis, options, choice, diagnose_command)
     for host in choice.set_aside:
         if host not in diagnosis.data.lost_hosts:
@@ -147,9 +152,33 @@ def _require_no_recovery(
     raise RestoreRefused(last.code, *reasons, next_step="correct this, then", command=diagnose_command)
 
 
+def require_complete_inspections(inspections: Mapping[str, HostInspection], failures: Mapping[str, str]) -> None:
+    """Refuse unless each host that is on was read in full. A query that timed out looks like a missing file or unit."""
+    reasons = [f"{host} could not be inspected: {failure}" for host, failure in failures.items()]
+    _refuse_unread_hosts([*reasons, *list_inspection_timeouts(inspections)])
+
+
+def list_inspection_timeouts(inspections: Mapping[str, HostInspection]) -> list[str]:
+    timeouts = []
+    for host, inspection in inspections.items():
+        if inspection.timed_out_programs:
+            programs = ", ".join(inspection.timed_out_programs)
+            timeouts.append(f"{host} could not be read in time: no answer from {programs} within 10 s")
+    return timeouts
+
+
+def _refuse_unread_hosts(reasons: Sequence[str]) -> None:
+    if reasons:
+        raise RestoreRefused("inspection-failed", *reasons, next_step="check the host's login, load and disks")
+
+
 def require_known_distributions(view: ClusterView) -> None:
-    """Refuse a host that answers, but on which nothing was found that starts etcd."""
-    hosts = [member.host for member in view.members if member.facts.distro is None and not member.is_unreachable]
+    """Refuse a host that was read in full, but on which nothing was found that starts etcd."""
+    hosts = []
+    for member in view.members:
+        is_read = not (member.is_unreachable or member.facts.is_scan_missing or member.facts.is_installation_unread)
+        if is_read and member.facts.distro is None:
+            hosts.append(member.host)
     if hosts:
         raise RestoreRefused(
             "etcd-not-installed",
@@ -169,8 +198,13 @@ def describe_quota_alarm(source: RestoreSource) -> list[str]:
     ]
 
 
-def require_powered_off(names: Sequence[str], choice: RestoreChoice, target_args: Sequence[str]) -> None:
-    """Refuse until the operator has named each of these hosts or members. Only they can see a machine's power."""
+def require_powered_off(
+    names: Sequence[str], problems: Mapping[str, str], choice: RestoreChoice, target_args: Sequence[str]
+) -> None:
+    """Refuse until the operator has named each of these hosts or members. Only they can see a machine's power.
+
+    `problems` says why a host could not be read, so that the operator can tell a slow host from a lost one.
+    """
     undeclared = [name for name in names if name not in choice.powered_off]
     if undeclared:
         complete = replace(choice, powered_off=(*choice.powered_off, *undeclared))
@@ -178,6 +212,7 @@ def require_powered_off(names: Sequence[str], choice: RestoreChoice, target_args
             "not-declared-powered-off",
             f"stressor cannot stop {', '.join(undeclared)}. Old members that return could form a second cluster, and "
             "an old API server or controller would act on old data",
+            *(f"{name}: {problems[name]}" for name in undeclared if problems.get(name)),
             next_step="power them off and keep them off, then",
             command=format_restore_command(target_args, complete),
         )

@@ -73,9 +73,14 @@ def survey_cluster(request: RestoreRequest, connections: HostConnections) -> Clu
     usable = [member.facts for member in view.members if not is_lost(view, member)]
     api_only_hosts = [host.name for host in target.other_hosts if host.name in target.control_plane_hosts]
     inspections, failures = inspect_hosts(connections, usable, api_only_hosts, request.choice.copy_dir)
-    doubtful_hosts = [*failures, *(member.host for member in facts if member.has_login_error)]
-    # A member that cannot start may still have the newest database, so each one is read.
     member_hosts = [member.host for member in usable]
+    problems = {member.host: member.problem for member in facts if member.has_login_error} | failures
+    answering_hosts = list_answering_hosts(connections, list(problems))
+    # Before a source is chosen: a host that is on but was not read may have the newest one.
+    running_hosts = [*member_hosts, *(host for host in answering_hosts if host not in request.choice.powered_off)]
+    unread = {host: problem for host, problem in problems.items() if host in running_hosts}
+    refusals.require_complete_inspections(inspections, unread)
+    # A member that cannot start may still have the newest database, so each one is read.
     sources = request.create_source_finder(connections).list_sources(member_hosts, inspections)
     workers = tuple(host.name for host in target.other_hosts if host.name not in api_only_hosts)
     return ClusterSurvey(
@@ -85,7 +90,7 @@ def survey_cluster(request: RestoreRequest, connections: HostConnections) -> Clu
         failures,
         workers,
         classify_sources(view, sources, target.cluster_uid),
-        tuple(list_answering_hosts(connections, doubtful_hosts)),
+        tuple(answering_hosts),
         request.journal.find_restored_revision(),
     )
 

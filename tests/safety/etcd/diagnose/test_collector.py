@@ -233,6 +233,15 @@ def test_scan_is_missing_only_after_a_login_without_a_scan(changes, has_scan, is
     assert (member.processes is not None, member.is_scan_missing) == (has_scan, is_scan_missing)
 
 
+@pytest.mark.parametrize(
+    ("changes", "is_unread"),
+    [({}, False), ({"lacking": ("installation",)}, True), ({"fault": FakeFault.UNREACHABLE}, False)],
+)
+def test_installation_is_unread_only_after_a_login_without_it(changes, is_unread):
+    _, (member,) = diagnose_hosts(make_host(1, **changes))
+    assert member.is_installation_unread is is_unread
+
+
 def test_missing_root_is_reported_as_a_problem() -> None:
     other = LOOK.replace("user=root\n", "")
     _, (facts,) = diagnose_hosts(make_host(1, frames={**FRAMES, "process_scan": other}))

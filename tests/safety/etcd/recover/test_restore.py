@@ -2,6 +2,7 @@
 
 import shlex
 import subprocess
+from dataclasses import replace
 from itertools import groupby
 
 import pytest
@@ -190,3 +191,10 @@ def test_printed_steps_keep_every_argument_and_have_no_prose_outside_comments(di
     lines = block.replace("\\\n", "").splitlines()
     commands = [shlex.split(line) for line in lines if not line.startswith("    #")]
     assert commands == [shlex.split(step.command) for step in refusal.manual_steps if step.command]
+
+
+@pytest.mark.parametrize("is_unread", [False, True])
+def test_no_procedure_leaves_out_a_host_that_was_not_read_in_time(is_unread):
+    emptied = [etcd_clusters.down(host, has_db=False) for host in etcd_clusters.HOSTS]
+    emptied[2] = replace(emptied[2], distro=None, is_installation_unread=is_unread)
+    assert is_destructive(etcd_clusters.decide(*emptied, **REQUESTED)) is not is_unread

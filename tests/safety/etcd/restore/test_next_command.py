@@ -12,7 +12,7 @@ from click.testing import CliRunner
 from stressor.base.model.hosts import Host
 from stressor.safety.etcd.cli import restore as cli
 from stressor.safety.etcd.diagnose.member_data import classify_members
-from stressor.safety.etcd.model.facts import DatabaseSummary, MemberData
+from stressor.safety.etcd.model.facts import DatabaseSummary, MemberData, MemberFacts
 from stressor.safety.etcd.model.readings import Distro, ListedMember
 from stressor.safety.etcd.recover.restore_steps.model import REVISION_BUMP, FileLocation, RestoreAction
 from stressor.safety.etcd.recover.target import EtcdTarget
@@ -282,3 +282,35 @@ def test_i11_cluster_that_was_rebuilt_after_the_swap_is_not_stopped(cluster):
     assert run_command(command)["code"] == "plan-outdated"
     cluster.members = WIPED
     assert follow_advice(command) == []
+
+
+@pytest.mark.parametrize(
+    "slow",
+    [
+        replace(WIPED[2], distro=None, is_installation_unread=True, problem="units: output incomplete after 6 s"),
+        MemberFacts("n3", is_scan_missing=True, problem="processes: output incomplete after 10 s"),
+    ],
+    ids=["units", "processes"],
+)
+@pytest.mark.parametrize("source", ["", "--from-member n3", "--snapshot /backup.db"])
+def test_member_that_is_not_read_in_time_is_not_taken_for_lost(cluster, slow, source):
+    cluster.members = (*WIPED[:2], slow)
+    result = run_command(f"{RESTORE} {source}")
+    assert result["code"] == "inspection-failed"
+    assert slow.problem in json.dumps(result)
+    assert "power" not in json.dumps(result)
+    assert run_command(f"{RESTORE} --snapshot /backup.db --powered-off n3")["code"] == "host-is-on"
+
+
+@pytest.mark.parametrize("slow_host", ["n3", "cp1"])
+def test_host_whose_inspection_times_out_is_not_taken_for_lost(cluster, monkeypatch, slow_host):
+    inspections = {host: INSPECTION for host in HOSTS if host != slow_host}
+    monkeypatch.setattr(survey, "inspect_hosts", lambda *_: (inspections, {slow_host: "no result within 60 s"}))
+    monkeypatch.setattr(survey, "list_answering_hosts", lambda *_: [slow_host])
+    cluster.snapshots = []
+    assert run_command(RESTORE)["code"] == "inspection-failed"
+
+
+def test_query_that_times_out_does_not_count_as_a_missing_unit(cluster):
+    cluster.inspection = replace(INSPECTION, has_api_manifest=False, timed_out_programs=("systemctl",))
+    assert run_command(RESTORE)["code"] == "inspection-failed"
