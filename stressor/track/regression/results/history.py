@@ -51,11 +51,7 @@ def build_history(results: ResultSet, defaults: DetectionRules, options: ReadOpt
         for metric, label in file.unit_labels.items()
         if not options.is_label(label) and label not in options.series
     }
-    file_records = [record for file in files for record in file.records]
-    if not file_records:
-        reasons = [problem.message for file in files for problem in file.problems]
-        raise ConfigError(tuple(reasons) or (f"{results.name}: has no measurements. Pass the directory of all runs",))
-    file_records, unused_stems = _apply_stems(file_records, results.is_directory, options)
+    file_records, unused_stems = _apply_stems(_list_records(results.name, files), results.is_directory, options)
     _check_option_names(results.name, files, file_records, options)
     try:
         file_records, converted_units = convert_labelled_units(file_records, unit_labels)
@@ -114,6 +110,15 @@ def build_history(results: ResultSet, defaults: DetectionRules, options: ReadOpt
         possible_counters=tuple(counter_choice.possible_counters),
         possible_gauges=tuple(counter_choice.possible_gauges),
     )
+
+
+def _list_records(name: str, files: Sequence[ResultFile]) -> list[Record]:
+    """Raises ConfigError if the files have none."""
+    records = [record for file in files for record in file.records]
+    if not records:
+        reasons = [problem.message for file in files for problem in file.problems]
+        raise ConfigError(tuple(reasons) or (f"{name}: has no measurements. Pass the directory of all runs",))
+    return records
 
 
 def reread_results(results: ResultSet, options: ReadOptions) -> ResultSet:
