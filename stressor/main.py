@@ -8,7 +8,7 @@ import os
 import resource
 import sys
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, TextIO
 
 import click
@@ -256,8 +256,7 @@ def main(argv: Sequence[str] | None = None, prog_name: str = "stressor") -> None
     if sys.argv[1:2] in (["abort"], ["report"]):
         gc.set_threshold(GC_THRESHOLD)
     try:
-        with _speed_up_report() if sys.argv[1:2] == ["report"] else contextlib.nullcontext():
-            stressor.main(args=None if argv is None else list(argv), prog_name=prog_name)
+        stressor.main(args=None if argv is None else list(argv), prog_name=prog_name)
     except StressorError as error:
         # Escape control characters, which may come from a host. A closed terminal must not change the exit code.
         message = "".join(c if c.isprintable() or c == "\n" else ascii(c)[1:-1] for c in str(error))
@@ -267,21 +266,8 @@ def main(argv: Sequence[str] | None = None, prog_name: str = "stressor") -> None
     finally:
         _flush_or_discard(sys.stdout)
         _flush_or_discard(sys.stderr)
-
-
-@contextlib.contextmanager
-def _speed_up_report() -> Iterator[None]:
-    """Import each analysis and format on its first use, and leave the journal's objects uncollected at the exit.
-
-    No command that watches or stops load may do this, because a late import can block on a hung disk.
-    """
-    sys.set_lazy_imports_filter(lambda importer, _module, _names: str(importer).startswith("stressor."))
-    sys.set_lazy_imports("all")
-    try:
-        yield
-    finally:
-        sys.set_lazy_imports("normal")
-        gc.freeze()
+        if sys.argv[1:2] == ["report"]:
+            gc.freeze()  # The exit then does not collect the journal's objects.
 
 
 def raise_descriptor_limit() -> None:

@@ -16,6 +16,7 @@ from stressor.base import shipped
 from stressor.base.common.options import output_option
 from stressor.base.common.text import render_json_document
 from stressor.base.errors import EXIT_CODE_DESCRIPTIONS, ConfigError, ExitCode
+lazy from stressor.base.common.table import render_table
 
 COMPINIT = "(( $+functions[compdef] )) || { autoload -Uz compinit && compinit -i }"
 """zsh has no `compdef` until `compinit` has run, and a new account does not run it."""
@@ -54,8 +55,6 @@ def docs(topic: str | None) -> None:
     Example:
       stressor docs stop-load
     """
-    from stressor.base.common.table import render_table
-
     pages = shipped.list_manual_pages()
     if topic is None:
         rows = [(name, _read_title(path)) for name, path in pages.items()]
@@ -81,8 +80,6 @@ def _read_title(page: Path) -> str:
 @output_option
 def exit_codes(output: str) -> None:
     """List the exit codes. They are the same for every command."""
-    from stressor.base.common.table import render_table
-
     if output == "json":
         codes = [{"code": int(c), "name": c.name, "meaning": EXIT_CODE_DESCRIPTIONS[c]} for c in ExitCode]
         click.echo(render_json_document("pass", ExitCode.PASS, None, {"codes": codes}), nl=False)

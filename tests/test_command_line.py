@@ -2,7 +2,6 @@
 
 import re
 import shlex
-import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -15,7 +14,7 @@ from click.testing import CliRunner
 from stressor.base.common.parameters import Duration, run_argument
 from stressor.load.plan.suites import list_builtin_suites
 from stressor.load.run import detach, service
-from stressor.load.run.options import RunOptions
+from stressor.load.run.context import RunContext
 from stressor.main import COMMAND_GROUPS, COMMANDS, stressor
 from stressor.manual import walk_commands
 from tests.support.child_process import run_isolated
@@ -215,26 +214,25 @@ def test_ssh_login_options_have_their_own_heading() -> None:
 def test_either_verbose_option_reaches_the_run(
     args: str, is_verbose: bool, detach_option: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    received: list[RunOptions] = []
+    received: list[RunContext] = []
 
     def start_in_process(argv: list[str], _stdout: object) -> detach.DetachResult:
         child_args = argv[argv.index("stressor") + 1 :]
-        return detach.DetachResult(None, CliRunner().invoke(stressor, child_args).exit_code)
+        return detach.DetachResult(
+            None, CliRunner().invoke(stressor, child_args, env={detach.DETACHED_VARIABLE: "1"}).exit_code
+        )
 
     monkeypatch.setattr(service, "run_suite", received.append)
     monkeypatch.setattr(detach, "start_detached", start_in_process)
     assert CliRunner().invoke(stressor, f"{args} smoke {detach_option}").exit_code == 0
-    assert [options.verbose for options in received] == [is_verbose]
+    assert [context.options.is_verbose for context in received] == [is_verbose]
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("output", ["text", "wide", "json", "html", "junit", "markdown"])
-def test_report_prints_the_same_with_imports_on_first_use(output):
-    """After a global option, the command imports everything at once."""
-    journal = ROOT / "tests/compat/6897d6e3/state/runs/r59153a/journal.jsonl.gz"
-    args = ("report", str(journal), "-o", output)
-    lazy, eager = (
-        subprocess.run((sys.executable, "-m", "stressor", *options, *args), capture_output=True, check=True).stdout
-        for options in ((), ("--debug",))
-    )
-    assert lazy == eager
+def test_only_commands_that_neither_watch_nor_stop_load_import_lazily():
+    """A late import can block on a hung disk. Only `main` imports the module of a command."""
+    modules = {path.partition(":")[0] for path, _ in COMMANDS.values()}
+    allowed = {name for name in modules if not name.startswith(("stressor.load.run.", "stressor.safety."))}
+    allowed |= {"stressor.engine.journal.records", "stressor.measure.profiling.output"}
+    for path in (ROOT / "stressor").rglob("*.py"):
+        if re.search(r"^lazy (from|import) ", path.read_text(), re.M):
+            assert ".".join(path.relative_to(ROOT).with_suffix("").parts) in allowed

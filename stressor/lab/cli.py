@@ -19,6 +19,14 @@ from stressor.lab.options import add_version_options
 from stressor.lab.paths import LabPaths, resolve_lab_paths
 from stressor.lab.presets import PROFILES, Flavour, ProfileName
 from stressor.lab.state import LabState, hold_lab_lock
+lazy from stressor.lab import build as lab_build
+lazy from stressor.lab import faults as lab_faults
+lazy from stressor.lab import host as lab_host
+lazy from stressor.lab import incident, requirements
+lazy from stressor.lab import vm as lab_vm
+lazy from stressor.lab.crowd import CrowdSize
+lazy from stressor.lab.down import take_down
+lazy from stressor.lab.up import LabSpec, bring_up, find_lab_problems
 
 _PROFILE_CHOICE = click.Choice([member.value for member in ProfileName])
 
@@ -127,8 +135,6 @@ def _start_and_report(
     etcd_version: str | None = None,
     binaries: Path | None = None,
 ) -> None:
-    from stressor.lab.up import LabSpec, bring_up
-
     paths = _resolve_paths(binaries)
     progress = _make_progress_printer()
     shape = LabSpec(
@@ -155,11 +161,6 @@ def _start_and_report(
 @_handle_lab_errors
 def build_lab(vm: bool, kubernetes_version: str | None, etcd_version: str | None, binaries: Path | None) -> None:
     """Build the binaries, root filesystem and images without starting the lab."""
-    from stressor.lab import build as lab_build
-    from stressor.lab import requirements
-    from stressor.lab import vm as lab_vm
-    from stressor.lab.up import LabSpec
-
     paths = _resolve_paths(binaries)
     with hold_lab_lock(paths.state):
         if vm:
@@ -180,9 +181,6 @@ def build_lab(vm: bool, kubernetes_version: str | None, etcd_version: str | None
 @_handle_lab_errors
 def show_status(output: str) -> None:
     """Show the lab's health and active faults. Exits with 7 if it is unhealthy."""
-    from stressor.lab import faults as lab_faults
-    from stressor.lab.up import find_lab_problems
-
     paths = resolve_lab_paths()
     state = LabState.load(paths.state_file)
     problems = ("no lab is up",) if state is None else find_lab_problems(state, paths)
@@ -273,10 +271,6 @@ def break_lab(
     podmtu NODE PEER silently drop their packets of over 1280 bytes
     quorum-loss      shared-disk load causes a lasting quorum loss (takes 5 s)
     """
-    from stressor.lab import faults as lab_faults
-    from stressor.lab import incident
-    from stressor.lab.crowd import CrowdSize
-
     size_options = {"processes": processes, "mounts": mounts}
     given_sizes = {name: count for name, count in size_options.items() if count is not None}
     if given_sizes and fault != LabFault.CROWD:
@@ -316,9 +310,6 @@ def set_quota(node: str, cores: float, period_ms: int) -> None:
     Example:
       stressor lab quota node1 0.5
     """
-    from stressor.lab import faults as lab_faults
-    from stressor.lab import host as lab_host
-
     paths = resolve_lab_paths()
     with hold_lab_lock(paths.state):
         running_lab = lab_faults.RunningLab(_load_running_lab(paths), paths)
@@ -332,8 +323,6 @@ def set_quota(node: str, cores: float, period_ms: int) -> None:
 @_handle_lab_errors
 def heal_lab() -> None:
     """Undo all injected faults."""
-    from stressor.lab import faults as lab_faults
-
     paths = resolve_lab_paths()
     with hold_lab_lock(paths.state):
         healed = lab_faults.heal_faults(lab_faults.RunningLab(_load_running_lab(paths), paths))
@@ -347,9 +336,6 @@ def heal_lab() -> None:
 @_handle_lab_errors
 def stop_lab() -> None:
     """Stop the lab and remove everything except its caches and keys."""
-    from stressor.lab import vm as lab_vm
-    from stressor.lab.down import take_down
-
     paths = resolve_lab_paths()
     progress = _make_progress_printer()
     with hold_lab_lock(paths.state):

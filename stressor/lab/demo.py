@@ -21,6 +21,8 @@ from stressor.base import shipped
 from stressor.base.errors import ExitCode, StressorError
 from stressor.lab.options import add_version_options
 from stressor.lab.paths import LabPaths, resolve_lab_paths
+lazy from stressor.access.state.lifeline import get_state_dir
+lazy from stressor.lab.simulated_demo import run_simulated_demo
 
 SLOW_DISK_MS = 20
 """With 32 synced writers on a disk with 20 ms flushes, an etcd fsync exceeds the immediate gate's 0.5 s limit. Without
@@ -92,9 +94,6 @@ def demo(
     if simulated and lab_options:
         raise click.UsageError(f"{lab_options[0]} applies to the lab, which --simulated does not start: omit one")
     if simulated:
-        from stressor.access.state.lifeline import get_state_dir
-        from stressor.lab.simulated_demo import run_simulated_demo
-
         run_simulated_demo(get_state_dir(os.environ))
         return
     started_s = time.monotonic()

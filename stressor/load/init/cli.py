@@ -6,9 +6,10 @@ It writes both files or neither, and never discards what a file holds.
 import os
 import shlex
 import sys
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import Any, NoReturn
 
 import click
 from click.core import ParameterSource
@@ -21,14 +22,18 @@ from stressor.base.common.startup import announce_startup
 from stressor.base.common.text import format_name_list, format_row, render_json_document
 from stressor.base.errors import ConfigError, ExitCode
 from stressor.load.init.distros import DISTROS_BY_NAME
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-
-    from stressor.access.kube.model import Kube, KubeLogin
-    from stressor.load.init.answer import BystanderAnswer
-    from stressor.load.init.bystanders import BystanderRecorder
-    from stressor.load.init.discovery import InitOptions
+lazy from stressor.access.kube.client import connect_cluster  # urllib3 opens a socket, and --offline must open none.
+lazy from stressor.access.kube.model import Kube, KubeLogin
+lazy from stressor.access.playbooks import find_ansible
+lazy from stressor.access.ssh import connect
+lazy from stressor.load.init import question, service
+lazy from stressor.load.init.answer import BystanderAnswer, parse_answer_options
+lazy from stressor.load.init.bystanders import BystanderRecorder
+lazy from stressor.load.init.discovery import InitOptions
+lazy from stressor.load.init.health_checks import add_health_checks, parse_health_options
+lazy from stressor.load.init.inventory_file import replace_inventory
+lazy from stressor.load.init.refresh import refresh_inventory
+lazy from stressor.load.init.render import INVENTORY_NAME, SETTINGS_NAME
 
 _UNDECLARED_NOTE = (
     "no bystanders declared, so soak, disk, etcd and API load is refused and the latency probe only reads"
@@ -121,13 +126,9 @@ def init(output: str, **option_values: Any) -> None:
       stressor init --refresh
     """
     with announce_startup():
-        from stressor.load.init.answer import parse_answer_options
-        from stressor.load.init.discovery import InitOptions
-        from stressor.load.init.health_checks import parse_health_options
-
-    options = InitOptions(**option_values)
-    health_urls = parse_health_options(options.health_check)
-    answer = parse_answer_options(options.bystander, options.no_bystanders)
+        options = InitOptions(**option_values)
+        health_urls = parse_health_options(options.health_check)
+        answer = parse_answer_options(options.bystander, options.no_bystanders)
     if options.refresh:
         _refresh_inventory(options, output)
     elif options.inventory is None:
@@ -139,21 +140,15 @@ def init(output: str, **option_values: Any) -> None:
 def _create_files(
     options: InitOptions, answer: BystanderAnswer | None, health_urls: Mapping[str, str], output: str
 ) -> None:
-    from stressor.access.playbooks import find_ansible
-    from stressor.access.ssh.connect import connect_with_fallback
-    from stressor.load.init import question, service
-    from stressor.load.init.health_checks import add_health_checks
-    from stressor.load.init.render import INVENTORY_NAME, SETTINGS_NAME
-
     if not options.dry_run:
         service.require_no_existing_files(options.out, answer)
     ansible = find_ansible(sys.executable, os.environ.get("PATH"))
     run_ansible = None if ansible is None else ansible.run_program
-    generated = service.generate_files(options, os.environ, _connect_to_api, run_ansible, connect_with_fallback)
+    generated = service.generate_files(options, os.environ, _connect_to_api, run_ansible, connect.connect_with_fallback)
     added = add_health_checks(options.out / INVENTORY_NAME, generated.inventory, health_urls, os.environ)
     summary, notes = (*generated.summary, *added.rows), (*generated.notes, *added.notes)
     generated = replace(generated, inventory=added.text, summary=summary, notes=notes)
-    recorder = service.build_recorder(generated, options, os.environ, connect_with_fallback)
+    recorder = service.build_recorder(generated, options, os.environ, connect.connect_with_fallback)
     uses_stderr = options.dry_run or output == "json"
     _print_rows(generated.summary, err=uses_stderr)
     _print_notes(generated.notes)
@@ -200,9 +195,6 @@ def _exit_without_login(written: Iterable[Path], notes: Iterable[str], output: s
 
 def _record_typed_answer(recorder: BystanderRecorder) -> bool:
     """Ask for the bystanders. Return whether the operator answered."""
-    from stressor.load.init import question
-    from stressor.load.init.inventory_file import replace_inventory
-
     typed = question.ask_for_bystanders(recorder)
     if typed is None:
         return False
@@ -215,17 +207,12 @@ def _record_typed_answer(recorder: BystanderRecorder) -> bool:
 def _update_inventory(
     path: Path, options: InitOptions, answer: BystanderAnswer | None, health_urls: Mapping[str, str], output: str
 ) -> None:
-    from stressor.access.ssh.connect import connect_with_fallback
-    from stressor.load.init import service
-    from stressor.load.init.health_checks import add_health_checks
-    from stressor.load.init.inventory_file import replace_inventory
-
     _reject_options(_NEW_INVENTORY_OPTIONS, "is for a new inventory, but --inventory only adds to an existing one")
     _reject_options(("key_dir",), "has the keys of nodes, but this adds no node")
     if answer is None and not health_urls:
         remedy = "pass --bystander HOST, --no-bystanders REASON, --health-check NAME=URL or --refresh"
         raise ConfigError((f"--inventory needs the answer to add, or another change: {remedy}",))
-    recorder = service.load_recorder(path, options, os.environ, _connect_to_api, connect_with_fallback)
+    recorder = service.load_recorder(path, options, os.environ, _connect_to_api, connect.connect_with_fallback)
     added = add_health_checks(path, recorder.text, health_urls, os.environ)
     text, rows = added.text, added.rows
     if answer is not None:
@@ -247,15 +234,11 @@ def _update_inventory(
 
 
 def _refresh_inventory(options: InitOptions, output: str) -> None:
-    from stressor.access.ssh.connect import connect_with_fallback
-    from stressor.load.init.inventory_file import replace_inventory
-    from stressor.load.init.refresh import refresh_inventory
-
     _reject_options(_NEW_INVENTORY_OPTIONS, "is for a new inventory, but --refresh takes its settings from the old one")
     _reject_options(("bystander", "no_bystanders", "health_check"), "needs a command of its own, without --refresh")
     _reject_options(("offline",), "contradicts --refresh, which reads the nodes from the API")
     path = options.inventory or load_settings(os.environ).inventory_path
-    refreshed = refresh_inventory(path, options, os.environ, _connect_to_api, connect_with_fallback)
+    refreshed = refresh_inventory(path, options, os.environ, _connect_to_api, connect.connect_with_fallback)
     diff = refreshed.format_diff()
     if output != "json":
         click.echo(diff, nl=False)
@@ -340,7 +323,4 @@ def _build_preflight_command(inventory: Path) -> str:
 
 
 def _connect_to_api(login: KubeLogin) -> Kube:
-    # Imported lazily: importing urllib3 opens a socket, and --offline must open none.
-    from stressor.access.kube.client import connect_cluster
-
     return connect_cluster(login)

@@ -10,6 +10,24 @@ import click
 from stressor.base.common.options import output_option, output_option_with, parse_timestamp
 from stressor.base.common.parameters import Duration
 from stressor.measure.profiling.model import MAX_RECORDING_S, KubeComponent
+lazy from stressor.access.state.lifeline import get_state_dir
+lazy from stressor.measure.profiling import render
+lazy from stressor.measure.profiling.diff import build_scale, format_folded_stacks
+lazy from stressor.measure.profiling.flamegraph import render_flame_graph
+lazy from stressor.measure.profiling.output import (
+    print_collection_diff,
+    print_diff,
+    read_named_profile,
+    write_file,
+    write_speedscope,
+)
+lazy from stressor.measure.profiling.service import (
+    CollectOptions,
+    collect_profiles,
+    find_collections_around,
+    merge_common_hosts,
+    open_collection,
+)
 
 _FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 _FILE_OR_DIR = click.Path(exists=True, path_type=Path)
@@ -74,9 +92,6 @@ def collect_command(
     Example:
       stressor profile collect --component kubelet --seconds 60
     """
-    from stressor.measure.profiling import render
-    from stressor.measure.profiling.service import CollectOptions, collect_profiles
-
     options = CollectOptions(tuple(map(KubeComponent, components)), nodes, seconds, phase)
     result = collect_profiles(inventory, options)
     render_output = render.render_collection_json if output == "json" else render.render_collection_text
@@ -92,11 +107,6 @@ def collect_command(
 @output_option_with("folded", help_text="Output format. folded prints one stack per line, for flamegraph.pl.")
 def show_command(file: Path, svg: Path | None, speedscope: Path | None, force: bool, output: str) -> None:
     """Show which functions use the most CPU time in the profile FILE."""
-    from stressor.measure.profiling import render
-    from stressor.measure.profiling.diff import build_scale, format_folded_stacks
-    from stressor.measure.profiling.flamegraph import render_flame_graph
-    from stressor.measure.profiling.output import read_named_profile, write_file, write_speedscope
-
     named = read_named_profile(file)
     scale = build_scale(named.profile, named.profile)
     if svg is not None:
@@ -134,8 +144,6 @@ def diff_command(before: Path, after: Path, component: str | None, output: str, 
     Example:
       stressor profile diff before.pb.gz after.pb.gz --svg diff.svg
     """
-    from stressor.measure.profiling.output import print_collection_diff, print_diff, read_named_profile
-
     folders = {before.is_dir(), after.is_dir()}
     if len(folders) == 2:
         raise click.UsageError("give two files, or two directories written by `collect`")
@@ -144,8 +152,6 @@ def diff_command(before: Path, after: Path, component: str | None, output: str, 
             raise click.UsageError("--component needs two directories")
         print_diff(read_named_profile(before), read_named_profile(after), output, options)
     elif component is not None:
-        from stressor.measure.profiling.service import merge_common_hosts, open_collection
-
         merged_profiles = merge_common_hosts(open_collection(before), open_collection(after), KubeComponent(component))
         print_diff(*merged_profiles, output, options, "--component", component)
     elif any(options.values()):
@@ -166,10 +172,6 @@ def since_command(time: str, phase: str | None, cluster: str | None, output: str
     Example:
       stressor profile since 2026-10-19T14:13:20Z
     """
-    from stressor.access.state.lifeline import get_state_dir
-    from stressor.measure.profiling.output import print_collection_diff
-    from stressor.measure.profiling.service import find_collections_around
-
     print_collection_diff(
         *find_collections_around(get_state_dir(os.environ), cluster, parse_timestamp(time), phase), output
     )

@@ -14,6 +14,7 @@ from stressor.measure.profiling.diff import build_scale, render_speedscope
 from stressor.measure.profiling.flamegraph import render_differential_graph
 from stressor.measure.profiling.render import NamedProfile
 from stressor.measure.profiling.store import read_profile, read_profile_program
+lazy from stressor.measure.profiling import service
 
 
 def print_diff(
@@ -34,9 +35,6 @@ def print_diff(
 
 def print_collection_diff(before: Path, after: Path, output: str) -> None:
     """Print a summary for each component, regressed ones first, and exit."""
-    # Imported here: it loads the Kubernetes and SSH clients, which a diff of two files does not need.
-    from stressor.measure.profiling import service
-
     old, new = service.open_collection(before), service.open_collection(after)
     comparisons = service.compare_collections(old, new)
     render_output = render.render_comparison_json if output == "json" else render.render_comparison_text

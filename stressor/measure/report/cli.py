@@ -6,6 +6,13 @@ from pathlib import Path
 import click
 
 from stressor.base.common.options import output_option, output_option_with, requirements_option
+lazy from stressor.access.state.lookup import find_journal, format_run_argument
+lazy from stressor.measure.report.formats.render import render_runs
+lazy from stressor.measure.report.live.state import read_run_clock_s
+lazy from stressor.measure.report.live.status import render_status_json, render_status_text
+lazy from stressor.measure.report.live.status_reader import read_status
+lazy from stressor.measure.report.requirements_file import load_requirements
+lazy from stressor.measure.report.runs import load_reported_runs
 
 
 @click.command("report")
@@ -34,12 +41,6 @@ def report_command(
     Example:
       stressor report -o html > report.html
     """
-    from stressor.access.state.lookup import find_journal, format_run_argument
-    from stressor.measure.report.formats.render import render_runs
-    from stressor.measure.report.live.state import read_run_clock_s
-    from stressor.measure.report.requirements_file import load_requirements
-    from stressor.measure.report.runs import load_reported_runs
-
     paths = [find_journal(run) for run in runs or (None,)]
     requirements = None if requirements_file is None else load_requirements(Path(requirements_file))
     reported = load_reported_runs(paths, requirements, requirements_file or "", read_run_clock_s)
@@ -60,10 +61,6 @@ def status_command(run: str | None, output: str) -> None:
     Example:
       stressor status r4f09c2
     """
-    from stressor.access.state.lookup import find_journal, format_run_argument
-    from stressor.measure.report.live.status import render_status_json, render_status_text
-    from stressor.measure.report.live.status_reader import read_status
-
     path = find_journal(run)
     status, now_s = read_status(path)
     if output == "json":

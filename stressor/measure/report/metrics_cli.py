@@ -3,16 +3,16 @@
 import sys
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
 from stressor.base.common.options import output_option, parse_assignments, parse_timestamp, prometheus_proxy_option
 from stressor.base.common.parameters import Duration, run_argument
-
-if TYPE_CHECKING:
-    from stressor.access.prometheus.query import TimeSpan
-
+lazy from stressor.access.prometheus.client import create_prometheus_client, run_queries
+lazy from stressor.access.prometheus.profile import load_metrics_profile
+lazy from stressor.access.prometheus.query import TimeSpan
+lazy from stressor.access.prometheus.render import MetricsReport, render_metrics_json, render_metrics_text
+lazy from stressor.measure.report.runs import load_phase_spans
 
 _PATH = click.Path(path_type=Path)
 
@@ -60,11 +60,6 @@ def metrics_command(
     Example:
       stressor metrics phases/metrics/control-plane.yaml r4f09c2 --prometheus http://127.0.0.1:9090
     """
-    # Imported lazily to keep --help fast.
-    from stressor.access.prometheus.client import create_prometheus_client, run_queries
-    from stressor.access.prometheus.profile import load_metrics_profile
-    from stressor.access.prometheus.render import MetricsReport, render_metrics_json, render_metrics_text
-
     loaded = load_metrics_profile(profile, parse_assignments(assignments), step)
     server = create_prometheus_client(url, token_file, ca_file, prometheus_proxy)
     name, spans = _resolve_spans(run, start, end)
@@ -76,9 +71,6 @@ def metrics_command(
 
 def _resolve_spans(run: str | None, start: str | None, end: str | None) -> tuple[str, tuple[TimeSpan, ...]]:
     """Return the run ID (empty for an explicit time range) and the spans to query."""
-    from stressor.access.prometheus.query import TimeSpan
-    from stressor.measure.report.runs import load_phase_spans
-
     if start is None:
         if end is not None:
             raise click.UsageError("--end needs --start")

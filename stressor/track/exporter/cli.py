@@ -10,6 +10,9 @@ from stressor.base.common.startup import announce_startup
 from stressor.base.errors import ConfigError
 from stressor.track.history.options import store_option
 from stressor.track.regression.options import ack_option, rule_options
+lazy from stressor.track.exporter.textfile import export_run, validate_textfile_path
+lazy from stressor.track.regression.acks import load_acks
+lazy from stressor.track.regression.overrides import RuleOverrides
 
 DEFAULT_LISTEN_ADDRESS = "127.0.0.1:10380"
 """Outside the range of registered Prometheus exporter ports, which is full."""
@@ -93,9 +96,5 @@ def export_textfile(
     --textfile FILE.prom` writes the same file automatically.
     """
     with announce_startup():
-        from stressor.track.exporter.textfile import export_run, validate_textfile_path
-        from stressor.track.regression.acks import load_acks
-        from stressor.track.regression.overrides import RuleOverrides
-
-    path, rules = validate_textfile_path(out), RuleOverrides.from_options(directions, precisions, max_p)
+        path, rules = validate_textfile_path(out), RuleOverrides.from_options(directions, precisions, max_p)
     export_run(run, path, rules, load_acks(ack), store)

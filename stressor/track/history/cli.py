@@ -2,7 +2,6 @@
 
 import os
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
 
 import click
 
@@ -13,9 +12,19 @@ from stressor.base.common.text import render_json_document
 from stressor.base.common.verdict import exit_code_to_verdict
 from stressor.base.errors import ExitCode
 from stressor.track.history.options import store_option
-
-if TYPE_CHECKING:
-    from stressor.track.history.model import HistoryPoint
+lazy from stressor.access.state.lifeline import get_state_dir
+lazy from stressor.base.common.table import get_table_width
+lazy from stressor.track.history import render
+lazy from stressor.track.history.model import HistoryPoint
+lazy from stressor.track.history.service import (
+    find_journals,
+    import_journal,
+    match_metrics,
+    open_existing_store,
+    record_to_dict,
+    resolve_store_location,
+)
+lazy from stressor.track.history.store import NO_JOB, open_store
 
 
 @click.group()
@@ -56,12 +65,7 @@ def import_runs(
     Exits 6 if a journal is unreadable; the others are still imported.
     """
     with announce_startup():
-        from stressor.access.state.lifeline import get_state_dir
-        from stressor.track.history import render
-        from stressor.track.history.service import find_journals, import_journal, resolve_store_location
-        from stressor.track.history.store import NO_JOB, open_store
-
-    journals = find_journals(runs, get_state_dir(os.environ))
+        journals = find_journals(runs, get_state_dir(os.environ))
     is_single_run = len(journals) == 1
     if (revision or build_url) and not is_single_run:
         raise click.UsageError("--revision and --build-url apply to a single run. Name one run.")
@@ -97,12 +101,7 @@ last_option = click.option(
 @table_output_option
 def list_runs(last: int, store: str | None, output: str) -> None:
     """List the stored runs by start time."""
-    with announce_startup():
-        from stressor.base.common.table import get_table_width
-        from stressor.track.history import render
-        from stressor.track.history.service import open_existing_store, record_to_dict
-
-    with open_existing_store(store) as database:
+    with announce_startup(), open_existing_store(store) as database:
         runs = database.list_runs()[-last:]
     if output != "json":
         _print_lines(render.render_run_list(runs, get_table_width(output)))
@@ -127,12 +126,7 @@ def show_metrics(
 
     `?` marks a run that included the phase but has no valid value.
     """
-    with announce_startup():
-        from stressor.base.common.table import get_table_width
-        from stressor.track.history import render
-        from stressor.track.history.service import match_metrics, open_existing_store, record_to_dict
-
-    with open_existing_store(store) as database:
+    with announce_startup(), open_existing_store(store) as database:
         candidates = [
             candidate
             for candidate in database.list_metrics()
@@ -156,8 +150,6 @@ def show_metrics(
 
 def _point_to_dict(point: HistoryPoint) -> dict[str, object]:
     """Add `counted` for plotting: the value, or null if it is invalid."""
-    from stressor.track.history.service import record_to_dict
-
     data = record_to_dict(point)
     return {**data, "counted": None if point.valid_value is None else data["value"]}
 

@@ -21,6 +21,24 @@ from stressor.track.psi.options import (
     prometheus_options,
     reboot_options,
 )
+lazy from stressor.access.prometheus.client import create_prometheus_client
+lazy from stressor.track.psi.cardinality import PsiCost
+lazy from stressor.track.psi.collector import (
+    collect_inventory_statuses,
+    count_node_cgroups,
+    open_selected_cluster,
+    query_stored_counts,
+)
+lazy from stressor.track.psi.render import (
+    ScrapeSetup,
+    SeriesCounts,
+    get_status_exit_code,
+    render_estimate_json,
+    render_estimate_text,
+    render_relabel_snippet,
+    render_status_json,
+    render_status_text,
+)
 
 _TIMEOUT_OPTION = click.option(
     "--timeout",
@@ -55,9 +73,6 @@ def status_command(inventory: str | None, timeout: float, output: str) -> None:
     Example:
       stressor psi status --inventory inventory.yaml
     """
-    from stressor.track.psi.collector import collect_inventory_statuses
-    from stressor.track.psi.render import get_status_exit_code, render_status_json, render_status_text
-
     results = collect_inventory_statuses(inventory, timeout)
     sys.stdout.write(render_status_json(results) if output == "json" else render_status_text(results))
     sys.stdout.flush()
@@ -78,8 +93,6 @@ def relabel_command(setup: str) -> None:
     It drops the series of pod cgroups and sandboxes, and keeps those of containers, the node, slices and services.
     Paste the YAML into your configuration; nothing is applied.
     """
-    from stressor.track.psi.render import ScrapeSetup, render_relabel_snippet
-
     sys.stdout.write(render_relabel_snippet(ScrapeSetup(setup)))
 
 
@@ -251,15 +264,8 @@ def estimate_command(
     Example:
       stressor psi estimate --pods 500 --containers 3
     """
-    # Imported lazily: --help and offline estimates do not need the cluster modules.
-    from stressor.track.psi.cardinality import PsiCost
-    from stressor.track.psi.render import SeriesCounts, render_estimate_json, render_estimate_text
-
     stored = None
     if url is not None:
-        from stressor.access.prometheus.client import create_prometheus_client
-        from stressor.track.psi.collector import query_stored_counts
-
         server = create_prometheus_client(url, token_file, ca_file, prometheus_proxy)
         stored, head_series = query_stored_counts(server, timeout)
         churned = head_series if churned is None else churned
@@ -270,8 +276,6 @@ def estimate_command(
     elif stored is not None:
         counts = SeriesCounts(metrics, stored=stored)
     else:
-        from stressor.track.psi.collector import count_node_cgroups, open_selected_cluster
-
         kube = open_selected_cluster(inventory, kubeconfig, context)
         counts = SeriesCounts(metrics, count_node_cgroups(kube, timeout))
     render = render_estimate_json if output == "json" else render_estimate_text

@@ -3,7 +3,6 @@
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -17,9 +16,18 @@ from stressor.track.regression.options import html_option, rule_options
 from stressor.track.tables.model import Aggregate, DecimalMark, ReadOptions, normalize_text
 from stressor.track.tables.options import decimal_option
 from stressor.track.tables.times import NAMED_FORMATS
-
-if TYPE_CHECKING:
-    from stressor.track.regression.render import EvaluatedHistory
+lazy from stressor.track.regression import metric_view, verdict_render
+lazy from stressor.track.regression.acks import load_acks
+lazy from stressor.track.regression.overrides import RuleOverrides
+lazy from stressor.track.regression.render import (
+    EXIT_CODES,
+    EvaluatedHistory,
+    get_history_exit_code,
+    render_changepoints_json,
+    render_changepoints_text,
+)
+lazy from stressor.track.regression.service import ChangeQuery, evaluate_result_files, evaluate_stored_history
+lazy from stressor.track.regression.trends_page import render_trends_page
 
 
 def _check_time_format(_: click.Context, __: click.Parameter, value: str | None) -> str | None:
@@ -29,9 +37,6 @@ def _check_time_format(_: click.Context, __: click.Parameter, value: str | None)
 
 
 def _write_trends_page(path: Path, result: EvaluatedHistory) -> None:
-    # Imported late: only this option needs the template engine.
-    from stressor.track.regression.trends_page import render_trends_page
-
     try:
         write_report_file(path, render_trends_page(*result))
     except OSError as error:
@@ -137,18 +142,6 @@ def changepoints_command(
     Example:
       stressor changepoints --since 14d
     """
-    with announce_startup():
-        from stressor.track.regression import metric_view, verdict_render
-        from stressor.track.regression.acks import load_acks
-        from stressor.track.regression.overrides import RuleOverrides
-        from stressor.track.regression.render import (
-            EXIT_CODES,
-            get_history_exit_code,
-            render_changepoints_json,
-            render_changepoints_text,
-        )
-        from stressor.track.regression.service import ChangeQuery, evaluate_result_files, evaluate_stored_history
-
     names = tuple(map(normalize_text, names))
     options = ReadOptions(
         time_format=time_format,
@@ -163,8 +156,10 @@ def changepoints_command(
         counters=tuple(map(normalize_text, counters)),
         gauges=tuple(map(normalize_text, gauges)),
     )
-    overrides = RuleOverrides.from_options(directions, precisions, max_p)
-    acks = None if ack is None else load_acks(ack)
+    with announce_startup():
+        overrides = RuleOverrides.from_options(directions, precisions, max_p)
+        acks = None if ack is None else load_acks(ack)
+        query = ChangeQuery(overrides, acks, names, since)
     if file is None and options != ReadOptions():
         raise click.UsageError("the options that say how to read a file, such as --label and --decimal, need a PATH")
     for column in options.series:
@@ -177,7 +172,6 @@ def changepoints_command(
         raise click.UsageError(f"--html would overwrite the input {html}")
     if file is not None and (cluster or suite or store):
         raise click.UsageError("--cluster, --suite and --store cannot be used with PATH")
-    query = ChangeQuery(overrides, acks, names, since)
     if file is None:
         verdict = evaluate_stored_history(query, store, cluster, suite)
         result, code = metric_view.build_metric_view(verdict), EXIT_CODES[verdict.verdict]

@@ -9,6 +9,11 @@ from stressor.base.common.options import table_output_option
 from stressor.base.common.startup import announce_startup
 from stressor.base.errors import ConfigError, HistoryError
 from stressor.track.history.options import store_option
+lazy from stressor.base.common.table import get_table_width
+lazy from stressor.track.history.service import load_run, resolve_store_location, store_exists
+lazy from stressor.track.history.store import open_store
+lazy from stressor.track.regression.compare import compare_runs
+lazy from stressor.track.regression.compare_render import render_comparison, render_comparison_json
 
 
 @click.command("compare")
@@ -31,13 +36,7 @@ def compare_command(
       stressor compare r85c974 rf4c44a --fail-if-worse
     """
     with announce_startup():
-        from stressor.base.common.table import get_table_width
-        from stressor.track.history.service import load_run, resolve_store_location, store_exists
-        from stressor.track.history.store import open_store
-        from stressor.track.regression.compare import compare_runs
-        from stressor.track.regression.compare_render import render_comparison, render_comparison_json
-
-    location = resolve_store_location(store)
+        location = resolve_store_location(store)
     try:
         with open_store(location) if store_exists(location) else nullcontext() as database:
             comparison = compare_runs(database, load_run(a, database, location), load_run(b, database, location))

@@ -5,6 +5,13 @@ import click
 from stressor.base.common.options import output_option
 from stressor.track.tables.model import DecimalMark
 from stressor.track.tables.options import decimal_option, read_table_text
+lazy from stressor.track.psi.crossover.analysis import analyze_crossover
+lazy from stressor.track.psi.crossover.render import (
+    get_crossover_exit_code,
+    render_crossover_json,
+    render_crossover_text,
+)
+lazy from stressor.track.psi.crossover.table import check_series, parse_experiment
 
 
 @click.command("crossover")
@@ -36,14 +43,6 @@ def crossover(
     Example:
       stressor crossover measurements.csv --baseline psi=0
     """
-    from stressor.track.psi.crossover.analysis import analyze_crossover
-    from stressor.track.psi.crossover.render import (
-        get_crossover_exit_code,
-        render_crossover_json,
-        render_crossover_text,
-    )
-    from stressor.track.psi.crossover.table import check_series, parse_experiment
-
     experiment = parse_experiment(file, read_table_text(file), baseline, decimal, labels)
     result = analyze_crossover(experiment.pairs)
     check_series(file, experiment, result)
