@@ -35,7 +35,7 @@ def select_transport(configured: Transport, route: Route) -> Transport:
 
 
 def _needs_host_authority(hop: Route) -> bool:
-    """An IP address with a plain host key stays on paramiko, as in the first release, which ignored authorities."""
+    """Only OpenSSH verifies host certificates."""
     from stressor.access.ssh.host_keys import (  # Not at the top: it loads OpenSSL.
         list_known_hosts_paths,
         load_trusted_keys,
@@ -48,4 +48,4 @@ def _needs_host_authority(hop: Route) -> bool:
         trust = load_trusted_keys(hop)
     except SshError:
         return False  # The backend reports the same error.
-    return trust.has_authority and bool(hop.name or hop.host_key_alias or not trust.keys)
+    return trust.has_authority

@@ -148,12 +148,10 @@ def test_host_certificate_needs_the_right_name_and_authority(certified_sshd: tup
     require_failure(run_over(route), UnreachableReason.KEY_CHANGED)
 
 
-def test_ip_address_with_a_plain_host_key_needs_no_openssh(
-    sshd: Sshd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    known_hosts = tmp_path / "known_hosts"
-    known_hosts.write_text(f"@cert-authority * {make_key(tmp_path / 'authority')}\n* {sshd.host_key}\n")
-    monkeypatch.setenv("PATH", str(tmp_path))
+def test_plain_host_key_is_trusted_beside_an_authority(certified_sshd: tuple[Sshd, Path], tmp_path: Path) -> None:
+    """The host's certificate does not list its IP address."""
+    (sshd, authority), known_hosts = certified_sshd, tmp_path / "known_hosts"
+    known_hosts.write_text(f"@cert-authority * {Path(f'{authority}.pub').read_text()}* {sshd.host_key}\n")
     assert isinstance(run_over(sshd.route(host_key=None, known_hosts_path=str(known_hosts))), Completed)
 
 
