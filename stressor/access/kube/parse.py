@@ -529,7 +529,7 @@ def _parse_scopes(spec: Mapping[str, Any]) -> tuple[str, ...]:
 
 
 def parse_felix_config(resource: ApiObject) -> FelixFacts:
-    """Parse a FelixConfiguration. ApiObject of the wrong type count as unset."""
+    """Parse a FelixConfiguration. Fields of the wrong type count as unset."""
     spec = resource.get("spec") or {}
     overrides, mtu = spec.get("featureDetectOverride"), spec.get("vxlanMTU")
     return FelixFacts(

@@ -159,7 +159,7 @@ class PodAdmission:
         try:
             names = self.kube.list_network_policies(namespace, deadline_s=_POLICY_LIST_DEADLINE_S)
         except KubeError:
-            # The roles of earlier releases may not list them, and must still run. Blocked load cannot pass anyway.
+            # The note is only advice, so a slow API must not fail the step. Blocked load cannot pass anyway.
             return
         if names:
             self._notify_once(
