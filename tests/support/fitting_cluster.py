@@ -4,8 +4,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from stressor.access.ssh.base import Completed
-from stressor.load.plan.obstacles import FitOptions
-from stressor.load.plan.service import PlanOptions, load_plan_source
+from stressor.base.common.run_options import RunOptions
+from stressor.load.plan.service import load_plan_source
 from stressor.load.plan.suites import resolve_phase_file
 from stressor.load.preflight import cluster_collector, fit_service, image_collector, phase_obstacles
 from stressor.load.preflight.checks import image_tools
@@ -76,9 +76,9 @@ class FittingCluster:
         return self.kube.api.objects[f"/api/v1/nodes/{name}"]
 
     def fit(self, *overrides, suite="capacity", phases=None, unavailable=(), **fit_options):
-        options = PlanOptions("inventory.yaml", phases=phases, overrides=overrides, unavailable_nodes=unavailable)
-        source = load_plan_source(resolve_phase_file(suite), options, {})
-        return fit_service.fit_to_cluster(source, FitOptions(**fit_options), self.connect)
+        options = RunOptions("inventory.yaml", phases=phases, overrides=overrides)
+        source = load_plan_source(resolve_phase_file(suite), options, {}, unavailable_nodes=unavailable)
+        return fit_service.fit_to_cluster(source, RunOptions(**fit_options), self.connect)
 
     def query_storage_isolation(self, load, inventory, unknown_reason, _connect=None):
         members = [host.name for host in inventory.hosts if host.etcd_data_dir]

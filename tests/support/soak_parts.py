@@ -6,6 +6,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 from stressor.access.state.lifeline import get_journal_path
+from stressor.base.common.run_options import RunOptions
 from stressor.base.model.outcomes import HostState, LoadResult, StopReason, Verdict
 from stressor.base.model.signals import ProbeVerb, ProbeWindow, Sample
 from stressor.base.stats.latency import count_by_bucket
@@ -17,8 +18,8 @@ from stressor.engine.journal.records import RecordKind
 from stressor.engine.journal.summarizing import SoakHold
 from stressor.engine.journal.writer import JournalWriter
 from stressor.load.plan.resume import resume_soak
-from stressor.load.plan.service import PlanOptions, apply_usable_resources, load_plan_source
-from stressor.load.plan.soak_runs import inherit_options
+from stressor.load.plan.service import apply_usable_resources, load_plan_source
+from stressor.load.plan.soak_runs import inherit_options, list_inherited_exclusions
 from stressor.load.run.execution import RULES_VERSION
 from stressor.load.run.soak_resume import build_soak_inputs, find_stopped_soak
 from stressor.measure.registry import SOAK_KINDS
@@ -53,13 +54,14 @@ class ImitatedSoak:
         (self.folder / "soak.yaml").write_text(PHASE_FILE)
         (self.folder / "inventory.yaml").write_text(make_inventory_without_bystanders())
 
-    def plan(self, resume=None, uid="uid-1", free_bytes=2**30, **given):
+    def plan(self, resume=None, uid="uid-1", free_bytes=2**30, unavailable_nodes=(), **given):
         """Return the source, the soak's inputs and the resumed run."""
-        options, resumed = PlanOptions(inventory=str(self.folder / "inventory.yaml"), **given), None
+        options, resumed = RunOptions(inventory=str(self.folder / "inventory.yaml"), **given), None
         soak = find_stopped_soak(resume)
         if soak:
             options = inherit_options(options, soak.latest.inputs)
-        source = load_plan_source(self.folder / "soak.yaml", options, {})
+            unavailable_nodes = list_inherited_exclusions(soak.latest.inputs)
+        source = load_plan_source(self.folder / "soak.yaml", options, {}, unavailable_nodes=unavailable_nodes)
         if soak:
             source, resumed = resume_soak(soak.latest, source)
         source = apply_usable_resources(source, {"n1": UsableResources(4.0, 4.0, free_bytes)})

@@ -6,9 +6,9 @@ from dataclasses import dataclass
 import pytest
 import yaml
 
-from stressor.load.plan.obstacles import FitOptions
+from stressor.base.common.run_options import RunOptions
 from stressor.load.plan.resume import resume_from_report
-from stressor.load.plan.service import PlanOptions, load_plan_source
+from stressor.load.plan.service import load_plan_source
 from stressor.load.plan.suites import resolve_phase_file
 from stressor.load.preflight.fit_service import fit_to_cluster
 from stressor.load.run.cli import run
@@ -155,9 +155,9 @@ def fit_command(cluster, command, folder, earlier=None):
     with pytest.MonkeyPatch.context() as monkeypatch:
         fitting = install_cluster(cluster, folder, monkeypatch)
         params = run.make_context("run", args).params
-        options = PlanOptions("inventory.yaml", phases=params["phases"], overrides=params["overrides"])
+        options = RunOptions("inventory.yaml", phases=params["phases"], overrides=params["overrides"])
         source = load_plan_source(resolve_phase_file(str(params["phasefile"])), options, {})
         source, resumed = (source, None) if earlier is None else resume_from_report(earlier, source)
-        fitted = fit_to_cluster(source, FitOptions(), fitting.connect)
+        fitted = fit_to_cluster(source, RunOptions(), fitting.connect)
     assert not fitted.problems
     return fitted.source, resumed

@@ -42,7 +42,7 @@ def add_change(options: Sequence[str], change: PhaseChange) -> list[str]:
     for setting in change.settings:
         key = setting.partition("=")[0]
         # These two follow a new hold, unless an option pins them to the old one.
-        for replaced_key in (key, "deadline", "extend.hold") if key == "hold" else (key,):
+        for replaced_key in (key, "deadline") if key == "hold" else (key,):
             args = drop_option(args, "--set", f"{change.phase}.{replaced_key}=")
         args += ["--set", f"{change.phase}.{setting}"]
     return args

@@ -14,6 +14,7 @@ from stressor.base import wire
 from stressor.base.common.excluded_nodes import describe_excluded_nodes
 from stressor.base.common.options import image_file_option, output_option
 from stressor.base.common.process import handle_signals, print_stderr
+from stressor.base.common.run_options import RunOptions
 from stressor.base.common.startup import announce_startup
 from stressor.base.common.text import RULE, escape_unprintable, format_row, render_json_document
 from stressor.base.errors import ConfigError, ExitCode, Refused
@@ -202,7 +203,7 @@ def load(
         from stressor.load.image.build import require_tagged_name
         from stressor.load.image.load import ImageLoader
         from stressor.load.image.service import ImageTargets, fetch_load_nodes, list_load_hosts, select_image_targets
-        from stressor.load.plan.service import PlanOptions, load_plan_source
+        from stressor.load.plan.service import load_plan_source
         from stressor.safety.cluster.connect import open_cluster
         from stressor.safety.cluster.identity import verify_cluster_identity
         from stressor.safety.cluster.lifeline_update import publish_inventory
@@ -211,7 +212,7 @@ def load(
     if phasefile is not None and host:
         raise click.UsageError("PHASEFILE and --host cannot be used together")
     settings = load_settings(os.environ, inventory_flag=inventory, flags={"image": image})
-    source = None if phasefile is None else load_plan_source(phasefile, PlanOptions(inventory, image), os.environ)
+    source = None if phasefile is None else load_plan_source(phasefile, RunOptions(inventory, image), os.environ)
     if source is None:
         cluster, plan, timeout_s = open_inventory(settings.inventory_path), None, settings.election_timeout_s
     else:
@@ -225,7 +226,7 @@ def load(
         raise Refused("REFUSED: the inventory has no worker; name nodes with --host", code="no-worker-nodes")
     kube = open_cluster(cluster)
     verify_cluster_identity(settings.state_dir, cluster, kube)
-    targets = ImageTargets(host) if host else select_image_targets(cluster, source, PlanOptions(inventory, image), kube)
+    targets = ImageTargets(host) if host else select_image_targets(cluster, source, RunOptions(inventory, image), kube)
     nodes = fetch_load_nodes(cluster, targets.hosts, kube)
     discovery = refresh_discovery(cluster, settings.state_dir, connect_with_fallback)
     loader = ImageLoader(

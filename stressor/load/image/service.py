@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 
 from stressor.access.kube.images import has_image, is_local_image
@@ -10,6 +10,7 @@ from stressor.access.kube.model import Kube, NodeFacts
 from stressor.access.kube.nodes import match_nodes
 from stressor.access.state.protection import refuse_protected
 from stressor.base.common.excluded_nodes import describe_excluded_nodes
+from stressor.base.common.run_options import RunOptions
 from stressor.base.errors import Refused
 from stressor.base.model.hosts import ExcludedNode, ExclusionReason, Inventory, Role
 from stressor.base.model.plans import Plan
@@ -20,7 +21,7 @@ from stressor.load.plan.excluded_nodes import exclude_nodes, find_unavailable_wo
 from stressor.load.plan.fitting import replace_phases
 from stressor.load.plan.level_service import read_node_requests
 from stressor.load.plan.node_choice import add_standby_hosts, choose_node
-from stressor.load.plan.service import PlanOptions, PlanSource, load_plan_source
+from stressor.load.plan.service import PlanSource, load_plan_source
 from stressor.measure.registry import is_podless_step
 from stressor.safety.cluster.connect import API_DEADLINE_S, open_cluster
 from stressor.safety.cluster.identity import verify_cluster_identity
@@ -58,7 +59,7 @@ def list_suite_hosts(source: PlanSource, kube: Kube) -> tuple[str, ...]:
 
 
 def select_image_targets(
-    inventory: Inventory, source: PlanSource | None, options: PlanOptions, kube: Kube
+    inventory: Inventory, source: PlanSource | None, options: RunOptions, kube: Kube
 ) -> ImageTargets:
     """Return the hosts that a run would load now: those of `source`, which was loaded with `options`, or the workers.
 
@@ -76,7 +77,7 @@ def select_image_targets(
     else:
         hosts_if_all_available = list_load_hosts(inventory, source.plan)
         if unavailable:
-            source = load_plan_source(Path(source.path), replace(options, unavailable_nodes=unavailable), os.environ)
+            source = load_plan_source(Path(source.path), options, os.environ, unavailable_nodes=unavailable)
         targets = ImageTargets(list_suite_hosts(source, kube), source.plan.excluded_nodes)
     if hosts_if_all_available and not targets.hosts:
         # An image on 0 of 0 nodes would be reported as a pass (I12).

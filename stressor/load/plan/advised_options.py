@@ -1,9 +1,8 @@
 """Put the --set options that plan and preflight advise into a command, because a built-in suite cannot be edited."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 
 from stressor.base.common.phase_change import PhaseChange
-from stressor.base.common.run_command import add_change
 from stressor.base.common.text import NextStep, format_command, format_next_step, format_row
 from stressor.base.errors import ConfigError, Refused
 
@@ -47,37 +46,3 @@ def render_advised_command(command: str) -> list[str]:
 def render_other_phases_command(command: str) -> list[str]:
     """Render the last lines of a refusal. The command is never wrapped, so that it can be copied."""
     return [*format_row("OR", "run only the phases that were not refused:"), format_command(command, indent=10)]
-
-
-def add_changes(options: Sequence[str], changes: Iterable[PhaseChange]) -> tuple[str, ...]:
-    """Add the options for each change, in place of those that it replaces."""
-    for change in changes:
-        options = add_change(options, change)
-    return tuple(options)
-
-
-def add_settings(options: Sequence[str], settings: Iterable[str]) -> tuple[str, ...]:
-    """Add a --set option for each setting, in place of those for the same key or a key below it."""
-    for setting in dict.fromkeys(settings):
-        key = setting.partition("=")[0]
-        merged = setting
-        remaining: list[str] = []
-        for arg in options:
-            if remaining[-1:] == ["--set"] and arg.startswith((f"{key}=", f"{key}.")):
-                remaining.pop()
-                if key.endswith(".tolerations"):
-                    merged = f"{key}={_merge_lists(arg, merged)}"
-            else:
-                remaining.append(arg)
-        options = (*remaining, "--set", merged)
-    return tuple(options)
-
-
-def _merge_lists(*settings: str) -> str:
-    """Join YAML flow lists: a phase needs the tolerations for all of its nodes."""
-    items: list[str] = []
-    for setting in settings:
-        value = setting.partition("=")[2].strip()
-        if value.startswith("[") and value.endswith("]") and (entries := value[1:-1].strip(", ")):
-            items.append(entries)
-    return f"[{', '.join(dict.fromkeys(items))}]"

@@ -2,7 +2,6 @@
 
 import os
 import sys
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -19,13 +18,14 @@ from stressor.base.common.options import (
     tolerate_silence_option,
 )
 from stressor.base.common.parameters import Duration, combine_options
+from stressor.base.common.run_options import read_options
 from stressor.base.common.startup import announce_startup
-from stressor.load.plan.suites import PHASE_FILE
+from stressor.load.plan.suites import PHASE_FILE, format_phase_file_argument
 
 load_options = combine_options(
     soak_for_option, stages_option, churn_option, tolerate_silence_option, overrides_option, exclude_node_option
 )
-"""The options with which `plan`, `preflight` and `run` change a suite's load. Each is a field of PlanOptions."""
+"""The options with which `plan`, `preflight` and `run` change a suite's load. Each is a field of RunOptions."""
 election_timeout_option = click.option(
     "--election-timeout",
     "election_timeout_s",
@@ -51,7 +51,7 @@ election_timeout_option = click.option(
 @click.option("-v", "--verbose", is_flag=True, help="Show every step, with its command, limits, gates and objects.")
 @output_option
 def plan(
-    phasefile: Path, dry_run: str | None, out: Path | None, force: bool, verbose: bool, output: str, **params: Any
+    phasefile: Path, dry_run: str | None, out: Path | None, force: bool, verbose: bool, output: str, **_options: Any
 ) -> None:
     """Show what a run would do: its phases, nodes, risks and duration.
 
@@ -66,9 +66,9 @@ def plan(
     with announce_startup():
         from stressor.load.plan.preview import preview_plan
         from stressor.load.plan.render import render_plan_json, render_plan_summary, render_plan_text
-        from stressor.load.plan.service import PlanOptions, load_plan_source
+        from stressor.load.plan.service import load_plan_source
 
-    options = PlanOptions(**params)
+    options = read_options(click.get_current_context(), "plan", format_phase_file_argument(phasefile))
     source = load_plan_source(phasefile, options, os.environ)
     if dry_run is None:
         preview = preview_plan(source, options, fit_to_cluster=None, out=out, force=force)
@@ -77,7 +77,7 @@ def plan(
         from stressor.load.preflight.fit_service import fetch_unavailable_workers, fit_to_cluster
 
         if not source.is_saved_plan and (unavailable := fetch_unavailable_workers(source.inventory)):
-            source = load_plan_source(phasefile, replace(options, unavailable_nodes=unavailable), os.environ)
+            source = load_plan_source(phasefile, options, os.environ, unavailable_nodes=unavailable)
         preview = preview_plan(source, options, fit_to_cluster=fit_to_cluster, out=out, force=force)
     render_text = render_plan_text if verbose else render_plan_summary
     click.echo((render_plan_json if output == "json" else render_text)(preview), nl=False)

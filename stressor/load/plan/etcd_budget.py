@@ -3,10 +3,11 @@
 from collections.abc import Mapping
 from dataclasses import replace
 
+from stressor.base.common.run_options import RunOptions
 from stressor.base.model.hosts import Inventory
 from stressor.base.model.plans import Phase, Plan
 from stressor.engine.controller.parts import expand_parts
-from stressor.load.plan.obstacles import FitOptions, Obstacle
+from stressor.load.plan.obstacles import Obstacle
 from stressor.load.plan.search_ranges import is_capacity_search
 from stressor.load.plan.workers_only import UNWATCHED_ETCD_CHECK
 from stressor.measure.probe.planning import ETCD_SPACE, ETCD_SPACE_CHECK, find_read_only_reason
@@ -27,7 +28,7 @@ def has_api_stages(plan: Plan, phase: Phase) -> bool:
     return any(load.part and get_workload(load.kind).has_generator_pods for load in loads)
 
 
-def budget_api_stages(phase: Phase, usage_by_host: Mapping[str, DbUsage], options: FitOptions) -> Phase:
+def budget_api_stages(phase: Phase, usage_by_host: Mapping[str, DbUsage], options: RunOptions) -> Phase:
     """Return the soak with a gate on etcd's size, or without its API load if that may not fit (I11)."""
     if obstacle := find_lack_of_space(options, usage_by_host):
         return leave_out_api_load(phase, obstacle.reason)
@@ -51,16 +52,16 @@ def has_unbudgeted_writes(phase: Phase) -> bool:
     )
 
 
-def find_write_ban(inventory: Inventory, options: FitOptions, usage_by_host: Mapping[str, DbUsage]) -> str:
+def find_write_ban(inventory: Inventory, options: RunOptions, usage_by_host: Mapping[str, DbUsage]) -> str:
     """Return why no load may write to etcd on purpose, or ""."""
     reason = find_read_only_reason(inventory, accepts_unwatched_etcd=UNWATCHED_ETCD_CHECK in options.accepted)
     obstacle = find_lack_of_space(options, usage_by_host)
     return reason or (obstacle.reason if obstacle else "")
 
 
-def find_lack_of_space(options: FitOptions, usage_by_host: Mapping[str, DbUsage]) -> Obstacle | None:
+def find_lack_of_space(options: RunOptions, usage_by_host: Mapping[str, DbUsage]) -> Obstacle | None:
     """Return why etcd may have no room for unbudgeted writes. A member that cannot be read may be full (I11)."""
-    commands = (options.format_command("etcd", "compact"), options.format_command("etcd", "defrag"))
+    commands = (options.format_cluster_command("etcd", "compact"), options.format_cluster_command("etcd", "defrag"))
     if ETCD_SPACE_CHECK in options.accepted:
         return Obstacle(ETCD_SPACE, commands, refusal_code="etcd-space-insufficient")
     for host, usage in usage_by_host.items():
@@ -72,7 +73,7 @@ def find_lack_of_space(options: FitOptions, usage_by_host: Mapping[str, DbUsage]
     return None
 
 
-def apply_etcd_budget(phase: Phase, usage_by_host: Mapping[str, DbUsage], options: FitOptions) -> Phase | Obstacle:
+def apply_etcd_budget(phase: Phase, usage_by_host: Mapping[str, DbUsage], options: RunOptions) -> Phase | Obstacle:
     """Limit the phase by the largest database and the smallest quota. A member that cannot be read may have them (I11).
 
     A saved plan already has a ceiling and a budget. Both can only fall, so it never writes more than was reviewed.
@@ -98,7 +99,7 @@ def apply_etcd_budget(phase: Phase, usage_by_host: Mapping[str, DbUsage], option
         fullest = min(sorted(usage_by_host), key=lambda name: quotas_bytes[name] - sizes_bytes[name])
         shown_usage = format_db_usage(usage_by_host[fullest])
         reason = f"the etcd on {fullest} has too little space for its writes ({shown_usage})"
-        commands = (options.format_command("etcd", "compact"), options.format_command("etcd", "defrag"))
+        commands = (options.format_cluster_command("etcd", "compact"), options.format_cluster_command("etcd", "defrag"))
         # The fallback writes too, and without a budget.
         return Obstacle(reason, commands, allows_fallback=False, refusal_code="etcd-space-insufficient")
     assert fitted.ramp_range is not None
@@ -106,6 +107,6 @@ def apply_etcd_budget(phase: Phase, usage_by_host: Mapping[str, DbUsage], option
     return replace(fitted, ramp_range=replace(fitted.ramp_range, load_budget=min(budgets, default=None)))
 
 
-def _report_unknown_space(cause: str, options: FitOptions) -> Obstacle:
-    reason = f"its writes cannot be budgeted, because {cause} (see {options.format_command('etcd', 'status')})"
+def _report_unknown_space(cause: str, options: RunOptions) -> Obstacle:
+    reason = f"its writes cannot be budgeted, because {cause} (see {options.format_cluster_command('etcd', 'status')})"
     return Obstacle(reason, refusal_code="etcd-space-unknown")

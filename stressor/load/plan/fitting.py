@@ -9,12 +9,12 @@ from dataclasses import dataclass, field, replace
 
 from stressor.access.kube.scheduling import SCHEDULING_CHECK
 from stressor.base.common.checks import Check, CheckFinding
+from stressor.base.common.run_options import RunOptions
 from stressor.base.model.hosts import Inventory, Role
 from stressor.base.model.plans import Phase, Plan, UnmeasuredPhase
 from stressor.load.plan.etcd_budget import find_write_ban, has_api_stages, has_unbudgeted_writes
 from stressor.load.plan.node_choice import add_standby_hosts, describe_open_choices, list_standby_hosts
 from stressor.load.plan.obstacles import (
-    FitOptions,
     Obstacle,
     format_enabling_command,
     join_reasons,
@@ -43,7 +43,7 @@ class FittedSuite:
 
     source: PlanSource
     unfitted: PlanSource
-    options: FitOptions
+    options: RunOptions
     widest_plan: Plan
     notes: tuple[str, ...] = ()
     failures: tuple[CheckFinding, ...] = ()
@@ -98,7 +98,7 @@ def reduce_forbidden_writes(source: PlanSource, ban: str) -> tuple[PlanSource, t
     return replace_phases(source, phases), tuple(notes)
 
 
-def fit_offline(source: PlanSource, options: FitOptions) -> FittedSuite:
+def fit_offline(source: PlanSource, options: RunOptions) -> FittedSuite:
     """Fit the suite as far as the inventory allows."""
     if not needs_fitting(source):
         return FittedSuite(source, source, options, source.plan)
@@ -110,7 +110,7 @@ def fit_offline(source: PlanSource, options: FitOptions) -> FittedSuite:
 
 
 def fit_phases(
-    source: PlanSource, unfitted: PlanSource, options: FitOptions, find_cluster_obstacles: FindObstacles
+    source: PlanSource, unfitted: PlanSource, options: RunOptions, find_cluster_obstacles: FindObstacles
 ) -> FittedSuite:
     """Keep, replace or leave out each phase. `source` is `unfitted` with its nodes, levels and budgets decided."""
     if source.is_saved_plan and options.inventory is None:
@@ -136,7 +136,7 @@ def fit_phases(
 class _PhaseFitter:
     source: PlanSource
     unfitted: PlanSource
-    options: FitOptions
+    options: RunOptions
     find_cluster_obstacles: FindObstacles
     unmeasured: list[UnmeasuredPhase] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)

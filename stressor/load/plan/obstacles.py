@@ -1,17 +1,16 @@
 """The reasons why a phase cannot run safely on a cluster, and the command that removes them."""
 
 import re
-import shlex
-from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from stressor.base.common.bystanders import REASON_PLACEHOLDER, format_declare_commands
+from stressor.base.common.run_options import RunOptions
 from stressor.base.model.hosts import Inventory, Role
 from stressor.base.model.plans import Phase, Plan
-from stressor.load.plan.advised_options import add_settings
 from stressor.load.plan.search_ranges import is_capacity_search
-from stressor.load.plan.service import PlanSource, build_plan_args
+from stressor.load.plan.service import PlanSource, build_plan_options
 from stressor.load.plan.suites import format_phase_file_argument
 from stressor.load.plan.workers_only import UNWATCHED_ETCD_CHECK, list_phases_needing_reason
 from stressor.measure.registry import get_workload, has_judged_objective, list_unmet_requirements
@@ -21,33 +20,17 @@ _STEP_LABEL = re.compile(r"^step \d+ \([^)]*\): ")
 
 
 @dataclass(frozen=True, slots=True)
-class FitOptions:
-    """The options, besides those of the plan, that decide what may run or that a printed command must repeat.
-
-    `inventory` is the value of --inventory, and `accepted` has the reasons of --accept by check.
-    """
-
-    inventory: str | None = None
-    unknown_storage_reason: str | None = None
-    accepted: Mapping[str, str] = field(default_factory=dict)
-    pull_secret: str | None = None
-
-    def format_command(self, *args: str) -> str:
-        inventory = ("--inventory", self.inventory) if self.inventory else ()
-        return shlex.join(("stressor", *args, *inventory))
-
-
-@dataclass(frozen=True, slots=True)
 class Obstacle:
-    """One reason why a phase cannot run. It is removed by running `commands`, and then the phase with `run_args` and
-    `settings` (PHASE.KEY=VALUE).
+    """One reason why a phase cannot run. It is removed by running `commands`, and then the phase with `settings`
+    (PHASE.KEY=VALUE), a reason for `check_to_accept`, and one for unknown storage if `needs_storage_reason`.
 
     Preflight refuses a phase that is not optional for most obstacles. The others have a `refusal_code`.
     """
 
     reason: str
     commands: tuple[str, ...] = ()
-    run_args: tuple[str, ...] = ()
+    check_to_accept: str = ""
+    needs_storage_reason: bool = False
     settings: tuple[str, ...] = ()
     allows_fallback: bool = True
     refusal_code: str = ""
@@ -57,22 +40,28 @@ def join_reasons(obstacles: Sequence[Obstacle]) -> str:
     return "; ".join(dict.fromkeys(obstacle.reason for obstacle in obstacles))
 
 
-def format_enabling_command(source: PlanSource, options: FitOptions, name: str, obstacles: Sequence[Obstacle]) -> str:
+def format_enabling_command(source: PlanSource, options: RunOptions, name: str, obstacles: Sequence[Obstacle]) -> str:
     """Return the command that removes all the obstacles and runs only the phase `name`."""
-    overrides = tuple(text for text in source.overrides if text.startswith(f"{name}."))
-    # The first two arguments name the inventory, which `options` does only if the operator did.
-    args = build_plan_args(replace(source, phases=(name,), overrides=overrides))[2:]
-    if options.pull_secret:
-        args += ("--pull-secret", options.pull_secret)
-    if options.unknown_storage_reason:
-        args += ("--accept-unknown-storage", options.unknown_storage_reason)
-    for check, reason in options.accepted.items():
-        args += ("--accept", f"{check}={reason}")
+    advised = replace(
+        build_plan_options(source),
+        phasefile=get_suite_argument(source),
+        phases=name,
+        overrides=tuple(text for text in source.overrides if text.startswith(f"{name}.")),
+        config=options.config,
+        inventory=options.inventory,
+        pull_secret=options.pull_secret,
+        accept_unknown_storage=options.accept_unknown_storage,
+        accept=options.accept,
+    )
     commands: list[str] = []
     for obstacle in dict.fromkeys(obstacles):
         commands += obstacle.commands
-        args = add_settings((*args, *obstacle.run_args), obstacle.settings)
-    commands.append(options.format_command("run", get_suite_argument(source), *args))
+        advised = advised.add_settings(obstacle.settings)
+        if obstacle.check_to_accept:
+            advised = replace(advised, accept=(*advised.accept, f"{obstacle.check_to_accept}={REASON_PLACEHOLDER}"))
+        if obstacle.needs_storage_reason:
+            advised = replace(advised, accept_unknown_storage=REASON_PLACEHOLDER)
+    commands.append(advised.format_command("run"))
     return " && ".join(dict.fromkeys(commands))
 
 
@@ -86,7 +75,7 @@ def needs_probe(phase: Phase) -> bool:
     return has_judged_objective(phase) or is_capacity_search(phase)
 
 
-def list_inventory_obstacles(phase: Phase, plan: Plan, inventory: Inventory, options: FitOptions) -> Iterator[Obstacle]:
+def list_inventory_obstacles(phase: Phase, plan: Plan, inventory: Inventory, options: RunOptions) -> Iterator[Obstacle]:
     """Yield what is known without contacting the cluster. `plan` has only this phase."""
     workload = get_workload(phase.kind)
     if inventory.workers_only and workload.search and workload.search.build_fallback_phase is not None:
@@ -109,8 +98,8 @@ def list_inventory_obstacles(phase: Phase, plan: Plan, inventory: Inventory, opt
         yield Obstacle(error)
 
     if inventory.workers_only and list_phases_needing_reason((phase,)) and UNWATCHED_ETCD_CHECK not in options.accepted:
-        accept_args = ("--accept", f"{UNWATCHED_ETCD_CHECK}={REASON_PLACEHOLDER}")
-        yield Obstacle("it writes to storage or to etcd, and the provider's etcd is not watched", run_args=accept_args)
+        reason = "it writes to storage or to etcd, and the provider's etcd is not watched"
+        yield Obstacle(reason, check_to_accept=UNWATCHED_ETCD_CHECK)
 
 
 def list_storage_obstacles(
@@ -133,7 +122,7 @@ def list_storage_obstacles(
         return
     if unproven and not unknown_reason:
         reason = f"the storage of {unproven[0].load_host} is not proven separate from etcd's"
-        yield Obstacle(reason, run_args=("--accept-unknown-storage", REASON_PLACEHOLDER))
+        yield Obstacle(reason, needs_storage_reason=True)
     if obstacle := find_missing_ceiling(phase, pairs):
         yield obstacle
 

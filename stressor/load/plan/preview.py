@@ -14,22 +14,20 @@ from stressor.access.state.known_clusters import read_stored_uid
 from stressor.access.state.lifeline import compute_access_digest, get_lifeline_path, get_state_dir, read_lifeline
 from stressor.access.state.protection import describe_protection
 from stressor.base.common.checks import Check, CheckFinding, CheckLevel
+from stressor.base.common.run_options import RunOptions
 from stressor.base.errors import ConfigError, KubeError
 from stressor.base.model.hosts import Host, Inventory
 from stressor.base.model.plans import Plan, Step
 from stressor.engine.controller import schedule
 from stressor.engine.controller.etcd_coverage import list_coverage_gaps
-from stressor.load.plan.advised_options import add_changes, add_settings
 from stressor.load.plan.drift import PlannedCluster
 from stressor.load.plan.excluded_nodes import list_unused_workers
 from stressor.load.plan.fitting import NOTHING_TO_MEASURE, NOTHING_TO_MEASURE_CODE, FittedSuite, fit_offline
 from stressor.load.plan.level_checks import list_placement_changes
-from stressor.load.plan.obstacles import FitOptions
 from stressor.load.plan.plan_file import PlanFile, write_plan
 from stressor.load.plan.render import PlanPreview
 from stressor.load.plan.service import (
     API_DEADLINE_S,
-    PlanOptions,
     PlanSource,
     detect_used_node_drift,
     fetch_cluster_state,
@@ -52,9 +50,9 @@ _CLUSTER = Check(CLUSTER_CHECK)
 
 def preview_plan(
     source: PlanSource,
-    options: PlanOptions,
+    options: RunOptions,
     *,
-    fit_to_cluster: Callable[[PlanSource, FitOptions], FittedSuite] | None,
+    fit_to_cluster: Callable[[PlanSource, RunOptions], FittedSuite] | None,
     out: Path | None,
     force: bool,
 ) -> PlanPreview:
@@ -62,7 +60,7 @@ def preview_plan(
 
     Without `fit_to_cluster`, no host or API is contacted.
     """
-    fitted = (fit_to_cluster or fit_offline)(source, FitOptions(inventory=options.inventory))
+    fitted = (fit_to_cluster or fit_offline)(source, options)
     source = fitted.source
     findings, cluster = _check_against_server(source) if fit_to_cluster else ((), source.planned_cluster)
     findings = (*findings, *fitted.failures)
@@ -75,40 +73,38 @@ def preview_plan(
         source=source.path,
         errors=tuple(errors),
         storage=isolation.touches_storage(source.suite, list_storage_kinds()),
-        args=options.to_args(),
+        options=replace(options, phasefile=format_phase_file_argument(Path(source.path))),
         findings=findings,
         cluster=cluster,
         has_follow_up=source.has_follow_up and out is None,
         plan_for_estimate=build_plan_for_estimate(source, has_follow_up=out is None),
         notes=(*source.notes, *fitted.notes),
         error_code=next(iter(errors.values()), None),
-        argument=format_phase_file_argument(Path(source.path)),
-        inventory_option=options.inventory,
         needs_drill=_has_undrilled_host(source),
         phase_gates=tuple(gate for phase in source.suite.phases for gate in phase.gates),
         phases=source.planned_phases,
         usable=source.inputs.usable,
     )
-    if preview.argument in list_builtin_suites():
-        preview = _add_advised_args(preview)
+    if preview.options.phasefile in list_builtin_suites():
+        preview = _add_advised_options(preview)
     if out is None or preview.is_refused:
         return preview
     write_plan(out, build_plan_file(source, cluster), force=force)
     return replace(preview, written_to=str(out))
 
 
-def _add_advised_args(preview: PlanPreview) -> PlanPreview:
+def _add_advised_options(preview: PlanPreview) -> PlanPreview:
     """Keep the fixes for a refusal apart from the advice of warnings, which the operator may ignore."""
-    required_args = add_changes(preview.args, list_placement_changes(preview.phases, preview.usable))
-    required_args = add_changes(required_args, list_timing_changes(preview.plan))
-    required_args = add_settings(required_args, _list_settings(preview.findings, CheckLevel.FAIL))
-    optional_args = add_changes(required_args, list_warning_changes(preview.phases, preview.usable, preview.plan))
-    optional_args = add_changes(optional_args, list_node_changes(preview.plan.steps))
-    optional_args = add_settings(optional_args, _list_settings(preview.findings, CheckLevel.WARN))
+    required = preview.options.add_changes(list_placement_changes(preview.phases, preview.usable))
+    required = required.add_changes(list_timing_changes(preview.plan))
+    required = required.add_settings(_list_settings(preview.findings, CheckLevel.FAIL))
+    optional = required.add_changes(list_warning_changes(preview.phases, preview.usable, preview.plan))
+    optional = optional.add_changes(list_node_changes(preview.plan.steps))
+    optional = optional.add_settings(_list_settings(preview.findings, CheckLevel.WARN))
     return replace(
         preview,
-        required_args=required_args if required_args != preview.args else (),
-        optional_args=optional_args if optional_args != required_args else (),
+        required_options=required if required != preview.options else None,
+        optional_options=optional if optional != required else None,
     )
 
 

@@ -1,7 +1,6 @@
 """Render a plan for review: objects, nodes, limits, privileges, gates, deadlines, and how to stop and undo it."""
 
 import math
-import shlex
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 
@@ -12,6 +11,7 @@ from stressor.access.kube.priority import PRIORITY_CLASS
 from stressor.access.kube.taints import CONTROL_PLANE_TOLERATIONS, format_toleration, list_tolerations
 from stressor.base import wire
 from stressor.base.common.checks import CheckFinding, CheckLevel, render_finding, select_problems
+from stressor.base.common.run_options import RunOptions
 from stressor.base.common.text import (
     RULE,
     NextStep,
@@ -73,8 +73,6 @@ def describe_deferred_phases(plan: Plan, *, has_follow_up: bool = False) -> Iter
         yield f"not in this run: {names}; {action} once {prerequisites} can be evaluated"
 
 
-_RUN_ONLY = ("--max-duration",)
-"""Plan options that `preflight` does not accept."""
 _STORAGE_NOTE = "the run first checks whether the load shares storage with etcd"
 _STALLS = frozendict({"cpu": "CPU", "io": "I/O", "memory": "memory"})
 
@@ -96,14 +94,13 @@ def describe_guard_limit(limit: TripLimit) -> str:
 class PlanPreview:
     """A plan and the results of checking it.
 
-    `source` is the file that was read, and `args` are the options needed to run the same plan. `errors` are offline
+    `source` is the file that was read, and `options` are those needed to run the same plan. `errors` are offline
     reasons to refuse it. `findings` and `cluster` come from the API and are empty if it was not queried. `storage`
     means that the load writes to disk, so a run checks isolation first. `written_to` is the saved plan file.
-    `error_code` identifies the first of `errors`. `argument` is the shortest PHASEFILE argument for `source`, and
-    `inventory_option` the value of --inventory. `phase_gates` are the gates that the phase file sets itself.
+    `error_code` identifies the first of `errors`. `phase_gates` are the gates that the phase file sets itself.
     `phases` are the planned phases as written, and `usable` has what was read about the size of their nodes.
-    For a built-in suite, `required_args` are `args` with the changes that fix a refusal, and `optional_args` also
-    follow the advice of the warnings. Each is empty if it would add nothing.
+    For a built-in suite, `required_options` have the changes that fix a refusal, and `optional_options` also
+    follow the advice of the warnings. Each is None if it would add nothing.
     `plan_for_estimate` assumes a size for the nodes that were not read, and has the time of the follow-up runs.
     """
 
@@ -112,21 +109,19 @@ class PlanPreview:
     source: str
     errors: tuple[str, ...]
     storage: bool
-    args: tuple[str, ...] = ()
+    options: RunOptions = field(default_factory=RunOptions)
     findings: tuple[CheckFinding, ...] = ()
     cluster: PlannedCluster | None = None
     written_to: str | None = None
     notes: tuple[str, ...] = ()
     error_code: str | None = None
-    argument: str | None = None
-    inventory_option: str | None = None
     needs_drill: bool = False
     phase_gates: tuple[Gate, ...] = ()
     phases: tuple[Phase, ...] = ()
     usable: UsableByHost = field(default_factory=dict)
     has_follow_up: bool = False
-    required_args: tuple[str, ...] = ()
-    optional_args: tuple[str, ...] = ()
+    required_options: RunOptions | None = None
+    optional_options: RunOptions | None = None
     plan_for_estimate: Plan | None = None
 
     @property
@@ -149,27 +144,23 @@ class PlanPreview:
         return _suggest_next_step(self).command
 
 
-def _format_plan_command(preview: PlanPreview, args: tuple[str, ...]) -> str:
-    inventory = ("--inventory", preview.inventory_option) if preview.inventory_option else ()
+def _format_plan_command(preview: PlanPreview, options: RunOptions) -> str:
     dry_run = ("--dry-run=server",) if preview.findings else ()
-    return shlex.join(("stressor", "plan", preview.argument or preview.source, *args, *dry_run, *inventory))
+    return options.format_command("plan", *dry_run)
 
 
 def _suggest_next_step(preview: PlanPreview) -> NextStep:
-    inventory = ("--inventory", preview.inventory_option) if preview.inventory_option else ()
-    source = preview.argument or preview.source
-    if preview.required_args:
-        return NextStep(_format_plan_command(preview, preview.required_args), CHECK_SETTINGS)
+    options = preview.options
+    if preview.required_options:
+        return NextStep(_format_plan_command(preview, preview.required_options), CHECK_SETTINGS)
     if preview.is_refused:
-        return NextStep(_format_plan_command(preview, preview.args), "fix the reason for the refusal")
-    args = (source, *preview.args, *inventory) if preview.written_to is None else (preview.written_to,)
+        return NextStep(_format_plan_command(preview, options), "fix the reason for the refusal")
+    if preview.written_to is not None:
+        options = RunOptions(phasefile=preview.written_to)
     if preview.needs_drill:
-        options = [arg for pair in zip(args[1::2], args[2::2], strict=True) if pair[0] not in _RUN_ONLY for arg in pair]
-        return NextStep(shlex.join(("stressor", "preflight", "--prepare", args[0], *options)))
+        return NextStep(options.format_check_command(prepare=True))
     needs_reason = preview.plan.workers_only and list_phases_needing_reason(preview.plan.steps)
-    return NextStep(
-        shlex.join(("stressor", "run", *args)), f"add {ACCEPT_OPTION} to this command" if needs_reason else ""
-    )
+    return NextStep(options.format_command("run"), f"add {ACCEPT_OPTION} to this command" if needs_reason else "")
 
 
 def render_plan_json(preview: PlanPreview) -> str:
@@ -235,7 +226,8 @@ def _render_summary_lines(preview: PlanPreview) -> Iterator[str]:
 
 def _render_heading(preview: PlanPreview) -> Iterator[str]:
     plan = preview.plan
-    yield from format_row("PLAN", f"suite {plan.suite}  cluster {plan.cluster}  ({preview.argument or preview.source})")
+    argument = preview.options.phasefile or preview.source
+    yield from format_row("PLAN", f"suite {plan.suite}  cluster {plan.cluster}  ({argument})")
     yield from format_row("image", plan.image)
 
 
@@ -326,8 +318,8 @@ def _render_verdict(preview: PlanPreview) -> Iterator[str]:
         yield from format_row("WARN", warning)
     for finding in select_problems(preview.findings):
         yield from render_finding(finding)
-    if preview.optional_args:
-        yield from render_advised_command(_format_plan_command(preview, preview.optional_args))
+    if preview.optional_options:
+        yield from render_advised_command(_format_plan_command(preview, preview.optional_options))
     for error in preview.errors:
         yield from format_row("REFUSED", error)
     if preview.is_refused and not preview.errors:

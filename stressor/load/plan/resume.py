@@ -5,7 +5,6 @@ provides the planned phases and their results.
 """
 
 import math
-import shlex
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -25,7 +24,7 @@ from stressor.engine.controller.dependencies import (
 )
 from stressor.engine.journal.reader import read_journal
 from stressor.load.plan.drift import detect_suite_drift
-from stressor.load.plan.service import PlanSource, build_plan_args, restrict_to_phases
+from stressor.load.plan.service import PlanSource, build_plan_options, restrict_to_phases
 from stressor.load.plan.soak_runs import SoakInputs, SoakRun
 from stressor.measure.registry import SOAK_KINDS
 from stressor.measure.report.builder import build_report
@@ -98,8 +97,7 @@ def _build_deferred_plan_command(run: str, source: PlanSource) -> str:
     if not source.plan.deferred:
         return ""
     deferred = tuple(phase.name for phase in source.plan.deferred)
-    args = build_plan_args(replace(source, phases=deferred, levels_from=(run,)))
-    return shlex.join(("stressor", "plan", source.phasefile, *args))
+    return replace(build_plan_options(source), phases=",".join(deferred), levels_from=(run,)).format_command("plan")
 
 
 def _apply_soak_levels(source: PlanSource, sustained: tuple[SustainedLoad, ...]) -> PlanSource:

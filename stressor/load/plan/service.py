@@ -3,7 +3,6 @@
 `run` and `plan` share this code, so what is shown is what runs. Nothing here changes a host or the cluster.
 """
 
-import shlex
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -21,8 +20,9 @@ from stressor.access.ssh.host_keys import load_trusted_keys
 from stressor.access.state.lookup import find_journal
 from stressor.base.common.discovered import strip_discovered_hosts
 from stressor.base.common.excluded_nodes import describe_excluded_nodes
+from stressor.base.common.run_options import RunOptions
 from stressor.base.common.text import escape_unprintable
-from stressor.base.common.units import format_duration_literal, format_number, parse_duration
+from stressor.base.common.units import format_duration_literal, parse_duration
 from stressor.base.errors import ConfigError, KubeError, Refused
 from stressor.base.model.hosts import ExcludedNode, ExclusionReason, HealthCheck, Host, Inventory, Route
 from stressor.base.model.plans import Phase, Plan, Step, Suite
@@ -32,7 +32,7 @@ from stressor.engine.controller.election_timeout import compute_slow_fsync_s, ma
 from stressor.engine.controller.schedule import validate_plan_duration
 from stressor.engine.journal.reader import read_journal
 from stressor.engine.signals.registry import list_suite_signals
-from stressor.load.plan.advised_options import FixableRefusal, PlacementError, add_settings
+from stressor.load.plan.advised_options import FixableRefusal, PlacementError
 from stressor.load.plan.drift import (
     PlanDifference,
     PlanInputs,
@@ -321,56 +321,6 @@ FIXED_OPTION_MESSAGE = "cannot be changed in a saved plan: create a new plan wit
 
 
 @dataclass(frozen=True, slots=True)
-class PlanOptions:
-    """Command-line options that determine the plan; None if not given.
-
-    `unavailable_nodes` is not an option: the API reported them, or a resumed soak has stored them.
-    """
-
-    inventory: str | None = None
-    image: str | None = None
-    election_timeout_s: float | None = None
-    phases: str | None = None
-    max_duration: str | None = None
-    levels_from: tuple[str, ...] = ()
-    resolve: ResolveOptions = DEFAULT_RESOLVE_OPTIONS
-    soak_for: str | None = None
-    overrides: tuple[str, ...] = ()
-    exclude_nodes: tuple[str, ...] = ()
-    unavailable_nodes: tuple[ExcludedNode, ...] = ()
-    tolerate_silence: str | None = None
-    churn: float | None = None
-    stages: str | None = None
-
-    @property
-    def has_overrides(self) -> bool:
-        soak_options = (self.soak_for, self.tolerate_silence, self.churn, self.stages)
-        return any(option is not None for option in soak_options) or bool(self.overrides)
-
-    def to_args(self) -> tuple[str, ...]:
-        """Return the options that affect the plan as command-line arguments."""
-        given = {
-            "--image": self.image,
-            "--election-timeout": self.election_timeout_s,
-            "--phases": self.phases,
-            "--max-duration": self.max_duration,
-            "--for": self.soak_for,
-            "--stages": self.stages,
-            "--churn": self.churn,
-            "--tolerate-silence": self.tolerate_silence,
-        }
-        runs = (("--levels-from", run) for run in self.levels_from)
-        overrides = (("--set", text) for text in self.overrides)
-        exclusions = (("--exclude-node", name) for name in self.exclude_nodes)
-        return tuple(
-            arg
-            for name, value in (*given.items(), *overrides, *exclusions, *runs)
-            if value is not None
-            for arg in (name, value if isinstance(value, str) else format_number(value, 15))
-        )
-
-
-@dataclass(frozen=True, slots=True)
 class PlanSource:
     """A loaded and planned phase file or plan file.
 
@@ -421,21 +371,28 @@ class PlanSource:
 
 
 def load_plan_source(
-    path: Path, options: PlanOptions, env: Mapping[str, str], on_inventory: Callable[[Inventory], None] = lambda _: None
+    path: Path,
+    options: RunOptions,
+    env: Mapping[str, str],
+    on_inventory: Callable[[Inventory], None] = lambda _: None,
+    *,
+    unavailable_nodes: tuple[ExcludedNode, ...] = (),
+    resolve: ResolveOptions = DEFAULT_RESOLVE_OPTIONS,
 ) -> PlanSource:
     """Load a phase file or plan file, detected by content.
 
     `on_inventory` is called as soon as the inventory is loaded, so that an invalid phase file cannot suppress it.
+    `unavailable_nodes` get no load: the API reported them, or a resumed soak has stored them.
     Raises ConfigError for invalid input, and Refused for a plan whose inputs have drifted or if too few nodes remain.
     """
     if is_plan_file(path):
-        return _load_saved_plan(path, options, on_inventory)
+        return _load_saved_plan(path, options, on_inventory, resolve)
     # Config files apply to phase files, never to saved plans.
     flags = {"inventory": options.inventory, "image": options.image, "election_timeout": options.election_timeout_s}
     config = load_settings(env, flags=flags)
-    inventory = open_inventory(config.inventory_path, options.resolve)
+    inventory = open_inventory(config.inventory_path, resolve)
     on_inventory(inventory)
-    inventory = exclude_nodes(inventory, options.exclude_nodes, options.unavailable_nodes)
+    inventory = exclude_nodes(inventory, options.exclude_nodes, unavailable_nodes)
     try:
         source = _load_phase_file(path, options, config, inventory)
     except ConfigError as error:
@@ -449,7 +406,7 @@ def load_plan_source(
 
 
 def _build_too_few_nodes_refusal(
-    on_all_nodes: PlanSource, options: PlanOptions, config: Settings, inventory: Inventory, error: ConfigError
+    on_all_nodes: PlanSource, options: RunOptions, config: Settings, inventory: Inventory, error: ConfigError
 ) -> FixableRefusal:
     refused = []
     for phase in on_all_nodes.suite.phases:
@@ -468,7 +425,7 @@ def _build_too_few_nodes_refusal(
     return refusal
 
 
-def _load_phase_file(path: Path, options: PlanOptions, config: Settings, inventory: Inventory) -> PlanSource:
+def _load_phase_file(path: Path, options: RunOptions, config: Settings, inventory: Inventory) -> PlanSource:
     phase_names = parse_phase_names(options.phases)
     soak_settings = list_soak_settings(options.churn, options.stages, path)
     settings = (*(text for text in options.overrides if text not in soak_settings), *soak_settings)
@@ -480,9 +437,8 @@ def _load_phase_file(path: Path, options: PlanOptions, config: Settings, invento
     try:
         source = _build_source(path, suite, inventory, config.image, timeout_s, limit, phase_names)
     except PlacementError as error:
-        args = add_settings(options.to_args(), error.settings)
-        inventory_args = ("--inventory", options.inventory) if options.inventory else ()
-        command = shlex.join(("stressor", "plan", format_phase_file_argument(path), *args, *inventory_args))
+        advised = replace(options, phasefile=format_phase_file_argument(path)).add_settings(error.settings)
+        command = advised.format_command("plan")
         raise ConfigError((*error.problems, f"choose the nodes A and B, then run: {command}")) from error
     notes = (*config.notes, *_describe_unused_overrides(overrides, suite), *source.notes)
     return replace(source, notes=notes, levels_from=options.levels_from, overrides=settings)
@@ -570,7 +526,7 @@ def refuse_differences(source: PlanSource, differences: tuple[PlanDifference, ..
     if not differences:
         return
     has_cluster = source.planned_cluster is not None
-    command = _format_replan_command(source.path, source.phasefile, build_plan_args(source), has_cluster=has_cluster)
+    command = _format_replan_command(source.path, build_plan_options(source), has_cluster=has_cluster)
     lines = "\n".join(f"  {escape_unprintable(str(difference))}" for difference in differences)
     raise Refused(
         f"REFUSED: {source.path} is out of date: its inputs have changed. Nothing was started.\n{lines}\n"
@@ -609,13 +565,15 @@ def _build_source(
     )
 
 
-def _load_saved_plan(path: Path, options: PlanOptions, on_inventory: Callable[[Inventory], None]) -> PlanSource:
+def _load_saved_plan(
+    path: Path, options: RunOptions, on_inventory: Callable[[Inventory], None], resolve: ResolveOptions
+) -> PlanSource:
     _reject_fixed_options(path, options)
     _refuse_other_version(path, read_outline(path), options.inventory)
     plan = read_plan(path)
     planned = plan.inputs
     # A saved plan is self-contained, so no config file is read.
-    inventory = open_inventory(Path(options.inventory or plan.inventory_path), options.resolve)
+    inventory = open_inventory(Path(options.inventory or plan.inventory_path), resolve)
     on_inventory(inventory)
     # The plan keeps the nodes that were reviewed, so it also keeps those that were passed over.
     inventory = replace(inventory, excluded_nodes=planned.inventory.excluded_nodes)
@@ -649,19 +607,19 @@ def _refuse_other_version(path: Path, outline: PlanOutline, inventory: str | Non
     if phasefile is None:
         lines.append(f"-> the built-in suite {Path(outline.phasefile).stem} is gone: CHANGELOG.md has its upgrade step")
         raise Refused("\n  ".join(map(escape_unprintable, lines)), code="plan-out-of-date")
-    args = ("--inventory", inventory or outline.inventory_path, *_list_saved_options(outline).to_args())
-    command = _format_replan_command(str(path), phasefile, args, has_cluster=saved.cluster is not None)
+    options = replace(_list_saved_options(outline), phasefile=phasefile, inventory=inventory or outline.inventory_path)
+    command = _format_replan_command(str(path), options, has_cluster=saved.cluster is not None)
     lines = [*map(escape_unprintable, lines), f"-> plan it again, and review the new plan: {command}"]
     raise Refused("\n  ".join(lines), code="plan-out-of-date", fields={"next_command": command})
 
 
-def _list_saved_options(outline: PlanOutline) -> PlanOptions:
+def _list_saved_options(outline: PlanOutline) -> RunOptions:
     saved = outline.inputs
     excluded = [node.name for node in saved.inventory.excluded_nodes if node.reason == ExclusionReason.OPERATOR]
     # An image that no option chose is not pinned: this version may need another one.
     inventory_image = saved.inventory.load_image
     is_chosen_image = saved.image != inventory_image if inventory_image else not is_default_image(saved.image)
-    return PlanOptions(
+    return RunOptions(
         image=saved.image if is_chosen_image else None,
         election_timeout_s=None if saved.election_timeout_s == ELECTION_TIMEOUT_S else saved.election_timeout_s,
         phases=",".join(outline.phases) or None,
@@ -674,7 +632,7 @@ def _list_saved_options(outline: PlanOutline) -> PlanOptions:
     )
 
 
-def _reject_fixed_options(path: Path, options: PlanOptions) -> None:
+def _reject_fixed_options(path: Path, options: RunOptions) -> None:
     given = {
         "--image": options.image,
         "--election-timeout": options.election_timeout_s,
@@ -712,18 +670,20 @@ def _describe_phase_file_changes(plan: PlanFile, inventory: Inventory) -> Iterab
         yield f"{path} has changed; using the saved steps: {difference}"
 
 
-def _format_replan_command(path: str, phasefile: str, args: Sequence[str], *, has_cluster: bool) -> str:
+def _format_replan_command(path: str, options: RunOptions, *, has_cluster: bool) -> str:
     """Return the command that saves the plan file at `path` again."""
     dry_run = ("--dry-run=server",) if has_cluster else ()
-    return shlex.join(("stressor", "plan", phasefile, *args, *dry_run, "--out", path, "--force"))
+    return options.format_command("plan", *dry_run, "--out", path, "--force")
 
 
-def build_plan_args(source: PlanSource) -> tuple[str, ...]:
+def build_plan_options(source: PlanSource) -> RunOptions:
     """Return the options that produce the same plan from the phase file."""
     image = None if source.image == source.inventory.load_image else source.image
     default = source.election_timeout_s == ELECTION_TIMEOUT_S
     limit = None if source.max_duration_s is None else f"{source.max_duration_s:.15g}s"
-    options = PlanOptions(
+    return RunOptions(
+        phasefile=source.phasefile,
+        inventory=source.inventory_path,
         image=image,
         election_timeout_s=None if default else source.election_timeout_s,
         phases=",".join(source.phases) or None,
@@ -734,7 +694,6 @@ def build_plan_args(source: PlanSource) -> tuple[str, ...]:
         exclude_nodes=list_operator_exclusions(source.inventory.excluded_nodes),
         tolerate_silence=format_tolerated_silence(source.suite.tolerate_silence_s),
     )
-    return ("--inventory", source.inventory_path, *options.to_args())
 
 
 def allow_idle_time(suite: Suite) -> Suite:

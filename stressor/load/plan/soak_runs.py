@@ -8,6 +8,7 @@ from pathlib import Path
 from stressor.access.state.lifeline import get_runs_dir, get_state_dir
 from stressor.access.state.lookup import find_journal, find_journal_in
 from stressor.base import wire
+from stressor.base.common.run_options import RunOptions
 from stressor.base.common.units import format_duration_literal
 from stressor.base.decoding import decode_record
 from stressor.base.errors import ConfigError, JournalError
@@ -18,7 +19,7 @@ from stressor.engine.journal.records import RecordKind
 from stressor.engine.journal.sections import iterate_lines
 from stressor.load.plan.excluded_nodes import list_operator_exclusions
 from stressor.load.plan.levels import resolve_levels
-from stressor.load.plan.service import PlanOptions, PlanSource
+from stressor.load.plan.service import PlanSource
 from stressor.load.plan.silence import format_tolerated_silence
 from stressor.measure.registry import SOAK_KINDS
 
@@ -103,20 +104,22 @@ def select_latest_part(runs: tuple[SoakRun, ...]) -> SoakRun:
     return runs[0]
 
 
-def inherit_options(options: PlanOptions, inputs: SoakInputs) -> PlanOptions:
+def inherit_options(options: RunOptions, inputs: SoakInputs) -> RunOptions:
     """Fill in the options that the soak was started with. What is given again is compared once it is planned."""
-    # A soak that has begun stays on its nodes, even if one that was passed over has recovered.
-    by_operator = list_operator_exclusions(inputs.excluded_nodes)
-    excluded = tuple(node for node in inputs.excluded_nodes if inputs.phases or node.name in by_operator)
     return replace(
         options,
         soak_for=options.soak_for or format_duration_literal(inputs.for_s),
         overrides=(*inputs.overrides, *(text for text in options.overrides if text not in inputs.overrides)),
         levels_from=options.levels_from or inputs.levels_from,
         phases=options.phases or inputs.selected,
-        unavailable_nodes=excluded,
         tolerate_silence=options.tolerate_silence or format_tolerated_silence(inputs.tolerate_silence_s),
     )
+
+
+def list_inherited_exclusions(inputs: SoakInputs) -> tuple[ExcludedNode, ...]:
+    """A soak that has begun stays on its nodes, even if one that was passed over has recovered."""
+    by_operator = list_operator_exclusions(inputs.excluded_nodes)
+    return tuple(node for node in inputs.excluded_nodes if inputs.phases or node.name in by_operator)
 
 
 def collect_soak_inputs(source: PlanSource, run: str, cluster_uid: str, selected: str | None) -> SoakInputs:

@@ -10,6 +10,7 @@ from dataclasses import replace
 
 from stressor.access.ssh.base import Remote
 from stressor.base.common.checks import CheckLevel
+from stressor.base.common.run_options import RunOptions
 from stressor.base.common.text import NextStep, format_next_step, format_row
 from stressor.base.common.verdict import exit_code_to_verdict
 from stressor.base.errors import ConfigError, KubeError
@@ -23,7 +24,7 @@ from stressor.load.preflight.cluster_facts import build_cluster_facts
 from stressor.load.preflight.render import PreflightResult, render_preflight_json, render_preflight_text
 from stressor.measure.report.formats.assessment_text import render_assessment_lines
 from stressor.measure.report.model import ClusterFacts, IdleFsyncFact, Requirements
-from stressor.measure.report.results.assessment.commands import Commands, Options
+from stressor.measure.report.results.assessment.commands import Commands
 from stressor.measure.report.results.assessment.etcd_disk import pool_fsyncs
 from stressor.measure.report.results.assessment.judge import assess_idle_cluster
 from stressor.measure.report.results.assessment.model import Assessment, Readiness, Status
@@ -81,7 +82,7 @@ def assess_preflight(
     request: service.PreflightRequest,
     run_checks: Callable[[service.PreflightRequest], PreflightResult],
     requirements: Requirements,
-    options: Options,
+    options: RunOptions,
 ) -> tuple[PreflightResult, Assessment | None]:
     """Run the checks and assess the cluster. Without its nodes there is no assessment, and the checks say why."""
     inventory, collector = request.inventory, ConfigCollector()
@@ -106,29 +107,25 @@ def assess_facts(
     facts: ClusterFacts,
     fsyncs: tuple[IdleFsyncFact, ...],
     requirements: Requirements,
-    options: Options,
+    options: RunOptions,
 ) -> Assessment:
     return assess_idle_cluster(
         inventory.cluster, facts, fsyncs, requirements, is_managed=inventory.workers_only, options=options
     )
 
 
-def build_kept_options(inventory: str | None, requirements_file: str | None) -> Options:
-    """Return the options that each advised command must repeat."""
-    options = {"--inventory": inventory, "--requirements": requirements_file}
-    return tuple((name, value) for name, value in options.items() if value)
-
-
-def render_assessed_text(result: PreflightResult, assessment: Assessment, options: Options, *, show_all: bool) -> str:
+def render_assessed_text(
+    result: PreflightResult, assessment: Assessment, options: RunOptions, *, show_all: bool
+) -> str:
     """`show_all` puts the checks first, and shows the remarks."""
     lines = render_assessment_lines(assessment if show_all else replace(assessment, remarks=()), verbose=True)
     if result.verdict is CheckLevel.FAIL and not show_all:
-        lines += format_row("NOTE", f"a run would be refused; `{result.invocation.format_preflight()}` says why")
+        lines += format_row("NOTE", f"a run would be refused; `{options.format_check_command()}` says why")
     lines += format_next_step(NextStep(_choose_next_command(result, assessment, options)))
     return (render_preflight_text(result, show_all=True) if show_all else "") + "\n".join(lines) + "\n"
 
 
-def render_assessed_json(result: PreflightResult, assessment: Assessment, options: Options) -> str:
+def render_assessed_json(result: PreflightResult, assessment: Assessment, options: RunOptions) -> str:
     """Render preflight's document with the assessment. Its verdict and exit code are the assessment's."""
     document = json.loads(render_preflight_json(result))
     document["verdict"] = exit_code_to_verdict(assessment.exit_code)
@@ -139,11 +136,11 @@ def render_assessed_json(result: PreflightResult, assessment: Assessment, option
     return json.dumps(document, indent=2) + "\n"
 
 
-def _choose_next_command(result: PreflightResult, assessment: Assessment, options: Options) -> str:
+def _choose_next_command(result: PreflightResult, assessment: Assessment, options: RunOptions) -> str:
     if assessment.verdict is Readiness.NOT_READY:
         return Commands((), options).add_options(ASSESS_COMMAND)
     if result.verdict is CheckLevel.FAIL:
-        return result.invocation.format_preflight()
+        return options.format_check_command()
     return Commands((), options).add_options("stressor run staging-full")
 
 

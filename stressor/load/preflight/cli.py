@@ -18,14 +18,15 @@ from stressor.base.common.options import (
     pull_secret_option,
     requirements_option,
 )
+from stressor.base.common.run_options import RunOptions, read_options
 from stressor.base.common.startup import announce_startup
 from stressor.base.common.text import format_row
 from stressor.base.errors import ConfigError
 from stressor.load.plan.cli import election_timeout_option, load_options
-from stressor.load.plan.suites import PHASE_FILE, format_phase_file_argument, list_builtin_suites, resolve_phase_file
+from stressor.load.plan.suites import PHASE_FILE, format_phase_file_argument, resolve_phase_file
 
 if TYPE_CHECKING:
-    from stressor.load.plan.service import PlanOptions
+    from stressor.access.inventory.resolution import ResolveOptions
     from stressor.load.preflight import render, service
     from stressor.load.preflight.prepare import Echo, RunChecks
     from stressor.measure.report.model import Requirements
@@ -69,19 +70,13 @@ _print_note = partial(click.echo, err=True)
 @output_option_with("junit")
 def preflight(
     phasefile: Path | None,
-    prepare: bool,
     replace_cluster: bool,
-    assess: bool,
-    requirements_file: str | None,
-    show_all: bool,
     ssh_config: str | None,
     image_file: str | None,
-    pull_secret: str | None,
-    only: tuple[str, ...],
     script: bool,
     answers: str | None,
     output: str,
-    **params: Any,
+    **_options: Any,
 ) -> None:
     """Check the hosts and the API to confirm that load can start safely and can be stopped.
 
@@ -104,17 +99,16 @@ def preflight(
       stressor preflight --only login --only clock
     """
     with announce_startup():
-        from stressor.access.config.load_image import override_image_file
         from stressor.access.inventory.resolution import ResolveOptions
-        from stressor.load.plan.service import PlanOptions
-        from stressor.load.preflight import audit, render, service
+        from stressor.load.preflight import audit, render
         from stressor.load.preflight.checks.host_audit import build_audit_commands
-        from stressor.load.preflight.next_step import Invocation
-        from stressor.safety.cluster.pull_secret import override_pull_secret
 
-    _check_prepare_options(prepare, image_file, is_partial=bool(only or script or answers is not None))
-    has_other_job = bool(prepare or only or script) or answers is not None or output == "junit"
-    requirements = _load_requirements(requirements_file, assess=assess, has_other_job=has_other_job)
+    argument = None if phasefile is None else format_phase_file_argument(phasefile)
+    options = read_options(click.get_current_context(), "preflight", argument)
+    is_partial = bool(options.only or script) or answers is not None
+    _check_prepare_options(options.prepare, image_file, is_partial=is_partial)
+    has_other_job = options.prepare or is_partial or output == "junit"
+    requirements = _load_requirements(options.requirements_file, assess=options.assess, has_other_job=has_other_job)
     if replace_cluster and (phasefile is not None or script or answers is not None):
         raise click.UsageError("--replace-cluster acts on the inventory: leave out PHASEFILE, --script and --answers")
     if script:
@@ -124,34 +118,42 @@ def preflight(
         audited = audit.evaluate_playbook_output(answers)
         click.echo(render.render_audit_text(audited), nl=False)
         sys.exit(int(audited.exit_code))
-    options = PlanOptions(**params, resolve=ResolveOptions(ssh_config, probes_logins=True))
-    argument = None if phasefile is None else format_phase_file_argument(phasefile)
-    invocation = Invocation(
-        argument,
-        (*options.to_args(), *(("--pull-secret", pull_secret) if pull_secret else ())),
-        options.inventory,
-        only,
-        accepts_overrides=argument in list_builtin_suites(),
-        checks_default_suite=prepare and phasefile is None,
-    )
-    echo = partial(click.echo, err=output != "text")
-    run_checks = partial(service.collect_result, echo=echo if show_all else lambda _line: None)
+    resolve = ResolveOptions(ssh_config, probes_logins=True)
     if replace_cluster:
-        _replace_cluster(options)
-    if prepare:
-        request = _load_request_to_prepare(phasefile, options)
+        _replace_cluster(options, resolve)
+    _check_and_exit(_load_request(phasefile, options, resolve, image_file), requirements, output)
+
+
+def _load_request(
+    phasefile: Path | None, options: RunOptions, resolve: ResolveOptions, image_file: str | None
+) -> service.PreflightRequest:
+    from stressor.access.config.load_image import override_image_file
+    from stressor.load.preflight import service
+    from stressor.load.preflight.next_step import Invocation
+    from stressor.safety.cluster.pull_secret import override_pull_secret
+
+    if options.prepare:
+        request = _load_request_to_prepare(phasefile, options, resolve)
     else:
-        request = service.load_request(phasefile, options, frozenset(only), _print_note)
-    cluster = override_image_file(override_pull_secret(request.inventory, pull_secret), image_file)
-    request = replace(request, invocation=invocation, inventory=cluster)
+        request = service.load_request(phasefile, options, frozenset(options.only), _print_note, resolve=resolve)
+    cluster = override_image_file(override_pull_secret(request.inventory, options.pull_secret), image_file)
+    return replace(request, invocation=Invocation(options), inventory=cluster)
+
+
+def _check_and_exit(request: service.PreflightRequest, requirements: Requirements | None, output: str) -> NoReturn:
+    from stressor.load.preflight import service
+
+    options = request.invocation.options
+    echo = partial(click.echo, err=output != "text")
+    run_checks = partial(service.collect_result, echo=echo if options.show_all else lambda _line: None)
     _announce_checks(request)
     if requirements is not None:
-        _assess_and_exit(request, run_checks, requirements, requirements_file, output, show_all=show_all)
-    prepare_and_check = partial(
-        _prepare_or_exit, run_checks=run_checks, echo=echo, for_builtin_suites=phasefile is None
-    )
-    result = prepare_and_check(request) if prepare else run_checks(request)
-    click.echo(_render_result(result, output, show_all=show_all), nl=False)
+        _assess_and_exit(request, run_checks, requirements, output)
+    if options.prepare:
+        result = _prepare_or_exit(request, run_checks, echo, for_builtin_suites=options.phasefile is None)
+    else:
+        result = run_checks(request)
+    click.echo(_render_result(result, output, show_all=options.show_all), nl=False)
     sys.exit(int(result.exit_code))
 
 
@@ -168,17 +170,12 @@ def _load_requirements(file: str | None, *, assess: bool, has_other_job: bool) -
 
 
 def _assess_and_exit(
-    request: service.PreflightRequest,
-    run_checks: RunChecks,
-    requirements: Requirements,
-    requirements_file: str | None,
-    output: str,
-    *,
-    show_all: bool,
+    request: service.PreflightRequest, run_checks: RunChecks, requirements: Requirements, output: str
 ) -> NoReturn:
     from stressor.load.preflight import assess
 
-    options = assess.build_kept_options(request.invocation.inventory, requirements_file)
+    options = request.invocation.options
+    show_all = options.show_all
     result, assessment = assess.assess_preflight(request, run_checks, requirements, options)
     if assessment is None:
         click.echo(_render_result(result, output, show_all=show_all), nl=False)
@@ -208,12 +205,12 @@ def _prepare_or_exit(
         sys.exit(int(interrupt.exit_code))
 
 
-def _replace_cluster(options: PlanOptions) -> None:
+def _replace_cluster(options: RunOptions, resolve: ResolveOptions) -> None:
     from stressor.access.inventory.loader import open_inventory
     from stressor.load.preflight.cluster_replacement import replace_stored_cluster
 
     settings = load_settings(os.environ, inventory_flag=options.inventory)
-    inventory = open_inventory(settings.inventory_path, options.resolve)
+    inventory = open_inventory(settings.inventory_path, resolve)
     archive = replace_stored_cluster(settings.state_dir, inventory, time.time())
     if archive is None:
         _print_note(f"NOTE  nothing was replaced: no other cluster is known to have the name {inventory.cluster}")
@@ -221,20 +218,22 @@ def _replace_cluster(options: PlanOptions) -> None:
         _print_note(f"NOTE  the files of the previous cluster {inventory.cluster} are now in {archive}")
 
 
-def _load_request_to_prepare(phasefile: Path | None, options: PlanOptions) -> service.PreflightRequest:
+def _load_request_to_prepare(
+    phasefile: Path | None, options: RunOptions, resolve: ResolveOptions
+) -> service.PreflightRequest:
     """Without a phase file, check the suite that will be suggested next."""
     from stressor.load.preflight import service
     from stressor.load.preflight.next_step import DEFAULT_SUITE
 
     if phasefile is not None or options.phases is not None or options.has_overrides:
-        return service.load_request(phasefile, options, frozenset(), _print_note, will_prepare=True)
+        return service.load_request(phasefile, options, frozenset(), _print_note, will_prepare=True, resolve=resolve)
     try:
         return service.load_request(
-            resolve_phase_file(DEFAULT_SUITE), options, frozenset(), _print_note, will_prepare=True
+            resolve_phase_file(DEFAULT_SUITE), options, frozenset(), _print_note, will_prepare=True, resolve=resolve
         )
     except ConfigError as error:
         # An invalid inventory raises again here. An incomplete one gets findings, which have remedies.
-        request = service.load_request(None, options, frozenset(), _print_note, will_prepare=True)
+        request = service.load_request(None, options, frozenset(), _print_note, will_prepare=True, resolve=resolve)
         _print_note("\n".join(format_row("NOTE", f"the suite {DEFAULT_SUITE} cannot be planned: {error.problems[0]}")))
         return request
 

@@ -18,6 +18,7 @@ from stressor.access.ssh.query import (
 )
 from stressor.access.state.known_clusters import read_stored_uid
 from stressor.access.state.lifeline import get_state_dir
+from stressor.base.common.run_options import RunOptions
 from stressor.base.errors import ConfigError, KubeError, RemoteError
 from stressor.base.model.hosts import ExcludedNode, Host, Inventory
 from stressor.base.model.plans import Phase
@@ -50,7 +51,7 @@ from stressor.load.plan.level_service import (
     resolve_phase_levels,
 )
 from stressor.load.plan.node_choice import choose_node, list_standby_hosts
-from stressor.load.plan.obstacles import FitOptions, Obstacle
+from stressor.load.plan.obstacles import Obstacle
 from stressor.load.plan.service import API_DEADLINE_S, PlanSource
 from stressor.load.preflight.phase_obstacles import ObstacleFinder
 from stressor.load.preflight.readings import ClusterReadings
@@ -81,7 +82,7 @@ def fetch_unavailable_workers(inventory: Inventory) -> tuple[ExcludedNode, ...]:
 
 def fit_to_cluster(
     source: PlanSource,
-    options: FitOptions,
+    options: RunOptions,
     connect: Connect = connect_with_fallback,
     readings: ClusterReadings | None = None,
 ) -> FittedSuite:
@@ -100,7 +101,7 @@ def fit_to_cluster(
 
 def _fit_with_api(
     unfitted: PlanSource,
-    options: FitOptions,
+    options: RunOptions,
     kube: Kube,
     nodes: Mapping[str, NodeFacts],
     connect: Connect,
@@ -202,7 +203,7 @@ def _choose_addresses(source: PlanSource, nodes: Mapping[str, NodeFacts]) -> tup
 
 
 def _budget_writes(
-    source: PlanSource, usage_by_host: Mapping[str, DbUsage], options: FitOptions
+    source: PlanSource, usage_by_host: Mapping[str, DbUsage], options: RunOptions
 ) -> tuple[PlanSource, ObstaclesByPhase]:
     phases, obstacles = [], {}
     if obstacle := find_lack_of_space(options, usage_by_host):

@@ -1,14 +1,15 @@
 """Choose the command that makes progress after preflight, and decide which failures `--prepare` can fix."""
 
-import shlex
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from stressor.base.common.checks import CheckFinding, CheckLevel
 from stressor.base.common.phase_change import PhaseChange
+from stressor.base.common.run_options import RunOptions
 from stressor.base.common.text import NextStep
 from stressor.base.model.plans import Suite
-from stressor.load.plan.advised_options import CHECK_SETTINGS, add_changes, add_settings
+from stressor.load.plan.advised_options import CHECK_SETTINGS
+from stressor.load.plan.suites import list_builtin_suites
 from stressor.load.plan.workers_only import UNWATCHED_ETCD_CHECK, list_phases_needing_reason
 from stressor.load.preflight.checks import capacity, etcd, etcd_snapshot, selinux, storage
 from stressor.load.preflight.summary import PREPARATION_FAILURE_CODES, Area, Problem, get_area
@@ -16,6 +17,7 @@ from stressor.measure.registry import get_workload
 
 DEFAULT_SUITE = "capacity"
 """The built-in suite to suggest if no phase file was given."""
+_ANY_SUITE = "SUITE"
 _COMMAND_BY_CODE = {"snapshot-required": ("etcd", "snapshot")}
 _AREAS_UNRELATED_TO_PREPARATION = (Area.WORKLOAD, Area.STORAGE, Area.IMAGE, Area.DRILL)
 _CHECKS_UNRELATED_TO_PREPARATION = frozenset(
@@ -28,43 +30,31 @@ _STORAGE_LOAD_CHECKS = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class Invocation:
-    """The arguments that a suggested command must repeat to mean the same cluster and load.
+    """The command that ran the checks: `stressor run` if `is_run`, or else `stressor preflight`."""
 
-    `options` are accepted by both `preflight` and `run`. `only` is the value of --only. `run_options` is None unless
-    the checks are part of `stressor run`, and then holds the options that only `run` accepts.
-    `accepts_overrides` is true for a new run of a built-in suite; a saved plan or a resumed soak refuses --set.
-    `checks_default_suite` is true for --prepare without a phase file.
-    """
+    options: RunOptions = field(default_factory=RunOptions)
+    is_run: bool = False
 
-    phasefile: str | None = None
-    options: tuple[str, ...] = ()
-    inventory: str | None = None
-    only: tuple[str, ...] = ()
-    run_options: tuple[str, ...] | None = None
-    accepts_overrides: bool = False
-    checks_default_suite: bool = False
-
-    def format_command(self, *args: str) -> str:
-        return shlex.join(("stressor", *args, *(("--inventory", self.inventory) if self.inventory else ())))
-
-    def format_preflight(self, *flags: str) -> str:
-        return self.format_command("preflight", *flags, *filter(None, [self.phasefile]), *self.options)
+    @property
+    def accepts_overrides(self) -> bool:
+        """Whether this is a new run of a built-in suite. A saved plan or a resumed soak refuses --set."""
+        return self.options.resume is None and self.options.phasefile in (*list_builtin_suites(), _ANY_SUITE)
 
     def format_run(self) -> str:
-        return self.format_command("run", self.phasefile or DEFAULT_SUITE, *self.options, *(self.run_options or ()))
+        return replace(self.options, phasefile=self.options.phasefile or DEFAULT_SUITE).format_command("run")
 
     def format_rerun(self) -> str:
         """Format the command that ran the checks."""
-        if self.checks_default_suite and self.phasefile is None:
-            # A plain preflight checks no suite, so it would pass with a failed quota or admission check unfixed (I12).
-            return self.format_preflight("--prepare")
-        return self.format_preflight() if self.run_options is None else self.format_run()
+        if self.is_run:
+            return self.format_run()
+        # A plain preflight checks no suite, so it would pass with a failed quota or admission check unfixed (I12).
+        return self.options.format_check_command(prepare=self.options.prepare and self.options.phasefile is None)
 
     def format_changed(self, changes: Sequence[PhaseChange]) -> str:
         """Format that command with `changes`; "" without any, or if the phases cannot be changed this way."""
         if not changes or not self.accepts_overrides:
             return ""
-        return replace(self, options=add_changes(self.options, changes)).format_rerun()
+        return replace(self, options=self.options.add_changes(changes)).format_rerun()
 
 
 def needs_drill(finding: CheckFinding) -> bool:
@@ -112,13 +102,13 @@ def _apply_settings(invocation: Invocation, findings: Iterable[CheckFinding]) ->
         settings += finding.settings
     for setting, value in lowest.items():
         settings.append(f"{setting}={value}")
-    return replace(invocation, options=add_settings(invocation.options, settings))
+    return replace(invocation, options=invocation.options.add_settings(settings))
 
 
 def suggest_problem_command(problem: Problem, invocation: Invocation) -> str:
     """Return the command with the settings that fix one problem; "" if it has none, or the phases take no --set."""
-    if invocation.phasefile is None:
-        invocation = replace(invocation, phasefile="SUITE", accepts_overrides=True)
+    if invocation.options.phasefile is None:
+        invocation = replace(invocation, options=replace(invocation.options, phasefile=_ANY_SUITE))
     advised = _apply_settings(invocation, problem.findings)
     return "" if advised == invocation else advised.format_rerun()
 
@@ -140,15 +130,15 @@ def suggest_next_step(problems: Sequence[Problem], invocation: Invocation, *, is
             # Never a command without a prerequisite: a taint, for example, may be there to keep load away.
             invocation, fix = advised, CHECK_SETTINGS
         if needs_preparation and not is_protected:
-            return NextStep(invocation.format_preflight("--prepare"), fix)
+            return NextStep(invocation.options.format_check_command(prepare=True), fix)
         return NextStep(invocation.format_rerun(), fix)
     unprotect = "to load this cluster, remove `protected: true` from its inventory" if is_protected else ""
     if needs_preparation:
-        return NextStep(invocation.format_preflight("--prepare"), unprotect)
+        return NextStep(invocation.options.format_check_command(prepare=True), unprotect)
     if failures:
-        return NextStep(invocation.format_command(*_COMMAND_BY_CODE[failures[0].code]))
-    if invocation.only:
-        return NextStep(invocation.format_preflight())
+        return NextStep(invocation.options.format_cluster_command(*_COMMAND_BY_CODE[failures[0].code]))
+    if invocation.options.only:
+        return NextStep(invocation.options.format_check_command())
     return NextStep(invocation.format_run(), unprotect)
 
 

@@ -18,12 +18,13 @@ from stressor.access.ssh.query import (
 from stressor.access.state.lifeline import get_state_dir
 from stressor.base.common.checks import CheckFinding, CheckLevel, HostCheck, ScriptOutput, evaluate_check
 from stressor.base.common.framing import HostQuery
+from stressor.base.common.run_options import RunOptions
 from stressor.base.model.hosts import Host
 from stressor.base.model.plans import Phase
 from stressor.engine.controller.quorum import list_etcd_hosts
 from stressor.load.plan.fitting import ObstaclesByPhase, plan_phases
 from stressor.load.plan.level_service import HOST_DEADLINE_S, MAX_CONCURRENT_LOGINS
-from stressor.load.plan.obstacles import FitOptions, Obstacle, get_suite_argument, list_storage_obstacles, needs_probe
+from stressor.load.plan.obstacles import Obstacle, get_suite_argument, list_storage_obstacles, needs_probe
 from stressor.load.plan.search_ranges import is_capacity_search
 from stressor.load.plan.service import API_DEADLINE_S, PlanSource
 from stressor.load.preflight.checks import admission, capacity, etcd_snapshot, images, rbac, scratch, selinux, storage
@@ -73,7 +74,7 @@ class ObstacleFinder:
     """Finds the obstacles of phases that are planned like those of `source`."""
 
     source: PlanSource
-    options: FitOptions
+    options: RunOptions
     kube: Kube
     connect: Connect
     readings: ClusterReadings = field(default_factory=ClusterReadings)
@@ -141,7 +142,7 @@ class ObstacleFinder:
     def _check_storage(self, phase: Phase) -> Iterator[Obstacle]:
         if not get_workload(phase.kind).touches_storage or not (phase.is_optional or is_capacity_search(phase)):
             return
-        inventory, reason = self.source.inventory, self.options.unknown_storage_reason
+        inventory, reason = self.source.inventory, self.options.accept_unknown_storage
         locations = list_load_locations(replace(self.source.suite, phases=(phase,)))
         result = query_storage_isolation(locations, inventory, reason, lambda host: self.connect(host, 0))
         self.readings.storage_pairs += result.pairs
@@ -155,10 +156,10 @@ class ObstacleFinder:
     def _build_obstacle(self, phase: Phase, finding: CheckFinding) -> Obstacle:
         text = f"{finding.host}: {finding.text}" if finding.host else finding.text
         if finding.code == scratch.MISSING_CODE:
-            prepare = self.options.format_command("preflight", "--prepare", get_suite_argument(self.source))
+            prepare = self.options.format_cluster_command("preflight", "--prepare", get_suite_argument(self.source))
             return Obstacle(text, commands=(prepare,))
         if finding.code == "snapshot-required":
-            return Obstacle(text, commands=(self.options.format_command("etcd", "snapshot"),))
+            return Obstacle(text, commands=(self.options.format_cluster_command("etcd", "snapshot"),))
         if finding.code == _JOB_REJECTED_CODE:
             reason = "admission rejects its Job, which uses hostPath or hostNetwork: exempt the stressor-* namespaces"
             # The dry run is made in another namespace, so it cannot see the exemption.

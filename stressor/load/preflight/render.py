@@ -83,7 +83,7 @@ class PreflightResult:
     @property
     def next_step(self) -> NextStep:
         if not self.findings:
-            return NextStep(self.invocation.format_preflight())
+            return NextStep(self.invocation.options.format_check_command())
         return suggest_next_step(self.list_problems(), self.invocation, is_protected=self.is_protected)
 
     def list_problems(self) -> tuple[Problem, ...]:
@@ -111,7 +111,7 @@ def render_preflight_text(result: PreflightResult, *, show_all: bool = False) ->
 
 def _render_summary(result: PreflightResult, *, show_all: bool) -> Iterator[str]:
     # A check that was selected by name is never general advice.
-    hides_advice = not show_all and not result.invocation.only
+    hides_advice = not show_all and not result.invocation.options.only
     advice = {finding for finding in result.findings if hides_advice and is_advice(finding, result.topics)}
     for summary in summarize_areas([_mute(f) if f in advice else f for f in result.findings]):
         is_unwatched = result.workers_only and summary.area is Area.ETCD
@@ -203,8 +203,9 @@ def _render_verdict(result: PreflightResult, shown: Sequence[Problem]) -> Iterat
     details = _count_problems(shown)
     if result.verdict is CheckLevel.FAIL:
         label, state = "FAIL", "is not ready"
-    elif result.invocation.only:
-        label, state = "PASS", f"passed the selected checks only ({', '.join(result.invocation.only)})"
+    elif result.invocation.options.only:
+        selected = ", ".join(result.invocation.options.only)
+        label, state = "PASS", f"passed the selected checks only ({selected})"
     else:
         label, state = "PASS", "is protected" if result.is_protected else "is ready to be tested"
     yield from format_row(label, f"cluster {result.cluster} {state}{': ' if details else ''}{details}")
@@ -220,7 +221,7 @@ def _count_problems(problems: Iterable[Problem]) -> str:
 def render_run_notice(result: PreflightResult) -> str:
     """Render what `stressor run` prints about its preflight: the counts, a way to lose quorum, and what abort needs."""
     counts = _count_problems(p for p in result.list_problems() if not is_advice(p.first, result.topics))
-    text = f"{counts}; details: `{result.invocation.format_preflight()}`" if counts else "passed"
+    text = f"{counts}; details: `{result.invocation.options.format_check_command()}`" if counts else "passed"
     lines = format_row("preflight", text)
     for finding in result.findings:
         if finding.code in QUORUM_LOSS_CODES:

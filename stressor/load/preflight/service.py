@@ -15,6 +15,7 @@ from pathlib import Path
 from stressor.access.config.load_image import select_load_image
 from stressor.access.config.settings import ELECTION_TIMEOUT_S, load_settings
 from stressor.access.inventory.loader import open_inventory
+from stressor.access.inventory.resolution import DEFAULT_RESOLVE_OPTIONS, ResolveOptions
 from stressor.access.kube.model import THROTTLED_REMEDY, KubeThrottled
 from stressor.access.kube.scheduling import SCHEDULING_CHECK
 from stressor.access.ssh.query import run_on_hosts
@@ -23,10 +24,11 @@ from stressor.access.state.lifeline import Lifeline, compute_access_digest, get_
 from stressor.access.state.protection import refuse_protected
 from stressor.base.common.checks import Check, CheckFinding, CheckLevel, sort_by_host
 from stressor.base.common.excluded_nodes import describe_excluded_nodes
+from stressor.base.common.run_options import RunOptions
 from stressor.base.common.text import format_next_step
 from stressor.base.common.workers_only import ETCD_NOT_WATCHED
 from stressor.base.errors import ConfigError, KubeError, RemoteError
-from stressor.base.model.hosts import Host, Inventory, Role, Transport
+from stressor.base.model.hosts import ExcludedNode, Host, Inventory, Role, Transport
 from stressor.base.model.plans import AcceptedFailure, Plan, Suite
 from stressor.base.model.signals import TRIP_LIMITS, TripLimit
 from stressor.engine.controller.election_timeout import compute_slow_fsync_s, resolve_slow_fsync_s
@@ -36,11 +38,9 @@ from stressor.engine.signals.sampler import build_etcd_scraper
 from stressor.load.plan.advised_options import FixableRefusal
 from stressor.load.plan.excluded_nodes import exclude_nodes, is_plain_worker, list_unused_workers
 from stressor.load.plan.fitting import NOTHING_TO_MEASURE, NOTHING_TO_MEASURE_CODE, FittedSuite
-from stressor.load.plan.obstacles import FitOptions
 from stressor.load.plan.render import describe_recovery_policy
 from stressor.load.plan.service import (
     API_DEADLINE_S,
-    PlanOptions,
     PlanSource,
     has_soak_phase,
     list_storage_kinds,
@@ -220,19 +220,18 @@ class PreflightRequest:
 
 def load_request(
     phasefile: Path | None,
-    options: PlanOptions,
+    options: RunOptions,
     only: frozenset[str],
     echo: Callable[[str], None],
     *,
     will_prepare: bool = False,
+    resolve: ResolveOptions = DEFAULT_RESOLVE_OPTIONS,
 ) -> PreflightRequest:
     """Load the inputs of `stressor preflight` and publish the lifeline file. Raises ConfigError or Refused."""
-    if unknown_names := sorted(only.difference(ALL_CHECK_NAMES)):
-        available = ", ".join(sorted(ALL_CHECK_NAMES))
-        raise ConfigError((f"unknown check {', '.join(unknown_names)}; choose from: {available}",))
+    _validate_check_names(only)
     source: PlanSource | None
     if phasefile is not None:
-        source = load_plan_source(phasefile, options, os.environ)
+        source = load_plan_source(phasefile, options, os.environ, resolve=resolve)
         inventory, timeout_s, notes = source.inventory, source.election_timeout_s, source.notes
     elif options.phases is not None:
         raise ConfigError(("--phases needs a phase file: add PHASEFILE to the command",))
@@ -244,7 +243,7 @@ def load_request(
         flags = {"election_timeout": options.election_timeout_s, "image": options.image}
         source, settings = None, load_settings(os.environ, inventory_flag=options.inventory, flags=flags)
         timeout_s, notes = settings.election_timeout_s, settings.notes
-        inventory = exclude_nodes(open_inventory(settings.inventory_path, options.resolve), options.exclude_nodes)
+        inventory = exclude_nodes(open_inventory(settings.inventory_path, resolve), options.exclude_nodes)
         inventory = replace(inventory, load_image=settings.image or inventory.load_image)
     # From here on `stressor abort` works for this cluster, whatever preflight finds. Stored routes are replaced only
     # after the checks.
@@ -259,11 +258,12 @@ def load_request(
     discovery, stored = DiscoverySession(), inventory
     if not only or only & NEEDS_DISCOVERY:
         inventory = discovery.refresh(inventory, get_state_dir(os.environ))
+    unavailable: tuple[ExcludedNode, ...] = ()
     if source is None or not source.is_saved_plan:
-        options = replace(options, unavailable_nodes=fetch_unavailable_workers(inventory))
-        inventory = exclude_nodes(inventory, options.exclude_nodes, options.unavailable_nodes)
+        unavailable = fetch_unavailable_workers(inventory)
+        inventory = exclude_nodes(inventory, options.exclude_nodes, unavailable)
     if phasefile is not None and inventory != stored:
-        source = load_plan_source(phasefile, options, os.environ)
+        source = load_plan_source(phasefile, options, os.environ, unavailable_nodes=unavailable, resolve=resolve)
         inventory, notes = source.inventory, source.notes
     suite, plan = (None, None) if source is None or not source.plan.steps else (source.suite, source.plan)
     request = PreflightRequest(
@@ -278,11 +278,17 @@ def load_request(
         discovery=discovery,
     )
     if source is not None and _needs_fitting(source, only):
-        fitted = fit_to_cluster(source, FitOptions(inventory=options.inventory), discovery.connect)
+        fitted = fit_to_cluster(source, options, discovery.connect)
         request, notes = _apply_fit(request, fitted), (*notes, *fitted.problems)
     for text in notes:
         echo(f"NOTE  {text}")
     return request
+
+
+def _validate_check_names(only: frozenset[str]) -> None:
+    if unknown_names := sorted(only.difference(ALL_CHECK_NAMES)):
+        available = ", ".join(sorted(ALL_CHECK_NAMES))
+        raise ConfigError((f"unknown check {', '.join(unknown_names)}; choose from: {available}",))
 
 
 def _needs_fitting(source: PlanSource, only: frozenset[str]) -> bool:

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from stressor.base.common.fs import create_memory_file
 from stressor.base.common.lenient_json import parse_json_object
 from stressor.base.common.process import handle_signals, print_stderr
+from stressor.base.common.run_options import RunOptions
 from stressor.base.errors import COMPLETED_CODES, SIGNAL_EXIT_BASE
 from stressor.load.run.child_output import (
     RunOutput,
@@ -81,8 +82,8 @@ def preserve_exit_code(code: int) -> Iterator[None]:
         raise SystemExit(code) from error
 
 
-def build_run_command(args: Sequence[str]) -> tuple[str, ...]:
-    return (sys.executable, "-m", "stressor", "run", *args, "--output", "json")
+def build_run_command(options: RunOptions) -> tuple[str, ...]:
+    return (sys.executable, "-m", "stressor", "run", *options.list_arguments("run", "--output", "json"))
 
 
 @dataclass(slots=True)

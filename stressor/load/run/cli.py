@@ -1,6 +1,8 @@
 """The `stressor run` command."""
 
+import os
 import sys
+from pathlib import Path
 from typing import Any
 
 import click
@@ -11,9 +13,10 @@ from stressor.base.common.options import (
     requirements_option,
 )
 from stressor.base.common.parameters import Duration
+from stressor.base.common.run_options import read_options
 from stressor.base.common.startup import announce_startup
 from stressor.load.plan.cli import election_timeout_option, load_options
-from stressor.load.plan.suites import PHASE_FILE, format_suite_tables
+from stressor.load.plan.suites import PHASE_FILE, format_phase_file_argument, format_suite_tables
 from stressor.measure.notify.options import notify_option
 
 # click does not wrap a paragraph that begins with \b.
@@ -73,13 +76,14 @@ To stop the load, press Ctrl-C, or run `stressor abort` in any terminal.
     "--debug-hang-after", type=Duration(), hidden=True, help="For tests: hang the event loop after this time."
 )
 @click.pass_context
-def run(ctx: click.Context, /, detach: bool, verbose: bool, **params: Any) -> None:
+def run(ctx: click.Context, /, phasefile: Path, output: str, **_options: Any) -> None:
     with announce_startup():
-        from stressor.load.run.detach import run_detached
-        from stressor.load.run.options import parse_run_options
+        from stressor.load.run.context import RunContext
+        from stressor.load.run.detach import DETACHED_VARIABLE, run_detached
         from stressor.load.run.service import run_suite
 
-    if detach:
-        sys.exit(run_detached(ctx, as_json=params["output"] == "json"))
-    has_global_verbose = bool(ctx.find_root().params["verbose"])
-    sys.exit(run_suite(parse_run_options(verbose=verbose or has_global_verbose, **params)))
+    options = read_options(ctx, "run", format_phase_file_argument(phasefile))
+    # The background process has the same options, so that the commands which it prints keep --detach.
+    if options.detach and DETACHED_VARIABLE not in os.environ:
+        sys.exit(run_detached(options, as_json=output == "json"))
+    sys.exit(run_suite(RunContext(phasefile, options, output)))

@@ -8,7 +8,7 @@ import os
 import signal
 import subprocess
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import IO
@@ -18,6 +18,7 @@ import click
 from stressor.base.common.fs import create_memory_file
 from stressor.base.common.lenient_json import parse_json_object
 from stressor.base.common.log import TextStream
+from stressor.base.common.run_options import RunOptions
 from stressor.base.common.text import render_json_document
 from stressor.base.errors import ExitCode
 from stressor.engine.controller import effects as fx
@@ -65,25 +66,6 @@ def parse_armed_record(line: bytes) -> str | None:
     return run if isinstance(run, str) else None
 
 
-def rebuild_arguments(ctx: click.Context, *, without: Sequence[str]) -> Iterator[str]:
-    """Reconstruct the command line, omitting the options in `without`."""
-    if ctx.parent is not None:
-        yield from rebuild_arguments(ctx.parent, without=())
-        yield str(ctx.info_name)
-    arguments = []
-    for param in ctx.command.params:
-        value = None if param.name in without else ctx.params.get(param.name or "")
-        if value is None:
-            continue
-        if not isinstance(param, click.Option):
-            arguments.append(str(value))
-        elif param.is_flag or param.count:
-            yield from [param.opts[-1]] * int(value)
-        else:
-            yield from (f"{param.opts[-1]}={item}" for item in (value if param.multiple else [value]))
-    yield from ("--", *arguments) if arguments else ()
-
-
 def start_detached(argv: Sequence[str], stdout: IO[bytes]) -> DetachResult:
     """Start the run and relay its stderr until it is armed.
 
@@ -117,12 +99,11 @@ def start_detached(argv: Sequence[str], stdout: IO[bytes]) -> DetachResult:
     return DetachResult(None, code if code >= 0 else 128 - code)
 
 
-def run_detached(ctx: click.Context, *, as_json: bool) -> int:
-    """Run the command of `ctx` in the background, print the run's name and return the exit code."""
-    args = list(rebuild_arguments(ctx, without=("detach", "output")))
-    if as_json:
-        # The child then prints the code of a refusal.
-        args.insert(args.index("--"), "--output=json")
+def run_detached(options: RunOptions, *, as_json: bool) -> int:
+    """Start the run in the background, print its name and return the exit code."""
+    # With JSON, the child prints the code of a refusal.
+    output = ("--output", "json") if as_json else ()
+    args = (*options.list_global_arguments(), "run", *options.list_arguments("run", *output))
     with open(create_memory_file("stressor-run"), "r+b") as stdout:
         result = start_detached((sys.executable, "-m", "stressor", *args), stdout)
         refusal_code = None

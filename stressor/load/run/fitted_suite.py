@@ -7,12 +7,12 @@ import click
 
 from stressor.base.common.log import Logger
 from stressor.base.common.process import print_stderr
+from stressor.base.common.run_options import RunOptions
 from stressor.base.common.text import format_row, render_json_document
 from stressor.base.errors import ExitCode, StressorError
 from stressor.base.model.plans import AcceptedFailure, UnmeasuredPhase
 from stressor.engine.journal.writer import encode_value
 from stressor.load.plan.fitting import NOTHING_TO_MEASURE, NOTHING_TO_MEASURE_CODE, FittedSuite
-from stressor.load.plan.obstacles import FitOptions
 from stressor.load.plan.overview import render_unmeasured
 from stressor.load.plan.service import PlanSource, enforce_max_duration
 from stressor.load.preflight.checks.images import IMAGES_CHECK
@@ -34,7 +34,7 @@ class NothingToMeasure(StressorError):
 
 
 def fit_suite(
-    source: PlanSource, options: FitOptions, discovery: DiscoverySession, readings: ClusterReadings
+    source: PlanSource, options: RunOptions, discovery: DiscoverySession, readings: ClusterReadings
 ) -> FittedSuite:
     """Fit the suite and print the plan's notes. Raises Refused if the plan can now exceed --max-duration."""
     fitted = fit_to_cluster(source, options, discovery.connect, readings)

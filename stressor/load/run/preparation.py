@@ -16,10 +16,11 @@ from stressor.access.state.protection import refuse_protected
 from stressor.base.common.log import Logger
 from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.process import print_stderr
+from stressor.base.common.run_options import RunOptions
 from stressor.base.common.text import format_name_list, format_row, qualify_command
 from stressor.base.common.workers_only import ETCD_NOT_WATCHED
 from stressor.base.errors import ConfigError, Refused
-from stressor.base.model.hosts import Inventory
+from stressor.base.model.hosts import ExcludedNode, Inventory
 from stressor.base.model.plans import AcceptedFailure, Plan, Suite
 from stressor.engine.controller.dependencies import ResumedRun
 from stressor.engine.controller.election_timeout import compute_slow_fsync_s
@@ -28,15 +29,15 @@ from stressor.engine.signals.health_reader import HealthReader, build_health_rea
 from stressor.load.plan.advised_options import FixableRefusal, render_advised_command
 from stressor.load.plan.level_service import refuse_unresolved_levels
 from stressor.load.plan.level_summary import render_level_rows
-from stressor.load.plan.obstacles import FitOptions, find_missing_ceiling
+from stressor.load.plan.obstacles import find_missing_ceiling
 from stressor.load.plan.overview import describe_total, render_phase_table, render_risks, render_unmeasured
 from stressor.load.plan.part_rows import render_stages
+from stressor.load.plan.plan_file import is_plan_file
 from stressor.load.plan.render import describe_deferred_phases, describe_recovery_policy, describe_soak_levels
 from stressor.load.plan.resume import resume_run, resume_soak
 from stressor.load.plan.service import (
-    PlanOptions,
     PlanSource,
-    build_plan_args,
+    build_plan_options,
     enforce_max_duration,
     list_storage_kinds,
     load_plan_source,
@@ -44,6 +45,7 @@ from stressor.load.plan.service import (
     refuse_cluster_drift,
     refuse_unmet_requirements,
 )
+from stressor.load.plan.soak_runs import inherit_options, list_inherited_exclusions
 from stressor.load.plan.usual_duration import add_follow_up_time
 from stressor.load.plan.verdict_warnings import list_verdict_warnings, list_warning_changes
 from stressor.load.plan.workers_only import UNWATCHED_ETCD_CHECK
@@ -63,9 +65,9 @@ from stressor.load.preflight.service import (
     parse_accept_options,
 )
 from stressor.load.run import follow_up
+from stressor.load.run.context import RunContext
 from stressor.load.run.factory import ApiConnection, RunRequest
 from stressor.load.run.fitted_suite import fit_suite, require_runnable_plan
-from stressor.load.run.options import RunOptions, build_invocation, build_plan_options
 from stressor.load.run.progress import NonBlockingStream
 from stressor.load.run.refusal import list_phases_with_unmet_requirements, record_other_phases
 from stressor.load.run.soak_resume import (
@@ -99,9 +101,10 @@ class _LoadedSuite:
 
     source: PlanSource
     inventory: Inventory
-    plan_options: PlanOptions
+    plan_options: RunOptions
     soak: StoppedSoak | None
     resumed_from: ResumedRun | None
+    inherited_exclusions: tuple[ExcludedNode, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,48 +130,54 @@ class _VerifiedCluster:
     uid: str
 
 
-def prepare_request(options: RunOptions, screen: NonBlockingStream, log: Logger) -> tuple[RunRequest, PlanSource]:
+def prepare_request(context: RunContext, screen: NonBlockingStream, log: Logger) -> tuple[RunRequest, PlanSource]:
     """Load, check and plan, without starting anything. Raises ConfigError, Refused or LockHeld."""
-    reasons = parse_accept_options(options.accept)
-    loaded = _load_suite(options, log)
-    requirements = _choose_requirements(options, loaded)
+    reasons = parse_accept_options(context.options.accept)
+    loaded = _load_suite(context, log)
+    requirements = _choose_requirements(context, loaded)
     lifeline = _prepare_cluster(loaded.inventory, loaded.soak, log)
     discovery = DiscoverySession()
-    loaded = _reload_if_hosts_changed(options, loaded, discovery)
+    loaded = _reload_if_hosts_changed(context, loaded, discovery)
     loaded, dropped_checks = _drop_health_checks_if_accepted(loaded, reasons)
     # A follow-up is part of a run that has given this answer already.
-    answers_early = requirements is not None and not options.follows
+    answers_early = requirements is not None and not context.follows
     fsyncs = assess.start_fsync_watch(loaded.inventory, discovery.connect) if answers_early else None
-    preflight = _run_preflight(options, loaded, lifeline, discovery, reasons, log)
+    preflight = _run_preflight(context, loaded, lifeline, discovery, reasons, log)
     loaded = replace(loaded, source=preflight.source)
     cluster = _verify_cluster(loaded, preflight.api_servers, log)
-    plan = _build_plan(options, loaded, preflight, cluster.kube, reasons).add_accepted_failures(dropped_checks)
-    request = _build_request(options, loaded, preflight, cluster, plan, screen)
+    plan = _build_plan(context, loaded, preflight, cluster.kube, reasons).add_accepted_failures(dropped_checks)
+    request = _build_request(context, loaded, preflight, cluster, plan, screen)
     log.info("plan built", run=plan.run, steps=len(plan.steps), image=plan.image, deadline_s=plan.deadline_s)
     print_plan(plan, loaded.source, loaded.resumed_from, preflight.request.invocation)
     request = _add_cluster_facts(request, cluster, preflight)
     if fsyncs is not None and requirements is not None and request.cluster_facts is not None:
-        kept = assess.build_kept_options(options.plan.inventory, options.requirements_file)
-        assessment = assess.assess_facts(loaded.inventory, request.cluster_facts, fsyncs.result(), requirements, kept)
+        assessment = assess.assess_facts(
+            loaded.inventory, request.cluster_facts, fsyncs.result(), requirements, context.options
+        )
         print_stderr("\n".join(assess.render_early_answer(assessment)))
     request = _add_continuation(request, loaded.source)
     return replace(request, requirements=requirements), loaded.source
 
 
-def _load_suite(options: RunOptions, log: Logger) -> _LoadedSuite:
-    soak = find_stopped_soak(options.resume)
-    plan_options = build_plan_options(options, soak)
+def _load_suite(context: RunContext, log: Logger) -> _LoadedSuite:
+    soak = find_stopped_soak(context.options.resume)
+    plan_options = context.options
+    inherited_exclusions: tuple[ExcludedNode, ...] = ()
+    if soak is not None and not is_plan_file(context.phasefile):
+        plan_options = inherit_options(plan_options, soak.latest.inputs)
+        inherited_exclusions = list_inherited_exclusions(soak.latest.inputs)
     state_dir = get_state_dir(os.environ)
     source = load_plan_source(
-        options.phasefile,
+        context.phasefile,
         plan_options,
         os.environ,
         lambda inventory: _warn_about_lifeline_mode(get_lifeline_path(state_dir, inventory.cluster)),
+        unavailable_nodes=inherited_exclusions,
     )
-    source, resumed_from = _select_remaining_phases(options, source, soak)
-    inventory, suite = override_pull_secret(source.inventory, options.pull_secret), source.suite
+    source, resumed_from = _select_remaining_phases(context, source, soak)
+    inventory, suite = override_pull_secret(source.inventory, context.options.pull_secret), source.suite
     log.info("suite loaded", suite=suite.name, cluster=inventory.cluster, phases=[phase.name for phase in suite.phases])
-    return _LoadedSuite(source, inventory, plan_options, soak, resumed_from)
+    return _LoadedSuite(source, inventory, plan_options, soak, resumed_from, inherited_exclusions)
 
 
 def _warn_about_lifeline_mode(path: Path) -> None:
@@ -179,10 +188,10 @@ def _warn_about_lifeline_mode(path: Path) -> None:
 
 
 def _select_remaining_phases(
-    options: RunOptions, source: PlanSource, soak: StoppedSoak | None
+    context: RunContext, source: PlanSource, soak: StoppedSoak | None
 ) -> tuple[PlanSource, ResumedRun | None]:
     """Apply --resume, then raise Refused if the plan can exceed --max-duration."""
-    resume = options.resume if soak is None else str(soak.latest.path)
+    resume = context.options.resume if soak is None else str(soak.latest.path)
     if resume is not None and source.suite.follow_up:
         resume = follow_up.select_run_to_resume(resume, source)
     source, resumed_from = resume_run(resume, source) if soak is None else resume_soak(soak.latest, source)
@@ -191,15 +200,15 @@ def _select_remaining_phases(
     return source, resumed_from
 
 
-def _choose_requirements(options: RunOptions, loaded: _LoadedSuite) -> Requirements | None:
+def _choose_requirements(context: RunContext, loaded: _LoadedSuite) -> Requirements | None:
     """Return those of the option, else those of the resumed run, else the suite's. None: the run is not assessed."""
-    requirements = options.requirements
-    if requirements is None and options.resume is not None:
-        path = find_journal(options.resume) if loaded.soak is None else loaded.soak.latest.path
+    requirements = context.requirements
+    if requirements is None and context.options.resume is not None:
+        path = find_journal(context.options.resume) if loaded.soak is None else loaded.soak.latest.path
         requirements = read_requirements(read_journal(path))
     if requirements is None:
         # The rerun of `stressor nightly` repeats a few phases, which cannot say whether the cluster is ready.
-        return Requirements() if loaded.source.suite.name == ASSESSED_SUITE and not options.follows else None
+        return Requirements() if loaded.source.suite.name == ASSESSED_SUITE and not context.follows else None
     declared = [check.name for check in loaded.inventory.health_checks]
     if missing := [name for name in requirements.health_checks if name not in declared]:
         problem = f"the requirements name health checks that the inventory lacks: {', '.join(missing)}"
@@ -217,7 +226,7 @@ def _prepare_cluster(inventory: Inventory, soak: StoppedSoak | None, log: Logger
     return lifeline
 
 
-def _reload_if_hosts_changed(options: RunOptions, loaded: _LoadedSuite, discovery: DiscoverySession) -> _LoadedSuite:
+def _reload_if_hosts_changed(context: RunContext, loaded: _LoadedSuite, discovery: DiscoverySession) -> _LoadedSuite:
     """Discover the hosts and read the nodes' state. If anything is new, plan the suite again with it."""
     soak = loaded.soak
     discovered = discovery.refresh(loaded.inventory, get_state_dir(os.environ))
@@ -225,14 +234,13 @@ def _reload_if_hosts_changed(options: RunOptions, loaded: _LoadedSuite, discover
     has_fixed_nodes = loaded.source.is_saved_plan or (soak is not None and bool(soak.latest.inputs.phases))
     unavailable = () if has_fixed_nodes else fetch_unavailable_workers(discovered)
     # A follow-up is reserved only on the hosts that the run before it chose, and is refused on any other (I3).
-    unavailable += options.previously_excluded
+    unavailable += context.previously_excluded
     if discovered == loaded.inventory and not unavailable:
         return loaded
-    unavailable_nodes = (*loaded.plan_options.unavailable_nodes, *unavailable)
-    plan_options = replace(loaded.plan_options, unavailable_nodes=unavailable_nodes)
-    source = load_plan_source(options.phasefile, plan_options, os.environ)
-    source, resumed_from = _select_remaining_phases(options, source, soak)
-    inventory = override_pull_secret(source.inventory, options.pull_secret)
+    unavailable_nodes = (*loaded.inherited_exclusions, *unavailable)
+    source = load_plan_source(context.phasefile, loaded.plan_options, os.environ, unavailable_nodes=unavailable_nodes)
+    source, resumed_from = _select_remaining_phases(context, source, soak)
+    inventory = override_pull_secret(source.inventory, context.options.pull_secret)
     return replace(loaded, source=source, inventory=inventory, resumed_from=resumed_from)
 
 
@@ -250,7 +258,7 @@ def _drop_health_checks_if_accepted(
 
 
 def _run_preflight(
-    options: RunOptions,
+    context: RunContext,
     loaded: _LoadedSuite,
     lifeline: Lifeline,
     discovery: DiscoverySession,
@@ -258,9 +266,8 @@ def _run_preflight(
     log: Logger,
 ) -> _PassedPreflight:
     """Fit the suite to the cluster, then check the hosts' locks, the hosts, the cluster and the storage."""
-    fit_options = FitOptions(options.plan.inventory, options.accept_unknown_storage, reasons, options.pull_secret)
     readings = ClusterReadings()
-    fitted = fit_suite(loaded.source, fit_options, discovery, readings)
+    fitted = fit_suite(loaded.source, context.options, discovery, readings)
     source, inventory = fitted.source, loaded.inventory
     verify_hosts_unlocked(inventory.hosts, discovery.connect)
     config_collector, api_servers = ConfigCollector(), ApiServers(inventory)
@@ -273,7 +280,7 @@ def _run_preflight(
         source.plan,
         config_collector,
         updates_lifeline=True,
-        invocation=build_invocation(options),
+        invocation=Invocation(context.options, is_run=True),
         api_servers=api_servers,
         discovery=discovery,
         fit_failures=fitted.failures,
@@ -282,7 +289,7 @@ def _run_preflight(
     with record_other_phases(source):
         accepted_failures = require_runnable_plan(request, reasons, log)
         refuse_unresolved_levels(source, fitted.problems)
-        storage = check_storage_isolation(source.suite, inventory, options.accept_unknown_storage)
+        storage = check_storage_isolation(source.suite, inventory, context.options.accept_unknown_storage)
     readings.storage_pairs += storage.pairs
     return _PassedPreflight(source, request, config_collector, api_servers, accepted_failures, storage)
 
@@ -320,14 +327,14 @@ def _check_load_nodes(suite: Suite, inventory: Inventory, kube: Kube) -> tuple[d
 
 
 def _build_plan(
-    options: RunOptions, loaded: _LoadedSuite, preflight: _PassedPreflight, kube: Kube, reasons: Mapping[str, str]
+    context: RunContext, loaded: _LoadedSuite, preflight: _PassedPreflight, kube: Kube, reasons: Mapping[str, str]
 ) -> Plan:
     """Build the plan that will run, with its name, preflight's results and the probe that the cluster allows."""
     source = loaded.source
     plan = make_plan(
         source.suite,
         loaded.inventory,
-        run=derive_follow_up_name(options.follows) if options.follows else _generate_run_name(),
+        run=derive_follow_up_name(context.follows) if context.follows else _generate_run_name(),
         image=source.image,
         election_timeout_s=source.election_timeout_s,
         storage_notes=preflight.storage.decision.notes,
@@ -345,7 +352,7 @@ def _generate_run_name() -> str:
 
 
 def _build_request(
-    options: RunOptions,
+    context: RunContext,
     loaded: _LoadedSuite,
     preflight: _PassedPreflight,
     cluster: _VerifiedCluster,
@@ -367,15 +374,15 @@ def _build_request(
         cluster.api,
         cluster.hostnames,
         preflight.request.slow_fsync_s,
-        options.reason,
+        context.options.reason,
         screen,
-        options.debug_hang_after,
+        context.options.debug_hang_after,
         etcdctls=etcdctls,
         gateways=gateways,
         resumed_from=loaded.resumed_from,
         soak_inputs=soak_inputs,
-        notifier=options.notifier,
-        verbose=options.verbose,
+        notifier=context.notifier,
+        verbose=context.options.is_verbose,
         health_readers=_build_health_readers(inventory),
     )
 
@@ -412,7 +419,7 @@ def _add_continuation(request: RunRequest, source: PlanSource) -> RunRequest:
     return replace(
         request,
         reservation=follow_up.plan_reservation(request.plan.run, source),
-        saved_plan_args=(source.phasefile, *build_plan_args(source)) if source.is_saved_plan else (),
+        saved_plan_args=build_plan_options(source).list_arguments("plan") if source.is_saved_plan else (),
     )
 
 

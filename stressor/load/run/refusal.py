@@ -4,7 +4,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 
-from stressor.base.common.run_command import select_phases
 from stressor.base.errors import Refused
 from stressor.load.plan.advised_options import FixableRefusal, render_advised_command, render_other_phases_command
 from stressor.load.plan.fitting import plan_phases
@@ -42,7 +41,7 @@ def add_next_commands(refusal: FixableRefusal, invocation: Invocation) -> Refuse
         lines += render_advised_command(changed_command)
     if not refusal.other_phases:
         return Refused("\n".join(lines), code=refusal.code, fields=refusal.fields)
-    command = replace(invocation, options=select_phases(invocation.options, refusal.other_phases)).format_run()
+    command = replace(invocation.options, phases=",".join(refusal.other_phases)).format_command("run")
     # In JSON the command has its own key, and the message still ends with the fix for the refused phases.
     fields: dict[str, object] = {
         **refusal.fields,

@@ -23,14 +23,15 @@ from stressor.load.plan.service import (
     PlanSource,
 )
 from stressor.load.plan.silence import compute_keepalive_count
+from stressor.load.preflight.next_step import Invocation
 from stressor.load.run import follow_up
+from stressor.load.run.context import RunContext
 from stressor.load.run.evaluation import RunEvaluation, evaluate_run, fetch_json_report, record_results, record_verdict
 from stressor.load.run.execution import execute_run
 from stressor.load.run.factory import RunRequest
 from stressor.load.run.final_summary import EndedRun, render_final_summary
 from stressor.load.run.fitted_suite import NothingToMeasure, print_nothing_to_measure
 from stressor.load.run.notifier import open_notifier
-from stressor.load.run.options import RunOptions, build_invocation
 from stressor.load.run.preparation import prepare_request
 from stressor.load.run.progress import NonBlockingStream
 from stressor.load.run.refusal import add_next_commands
@@ -58,48 +59,48 @@ class RunOutcome:
     is_recorded: bool = True
 
 
-def run_suite(options: RunOptions) -> int:
+def run_suite(context: RunContext) -> int:
     """Run the suite, with its follow-up runs, and return one exit code.
 
     Raises ConfigError, Refused or LockHeld before anything is started.
     """
     screen = NonBlockingStream(sys.stderr)
-    with open_notifier(options.notify, screen) as notifier:
-        notifier.read_subject(options.phasefile, options.plan.inventory)
-        if options.requirements_file is not None:
-            options = replace(options, requirements=load_requirements(Path(options.requirements_file)))
-        return _run_and_print_verdict(replace(options, notifier=notifier), screen)
+    with open_notifier(context.options.notify, screen) as notifier:
+        notifier.read_subject(context.phasefile, context.options.inventory)
+        if context.options.requirements_file is not None:
+            context = replace(context, requirements=load_requirements(Path(context.options.requirements_file)))
+        return _run_and_print_verdict(replace(context, notifier=notifier), screen)
 
 
-def _run_and_print_verdict(options: RunOptions, screen: NonBlockingStream) -> int:
+def _run_and_print_verdict(context: RunContext, screen: NonBlockingStream) -> int:
     try:
-        outcome = _run_once(replace(options, follows=os.environ.get(follow_up.FOLLOWS_VARIABLE)), screen)
+        outcome = _run_once(replace(context, follows=os.environ.get(follow_up.FOLLOWS_VARIABLE)), screen)
     except follow_up.ChainComplete as complete:
-        return _print_completed_chain(complete.journal, options)
+        return _print_completed_chain(complete.journal, context)
     except NothingToMeasure as nothing:
-        return print_nothing_to_measure(nothing, as_json=options.output == "json")
+        return print_nothing_to_measure(nothing, as_json=context.output == "json")
     except FixableRefusal as refusal:
-        raise add_next_commands(refusal, build_invocation(options)) from refusal
-    outcome = _run_follow_ups(outcome, options, screen)
+        raise add_next_commands(refusal, Invocation(context.options, is_run=True)) from refusal
+    outcome = _run_follow_ups(outcome, context, screen)
     request, finish = outcome.request, outcome.finish
-    options.notifier.send_result(request.plan.run, finish, outcome.phases, outcome.recovery)
-    _print_verdict(outcome, options, screen)
+    context.notifier.send_result(request.plan.run, finish, outcome.phases, outcome.recovery)
+    _print_verdict(outcome, context, screen)
     # This logs in to every host, so it follows the verdict.
     if not follow_up.is_reservation_kept(finish.exit_code, was_stop_requested=request.was_stop_requested()):
         follow_up.release_reservation(request.reservation)
     return finish.exit_code
 
 
-def _run_once(options: RunOptions, screen: NonBlockingStream) -> RunOutcome:
+def _run_once(context: RunContext, screen: NonBlockingStream) -> RunOutcome:
     with contextlib.ExitStack() as preparation_log:
-        request, source = prepare_request(options, screen, preparation_log.enter_context(_start_logging(sys.stderr)))
-        if options.follows:
+        request, source = prepare_request(context, screen, preparation_log.enter_context(_start_logging(sys.stderr)))
+        if context.follows:
             # From here on the guards check: they refuse to arm, or trip, on the tombstone that an abort writes.
-            follow_up.load_reservation(options.follows, request.plan.guarded).verify()
+            follow_up.load_reservation(context.follows, request.plan.guarded).verify()
         if request.reservation is not None:
             request.reservation.create()
         try:
-            finish, recovery = _execute_with_display(request, screen, preparation_log, plain=options.plain)
+            finish, recovery = _execute_with_display(request, screen, preparation_log, plain=context.options.plain)
         except LockHeld:
             follow_up.release_reservation(request.reservation)
             raise
@@ -136,10 +137,10 @@ def _execute_with_display(
         return execute_run(replace(request, screen=screen, log=log.bind(run=request.plan.run)))
 
 
-def _run_follow_ups(outcome: RunOutcome, options: RunOptions, screen: NonBlockingStream) -> RunOutcome:
+def _run_follow_ups(outcome: RunOutcome, context: RunContext, screen: NonBlockingStream) -> RunOutcome:
     """Start each follow-up that is due. Return the outcome of the last run that started."""
     while follow_up.is_follow_up_due(outcome.request.plan, outcome.source, outcome.finish.exit_code, outcome.phases):
-        later = _try_follow_up(outcome, options, screen)
+        later = _try_follow_up(outcome, context, screen)
         if isinstance(later, str):
             # Also under `nightly`: after an abort or a refusal, no rerun may start either.
             follow_up.release_reservation(outcome.request.reservation)
@@ -152,7 +153,7 @@ def _run_follow_ups(outcome: RunOutcome, options: RunOptions, screen: NonBlockin
     return outcome
 
 
-def _try_follow_up(previous: RunOutcome, options: RunOptions, screen: NonBlockingStream) -> RunOutcome | str:
+def _try_follow_up(previous: RunOutcome, context: RunContext, screen: NonBlockingStream) -> RunOutcome | str:
     """Run the deferred phases. Return the reason instead if no load was started."""
     name = previous.request.plan.run
     follow_up.restore_default_signals()
@@ -161,9 +162,9 @@ def _try_follow_up(previous: RunOutcome, options: RunOptions, screen: NonBlockin
     deferred = ", ".join(phase.name for phase in previous.source.plan.deferred)
     screen.write(f"FOLLOW-UP run {name} has ended; starting {deferred} as a new run\n")
     screen.drain()
-    excluded = previous.request.plan.excluded_nodes
+    options, excluded = replace(context.options, resume=name), previous.request.plan.excluded_nodes
     try:
-        later = _run_once(replace(options, resume=name, follows=name, previously_excluded=excluded), screen)
+        later = _run_once(replace(context, options=options, follows=name, previously_excluded=excluded), screen)
     except StressorError as error:
         if error.exit_code not in NOT_STARTED_CODES and not isinstance(error, NothingToMeasure):
             raise
@@ -175,9 +176,9 @@ def _try_follow_up(previous: RunOutcome, options: RunOptions, screen: NonBlockin
     return later.finish.summary
 
 
-def _print_verdict(outcome: RunOutcome, options: RunOptions, screen: NonBlockingStream) -> None:
+def _print_verdict(outcome: RunOutcome, context: RunContext, screen: NonBlockingStream) -> None:
     plan, finish = outcome.request.plan, outcome.finish
-    if options.output == "json":
+    if context.output == "json":
         with contextlib.suppress(OSError):
             click.echo(fetch_json_report(plan.run, finish, length_s=plan.deadline_s), nl=False)
     ended = EndedRun(
@@ -185,20 +186,22 @@ def _print_verdict(outcome: RunOutcome, options: RunOptions, screen: NonBlocking
         plan,
         RunEvaluation(finish, outcome.phases, outcome.headline),
         outcome.recovery,
-        options.notifier.describe_missed_requests(),
+        context.notifier.describe_missed_requests(),
         build_soak_resume_command(plan, sys.argv),
         outcome.is_recorded,
     )
-    screen.write(render_final_summary(ended, colour=not options.plain and is_colour_terminal(sys.stderr, os.environ)))
+    screen.write(
+        render_final_summary(ended, colour=not context.options.plain and is_colour_terminal(sys.stderr, os.environ))
+    )
     screen.drain()
 
 
-def _print_completed_chain(journal: Path, options: RunOptions) -> int:
+def _print_completed_chain(journal: Path, context: RunContext) -> int:
     """Print the result again, for a script that resumes a suite whose follow-up has already run."""
-    runs = load_reported_runs([journal], options.requirements, options.requirements_file or "")
+    runs = load_reported_runs([journal], context.requirements, context.options.requirements_file or "")
     assert runs.exit_code is not None
     print_stderr(f"NOTE  nothing to resume: run {runs.named.report.run} completed the suite. Nothing was started.")
-    if options.output == "json":
+    if context.output == "json":
         click.echo(render_runs(runs, "json"), nl=False)
     print_stderr(render_runs(runs, "text").rstrip())
     return runs.exit_code

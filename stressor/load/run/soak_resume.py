@@ -12,7 +12,7 @@ from stressor.access.state.lifeline import RunEntry
 from stressor.access.state.lookup import find_run_entry
 from stressor.base.common.log import Logger
 from stressor.base.common.process import print_stderr
-from stressor.base.common.run_command import build_resume_command
+from stressor.base.common.run_options import build_resume_command
 from stressor.base.errors import COMPLETED_CODES, ConfigError, LockHeld, Refused
 from stressor.base.model.hosts import Inventory
 from stressor.base.model.plans import Plan

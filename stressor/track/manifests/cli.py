@@ -5,7 +5,9 @@ import re
 import shlex
 import sys
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from itertools import pairwise
+from pathlib import Path
 from typing import Any
 
 import click
@@ -13,17 +15,18 @@ import yaml
 
 from stressor.access.config.load_image import DEFAULT_REPOSITORY
 from stressor.access.config.settings import resolve_settings
+from stressor.base import shipped
 from stressor.base.common.host_scripts import load_scripts
 from stressor.base.common.parameters import Duration
+from stressor.base.common.run_options import RunOptions, read_options
 from stressor.base.common.text import WIDTH, mask_url_credentials
-from stressor.base.common.units import parse_duration
 from stressor.base.errors import ConfigError
 from stressor.load.plan.suites import resolve_phase_file
 from stressor.safety.storage.scratch import DEFAULT_SCRATCH_DIR
 from stressor.track.manifests import monitoring, rbac, scheduling
 from stressor.track.manifests.monitoring import render_dashboard
 from stressor.track.manifests.rbac import ExtraPermissions, Manifest, RbacProfile
-from stressor.track.manifests.scheduling import NightlyArgs
+from stressor.track.nightly.validation import validate_nightly_options
 
 _DNS_LABEL = re.compile(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")
 """An RFC 1123 label, as Kubernetes requires for namespaces."""
@@ -144,9 +147,8 @@ def print_cronjob(
         time_zone,
         namespace,
         _validate_reason(why_in_pod),
-        max_duration,
         _parse_max_duration(max_duration),
-        _parse_nightly_args(nightly_args, scheduling.CONFIG_DIR),
+        _parse_nightly_args(nightly_args, scheduling.CONFIG_DIR, max_duration),
         openshift,
     )
     files = " ".join(f"--from-file={name}" for name in scheduling.SECRET_FILES)
@@ -186,11 +188,9 @@ def print_service(
         phasefile = None
     python, hosts = os.path.abspath(sys.executable), os.path.abspath(inventory)
     phases = None if phasefile is None else os.path.abspath(resolve_phase_file(phasefile))
-    extra = _parse_nightly_args(nightly_args, os.getcwd())
-    scheduling.validate_unit_values(filter(None, (python, phases, hosts, *extra.outputs)), user)
-    options = scheduling.SystemdServiceOptions(
-        python, phases, hosts, max_duration, _parse_max_duration(max_duration), user, extra
-    )
+    nightly = replace(_parse_nightly_args(nightly_args, os.getcwd(), max_duration), phasefile=phases)
+    scheduling.validate_unit_values(filter(None, (python, phases, hosts, *scheduling.list_output_files(nightly))), user)
+    options = scheduling.SystemdServiceOptions(python, hosts, _parse_max_duration(max_duration), user, nightly)
     header = (
         f"# The suite regression needs a kubeconfig with this role:\n#  {_ROLE_COMMAND}\n" if phases is None else ""
     )
@@ -271,27 +271,48 @@ def _refuse_credentials(args: Sequence[str]) -> None:
             raise ConfigError(("a URL in the options has credentials, which the manifest would show: remove them",))
 
 
-def _parse_nightly_args(args: tuple[str, ...], input_dir: str) -> NightlyArgs:
-    """Validate the extra nightly options now, instead of failing at the scheduled time. Raises ConfigError."""
-    if not args:
-        return NightlyArgs()
-    _refuse_credentials(args)
-    from stressor.load.run.cli import run
+def _parse_nightly_args(args: tuple[str, ...], input_dir: str, max_duration: str) -> RunOptions:
+    """Return the options of the scheduled command. Raises ConfigError now, instead of failing at the scheduled time."""
     from stressor.track.nightly.cli import nightly_command
 
+    _refuse_credentials(args)
     try:
-        nightly_params = nightly_command.make_context("nightly", [os.devnull, *args]).params
-        run_params = run.make_context("run", list(nightly_params["run_args"])).params
-        if run_params["max_duration"] or run_params["inventory"] or run_params["detach"]:
-            raise ValueError("--max-duration, --inventory and --detach cannot be passed after `--`")
+        options = read_options(nightly_command.make_context("nightly", list(args)), "nightly")
+        if options.max_duration or options.inventory or options.detach or options.phasefile is not None:
+            raise click.UsageError("PHASEFILE, --max-duration, --inventory and --detach cannot be passed after `--`")
         if not all(arg.isprintable() for arg in args):
-            raise ValueError("use printable characters only")
-        within = nightly_params["confirm_within"]
-        return scheduling.resolve_nightly_paths(args, input_dir, None if within is None else parse_duration(within))
+            raise click.UsageError("use printable characters only")
+        validate_nightly_options(options)
     except click.UsageError as error:
         raise ConfigError((f"invalid nightly options: {error.format_message()}",)) from error
-    except ValueError as error:
-        raise ConfigError((f"invalid nightly options: {error}",)) from error
+    _validate_values(options)
+    # A scheduler treats exit code 6 as a failure, so the first nights would fail only for want of a baseline.
+    options = replace(options, max_duration=max_duration, pass_while_learning=True)
+    return scheduling.resolve_nightly_paths(options, input_dir)
+
+
+def _validate_values(options: RunOptions) -> None:
+    """Call the parsers that `nightly` and its run will call. The files are on another machine, and are not read."""
+    from stressor.access.prometheus.client import create_prometheus_client
+    from stressor.load.plan.overrides import parse_overrides
+    from stressor.load.plan.service import parse_phase_names
+    from stressor.load.plan.silence import parse_tolerated_silence
+    from stressor.load.plan.soak_options import list_soak_settings
+    from stressor.load.preflight.service import parse_accept_options
+    from stressor.track.exporter.textfile import validate_textfile_path
+
+    resolve_settings(os.environ, flags={"election_timeout": options.election_timeout_s, "image": options.image})
+    parse_phase_names(options.phases)
+    parse_overrides(options.soak_for, options.overrides)
+    parse_tolerated_silence(options.tolerate_silence)
+    parse_accept_options(options.accept)
+    # The built-in soak stands in for the schedule's suite.
+    list_soak_settings(options.churn, options.stages, shipped.get_data_dir("phases") / "soak.yaml")
+    if options.prometheus is not None:
+        create_prometheus_client(options.prometheus)
+    if options.textfile:
+        # Only the name is checked: the directory is on the other machine too.
+        validate_textfile_path(Path(Path(options.textfile).name))
 
 
 def _parse_max_duration(max_duration: str) -> float:

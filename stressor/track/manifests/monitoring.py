@@ -22,10 +22,11 @@ _MAX_BY_SUITE = "max by (cluster, suite)"
 
 def build_alert_rules(missing_after_hours: int) -> Manifest:
     """Build a file for `rule_files`. A nightly run is missing if none has ended for `missing_after_hours`."""
-    return {"groups": [{"name": "stressor", "rules": list(_generate_alerts(missing_after_hours))}]}
+    rules = [*_generate_critical_alerts(), *_generate_warning_alerts(missing_after_hours)]
+    return {"groups": [{"name": "stressor", "rules": rules}]}
 
 
-def _generate_alerts(missing_after_hours: int) -> Iterator[Manifest]:
+def _generate_critical_alerts() -> Iterator[Manifest]:
     yield _build_alert(
         "StressorLoadNotProvenDead",
         f"{_MAX_BY_SUITE} (stressor_run_load_unproven) == 1",
@@ -48,6 +49,9 @@ def _generate_alerts(missing_after_hours: int) -> Iterator[Manifest]:
         "All load of {{ $labels.suite }} should have ended at {{ $value | humanizeTimestamp }}. "
         "`stressor status` shows its current stage.",
     )
+
+
+def _generate_warning_alerts(missing_after_hours: int) -> Iterator[Manifest]:
     days = max(LOOKBACK_DAYS, 4 * missing_after_hours // HOURS_PER_DAY)
     ended = f"last_over_time(stressor_run_end_timestamp_seconds[{days}d])"
     yield _build_alert(

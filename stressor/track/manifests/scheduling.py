@@ -3,14 +3,17 @@
 import math
 import os
 import re
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, replace
+from typing import Any
 
 from stressor.access.config.load_image import split_secret_reference
+from stressor.base.common.run_options import RunOptions
 from stressor.base.common.text import COMMAND_VARIABLE
 from stressor.base.errors import ConfigError, ExitCode
 from stressor.engine.controller.stop import ABORT_BUDGET_S, CLEANING_LIMIT_S, START_BY_S
 from stressor.track.manifests.rbac import Manifest
+from stressor.track.nightly.validation import INPUT_FILES, OUTPUT_FILES, parse_rerun_limit
 
 # Time limits for schedulers. The load ends at its own deadlines, long before these.
 
@@ -23,55 +26,33 @@ RUN_OVERHEAD_S = 5400
 allow an hour) or defragmentation."""
 
 
-@dataclass(frozen=True, slots=True)
-class NightlyArgs:
-    """Extra options for `stressor nightly`. `rerun_s` is the load limit of the confirmation run, if any.
-
-    `outputs` are the files that these options write.
-    """
-
-    args: tuple[str, ...] = ()
-    rerun_s: float | None = None
-    outputs: tuple[str, ...] = ()
-
-
 CONFIG_DIR, _STATE_DIR, _TMP_DIR = "/etc/stressor", "/var/lib/stressor", "/tmp"
-_INPUT_OPTIONS = ("--notify", "--ack", "--metrics", "--token-file", "--ca-file", "--requirements", "--pull-secret")
-_OUTPUT_OPTIONS = ("--junit", "--markdown", "--html", "--textfile", "--store")
 
 
-def resolve_nightly_paths(args: Sequence[str], input_dir: str, rerun_s: float | None) -> NightlyArgs:
-    """Make each file in valid `args` absolute. Outputs go to the state directory, where the schedule may write."""
-    resolved, outputs = [], []
-    remaining = iter(args)
-    for arg in remaining:
-        option, equals, value = arg.partition("=")
-        if option not in (*_INPUT_OPTIONS, *_OUTPUT_OPTIONS):
-            resolved.append(arg)
+def resolve_nightly_paths(options: RunOptions, input_dir: str) -> RunOptions:
+    """Make each file absolute. Outputs go to the state directory, where the schedule may write."""
+    paths: dict[str, Any] = {}
+    for name in (*INPUT_FILES, *OUTPUT_FILES, "store"):
+        value = getattr(options, name)
+        if value is None or "://" in value or (name == "pull_secret" and split_secret_reference(value)):
             continue
-        value = value if equals else next(remaining, "")
-        is_file = "://" not in value and not (option == "--pull-secret" and split_secret_reference(value))
-        if is_file and option in _OUTPUT_OPTIONS:
-            value = os.path.normpath(os.path.join(_STATE_DIR, value))
-            outputs.append(value)
-        elif is_file:
-            value = os.path.normpath(os.path.join(input_dir, value))
-        resolved += (option, value)
-    return NightlyArgs(tuple(resolved), rerun_s, tuple(outputs))
+        paths[name] = os.path.normpath(os.path.join(input_dir if name in INPUT_FILES else _STATE_DIR, value))
+    return replace(options, **paths)
 
 
-def compute_job_timeout_s(max_duration_s: float, nightly_args: NightlyArgs) -> int:
+def list_output_files(options: RunOptions) -> list[str]:
+    values = [getattr(options, name) for name in (*OUTPUT_FILES, "store")]
+    return [value for value in values if value is not None and "://" not in value]
+
+
+def compute_job_timeout_s(max_duration_s: float, nightly: RunOptions) -> int:
     """Return the time limit for a whole nightly job whose first run has load for at most `max_duration_s`.
 
     A run that completes needs no recovery, which leaves time to query Prometheus and evaluate the results.
     """
-    loads_s = (max_duration_s,) if nightly_args.rerun_s is None else (max_duration_s, nightly_args.rerun_s)
+    rerun_s = parse_rerun_limit(nightly)
+    loads_s = (max_duration_s,) if rerun_s is None else (max_duration_s, rerun_s)
     return sum(math.ceil(load_s) + RUN_OVERHEAD_S for load_s in loads_s)
-
-
-def _build_fixed_args(max_duration: str) -> tuple[str, ...]:
-    """A scheduler treats exit code 6 as a failure, so the first nights would fail only for want of a baseline."""
-    return ("--max-duration", max_duration, "--pass-while-learning")
 
 
 SECRET_FILES = ("inventory.yaml", "kubeconfig", "id_ed25519", "known_hosts")
@@ -93,8 +74,8 @@ class CronJobOptions:
     """Options for the CronJob.
 
     `why_in_pod` states why the tested cluster cannot kill this pod; a run in a pod is refused without it.
-    `max_duration` is the literal for `stressor run`, and `max_duration_s` the same in seconds. With `openshift`, the
-    pods name no user or group: their SCC assigns both from the namespace's range.
+    `nightly` has the options of the scheduled command, and `max_duration_s` is its --max-duration. With
+    `openshift`, the pods name no user or group: their SCC assigns both from the namespace's range.
     """
 
     image: str
@@ -102,9 +83,8 @@ class CronJobOptions:
     time_zone: str
     namespace: str
     why_in_pod: str
-    max_duration: str
     max_duration_s: float
-    nightly_args: NightlyArgs
+    nightly: RunOptions
     openshift: bool
 
 
@@ -141,7 +121,7 @@ def _build_job_spec(options: CronJobOptions) -> Manifest:
     """Build the Job spec. It is never retried, whatever ended it."""
     return {
         "backoffLimit": 0,
-        "activeDeadlineSeconds": DRILL_TIMEOUT_S + compute_job_timeout_s(options.max_duration_s, options.nightly_args),
+        "activeDeadlineSeconds": DRILL_TIMEOUT_S + compute_job_timeout_s(options.max_duration_s, options.nightly),
         "podFailurePolicy": {"rules": [_build_failure_rule(code) for code in _FAIL_JOB_CODES]},
         "template": {"metadata": {"labels": _LABELS}, "spec": _build_pod_spec(options)},
     }
@@ -153,8 +133,8 @@ def _build_failure_rule(code: ExitCode) -> Manifest:
 
 
 def _build_pod_spec(options: CronJobOptions) -> Manifest:
-    fixed_args = (*_build_fixed_args(options.max_duration), "--accept", f"orchestrator={options.why_in_pod}")
-    args = ("sh", "-c", _NIGHTLY_SCRIPT, "sh", *fixed_args, *options.nightly_args.args)
+    nightly = replace(options.nightly, accept=(f"orchestrator={options.why_in_pod}", *options.nightly.accept))
+    args = ("sh", "-c", _NIGHTLY_SCRIPT, "sh", *nightly.list_arguments("nightly"))
     # Kubernetes expands $(NAME) in a command; $$ escapes $.
     command = [arg.replace("$", "$$") for arg in args]
     return {
@@ -242,17 +222,15 @@ _SAFE_ARGUMENT = re.compile(r"[A-Za-z0-9_@+:,./=-]+")
 class SystemdServiceOptions:
     """Options for the systemd service. Paths and user must pass `validate_unit_values`.
 
-    `python` is the interpreter that has stressor installed; its console script may be anywhere. `max_duration` is the
-    literal for `stressor run`, and `max_duration_s` the same in seconds. Without `phases_path`, the default suite runs.
+    `python` is the interpreter that has stressor installed; its console script may be anywhere. `nightly` has the
+    options of the scheduled command, and `max_duration_s` is its --max-duration.
     """
 
     python: str
-    phases_path: str | None
     inventory_path: str
-    max_duration: str
     max_duration_s: float
     user: str
-    nightly_args: NightlyArgs
+    nightly: RunOptions
 
 
 def validate_unit_values(paths: Iterable[str], user: str) -> None:
@@ -275,12 +253,12 @@ def _quote_unit_argument(text: str) -> str:
 
 def render_service_unit(options: SystemdServiceOptions) -> str:
     """Render the .service file. Only a timer or an operator starts it, and it never restarts."""
-    suite_args = () if options.phases_path is None else (options.phases_path,)
-    args = (*suite_args, *_build_fixed_args(options.max_duration), *options.nightly_args.args)
+    suite_args = () if options.nightly.phasefile is None else (options.nightly.phasefile,)
+    args = options.nightly.list_arguments("nightly")
     variables = f"STRESSOR_STATE={_STATE_DIR} STRESSOR_INVENTORY={options.inventory_path}"
     # The service's user may not read the operator's directory, and must not use a stressor.yaml there.
     operator_command = f"sudo -u {options.user} env -C / {variables} {options.python} -m stressor"
-    writable_dirs = dict.fromkeys((_STATE_DIR, *map(os.path.dirname, options.nightly_args.outputs)))
+    writable_dirs = dict.fromkeys((_STATE_DIR, *map(os.path.dirname, list_output_files(options.nightly))))
     return f"""\
 [Unit]
 Description={" ".join(("stressor nightly", *suite_args))}
@@ -302,7 +280,7 @@ ExecStart={options.python} -m stressor nightly {" ".join(map(_quote_unit_argumen
 Restart=no
 TimeoutStartSec={DRILL_TIMEOUT_S}
 # The run refuses a plan that takes longer. This limit stops a run that hangs.
-RuntimeMaxSec={compute_job_timeout_s(options.max_duration_s, options.nightly_args)}
+RuntimeMaxSec={compute_job_timeout_s(options.max_duration_s, options.nightly)}
 # Send SIGTERM to the main process only, which stops the run. The run needs its
 # SSH connections to prove that the load is dead.
 KillMode=mixed

@@ -1,15 +1,17 @@
 """`stressor nightly`: run a suite and report regressions against its history."""
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import click
 
 from stressor.base.common.options import output_option
+from stressor.base.common.run_options import read_options
 from stressor.base.common.startup import announce_startup
 from stressor.measure.notify.options import notify_option
 from stressor.track.history.options import store_option
-from stressor.track.nightly.options import DEFAULT_SUITE, RERUN_OPTION, metrics_options
+from stressor.track.nightly.options import DEFAULT_SUITE, RERUN_OPTION, add_default_suite, metrics_options
 from stressor.track.regression.options import ack_option, html_option, rule_options
 
 
@@ -67,22 +69,7 @@ class _NotifyingCommand(click.Command):
 @store_option
 @output_option
 def nightly_command(
-    run_args: tuple[str, ...],
-    notify: str | None,
-    notify_test: bool,
-    directions: tuple[str, ...],
-    precisions: tuple[str, ...],
-    max_p: float,
-    ack: str | None,
-    confirm_within: str | None,
-    pass_while_learning: bool,
-    html: str | None,
-    junit: str | None,
-    markdown: str | None,
-    textfile: Path | None,
-    store: str | None,
-    output: str,
-    **options: Any,
+    run_args: tuple[str, ...], notify: str | None, notify_test: bool, output: str, **_options: Any
 ) -> None:
     """Run PHASEFILE, store the results, and report regressions.
 
@@ -103,29 +90,27 @@ def nightly_command(
         from stressor.track.nightly import metrics, rerun
         from stressor.track.nightly.notifier import Notifier
         from stressor.track.nightly.service import NightlyRequest, run_nightly
+        from stressor.track.nightly.validation import parse_rule_overrides, validate_nightly_options
         from stressor.track.regression.acks import load_acks
-        from stressor.track.regression.overrides import RuleOverrides
-
-        run_args = rerun.add_default_suite(run_args)
 
     notifier = Notifier.from_file(notify)
     if notify_test:
         raise SystemExit(notifier.send_test_message(run_args, as_json=output == "json"))
     with notifier.report_early_exit(run_args):
+        options = read_options(click.get_current_context(), "nightly")
+        validate_nightly_options(options)
+        # The run gets no notification file of nightly's, so that nothing is sent twice.
+        run_options = add_default_suite(options if notify is None else replace(options, notify=None))
         request = NightlyRequest(
-            run_args=run_args,
+            options=options,
+            run_options=run_options,
             notifier=notifier,
-            overrides=RuleOverrides.from_options(directions, precisions, max_p),
-            acks=load_acks(ack),
-            rerun=None if confirm_within is None else rerun.parse_rerun_options(run_args, confirm_within),
+            overrides=parse_rule_overrides(options),
+            acks=load_acks(options.ack),
+            has_rerun=rerun.check_rerun_possible(run_options),
             queries=metrics.parse_metrics_options(options),
-            location=resolve_store_location(store),
-            textfile=textfile and validate_textfile_path(textfile),
-            html=html,
-            junit=junit,
-            markdown=markdown,
+            location=resolve_store_location(options.store),
+            textfile=validate_textfile_path(Path(options.textfile)) if options.textfile else None,
             as_json=output == "json",
-            pass_while_learning=pass_while_learning,
-            has_store_option=store is not None,
         )
         run_nightly(request)

@@ -2,15 +2,14 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
-
-import click
+from pathlib import Path
 
 from stressor.access.prometheus.client import PrometheusServer, create_prometheus_client, run_queries
 from stressor.access.prometheus.profile import load_metrics_profile
 from stressor.access.prometheus.query import MetricsProfile, QueryResult, TimeSpan
 from stressor.access.state.lifeline import get_journal_path, get_state_dir
 from stressor.base.common.options import parse_assignments
+from stressor.base.common.run_options import RunOptions
 from stressor.base.errors import COMPLETED_CODES, StressorError
 from stressor.engine.journal.reader import read_journal
 from stressor.load.run.child_process import ChildRunResult
@@ -20,7 +19,6 @@ from stressor.track.history.model import PhaseQueryResult, get_query_problems, s
 
 QUERIES_TIMEOUT_S = 300.0
 """For all queries of a run together; the default of `stressor metrics`."""
-_DEPENDENT_OPTIONS = ("prometheus", "metrics_phase", "step", "token_file", "ca_file", "prometheus_proxy")
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,23 +30,16 @@ class NightlyMetricsOptions:
     phases: tuple[str, ...] = ()
 
 
-def parse_metrics_options(options: Mapping[str, Any]) -> NightlyMetricsOptions | None:
-    """Return None without --metrics. Raises UsageError or ConfigError."""
-    if options["metrics"] is None:
-        if options["set"]:
-            raise click.UsageError("--set needs --metrics. To set a key of a phase, write `-- --set PHASE.KEY=VALUE`")
-        for name in _DEPENDENT_OPTIONS:
-            if options[name]:
-                raise click.UsageError(f"--{name.replace('_', '-')} needs --metrics")
+def parse_metrics_options(options: RunOptions) -> NightlyMetricsOptions | None:
+    """Load the files of validated options. Return None without --metrics. Raises ConfigError."""
+    if options.metrics is None or options.prometheus is None:
         return None
-    if options["prometheus"] is None:
-        raise click.UsageError("--metrics needs --prometheus")
+    token_file = None if options.token_file is None else Path(options.token_file)
+    ca_file = None if options.ca_file is None else Path(options.ca_file)
     return NightlyMetricsOptions(
-        load_metrics_profile(options["metrics"], parse_assignments(options["set"]), options["step"]),
-        create_prometheus_client(
-            options["prometheus"], options["token_file"], options["ca_file"], options["prometheus_proxy"]
-        ),
-        tuple(dict.fromkeys(options["metrics_phase"])),
+        load_metrics_profile(Path(options.metrics), parse_assignments(options.metrics_variables), options.step),
+        create_prometheus_client(options.prometheus, token_file, ca_file, options.prometheus_proxy),
+        tuple(dict.fromkeys(options.metrics_phase)),
     )
 
 

@@ -14,12 +14,12 @@ import click
 from stressor.access.state.lifeline import get_journal_path, get_runs_dir, get_state_dir
 from stressor.base.common.ci import detect_ci_job
 from stressor.base.common.process import handle_signals, print_stderr
+from stressor.base.common.run_options import parse_arguments
 from stressor.base.common.text import render_json_document
 from stressor.base.common.verdict import exit_code_to_verdict
 from stressor.base.errors import ConfigError, ExitCode, StressorError
 from stressor.engine.controller.effects import Finish
 from stressor.load.plan.suites import resolve_phase_file
-from stressor.load.run.cli import run as run_command
 from stressor.load.run.subject import UNKNOWN_SUBJECT, RunSubject, read_run_subject
 from stressor.measure.notify import sender
 from stressor.measure.notify.alertmanager import AlertmanagerClient, silence_alerts
@@ -156,28 +156,15 @@ def build_source(nightly: NightlyResult, subject: RunSubject = UNKNOWN_SUBJECT) 
 
 def _read_subject(args: Sequence[str]) -> RunSubject:
     """Read the names that the arguments select. After a usage error, these include the options of `nightly`."""
-    params = list(run_command.params)
-    if (current := click.get_current_context(silent=True)) is not None:
-        run_options = {name for param in params for name in param.opts}
-        for param in current.command.params:
-            if isinstance(param, click.Option) and run_options.isdisjoint(param.opts):
-                params.append(param)
-    command = click.Command("run", params=params)
-    parser = command.make_parser(click.Context(command, ignore_unknown_options=True))
+    options = parse_arguments("nightly", args, is_lenient=True)
     try:
-        values, other_args, _ = parser.parse_args(list(args))
+        parse_arguments("nightly", args)
+        uses_settings = True
     except click.UsageError:
-        return UNKNOWN_SUBJECT
-    name, inventory = values.get("phasefile"), values.get("inventory")
-    if not isinstance(name, str):
-        name = DEFAULT_SUITE
-    # An unknown option may be a mistyped --inventory, and then the default inventory is of another cluster.
-    has_unknown_option = bool(other_args) or name.startswith("-")
-    return read_run_subject(
-        resolve_phase_file(name),
-        inventory if isinstance(inventory, str) else None,
-        uses_settings=not has_unknown_option,
-    )
+        # An unknown option may be a mistyped --inventory, and then the default inventory is of another cluster.
+        uses_settings = False
+    path = resolve_phase_file(options.phasefile or DEFAULT_SUITE)
+    return read_run_subject(path, options.inventory, uses_settings=uses_settings)
 
 
 def _describe_exit(error: BaseException) -> Finish:

@@ -1,11 +1,13 @@
 """Options of `stressor nightly`. Keep the imports light: `--help` loads this module."""
 
+from dataclasses import replace
 from pathlib import Path
 
 import click
 
 from stressor.base.common.options import prometheus_proxy_option
 from stressor.base.common.parameters import combine_options
+from stressor.base.common.run_options import RunOptions
 
 DEFAULT_SUITE = "regression"
 RERUN_OPTION = "--confirm-within"
@@ -26,3 +28,8 @@ metrics_options = combine_options(
     click.option("--ca-file", type=_PATH, help="CA bundle that verifies Prometheus."),
     prometheus_proxy_option,
 )
+
+
+def add_default_suite(options: RunOptions) -> RunOptions:
+    """A file that does not exist stays, because a mistyped name must not start other load."""
+    return replace(options, phasefile=DEFAULT_SUITE) if options.phasefile is None else options

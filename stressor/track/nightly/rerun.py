@@ -5,29 +5,26 @@ change, and is not a separate data point (Hurlbert, "Pseudoreplication and the d
 1984). It can refute one: a lasting change would still be there an hour later.
 """
 
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
-from dataclasses import dataclass, replace
-from itertools import chain
+from dataclasses import replace
 from pathlib import Path
 
-import click
 import yaml
-from click.core import ParameterSource
 
 from stressor.access.config.yaml_loader import read_yaml
 from stressor.access.state.lifeline import get_journal_path, get_state_dir
 from stressor.base.common.ci import detect_ci_job
 from stressor.base.common.fs import open_private
 from stressor.base.common.process import print_stderr
-from stressor.base.common.units import parse_duration
+from stressor.base.common.run_options import RunOptions
 from stressor.base.errors import COMPLETED_CODES, NOT_STARTED_CODES, ConfigError, StressorError
 from stressor.base.stats.changepoint import ChangeStatus
 from stressor.load.plan.includes import expand_includes
 from stressor.load.plan.overrides import NO_OVERRIDES, SuiteOverrides, apply_overrides, parse_overrides
 from stressor.load.plan.plan_file import is_plan_file
 from stressor.load.plan.soak_options import list_soak_settings
-from stressor.load.plan.suites import format_phase_file_argument
+from stressor.load.plan.suites import resolve_phase_file
 from stressor.load.run.child_process import ChildRunResult, build_run_command, preserve_exit_code, supervise_run
 from stressor.load.run.follow_up import FOLLOWS_VARIABLE, load_reservation
 from stressor.track.history.model import StoredRun
@@ -74,103 +71,53 @@ def build_rerun_phase_file(path: Path, phase_names: Collection[str], overrides: 
     return yaml.dump(document, Dumper=_NoAliasDumper, sort_keys=False, allow_unicode=True)
 
 
-_NOT_INHERITED = frozenset(
-    {"phasefile", "phases", "max_duration", "resume", "reason", "output", "requirements_file"}
-    | {"soak_for", "stages", "churn", "overrides"}
-)
-"""Parameters of `run` that the rerun does not inherit. Its phase file has --for, --stages, --churn and --set."""
+def check_rerun_possible(options: RunOptions) -> bool:
+    """Return False without --confirm-within, or if the phase file is missing, which `run` reports.
 
-
-@dataclass(frozen=True, slots=True)
-class RerunOptions:
-    """How to rerun phases of `phasefile`. Their load must end `within` this time in the worst case."""
-
-    phasefile: Path
-    run_args: tuple[str, ...]
-    within: str
-    overrides: SuiteOverrides = NO_OVERRIDES
-
-
-def parse_rerun_options(run_args: Sequence[str], within: str) -> RerunOptions | None:
-    """Return None if `run_args` name no file; `run` reports that.
-
-    Raises ConfigError for an invalid duration, and for a plan file, which is approved as a whole.
+    Raises ConfigError for an invalid setting, and for a plan file, which is approved as a whole.
     """
-    try:
-        parse_duration(within)
-    except ValueError as error:
-        raise ConfigError((f"{RERUN_OPTION}: {error}",)) from error
-    context = parse_run_args(run_args)
-    path = context.params.get("phasefile")
-    if not isinstance(path, Path):
-        return None
+    path = resolve_phase_file(options.phasefile or DEFAULT_SUITE)
+    if options.confirm_within is None or not path.is_file():
+        return False
     if is_plan_file(path):
         raise ConfigError((f"{path}: {RERUN_OPTION} needs a phase file: a plan is run as a whole",))
-    soak_settings = list_soak_settings(context.params.get("churn"), context.params.get("stages"), path)
-    settings = (*(context.params.get("overrides") or ()), *soak_settings)
-    overrides = parse_overrides(context.params.get("soak_for"), settings)
-    return RerunOptions(path, tuple(_list_inherited_args(context)), within, overrides)
+    _parse_suite_overrides(options, path)
+    return True
 
 
-def parse_run_args(run_args: Sequence[str]) -> click.Context:
-    """Parse the arguments as `stressor run` does, but ignore errors: the child reports them."""
-    # Imported lazily: it is slow, and most nightly runs have no rerun.
-    from stressor.load.run.cli import run
-
-    return run.make_context("run", list(run_args), resilient_parsing=True)
+def _parse_suite_overrides(options: RunOptions, path: Path) -> SuiteOverrides:
+    soak_settings = list_soak_settings(options.churn, options.stages, path)
+    return parse_overrides(options.soak_for, (*options.overrides, *soak_settings))
 
 
-def add_default_suite(run_args: Sequence[str]) -> tuple[str, ...]:
-    """Put DEFAULT_SUITE first, unless the arguments name a suite or a file."""
-    if run_args and not run_args[0].startswith("-"):
-        return tuple(run_args)
-    context = parse_run_args(run_args)
-    # The context has no value for a file that does not exist, and a mistyped name must not start other load.
-    values, _, _ = context.command.make_parser(context).parse_args(list(run_args))
-    return tuple(run_args) if isinstance(values.get("phasefile"), str) else (DEFAULT_SUITE, *run_args)
-
-
-def list_plan_args(run_args: Sequence[str]) -> tuple[str, ...]:
-    """Return the arguments with which `plan` and `preflight` see the same phases and cluster as the run."""
-    params = parse_run_args(run_args).params
-    path = params.get("phasefile")
-    options = [(f"--{name}", params[name]) for name in ("inventory", "image", "phases", "stages") if params.get(name)]
-    if params.get("soak_for"):
-        options.append(("--for", params["soak_for"]))
-    if params.get("churn") is not None:
-        options.append(("--churn", str(params["churn"])))
-    if params.get("tolerate_silence"):
-        options.append(("--tolerate-silence", params["tolerate_silence"]))
-    options += [("--set", text) for text in params.get("overrides") or ()]
-    options += [("--levels-from", run) for run in params.get("levels_from") or ()]
-    options += [("--exclude-node", name) for name in params.get("exclude_nodes") or ()]
-    return (*([format_phase_file_argument(path)] if isinstance(path, Path) else ()), *chain.from_iterable(options))
-
-
-def list_pinning_args(overrides: SuiteOverrides, phase_names: Collection[str]) -> Iterator[str]:
-    """Repeat each --set of a parameter. --levels-from would replace a value that is only in the rerun's phase file."""
-    for override in overrides.values:
-        if override.phase in phase_names and override.is_param:
-            yield from ("--set", override.text)
-
-
-def _list_inherited_args(context: click.Context) -> Iterator[str]:
-    for parameter in context.command.params:
-        name = str(parameter.name)
-        source = context.get_parameter_source(name)
-        if source is ParameterSource.COMMANDLINE and name not in _NOT_INHERITED:
-            value = context.params[name]
-            if isinstance(parameter, click.Option) and parameter.is_flag:
-                yield parameter.opts[0]
-                continue
-            for item in value if parameter.multiple else (value,):
-                yield from (parameter.opts[0], str(item))
+def prepare_rerun(options: RunOptions, run: str, phase_names: Collection[str], path: Path) -> RunOptions:
+    """Write the rerun's phase file to `path`, and return the options that run it. Raises ConfigError or OSError."""
+    source = resolve_phase_file(options.phasefile or DEFAULT_SUITE)
+    overrides = _parse_suite_overrides(options, source)
+    text = build_rerun_phase_file(source, phase_names, overrides)
+    with open(path, "w", encoding="utf-8", opener=open_private) as file:
+        file.write(text)
+    # The file has --for, --stages, --churn and --set. But --levels-from would replace a parameter that is only there.
+    pinned = tuple(item.text for item in overrides.values if item.phase in phase_names and item.is_param)
+    return replace(
+        options,
+        phasefile=str(path),
+        phases=None,
+        soak_for=None,
+        stages=None,
+        churn=None,
+        overrides=pinned,
+        resume=None,
+        requirements_file=None,
+        max_duration=options.confirm_within,
+        reason=f"rerun of suspected phases of {run}",
+    )
 
 
 @contextmanager
 def rerun_suspects(
     nightly: NightlyResult,
-    options: RerunOptions | None,
+    options: RunOptions | None,
     location: str,
     env: Mapping[str, str],
     silence_alerts: Callable[[], AbstractContextManager[None]],
@@ -187,19 +134,14 @@ def rerun_suspects(
         return
     path = get_journal_path(get_state_dir(env), nightly.run_id).with_name("again.yaml")
     try:
-        phases = {suspect.phase for suspect in suspected}
-        text = build_rerun_phase_file(options.phasefile, phases, options.overrides)
-        with open(path, "w", encoding="utf-8", opener=open_private) as file:
-            file.write(text)
+        rerun_options = prepare_rerun(options, nightly.run_id, {suspect.phase for suspect in suspected}, path)
     except (StressorError, OSError) as error:
         print_stderr(f"WARNING  rerun skipped: {error}")
         yield nightly
         return
-    rerun_args = ("--max-duration", options.within, "--reason", f"rerun of suspected phases of {nightly.run_id}")
     silence = ExitStack()
     silence.enter_context(silence_alerts())
-    argv = build_run_command((str(path), *options.run_args, *list_pinning_args(options.overrides, phases), *rerun_args))
-    with supervise_run(argv, {**env, FOLLOWS_VARIABLE: nightly.run_id}) as outcome:
+    with supervise_run(build_run_command(rerun_options), {**env, FOLLOWS_VARIABLE: nightly.run_id}) as outcome:
         stopped = replace(nightly, rerun=NightlyResult(outcome.exit_code, outcome.took_s)).combined_run_code
         with preserve_exit_code(stopped), silence:
             query_metrics(outcome)

@@ -8,6 +8,7 @@ from typing import Any
 
 from stressor.base import wire
 from stressor.base.common.excluded_nodes import describe_excluded_nodes
+from stressor.base.common.run_options import RunOptions
 from stressor.base.common.text import (
     RULE,
     NextStep,
@@ -79,7 +80,7 @@ class NightlyResult:
     `run_id` is empty if the run did not report one. `run` is None if it was not stored; `problem` may say why.
     `history` ends with this run, and `updates` are those of its regressions that are still to be sent.
     `rerun` has no history. `unmeasured` maps each Prometheus metric without a
-    value to the reason. `report` is the JSON document of the run, and `plan_args` select its phases and inventory.
+    value to the reason. `report` is the JSON document of the run, and `options` are those that it got.
     With `pass_while_learning`, a history without an earlier run is not inconclusive.
     `other_phases_command` runs the phases that a refusal does not concern, and `advised_command` has the settings that
     an inconclusive run advises. `store_name` is the database of --store, if given, without its password.
@@ -97,7 +98,7 @@ class NightlyResult:
     unmeasured: Mapping[str, str] = field(default_factory=dict)
     refusal_code: str | None = None
     report: RunOutput = field(default_factory=RunOutput)
-    plan_args: Sequence[str] = ()
+    options: RunOptions = field(default_factory=RunOptions)
     pass_while_learning: bool = False
     other_phases_command: str = ""
     advised_command: str = ""
@@ -285,7 +286,7 @@ def suggest_next_command(nightly: NightlyResult) -> str:
     if nightly.run_id:
         return f"stressor report {nightly.run_id}"
     if nightly.run_exit_code in (ExitCode.REFUSED, ExitCode.LOCK_HELD):
-        return run_details.suggest_after_refusal(nightly.report, nightly.plan_args)
+        return run_details.suggest_after_refusal(nightly.report, nightly.options)
     return ""
 
 

@@ -1,11 +1,11 @@
 """Describe a run from the JSON document that it printed. No disk is read: it may hang."""
 
 import math
-import shlex
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
 from stressor.base.common.phase_change import PhaseChange
-from stressor.base.common.run_command import add_change, replace_option
+from stressor.base.common.run_options import RunOptions
 from stressor.base.common.text import format_name_list
 from stressor.base.errors import ExitCode
 from stressor.base.model.outcomes import Verdict
@@ -25,39 +25,30 @@ def describe_refusal(report: RunOutput) -> Iterator[str]:
         yield line.strip()
 
 
-def suggest_after_refusal(report: RunOutput, plan_args: Sequence[str]) -> str:
-    """Return the command that makes progress after a refusal. `plan_args` select the run's phases and inventory."""
+def suggest_after_refusal(report: RunOutput, options: RunOptions) -> str:
+    """Return the command that makes progress after a refusal."""
     if report.code in ("plan-out-of-date", "preflight-failed"):
         _, has_command, command = report.next_command.partition("stressor ")
         # `stressor run` would load the cluster now, and store nothing in the history.
         if has_command and not command.startswith("run "):
             return f"stressor {command}"
-    return shlex.join(("stressor", "plan" if report.code == "max-duration-exceeded" else "preflight", *plan_args))
+    return options.format_command("plan") if report.code == "max-duration-exceeded" else options.format_check_command()
 
 
-def build_other_phases_command(report: RunOutput, argv: Sequence[str], run_args: Sequence[str]) -> str:
+def build_other_phases_command(report: RunOutput, options: RunOptions) -> str:
     """Return the `nightly` command for the phases that a refusal does not concern, or "".
 
-    The run's own command would store nothing in the history. `argv` is this process's command line.
+    The run's own command would store nothing in the history.
     """
     if not report.other_phases:
         return ""
-    args = _get_nightly_args(argv, run_args)
-    return shlex.join(("stressor", *replace_option(args, "--phases", ",".join(report.other_phases))))
+    return replace(options, phases=",".join(report.other_phases)).format_command("nightly")
 
 
-def build_advised_command(report: RunOutput, argv: Sequence[str], run_args: Sequence[str]) -> str:
+def build_advised_command(report: RunOutput, options: RunOptions) -> str:
     """Return the `nightly` command with the settings that the run advises for its inconclusive phases, or ""."""
     changes = list(_list_advised_changes(report))
-    if not changes:
-        return ""
-    args = list(_get_nightly_args(argv, run_args))
-    if "--" not in args:
-        # Before this, `nightly` takes --set for a variable of its metrics profile.
-        args.append("--")
-    for change in changes:
-        args = add_change(args, change)
-    return shlex.join(("stressor", *args))
+    return options.add_changes(changes).format_command("nightly") if changes else ""
 
 
 def _list_advised_changes(report: RunOutput) -> Iterator[PhaseChange]:
@@ -68,10 +59,6 @@ def _list_advised_changes(report: RunOutput) -> Iterator[PhaseChange]:
     for fix in report.headline.fixes:
         if fix.change is not None and fix.change.settings and fix.change.phase in inconclusive:
             yield fix.change
-
-
-def _get_nightly_args(argv: Sequence[str], run_args: Sequence[str]) -> Sequence[str]:
-    return argv[1:] if "nightly" in argv[1:] else ("nightly", *run_args)
 
 
 def describe_stop(report: RunOutput) -> Iterator[str]:

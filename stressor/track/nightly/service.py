@@ -1,7 +1,6 @@
 """The nightly run: run a suite, store and evaluate its results, write the reports, and only then exit."""
 
 import os
-import sys
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
@@ -17,6 +16,7 @@ from stressor.access.state.lifeline import get_journal_path, get_runs_dir, get_s
 from stressor.base.common.ci import detect_ci_job
 from stressor.base.common.fs import write_report_file
 from stressor.base.common.process import print_stderr
+from stressor.base.common.run_options import RunOptions
 from stressor.base.common.verdict import exit_code_to_verdict
 from stressor.base.errors import COMPLETED_CODES, NOT_STARTED_CODES, ExitCode, StressorError
 from stressor.engine.journal.reader import JournalHeader, read_journal
@@ -37,9 +37,7 @@ from stressor.track.nightly import render, run_details
 from stressor.track.nightly.metrics import NightlyMetricsOptions, query_run_metrics
 from stressor.track.nightly.notifier import Notifier
 from stressor.track.nightly.rerun import (
-    RerunOptions,
     build_run_result,
-    list_plan_args,
     release_unused_reservation,
     rerun_suspects,
 )
@@ -53,22 +51,21 @@ from stressor.track.regression.trends_page import render_trends_page
 
 @dataclass(frozen=True, slots=True)
 class NightlyRequest:
-    """The validated options of `stressor nightly`. `location` is the history database."""
+    """The validated `options` of `stressor nightly`, and what was loaded for them.
 
-    run_args: Sequence[str]
+    `run_options` are those that the run gets. `location` is the history database.
+    """
+
+    options: RunOptions
+    run_options: RunOptions
     notifier: Notifier
     overrides: RuleOverrides
     acks: Sequence[Ack]
-    rerun: RerunOptions | None
+    has_rerun: bool
     queries: NightlyMetricsOptions | None
     location: str
     textfile: Path | None
-    html: str | None
-    junit: str | None
-    markdown: str | None
     as_json: bool
-    pass_while_learning: bool = False
-    has_store_option: bool = False
 
 
 def run_nightly(request: NightlyRequest) -> NoReturn:
@@ -76,15 +73,15 @@ def run_nightly(request: NightlyRequest) -> NoReturn:
     location, notifier = request.location, request.notifier
     # Fail on an unusable database now, not hours later.
     with open_store(location) as store:
-        store_name = store.name if request.has_store_option else ""
+        store_name = store.name if request.options.store is not None else ""
     silence = ExitStack()
     silence.enter_context(notifier.silence_alerts())
     env = {**os.environ, **_build_logging_env(), NIGHTLY_VARIABLE: "1"}
     query_metrics = partial(query_run_metrics, request.queries, env)
-    reserve_env = {} if request.rerun is None else {RESERVE_VARIABLE: "1"}
+    reserve_env = {RESERVE_VARIABLE: "1"} if request.has_rerun else {}
     # Ending the silence can block. An interrupt during that wait still exits with the run's code.
     with (
-        supervise_run(build_run_command(request.run_args), {**env, **reserve_env}) as outcome,
+        supervise_run(build_run_command(request.run_options), {**env, **reserve_env}) as outcome,
         preserve_exit_code(outcome.exit_code),
         silence,
     ):
@@ -92,16 +89,16 @@ def run_nightly(request: NightlyRequest) -> NoReturn:
         ended_unix_s = time.time()
         unmeasured = query_metrics(outcome)
         first = evaluate_nightly_run(outcome, location, request.overrides, request.acks, os.environ)
-        first = replace(first, unmeasured=unmeasured, pass_while_learning=request.pass_while_learning)
+        first = replace(first, unmeasured=unmeasured, pass_while_learning=request.options.pass_while_learning)
         first = replace(first, store_name=store_name)
         if outcome.exit_code in NOT_STARTED_CODES:
-            command = run_details.build_other_phases_command(outcome.report, sys.argv, request.run_args)
-            first = replace(first, plan_args=list_plan_args(request.run_args), other_phases_command=command)
+            command = run_details.build_other_phases_command(outcome.report, request.options)
+            first = replace(first, options=request.run_options, other_phases_command=command)
         if outcome.exit_code == ExitCode.INCONCLUSIVE:
-            command = run_details.build_advised_command(outcome.report, sys.argv, request.run_args)
+            command = run_details.build_advised_command(outcome.report, request.options)
             first = replace(first, advised_command=command)
         notifier.latest_result = first
-        rerun = None if outcome.was_signalled else request.rerun
+        rerun = request.run_options if request.has_rerun and not outcome.was_signalled else None
         with rerun_suspects(
             first, rerun, location, env, notifier.silence_alerts, query_metrics, request.overrides
         ) as nightly:
@@ -113,19 +110,19 @@ def run_nightly(request: NightlyRequest) -> NoReturn:
             # A closed terminal must not change the exit code.
             with suppress(OSError):
                 click.echo(report_text, nl=False)
-            notifier.send(nightly, request.run_args)
-            if request.rerun is not None:
+            notifier.send(nightly, request.run_options.list_arguments("run"))
+            if request.has_rerun:
                 release_unused_reservation(nightly)
             raise SystemExit(nightly.exit_code)
 
 
 def _write_report_files(request: NightlyRequest, nightly: NightlyResult) -> None:
-    if request.junit:
-        write_report(request.junit, "w", render.render_nightly_junit(nightly))
-    if request.markdown:
-        write_report(request.markdown, "a", render.render_nightly_markdown(nightly))
-    if request.html and nightly.history.runs:
-        write_report(request.html, "w", render_trends_page(*build_metric_view(nightly.history)))
+    if request.options.junit:
+        write_report(request.options.junit, "w", render.render_nightly_junit(nightly))
+    if request.options.markdown:
+        write_report(request.options.markdown, "a", render.render_nightly_markdown(nightly))
+    if request.options.html and nightly.history.runs:
+        write_report(request.options.html, "w", render_trends_page(*build_metric_view(nightly.history)))
 
 
 def write_report(path: str, mode: str, text: str) -> None:

@@ -3,11 +3,12 @@
 import pytest
 
 from stressor.access.ssh.base import Completed
+from stressor.base.common.run_options import RunOptions
 from stressor.base.errors import Refused
 from stressor.load.plan.level_service import refuse_unresolved_levels, resolve_on_cluster
 from stressor.load.plan.plan_file import write_plan
 from stressor.load.plan.preview import build_plan_file
-from stressor.load.plan.service import PlanOptions, load_plan_source
+from stressor.load.plan.service import load_plan_source
 from stressor.load.plan.suites import resolve_phase_file
 from tests.load.plan.test_overview import INVENTORY
 from tests.support.fake_kube import FakeKube
@@ -23,7 +24,7 @@ def load_source(tmp_path, monkeypatch):
     for name in ("cp1", "w1", "w2"):
         kube.api.add_node(name)
     monkeypatch.setattr("stressor.safety.cluster.connect.open_cluster", lambda inventory: kube)
-    options = PlanOptions(str(tmp_path / "inventory.yaml"))
+    options = RunOptions(str(tmp_path / "inventory.yaml"))
     return lambda name: load_plan_source(resolve_phase_file(name, tmp_path), options, {})
 
 

@@ -4,10 +4,11 @@ from dataclasses import replace
 
 import pytest
 
+from stressor.base.common.run_options import RunOptions
 from stressor.base.errors import ConfigError
 from stressor.base.model.hosts import Host, Inventory, Role, Route
 from stressor.load.plan.phase_file import load_suite
-from stressor.load.plan.service import PlanOptions, load_plan_source
+from stressor.load.plan.service import load_plan_source
 
 
 def make_host(name, *roles):
@@ -87,7 +88,7 @@ def test_remedy_for_too_few_hosts_names_the_phases_that_can_run(tmp_path):
 @pytest.mark.parametrize("placement", ["role: worker, count: 9", "role: worker, count: 9, turns: 2", "nodes: [absent]"])
 def test_phase_left_out_needs_no_hosts(tmp_path, placement):
     path = write_suite(tmp_path, a="role: worker, count: 1", b=placement)
-    options = PlanOptions(inventory="inventories/example.yaml", image="load:1", phases="a")
+    options = RunOptions(inventory="inventories/example.yaml", image="load:1", phases="a")
     env = {"HOME": str(tmp_path)}
     assert [step.phase for step in load_plan_source(path, options, env).plan.steps] == ["a"]
     with pytest.raises(ConfigError):

@@ -8,9 +8,10 @@ import pytest
 from click.testing import CliRunner
 
 from stressor.access.config.load_image import DEFAULT_REPOSITORY
+from stressor.base.common.run_options import RunOptions
 from stressor.base.errors import ConfigError, Refused
 from stressor.load.plan.plan_file import _compute_digest, read_plan
-from stressor.load.plan.service import PlanOptions, load_plan_source
+from stressor.load.plan.service import load_plan_source
 from stressor.load.run.subject import read_run_subject
 from stressor.main import stressor
 from tests.compat.workspace import FIFTH_RELEASE
@@ -42,7 +43,7 @@ def save_document(document, plan_format=9):
 
 def read_refusal(**options):
     with pytest.raises(Refused) as refused:
-        load_plan_source(PLAN, PlanOptions(**options), {})
+        load_plan_source(PLAN, RunOptions(**options), {})
     assert refused.value.code == "plan-out-of-date"
     return str(refused.value), refused.value.fields["next_command"]
 
@@ -60,7 +61,7 @@ def test_printed_command_saves_the_same_plan_again(document, version, plan_forma
     assert message.endswith(command)
     assert shlex.join(OPTIONS) in command
     assert CliRunner().invoke(stressor, shlex.split(command)[1:]).exit_code == 0
-    assert load_plan_source(PLAN, PlanOptions(), {}).inputs == original.inputs
+    assert load_plan_source(PLAN, RunOptions(), {}).inputs == original.inputs
 
 
 def test_command_repeats_earlier_runs_and_the_check_against_the_cluster(document):
@@ -72,7 +73,8 @@ def test_command_repeats_earlier_runs_and_the_check_against_the_cluster(document
     _, command = read_refusal(inventory="moved.yaml")
 
     assert "--inventory moved.yaml " in command
-    assert "--exclude-node worker-b --levels-from r1 --levels-from r2 --dry-run=server --out" in command
+    assert "--exclude-node worker-b --levels-from r1 --levels-from r2" in command
+    assert "--dry-run=server --out" in command
 
 
 def test_command_names_neither_the_suite_file_nor_the_default_image_of_the_old_installation(document):
@@ -83,7 +85,7 @@ def test_command_names_neither_the_suite_file_nor_the_default_image_of_the_old_i
 
     _, command = read_refusal()
 
-    assert command.startswith("stressor plan soak --inventory ")
+    assert command.startswith("stressor plan soak --")
     assert "--image" not in command
 
 
@@ -91,13 +93,13 @@ def test_missing_key_is_named(document):
     del document["footing"]["suite"]["phases"]
     save_document(document)
     with pytest.raises(ConfigError, match=r"damaged plan file \(footing.suite.phases: Field required\)"):
-        load_plan_source(PLAN, PlanOptions(), {})
+        load_plan_source(PLAN, RunOptions(), {})
 
 
 def test_edited_plan_gives_no_command(document):
     PLAN.write_text(json.dumps(document | {"stressor_plan": 9, "overrides": ["soak.params.workers=9"]}))
     with pytest.raises(ConfigError, match="does not match its sha256"):
-        load_plan_source(PLAN, PlanOptions(), {})
+        load_plan_source(PLAN, RunOptions(), {})
 
 
 def test_refused_run_still_names_its_cluster_and_suite(document):
@@ -111,5 +113,5 @@ def test_removed_suite_gets_no_command_that_names_its_file(document, suite):
     document["phasefile"] = f"/opt/old/site-packages/stressor/shipped/phases/{suite}.yaml"
     save_document(document)
     with pytest.raises(Refused, match=f"built-in suite {suite} is gone.*CHANGELOG.md") as refused:
-        load_plan_source(PLAN, PlanOptions(), {})
+        load_plan_source(PLAN, RunOptions(), {})
     assert "next_command" not in refused.value.fields

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 import yaml
 
-from stressor.base.common.run_command import build_resume_command
+from stressor.base.common.run_options import RunOptions, build_resume_command, parse_arguments
 from stressor.base.common.units import format_duration_literal, parse_duration
 from stressor.base.errors import ConfigError
 from stressor.base.model.plans import Objective
@@ -14,19 +14,17 @@ from stressor.engine.controller.dependencies import SustainedLoad
 from stressor.load.plan.plan_file import read_plan, write_plan
 from stressor.load.plan.preview import build_plan_file, preview_plan
 from stressor.load.plan.render import render_plan_summary, render_plan_text
-from stressor.load.plan.service import PlanOptions, build_plan_args, load_plan_source
+from stressor.load.plan.service import build_plan_options, load_plan_source
 from stressor.load.plan.suites import resolve_phase_file
 from stressor.load.preflight.cli import preflight
 from stressor.load.run.cli import run
-from stressor.load.run.detach import rebuild_arguments
 from stressor.load.run.follow_up import list_follow_up_plans
 from stressor.measure.registry import list_unmet_requirements
 from stressor.measure.soak.inherited_levels import apply_sustained_levels
 from stressor.measure.soak.parts import plan_parts, validate_parts
 from stressor.track.nightly import rerun
-from stressor.track.nightly.cli import nightly_command
 
-OPTIONS = PlanOptions("inventories/example.yaml", "load:1")
+OPTIONS = RunOptions("inventories/example.yaml", "load:1")
 LOAD, CHURN = "soak.params.load=50%", "soak.params.churn_per_s=0.2"
 ARGS = ("--for", "8h", "--set", LOAD)
 
@@ -179,8 +177,8 @@ def test_level_from_set_outranks_an_earlier_run():
 def test_saved_plan_keeps_both_options_and_refuses_new_ones(tmp_path):
     source, path = load("soak", LOAD, "soak.objective.share=99.9%", soak_for="8h"), tmp_path / "plan"
     write_plan(path, build_plan_file(source, None))
-    saved = load_plan_source(path, PlanOptions(), {})
-    assert (saved.plan, saved.notes, build_plan_args(saved)) == (source.plan, (), build_plan_args(source))
+    saved = load_plan_source(path, RunOptions(), {})
+    assert (saved.plan, saved.notes, build_plan_options(saved)) == (source.plan, (), build_plan_options(source))
     assert "--for cannot be changed in a saved plan" in read_error(path, soak_for="1h", image=None)
     assert "--set cannot be changed in a saved plan" in read_error(path, LOAD, image=None)
 
@@ -210,7 +208,7 @@ def test_follow_up_and_resume_command_carry_both_options():
 
 
 def test_detached_run_and_its_resume_command_carry_both_options():
-    args = rebuild_arguments(run.make_context("run", ["soak", *ARGS]), without=())
+    args = parse_arguments("run", ["soak", "-d", *ARGS]).list_arguments("run")
     command = build_resume_command("r1", "soak", ("stressor", "run", *args))
     params = run.make_context("run", shlex.split(command)[2:]).params
     assert (params["soak_for"], params["overrides"], params["resume"]) == ("8h", (LOAD,), "r1")
@@ -222,15 +220,15 @@ def test_preflight_without_a_phase_file_rejects_the_options(flags):
         preflight.main([*flags, *ARGS], standalone_mode=False)
 
 
-def test_nightly_keeps_its_own_set_and_reruns_with_the_same_values():
+def test_nightly_keeps_its_own_set_and_reruns_with_the_same_values(tmp_path):
     args = ["soak", "--set", "job=etcd", "--for", "8h", "--", "--set", LOAD]
-    run_args = nightly_command.make_context("nightly", args).params["run_args"]
-    assert run_args == rerun.list_plan_args(run_args) == ("soak", *ARGS)
-    options = rerun.parse_rerun_options(run_args, "9h")
-    (phase,) = yaml.safe_load(rerun.build_rerun_phase_file(options.phasefile, {"soak"}, options.overrides))["phases"]
-    assert (options.run_args, phase["hold"], phase["params"]["load"]) == ((), "8h", "50%")
-    assert list(rerun.list_pinning_args(options.overrides, {"soak"})) == ["--set", LOAD]
-    assert not list(rerun.list_pinning_args(options.overrides, {"memory"}))
+    options = parse_arguments("nightly", args)
+    assert (options.metrics_variables, options.list_arguments("plan")) == (("job=etcd",), ("soak", *ARGS))
+    again = rerun.prepare_rerun(options, "r1", {"soak"}, tmp_path / "again.yaml")
+    (phase,) = yaml.safe_load((tmp_path / "again.yaml").read_text())["phases"]
+    assert (again.soak_for, again.overrides, phase["hold"], phase["params"]["load"]) == (None, (LOAD,), "8h", "50%")
+    other = replace(options, phasefile="staging-full")
+    assert not rerun.prepare_rerun(other, "r1", {"memory"}, tmp_path / "other.yaml").overrides
 
 
 @pytest.mark.parametrize("text", ["0s", "0.5s", "10s", "40m", "20h", "23h58m30s"])

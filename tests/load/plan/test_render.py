@@ -9,6 +9,7 @@ from syrupy.assertion import SnapshotAssertion
 
 from stressor.access.kube.job import build_job_name
 from stressor.base.common.checks import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.base.common.run_options import RunOptions
 from stressor.base.model.hosts import Host, Inventory, Role, Route, Transport
 from stressor.base.model.plans import BlockDesign, Phase, Plan, Suite
 from stressor.engine.controller import schedule
@@ -61,7 +62,9 @@ def build_plan(*phases: Phase, inventory: Inventory = INVENTORY) -> Plan:
 
 
 def make_preview(*phases: Phase) -> PlanPreview:
-    return PlanPreview(build_plan(*phases or (CPU, DISK)), INVENTORY, "p.yaml", (), storage=True)
+    return PlanPreview(
+        build_plan(*phases or (CPU, DISK)), INVENTORY, "p.yaml", (), True, RunOptions(phasefile="p.yaml")
+    )
 
 
 REFUSED_PREVIEW = PlanPreview(
@@ -70,7 +73,7 @@ REFUSED_PREVIEW = PlanPreview(
     "p.yaml",
     ("the worst-case end is too late",),
     False,
-    args=("--phases", "warm", "--max-duration", "1h"),
+    options=RunOptions(phasefile="p.yaml", phases="warm", max_duration="1h"),
     findings=(
         make_unknown_finding("cluster", "", CheckLevel.FAIL, "no answer within 5 s", "kubectl get nodes"),
         CheckFinding("placement", "w1", CheckLevel.WARN, "small", "a smaller load"),
@@ -194,7 +197,7 @@ def test_warnings_alone_do_not_refuse() -> None:
 
 
 def test_next_command_runs_the_saved_plan() -> None:
-    written = replace(make_preview(), written_to="a plan.json", args=("--phases", "warm"))
+    written = replace(make_preview(), written_to="a plan.json", options=RunOptions(phases="warm"))
     assert written.next_command == "stressor run 'a plan.json'"
     assert "WRITTEN   a plan.json" in render_plan_text(written)
 

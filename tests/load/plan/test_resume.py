@@ -7,13 +7,14 @@ from pathlib import Path
 import pytest
 
 from stressor.base.common.results import PhaseResult
+from stressor.base.common.run_options import RunOptions
 from stressor.base.errors import ConfigError, Refused
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import UnmeasuredPhase
 from stressor.engine.journal.values import decode_value
 from stressor.engine.journal.writer import encode_value
 from stressor.load.plan.resume import resume_from_report
-from stressor.load.plan.service import PlanOptions, PlanSource, load_plan_source
+from stressor.load.plan.service import PlanSource, load_plan_source
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.formats.junit import render_junit_report
 from stressor.measure.report.model import RunReport, StepFact
@@ -39,11 +40,11 @@ def source(tmp_path: Path) -> PlanSource:
     return load_source(tmp_path)
 
 
-def load_source(folder: Path, options: PlanOptions | None = None) -> PlanSource:
+def load_source(folder: Path, options: RunOptions | None = None) -> PlanSource:
     phases = "".join(PHASE.format(name=name, needs=needs) for name, needs in NEEDS.items())
     (folder / "phases.yaml").write_text(f"suite: s\nphases:\n{phases}")
     (folder / "inventory.yaml").write_text(make_inventory_without_bystanders())
-    options = replace(options or PlanOptions(), inventory=str(folder / "inventory.yaml"))
+    options = replace(options or RunOptions(), inventory=str(folder / "inventory.yaml"))
     return load_plan_source(folder / "phases.yaml", options, {})
 
 
@@ -91,7 +92,7 @@ def test_i12_optional_phase_that_lost_its_nodes_is_listed_as_not_measured(tmp_pa
         phases += f"  - {{name: {name}, placement: {{role: worker, count: {count}}}, {load}}}\n"
     (tmp_path / "phases.yaml").write_text(f"suite: s\nphases:\n{phases}")
     (tmp_path / "inventory.yaml").write_text(INVENTORY)
-    options = PlanOptions(str(tmp_path / "inventory.yaml"), phases=selected, exclude_nodes=("w1",))
+    options = RunOptions(str(tmp_path / "inventory.yaml"), phases=selected, exclude_nodes=("w1",))
     source = load_plan_source(tmp_path / "phases.yaml", options, {})
     plan = resume_from_report(make_report("abc"), source)[0].plan
     assert ([step.phase for step in plan.steps], [phase.name for phase in plan.unmeasured]) == (["d"], ["e"])
@@ -128,7 +129,7 @@ def test_removed_phase_is_an_error_unless_phases_are_selected(tmp_path: Path) ->
     report = replace(make_report("a"), phases=more)
     with pytest.raises(ConfigError, match="has phase `gone`, which is not in this file"):
         resume_from_report(report, load_source(tmp_path))
-    resumed_source, _ = resume_from_report(report, load_source(tmp_path, PlanOptions(phases="a,b,e")))
+    resumed_source, _ = resume_from_report(report, load_source(tmp_path, RunOptions(phases="a,b,e")))
     assert [phase.name for phase in resumed_source.suite.phases] == ["b", "e"]
 
 

@@ -4,10 +4,11 @@ from itertools import pairwise
 
 import pytest
 
+from stressor.base.common.run_options import RunOptions
 from stressor.base.errors import ConfigError
 from stressor.engine.controller.capacity.rule import list_rises
 from stressor.engine.controller.schedule import validate_plan
-from stressor.load.plan.service import PlanOptions, apply_usable_resources, load_plan_source
+from stressor.load.plan.service import apply_usable_resources, load_plan_source
 from stressor.load.plan.suites import resolve_phase_file
 from stressor.measure.registry import TRAITS_BY_KIND
 from stressor.measure.workloads.base.scaling import UsableResources
@@ -24,7 +25,7 @@ def plan_search(tmp_path, monkeypatch):
 
     def plan_search(phase, *settings, cores=None, memory_bytes=None):
         overrides = tuple(f"{phase}.{setting}" for setting in settings)
-        options = PlanOptions(str(tmp_path / "inventory.yaml"), phases=phase, overrides=overrides)
+        options = RunOptions(str(tmp_path / "inventory.yaml"), phases=phase, overrides=overrides)
         source = load_plan_source(resolve_phase_file("capacity", tmp_path), options, {})
         if cores or memory_bytes:
             usable = dict.fromkeys(("cp1", "w1"), UsableResources(cores, cores, memory_bytes))

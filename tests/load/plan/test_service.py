@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
+from stressor.base.common.run_options import RunOptions
 from stressor.base.errors import ConfigError, Refused
 from stressor.base.model.hosts import Inventory
 from stressor.load.plan.drift import PlannedCluster
 from stressor.load.plan.plan_file import PlanFile, read_plan, write_plan
 from stressor.load.plan.service import (
-    PlanOptions,
     PlanSource,
     enforce_max_duration,
     fetch_cluster_state,
@@ -39,13 +39,13 @@ class PlanDirectory:
         self.inventory.write_text(INVENTORY)
         self.known_hosts.write_text(f"192.0.2.1,192.0.2.2 {KEY}\n")
 
-    def load_phase_file(self, options: PlanOptions | None = None) -> PlanSource:
+    def load_phase_file(self, options: RunOptions | None = None) -> PlanSource:
         """Load the phase file."""
-        options = options or PlanOptions()
+        options = options or RunOptions()
         flag = options.inventory or str(self.inventory)
         return load_plan_source(self.phases, replace(options, inventory=flag), {})
 
-    def write_plan_file(self, options: PlanOptions | None = None, cluster: PlannedCluster | None = None) -> None:
+    def write_plan_file(self, options: RunOptions | None = None, cluster: PlannedCluster | None = None) -> None:
         """Write the plan as `plan --out` does."""
         source = self.load_phase_file(options)
         plan = PlanFile(
@@ -58,17 +58,17 @@ class PlanDirectory:
         )
         write_plan(self.plan, plan, force=True)
 
-    def load_saved_plan(self, options: PlanOptions | None = None) -> PlanSource:
+    def load_saved_plan(self, options: RunOptions | None = None) -> PlanSource:
         """Load the plan file."""
-        return load_plan_source(self.plan, options or PlanOptions(), {})
+        return load_plan_source(self.plan, options or RunOptions(), {})
 
-    def list_drift(self, options: PlanOptions | None = None) -> list[str]:
+    def list_drift(self, options: RunOptions | None = None) -> list[str]:
         """Return the differences listed in the refusal."""
         with pytest.raises(Refused) as refused:
             self.load_saved_plan(options)
         first, *lines, remedy = str(refused.value).splitlines()
         assert first == (f"REFUSED: {self.plan} is out of date: its inputs have changed. Nothing was started.")
-        assert remedy.startswith(f"  -> review the changes, then run: stressor plan {self.phases} --inventory ")
+        assert remedy.startswith(f"  -> review the changes, then run: stressor plan {self.phases} --")
         assert remedy.endswith(f"--out {self.plan} --force")
         return [line.removeprefix("  ") for line in lines]
 
@@ -170,7 +170,7 @@ def test_added_comments_produce_no_note(folder: PlanDirectory) -> None:
 
 
 def test_changes_to_unselected_phases_produce_no_note(folder: PlanDirectory) -> None:
-    folder.write_plan_file(PlanOptions(phases="write"))
+    folder.write_plan_file(RunOptions(phases="write"))
     folder.phases.write_text(DISK.replace("hold: 10s", "hold: 20s", 1))
     assert folder.load_saved_plan().notes == ()
 
@@ -190,7 +190,7 @@ def test_saved_plan_loads_without_its_phase_file(folder: PlanDirectory) -> None:
 
 def test_saved_plan_ignores_the_inventory_variable(folder: PlanDirectory) -> None:
     folder.write_plan_file()
-    saved = load_plan_source(folder.plan, PlanOptions(), {"STRESSOR_INVENTORY": "/elsewhere.yaml"})
+    saved = load_plan_source(folder.plan, RunOptions(), {"STRESSOR_INVENTORY": "/elsewhere.yaml"})
     assert saved.inventory_path == str(folder.inventory)
 
 
@@ -199,26 +199,26 @@ def test_a_copy_of_the_inventory_may_be_named(folder: PlanDirectory) -> None:
     folder.inventory.rename(folder.path / "copy.yaml")
     with pytest.raises(ConfigError, match="cannot be read"):
         folder.load_saved_plan()
-    saved = folder.load_saved_plan(PlanOptions(inventory=str(folder.path / "copy.yaml")))
-    assert saved.plan == load_plan_source(folder.phases, PlanOptions(inventory=str(folder.path / "copy.yaml")), {}).plan
+    saved = folder.load_saved_plan(RunOptions(inventory=str(folder.path / "copy.yaml")))
+    assert saved.plan == load_plan_source(folder.phases, RunOptions(inventory=str(folder.path / "copy.yaml")), {}).plan
 
 
 @pytest.mark.parametrize(
     ("options", "option"),
     [
-        (PlanOptions(image="other"), "--image"),
-        (PlanOptions(election_timeout_s=5.0), "--election-timeout"),
-        (PlanOptions(phases="warm"), "--phases"),
+        (RunOptions(image="other"), "--image"),
+        (RunOptions(election_timeout_s=5.0), "--election-timeout"),
+        (RunOptions(phases="warm"), "--phases"),
     ],
 )
-def test_options_fixed_by_a_saved_plan_are_rejected(folder: PlanDirectory, options: PlanOptions, option: str) -> None:
+def test_options_fixed_by_a_saved_plan_are_rejected(folder: PlanDirectory, options: RunOptions, option: str) -> None:
     folder.write_plan_file()
     with pytest.raises(ConfigError, match=f"{option} cannot be changed in a saved plan"):
         folder.load_saved_plan(options)
 
 
 def test_options_of_the_plan_are_kept_and_the_remedy_repeats_them(folder: PlanDirectory) -> None:
-    options = PlanOptions(image="i:9", election_timeout_s=5.0, phases="warm", max_duration="2h")
+    options = RunOptions(image="i:9", election_timeout_s=5.0, phases="warm", max_duration="2h")
     folder.write_plan_file(options)
     saved = folder.load_saved_plan()
     assert (saved.plan.image, saved.election_timeout_s) == ("i:9", 5.0)
@@ -226,56 +226,56 @@ def test_options_of_the_plan_are_kept_and_the_remedy_repeats_them(folder: PlanDi
     edit_file(folder.inventory, "192.0.2.2}", "192.0.2.3}")
     with pytest.raises(Refused) as refused:
         folder.load_saved_plan()
-    command = f"--image i:9 --election-timeout 5 --phases warm --max-duration 7200s --out {folder.plan} --force"
-    assert str(refused.value).endswith(command)
+    command = f"--image i:9 --election-timeout 5 --phases warm --max-duration 7200s --inventory {folder.inventory}"
+    assert str(refused.value).endswith(f"{command} --out {folder.plan} --force")
 
 
 def test_phases_are_chosen_in_the_order_of_the_file(folder: PlanDirectory) -> None:
-    selected = folder.load_phase_file(PlanOptions(phases="write, warm,write"))
+    selected = folder.load_phase_file(RunOptions(phases="write, warm,write"))
     assert [step.phase for step in selected.plan.steps] == ["warm", "write"]
-    (only,) = folder.load_phase_file(PlanOptions(phases="write")).plan.steps
+    (only,) = folder.load_phase_file(RunOptions(phases="write")).plan.steps
     assert (only.index, only.phase) == (0, "write")
 
 
 def test_unknown_phases_are_all_named_with_a_suggestion(folder: PlanDirectory) -> None:
     with pytest.raises(ConfigError) as error:
-        folder.load_phase_file(PlanOptions(phases="wram,soak"))
+        folder.load_phase_file(RunOptions(phases="wram,soak"))
     assert error.value.problems == (
         f"{folder.phases}: --phases: unknown phase `wram` (did you mean `warm`?)",
         f"{folder.phases}: --phases: unknown phase `soak`: choose from warm, write",
     )
     with pytest.raises(ConfigError, match="--phases is empty"):
-        folder.load_phase_file(PlanOptions(phases=" , "))
+        folder.load_phase_file(RunOptions(phases=" , "))
 
 
 def test_complaint_48_plan_over_max_duration_is_refused(folder: PlanDirectory) -> None:
     # 60 s to settle, 5 s of baseline before each of two steps of 60 + 60 s, 5 s of cool-down with the probe's
     # writes before the storage phase, and 30 s for an abort.
-    fits = folder.load_phase_file(PlanOptions(max_duration="345s"))
+    fits = folder.load_phase_file(RunOptions(max_duration="345s"))
     assert fits.plan.deadline_s == 345.0
     enforce_max_duration(fits)
     with pytest.raises(Refused, match=r"345 s after the start.* allows 339 s: 6 s over the limit"):
-        enforce_max_duration(folder.load_phase_file(PlanOptions(max_duration="339s")))
+        enforce_max_duration(folder.load_phase_file(RunOptions(max_duration="339s")))
     with pytest.raises(ConfigError, match="--max-duration: `5` is not a duration"):
-        folder.load_phase_file(PlanOptions(max_duration="5"))
+        folder.load_phase_file(RunOptions(max_duration="5"))
 
 
 def test_max_duration_does_not_turn_off_the_probe(folder: PlanDirectory) -> None:
     with pytest.raises(Refused, match="5 s over the limit"):
-        enforce_max_duration(folder.load_phase_file(PlanOptions(max_duration="340s")))
+        enforce_max_duration(folder.load_phase_file(RunOptions(max_duration="340s")))
 
 
 @pytest.mark.parametrize(("now", "limit_s"), [("5m", 300.0), ("1h", 400.0), (None, 400.0)])
 def test_the_lower_of_two_limits_holds(folder: PlanDirectory, now: str | None, limit_s: float) -> None:
-    folder.write_plan_file(PlanOptions(max_duration="400s"))
-    assert folder.load_saved_plan(PlanOptions(max_duration=now)).max_duration_s == limit_s
+    folder.write_plan_file(RunOptions(max_duration="400s"))
+    assert folder.load_saved_plan(RunOptions(max_duration=now)).max_duration_s == limit_s
 
 
 def test_inventory_callback_runs_before_phase_file_is_read(folder: PlanDirectory) -> None:
     folder.phases.write_text("suite: [")
     inventories: list[Inventory] = []
     with pytest.raises(ConfigError):
-        load_plan_source(folder.phases, PlanOptions(str(folder.inventory)), {}, inventories.append)
+        load_plan_source(folder.phases, RunOptions(str(folder.inventory)), {}, inventories.append)
     assert [inventory.cluster for inventory in inventories] == ["c"]
 
 

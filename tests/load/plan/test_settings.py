@@ -4,8 +4,9 @@ from pathlib import Path
 
 import pytest
 
+from stressor.base.common.run_options import RunOptions
 from stressor.base.errors import ConfigError
-from stressor.load.plan.service import PlanOptions, PlanSource, load_plan_source
+from stressor.load.plan.service import PlanSource, load_plan_source
 from tests.load.plan.test_service import PlanDirectory
 
 
@@ -15,10 +16,10 @@ def folder(tmp_path: Path) -> PlanDirectory:
 
 
 def load_source(
-    folder: PlanDirectory, env: dict[str, str] | None = None, options: PlanOptions | None = None
+    folder: PlanDirectory, env: dict[str, str] | None = None, options: RunOptions | None = None
 ) -> PlanSource:
     base_env = {"STRESSOR_CONFIG": str(folder.path / "stressor.yaml"), "HOME": str(folder.path)}
-    return load_plan_source(folder.phases, options or PlanOptions(), {**base_env, **(env or {})})
+    return load_plan_source(folder.phases, options or RunOptions(), {**base_env, **(env or {})})
 
 
 def test_project_file_supplies_defaults_and_is_noted(folder: PlanDirectory) -> None:
@@ -42,7 +43,7 @@ def test_options_override_variables_which_override_the_file(folder: PlanDirector
     variables = {"STRESSOR_IMAGE": "env:1", "STRESSOR_ELECTION_TIMEOUT": "2s"}
     source = load_source(folder, variables)
     assert (source.plan.image, source.election_timeout_s) == ("env:1", 2.0)
-    options = PlanOptions(image="option:1", election_timeout_s=3.0)
+    options = RunOptions(image="option:1", election_timeout_s=3.0)
     source = load_source(folder, variables, options)
     assert (source.plan.image, source.election_timeout_s) == ("option:1", 3.0)
     assert source.notes[:-1] == (f"inventory {folder.inventory} (from {folder.path}/stressor.yaml:1)",)
@@ -53,13 +54,13 @@ def test_saved_plan_ignores_config_files_and_variables(folder: PlanDirectory) ->
     broken = folder.path / "stressor.yaml"
     broken.write_text("inventroy: x\n")
     env = {"STRESSOR_CONFIG": str(broken), "STRESSOR_IMAGE": "env:1"}
-    source = load_plan_source(folder.plan, PlanOptions(), env)
+    source = load_plan_source(folder.plan, RunOptions(), env)
     assert source.plan.image != "env:1"
     with pytest.raises(ConfigError, match="unknown key `inventroy`"):
-        load_plan_source(folder.phases, PlanOptions(), env)
+        load_plan_source(folder.phases, RunOptions(), env)
 
 
 def test_zero_election_timeout_is_an_error(folder: PlanDirectory) -> None:
     (folder.path / "stressor.yaml").write_text("inventory: inventory.yaml\n")
     with pytest.raises(ConfigError, match="--election-timeout: timeout is 0 s"):
-        load_source(folder, options=PlanOptions(election_timeout_s=0.0))
+        load_source(folder, options=RunOptions(election_timeout_s=0.0))

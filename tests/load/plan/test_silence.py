@@ -7,10 +7,11 @@ from dataclasses import replace
 import pytest
 
 from stressor.access.state.lifeline import get_journal_path
+from stressor.base.common.run_options import RunOptions, parse_arguments
 from stressor.base.errors import ConfigError, Refused
 from stressor.load.plan.plan_file import write_plan
 from stressor.load.plan.preview import build_plan_file
-from stressor.load.plan.service import PlanOptions, build_plan_args, load_plan_source
+from stressor.load.plan.service import build_plan_options, load_plan_source
 from stressor.load.plan.silence import compute_keepalive_count
 from stressor.load.preflight.cli import preflight
 from stressor.load.run import service as run_service
@@ -77,9 +78,9 @@ def test_idle_pods_and_network_traffic_are_allowed():
 def test_saved_plan_keeps_the_option_and_refuses_a_new_value(tmp_path):
     source, path = load("soak", tolerate_silence="15s"), tmp_path / "plan"
     write_plan(path, build_plan_file(source, None))
-    saved = load_plan_source(path, PlanOptions(), {})
+    saved = load_plan_source(path, RunOptions(), {})
     assert (saved.plan, saved.notes) == (source.plan, ())
-    assert OPTION in " ".join(build_plan_args(saved))
+    assert OPTION in build_plan_options(saved).format_command("plan")
     assert "--tolerate-silence cannot be changed" in read_error(path, tolerate_silence="20s", image=None)
 
 
@@ -92,7 +93,7 @@ def test_plan_written_by_other_means_is_checked_again(tmp_path, suite, silence_s
     inputs = replace(plan.inputs, suite=replace(plan.inputs.suite, tolerate_silence_s=silence_s))
     write_plan(tmp_path / "plan", replace(plan, inputs=inputs))
     with pytest.raises(error, match=message):
-        load_plan_source(tmp_path / "plan", PlanOptions(), {})
+        load_plan_source(tmp_path / "plan", RunOptions(), {})
 
 
 @pytest.fixture
@@ -121,10 +122,12 @@ def test_soak_of_a_mixed_suite_resumes_with_the_advised_phases(soak):
     assert (plan.tolerate_silence_s, plan.steps[0].hold_s) == (15, 160)
 
 
-def test_nightly_repeats_the_option_in_its_advice_and_rerun():
+def test_nightly_repeats_the_option_in_its_advice_and_rerun(tmp_path):
     args = ("soak", *OPTION.split())
-    assert rerun.list_plan_args(args) == args
-    assert rerun.parse_rerun_options(args, "1h").run_args == args[1:]
+    options = parse_arguments("nightly", args)
+    assert options.list_arguments("preflight") == args
+    again = rerun.prepare_rerun(options, "r1", {"soak"}, tmp_path / "again.yaml")
+    assert again.tolerate_silence == args[2]
 
 
 @pytest.mark.parametrize("flags", [(), ("--prepare",)])

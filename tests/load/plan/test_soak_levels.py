@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from stressor.base.common.results import Capacity, PhaseResult
+from stressor.base.common.run_options import RunOptions
 from stressor.base.errors import ConfigError, Refused
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import DeferredPhase, Phase, Plan
@@ -15,7 +16,6 @@ from stressor.load.plan.plan_file import write_plan
 from stressor.load.plan.preview import build_plan_file
 from stressor.load.plan.resume import resume_from_report
 from stressor.load.plan.service import (
-    PlanOptions,
     PlanSource,
     apply_levels_from_reports,
     load_plan_source,
@@ -50,7 +50,7 @@ KNEE, FLAT, UNSURE = (0.1, 0.1, 0.26, 0.4), (0.1,) * 4, (0.1, 0.1, 0.1, 0.4)
 def load_source(folder: Path, suite: str = SUITE) -> PlanSource:
     (folder / "phases.yaml").write_text(suite)
     (folder / "inventory.yaml").write_text(make_inventory_without_bystanders())
-    return load_plan_source(folder / "phases.yaml", PlanOptions(str(folder / "inventory.yaml")), {})
+    return load_plan_source(folder / "phases.yaml", RunOptions(str(folder / "inventory.yaml")), {})
 
 
 @pytest.fixture
@@ -85,7 +85,7 @@ def render_plan(source: PlanSource) -> str:
 
 def save_and_reload(source: PlanSource, folder: Path) -> PlanSource:
     write_plan(folder / "plan", build_plan_file(source, None), force=True)
-    return load_plan_source(folder / "plan", PlanOptions(), {})
+    return load_plan_source(folder / "plan", RunOptions(), {})
 
 
 @pytest.mark.parametrize("key", ["stands_on", "needs"])
@@ -189,7 +189,7 @@ def test_a_plan_file_keeps_its_levels_without_drift(source: PlanSource, tmp_path
     assert (read.plan, read.notes, read.levels_from) == (planned_source.plan, (), ("r1",))
     assert resume_from_report(make_first_report(FLAT), read)[0].plan.steps == planned_source.plan.steps
     with pytest.raises(ConfigError, match="--levels-from cannot be changed in a saved plan"):
-        load_plan_source(tmp_path / "plan", PlanOptions(levels_from=("r2",)), {})
+        load_plan_source(tmp_path / "plan", RunOptions(levels_from=("r2",)), {})
 
 
 def test_plan_file_cannot_resume_into_deferred_phases(source: PlanSource, tmp_path: Path) -> None:

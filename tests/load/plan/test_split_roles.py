@@ -5,10 +5,11 @@ from dataclasses import replace
 
 import pytest
 
+from stressor.base.common.run_options import RunOptions
 from stressor.base.model.hosts import Host, Role
 from stressor.engine.controller.quorum import list_etcd_hosts
 from stressor.engine.controller.state import Stage
-from stressor.load.plan.service import PlanOptions, load_plan_source
+from stressor.load.plan.service import load_plan_source
 from stressor.load.plan.suites import resolve_phase_file
 from stressor.load.run.counter_collector import CounterCollector
 from stressor.measure.profiling.collector import select_targets
@@ -26,7 +27,7 @@ def load_source(folder, suite, hosts):
     workers = {"w1": {"ansible_host": "192.0.2.21"}}
     document = {"all": {"vars": variables}, "control_plane": {"hosts": hosts}, "workers": {"hosts": workers}}
     (folder / "inventory.yaml").write_text(json.dumps(document))
-    options = PlanOptions(str(folder / "inventory.yaml"))
+    options = RunOptions(str(folder / "inventory.yaml"))
     return load_plan_source(resolve_phase_file(suite), options, {"STRESSOR_STATE": str(folder)})
 
 

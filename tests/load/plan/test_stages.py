@@ -4,15 +4,15 @@ from dataclasses import replace
 
 import pytest
 
+from stressor.base.common.run_options import RunOptions
 from stressor.base.errors import ConfigError
 from stressor.base.model.outcomes import LoadResult, StopReason, Verdict
 from stressor.engine.controller.dependencies import SustainedLoad
 from stressor.engine.controller.effects import StopLoad
 from stressor.engine.controller.parts import list_part_steps
-from stressor.load.plan.obstacles import FitOptions
 from stressor.load.plan.part_rows import render_stages
 from stressor.load.plan.resume import plan_remainder
-from stressor.load.plan.service import PlanOptions, load_plan_source, replace_suite
+from stressor.load.plan.service import load_plan_source, replace_suite
 from stressor.load.plan.soak_runs import collect_soak_inputs
 from stressor.load.plan.suites import resolve_phase_file
 from stressor.load.preflight import fit_service
@@ -44,7 +44,7 @@ def cluster(tmp_path, monkeypatch):
 
 
 def load_soak(loads=CAPACITY, suite="soak", **options):
-    options = PlanOptions("inventory.yaml", **{"stages": STAGES, "soak_for": "15m", **options})
+    options = RunOptions("inventory.yaml", **{"stages": STAGES, "soak_for": "15m", **options})
     source = load_plan_source(resolve_phase_file(suite), options, {})
     if loads is None:
         return source
@@ -53,11 +53,11 @@ def load_soak(loads=CAPACITY, suite="soak", **options):
 
 def load_file(cluster, text):
     (cluster.folder / "s.yaml").write_text(text.replace("soak.yaml", str(resolve_phase_file("soak"))))
-    return load_plan_source(cluster.folder / "s.yaml", PlanOptions("inventory.yaml"), {})
+    return load_plan_source(cluster.folder / "s.yaml", RunOptions("inventory.yaml"), {})
 
 
 def fit_soak(cluster, source, **options):
-    return fit_service.fit_to_cluster(source, FitOptions(**options), cluster.connect).source
+    return fit_service.fit_to_cluster(source, RunOptions(**options), cluster.connect).source
 
 
 def list_levels(plan):

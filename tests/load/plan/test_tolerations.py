@@ -5,13 +5,14 @@ from dataclasses import replace
 
 import pytest
 
+from stressor.base.common.run_options import RunOptions
 from stressor.base.errors import ConfigError
 from stressor.base.model.signals import Toleration
 from stressor.engine.journal.writer import encode_value
 from stressor.load.plan.phase_file import load_suite
 from stressor.load.plan.plan_file import PlanFile, read_plan, write_plan
 from stressor.load.plan.render import PlanPreview, render_plan_json, render_plan_text
-from stressor.load.plan.service import PlanOptions, load_plan_source
+from stressor.load.plan.service import load_plan_source
 from stressor.track.history.ingest import hash_plan
 
 SUITE = """\
@@ -34,7 +35,7 @@ def write_suite(tmp_path, tolerations="", role="worker"):
 
 
 def plan_suite(path):
-    options = PlanOptions(inventory="inventories/example.yaml", image="load:1")
+    options = RunOptions(inventory="inventories/example.yaml", image="load:1")
     return load_plan_source(path, options, {"HOME": str(path.parent)})
 
 
@@ -90,7 +91,7 @@ def test_from_inherits_tolerations_and_can_replace_them(tmp_path):
 def test_plan_file_keeps_tolerations_without_drift(tmp_path, tolerations, role):
     source = plan_suite(write_suite(tmp_path, tolerations, role))
     path = save_plan(source, tmp_path / "plan.json")
-    reopened = load_plan_source(path, PlanOptions(), {})
+    reopened = load_plan_source(path, RunOptions(), {})
     assert (reopened.plan.steps, reopened.notes) == (source.plan.steps, ())
 
 

@@ -6,7 +6,8 @@ from pathlib import Path
 import pytest
 
 from stressor.access.kube.capacity import FreeResources
-from stressor.load.plan.service import PlanOptions, apply_usable_resources, load_plan_source
+from stressor.base.common.run_options import RunOptions
+from stressor.load.plan.service import apply_usable_resources, load_plan_source
 from stressor.load.plan.suites import SUITE_GROUPS, resolve_phase_file
 from stressor.load.plan.usual_duration import USUAL_NODE, add_follow_up_time, build_plan_for_estimate
 from stressor.measure.report.live.duration import estimate_run_s
@@ -20,7 +21,7 @@ def load_source(tmp_path: Path, monkeypatch):
     (tmp_path / "inventory.yaml").write_text(INVENTORY)
     monkeypatch.chdir(tmp_path)
     env = {"STRESSOR_STATE": str(tmp_path), "STRESSOR_INVENTORY": "inventory.yaml"}
-    return lambda name, **options: load_plan_source(resolve_phase_file(name), PlanOptions(**options), env)
+    return lambda name, **options: load_plan_source(resolve_phase_file(name), RunOptions(**options), env)
 
 
 def estimate_s(source) -> float:

@@ -6,13 +6,14 @@ from dataclasses import replace
 import pytest
 from click.testing import CliRunner
 
+from stressor.base.common.run_options import RunOptions
 from stressor.base.errors import ConfigError, Refused
 from stressor.base.model.hosts import Host, Role
 from stressor.base.model.signals import API_ENDPOINT_SOURCE
 from stressor.engine.controller.schedule import validate_plan
 from stressor.load.plan import cli
 from stressor.load.plan.phase_file import load_suite
-from stressor.load.plan.service import PlanOptions, load_plan_source
+from stressor.load.plan.service import load_plan_source
 from stressor.measure.registry import TRAITS_BY_KIND
 from tests.support.workers_only import MANAGED, WITH_BYSTANDER, WORKERS, load_built_in_suite, plan_suite
 
@@ -121,9 +122,9 @@ def test_plan_says_that_etcd_is_not_watched_and_what_needs_a_reason(tmp_path):
 def test_saved_plan_is_out_of_date_once_the_mode_changes(tmp_path):
     saved, inventory = tmp_path / "plan.json", tmp_path / "inventory.yaml"
     assert run_plan(tmp_path, "cpu", "--out", str(saved)).exit_code == 0
-    source = load_plan_source(saved, PlanOptions(), {})
+    source = load_plan_source(saved, RunOptions(), {})
     assert (source.plan.workers_only, source.notes) == (True, ())
     control_plane = "control_plane: {hosts: {cp: {ansible_host: 192.0.2.11}}}\n"
     inventory.write_text(INVENTORY.replace("only: true", "only: false") + control_plane)
     with pytest.raises(Refused, match="inventory workers_only true -> false"):
-        load_plan_source(saved, PlanOptions(), {})
+        load_plan_source(saved, RunOptions(), {})

@@ -9,12 +9,13 @@ from click.testing import CliRunner
 
 from stressor.access.kube.scheduling import check_step_scheduling, check_worker_scheduling
 from stressor.base.common.checks import Check
+from stressor.base.common.run_options import RunOptions, parse_arguments
 from stressor.base.errors import ConfigError, Refused
 from stressor.base.model.hosts import Taint
 from stressor.load.plan import preview
 from stressor.load.plan.level_checks import list_placement_changes
 from stressor.load.plan.level_service import refuse_unresolved_levels
-from stressor.load.plan.service import PlanOptions, load_plan_source, refuse_unmet_requirements
+from stressor.load.plan.service import load_plan_source, refuse_unmet_requirements
 from stressor.load.plan.suites import resolve_phase_file
 from stressor.load.preflight import etcd_access
 from stressor.load.preflight.checks import capacity, storage
@@ -28,7 +29,7 @@ from tests.measure.report.test_advice import INVENTORY
 
 
 def load_source(suite, *overrides):
-    options = PlanOptions(inventory=INVENTORY, image="load:1", overrides=overrides)
+    options = RunOptions(inventory=INVENTORY, image="load:1", overrides=overrides)
     return load_plan_source(resolve_phase_file(suite), options, {})
 
 
@@ -45,7 +46,9 @@ def find_advised_command(output):
 
 
 def suggest_command(suite, findings, *options):
-    return suggest_next_step(group_problems(findings, {}), Invocation(suite, options, accepts_overrides=True)).command
+    return suggest_next_step(
+        group_problems(findings, {}), Invocation(parse_arguments("preflight", (suite, *options)))
+    ).command
 
 
 def test_command_tolerates_the_taints_of_all_nodes():
@@ -172,7 +175,7 @@ def test_failure_has_its_command_while_another_needs_a_manual_fix():
     host = plan.steps[-1].nodes[0]
     problem = etcd_access.EtcdAccessProblem(host, "no etcdctl", "install it", can_use_gateway=True)
     findings = [etcd_access._make_finding(host, problem, plan), Check("clock").fail("off", "set it", code="clock")]
-    output = render_preflight(findings, Invocation("control-plane", accepts_overrides=True))
+    output = render_preflight(findings, Invocation(RunOptions(phasefile="control-plane")))
     assert find_advised_command(output) == "stressor preflight control-plane --set etcd-writes.params.client=gateway"
 
 

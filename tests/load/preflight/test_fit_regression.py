@@ -93,7 +93,7 @@ def test_the_deadline_covers_a_slow_fill_and_the_expiry_of_its_pods(cluster):
 )
 def test_i11_where_writes_are_not_allowed_the_fill_is_slow_and_api_is_left_out(cluster, inventory, accepted, reason):
     cluster.write_inventory(inventory)
-    fitted = cluster.fit(suite="regression", accepted=accepted)
+    fitted = cluster.fit(suite="regression", accept=tuple(map("=".join, accepted.items())))
     plan = fitted.source.plan
     assert (get_fill(fitted).params["starts_per_s"], [phase.name for phase in plan.unmeasured]) == (1, ["api"])
     assert reason in fitted.notes[0]
@@ -118,7 +118,7 @@ def test_i11_an_unreadable_etcd_gets_the_slow_fill_and_no_advice_to_defragment(c
 
 def test_an_accepted_unwatched_etcd_gets_the_fast_fill(cluster):
     cluster.write_inventory(MANAGED_INVENTORY)
-    fitted = cluster.fit(suite="regression", accepted={"unwatched-etcd": "staging"})
+    fitted = cluster.fit(suite="regression", accept=("unwatched-etcd=staging",))
     assert (get_fill(fitted).params["starts_per_s"], fitted.source.plan.unmeasured) == (3, ())
 
 

@@ -80,7 +80,7 @@ def test_memory_runs_on_the_smallest_schedulable_worker(cluster, is_cordoned, no
 @pytest.mark.parametrize(
     ("state", "command"),
     [
-        ({"isolation": Isolation.UNKNOWN}, f"{RUN_DISK} --accept-unknown-storage REASON --set disk.ramp.to=IOPS"),
+        ({"isolation": Isolation.UNKNOWN}, f"{RUN_DISK} --set disk.ramp.to=IOPS --accept-unknown-storage REASON"),
         ({"isolation": Isolation.SHARED}, f"{RUN_DISK} --set 'disk.placement={{nodes: [NAME]}}'"),
         ({"isolation": Isolation.UNKNOWN, "has_storage_query_failed": True}, RUN_DISK),
         ({"has_scratch": False}, f"stressor preflight --prepare capacity && {RUN_DISK}"),
@@ -96,8 +96,8 @@ def test_unsafe_storage_leaves_out_only_disk(cluster, state, command):
 
 def test_accepted_storage_needs_a_typed_ceiling(cluster):
     cluster.isolation = Isolation.UNKNOWN
-    accepted = {"phases": "disk", "unknown_storage_reason": "own SSD"}
-    command = f"{RUN_DISK} --accept-unknown-storage 'own SSD' --set disk.ramp.to=IOPS"
+    accepted = {"phases": "disk", "accept_unknown_storage": "own SSD"}
+    command = f"{RUN_DISK} --set disk.ramp.to=IOPS --accept-unknown-storage 'own SSD'"
     assert map_commands(cluster.fit(**accepted)) == {"disk": command}
     assert cluster.fit("disk.ramp.to=200", **accepted).source.plan.ramps["disk"].levels[-1].value == 200
     required = cluster.fit("disk.optional=false", **accepted)
@@ -107,11 +107,11 @@ def test_accepted_storage_needs_a_typed_ceiling(cluster):
 @pytest.mark.parametrize("state", [{"isolation": Isolation.SHARED}, {"has_storage_query_failed": True}])
 def test_i11_a_reason_and_a_ceiling_do_not_cover_shared_or_unreadable_storage(cluster, state):
     vars(cluster).update({"isolation": Isolation.UNKNOWN, **state})
-    assert list(map_commands(cluster.fit("disk.ramp.to=200", unknown_storage_reason="own SSD"))) == ["disk"]
+    assert list(map_commands(cluster.fit("disk.ramp.to=200", accept_unknown_storage="own SSD"))) == ["disk"]
 
 
 def test_i11_a_proof_that_is_gone_at_the_start_refuses_the_default_ceiling(cluster):
-    source = cluster.fit(phases="disk", unknown_storage_reason="own SSD").source
+    source = cluster.fit(phases="disk", accept_unknown_storage="own SSD").source
     assert check_storage_isolation(source.suite, source.inventory, "own SSD").pairs
     cluster.isolation = Isolation.UNKNOWN
     with pytest.raises(Refused, match="choose the search's ceiling"):
@@ -215,7 +215,7 @@ def test_a_managed_cluster_runs_the_writers_only_with_a_reason(cluster):
     assert commands["api"] == "stressor run capacity --phases api --accept unwatched-etcd=REASON"
     assert commands["disk"] == f"{RUN_DISK} --accept unwatched-etcd=REASON --set disk.ramp.to=IOPS"
     assert commands.keys().isdisjoint({"cpu", "memory", "network"})
-    fitted = cluster.fit(accepted={"unwatched-etcd": "staging"})
+    fitted = cluster.fit(accept=("unwatched-etcd=staging",))
     step = get_step(fitted, "api")
     assert (list(map_commands(fitted)), step.kind, step.nodes) == (["disk"], "api", ("w1",))
 

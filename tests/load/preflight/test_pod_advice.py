@@ -2,7 +2,8 @@
 
 from dataclasses import replace
 
-from stressor.load.plan.service import PlanOptions, load_plan_source
+from stressor.base.common.run_options import RunOptions
+from stressor.load.plan.service import load_plan_source
 from stressor.load.plan.suites import resolve_phase_file
 from stressor.load.preflight.checks.capacity import check_node_capacity, list_step_demands
 from stressor.load.preflight.next_step import Invocation, suggest_next_step
@@ -15,7 +16,7 @@ def find_problems(folder, suite, override):
     """Check the suite against two nodes, with room for 20 and for 10 pods."""
     inventory = folder / "inventory.yaml"
     inventory.write_text(make_inventory_without_bystanders())
-    options = PlanOptions(inventory=str(inventory), overrides=(override,))
+    options = RunOptions(inventory=str(inventory), overrides=(override,))
     plan = load_plan_source(resolve_phase_file(suite), options, {}).plan
     demands = [replace(demand, nodes=("a", "b")) for demand in list_step_demands(plan)]
     nodes = [
@@ -27,7 +28,8 @@ def find_problems(folder, suite, override):
 def test_command_lowers_a_soaks_idle_pods_to_what_every_node_fits(tmp_path):
     given, advised = "soak.params.idle_pods=50", "soak.params.idle_pods=8"
     problems = find_problems(tmp_path, "soak-full", given)
-    command = suggest_next_step(problems, Invocation("soak-full", ("--set", given), accepts_overrides=True)).command
+    command = suggest_next_step(problems, Invocation(RunOptions(phasefile="soak-full", overrides=(given,)))).command
     assert command == f"stressor preflight soak-full --set {advised}"
     assert not find_problems(tmp_path, "soak-full", advised)
-    assert suggest_next_step(problems, Invocation("plan.json")).command == "stressor preflight plan.json"
+    of_saved_plan = Invocation(RunOptions(phasefile="plan.json"))
+    assert suggest_next_step(problems, of_saved_plan).command == "stressor preflight plan.json"

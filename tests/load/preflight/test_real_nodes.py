@@ -12,8 +12,9 @@ from stressor.access.kube.apiserver import HealthProbe
 from stressor.access.kube.connection import ApiServerCredentials, ApiTarget
 from stressor.access.kube.credentials import StaticSource
 from stressor.access.kube.model import Credential
+from stressor.base.common.run_options import RunOptions
 from stressor.load.plan.preview import preview_plan
-from stressor.load.plan.service import PlanOptions, load_plan_source
+from stressor.load.plan.service import load_plan_source
 from stressor.load.preflight import fit_service
 from stressor.measure.workloads.api_distributed import spec
 from stressor.safety.cluster.api_servers import ApiServers
@@ -136,8 +137,8 @@ def test_certificate_like_openshifts_is_verified_by_the_service_name(cluster, ce
     set_internal_ip(cluster, internal_ip)
     certify(name=spec.SERVICE_NAME)
     fitted, path = cluster.fit(*settings, phases="api"), cluster.folder / "plan.json"
-    preview_plan(fitted.source, PlanOptions(), fit_to_cluster=None, out=path, force=False)
-    for source in (fitted.source, load_plan_source(path, PlanOptions(), {})):
+    preview_plan(fitted.source, RunOptions(), fit_to_cluster=None, out=path, force=False)
+    for source in (fitted.source, load_plan_source(path, RunOptions(), {})):
         assert get_target(source) == "https://kubernetes.default.svc:1"
         options = list_connect_options(source.plan.steps[0].params)
         assert options == [f"-connect-to=kubernetes.default.svc:1:{address}:6443"]
@@ -174,6 +175,6 @@ def test_operators_addresses_are_kept(cluster, certify):
 def test_saved_plan_keeps_its_node_and_address(cluster, certify):
     certify("10.0.0.1")
     fitted, path = cluster.fit(phases="api", unavailable=taint_first_worker(cluster)), cluster.folder / "plan.json"
-    preview_plan(fitted.source, PlanOptions(), fit_to_cluster=None, out=path, force=False)
-    saved = load_plan_source(path, PlanOptions(), {})
+    preview_plan(fitted.source, RunOptions(), fit_to_cluster=None, out=path, force=False)
+    saved = load_plan_source(path, RunOptions(), {})
     assert (saved.plan.steps[0].nodes, get_target(saved), saved.notes) == (("w2",), "https://10.0.0.1:6443", ())

@@ -7,6 +7,7 @@ import pytest
 
 from stressor.access.kube.model import DryRunResult
 from stressor.base.common.checks import Check, CheckLevel
+from stressor.base.common.run_options import RunOptions
 from stressor.base.common.text import NextStep
 from stressor.load.preflight.checks.admission import check_admission
 from stressor.load.preflight.next_step import Invocation
@@ -105,7 +106,9 @@ def test_storage_advice_is_counted_unless_it_is_planned_selected_or_requested():
     assert "ADVICE    1 general recommendation not shown; add --all" in render_preflight_text(result)
     assert "StorageClass" in render_preflight_text(result, show_all=True)
     assert "StorageClass" in render_preflight_text(replace(result, topics=frozenset({Topic.STORAGE})))
-    assert "StorageClass" in render_preflight_text(replace(result, invocation=Invocation(only=("storage-class",))))
+    assert "StorageClass" in render_preflight_text(
+        replace(result, invocation=Invocation(RunOptions(only=("storage-class",))))
+    )
 
 
 def test_undeclared_bystanders_are_advice_unless_storage_load_is_planned():
@@ -129,7 +132,10 @@ def test_what_a_cold_abort_depends_on_is_always_shown(level):
 def test_a_run_counts_problems_as_preflight_does_and_names_its_abort_dependencies():
     warnings = (Check("psi").warn("off", "boot with psi=1", host, code="psi-unavailable") for host in HOSTS)
     result = make_result(
-        *warnings, NO_CLASS, Check(COLD_ABORT_CHECK).ok("needs the agent"), invocation=Invocation("cpu")
+        *warnings,
+        NO_CLASS,
+        Check(COLD_ABORT_CHECK).ok("needs the agent"),
+        invocation=Invocation(RunOptions(phasefile="cpu")),
     )
     assert render_run_notice(result).splitlines() == [
         "preflight 1 warning; details: `stressor preflight cpu`",
@@ -143,7 +149,7 @@ def test_manual_abort_commands_leave_out_a_rejected_key():
     assert ("--host one" in output, "--host two" in output) == (False, True)
 
 
-GIVEN = Invocation("my.yaml", ("--phases", "a"), "i.yaml")
+GIVEN = Invocation(RunOptions(phasefile="my.yaml", phases="a", inventory="i.yaml"))
 FIX_CLOCK = "fix the failure above (clock)"
 
 
@@ -152,13 +158,13 @@ FIX_CLOCK = "fix the failure above (clock)"
     [
         ((), Invocation(), NextStep("stressor run capacity")),
         ((), GIVEN, NextStep("stressor run my.yaml --phases a --inventory i.yaml")),
-        ((), Invocation(only=("login",)), NextStep("stressor preflight")),
+        ((), Invocation(RunOptions(only=("login",))), NextStep("stressor preflight")),
         ((NO_DRILL,), GIVEN, NextStep("stressor preflight --prepare my.yaml --phases a --inventory i.yaml")),
         ((CLOCK,), Invocation(), NextStep("stressor preflight", FIX_CLOCK)),
         ((CLOCK, NO_DRILL), Invocation(), NextStep("stressor preflight --prepare", FIX_CLOCK)),
         (
             (CLOCK,),
-            Invocation("cpu", run_options=("--resume", "r1")),
+            Invocation(RunOptions(phasefile="cpu", resume="r1"), is_run=True),
             NextStep("stressor run cpu --resume r1", FIX_CLOCK),
         ),
         (

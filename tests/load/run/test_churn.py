@@ -5,11 +5,12 @@ from dataclasses import replace
 
 import pytest
 
+from stressor.base.common.run_options import RunOptions
 from stressor.base.errors import ConfigError
 from stressor.base.model.outcomes import StopReason, Verdict
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
-from stressor.load.plan.service import PlanOptions, load_plan_source
+from stressor.load.plan.service import load_plan_source
 from stressor.load.plan.suites import resolve_phase_file
 from tests.load.plan.test_cli import make_inventory_without_bystanders
 from tests.support.fake_kube import ApiFault
@@ -31,7 +32,7 @@ class ChurnRun(PacedRun):
 
 def plan_soak(folder, suite="soak", inventory=None, **options):
     (folder / "inventory.yaml").write_text(inventory or make_inventory_without_bystanders())
-    options = PlanOptions(inventory=str(folder / "inventory.yaml"), **options)
+    options = RunOptions(inventory=str(folder / "inventory.yaml"), **options)
     return load_plan_source(resolve_phase_file(suite), options, {}).plan
 
 

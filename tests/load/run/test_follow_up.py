@@ -16,6 +16,7 @@ from click.testing import CliRunner, Result
 
 from stressor.access.state.lifeline import get_journal_path
 from stressor.base.common.results import NOT_RUN, PhaseResult
+from stressor.base.common.run_options import RunOptions
 from stressor.base.errors import Refused
 from stressor.base.model.outcomes import StopReason, Verdict
 from stressor.base.model.plans import DEFAULT_OBJECTIVE
@@ -24,9 +25,9 @@ from stressor.engine.controller import events as ev
 from stressor.engine.controller.dependencies import ResumedRun
 from stressor.engine.controller.effects import Finish
 from stressor.engine.journal.reader import read_journal
-from stressor.load.plan.service import PlanOptions, PlanSource, load_plan_source, restrict_to_phases
+from stressor.load.plan.service import PlanSource, load_plan_source, restrict_to_phases
 from stressor.load.run import cli, evaluation, factory, follow_up, service
-from stressor.load.run.options import RunOptions
+from stressor.load.run.context import RunContext
 from stressor.load.run.subcommand import SubcommandResult
 from stressor.load.run.watch.service import wait_for_follow_up
 from stressor.load.run.watch.terminal import RunFollower
@@ -64,7 +65,7 @@ def source(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[PlanSour
     (tmp_path / "demo.yaml").write_text(SUITE)
     (tmp_path / "inventory.yaml").write_text(INVENTORY)
     monkeypatch.setenv("HOME", str(tmp_path))
-    options = PlanOptions(str(tmp_path / "inventory.yaml"), "image")
+    options = RunOptions(str(tmp_path / "inventory.yaml"), "image")
     handlers = {number: signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM)}
     yield load_plan_source(tmp_path / "demo.yaml", options, {"STRESSOR_CONFIG": "/dev/null"})
     for number, handler in handlers.items():
@@ -81,13 +82,13 @@ class FakeRuns:
     """Replaces each run with the next prepared outcome or refusal."""
 
     monkeypatch: pytest.MonkeyPatch
-    started: list[RunOptions] = field(default_factory=list)
+    started: list[RunContext] = field(default_factory=list)
     written: list[str] = field(default_factory=list)
 
     def invoke(self, *outcomes: service.RunOutcome | Refused) -> Result:
-        def run_once(options: RunOptions, _screen: object) -> service.RunOutcome:
+        def run_once(context: RunContext, _screen: object) -> service.RunOutcome:
             outcome = outcomes[len(self.started)]
-            self.started.append(options)
+            self.started.append(context)
             if isinstance(outcome, Refused):
                 raise outcome
             return outcome
@@ -109,7 +110,7 @@ def runs(monkeypatch: pytest.MonkeyPatch) -> FakeRuns:
 def test_both_runs_end_in_one_verdict(source: PlanSource, runs: FakeRuns) -> None:
     second = build_outcome(restrict_to_phases(source, ("soak",)), "r2", 0, SOAK)
     assert runs.invoke(build_outcome(source, "r1", 6, MEMORY, WAITING), second).exit_code == 0
-    assert [(options.resume, options.follows) for options in runs.started] == [(None, None), ("r1", "r1")]
+    assert [(context.options.resume, context.follows) for context in runs.started] == [(None, None), ("r1", "r1")]
     output = "".join(runs.written)
     assert output.count("VERDICT") == 1
     assert f"{MEMORY.phase}: PASS, {SOAK.phase}: PASS" in output
@@ -256,6 +257,6 @@ def test_run_stores_its_results_before_any_follow_up(source, monkeypatch, is_rec
     monkeypatch.setattr(service, "_execute_with_display", lambda *_, **__: (finish, None))
     monkeypatch.setattr(service, "evaluate_run", lambda *_, **__: (finish, phases, None))
     monkeypatch.setattr(service, "record_verdict", lambda *_: is_recorded)
-    service._run_once(SimpleNamespace(follows=None, plain=True), io.StringIO())
+    service._run_once(RunContext(Path("smoke"), RunOptions(plain=True)), io.StringIO())
     shown = evaluate_phases(read_journal(journal))
     assert [phase.phase for phase in shown if phase.measured == "as evaluated"] == stored

@@ -2,7 +2,6 @@
 
 import io
 import json
-import shlex
 import time
 from types import SimpleNamespace
 
@@ -10,14 +9,12 @@ import pytest
 from click.testing import CliRunner
 
 from stressor.access.state.lifeline import get_journal_path
-from stressor.base.common.run_command import build_resume_command
 from stressor.base.errors import ConfigError, NotProvenDead, Refused
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.effects import Finish
 from stressor.lab.simulation.scenarios import make_plan
 from stressor.load.run import cli, service
 from stressor.load.run import notifier as run_notifier
-from stressor.load.run.detach import rebuild_arguments
 from stressor.load.run.notifier import RunNotifier
 from stressor.measure.notify import resend, sender
 from stressor.measure.report.model import RecoveryFact
@@ -95,17 +92,8 @@ def test_invalid_file_is_rejected_before_the_run(hook, monkeypatch):
     assert isinstance(CliRunner().invoke(cli.run, ["smoke", "--notify", str(hook.path)]).exception, ConfigError)
 
 
-def test_option_reaches_a_detached_run_but_not_the_child_of_nightly():
-    context = cli.run.make_context("run", ["smoke", "-d", "--notify", "n.yaml"])
-    assert "--notify=n.yaml" in rebuild_arguments(context, without=("detach",))
+def test_option_does_not_reach_the_child_of_nightly():
     assert nightly_command.make_context("nightly", ["smoke", "--notify", "n.yaml"]).params["run_args"] == ("smoke",)
-
-
-def test_resume_command_of_a_detached_run_is_valid_and_keeps_the_option():
-    context = cli.run.make_context("run", ["soak", "-d", "--notify", "n.yaml"])
-    argv = ("stressor", "run", *rebuild_arguments(context, without=("detach", "output")))
-    params = cli.run.make_context("run", shlex.split(build_resume_command("r1", "soak", argv))[2:]).params
-    assert (params["resume"], params["notify"]) == ("r1", "n.yaml")
 
 
 def test_broken_connection_is_retried(hook, monkeypatch):

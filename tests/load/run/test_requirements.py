@@ -8,12 +8,13 @@ import pytest
 from click.testing import CliRunner
 
 from stressor.access.state.lifeline import get_journal_path
+from stressor.base.common.run_options import RunOptions
 from stressor.base.common.text import RULE
 from stressor.base.errors import ConfigError
 from stressor.engine.journal.reader import read_journal
 from stressor.engine.journal.records import RecordKind
-from stressor.load.run import cli, early_verdict, execution, preparation, service
-from stressor.load.run.detach import rebuild_arguments
+from stressor.load.run import early_verdict, execution, preparation, service
+from stressor.load.run.context import RunContext
 from stressor.load.run.factory import RunRequest
 from stressor.load.run.notifier import RunNotifier
 from stressor.main import stressor
@@ -48,8 +49,8 @@ def choose_requirements(suite="capacity", health_checks=(), **options):
     checks = [SimpleNamespace(name=name) for name in health_checks]
     source = SimpleNamespace(suite=SimpleNamespace(name=suite))
     loaded = SimpleNamespace(source=source, soak=None, inventory=SimpleNamespace(health_checks=checks))
-    defaults = dict.fromkeys(("requirements", "resume", "follows"))
-    return preparation._choose_requirements(SimpleNamespace(**(defaults | options)), loaded)
+    context = RunContext(None, RunOptions(resume=options.pop("resume", None)), **options)
+    return preparation._choose_requirements(context, loaded)
 
 
 def test_only_staging_full_is_assessed_without_a_file():
@@ -82,11 +83,6 @@ def test_bad_file_is_refused_before_the_run_is_prepared(tmp_path, monkeypatch, t
     result = CliRunner().invoke(stressor, ["run", "smoke", "--requirements", str(tmp_path / "needs.yaml")])
     assert isinstance(result.exception, ConfigError)
     assert "needs.yaml" in str(result.exception)
-
-
-def test_detached_run_gets_the_file():
-    context = cli.run.make_context("run", ["smoke", "-d", "--requirements", "a b.yaml"])
-    assert "--requirements=a b.yaml" in rebuild_arguments(context, without=("detach",))
 
 
 def test_assessed_run_prints_no_provisional_pass(write_run):

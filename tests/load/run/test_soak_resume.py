@@ -11,6 +11,7 @@ import pytest
 from stressor.access.state.lifeline import Lifeline, RunEntry, write_lifeline
 from stressor.access.state.lookup import find_journal
 from stressor.base.common.log import NullLogger
+from stressor.base.common.run_options import RunOptions
 from stressor.base.errors import ConfigError, LockHeld, Refused
 from stressor.base.model.hosts import ExcludedNode, ExclusionReason, Host, Route
 from stressor.base.model.outcomes import LoadResult, StopReason, Verdict
@@ -20,12 +21,11 @@ from stressor.engine.controller.machine import handle_event, start_run
 from stressor.engine.controller.state import Stage
 from stressor.engine.journal.reader import read_journal
 from stressor.load.plan.resume import resume_run
-from stressor.load.plan.service import PlanOptions
 from stressor.load.run import preparation, soak_resume
 from stressor.load.run.cleanup import service as cleanup
 from stressor.load.run.cleanup.reboots import record_verified_hosts
 from stressor.load.run.cleanup.service import CleanupResult
-from stressor.load.run.options import RunOptions
+from stressor.load.run.context import RunContext
 from stressor.measure.registry import TRAITS_BY_KIND
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.formats.scorecard import get_resume_hint
@@ -289,10 +289,9 @@ def test_run_command_plans_the_remainder_and_cleans_up_before_its_preflight(soak
     monkeypatch.setattr(soak_resume, "find_run_entry", lambda run: ("c", run))
     monkeypatch.setattr(soak_resume, "clean_up_run", lambda *_, **__: unproven)
     monkeypatch.setattr(preparation, "DiscoverySession", lambda: pytest.fail("the preflight began"))
-    files = (soak.folder / "soak.yaml", PlanOptions(str(soak.folder / "inventory.yaml")))
-    options = RunOptions(*files, "", None, (), "r1", True, "text", None)
+    context = RunContext(soak.folder / "soak.yaml", RunOptions(str(soak.folder / "inventory.yaml"), resume="r1"))
     with pytest.raises(Refused, match="the load of run r1 is not proven dead"):
-        preparation.prepare_request(options, None, NullLogger())
+        preparation.prepare_request(context, None, NullLogger())
 
 
 @pytest.mark.parametrize(("after_s", "latency_s", "exit_code"), [(1199, 0.02, 0), (1200, 0.2, 7)])

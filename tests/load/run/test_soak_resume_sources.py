@@ -2,6 +2,7 @@
 
 import pytest
 
+from stressor.base.common.run_options import RunOptions
 from stressor.engine.controller.dependencies import SustainedLoad
 from stressor.load.plan import service
 from stressor.load.plan.plan_file import write_plan
@@ -29,7 +30,7 @@ def test_saved_plan_resumes(soak):
     path = soak.folder / "plan.json"
     write_plan(path, build_plan_file(soak.plan(soak_for="3m")[0], None), force=False)
     soak.run(soak_for="3m", end=CUT, after_s=22)
-    source = service.load_plan_source(path, service.PlanOptions(), {})
+    source = service.load_plan_source(path, RunOptions(), {})
     source, _ = resume_soak(find_stopped_soak("r1").latest, source)
     assert [step.hold_s for step in source.plan.steps] == [160]
 

@@ -9,10 +9,11 @@ from click.testing import CliRunner
 from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import Finding, PhaseResult
 from stressor.base.common.run_command import build_rerun_command
+from stressor.base.common.run_options import RunOptions
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import StepPart
 from stressor.engine.journal.reader import read_journal
-from stressor.load.plan.service import PlanOptions, load_plan_source
+from stressor.load.plan.service import load_plan_source
 from stressor.load.plan.suites import resolve_phase_file
 from stressor.main import stressor
 from stressor.measure.report.builder import build_report
@@ -55,7 +56,7 @@ SETTINGS = {
     ],
 )
 def test_advised_command_plans(suite, code, expected):
-    options = PlanOptions(inventory=INVENTORY, image="load:1")
+    options = RunOptions(inventory=INVENTORY, image="load:1")
     step = load_plan_source(resolve_phase_file(suite), options, {}).plan.steps[0]
     finding = Finding(Verdict.PASS, "", code=code, settings=SETTINGS.get(code, ()))
     change = choose_change(finding, PhaseResult(step.phase, step.kind, Verdict.PASS, ""), [step])

@@ -13,6 +13,7 @@ import yaml
 from click.testing import CliRunner
 
 from stressor.access.config.schema import RECOVER_MAX_S
+from stressor.base.common.run_options import parse_arguments
 from stressor.base.errors import ConfigError
 from stressor.engine.controller.stop import ABORT_BUDGET_S, CLEANING_LIMIT_S, START_BY_S
 from stressor.load.preflight.service import parse_accept_options
@@ -179,9 +180,9 @@ def test_history_outlives_the_pod(cronjob: dict[str, Any]) -> None:
 
 
 def test_extra_options_reach_nightly_and_extend_the_deadline() -> None:
-    more = ("--", "--confirm-within", "30m", "--set", 'job=^(a|"b")\\d 5%$')
+    more = ("--", "--confirm-within", "30m", "--ack", '/^(a|"b")\\d 5%$')
     parsed = parse_unit(render_manifest("systemd", "service", "phases.yaml", *flatten_options(SERVICE), *more))
-    assert parsed["ExecStart"][0].endswith(r'learning --confirm-within 30m --set "job=^(a|\"b\")\\d 5%%$$"')
+    assert parsed["ExecStart"][0].endswith(r'learning --confirm-within 30m --ack "/^(a|\"b\")\\d 5%%$$"')
     assert int(parsed["RuntimeMaxSec"][0]) > LONGEST_S + 1800
     _, job, _ = yaml.safe_load_all(render_manifest("cronjob", *flatten_options(CRONJOB), *more))
     spec = job["spec"]["jobTemplate"]["spec"]
@@ -232,9 +233,10 @@ def test_printed_commands_of_a_service_have_its_user_and_variables() -> None:
 
 def test_relative_paths_become_absolute() -> None:
     more = ("--", "--notify", "n.yaml", "--junit=out/j.xml", "--textfile", "/srv/a.prom", "--pull-secret", "ns/name")
-    expected = "--notify {}/n.yaml --junit /var/lib/stressor/out/j.xml --textfile /srv/a.prom --pull-secret ns/name"
+    expected = "--notify {}/n.yaml --pass-while-learning --junit /var/lib/stressor/out/j.xml --textfile /srv/a.prom"
     parsed = parse_unit(render_manifest("systemd", "service", *flatten_options(SERVICE), *more))
     assert parsed["ExecStart"][0].endswith(expected.format(Path.cwd()))
+    assert " --pull-secret ns/name " in parsed["ExecStart"][0]
     assert parsed["ReadWritePaths"] == ["-/var/lib/stressor -/var/lib/stressor/out -/srv"]
     assert " ".join(list_pod_specs(*more)[0]["containers"][0]["command"]).endswith(expected.format("/etc/stressor"))
 
@@ -244,7 +246,8 @@ def test_every_option_that_names_a_file_is_made_absolute() -> None:
     names = [item.opts[0] for item in options if item.metavar == "FILE" or isinstance(item.type, click.Path)]
     assert len(names) > 8
     for name in names:
-        assert scheduling.resolve_nightly_paths((name, "a"), "/etc", None).args[1].startswith("/"), name
+        resolved = scheduling.resolve_nightly_paths(parse_arguments("nightly", (name, "a")), "/etc")
+        assert resolved.list_arguments("nightly")[1].startswith("/"), name
 
 
 @pytest.mark.parametrize(
@@ -289,3 +292,26 @@ def test_values_that_systemd_would_misread_are_refused() -> None:
     assert get_error("systemd", "service", "a.yaml", *flatten_options({**SERVICE, "--max-duration": "2"})) == (
         "--max-duration: `2` is not a duration: write it like 90s, 10m or 2h"
     )
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        "--notify https://127.0.0.1/SECRET",
+        "--token-file https://127.0.0.1/SECRET --metrics m.yaml --prometheus https://127.0.0.1",
+        "--metrics m.yaml --prometheus https://127.0.0.1/?token=SECRET",
+        "--plain https://127.0.0.1/SECRET",
+        "--prometheus https://127.0.0.1",
+        "--for 8hours",
+        "--stages 25,50",
+        "--accept nothing=x",
+        "--textfile a.txt",
+    ],
+)
+@pytest.mark.parametrize(
+    "command", ["cronjob --image a:1 --schedule @daily --why-in-pod elsewhere", "systemd service --inventory i.yaml"]
+)
+def test_options_that_nightly_would_refuse_are_refused_without_showing_a_secret(command: str, options: str) -> None:
+    result = CliRunner().invoke(manifests, f"{command} --max-duration 2h -- {options}")
+    assert isinstance(result.exception, ConfigError)
+    assert "SECRET" not in f"{result.output}{result.exception}"

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from stressor.base.common.run_options import RunOptions
 from stressor.engine.controller.dependencies import ResumedRun
 from stressor.engine.journal.records import RecordKind
 from stressor.load.run.child_process import ChildRunResult, build_run_command, preserve_exit_code, supervise_run
@@ -206,7 +207,7 @@ def test_exception_after_stopped_run_keeps_its_exit_code() -> None:
 
 
 def test_child_is_started_with_json_output() -> None:
-    assert build_run_command(("a.yaml", "--reason", "x"))[2:] == (
+    assert build_run_command(RunOptions(phasefile="a.yaml", reason="x"))[2:] == (
         "stressor", "run", "a.yaml", "--reason", "x", "--output", "json",
     )  # fmt: skip
 

@@ -14,14 +14,16 @@ from xml.etree import ElementTree
 import pytest
 from click.testing import CliRunner
 
+from stressor.base.common.run_options import RunOptions, parse_arguments
 from stressor.base.errors import ConfigError
 from stressor.load.run.child_process import ChildRunResult, supervise_run
 from stressor.track.history.store import open_store
 from stressor.track.nightly import render as nightly_render
 from stressor.track.nightly import result as nightly_result_module
 from stressor.track.nightly.cli import nightly_command
-from stressor.track.nightly.rerun import RerunOptions, add_rerun_result, parse_rerun_options, rerun_suspects
+from stressor.track.nightly.rerun import add_rerun_result, check_rerun_possible, prepare_rerun, rerun_suspects
 from stressor.track.nightly.result import NightlyResult
+from stressor.track.nightly.validation import validate_nightly_options
 from stressor.track.regression.overrides import DEFAULT_RULES
 from stressor.track.regression.stored import find_latest_run
 from stressor.track.regression.verdict import HistoryVerdict
@@ -137,7 +139,7 @@ def test_rerun_has_only_suspected_phases_in_a_separate_suite(suspect_result: Nig
     """The child is a real `stressor run`, which fails because the inventory is missing."""
     phasefile = tmp_path / "demo.yaml"
     phasefile.write_text("suite: demo\nphases: [{name: cpu}, {name: disk, needs: [cpu]}]\n")
-    options = RerunOptions(phasefile, ("--inventory", str(tmp_path / "none.yaml")), "10m")
+    options = RunOptions(phasefile=str(phasefile), inventory=str(tmp_path / "none.yaml"), confirm_within="10m")
     env = {**os.environ, "STRESSOR_STATE": str(tmp_path), "STRESSOR_CONFIG": "/dev/null"}
     store_path, silences = str(tmp_path / "history.db"), list[str]()
 
@@ -209,7 +211,7 @@ def test_rerun_uses_the_reservation_of_the_first_run(run_nightly: NightlyRunner,
 def test_signal_during_report_keeps_exit_code_of_stopped_rerun(
     run_nightly: NightlyRunner, suspect_result: NightlyResult, tmp_path: Path, second: int, code: int
 ) -> None:
-    options = RerunOptions(tmp_path / "demo.yaml", (), "5m")
+    options = RunOptions(phasefile=str(tmp_path / "demo.yaml"), confirm_within="5m")
     env = {**os.environ, "STRESSOR_STATE": str(tmp_path), "PLAY": f"0 {second} 0"}
     (tmp_path / "calls").touch()
     store_path = str(tmp_path / "history.db")
@@ -223,25 +225,27 @@ def test_signal_during_report_keeps_exit_code_of_stopped_rerun(
     assert ended.value.code == code
 
 
-def test_rerun_inherits_options_except_phase_selection() -> None:
+def test_rerun_inherits_options_except_phase_selection(tmp_path: Path) -> None:
     args = (
         "--inventory", "a.yaml", "--accept", "x=y", str(PHASES / "smoke.yaml"), "--accept=z=1",
         "--phases", "density", "--max-duration", "2h", "--resume", "r1", "--reason", "weekly",
         "--election-timeout", "5", "--plain",
     )  # fmt: skip
-    options = parse_rerun_options(args, "30m")
-    assert options is not None
-    assert (options.phasefile, options.within) == (PHASES / "smoke.yaml", "30m")
-    assert options.run_args == (
-        "--inventory", "a.yaml", "--accept", "x=y", "--accept", "z=1", "--election-timeout", "5.0", "--plain",
+    path = tmp_path / "again.yaml"
+    again = prepare_rerun(parse_arguments("nightly", (*args, "--confirm-within", "30m")), "r2", ["density"], path)
+    assert again.list_arguments("run") == (
+        str(path), "--election-timeout", "5", "--max-duration", "30m", "--reason", "rerun of suspected phases of r2",
+        "--accept", "x=y", "--accept", "z=1", "--plain", "--inventory", "a.yaml",
     )  # fmt: skip
-    assert parse_rerun_options(("none.yaml",), "30m") is None, "`run` reports the missing file"
+    assert not check_rerun_possible(RunOptions(phasefile="none.yaml", confirm_within="30m")), (
+        "`run` reports the missing file"
+    )
 
 
 def test_plan_file_or_bad_duration_is_rejected_before_load(tmp_path: Path) -> None:
     plan = tmp_path / "plan.json"
     plan.write_text('{"stressor_plan": 1}')
     with pytest.raises(ConfigError, match="needs a phase file"):
-        parse_rerun_options((str(plan),), "30m")
+        check_rerun_possible(RunOptions(phasefile=str(plan), confirm_within="30m"))
     with pytest.raises(ConfigError, match="--confirm-within: `soon`"):
-        parse_rerun_options((str(PHASES / "smoke.yaml"),), "soon")
+        validate_nightly_options(RunOptions(confirm_within="soon"))

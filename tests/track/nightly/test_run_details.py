@@ -9,6 +9,7 @@ import pytest
 
 from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import Finding, PhaseResult
+from stressor.base.common.run_options import RunOptions, parse_arguments, parse_command_line
 from stressor.base.model.outcomes import Verdict
 from stressor.load.run.child_output import RunOutput, decode_output
 from stressor.measure.notify.messages import render_json_notification, render_slack_messages
@@ -18,9 +19,8 @@ from stressor.measure.report.results.advice import add_advice
 from stressor.track.nightly.cli import nightly_command
 from stressor.track.nightly.notifications import build_notifications
 from stressor.track.nightly.notifier import build_source
-from stressor.track.nightly.rerun import list_plan_args
 from stressor.track.nightly.result import NightlyResult, format_rerun_headline, render_nightly_json, render_nightly_text
-from stressor.track.nightly.run_details import build_advised_command, build_other_phases_command
+from stressor.track.nightly.run_details import build_advised_command, build_other_phases_command, suggest_after_refusal
 from tests.support import journals
 
 
@@ -80,7 +80,7 @@ def test_cancelled_rerun_names_the_abort() -> None:
         ("preflight-failed", "stressor preflight --prepare cpu", "stressor preflight --prepare cpu"),
         ("preflight-failed", "stressor run cpu", "stressor preflight cpu --inventory i"),
         ("plan-out-of-date", "stressor plan cpu --out p --force", "stressor plan cpu --out p --force"),
-        ("max-duration-exceeded", "", "stressor plan cpu --inventory i"),
+        ("max-duration-exceeded", "", "stressor plan cpu --max-duration 2h --inventory i"),
         ("storage-not-isolated", "", "stressor preflight cpu --inventory i"),
     ],
 )
@@ -88,7 +88,7 @@ def test_refused_night_ends_with_a_command_for_its_own_suite(code: str, next_com
     refused = NightlyResult(
         3, 1.0, report=RunOutput(code=code, message="REFUSED: the reason", next_command=next_command)
     )
-    refused = replace(refused, plan_args=list_plan_args(("cpu", "--inventory", "i", "--max-duration", "2h")))
+    refused = replace(refused, options=RunOptions(phasefile="cpu", inventory="i", max_duration="2h"))
     assert render_nightly_text(refused).endswith(f"NEXT      {command}\n")
     assert "REFUSED: the reason" in render_notification(refused)["text"]
 
@@ -96,9 +96,9 @@ def test_refused_night_ends_with_a_command_for_its_own_suite(code: str, next_com
 @pytest.mark.parametrize(
     ("args", "expected"),
     [
-        ("nightly s --junit j.xml", "nightly s --junit j.xml --phases a,b"),
+        ("nightly s --junit j.xml", "nightly s --phases a,b --junit j.xml"),
         ("nightly --phases=a,b,c s", "nightly s --phases a,b"),
-        ("nightly -- s --phases a,b,c --set a.hold=5s", "nightly -- s --set a.hold=5s --phases a,b"),
+        ("nightly -- s --phases a,b,c --set a.hold=5s", "nightly s --phases a,b -- --set a.hold=5s"),
     ],
 )
 def test_night_with_refused_phases_ends_with_a_nightly_command_for_the_others(args: str, expected: str) -> None:
@@ -110,7 +110,7 @@ def test_night_with_refused_phases_ends_with_a_nightly_command_for_the_others(ar
         "other_phases": ["a", "b"],
     }
     report = decode_output(RunOutput, document)
-    command = build_other_phases_command(report, ["/bin/stressor", *args.split()], ())
+    command = build_other_phases_command(report, parse_command_line(["/bin/stressor", *args.split()], "nightly"))
     lines = render_nightly_text(NightlyResult(3, 1.0, report=report, other_phases_command=command)).splitlines()
     assert (lines[-3], lines[-1].strip()) == ("NEXT      stressor etcd snapshot", f"stressor {expected}")
 
@@ -126,11 +126,13 @@ def build_report_with_fix(verdict):
     [
         ("nightly s --junit j.xml", "nightly s --junit j.xml -- --set memory.hold=2m"),
         ("nightly s --set job=etcd", "nightly s --set job=etcd -- --set memory.hold=2m"),
-        ("nightly -- s --set memory.hold=1m --set cpu.hold=9s", "nightly -- s --set cpu.hold=9s --set memory.hold=2m"),
+        ("nightly -- s --set memory.hold=1m --set cpu.hold=9s", "nightly s -- --set cpu.hold=9s --set memory.hold=2m"),
     ],
 )
 def test_inconclusive_night_ends_with_a_nightly_command_that_measures_for_longer(args, expected):
-    command = build_advised_command(build_report_with_fix("unknown"), ["/bin/stressor", *args.split()], ("s",))
+    command = build_advised_command(
+        build_report_with_fix("unknown"), parse_command_line(["/bin/stressor", *args.split()], "nightly")
+    )
 
     night = NightlyResult(6, 1.0, advised_command=command)
     assert render_nightly_text(night).splitlines()[-1].strip() == f"stressor {expected}"
@@ -142,7 +144,7 @@ def test_inconclusive_night_ends_with_a_nightly_command_that_measures_for_longer
 @pytest.mark.parametrize(("verdict", "is_saved_plan"), [("pass", False), ("fail", False), ("unknown", True)])
 def test_no_settings_are_advised_for_a_decided_phase_or_a_saved_plan(verdict, is_saved_plan):
     report = replace(build_report_with_fix(verdict), is_saved_plan=is_saved_plan)
-    assert build_advised_command(report, ["/bin/stressor", "nightly", "s"], ("s",)) == ""
+    assert build_advised_command(report, parse_command_line(["/bin/stressor", "nightly", "s"], "nightly")) == ""
 
 
 @pytest.mark.parametrize("saved_plan_args", [(), ("phases/demo.yaml",)], ids=["phase file", "saved plan"])
@@ -156,12 +158,14 @@ def test_advised_change_reaches_nightly_through_the_json_report(saved_plan_args,
     output = decode_output(RunOutput, json.loads(render_json_report(report)))
 
     assert output.all_phases[0].findings[-1].change == PhaseChange(name, ("hold=2m",))
-    command = build_advised_command(output, ["/bin/stressor", "nightly", "s"], ("s",))
+    command = build_advised_command(output, parse_command_line(["/bin/stressor", "nightly", "s"], "nightly"))
     assert command == ("" if saved_plan_args else f"stressor nightly s -- --set {name}.hold=2m")
 
 
 def test_suggested_preflight_keeps_the_excluded_nodes() -> None:
-    assert list_plan_args(("cpu", "--exclude-node", "w1")) == ("cpu", "--exclude-node", "w1")
+    args = "cpu --election-timeout 5 --exclude-node w1 --pull-secret ns/login"
+    options = parse_arguments("nightly", f"{args} --requirements needs.yaml --junit j.xml".split())
+    assert suggest_after_refusal(RunOutput(), options) == f"stressor preflight {args}"
 
 
 def test_i5_damaged_proof_is_not_left_out_of_the_notification() -> None:

@@ -4,15 +4,8 @@ import shlex
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 
-from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import PhaseResult
-from stressor.base.common.run_command import (
-    build_rerun_command,
-    build_resume_command,
-    replace_option,
-    select_phases,
-    split_operands,
-)
+from stressor.base.common.run_options import RunOptions, build_resume_command, parse_arguments, parse_command_line
 from stressor.base.errors import ExitCode
 from stressor.base.model.outcomes import Verdict
 from stressor.engine.journal.reader import JournalHeader
@@ -44,11 +37,7 @@ def add_assessed_next_step(report: RunReport, arguments: str, requirements_file:
 
 def format_resume_command(report: RunReport, requirements_file: str = "") -> str:
     """`requirements_file` replaces the one that the run was started with."""
-    argv = report.argv
-    if requirements_file:
-        args, operands = split_operands(argv if "run" in argv else ("stressor", "run", report.suite))
-        argv = (*replace_option(args, "--requirements", requirements_file), *operands)
-    return build_resume_command(report.run, report.suite, argv)
+    return build_resume_command(report.run, report.suite, report.argv, requirements_file)
 
 
 def choose_next_action(report: RunReport, header: JournalHeader | None, *, needs_cleanup: bool) -> NextAction:
@@ -76,7 +65,7 @@ def _choose_after_completion(report: RunReport, header: JournalHeader) -> NextAc
         return NextAction.REPORT
     if list_searches(report, Verdict.FAIL):
         return NextAction.DIAGNOSE
-    if list_searches(report, Verdict.UNKNOWN) and get_run_args(header):
+    if list_searches(report, Verdict.UNKNOWN) and read_run_options(header):
         return NextAction.REPEAT_SEARCH
     return NextAction.REPORT
 
@@ -108,24 +97,24 @@ def format_next_command(action: NextAction, report: RunReport, header: JournalHe
         case NextAction.PLAN_DEFERRED:
             assert header is not None
             deferred = [phase.phase for phase in report.phases if phase.is_pending]
-            args = replace_option(select_phases(header.saved_plan_args, deferred), "--levels-from", report.run)
-            command = shlex.join(("stressor", "plan", *args))
+            saved = parse_arguments("plan", header.saved_plan_args, is_lenient=True)
+            command = replace(saved, phases=",".join(deferred), levels_from=(report.run,)).format_command("plan")
         case NextAction.DIAGNOSE:
             command = "stressor diagnose"
         case NextAction.REPEAT_SEARCH:
             assert header is not None
-            command = build_repeat_command(report, get_run_args(header))
+            command = build_repeat_command(report, read_run_options(header))
         case NextAction.REPORT:
             command = f"stressor report {run}"
     return command
 
 
-def build_repeat_command(report: RunReport, run_args: tuple[str, ...]) -> str:
+def build_repeat_command(report: RunReport, options: RunOptions | None) -> str:
     """Return the command that repeats the searches without an answer, or ""."""
     names = [phase.phase for phase in list_searches(report, Verdict.UNKNOWN)]
-    if not names or not run_args:
+    if not names or options is None:
         return ""
-    return build_rerun_command(select_phases(run_args, names), PhaseChange(names[0]))
+    return replace(options, phases=",".join(names)).format_rerun_command()
 
 
 def list_searches(report: RunReport, verdict: Verdict) -> list[PhaseResult]:
@@ -140,18 +129,20 @@ def is_refused_before_trials(report: RunReport) -> bool:
     return report.exit_code == ExitCode.REFUSED
 
 
-def get_run_args(header: JournalHeader) -> tuple[str, ...]:
-    """Return the arguments of `stressor` that run the same phase file on the same cluster; none if they are unknown.
+def read_run_options(header: JournalHeader) -> RunOptions | None:
+    """Return the options that run the same phase file on the same cluster; None if they are unknown.
 
     They are never guessed from the suite's name: without its options, the command could load another cluster.
     """
-    if "run" not in header.argv:
-        return ()
-    first_argument = header.argv.index("run") + 1
-    if header.saved_plan_args:
-        return (*header.argv[1:first_argument], *header.saved_plan_args)
+    options = parse_command_line(header.argv)
+    if options is not None and header.saved_plan_args:
+        return parse_command_line(("stressor", *options.list_global_arguments(), "run", *header.saved_plan_args))
     # A saved plan refuses changes, and older journals do not say which phase file it came from.
-    arguments = header.argv[first_argument:]
-    if not arguments or arguments[0].endswith(".json"):
-        return ()
-    return header.argv[1:]
+    if options is None or options.phasefile is None or options.phasefile.endswith(".json"):
+        return None
+    return options
+
+
+def get_run_args(header: JournalHeader) -> tuple[str, ...]:
+    options = read_run_options(header)
+    return () if options is None else (*options.list_global_arguments(), "run", *options.list_arguments("run"))

@@ -14,6 +14,7 @@ from stressor.access.prometheus.profile import load_metrics_profile
 from stressor.access.prometheus.query import MetricsProfile, QueryResult, TimeSpan
 from stressor.base.common.options import parse_assignments, parse_timestamp
 from stressor.base.common.process import print_stderr
+from stressor.base.common.run_options import RunOptions
 from stressor.base.common.text import format_row, format_timestamp
 from stressor.base.errors import ConfigError, ExitCode, Refused
 from stressor.load.plan.phase_file import load_suite
@@ -168,12 +169,12 @@ def _observe_period(
 
 def _run_load(maintenance: ActiveMaintenance, load: Path) -> ChildRunResult:
     """Start the load as a separate run, with the usual gates and guards."""
-    args = (str(load.absolute()), "--inventory", maintenance.context.inventory.source_path)
+    options = RunOptions(phasefile=str(load.absolute()), inventory=maintenance.context.inventory.source_path)
     wait_until_clear(
         maintenance.session, lambda: maintenance.permit.check_permit(()), maintenance.context.options.timeout_s
     )
     maintenance.permit.release()
-    with supervise_run(build_run_command(args), os.environ, maintenance.session.is_stop_requested) as child:
+    with supervise_run(build_run_command(options), os.environ, maintenance.session.is_stop_requested) as child:
         if child.exit_code != ExitCode.PASS or child.was_signalled:
             report = f": `stressor report {child.run}`" if child.run else ""
             raise MaintenanceHalted(f"the load run exited with {child.exit_code}{report}", map_run_exit_code(child))

@@ -20,11 +20,8 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from stressor.load.run.cli import run as run_verb
-from stressor.load.run.detach import rebuild_arguments
 from stressor.load.run.watch.server import serve_page
 from stressor.load.run.watch.terminal import ENTER_ALT_SCREEN, LEAVE_ALT_SCREEN
-from stressor.main import stressor
 from stressor.measure.report.live.page import LivePage
 from tests.support import journals
 from tests.support.child_process import run_isolated
@@ -202,15 +199,6 @@ def test_open_connection_does_not_delay_watch(tmp_path: Path) -> None:
         append_records(path, journals.build_aborted_run()[len(journals.build_loading_run()) :])
         session.read_until("VERDICT")
         assert (link.hostname, session.process.wait(30)) == ("127.0.0.1", 99)
-
-
-def test_detached_run_receives_all_arguments() -> None:
-    typed = ["--accept", "a=-d", "--accept", "b=c d", "--reason", "-d", "--plain", __file__]
-    top = stressor.make_context("stressor", ["-vv", "--log-file", "f", "run"])
-    args = list(rebuild_arguments(run_verb.make_context("run", ["-d", *typed], top), without=("detach",)))
-    assert stressor.make_context("stressor", args[:]).params == top.params
-    again = run_verb.make_context("run", args[args.index("run") + 1 :])
-    assert again.params == run_verb.make_context("run", typed).params
 
 
 def test_refused_detached_run_prints_the_error(tmp_path: Path) -> None:

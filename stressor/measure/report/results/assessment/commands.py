@@ -2,48 +2,43 @@
 
 import shlex
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
-from stressor.base.common.phase_change import PhaseChange
-from stressor.base.common.run_command import build_rerun_command, drop_option, select_phases
+from stressor.base.common.run_options import RunOptions, parse_command_line
 from stressor.measure.report.model import RunReport
 from stressor.measure.report.results.assessment.observations import Observation
 from stressor.measure.report.results.assessment.rules import ASSESS_COMMAND
 
-Options = tuple[tuple[str, str], ...]
-"""The name and value of each option."""
-_SHARED_OPTIONS = ("--inventory", "--image", "--pull-secret", "--requirements")
-_RUN_OPTIONS = (*_SHARED_OPTIONS, "--accept", "--accept-unknown-storage")
+_KEPT_OPTIONS = ("config", "inventory", "image", "pull_secret", "requirements_file", "accept", "accept_unknown_storage")
 
 
 @dataclass(frozen=True, slots=True)
 class Commands:
-    """`reports` are sorted newest first. Every command that takes one of the `options` gets it."""
+    """`reports` are sorted newest first. Every command gets those of the `options` that the verdict rests on."""
 
     reports: Sequence[RunReport]
-    options: Options
+    options: RunOptions
 
     @classmethod
     def from_runs(cls, reports: Sequence[RunReport], requirements_file: str) -> Commands:
         """Each option comes from the newest run that had it."""
-        options = [("--requirements", requirements_file)] if requirements_file else []
-        for report in reports:
-            known = {name for name, _ in options}
-            for previous, word in zip(("", *report.argv), report.argv, strict=False):
-                name, _, value = (previous, "", word) if previous in _RUN_OPTIONS else word.partition("=")
-                if name in _RUN_OPTIONS and value and name not in known:
-                    options.append((name, value))
-        return cls(reports, tuple(sorted(options)))
+        options = RunOptions()
+        for report in reversed(reports):
+            options = _copy_kept_options(parse_command_line(report.argv) or RunOptions(), options)
+        return cls(reports, replace(options, requirements_file=requirements_file or options.requirements_file))
 
     def add_options(self, command: str) -> str:
         words = shlex.split(command)
-        names = {"run": _RUN_OPTIONS, "preflight": _SHARED_OPTIONS}.get("".join(words[1:2]), ())
-        options = [(name, value) for name, value in self.options if name in names]
-        for name, _ in options:
-            words[2:] = drop_option(words[2:], name)
-        for name, value in options:
-            words[2:] = _add_option(words[2:], name, value)
-        return shlex.join(words) if options else command
+        if "&&" in words:
+            return command  # Only a run advises several commands at once, and gives each its options.
+        for name in ("run", "preflight"):
+            if (advised := parse_command_line(words, name)) is None:
+                continue
+            options = _copy_kept_options(self.options, advised)
+            if options.prepare or options.only:
+                options = replace(options, requirements_file=None)  # Preflight refuses them together.
+            return options.format_command(name)
+        return command
 
     def choose_check(self, observation: Observation) -> str:
         """Return the command that looks for the same problem again."""
@@ -59,13 +54,13 @@ class Commands:
         while report.continued and report.continued.run in reports.keys() - seen:
             report, phase = reports[report.continued.run], ""
             seen.add(report.run)
-        if "run" not in report.argv or report.is_saved_plan:
-            return shlex.join(("stressor", "run", report.suite or "staging-full"))
-        args: Sequence[str] = drop_option(report.argv[1:], "--resume")
+        options = parse_command_line(report.argv)
+        if options is None or report.is_saved_plan:
+            return RunOptions(phasefile=report.suite or "staging-full").format_command("run")
         has_started = any(step.phase == phase for step in report.steps)
-        return build_rerun_command(select_phases(args, [phase]) if has_started else args, PhaseChange(phase))
+        return replace(options, phases=phase if has_started else options.phases).format_rerun_command()
 
 
-def _add_option(args: Sequence[str], name: str, value: str) -> list[str]:
-    end = args.index("--") if "--" in args else len(args)
-    return [*args[:end], name, value, *args[end:]]
+def _copy_kept_options(source: RunOptions, target: RunOptions) -> RunOptions:
+    chosen = {name: getattr(source, name) for name in _KEPT_OPTIONS if getattr(source, name)}
+    return replace(target, **chosen)

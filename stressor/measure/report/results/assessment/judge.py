@@ -8,10 +8,11 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from stressor.base.common.codes import Code, Trait, get_finding_kind
+from stressor.base.common.run_options import RunOptions
 from stressor.base.errors import COMPLETED_CODES, ExitCode
 from stressor.measure.report.model import ClusterFacts, ClusterTopic, IdleFsyncFact, Requirements, RunReport
 from stressor.measure.report.results.assessment import rules
-from stressor.measure.report.results.assessment.commands import Commands, Options
+from stressor.measure.report.results.assessment.commands import Commands
 from stressor.measure.report.results.assessment.etcd_disk import evaluate_disks
 from stressor.measure.report.results.assessment.evidence import Evidence, select_evidence
 from stressor.measure.report.results.assessment.model import (
@@ -78,7 +79,7 @@ def assess_idle_cluster(
     requirements: Requirements,
     *,
     is_managed: bool,
-    options: Options,
+    options: RunOptions,
 ) -> Assessment:
     """Say what is known before any load. That is never READY, whatever the requirements accept."""
     findings = tuple(("", finding) for finding in facts.findings)

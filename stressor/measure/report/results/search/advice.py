@@ -2,11 +2,12 @@
 
 import math
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
 from stressor.base.common.codes import Code
 from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import Finding, PhaseResult
-from stressor.base.common.run_command import build_rerun_command, select_phases
+from stressor.base.common.run_options import RunOptions, parse_command_line
 from stressor.base.common.search_results import ApiLimit, SearchLimit, SearchSummary, TrialPurpose
 from stressor.base.common.units import format_amount, format_number
 from stressor.base.model.outcomes import Verdict
@@ -55,6 +56,7 @@ def advise_on_search(
     run_args: tuple[str, ...],
 ) -> list[Finding]:
     """Advise on a search that a gate stopped, was inconclusive or reached its ceiling. It has `findings` already."""
+    options = parse_command_line(("stressor", *run_args))
     search = phase.search
     if search is None:
         return []
@@ -64,18 +66,18 @@ def advise_on_search(
         breach = report.breach
         is_caused_by_load = breach is not None and not breach.stale and bool(report.steps)
         if is_caused_by_load and phase.was_stopped and ramp and workload:
-            advice += _advise_lower_ceiling(phase.phase, search, ramp, workload, run_args)
+            advice += _advise_lower_ceiling(phase.phase, search, ramp, workload, options)
         return advice
     # More load is not suggested for a cluster that has just failed.
     if report.verdict is not Verdict.FAIL and ramp and workload:
         if workload.has_generator_pods:
-            advice += _advise_on_api_rate(phase, ramp, journal, plan, run_args)
+            advice += _advise_on_api_rate(phase, ramp, journal, plan, options)
         elif phase.verdict is Verdict.PASS and search.ended_by is SearchLimit.CEILING:
-            advice += _advise_higher_ceiling(phase.phase, ramp, workload, plan, run_args)
+            advice += _advise_higher_ceiling(phase.phase, ramp, workload, plan, options)
     # After other advice, the same search would end in the same way.
     is_advised = any(finding.settings or finding.code == Code.CAPACITY_NO_ANSWER for finding in (*findings, *advice))
     if phase.verdict is Verdict.UNKNOWN and not is_advised and not is_refused_before_trials(report):
-        advice.append(_advise_retry(search, journal, build_repeat_command(report, run_args)))
+        advice.append(_advise_retry(search, journal, build_repeat_command(report, options)))
     return advice
 
 
@@ -90,7 +92,7 @@ def _advise_on_failed_probe(journal: Journal) -> str:
 
 
 def _advise_on_api_rate(
-    phase: PhaseResult, ramp: Ramp, journal: Journal, plan: Plan, run_args: Sequence[str]
+    phase: PhaseResult, ramp: Ramp, journal: Journal, plan: Plan, options: RunOptions | None
 ) -> Iterator[Finding]:
     search = phase.search
     if phase.capacity is None or search is None:
@@ -108,16 +110,16 @@ def _advise_on_api_rate(
     text = f"the search ended: {describe_search_end(phase.capacity, search)}"
     if advice.settings:
         code = Code.CAPACITY_AT_GENERATOR_LIMIT if limit is ApiLimit.GENERATOR else Code.CAPACITY_AT_CEILING
-        yield _build_higher_finding(phase.phase, text, code, advice.settings, run_args)
+        yield _build_higher_finding(phase.phase, text, code, advice.settings, options)
     if advice.obstacle:
         yield Finding(Verdict.PASS, text, advice.obstacle, Code.CAPACITY_HIGHER_RATE_BLOCKED)
 
 
 def _build_higher_finding(
-    phase: str, text: str, code: str, settings: tuple[str, ...], run_args: Sequence[str]
+    phase: str, text: str, code: str, settings: tuple[str, ...], options: RunOptions | None
 ) -> Finding:
-    change = PhaseChange(phase, settings) if run_args else None
-    command = "" if change is None else build_rerun_command(select_phases(run_args, [phase]), change)
+    change = PhaseChange(phase, settings) if options else None
+    command = replace(options, phases=phase).format_rerun_command(change) if options and change else ""
     clauses = []
     for setting in settings:
         key, _, value = setting.partition("=")
@@ -126,7 +128,7 @@ def _build_higher_finding(
 
 
 def _advise_higher_ceiling(
-    phase: str, ramp: Ramp, workload: Workload, plan: Plan, run_args: Sequence[str]
+    phase: str, ramp: Ramp, workload: Workload, plan: Plan, options: RunOptions | None
 ) -> Iterator[Finding]:
     if workload.search is None or workload.scale is None:
         return
@@ -135,7 +137,7 @@ def _advise_higher_ceiling(
         return  # etcd may be on that disk, so only the operator chooses its ceiling.
     if ceiling := _choose_higher_ceiling(ramp, workload.search.scale or workload.scale):
         text = f"the objective held at the ceiling of {format_amount(ramp.levels[-1].value, ramp.unit)}"
-        yield _build_higher_finding(phase, text, Code.CAPACITY_AT_CEILING, (f"ramp.to={ceiling}",), run_args)
+        yield _build_higher_finding(phase, text, Code.CAPACITY_AT_CEILING, (f"ramp.to={ceiling}",), options)
 
 
 def _choose_higher_ceiling(ramp: Ramp, scale: LoadScale) -> str:
@@ -166,7 +168,7 @@ def _has_bad_idle_check_after(search: SearchSummary) -> bool:
 
 
 def _advise_lower_ceiling(
-    phase: str, search: SearchSummary, ramp: Ramp, workload: Workload, run_args: Sequence[str]
+    phase: str, search: SearchSummary, ramp: Ramp, workload: Workload, options: RunOptions | None
 ) -> Iterator[Finding]:
     """Advise the highest good level below the one that was stopped, or else half of that one."""
     if search.last_load is None or ramp.rules is None or not workload.scale:
@@ -189,8 +191,8 @@ def _advise_lower_ceiling(
     if has_start and first_level > 0 and ceiling < ramp.levels[first_level].value:
         # The phase may set its own start, which must not be above the ceiling.
         settings.append(f"ramp.from={_format_setting(halve_load(ceiling), ramp.unit)}")
-    change = PhaseChange(phase, tuple(settings)) if run_args else None
-    command = "" if change is None else build_rerun_command(run_args, change)
+    change = PhaseChange(phase, tuple(settings)) if options else None
+    command = options.format_rerun_command(change) if options and change else ""
     advice = f"when the cluster is healthy again, search up to {format_amount(ceiling, ramp.unit)} in a new run"
     text = f"a gate stopped the search at {format_amount(stopped_at, ramp.unit)}"
     yield Finding(Verdict.FAIL, text, advice, Code.CAPACITY_LOWER_CEILING, tuple(settings), command, change)
