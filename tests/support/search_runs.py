@@ -19,7 +19,7 @@ from stressor.measure.report.model import RunReport
 from tests.support.journals import HEADER
 
 CORES, HOLD_S = 8, 24.0
-ARGV = ("stressor", "run", "capacity", "-i", "lab.yaml")
+ARGV = ("stressor", "run", "capacity", "--inventory", "lab.yaml")
 NO_DISK = {"name": "disk", "kind": "disk", "reason": "storage separation is not proven", "command": "stressor init"}
 
 

@@ -3,6 +3,7 @@
 import pytest
 from click.testing import CliRunner
 
+from stressor.base.common.run_options import RunOptions
 from stressor.load.preflight import assess
 from stressor.load.preflight.cli import preflight
 from stressor.measure.report.model import PodRequirement, Requirements
@@ -40,7 +41,7 @@ def test_fsyncs_are_watched_until_the_disk_can_be_judged(fsync_s, per_s, status,
 
 
 def assess_idle(requirements, *findings):
-    options = (("--requirements", "needs.yaml"),)
+    options = RunOptions(requirements_file="needs.yaml")
     return assess_idle_cluster(
         "c", build_facts(*findings), build_fsyncs(), requirements, is_managed=False, options=options
     )

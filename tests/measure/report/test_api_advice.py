@@ -32,7 +32,7 @@ from tests.support.fitting_cluster import MIB, FittingCluster
 from tests.support.search_runs import build_search_journal
 
 pytestmark = pytest.mark.slow
-COMMAND = "stressor run capacity -i lab.yaml --set api.params.lists=20% --set api.ramp.from=800"
+COMMAND = "stressor run capacity --inventory lab.yaml --set api.params.lists=20% --set api.ramp.from=800"
 SERVER_PER_S = 4000
 DB_SIZE = "etcd_db_size_bytes"
 
@@ -107,7 +107,7 @@ def test_one_printed_command_finds_the_servers_limit(cluster, pod_per_s, limit, 
     assert first.capacity.search.api_limit is limit
     assert ending in text
     assert "quota" not in text
-    assert command.startswith("stressor run capacity -i lab.yaml --set api.params.lists=20% --phases api --set ")
+    assert command.startswith("stressor run capacity --phases api --set api.params.lists=20% --set ")
 
     second, text, command = run_command(cluster, command, pod_per_s=pod_per_s)
     assert '"api_limit": "server"' in json.dumps(encode_value(second))

@@ -353,7 +353,7 @@ def test_resume_command_takes_the_requirements_of_the_report(write_run, judge, t
     monkeypatch.chdir(tmp_path)
     (tmp_path / "new.yaml").write_text("burst_pods: 60\n")
     document = json.loads(report("r1", "--requirements", "new.yaml", "-o", "json"))
-    assert document["next_command"] == "stressor run --resume r1 --requirements new.yaml -- suite.yaml"
+    assert document["next_command"] == "stressor run suite.yaml --requirements new.yaml --resume r1"
 
 
 ACCEPTING = replace(

@@ -208,7 +208,7 @@ def test_next_step_of_a_saved_plan_is_to_plan_what_it_deferred():
     journal = journals.build_journal([(0.0, "note.Plan", plan), *journals.build_passed_run()[1:]])
     header = replace(journal.header, saved_plan_args=("s.yaml", "--inventory", "i.yaml"))
     text = render_screen_report(build_report(replace(journal, header=header)))
-    assert text.endswith("NEXT      stressor plan s.yaml --inventory i.yaml --phases soak --levels-from 7f3a\n")
+    assert text.endswith("NEXT      stressor plan s.yaml --phases soak --levels-from 7f3a --inventory i.yaml\n")
     assert "RESUME" not in text
 
 

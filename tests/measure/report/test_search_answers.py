@@ -144,7 +144,7 @@ def test_disk_ceiling_is_raised_only_on_separate_storage(cluster, overrides, set
 @pytest.mark.parametrize("render", [render_screen_report, render_markdown_report])
 def test_answer_at_a_ceiling_prints_the_command_and_nothing_to_fix(cluster, render):
     text = render(build_report_at_ceilings(cluster.fit().source.plan))
-    assert "stressor run capacity -i lab.yaml --phases memory --set memory.ramp.to=90%" in text
+    assert "stressor run capacity --phases memory --set memory.ramp.to=90% --inventory lab.yaml" in text
     assert "fix" not in text.lower()
 
 

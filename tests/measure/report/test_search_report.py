@@ -132,7 +132,7 @@ def test_html_answer_at_a_ceiling_has_the_command_that_raises_it():
     journal = build_search_journal(
         "reads", records=[header, replace(plan, data={**plan.data, "ramps": ramps}), *others]
     )
-    command = "stressor run capacity -i lab.yaml --phases cpu --set cpu.ramp.to=50%"
+    command = "stressor run capacity --phases cpu --set cpu.ramp.to=50% --inventory lab.yaml"
     assert f"go higher: <code>{command}</code>" in render_html_report(journal)
     assert f"go higher: {command}" in render_screen_report(build_report(journal))
 
@@ -167,7 +167,7 @@ def test_gate_names_the_level_and_a_run_with_a_lower_ceiling():
     assert "STOPPED at 4.65 cores: The API server on cp-1 was unready for 3 s." in text
     assert "CPU FAIL, no answer: 3.12 cores held 8 s, unconfirmed Memory" in text
     assert "load was stopped" not in text
-    assert "stressor run capacity -i lab.yaml --set cpu.ramp.to=3.12" in text
+    assert "stressor run capacity --set cpu.ramp.to=3.12 --inventory lab.yaml" in text
     assert "Memory not run" in text
     assert "no gate fired" not in text
 
@@ -201,7 +201,7 @@ def test_inconclusive_search_shows_no_answer_and_how_to_repeat_it():
     text = flatten(render_screen_report(report))
     assert report.exit_code == 6
     assert "CPU no answer: 8 cores held 24 s, unconfirmed" in text
-    assert text.endswith("NEXT stressor run capacity -i lab.yaml --phases cpu")
+    assert text.endswith("NEXT stressor run capacity --phases cpu --inventory lab.yaml")
 
 
 def test_i12_unmeasured_resource_narrows_the_pass_in_every_format():

@@ -552,7 +552,7 @@ def test_advised_commands_keep_the_inventory_and_the_requirements():
     runs = [replace(run, argv=argv) for run in build_staging_runs(build_burst(FAIL))]
     assessment = assess_runs(runs, replace(require_pods(21), disk_iops=1), requirements_file="new.yaml")
     commands = [entry.command for entry in (*assessment.fixes, get_row(assessment, "disk"))]
-    assert [command.endswith(" --inventory 'my hosts.yaml' --requirements new.yaml") for command in commands] == [
+    assert [command.endswith(" --requirements new.yaml --inventory 'my hosts.yaml'") for command in commands] == [
         True
     ] * 3
 
