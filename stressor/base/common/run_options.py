@@ -240,7 +240,11 @@ def parse_arguments(command: Command, args: Sequence[str], *, is_lenient: bool =
 
     With `is_lenient`, leave out what is not understood instead: a journal has the arguments of any release.
     """
-    ctx = _parse(command, args, is_lenient)
+    try:
+        ctx = _parse(command, args, is_lenient)
+    except click.UsageError as error:
+        # Without this parser's context, Click shows the usage of the command that the user typed.
+        raise click.UsageError(error.format_message()) from error
     if command == "nightly":
         return read_options(ctx, command)
     operands = list(ctx.params["run_args"] or ())

@@ -101,5 +101,5 @@ def test_change_replaces_only_the_settings_that_depend_on_it():
 
 
 def test_strict_parser_does_not_drop_an_unknown_option():
-    with pytest.raises(click.NoSuchOption):
+    with pytest.raises(click.UsageError, match="--inventroy"):
         parse_arguments("nightly", ["soak", "--inventroy", "a.yaml"])
