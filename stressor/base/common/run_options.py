@@ -4,31 +4,39 @@ To advise a command, change the value with `replace` and print it. A new option 
 each command that takes it.
 """
 
-import os
+import difflib
 import shlex
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import KW_ONLY, Field, dataclass, field, fields, replace
-from functools import cache
 from typing import Any, Literal
 
-import click
-from click.core import ParameterSource
-
-from stressor.base.common.parameters import Duration
 from stressor.base.common.phase_change import PhaseChange
-from stressor.base.common.units import format_duration_literal
+from stressor.base.common.units import format_duration_literal, parse_duration
+from stressor.base.errors import ConfigError
 
 type Command = Literal["run", "plan", "preflight", "nightly"]
 
-_PROGRAM = "stressor"
-_GLOBAL, _RUN, _PREFLIGHT, _NIGHTLY = (_PROGRAM,), ("run",), ("preflight",), ("nightly",)
+PROGRAM = "stressor"
+_GLOBAL, _RUN, _PREFLIGHT, _NIGHTLY = (PROGRAM,), ("run",), ("preflight",), ("nightly",)
 _LOAD = ("run", "plan", "preflight")
 
 
-def _declare(flags: str, commands: tuple[str, ...], default: object = None, **settings: Any) -> Any:
-    """Declare the field of an option. `nightly` also takes each option of `run`. `settings` are for Click."""
-    settings = {"multiple": default == (), "is_flag": default is False or None, **settings}
-    return field(default=default, metadata={"flags": flags.split(), "commands": commands, "settings": settings})
+def _declare(
+    flags: str, commands: tuple[str, ...], default: object = None, parse: Callable[[str], object] = str
+) -> Any:
+    """Declare the field of an option. `nightly` also takes each option of `run`.
+
+    The default says what kind it is: False for a flag, 0 for a counted flag, and () for a repeatable option.
+    """
+    return field(default=default, metadata={"flags": flags.split(), "commands": commands, "parse": parse})
+
+
+def _parse_seconds(text: str) -> float:
+    try:
+        return float(text)
+    except ValueError:
+        return parse_duration(text)
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,12 +50,12 @@ class RunOptions:
     image: str | None = _declare("--image", _LOAD)
     _: KW_ONLY
     phasefile: str | None = None
-    election_timeout_s: float | None = _declare("--election-timeout", _LOAD, type=Duration())
+    election_timeout_s: float | None = _declare("--election-timeout", _LOAD, parse=_parse_seconds)
     phases: str | None = _declare("--phases", _LOAD)
     max_duration: str | None = _declare("--max-duration", ("run", "plan"))
     soak_for: str | None = _declare("--for", _LOAD)
     stages: str | None = _declare("--stages", _LOAD)
-    churn: float | None = _declare("--churn", _LOAD, type=float)
+    churn: float | None = _declare("--churn", _LOAD, parse=float)
     tolerate_silence: str | None = _declare("--tolerate-silence", _LOAD)
     overrides: tuple[str, ...] = _declare("--set", _LOAD, ())
     exclude_nodes: tuple[str, ...] = _declare("--exclude-node", _LOAD, ())
@@ -62,7 +70,7 @@ class RunOptions:
     detach: bool = _declare("-d --detach", _RUN, False)
     plain: bool = _declare("--plain", _RUN, False)
     verbose: bool = _declare("-v --verbose", _RUN, False)
-    debug_hang_after: float | None = _declare("--debug-hang-after", _RUN, type=Duration())
+    debug_hang_after: float | None = _declare("--debug-hang-after", _RUN, parse=_parse_seconds)
 
     prepare: bool = _declare("--prepare", _PREFLIGHT, False)
     assess: bool = _declare("--assess", _PREFLIGHT, False)
@@ -81,7 +89,7 @@ class RunOptions:
     prometheus_proxy: bool = _declare("--prometheus-proxy", _NIGHTLY, False)
     directions: tuple[str, ...] = _declare("--worse", _NIGHTLY, ())
     precisions: tuple[str, ...] = _declare("--precision", _NIGHTLY, ())
-    max_p: float | None = _declare("--max-p", _NIGHTLY, type=float)
+    max_p: float | None = _declare("--max-p", _NIGHTLY, parse=float)
     ack: str | None = _declare("--ack", _NIGHTLY)
     html: str | None = _declare("--html", _NIGHTLY)
     junit: str | None = _declare("--junit", _NIGHTLY)
@@ -92,7 +100,7 @@ class RunOptions:
     nightly_output: str | None = _declare("-o --output", _NIGHTLY)
 
     config: str | None = _declare("-c --config", _GLOBAL)
-    log_verbosity: int = _declare("-v --verbose", _GLOBAL, 0, count=True)
+    log_verbosity: int = _declare("-v --verbose", _GLOBAL, 0)
     quiet: bool = _declare("-q --quiet", _GLOBAL, False)
     log_file: str | None = _declare("--log-file", _GLOBAL)
     debug: bool = _declare("--debug", _GLOBAL, False)
@@ -159,15 +167,15 @@ class RunOptions:
 
     def list_global_arguments(self) -> tuple[str, ...]:
         """Return the arguments before the name of a command. Without --config, it could load another cluster."""
-        return tuple(self._format_options(option.name for option in _list_fields(_PROGRAM)))
+        return tuple(self._format_options(option.name for option in _list_fields(PROGRAM)))
 
     def format_command(self, command: Command, *extra: str) -> str:
         """Return the whole command, quoted for a shell."""
-        return shlex.join((_PROGRAM, *self.list_global_arguments(), command, *self.list_arguments(command, *extra)))
+        return shlex.join((PROGRAM, *self.list_global_arguments(), command, *self.list_arguments(command, *extra)))
 
     def format_cluster_command(self, *words: str) -> str:
         """Return any other command that takes --inventory, such as `etcd snapshot`, for the same cluster."""
-        return shlex.join((_PROGRAM, *self.list_global_arguments(), *words, *self._format_options(["inventory"])))
+        return shlex.join((PROGRAM, *self.list_global_arguments(), *words, *self._format_options(["inventory"])))
 
     def format_check_command(self, *, prepare: bool = False) -> str:
         """Return the preflight with every check. With --requirements, it would assess the cluster instead."""
@@ -214,77 +222,80 @@ def _merge_lists(*settings: str) -> str:
     return f"[{', '.join(dict.fromkeys(items))}]"
 
 
-def read_options(ctx: click.Context, command: Command, phasefile: str | None = None) -> RunOptions:
-    """Return what the user typed for `command`, which Click has parsed into `ctx`. Raises UsageError for nightly."""
-    values = _read_values(ctx, command)
-    if ctx.parent is not None:
-        values |= _read_values(ctx.find_root(), _PROGRAM)
-    if command == "nightly":
-        return replace(parse_arguments("run", ctx.params["run_args"], is_lenient=ctx.resilient_parsing), **values)
-    return RunOptions(phasefile=phasefile, **values)
-
-
-def _read_values(ctx: click.Context, command: str) -> dict[str, Any]:
-    names = {get_flag(option.name): option.name for option in _list_fields(command)}
-    values = {}
-    for param in ctx.command.params:
-        name, value = names.get(param.opts[-1]), ctx.params.get(str(param.name))
-        is_typed = ctx.get_parameter_source(str(param.name)) is ParameterSource.COMMANDLINE
-        if name is not None and is_typed and value is not None:
-            values[name] = os.fspath(value) if isinstance(value, os.PathLike) else value
-    return values
+def map_fields_by_flag(command: str) -> dict[str, Field[Any]]:
+    """Return the options that `command` itself takes, or those before any command for PROGRAM."""
+    return {flag: option for option in _list_fields(command) for flag in option.metadata["flags"]}
 
 
 def parse_arguments(command: Command, args: Sequence[str], *, is_lenient: bool = False) -> RunOptions:
-    """Parse the arguments after the name of `command`, without reading a file. Raises UsageError.
+    """Parse the arguments after the name of `command`, without reading a file. Raises ConfigError.
 
     With `is_lenient`, leave out what is not understood instead: a journal has the arguments of any release.
     """
-    try:
-        ctx = _parse(command, args, is_lenient)
-    except click.UsageError as error:
-        # Without this parser's context, Click shows the usage of the command that the user typed.
-        raise click.UsageError(error.format_message()) from error
-    if command == "nightly":
-        return read_options(ctx, command)
-    operands = list(ctx.params["run_args"] or ())
-    if len(operands) > 1 and not is_lenient:
+    values, others, problems = _parse_options(command, args)
+    if command != "nightly" and len(others) > 1:
         # They are not shown, because one may be a secret that has lost its option.
-        raise click.UsageError(f"got {len(operands)} arguments that belong to no option: give only PHASEFILE")
-    # The word after an unknown option is probably its value.
-    while len(operands) > 1 and operands[0].startswith("-"):
-        is_followed_by_value = "=" not in operands[0] and len(operands) > 2 and not operands[1].startswith("-")
-        del operands[: 2 if is_followed_by_value else 1]
-    return read_options(ctx, command, operands[0] if operands else None)
+        problems.append(f"got {len(others)} arguments that belong to no option: give only PHASEFILE")
+    if problems and not is_lenient:
+        raise ConfigError(tuple(problems))
+    if command == "nightly":
+        return replace(parse_arguments("run", others, is_lenient=is_lenient), **values)
+    return RunOptions(phasefile=others[0] if others else None, **values)
 
 
 def parse_command_line(argv: Sequence[str], command: Command = "run") -> RunOptions | None:
     """Parse a whole command line leniently, such as that of a journal. Return None if it is of another command."""
-    ctx = _parse(_PROGRAM, argv[1:], is_lenient=True)
-    words = ctx.params["run_args"] or ()
-    if not words or words[0] != command:
+    values, words, _ = _parse_options(PROGRAM, argv[1:])
+    if words[:1] != [command]:
         return None
-    return replace(parse_arguments(command, words[1:], is_lenient=True), **_read_values(ctx, _PROGRAM))
+    return replace(parse_arguments(command, words[1:], is_lenient=True), **values)
 
 
-def _parse(command: str, args: Sequence[str], is_lenient: bool) -> click.Context:
-    return _build_parser(command).make_context(
-        command,
-        list(args),
-        resilient_parsing=is_lenient,
-        ignore_unknown_options=is_lenient or command == "nightly",
-        allow_interspersed_args=command != _PROGRAM,
-    )
+def _parse_options(command: str, args: Sequence[str]) -> tuple[dict[str, Any], list[str], list[str]]:
+    """Return the value of each field that was given, the other arguments, and the problems."""
+    options, remaining = map_fields_by_flag(command), deque(args)
+    values: dict[str, Any] = {}
+    others, problems = [], []
+    while remaining and (command != PROGRAM or remaining[0].startswith("-")):
+        arg = remaining.popleft()
+        flag, attached = _split_option(arg)
+        if arg == "--":
+            break
+        if flag in options:
+            try:
+                values[options[flag].name] = _take_value(options[flag], attached, remaining, values)
+            except ValueError as error:
+                problems.append(f"{flag}: {error}")
+        elif command == "nightly" or arg == "-" or not arg.startswith("-"):
+            others.append(arg)
+        else:
+            hint = "".join(f": did you mean {name}?" for name in difflib.get_close_matches(flag, options, n=1))
+            problems.append(f"No such option {flag}{hint}")
+            # The next word may be its value, and must not be taken for PHASEFILE: that could start other load.
+            if attached is None and remaining and not remaining[0].startswith("-"):
+                remaining.popleft()
+    return values, [*others, *remaining], problems
 
 
-@cache
-def _build_parser(command: str) -> click.Command:
-    params: list[click.Parameter] = [click.Argument(["run_args"], nargs=-1, type=click.UNPROCESSED)]
-    for option in _list_fields(command):
-        params.append(click.Option([*option.metadata["flags"], option.name], **option.metadata["settings"]))
-    if command != "nightly":
-        params.append(click.Option(["-o", "--output"]))
-    return click.Command(command, params=params, add_help_option=False)
+def _split_option(arg: str) -> tuple[str, str | None]:
+    """Split `--for=1h` or `-ojson` into the option and the text that is attached to it."""
+    if not arg.startswith("--"):
+        return arg[:2], arg[2:] or None
+    flag, equals, text = arg.partition("=")
+    return flag, text if equals else None
+
+
+def _take_value(option: Field[Any], attached: str | None, remaining: deque[str], values: Mapping[str, Any]) -> object:
+    """Return the field's value after this use of its option. Raises ValueError."""
+    earlier = values.get(option.name, option.default)
+    if isinstance(earlier, int) and isinstance(option.default, int):
+        if attached is not None:
+            remaining.appendleft(f"-{attached}")  # As in -vv.
+        return True if option.default is False else earlier + 1
+    if attached is None and not remaining:
+        raise ValueError("needs a value")
+    value = option.metadata["parse"](remaining.popleft() if attached is None else attached)
+    return (*earlier, value) if isinstance(earlier, tuple) else value
 
 
 def build_resume_command(run: str, suite: str, argv: Sequence[str], requirements_file: str = "") -> str:

@@ -18,7 +18,7 @@ from stressor.base.common.options import (
     tolerate_silence_option,
 )
 from stressor.base.common.parameters import Duration, combine_options
-from stressor.base.common.run_options import read_options
+from stressor.base.common.run_parameters import read_options
 from stressor.base.common.startup import announce_startup
 from stressor.load.plan.suites import PHASE_FILE, format_phase_file_argument
 

@@ -18,7 +18,8 @@ from stressor.base.common.options import (
     pull_secret_option,
     requirements_option,
 )
-from stressor.base.common.run_options import RunOptions, read_options
+from stressor.base.common.run_options import RunOptions
+from stressor.base.common.run_parameters import read_options
 from stressor.base.common.startup import announce_startup
 from stressor.base.common.text import format_row
 from stressor.base.errors import ConfigError

@@ -13,7 +13,7 @@ from stressor.base.common.options import (
     requirements_option,
 )
 from stressor.base.common.parameters import Duration
-from stressor.base.common.run_options import read_options
+from stressor.base.common.run_parameters import read_options
 from stressor.base.common.startup import announce_startup
 from stressor.load.plan.cli import election_timeout_option, load_options
 from stressor.load.plan.suites import PHASE_FILE, format_phase_file_argument, format_suite_tables

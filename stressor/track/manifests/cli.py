@@ -18,7 +18,8 @@ from stressor.access.config.settings import resolve_settings
 from stressor.base import shipped
 from stressor.base.common.host_scripts import load_scripts
 from stressor.base.common.parameters import Duration
-from stressor.base.common.run_options import RunOptions, read_options
+from stressor.base.common.run_options import RunOptions
+from stressor.base.common.run_parameters import read_options
 from stressor.base.common.text import WIDTH, mask_url_credentials
 from stressor.base.errors import ConfigError
 from stressor.load.plan.suites import resolve_phase_file

@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 from stressor.base.common.options import output_option
-from stressor.base.common.run_options import read_options
+from stressor.base.common.run_parameters import read_options
 from stressor.base.common.startup import announce_startup
 from stressor.measure.notify.options import notify_option
 from stressor.track.history.options import store_option

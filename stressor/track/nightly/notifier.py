@@ -160,7 +160,7 @@ def _read_subject(args: Sequence[str]) -> RunSubject:
     try:
         parse_arguments("nightly", args)
         uses_settings = True
-    except click.UsageError:
+    except ConfigError:
         # An unknown option may be a mistyped --inventory, and then the default inventory is of another cluster.
         uses_settings = False
     path = resolve_phase_file(options.phasefile or DEFAULT_SUITE)

@@ -16,8 +16,9 @@ from stressor.base.common.run_options import (
     get_flag,
     parse_arguments,
     parse_command_line,
-    read_options,
 )
+from stressor.base.common.run_parameters import read_options
+from stressor.base.errors import ConfigError
 from stressor.load.plan.suites import format_phase_file_argument
 from stressor.load.run import detach
 from stressor.main import stressor
@@ -101,5 +102,11 @@ def test_change_replaces_only_the_settings_that_depend_on_it():
 
 
 def test_strict_parser_does_not_drop_an_unknown_option():
-    with pytest.raises(click.UsageError, match="--inventroy"):
+    with pytest.raises(ConfigError, match="--inventroy"):
         parse_arguments("nightly", ["soak", "--inventroy", "a.yaml"])
+
+
+def test_short_options_are_parsed_as_click_parses_them():
+    options = parse_command_line(shlex.split("stressor -vv -ca.yaml run -dv -o json soak --election-timeout 500ms"))
+    expected = RunOptions(phasefile="soak", election_timeout_s=0.5, detach=True, verbose=True)
+    assert options == replace(expected, config="a.yaml", log_verbosity=2)
