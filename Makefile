@@ -56,7 +56,7 @@ lint: venv ## ruff, shellcheck, import contracts and mypy
 	$(VENV)/ruff check -q .
 	$(VENV)/ruff format -q --check .
 	$(VENV)/shellcheck $(SHELL_SCRIPTS)
-	$(VENV)/lint-imports --no-logo --config importlinter.toml
+	$(VENV)/lint-imports --no-logo importlinter.toml
 	$(VENV)/mypy
 
 lint-playbooks: ## ansible-lint over playbooks/, in an environment of its own

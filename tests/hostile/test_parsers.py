@@ -28,7 +28,7 @@ from stressor.measure.report.formats.html.render import render_html_report
 from stressor.measure.report.formats.screen import render_screen_report
 from stressor.measure.report.live.tui.render import Viewport, render_frame, render_progress_line
 from stressor.measure.report.live.tui.state import DashboardState
-from stressor.measure.workloads.api import parse as api_parse
+from stressor.measure.workloads.base import api_metrics
 from stressor.measure.workloads.control_plane import parse as control_plane_parse
 from stressor.measure.workloads.network import parse as network_parse
 from stressor.safety.etcd.probes import api as probes_api
@@ -100,7 +100,7 @@ PARSERS: Mapping[str, tuple[str, Callable[[str], object]]] = {
         f"{PROBES}/apiserver/metrics*",
         lambda s: apiserver_metrics.parse_apiserver_metrics(split_lines(s)),
     ),
-    "api-requests": (f"{PROBES}/apiserver/metrics*", lambda s: api_parse.parse_api_metrics(split_lines(s))),
+    "api-requests": (f"{PROBES}/apiserver/metrics*", lambda s: api_metrics.parse_api_metrics(split_lines(s))),
     "cadvisor": (f"{PROBES}/cadvisor/*.txt", lambda s: status.parse_cadvisor_metrics(s.encode())),
     "prometheus": (
         f"{PROBES}/prometheus/*.json",

@@ -21,8 +21,7 @@ from stressor.load.preflight.checks.capacity import MemoryCheck
 from stressor.load.preflight.checks.registry import HOST_CHECKS
 from stressor.measure.notify import silence_rules
 from stressor.measure.profiling import model as profiling_model
-from stressor.measure.workloads.api import parse as api_parse
-from stressor.measure.workloads.base import host_memory
+from stressor.measure.workloads.base import api_metrics, host_memory
 from stressor.measure.workloads.control_plane import parse as control_plane_parse
 from stressor.safety.cluster import config_snapshot
 from stressor.safety.etcd.diagnose.diagnosis import diagnose_cluster
@@ -178,7 +177,7 @@ PARSER_CASES: Mapping[str, tuple[tuple[str, ...], Callable[[str], object]]] = {
     "setup-etcd": ((ETCD,), lambda s: config_snapshot.parse_etcd_settings(s.encode())),
     "setup-api": (('{"gitVersion": "v1.34.4"}',), lambda s: config_snapshot.parse_apiserver_version(s.encode())),
     "resident": (("process_resident_memory_bytes 3.2e+07\n",), lambda s: etcd.parse_resident_bytes(s.encode())),
-    "waiting": (('x{priority_level="a"} 3\n',), lambda s: api_parse.parse_queue_lengths(split_lines(s))),
+    "waiting": (('x{priority_level="a"} 3\n',), lambda s: api_metrics.parse_queue_lengths(split_lines(s))),
     "readyz": (
         (read_fixture("apiserver/etcd_failed.txt"),),
         lambda s: apiserver.parse_readyz(500, s, 0.1, source="n", at_s=1.0),
@@ -209,7 +208,7 @@ def diff_apiserver_pages(before: str, after: str) -> object:
 
 
 def diff_request_pages(before: str, after: str) -> object:
-    return api_parse.diff_api_metrics(*(api_parse.parse_api_metrics(split_lines(page)) for page in (before, after)))
+    return api_metrics.diff_api_metrics(*(api_metrics.parse_api_metrics(split_lines(page)) for page in (before, after)))
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ from dataclasses import replace
 from stressor.base import wire
 from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.measure.workloads.base.analysis import StepEvidence, StepFact
-from stressor.measure.workloads.density.timeline import WATCH_STATUS_TOPIC, WATCH_TOPIC, PodTiming
+from stressor.measure.workloads.base.startup_timeline import WATCH_STATUS_TOPIC, WATCH_TOPIC, PodTiming
 from tests.support.phase_evidence import build_step
 
 NODES = ("n1", "n2")

@@ -55,7 +55,7 @@ class StagingRun(SuiteRun):
         match effect:
             case fx.StartLoad() if effect.step.has_fill:
                 self.filled_step = effect.step
-                self.full_s = now_s + max(part.usual_fill_s for part in effect.step.parts)
+                self.full_s = now_s + 10.0 + max(int(part.params.get("held_pods", 0)) for part in effect.step.parts)
                 self.events.put(ev.LoadCreated(now_s, effect.step.index))
             case fx.AddLoad():
                 self._start_load(effect.step, now_s)

@@ -27,7 +27,7 @@ from stressor.load.run.execution import RULES_VERSION
 from stressor.measure.registry import get_workload
 from stressor.measure.report.builder import build_report
 from stressor.measure.workloads.api_distributed import spec as api_spec
-from stressor.measure.workloads.disk.fio import SYNC_TAIL_METRIC
+from stressor.measure.workloads.base.fio import SYNC_TAIL_METRIC
 from stressor.measure.workloads.network.overlay import MachineIdentity, NodeNetwork
 from tests.measure.workloads.network.test_analysis import BUSY, CALICO, VIRTIO, build_facts
 from tests.support.capacity_models import EtcdDisk

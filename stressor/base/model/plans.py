@@ -341,7 +341,7 @@ class StepPart:
     """Load of another kind that runs during a step. Without `nodes` it cannot run, and `omission_reason` says why.
 
     A part with `fill_s` fills the nodes with pods before the step's other load starts, and drains them after its end.
-    `fill_s` and `drain_s` are the limits for that, and each takes about `usual_fill_s`.
+    `fill_s` and `drain_s` are the limits for that. Only stored runs have `usual_fill_s`.
     """
 
     kind: str

@@ -12,7 +12,7 @@ from stressor.load.plan.search_ranges import is_capacity_search
 from stressor.load.plan.workers_only import UNWATCHED_ETCD_CHECK
 from stressor.measure.probe.planning import ETCD_SPACE, ETCD_SPACE_CHECK, find_read_only_reason
 from stressor.measure.registry import get_workload
-from stressor.measure.soak.stage_parts import fit_api_load, leave_out_api_load
+from stressor.measure.soak.parts import fit_to_etcd_space, leave_out_api_load
 from stressor.measure.workloads.base.etcd_space import MIN_POD_START_SPACE_BYTES, compute_usable_bytes
 from stressor.safety.etcd.model.readings import DbUsage, format_db_usage
 
@@ -40,7 +40,7 @@ def budget_api_stages(phase: Phase, usage_by_host: Mapping[str, DbUsage], option
         f"its writes need more than half of etcd's free quota ({(quota_bytes - size_bytes) / 2**20:,.0f} MiB):"
         " lower --stages, or compact and defragment etcd"
     )
-    return fit_api_load(phase, size_bytes, quota_bytes) or leave_out_api_load(phase, reason)
+    return fit_to_etcd_space(phase, size_bytes, quota_bytes) or leave_out_api_load(phase, reason)
 
 
 def has_unbudgeted_writes(phase: Phase) -> bool:

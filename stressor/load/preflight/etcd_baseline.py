@@ -4,7 +4,6 @@ import time
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from types import MappingProxyType
 
 from stressor.base.model.signals import Sample
 from stressor.engine.signals.sampler import EtcdReader
@@ -28,7 +27,7 @@ class BaselineSampler:
     now_s: Callable[[], float] = time.monotonic
 
     def read(
-        self, scrapes: Mapping[str, Scrape], slow_above_by_member_s: Mapping[str, float] = MappingProxyType({})
+        self, scrapes: Mapping[str, Scrape], slow_above_by_member_s: Mapping[str, float] = frozendict()
     ) -> dict[str, tuple[tuple[Sample, ...], ...]]:
         """Sample all members concurrently, each until its first healthy window.
 

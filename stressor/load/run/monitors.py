@@ -28,8 +28,7 @@ from stressor.engine.signals.sampler import (
 )
 from stressor.measure.registry import SOAK_KINDS, WORKLOADS
 from stressor.measure.soak import trends
-from stressor.measure.workloads.api import parse as api_parse
-from stressor.measure.workloads.base import api_latency
+from stressor.measure.workloads.base import api_latency, api_metrics
 from stressor.measure.workloads.base.driver import FactRecorder
 from stressor.measure.workloads.base.slowest_webhook import SLOWEST_WEBHOOK_TOPIC, SlowestWebhook
 
@@ -177,8 +176,8 @@ def _build_apiserver_scraper(
     def scrape_api(deadline_s: float) -> ApiScrape | str:
         queues = list[bytes]()
         with closing(probe.stream_metrics(deadline_s)) as lines:
-            parsed = apiserver_metrics.parse_apiserver_metrics(api_parse.tee_queue_lines(lines, queues))
-        on_queue_lengths(api_parse.parse_queue_lengths(queues))
+            parsed = apiserver_metrics.parse_apiserver_metrics(api_metrics.tee_queue_lines(lines, queues))
+        on_queue_lengths(api_metrics.parse_queue_lengths(queues))
         return parsed
 
     return scrape_api

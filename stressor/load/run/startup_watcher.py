@@ -23,7 +23,7 @@ from stressor.base.model.plans import Plan, Step
 from stressor.engine.controller.schedule import START_MARGIN_S
 from stressor.measure.registry import POD_STARTUP_KINDS
 from stressor.measure.workloads.base.driver import FactRecorder
-from stressor.measure.workloads.density.timeline import (
+from stressor.measure.workloads.base.startup_timeline import (
     NOT_STARTED_METRIC,
     WATCH_STATUS_TOPIC,
     WATCH_TOPIC,

@@ -11,15 +11,14 @@ from dataclasses import replace
 from stressor.access.kube.job import LoadRequirements
 from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.measure.soak import spec as soak_spec
+from stressor.measure.workloads.base import disk_job, fio
 from stressor.measure.workloads.base.spec import ParamError, Params, ParamValidator, find_param_errors
-from stressor.measure.workloads.disk import fio
-from stressor.measure.workloads.disk import spec as disk_spec
 
 KIND = "soak_disk"
 _DISK_PARAMS = ("host_path", "storage_class", "rate_iops", "size")
 DEFAULTS: Params = {**soak_spec.DEFAULTS, "rate_iops": 10, "size": "64MiB"}
 
-_CHECKS: Mapping[str, ParamValidator] = {**soak_spec.CHECKS, **{name: disk_spec.CHECKS[name] for name in _DISK_PARAMS}}
+_CHECKS: Mapping[str, ParamValidator] = {**soak_spec.CHECKS, **{name: disk_job.CHECKS[name] for name in _DISK_PARAMS}}
 
 # $1 is fio's command line, whose arguments have no spaces; the rest is stress-ng's. fio writes to a file, so that
 # stress-ng's lines cannot corrupt its JSON. If the pacer is killed, the container must end, or its workers run unpaced.
@@ -34,14 +33,14 @@ _EXIT_CODES_LINE = re.compile(r"^ended: stress-ng (\d+), fio (\d+)$", re.MULTILI
 
 def validate_params(params: Params) -> tuple[ParamError, ...]:
     errors = find_param_errors(params, _CHECKS).values()
-    return tuple(dict.fromkeys((*errors, *disk_spec.validate_params(_select_disk_params(params)))))
+    return tuple(dict.fromkeys((*errors, *disk_job.validate_params(_select_disk_params(params)))))
 
 
 def get_requirements(params: Params) -> LoadRequirements:
     """Combine the requirements of a soak and of disk load."""
     soak_needs = soak_spec.get_requirements(params)
     return replace(
-        disk_spec.get_requirements(_select_disk_params(params)),
+        disk_job.get_requirements(_select_disk_params(params)),
         cpu_limit_cores=soak_needs.cpu_limit_cores,
         memory_limit_bytes=soak_needs.memory_limit_bytes,
         held_bytes=soak_needs.held_bytes,
@@ -51,7 +50,7 @@ def get_requirements(params: Params) -> LoadRequirements:
 def build_command(params: Params, hold_s: float) -> tuple[str, ...]:
     """Return a command that runs both tools, each limited to `hold_s` seconds."""
     soak_params = {name: value for name, value in params.items() if name in soak_spec.CHECKS}
-    disk_command = " ".join(disk_spec.build_command(_select_disk_params(params), hold_s))
+    disk_command = " ".join(disk_job.build_command(_select_disk_params(params), hold_s))
     return ("sh", "-c", _SCRIPT, KIND, disk_command, *soak_spec.build_command(soak_params, hold_s))
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.measure.workloads.disk import spec as disk_spec
+from stressor.measure.workloads.base import disk_job
 from tests.support.child_process import run_isolated
 from tests.support.paths import FIXTURE_DIR
 
@@ -110,7 +110,7 @@ def test_host_path_is_shown_with_privileged_level(tmp_path: Path) -> None:
     assert code == 0, output
     assert "privilege: uid 65534, no capabilities, hostPath /data" in output
     assert "privileged, for the hostPath of write" in output
-    assert f"runs: {disk_spec.build_command({'host_path': '/data'}, 10.0)[0]} " in output
+    assert f"runs: {disk_job.build_command({'host_path': '/data'}, 10.0)[0]} " in output
     assert "checks whether the load shares storage with etcd" in " ".join(output.split())
 
 

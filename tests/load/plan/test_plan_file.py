@@ -5,7 +5,6 @@ import stat
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
-from types import MappingProxyType
 from typing import Any
 
 import pytest
@@ -104,7 +103,7 @@ def test_every_field_round_trips(tmp_path: Path) -> None:
 
 
 def test_read_only_mappings_of_a_phase_file_are_written(tmp_path: Path) -> None:
-    phase = replace(PHASE, params=MappingProxyType({"workers": 1}), steps=(MappingProxyType({}),))
+    phase = replace(PHASE, params=frozendict({"workers": 1}), steps=(frozendict(),))
     suite = replace(PLAN_INPUTS.suite, phases=(phase,))
     path = write_example(tmp_path, replace(PLAN, inputs=replace(PLAN_INPUTS, suite=suite)))
     assert read_plan(path).inputs.suite.phases[0].params == {"workers": 1}

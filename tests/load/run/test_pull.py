@@ -11,6 +11,7 @@ import pytest
 from rich.console import Console
 
 from stressor.access.kube.job import build_job_name
+from stressor.access.kube.pull_events import ImageState, parse_pull_duration_s
 from stressor.base.common.log import Logger, LogLevel, NullLogger, open_log
 from stressor.base.errors import KubeError, LockHeld, Refused
 from stressor.base.model.hosts import Host, Inventory, Role, Route
@@ -19,7 +20,6 @@ from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.load.image.pull.display import PullDisplay, PullResult
 from stressor.load.image.pull.service import ImagePuller, pull_under_lock, select_pull_nodes
 from stressor.measure.workloads.density.collector import ImagePullCollector
-from stressor.measure.workloads.density.startup_latency import ImageState, parse_pull_duration_s
 from tests.support.controller_scenario import ControllerScenario
 from tests.support.fake_kube import ApiFault, FakeKube
 from tests.support.tolerations import list_posted_tolerations

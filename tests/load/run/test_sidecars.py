@@ -5,6 +5,7 @@ import yaml
 
 from stressor.access.kube.job import build_job_name
 from stressor.access.kube.parse import parse_pod
+from stressor.access.kube.pull_events import ImageState
 from stressor.base.errors import ExitCode, KubeError
 from stressor.base.model.outcomes import Verdict
 from stressor.engine.controller import effects as fx
@@ -14,7 +15,6 @@ from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.load.image.pull.display import PullResult
 from stressor.load.image.pull.service import ImagePuller
 from stressor.measure.workloads.base.pod_ledger import PacedJob, PodLedger
-from stressor.measure.workloads.density.startup_latency import ImageState
 from tests.load.run.test_job_watcher import WatcherHarness
 from tests.load.run.test_pod_checks import UID, Run
 from tests.load.run.test_pod_termination import NORMAL

@@ -10,7 +10,7 @@ from stressor.base.model.outcomes import Verdict
 from stressor.lab.simulation.scenarios import make_step
 from stressor.load.run import startup_watcher
 from stressor.load.run.startup_watcher import RELIST_PERIOD_S, compute_start_delay_s
-from stressor.measure.workloads.density.timeline import WATCH_STATUS_TOPIC, WATCH_TOPIC
+from stressor.measure.workloads.base.startup_timeline import WATCH_STATUS_TOPIC, WATCH_TOPIC
 from tests.load.run.test_job_watcher import STEP, WatcherHarness
 from tests.support.pod_events import encode_event
 

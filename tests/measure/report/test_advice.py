@@ -21,7 +21,7 @@ from stressor.measure.report.formats.screen import render_screen_report
 from stressor.measure.report.results.advice import add_advice, add_inherited_options, choose_change
 from stressor.measure.report.results.next_step import get_run_args
 from stressor.measure.soak.light_load import HEAVIER_LOAD
-from stressor.measure.workloads.disk import fio
+from stressor.measure.workloads.base import fio
 from tests.support import journals
 from tests.support.assessed_runs import build_soak
 from tests.support.paths import ROOT

@@ -13,8 +13,7 @@ from stressor.base.model.plans import ParamValue
 from stressor.measure.registry import get_workload
 from stressor.measure.soak import disk_spec as soak_disk_spec
 from stressor.measure.soak import spec as soak_spec
-from stressor.measure.workloads.base import memory_stress
-from stressor.measure.workloads.disk import spec as disk_spec
+from stressor.measure.workloads.base import disk_job, memory_stress
 from tests.support.param_errors import list_messages
 from tests.support.paths import FIXTURE_DIR
 
@@ -95,7 +94,7 @@ def test_both_commands_are_passed_as_arguments() -> None:
     assert (shell, flag, name) == ("sh", "-c", "soak_disk")
     assert "da ta" not in script, "parameters must not be embedded in the script"
     assert steady == list(soak_spec.build_command(LEVELS, 65.0))
-    disk_command = disk_spec.build_command({"host_path": "/da ta", "size": "8MiB", "rate_iops": 10}, 65.0)
+    disk_command = disk_job.build_command({"host_path": "/da ta", "size": "8MiB", "rate_iops": 10}, 65.0)
     assert tuple(written.split()) == disk_command
 
 

@@ -12,7 +12,7 @@ import pytest
 from stressor.base.common.results import Measurement
 from stressor.base.model.outcomes import Verdict
 from stressor.engine.journal.values import decode_value
-from stressor.measure.workloads.density.timeline import PodTiming
+from stressor.measure.workloads.base.startup_timeline import PodTiming
 from stressor.track.history.ingest import build_stored_phase
 from stressor.track.history.model import StoredMeasurement, StoredPhase
 from tests.measure.workloads.density.test_levels import evaluate

@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, SpinnerColumn, TextColumn, TimeElapsedColumn
 
+from stressor.access.kube.pull_events import ImageState
 from stressor.base import wire
 from stressor.base.common.text import escape_unprintable, format_row
-from stressor.measure.workloads.density.startup_latency import ImageState
 
 
 @wire.names()

@@ -27,6 +27,7 @@ from stressor.access.kube.node_tolerations import fetch_node_tolerations
 from stressor.access.kube.nodes import match_nodes
 from stressor.access.kube.pod_admission import PodAdmission
 from stressor.access.kube.pod_causes import is_pull_failure
+from stressor.access.kube.pull_events import PULLED, classify_pulled_event, parse_pull_duration_s
 from stressor.access.kube.pull_secret import PullSecret
 from stressor.access.kube.throttling import repeat_while_throttled
 from stressor.access.state.protection import refuse_protected
@@ -41,7 +42,6 @@ from stressor.base.model.signals import Toleration
 from stressor.engine.controller.pod_start import GRACE_S, describe_cause
 from stressor.load.image.model import DEFAULT_PULL_LIMIT_S
 from stressor.load.image.pull.display import PullDisplay, PullResult
-from stressor.measure.workloads.density.startup_latency import PULLED, classify_pulled_event, parse_pull_duration_s
 from stressor.safety.cluster.connect import open_cluster
 from stressor.safety.cluster.identity import verify_cluster_identity
 from stressor.safety.cluster.lock import ClusterLock, get_lock_holder_id

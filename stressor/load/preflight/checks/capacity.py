@@ -27,8 +27,8 @@ from stressor.base.model.signals import ProbeVerb
 from stressor.engine.controller.parts import expand_parts, list_part_steps
 from stressor.engine.journal.records import STEADY_AFTER_S
 from stressor.measure.registry import count_step_jobs, count_step_pods, get_workload, is_podless_step
+from stressor.measure.workloads.base import disk_job
 from stressor.measure.workloads.base.analysis import READYZ_LATENCY_SIGNAL
-from stressor.measure.workloads.disk import spec as disk_spec
 from stressor.safety.kubelet.limits import compute_memory_reserve_bytes
 
 QUOTA_CHECK = "quotas"
@@ -544,7 +544,7 @@ def get_probe_rates_per_s(plan: Plan | None) -> Mapping[str, int]:
     """Return the highest fsync probe rate of each phase that has a probe."""
     rates: dict[str, int] = {}
     for step in () if plan is None else plan.steps:
-        if step.kind == disk_spec.KIND and step.params.get("profile") == disk_spec.DiskProfile.FSYNC:
+        if step.kind == disk_job.KIND and step.params.get("profile") == disk_job.DiskProfile.FSYNC:
             rates[step.phase] = max(rates.get(step.phase, 0), get_step_requirements(step).ios_per_s or 0)
     return rates
 

@@ -8,7 +8,7 @@ from stressor.base.common.units import format_duration
 from stressor.base.model.signals import Sample
 from stressor.engine.controller.slow_disk import FASTER_DISK_ADVICE
 from stressor.measure.probe.planning import ETCD_SPACE_CHECK
-from stressor.measure.workloads.disk.spec import (
+from stressor.measure.workloads.base.disk_job import (
     MAX_PROBE_SHARE,
     compute_safe_probe_rate,
     estimate_commits_per_s,

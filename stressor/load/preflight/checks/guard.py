@@ -6,7 +6,6 @@ exits. It leaves nothing behind. Arming takes the host's lock, so only the drill
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from types import MappingProxyType
 
 from stressor.base.common.checks import Check, CheckFinding
 
@@ -16,7 +15,7 @@ SLOW_START_S = 2.0
 """Startup takes about 0.1 s in the lab, plus a few tenths to query etcd; arming waits 20 s. Whatever makes it slower
 than this will also slow down an abort."""
 _GUARD_REMEDY = "check that sh is a POSIX shell; for details run `stressor drill --host NAME`"
-_LIMIT_PROBLEMS = MappingProxyType(
+_LIMIT_PROBLEMS = frozendict(
     {
         "no-psi": ("no PSI", "boot with psi=1 (kernel: CONFIG_PSI=y)"),
         "old-diskstats": ("flushes are not counted", "upgrade to Linux 5.5 or later"),

@@ -3,7 +3,6 @@ under test."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from types import MappingProxyType
 from urllib.parse import SplitResult, urlsplit
 
 from stressor.base.common.addresses import is_ip_address
@@ -181,7 +180,7 @@ SshEndpoint = tuple[str, int]
 
 
 def check_routes_through_cluster(
-    hosts: Sequence[Host], aliases: Mapping[SshEndpoint, Host] = MappingProxyType({})
+    hosts: Sequence[Host], aliases: Mapping[SshEndpoint, Host] = frozendict()
 ) -> tuple[CheckFinding, ...]:
     """FAIL for each host that is reachable only through nodes under test.
 

@@ -29,8 +29,8 @@ from stressor.measure.report.results.next_step import get_run_args
 from stressor.measure.report.results.search.advice import advise_on_search
 from stressor.measure.soak.parts import list_node_changes
 from stressor.measure.soak.trends import MIN_LEAK_HOLD_S
+from stressor.measure.workloads.base.fio import is_out_of_space
 from stressor.measure.workloads.base.spec import Params
-from stressor.measure.workloads.disk.fio import is_out_of_space
 
 _MEASURE_LONGER = Finding(
     Verdict.UNKNOWN,

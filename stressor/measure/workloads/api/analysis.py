@@ -15,7 +15,6 @@ from stressor.base.model.plans import ApiVerb
 from stressor.base.model.signals import API_ENDPOINT_SOURCE
 from stressor.engine.controller.rate_limit import DEFAULT_RATE_PER_S
 from stressor.measure.workloads.api import rates, spec
-from stressor.measure.workloads.api.parse import ServedRequests
 from stressor.measure.workloads.api.step_stats import (
     API_SERVED_TOPIC,
     ApiServerStats,
@@ -35,6 +34,7 @@ from stressor.measure.workloads.base.analysis import (
     format_step_reasons,
     sort_findings,
 )
+from stressor.measure.workloads.base.api_metrics import ServedRequests
 from stressor.measure.workloads.base.capacity import CapacityRange, LoadLevel
 from stressor.measure.workloads.base.metric import BASELINE_LABEL, LOWER, TIME, Metric
 from stressor.measure.workloads.base.probe_latency import (

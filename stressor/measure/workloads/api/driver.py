@@ -23,7 +23,7 @@ from stressor.engine.controller import events as ev
 from stressor.engine.controller.events import EventQueue
 from stressor.engine.controller.parts import format_result_source
 from stressor.engine.controller.rate_limit import count_step_requests
-from stressor.measure.workloads.api import parse, spec
+from stressor.measure.workloads.api import spec
 from stressor.measure.workloads.api.client import (
     WATCH_TIMEOUT_S,
     ApiConnection,
@@ -32,7 +32,6 @@ from stressor.measure.workloads.api.client import (
     HttpsApiConnection,
     RequestOutcome,
 )
-from stressor.measure.workloads.api.parse import ApiMetricsScrape, ServedRequests
 from stressor.measure.workloads.api.rates import (
     BLOCKED_RATIO_METRIC,
     FAILED_RATIO_METRIC,
@@ -40,7 +39,8 @@ from stressor.measure.workloads.api.rates import (
     WAITING_RATIO_METRIC,
 )
 from stressor.measure.workloads.api.step_stats import API_SERVED_TOPIC
-from stressor.measure.workloads.base import api_rate
+from stressor.measure.workloads.base import api_metrics, api_rate
+from stressor.measure.workloads.base.api_metrics import ApiMetricsScrape, ServedRequests
 from stressor.measure.workloads.base.driver import STOP_POLL_PERIOD_S, FactRecorder, RequestGrants
 from stressor.safety.cluster.api_servers import ApiServers
 
@@ -140,7 +140,7 @@ class ApiLoadDriver:
             self.events.put(ev.LoadFinished(self.clock.now_s(), step.index, result))
             return
         queues = self._queues[node]
-        served = parse.diff_api_metrics(before, self._read_metrics(node))
+        served = api_metrics.diff_api_metrics(before, self._read_metrics(node))
         route = {"through_endpoint": True} if self.uses_endpoint(node) else {}
         self.record_fact(step.index, API_SERVED_TOPIC, {**_build_fact(node, served, stats, queues), **route})
         self.events.put(ev.LoadFinished(self.clock.now_s(), step.index, build_api_result(step, source, stats)))
@@ -281,7 +281,7 @@ def build_api_driver(
     def fetch_metrics(node: str) -> ApiMetricsScrape | str:
         probe = servers.select_access(servers.get_load_source(node)).probe
         with closing(probe.stream_metrics(spec.METRICS_TIMEOUT_S)) as response:
-            return parse.parse_api_metrics(response)
+            return api_metrics.parse_api_metrics(response)
 
     def uses_endpoint(node: str) -> bool:
         return servers.select_access(servers.get_load_source(node)).target is None

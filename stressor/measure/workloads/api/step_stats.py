@@ -10,10 +10,10 @@ from stressor.base.common.units import format_duration
 from stressor.base.decoding import decode_record
 from stressor.base.model.outcomes import LoadResult
 from stressor.base.model.plans import ApiVerb
-from stressor.measure.workloads.api.parse import PriorityLevelStats, RequestLatencies, ServedRequests
 from stressor.measure.workloads.base.analysis import (
     StepEvidence,
 )
+from stressor.measure.workloads.base.api_metrics import PriorityLevelStats, RequestLatencies, ServedRequests
 from stressor.measure.workloads.base.metric import HIGHER, LOWER, OTHER, PERCENTILE, Metric
 from stressor.measure.workloads.base.probe_latency import PROBE_MEDIAN
 

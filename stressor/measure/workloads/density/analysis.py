@@ -13,6 +13,7 @@ from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base.analysis import PhaseEvidence, format_step_reasons, sort_findings
 from stressor.measure.workloads.base.readiness import evaluate_readiness
 from stressor.measure.workloads.base.slowdown import append_latency_change
+from stressor.measure.workloads.base.startup_timeline import WATCH_STATUS_TOPIC
 from stressor.measure.workloads.density.burst import (
     Burst,
     describe_image_pulls,
@@ -29,7 +30,6 @@ from stressor.measure.workloads.density.levels import (
     find_curve_gaps,
     get_ramp_limit_s,
 )
-from stressor.measure.workloads.density.timeline import WATCH_STATUS_TOPIC
 
 
 def evaluate_density_phase(phase: PhaseEvidence) -> PhaseResult:

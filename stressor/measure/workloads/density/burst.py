@@ -6,6 +6,7 @@ Each stage has a separate verdict, so a slow kubelet or network is never blamed 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
+from stressor.access.kube.pull_events import ImageState
 from stressor.base.common.results import BurstStage, BurstStartup, Finding, Measurement, PhaseResult
 from stressor.base.common.units import format_number
 from stressor.base.common.verdict import merge_verdicts
@@ -23,7 +24,6 @@ from stressor.measure.workloads.density.spec import DEFAULT_STARTUP_LIMIT_S
 from stressor.measure.workloads.density.startup_latency import (
     IMAGE_TOPIC,
     MAX_CLOCK_OFFSET_S,
-    ImageState,
     PodStartup,
     StartupStage,
     compute_median_rate,

@@ -9,6 +9,7 @@ from functools import partial
 from stressor.access.kube.images import has_image
 from stressor.access.kube.job import build_job_name
 from stressor.access.kube.model import Kube
+from stressor.access.kube.pull_events import PULLED, PULLING, ImageState, classify_pulled_event
 from stressor.base.errors import KubeError
 from stressor.base.model.plans import Plan, Step
 from stressor.engine.controller import effects as fx
@@ -17,13 +18,7 @@ from stressor.engine.controller.state import RunState, Stage
 from stressor.measure.workloads.base.collector_threads import start_collector
 from stressor.measure.workloads.base.driver import FactRecorder
 from stressor.measure.workloads.density import spec
-from stressor.measure.workloads.density.startup_latency import (
-    IMAGE_TOPIC,
-    PULLED,
-    PULLING,
-    ImageState,
-    classify_pulled_event,
-)
+from stressor.measure.workloads.density.startup_latency import IMAGE_TOPIC
 
 API_DEADLINE_S = 5.0
 _STAGES = (Stage.STARTING, Stage.LOADING, Stage.PROVING)

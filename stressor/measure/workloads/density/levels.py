@@ -15,6 +15,7 @@ from stressor.measure.workloads.base.capacity import describe_slowdown
 from stressor.measure.workloads.base.probe_latency import ProbedServer, list_probed_servers
 from stressor.measure.workloads.base.requests import describe_first_outage
 from stressor.measure.workloads.base.slowdown import measure_latency_change
+from stressor.measure.workloads.base.startup_timeline import NOT_STARTED_METRIC, WATCH_ERROR_S
 from stressor.measure.workloads.density import spec
 from stressor.measure.workloads.density.burst import (
     ADVICE,
@@ -26,7 +27,6 @@ from stressor.measure.workloads.density.burst import (
     read_capacities,
 )
 from stressor.measure.workloads.density.startup_latency import MAX_CLOCK_OFFSET_S
-from stressor.measure.workloads.density.timeline import NOT_STARTED_METRIC, WATCH_ERROR_S
 from stressor.measure.workloads.density.watched_stages import (
     QUANTILES,
     WatchedPods,

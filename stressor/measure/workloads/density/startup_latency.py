@@ -1,15 +1,13 @@
-"""Compute pod startup latency by stage from Kubernetes timestamps, and image pulls from kubelet events.
+"""Compute pod startup latency by stage from Kubernetes timestamps.
 
 A pod that never finished a stage counts as slower than all that did. Quantiles are over the requested pods, and unknown
 if too few finished.
 """
 
 import math
-import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from enum import StrEnum
 from statistics import median
 
 MAX_CLOCK_OFFSET_S = 2.0
@@ -127,32 +125,3 @@ def compute_median_rate(rates: Mapping[str, float]) -> float | None:
 
 
 IMAGE_TOPIC = "image"
-PULLING, PULLED = "Pulling", "Pulled"
-"""Kubelet event reasons. Pulled is also emitted for an image that was already present."""
-_PRESENT = "already present on machine"
-_GO_DURATION = r"(\d{1,9}(?:\.\d{1,9})?)(h|ms|m|s|µs|ns)"
-_PULL_DURATION = re.compile(rf'Successfully pulled image "[^"]*" in ((?:{_GO_DURATION})+)')
-_UNITS_S = {"h": 3600.0, "m": 60.0, "s": 1.0, "ms": 1e-3, "µs": 1e-6, "ns": 1e-9}
-
-
-class ImageState(StrEnum):
-    """The state of the image on a node when the pods arrived."""
-
-    PRESENT = "there"
-    PULLED = "pulled"
-    UNKNOWN = "unknown"
-
-
-def classify_pulled_event(message: str) -> ImageState:
-    """Classify the message of a Pulled event."""
-    if _PRESENT in message:
-        return ImageState.PRESENT
-    return ImageState.PULLED if message.startswith("Successfully pulled") else ImageState.UNKNOWN
-
-
-def parse_pull_duration_s(message: str) -> float | None:
-    """Return the duration of the pull, without queueing time, or None if the message has none."""
-    match = _PULL_DURATION.match(message)
-    if match is None:
-        return None
-    return sum(float(number) * _UNITS_S[unit] for number, unit in re.findall(_GO_DURATION, match[1]))

@@ -13,7 +13,7 @@ from stressor.base.common.results import Measurement
 from stressor.base.decoding import decode_record
 from stressor.measure.workloads.base.analysis import StepEvidence, get_number
 from stressor.measure.workloads.base.start_metrics import START_TIME
-from stressor.measure.workloads.density.timeline import WATCH_ERROR_S, WATCH_STATUS_TOPIC, WATCH_TOPIC, PodTiming
+from stressor.measure.workloads.base.startup_timeline import WATCH_ERROR_S, WATCH_STATUS_TOPIC, WATCH_TOPIC, PodTiming
 
 WATCH_SOURCE = "a watch of the pods"
 QUANTILES = {"p50": 0.5, "p90": 0.9, "p99": 0.99}

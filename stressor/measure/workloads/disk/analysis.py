@@ -12,6 +12,7 @@ from stressor.base.common.units import format_duration, format_number
 from stressor.base.common.verdict import merge_verdicts
 from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.base.stats.inference import ALPHA
+from stressor.measure.workloads.base import disk_job
 from stressor.measure.workloads.base.analysis import (
     FSYNC_MEAN_SIGNAL,
     PhaseEvidence,
@@ -22,12 +23,7 @@ from stressor.measure.workloads.base.analysis import (
     format_step_reasons,
     sort_findings,
 )
-from stressor.measure.workloads.base.evidence_gaps import EvidenceGap, PlannedEvidence, describe_short_span
-from stressor.measure.workloads.base.metric import HIGHER, LOWER, PERCENTILE, TIME, Metric
-from stressor.measure.workloads.base.requests import describe_first_outage
-from stressor.measure.workloads.base.spec import ETCD_FSYNC_P99_LIMIT_S, parse_int_param
-from stressor.measure.workloads.disk import spec
-from stressor.measure.workloads.disk.spec import (
+from stressor.measure.workloads.base.disk_job import (
     BUSY_COMMITS_PER_S,
     MAX_PROBE_PER_S,
     MAX_PROBE_SHARE,
@@ -38,6 +34,10 @@ from stressor.measure.workloads.disk.spec import (
     estimate_probe_share,
     evaluate_fsync_latency,
 )
+from stressor.measure.workloads.base.evidence_gaps import EvidenceGap, PlannedEvidence, describe_short_span
+from stressor.measure.workloads.base.metric import HIGHER, LOWER, PERCENTILE, TIME, Metric
+from stressor.measure.workloads.base.requests import describe_first_outage
+from stressor.measure.workloads.base.spec import ETCD_FSYNC_P99_LIMIT_S, parse_int_param
 
 FSYNC_LIMIT_TEXT = f"fsync p99 < {format_duration(ETCD_FSYNC_P99_LIMIT_S)}, >= {MIN_COMMITS_PER_S:g}/s"
 _SLOW_DISK_ADVICE = "give etcd a dedicated SSD; more CPU or memory will not help"
@@ -394,7 +394,7 @@ def find_evidence_gaps(planned: PlannedEvidence) -> Iterator[EvidenceGap]:
     """fio also counts the fsyncs of the warm-up."""
     phase = planned.phase
     for params in planned.list_step_params():
-        if params.get("profile") == spec.DiskProfile.FSYNC:
-            rate_per_s = parse_int_param(params.get("rate_iops", spec.MAX_PROBE_PER_S))
-            needed_s = math.ceil(spec.MIN_FSYNC_COUNT / rate_per_s) - phase.warm_up_s
+        if params.get("profile") == disk_job.DiskProfile.FSYNC:
+            rate_per_s = parse_int_param(params.get("rate_iops", disk_job.MAX_PROBE_PER_S))
+            needed_s = math.ceil(disk_job.MIN_FSYNC_COUNT / rate_per_s) - phase.warm_up_s
             yield from describe_short_span(planned, "hold", phase.hold_s, needed_s, "fsyncs")

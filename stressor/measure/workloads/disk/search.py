@@ -15,15 +15,15 @@ from stressor.base.model.hosts import Inventory
 from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.base.model.plans import LoadLimit, Plan
 from stressor.base.model.signals import Comparison
+from stressor.measure.workloads.base import disk_job
 from stressor.measure.workloads.base.analysis import PhaseEvidence
+from stressor.measure.workloads.base.fio import SYNC_TAIL_METRIC
 from stressor.measure.workloads.base.limiting_component import LimitingComponent
 from stressor.measure.workloads.base.scaling import LoadScale
 from stressor.measure.workloads.base.search_result import find_limit_trial
 from stressor.measure.workloads.base.search_spec import Answer, AnswerDetails, SearchSpec
 from stressor.measure.workloads.base.spec import ETCD_FSYNC_P99_LIMIT_S, STORAGE_GATES, parse_int_param
-from stressor.measure.workloads.disk import spec
 from stressor.measure.workloads.disk.analysis import LATENCIES, MIN_IOPS_RATIO, report_etcd_slowdowns
-from stressor.measure.workloads.disk.fio import SYNC_TAIL_METRIC
 
 MIN_WAITING_SHARE = 0.7
 """A writer that spends this share of its time in syncs is held back by the disk, and not by a lack of CPU."""
@@ -41,10 +41,10 @@ _SLOW_DISK_ADVICE = "keep etcd and other software that syncs its writes off this
 def validate_plan(plan: Plan, _inventory: Inventory) -> Iterator[str]:
     """The search's limits are for synced writes. fio's rate is per job, so more jobs would exceed the ceiling."""
     for step in plan.steps:
-        if step.kind != spec.KIND or step.phase not in plan.ramps or step.is_spare:
+        if step.kind != disk_job.KIND or step.phase not in plan.ramps or step.is_spare:
             continue
         for name in ("profile", "jobs"):
-            required = spec.DEFAULTS[name]
+            required = disk_job.DEFAULTS[name]
             if step.params.get(name, required) != required:
                 yield (
                     f"phase {step.phase}: `{name}` is {step.params[name]}, but a disk search needs {required}: "
@@ -54,7 +54,7 @@ def validate_plan(plan: Plan, _inventory: Inventory) -> Iterator[str]:
 
 def find_details(phase: PhaseEvidence, answer: Answer | None) -> AnswerDetails:
     first = phase.steps[0]
-    block = first.params.get("block", spec.DEFAULTS["block"])
+    block = first.params.get("block", disk_job.DEFAULTS["block"])
     # The controller counts a failed load as a miss, but a full or broken disk says nothing about its speed.
     error = _describe_io_error(phase)
     return AnswerDetails(
@@ -128,7 +128,7 @@ SCALE = LoadScale(
     measure_params=lambda params: parse_int_param(params["rate_iops"]),
     format_amount=lambda iops: f"{iops:.0f} IOPS",
     minimum=1,
-    maximum=spec.MAX_RATE_IOPS,
+    maximum=disk_job.MAX_RATE_IOPS,
 )
 SEARCH = SearchSpec(
     resource="Disk",

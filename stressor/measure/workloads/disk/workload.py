@@ -1,16 +1,17 @@
 """The definition of the `disk` workload."""
 
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
+from stressor.measure.workloads.base import disk_job, fio
 from stressor.measure.workloads.base.soak_part import Resource
 from stressor.measure.workloads.base.workload import Analysis, Planning, Tracking, Workload
-from stressor.measure.workloads.disk import analysis, fio, search, spec
+from stressor.measure.workloads.disk import analysis, search
 
 WORKLOAD = Workload(
-    kind=spec.KIND,
-    defaults=spec.DEFAULTS,
-    validate_params=spec.validate_params,
-    get_requirements=spec.get_requirements,
-    build_command=spec.build_command,
+    kind=disk_job.KIND,
+    defaults=disk_job.DEFAULTS,
+    validate_params=disk_job.validate_params,
+    get_requirements=disk_job.get_requirements,
+    build_command=disk_job.build_command,
     parse_result=fio.parse_result,
     traits=KindTraits(origin=LoadOrigin.PODS),
     touches_storage=True,

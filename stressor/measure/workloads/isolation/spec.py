@@ -9,6 +9,7 @@ from itertools import cycle, islice, permutations
 
 from stressor.access.kube.job import LoadRequirements
 from stressor.base.common.phase_change import PhaseChange
+from stressor.measure.workloads.base import disk_job
 from stressor.measure.workloads.base.evidence_gaps import EvidenceGap, PlannedEvidence
 from stressor.measure.workloads.base.spec import (
     ParamError,
@@ -19,7 +20,6 @@ from stressor.measure.workloads.base.spec import (
     require_choice,
     require_range,
 )
-from stressor.measure.workloads.disk import spec as disk_spec
 from stressor.measure.workloads.isolation.analysis import MIN_ROUNDS, PulseArm
 
 KIND = "isolation"
@@ -39,17 +39,17 @@ _CHECKS: Mapping[str, ParamValidator] = {
 
 def validate_params(params: Params) -> tuple[ParamError, ...]:
     location = {name: value for name, value in params.items() if name in _LOCATION_PARAMS}
-    return (*find_param_errors(params, _CHECKS).values(), *disk_spec.validate_params(location))
+    return (*find_param_errors(params, _CHECKS).values(), *disk_job.validate_params(location))
 
 
 def get_requirements(params: Params) -> LoadRequirements:
     """Require the same as the equivalent disk load, so that the pods of all arms start alike."""
-    return disk_spec.get_requirements(_to_disk_params(params))
+    return disk_job.get_requirements(_to_disk_params(params))
 
 
 def build_command(params: Params, hold_s: float) -> tuple[str, ...]:
     """Return fio's command line for `hold_s` seconds of an arm."""
-    command = disk_spec.build_command(_to_disk_params(params), hold_s)
+    command = disk_job.build_command(_to_disk_params(params), hold_s)
     if _get_arm(params) is PulseArm.PULSE:
         return command
     return tuple("--ioengine=null" if arg == "--ioengine=sync" else arg for arg in command)

@@ -1,8 +1,8 @@
 """The definition of the `isolation` workload."""
 
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
+from stressor.measure.workloads.base import fio
 from stressor.measure.workloads.base.workload import Analysis, Planning, Tracking, Workload
-from stressor.measure.workloads.disk import fio
 from stressor.measure.workloads.isolation import analysis, spec
 
 WORKLOAD = Workload(

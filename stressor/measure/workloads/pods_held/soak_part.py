@@ -22,8 +22,6 @@ from stressor.measure.workloads.base.spec import parse_int_param, require_range
 from stressor.measure.workloads.pods_held import spec
 
 IDLE_PODS = "idle_pods"
-USUAL_FILL_OVERHEAD_S = 10.0
-"""What a fill or a drain takes beyond its pace: its last pods, and then the start of the load or the verdict."""
 
 
 def _plan_pods(step: Step, inventory: Inventory) -> StepPart | None:
@@ -43,7 +41,6 @@ def _plan_pods(step: Step, inventory: Inventory) -> StepPart | None:
         step.deadline_s,
         fill_s=math.ceil(pod_fill.estimate_warm_up_s(paced_pods)),
         drain_s=math.ceil(pod_fill.estimate_wind_down_s(paced_pods) + END_BY_S),
-        usual_fill_s=pods * nodes / spec.compute_fill_rate(nodes) + USUAL_FILL_OVERHEAD_S,
     )
 
 

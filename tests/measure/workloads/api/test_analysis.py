@@ -10,8 +10,8 @@ from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.base.model.plans import Ramp, RampLevel
 from stressor.engine.journal.writer import encode_value
 from stressor.measure.workloads.api.analysis import evaluate_api_phase
-from stressor.measure.workloads.api.parse import PriorityLevelStats, RequestLatencies, ServedRequests
 from stressor.measure.workloads.base.analysis import SignalSeries, StepEvidence, StepFact
+from stressor.measure.workloads.base.api_metrics import PriorityLevelStats, RequestLatencies, ServedRequests
 from tests.support.phase_evidence import build_phase, build_series, build_step
 from tests.support.probe_windows import add_probe
 

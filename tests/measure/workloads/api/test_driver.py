@@ -20,7 +20,7 @@ from stressor.engine.controller import events as ev
 from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.measure.workloads.api.client import ApiReply, ClientStats, RequestOutcome
 from stressor.measure.workloads.api.driver import ApiLoadDriver, build_api_result
-from stressor.measure.workloads.api.parse import ApiMetricsScrape
+from stressor.measure.workloads.base.api_metrics import ApiMetricsScrape
 from tests.support.fake_clock import ManualClock
 from tests.support.thread_limits import exhaust_threads
 

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from stressor.measure.workloads.api.parse import (
+from stressor.measure.workloads.base.api_metrics import (
     ApiMetricsScrape,
     PriorityLevelStats,
     RequestLatencies,

@@ -21,8 +21,8 @@ from stressor.measure.report.formats.screen import MAX_LINES, render_screen_repo
 from stressor.measure.report.formats.text import render_text_report
 from stressor.measure.report.replay.records import decode_fields
 from stressor.measure.report.results.capacity import build_capacity_line, find_first_bottleneck, select_fixes
-from stressor.measure.workloads.api.parse import PriorityLevelStats
 from stressor.measure.workloads.base.analysis import PhaseEvidence
+from stressor.measure.workloads.base.api_metrics import PriorityLevelStats
 from tests.measure.workloads.api import test_analysis as api_tests
 from tests.measure.workloads.cpu.test_knee import build_ramp
 from tests.measure.workloads.density import test_levels as density_tests

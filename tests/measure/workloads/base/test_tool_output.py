@@ -5,8 +5,7 @@ import json
 import pytest
 
 from stressor.base.model.outcomes import Verdict
-from stressor.measure.workloads.base import cpu_stress, memory_stress
-from stressor.measure.workloads.disk import fio
+from stressor.measure.workloads.base import cpu_stress, fio, memory_stress
 from stressor.measure.workloads.network import spec as network_spec
 from tests.support.paths import FIXTURE_DIR
 

@@ -10,7 +10,7 @@ from stressor.base.model.plans import Ramp
 from stressor.measure.registry import evaluate_phase
 from stressor.measure.report.results.capacity import build_capacity_line, find_first_bottleneck
 from stressor.measure.workloads.base.analysis import StepFact
-from stressor.measure.workloads.density.timeline import PodTiming
+from stressor.measure.workloads.base.startup_timeline import PodTiming
 from tests.measure.workloads.density.test_analysis import build_ready_series, get_measurement
 from tests.support.phase_evidence import build_phase
 from tests.support.pod_events import build_timing, build_watched_step

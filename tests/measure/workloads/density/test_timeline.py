@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.access.kube.model import PodFacts, PodTimes
-from stressor.measure.workloads.density.timeline import PodTiming, StartupTimeline
+from stressor.measure.workloads.base.startup_timeline import PodTiming, StartupTimeline
 
 
 def build_pod(uid, stage="created", created_unix_s=100.0):

@@ -13,9 +13,10 @@ from stressor.engine.controller.capacity.rule import NextTrial, choose_next_tria
 from stressor.engine.controller.gate_margin import build_margin_monitors, check_margins
 from stressor.measure.registry import evaluate_phase
 from stressor.measure.report.results.search.headline import build_resource_line
+from stressor.measure.workloads.base import disk_job, fio
 from stressor.measure.workloads.base.search_result import find_limit_trial
 from stressor.measure.workloads.base.spec import STORAGE_GATES
-from stressor.measure.workloads.disk import fio, search, spec
+from stressor.measure.workloads.disk import search
 from tests.load.plan.test_levels import plan_phase  # noqa: F401
 from tests.support.inventories import load_inventory
 from tests.support.paths import FIXTURE_DIR
@@ -30,7 +31,7 @@ def test_plan_shows_the_ceiling_to_the_storage_checks(plan_phase):  # noqa: F811
     _, plan = plan_phase(f"{PHASE}, ramp: true, params: {{host_path: /scratch}}")
     ramp = plan.ramps["disk"]
     assert (ramp.levels[ramp.rules.first_level].value, ramp.levels[-1].value) == (20, 1000)
-    needs = {spec.get_requirements(step.params) for step in plan.steps}
+    needs = {disk_job.get_requirements(step.params) for step in plan.steps}
     assert [(entry.ios_per_s, entry.host_path) for entry in needs] == [(1000, "/scratch")]
     assert [(gate.limit, gate.action) for gate in ramp.rules.margins] == [(0.016, GateAction.WARN)]
 

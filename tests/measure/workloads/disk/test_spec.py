@@ -5,8 +5,7 @@ import pytest
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import ParamValue
 from stressor.measure.registry import get_workload
-from stressor.measure.workloads.disk import fio
-from stressor.measure.workloads.disk import spec as disk_spec
+from stressor.measure.workloads.base import disk_job, fio
 from tests.support.param_errors import list_messages
 from tests.support.paths import FIXTURE_DIR
 
@@ -48,23 +47,23 @@ def read_fixture(name: str) -> str:
     ],
 )
 def test_invalid_parameters_are_reported(params: dict[str, ParamValue], text: str) -> None:
-    assert list_messages(disk_spec.validate_params(params)) == (text,)
+    assert list_messages(disk_job.validate_params(params)) == (text,)
 
 
 @pytest.mark.parametrize("path", ["/", "/a/../etc", "/a/", "//a", "/a/./b"])
 def test_host_path_must_be_normalized(path: str) -> None:
-    (text,) = list_messages(disk_spec.validate_params({"host_path": path}))
+    (text,) = list_messages(disk_job.validate_params({"host_path": path}))
     assert text.startswith("`host_path` must be a plain path")
 
 
 def test_valid_parameters_have_no_errors() -> None:
-    assert disk_spec.validate_params({}) == ()
-    assert disk_spec.validate_params(disk_spec.DEFAULTS) == ()
-    assert disk_spec.validate_params({"size": "2GiB", "rate_iops": 50, "host_path": "/var/scratch"}) == ()
+    assert disk_job.validate_params({}) == ()
+    assert disk_job.validate_params(disk_job.DEFAULTS) == ()
+    assert disk_job.validate_params({"size": "2GiB", "rate_iops": 50, "host_path": "/var/scratch"}) == ()
 
 
 def test_the_command_line_is_bounded_in_time_and_size() -> None:
-    line = disk_spec.build_command({"size": "8MiB", "block": "2300B", "jobs": 2, "rate_iops": 50}, 30.0)
+    line = disk_job.build_command({"size": "8MiB", "block": "2300B", "jobs": 2, "rate_iops": 50}, 30.0)
     assert line == (
         "fio",
         "--name=stressor-$(STRESSOR_RUN)",
@@ -86,24 +85,24 @@ def test_the_command_line_is_bounded_in_time_and_size() -> None:
 
 
 def test_the_probe_writes_as_etcd_does_and_no_faster_than_twenty_a_second() -> None:
-    line = disk_spec.build_command({"profile": "fsync", "host_path": "/data"}, 30.0)
+    line = disk_job.build_command({"profile": "fsync", "host_path": "/data"}, 30.0)
     wanted = {"--rw=write", "--fdatasync=1", "--bs=2300", "--numjobs=1", "--thinktime=50000"}
     assert wanted < set(line)
-    assert disk_spec.get_requirements({"profile": "fsync"}).ios_per_s == 20
-    slower = disk_spec.build_command({"profile": "fsync", "rate_iops": 2}, 30.0)
+    assert disk_job.get_requirements({"profile": "fsync"}).ios_per_s == 20
+    slower = disk_job.build_command({"profile": "fsync", "rate_iops": 2}, 30.0)
     assert {"--rate_iops=2", "--thinktime=500000"} < set(slower)
 
 
 @pytest.mark.parametrize("profile", ["write", "read", "randwrite", "randread"])
 def test_unsynced_profiles_use_direct_io(profile: str) -> None:
-    line = disk_spec.build_command({"profile": profile}, 5.0)
+    line = disk_job.build_command({"profile": profile}, 5.0)
     assert f"--rw={profile}" in line
     assert line.count("--direct=1") == line.count("--name=stressor-$(STRESSOR_RUN)")
     assert "--fdatasync=1" not in line
 
 
 def test_read_profile_lays_out_files_with_rate_limit() -> None:
-    line = disk_spec.build_command({"profile": "randread", "size": "8MiB", "jobs": 4}, 5.0)
+    line = disk_job.build_command({"profile": "randread", "size": "8MiB", "jobs": 4}, 5.0)
     first = line[: line.index("--rw=randread")]
     assert {"--rw=write", "--rate=1048576", f"--size={8 * MIB}", "--numjobs=4"} < set(first)
     assert "--unlink=1" not in first
@@ -111,35 +110,35 @@ def test_read_profile_lays_out_files_with_rate_limit() -> None:
 
 
 def test_a_rate_is_optional_and_a_runtime_is_not() -> None:
-    line = disk_spec.build_command({}, 0.1)
+    line = disk_job.build_command({}, 0.1)
     assert "--runtime=1" in line
     assert not [arg for arg in line if arg.startswith("--rate")]
 
 
 def test_a_host_path_is_written_to_and_mounted() -> None:
     params: dict[str, ParamValue] = {"host_path": "/var/scratch"}
-    assert "--directory=/scratch" in disk_spec.build_command(params, 1.0)
-    assert disk_spec.get_requirements(params).host_path == "/var/scratch"
+    assert "--directory=/scratch" in disk_job.build_command(params, 1.0)
+    assert disk_job.get_requirements(params).host_path == "/var/scratch"
 
 
 def test_the_volume_holds_the_files_of_all_jobs() -> None:
-    needs = disk_spec.get_requirements({"size": "8MiB", "jobs": 3})
+    needs = disk_job.get_requirements({"size": "8MiB", "jobs": 3})
     assert needs.host_path is None
     assert 24 * MIB < needs.scratch_bytes <= 48 * MIB
 
 
 def test_claim_is_larger_than_the_files() -> None:
     params: dict[str, ParamValue] = {"storage_class": "fast.ssd", "size": "4GiB", "jobs": 2}
-    assert disk_spec.validate_params(params) == ()
-    assert "--directory=/scratch" in disk_spec.build_command(params, 1.0)
-    needs = disk_spec.get_requirements(params)
+    assert disk_job.validate_params(params) == ()
+    assert "--directory=/scratch" in disk_job.build_command(params, 1.0)
+    needs = disk_job.get_requirements(params)
     assert (needs.storage_class, needs.host_path) == ("fast.ssd", None)
     assert needs.claim_file_bytes == 8192 * MIB
     assert 1.1 * needs.claim_file_bytes <= needs.claim_bytes <= 1.2 * needs.claim_file_bytes
 
 
 def test_claim_is_at_least_one_gib() -> None:
-    needs = disk_spec.get_requirements({"storage_class": "fast", "size": "1MiB"})
+    needs = disk_job.get_requirements({"storage_class": "fast", "size": "1MiB"})
     assert needs.claim_bytes == 1024 * MIB
 
 

@@ -28,7 +28,7 @@ from stressor.measure.report.results.search.text import (
     list_answer_caveats,
 )
 from stressor.measure.report.results.signal_text import describe_breach
-from stressor.measure.workloads.disk import spec as disk_spec
+from stressor.measure.workloads.base import disk_job
 from stressor.measure.workloads.disk.search import SYNC_MEAN, SYNC_P99
 
 NOT_MEASURED = "not measured"
@@ -108,7 +108,7 @@ def _describe_syncs(phase: PhaseResult) -> str:
     mean_s, p99_s = values.get(SYNC_MEAN), values.get(SYNC_P99)
     if not mean_s or p99_s is None:
         return ""
-    rate = format_number(disk_spec.estimate_commits_per_s(mean_s), 3)
+    rate = format_number(disk_job.estimate_commits_per_s(mean_s), 3)
     return (
         f"a mean sync takes {format_duration(mean_s)}, which allows one writer {rate} syncs/s; "
         f"p99 {format_duration(p99_s)} (etcd's {FSYNC_GUIDELINE})"
