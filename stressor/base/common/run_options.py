@@ -200,6 +200,9 @@ class RunOptions:
                 yield from (f"{flag}={text}",) if text.startswith("-") else (flag, text)
 
 
+INPUT_FILES = ("notify", "ack", "metrics", "token_file", "ca_file", "requirements_file", "pull_secret")
+OUTPUT_FILES = ("junit", "markdown", "html", "textfile")
+"""The fields that name a file to read, and those that name one to write."""
 _FIELDS = {option.name: option for option in fields(RunOptions) if option.metadata}
 
 

@@ -24,7 +24,7 @@ from stressor.base.common.startup import announce_startup
 from stressor.base.common.text import format_row
 from stressor.base.errors import ConfigError
 from stressor.load.plan.cli import election_timeout_option, load_options
-from stressor.load.plan.suites import PHASE_FILE, format_phase_file_argument, resolve_phase_file
+from stressor.load.plan.suites import PHASE_FILE, format_phase_file_argument, list_builtin_suites, resolve_phase_file
 
 if TYPE_CHECKING:
     from stressor.access.inventory.resolution import ResolveOptions
@@ -138,7 +138,8 @@ def _load_request(
     else:
         request = service.load_request(phasefile, options, frozenset(options.only), _print_note, resolve=resolve)
     cluster = override_image_file(override_pull_secret(request.inventory, options.pull_secret), image_file)
-    return replace(request, invocation=Invocation(options), inventory=cluster)
+    invocation = Invocation(options, is_builtin_suite=options.phasefile in list_builtin_suites())
+    return replace(request, invocation=invocation, inventory=cluster)
 
 
 def _check_and_exit(request: service.PreflightRequest, requirements: Requirements | None, output: str) -> NoReturn:

@@ -9,7 +9,6 @@ from stressor.base.common.run_options import RunOptions
 from stressor.base.common.text import NextStep
 from stressor.base.model.plans import Suite
 from stressor.load.plan.advised_options import CHECK_SETTINGS
-from stressor.load.plan.suites import list_builtin_suites
 from stressor.load.plan.workers_only import UNWATCHED_ETCD_CHECK, list_phases_needing_reason
 from stressor.load.preflight.checks import capacity, etcd, etcd_snapshot, selinux, storage
 from stressor.load.preflight.summary import PREPARATION_FAILURE_CODES, Area, Problem, get_area
@@ -17,7 +16,6 @@ from stressor.measure.registry import get_workload
 
 DEFAULT_SUITE = "capacity"
 """The built-in suite to suggest if no phase file was given."""
-_ANY_SUITE = "SUITE"
 _COMMAND_BY_CODE = {"snapshot-required": ("etcd", "snapshot")}
 _AREAS_UNRELATED_TO_PREPARATION = (Area.WORKLOAD, Area.STORAGE, Area.IMAGE, Area.DRILL)
 _CHECKS_UNRELATED_TO_PREPARATION = frozenset(
@@ -34,11 +32,12 @@ class Invocation:
 
     options: RunOptions = field(default_factory=RunOptions)
     is_run: bool = False
+    is_builtin_suite: bool = False
 
     @property
     def accepts_overrides(self) -> bool:
         """Whether this is a new run of a built-in suite. A saved plan or a resumed soak refuses --set."""
-        return self.options.resume is None and self.options.phasefile in (*list_builtin_suites(), _ANY_SUITE)
+        return self.options.resume is None and self.is_builtin_suite
 
     def format_run(self) -> str:
         return replace(self.options, phasefile=self.options.phasefile or DEFAULT_SUITE).format_command("run")
@@ -108,7 +107,7 @@ def _apply_settings(invocation: Invocation, findings: Iterable[CheckFinding]) ->
 def suggest_problem_command(problem: Problem, invocation: Invocation) -> str:
     """Return the command with the settings that fix one problem; "" if it has none, or the phases take no --set."""
     if invocation.options.phasefile is None:
-        invocation = replace(invocation, options=replace(invocation.options, phasefile=_ANY_SUITE))
+        invocation = replace(invocation, options=replace(invocation.options, phasefile="SUITE"), is_builtin_suite=True)
     advised = _apply_settings(invocation, problem.findings)
     return "" if advised == invocation else advised.format_rerun()
 

@@ -5,6 +5,8 @@ from pathlib import Path
 
 from stressor.base.common.run_options import RunOptions
 from stressor.base.model.hosts import ExcludedNode
+from stressor.load.plan.suites import list_builtin_suites
+from stressor.load.preflight.next_step import Invocation
 from stressor.load.run.notifier import RunNotifier
 from stressor.measure.report.model import Requirements
 
@@ -24,3 +26,7 @@ class RunContext:
     """The run that reserved this one as its follow-up."""
     previously_excluded: tuple[ExcludedNode, ...] = ()
     """The nodes that that run passed over."""
+
+    @property
+    def invocation(self) -> Invocation:
+        return Invocation(self.options, is_run=True, is_builtin_suite=self.options.phasefile in list_builtin_suites())

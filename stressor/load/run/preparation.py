@@ -280,7 +280,7 @@ def _run_preflight(
         source.plan,
         config_collector,
         updates_lifeline=True,
-        invocation=Invocation(context.options, is_run=True),
+        invocation=context.invocation,
         api_servers=api_servers,
         discovery=discovery,
         fit_failures=fitted.failures,

@@ -23,7 +23,6 @@ from stressor.load.plan.service import (
     PlanSource,
 )
 from stressor.load.plan.silence import compute_keepalive_count
-from stressor.load.preflight.next_step import Invocation
 from stressor.load.run import follow_up
 from stressor.load.run.context import RunContext
 from stressor.load.run.evaluation import RunEvaluation, evaluate_run, fetch_json_report, record_results, record_verdict
@@ -80,7 +79,7 @@ def _run_and_print_verdict(context: RunContext, screen: NonBlockingStream) -> in
     except NothingToMeasure as nothing:
         return print_nothing_to_measure(nothing, as_json=context.output == "json")
     except FixableRefusal as refusal:
-        raise add_next_commands(refusal, Invocation(context.options, is_run=True)) from refusal
+        raise add_next_commands(refusal, context.invocation) from refusal
     outcome = _run_follow_ups(outcome, context, screen)
     request, finish = outcome.request, outcome.finish
     context.notifier.send_result(request.plan.run, finish, outcome.phases, outcome.recovery)

@@ -8,12 +8,12 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from stressor.access.config.load_image import split_secret_reference
-from stressor.base.common.run_options import RunOptions
+from stressor.base.common.run_options import INPUT_FILES, OUTPUT_FILES, RunOptions
 from stressor.base.common.text import COMMAND_VARIABLE
+from stressor.base.common.units import parse_duration
 from stressor.base.errors import ConfigError, ExitCode
 from stressor.engine.controller.stop import ABORT_BUDGET_S, CLEANING_LIMIT_S, START_BY_S
 from stressor.track.manifests.rbac import Manifest
-from stressor.track.nightly.validation import INPUT_FILES, OUTPUT_FILES, parse_rerun_limit
 
 # Time limits for schedulers. The load ends at its own deadlines, long before these.
 
@@ -50,7 +50,7 @@ def compute_job_timeout_s(max_duration_s: float, nightly: RunOptions) -> int:
 
     A run that completes needs no recovery, which leaves time to query Prometheus and evaluate the results.
     """
-    rerun_s = parse_rerun_limit(nightly)
+    rerun_s = None if nightly.confirm_within is None else parse_duration(nightly.confirm_within)
     loads_s = (max_duration_s,) if rerun_s is None else (max_duration_s, rerun_s)
     return sum(math.ceil(load_s) + RUN_OVERHEAD_S for load_s in loads_s)
 

@@ -3,15 +3,13 @@
 import click
 
 from stressor.base.common.options import parse_assignments
-from stressor.base.common.run_options import RunOptions, get_flag
+from stressor.base.common.run_options import INPUT_FILES, OUTPUT_FILES, RunOptions, get_flag
 from stressor.base.common.units import parse_duration
 from stressor.base.errors import ConfigError
 from stressor.base.stats.changepoint import MAX_P
 from stressor.track.nightly.options import RERUN_OPTION
 from stressor.track.regression.overrides import RuleOverrides
 
-INPUT_FILES = ("notify", "ack", "metrics", "token_file", "ca_file", "requirements_file", "pull_secret")
-OUTPUT_FILES = ("junit", "markdown", "html", "textfile")
 _NEED_METRICS = ("prometheus", "metrics_phase", "step", "token_file", "ca_file", "prometheus_proxy")
 
 
@@ -31,16 +29,12 @@ def validate_nightly_options(options: RunOptions) -> None:
         raise click.UsageError("--metrics needs --prometheus")
     parse_assignments(options.metrics_variables)
     parse_rule_overrides(options)
-    parse_rerun_limit(options)
+    if options.confirm_within is not None:
+        try:
+            parse_duration(options.confirm_within)
+        except ValueError as error:
+            raise ConfigError((f"{RERUN_OPTION}: {error}",)) from error
 
 
 def parse_rule_overrides(options: RunOptions) -> RuleOverrides:
     return RuleOverrides.from_options(options.directions, options.precisions, options.max_p or MAX_P)
-
-
-def parse_rerun_limit(options: RunOptions) -> float | None:
-    """Return --confirm-within in seconds; None if not given. Raises ConfigError."""
-    try:
-        return None if options.confirm_within is None else parse_duration(options.confirm_within)
-    except ValueError as error:
-        raise ConfigError((f"{RERUN_OPTION}: {error}",)) from error

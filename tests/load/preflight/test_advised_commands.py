@@ -47,7 +47,7 @@ def find_advised_command(output):
 
 def suggest_command(suite, findings, *options):
     return suggest_next_step(
-        group_problems(findings, {}), Invocation(parse_arguments("preflight", (suite, *options)))
+        group_problems(findings, {}), Invocation(parse_arguments("preflight", (suite, *options)), is_builtin_suite=True)
     ).command
 
 
@@ -175,7 +175,7 @@ def test_failure_has_its_command_while_another_needs_a_manual_fix():
     host = plan.steps[-1].nodes[0]
     problem = etcd_access.EtcdAccessProblem(host, "no etcdctl", "install it", can_use_gateway=True)
     findings = [etcd_access._make_finding(host, problem, plan), Check("clock").fail("off", "set it", code="clock")]
-    output = render_preflight(findings, Invocation(RunOptions(phasefile="control-plane")))
+    output = render_preflight(findings, Invocation(RunOptions(phasefile="control-plane"), is_builtin_suite=True))
     assert find_advised_command(output) == "stressor preflight control-plane --set etcd-writes.params.client=gateway"
 
 

@@ -28,7 +28,9 @@ def find_problems(folder, suite, override):
 def test_command_lowers_a_soaks_idle_pods_to_what_every_node_fits(tmp_path):
     given, advised = "soak.params.idle_pods=50", "soak.params.idle_pods=8"
     problems = find_problems(tmp_path, "soak-full", given)
-    command = suggest_next_step(problems, Invocation(RunOptions(phasefile="soak-full", overrides=(given,)))).command
+    command = suggest_next_step(
+        problems, Invocation(RunOptions(phasefile="soak-full", overrides=(given,)), is_builtin_suite=True)
+    ).command
     assert command == f"stressor preflight soak-full --set {advised}"
     assert not find_problems(tmp_path, "soak-full", advised)
     of_saved_plan = Invocation(RunOptions(phasefile="plan.json"))
