@@ -39,8 +39,8 @@ from stressor.base.errors import ConfigError
 
 ELECTION_TIMEOUT_S = 1.0
 """etcd's default, as kubeadm leaves it."""
-_PASSWORD = re.compile(r"://[^:/]*:[^@]*@|://.*[?&](ssl)?password=", re.DOTALL)
-"""Matches a password in a SQLAlchemy URL (any characters) or in a libpq parameter."""
+_PASSWORD = re.compile(r"://[^:/]*:[^@]*@|^[^:/]*:(?!//)[^@]*@|://.*[?&](ssl)?password=", re.DOTALL)
+"""Matches a password in a SQLAlchemy URL (any characters), also without its scheme, or in a libpq parameter."""
 _CONNECTION_KEYWORD = re.compile(r"(^|[\s;])(host|hostaddr|dbname|user|service|(ssl)?password)\s*=", re.IGNORECASE)
 STATE_KEY_ERROR = (
     "`state` cannot be set in a file, because `stressor abort` needs no config files: export STRESSOR_STATE=FOLDER"

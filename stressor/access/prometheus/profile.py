@@ -131,12 +131,12 @@ def load_metrics_profile(path: Path, overrides: Mapping[str, str], step: str | N
     tokens = {name: item.token for name, item in _apply_overrides(entry.variables, overrides).items()}
     profile = _build_profile(entry, tokens)
     if step is not None:
-        profile = replace(profile, step_s=_parse_step_option(step))
+        profile = replace(profile, step_s=parse_step_option(step))
     raise_if_errors(document.path, _validate_ranges(document, profile))
     return profile
 
 
-def _parse_step_option(text: str) -> float:
+def parse_step_option(text: str) -> float:
     try:
         return _parse_step(text)
     except ValueError as error:

@@ -295,6 +295,7 @@ def _parse_nightly_args(args: tuple[str, ...], input_dir: str, max_duration: str
 def _validate_values(options: RunOptions) -> None:
     """Call the parsers that `nightly` and its run will call. The files are on another machine, and are not read."""
     from stressor.access.prometheus.client import create_prometheus_client
+    from stressor.access.prometheus.profile import parse_step_option
     from stressor.load.plan.overrides import parse_overrides
     from stressor.load.plan.service import parse_phase_names
     from stressor.load.plan.silence import parse_tolerated_silence
@@ -311,6 +312,8 @@ def _validate_values(options: RunOptions) -> None:
     list_soak_settings(options.churn, options.stages, shipped.get_data_dir("phases") / "soak.yaml")
     if options.prometheus is not None:
         create_prometheus_client(options.prometheus)
+    if options.step is not None:
+        parse_step_option(options.step)
     if options.textfile:
         # Only the name is checked: the directory is on the other machine too.
         validate_textfile_path(Path(Path(options.textfile).name))

@@ -8,8 +8,7 @@ from click.testing import CliRunner
 
 from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import Finding, PhaseResult
-from stressor.base.common.run_command import build_rerun_command
-from stressor.base.common.run_options import RunOptions
+from stressor.base.common.run_options import RunOptions, parse_command_line
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import StepPart
 from stressor.engine.journal.reader import read_journal
@@ -19,7 +18,7 @@ from stressor.main import stressor
 from stressor.measure.report.builder import build_report
 from stressor.measure.report.formats.screen import render_screen_report
 from stressor.measure.report.results.advice import add_advice, add_inherited_options, choose_change
-from stressor.measure.report.results.next_step import get_run_args
+from stressor.measure.report.results.next_step import read_run_options
 from stressor.measure.soak.light_load import HEAVIER_LOAD
 from stressor.measure.workloads.base import fio
 from tests.support import journals
@@ -60,7 +59,7 @@ def test_advised_command_plans(suite, code, expected):
     step = load_plan_source(resolve_phase_file(suite), options, {}).plan.steps[0]
     finding = Finding(Verdict.PASS, "", code=code, settings=SETTINGS.get(code, ()))
     change = choose_change(finding, PhaseResult(step.phase, step.kind, Verdict.PASS, ""), [step])
-    command = build_rerun_command(("run", suite, "--inventory", INVENTORY, "--image", "load:1"), change)
+    command = replace(options, phasefile=suite).format_rerun_command(change)
     assert expected in command
     result = CliRunner().invoke(stressor, ["plan", *shlex.split(command)[2:]])
     assert result.exit_code == 0, result.exception
@@ -73,25 +72,26 @@ def test_staged_soak_is_advised_a_length_that_shows_slow_leaks(code):
 
 
 def test_command_keeps_the_cluster_and_drops_the_options_that_it_replaces():
-    args = shlex.split("-c a.yaml run soak -i 'my hosts' --for=5m --resume r1 --set soak.hold=1m --set soak.warm_up=1s")
-    command = build_rerun_command(args, PhaseChange("soak", soak_for_s=3600))
-    assert command == "stressor -c a.yaml run soak -i 'my hosts' --set soak.warm_up=1s --for 1h"
+    typed = "stressor -c a.yaml run soak --inventory 'my hosts' --for=5m --resume r1"
+    options = parse_command_line(shlex.split(f"{typed} --set soak.hold=1m --set soak.warm_up=1s"))
+    command = options.format_rerun_command(PhaseChange("soak", soak_for_s=3600))
+    assert command == "stressor --config a.yaml run soak --for 1h --set soak.warm_up=1s --inventory 'my hosts'"
 
 
 def test_command_after_a_resumed_soak_still_excludes_the_operators_nodes():
     soak = {"excluded_nodes": [{"name": "w1", "reason": "operator"}, {"name": "w2", "reason": "not_ready"}]}
-    args = add_inherited_options(("run", "soak", "--resume", "r1"), soak)
-    command = build_rerun_command(args, PhaseChange("soak", soak_for_s=3600))
-    assert command == "stressor run soak --exclude-node w1 --for 1h"
+    options = add_inherited_options(RunOptions(phasefile="soak", resume="r1"), soak)
+    command = options.format_rerun_command(PhaseChange("soak", soak_for_s=3600))
+    assert command == "stressor run soak --for 1h --exclude-node w1"
 
 
 def test_run_of_a_saved_plan_is_repeated_from_its_phase_file(monkeypatch, tmp_path):
     header = replace(journals.HEADER, argv=("stressor", "run", "plan.json"))
-    assert get_run_args(header) == ()
+    assert read_run_options(header) is None
     monkeypatch.setattr(journals, "HEADER", replace(header, saved_plan_args=("soak", "--inventory", "a.yaml")))
     path = tmp_path / "journal.jsonl"
     path.write_bytes(journals.encode_journal([]))
-    assert get_run_args(read_journal(path).header) == ("run", "soak", "--inventory", "a.yaml")
+    assert read_run_options(read_journal(path).header) == RunOptions(phasefile="soak", inventory="a.yaml")
 
 
 def test_value_at_its_limit_gets_no_command():
@@ -141,8 +141,8 @@ def test_full_storage_is_advised_a_smaller_file(suite, name, kind, monkeypatch):
 
 def test_repeated_soak_has_its_churn_and_stages_once():
     settings = ["soak.params.churn_per_s=0.2", "soak.stages=[25%,50%]"]
-    args = add_inherited_options(("run", "soak", "--stages", "25%,50%", "--churn=0.2"), {"overrides": settings})
-    assert args == ("run", "soak", "--set", settings[0], "--set", settings[1])
+    options = add_inherited_options(RunOptions(stages="25%,50%", churn=0.2), {"overrides": settings})
+    assert options == RunOptions(overrides=tuple(settings))
 
 
 @pytest.mark.parametrize(

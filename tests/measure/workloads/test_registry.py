@@ -10,12 +10,18 @@ from stressor.base.model.outcomes import Verdict
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
 from stressor.measure.registry import WORKLOADS, evaluate_phase
 from stressor.measure.workloads.base.workload import Workload
+from stressor.measure.workloads.catalog import LOADS
 from tests.support.phase_evidence import build_phase, build_step
 
 
 def test_every_package_is_registered_under_its_name() -> None:
     packages = {module.name for module in pkgutil.iter_modules(stressor.measure.workloads.__path__) if module.ispkg}
-    assert sorted(workload.kind for workload in WORKLOADS) == sorted(packages - {"base"})
+    assert sorted(workload.kind for workload in LOADS) == sorted(packages - {"base"})
+
+
+def test_no_part_of_a_soak_writes_to_storage() -> None:
+    """Storage isolation is enforced by the kind of a phase, so a part would evade it."""
+    assert [load.kind for load in LOADS if load.soak_part and load.touches_storage] == []
 
 
 def test_phase_of_unknown_kind_is_checked_for_having_run() -> None:

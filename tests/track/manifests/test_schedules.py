@@ -302,6 +302,8 @@ def test_values_that_systemd_would_misread_are_refused() -> None:
         "--metrics m.yaml --prometheus https://127.0.0.1/?token=SECRET",
         "--plain https://127.0.0.1/SECRET",
         "--prometheus https://127.0.0.1",
+        "--store user:SECRET@host/db",
+        "--metrics m.yaml --prometheus https://127.0.0.1 --step soon",
         "--for 8hours",
         "--stages 25,50",
         "--accept nothing=x",

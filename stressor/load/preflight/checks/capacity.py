@@ -29,14 +29,13 @@ from stressor.engine.journal.records import STEADY_AFTER_S
 from stressor.measure.registry import count_step_jobs, count_step_pods, get_workload, is_podless_step
 from stressor.measure.workloads.base import disk_job
 from stressor.measure.workloads.base.analysis import READYZ_LATENCY_SIGNAL
+from stressor.measure.workloads.base.soak_part import STAGE
 from stressor.safety.kubelet.limits import compute_memory_reserve_bytes
 
 QUOTA_CHECK = "quotas"
 _QUOTA = Check(QUOTA_CHECK)
-_SOAK_LOAD_PODS = 2
-"""A soak's own pod and its network pod run next to its idle pods."""
-_STAGE_LOAD_PODS = _SOAK_LOAD_PODS + 2
-"""A stage also has the API generator, and a pod of its churn."""
+_SOAK_LOAD_PODS = 4
+"""Beside its idle pods, a soak has its own pod, its network pod, the API generator and a pod of its churn."""
 DEFAULT_QUOTA_MIN_COPIES = 3
 """An identical quota in this many namespaces suggests automation. Two copies may be manual."""
 _SCOPE_COUNTS_LOAD: Mapping[str, bool] = {
@@ -73,6 +72,7 @@ class StepDemand:
     is_spare: bool = False
     """A spare step equals an earlier one, so it only adds to the number of objects."""
     paced_param: str = ""
+    is_stage: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -337,9 +337,9 @@ def _check_node(steps: Sequence[StepDemand], capacity: NodeCapacity) -> Iterator
 
 def _report_too_many_pods(step: StepDemand, host: str, text: str, max_pods: int) -> CheckFinding:
     """Advise the key that this phase accepts: a ramp and a soak both refuse `params.pods`."""
-    if step.paced_param and step.is_soak_part:
+    if step.is_stage:
         return _QUOTA.fail(text, "lower the highest of --stages, or free pod slots", host, code="pods-do-not-fit")
-    if step.paced_param:
+    if step.paced_param and not step.is_soak_part:
         key = f"{step.phase}.ramp.to" if step.is_ramp else f"{step.phase}.params.{step.paced_param}"
         return replace(
             _QUOTA.fail(text, f"add --set {key}=80%", host, code="pods-do-not-fit"), settings=(f"{key}=80%",)
@@ -369,8 +369,8 @@ def _check_pod_count(capacity: NodeCapacity, step: StepDemand) -> Iterator[Check
     if step.pods == 1 or capacity.free is None:
         return
     pod_capacity = compute_pod_capacity(capacity.free, step.pod.cpu_request_cores, step.pod.memory_request_bytes)
-    # A stage's other pods start after its idle ones, and must still find a slot.
-    pods = step.pods + (_STAGE_LOAD_PODS if step.paced_param and step.is_soak_part else 0)
+    # A soak's other pods start after its idle ones, and must still find a slot.
+    pods = step.pods + (_SOAK_LOAD_PODS if step.is_soak_part and step.paced_param else 0)
     if pod_capacity is not None and pod_capacity.pods < pods:
         text = f"node {capacity.node} fits {pod_capacity.pods} of the {pods} pods of step {step.index}"
         text += f"; bottleneck: {pod_capacity.bottleneck}"
@@ -506,6 +506,7 @@ def _build_step_demand(step: Step, plan: Plan) -> StepDemand:
     if workload.pacing is not None and workload.scale is not None:
         scale = workload.pacing.fill_scale if workload.pacing.fill_scale and needs.pods > 1 else workload.scale
         demand = replace(demand, paced_param=scale.param)
+    demand = replace(demand, is_stage=any(STAGE in other.params for other in plan.steps if other.index == step.index))
     return replace(demand, is_ramp=step.phase in plan.ramps, is_soak_part=bool(step.part), is_spare=step.is_spare)
 
 

@@ -12,7 +12,7 @@ from stressor.base.common.codes import Code, Trait, get_finding_kind
 from stressor.base.common.lenient_json import get_number
 from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import Finding, PhaseResult
-from stressor.base.common.run_command import build_rerun_command, drop_option, split_operands
+from stressor.base.common.run_options import RunOptions
 from stressor.base.common.soak_results import MIN_SLOW_LEAK_HOLD_S
 from stressor.base.common.text import format_name_list
 from stressor.base.common.units import format_duration_literal
@@ -25,7 +25,7 @@ from stressor.measure.registry import SOAK_KINDS, WORKLOADS, WORKLOADS_BY_KIND
 from stressor.measure.report.model import RecordData, RunReport
 from stressor.measure.report.replay import records
 from stressor.measure.report.replay.run import replay_journal
-from stressor.measure.report.results.next_step import get_run_args
+from stressor.measure.report.results.next_step import read_run_options
 from stressor.measure.report.results.search.advice import advise_on_search
 from stressor.measure.soak.parts import list_node_changes
 from stressor.measure.soak.trends import MIN_LEAK_HOLD_S
@@ -51,30 +51,30 @@ def add_advice(report: RunReport, journal: Journal) -> RunReport:
     # More load is never suggested while this run's may be alive.
     if journal.header is None or report.exit_code is None or not all(proof.proven for proof in report.proofs):
         return report
-    run_args = soak_args = get_run_args(journal.header)
+    options = soak_options = read_run_options(journal.header)
     replay = replay_journal(journal)
-    if run_args:
-        soak_args = add_inherited_options(run_args, replay.note_data.get(RecordKind.SOAK, {}))
+    if options is not None:
+        soak_options = add_inherited_options(options, replay.note_data.get(RecordKind.SOAK, {}))
     plan, steps = replay.plan, replay.plan.steps
     phases = []
     for phase in report.phases:
         # Nor is it suggested before the cause of a stop is known.
-        findings = phase.findings if report.stop else _list_advised_findings(phase, report, steps, soak_args)
-        search_advice = advise_on_search(phase, findings, report, journal, plan, run_args)
+        findings = phase.findings if report.stop else _list_advised_findings(phase, report, steps, soak_options)
+        search_advice = advise_on_search(phase, findings, report, journal, plan, options)
         phases.append(replace(phase, findings=(*findings, *search_advice)))
     return replace(report, phases=tuple(phases))
 
 
 def _list_advised_findings(
-    phase: PhaseResult, report: RunReport, steps: Sequence[Step], run_args: Sequence[str]
+    phase: PhaseResult, report: RunReport, steps: Sequence[Step], options: RunOptions | None
 ) -> list[Finding]:
     own_steps = [step for step in steps if step.phase == phase.phase]
     findings = [*_report_full_storage(phase, report), *phase.findings]
     if _needs_more_time(phase, report):
         findings.insert(0, _MEASURE_LONGER)
     for index, finding in enumerate(findings):
-        if run_args and (change := choose_change(finding, phase, own_steps)):
-            findings[index] = replace(finding, command=build_rerun_command(run_args, change), change=change)
+        if options is not None and (change := choose_change(finding, phase, own_steps)):
+            findings[index] = replace(finding, command=options.format_rerun_command(change), change=change)
     return findings
 
 
@@ -185,26 +185,19 @@ class SoakOptions:
     excluded_nodes: tuple[ExcludedNode, ...]
 
 
-def add_inherited_options(run_args: Sequence[str], soak: RecordData) -> tuple[str, ...]:
+def add_inherited_options(options: RunOptions, soak: RecordData) -> RunOptions:
     """Add the options of a `note.Soak` record, which a resumed soak uses even if its command line omits them."""
-    args, operands = split_operands(run_args)
-    options = records.decode_fields(SoakOptions, soak)
-    for_s, silence_s = options.for_s, options.tolerate_silence_s
-    excluded = [node.name for node in options.excluded_nodes if node.reason is ExclusionReason.OPERATOR]
-    inherited = {
-        "--for": (format_duration_literal(for_s),) if for_s else (),
-        "--tolerate-silence": (format_duration_literal(silence_s),) if silence_s else (),
-        "--phases": (options.selected,) if options.selected else (),
-        "--levels-from": options.levels_from,
-        "--set": options.overrides,
-        "--exclude-node": tuple(excluded),
-    }
-    if inherited["--set"]:
-        # The record has these two as settings.
-        args = drop_option(drop_option(args, "--churn"), "--stages")
-    for option, values in inherited.items():
-        if values:
-            args = drop_option(args, option)
-        for value in values:
-            args += [option, value]
-    return (*args, *operands)
+    stored = records.decode_fields(SoakOptions, soak)
+    for_s, silence_s = stored.for_s, stored.tolerate_silence_s
+    excluded = tuple(node.name for node in stored.excluded_nodes if node.reason is ExclusionReason.OPERATOR)
+    if stored.overrides:
+        # The record has --churn and --stages as settings.
+        options = replace(options, overrides=stored.overrides, churn=None, stages=None)
+    return replace(
+        options,
+        soak_for=format_duration_literal(for_s) if for_s else options.soak_for,
+        tolerate_silence=format_duration_literal(silence_s) if silence_s else options.tolerate_silence,
+        phases=stored.selected or options.phases,
+        levels_from=stored.levels_from or options.levels_from,
+        exclude_nodes=excluded or options.exclude_nodes,
+    )

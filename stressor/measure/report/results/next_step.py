@@ -141,8 +141,3 @@ def read_run_options(header: JournalHeader) -> RunOptions | None:
     if options is None or options.phasefile is None or options.phasefile.endswith(".json"):
         return None
     return options
-
-
-def get_run_args(header: JournalHeader) -> tuple[str, ...]:
-    options = read_run_options(header)
-    return () if options is None else (*options.list_global_arguments(), "run", *options.list_arguments("run"))

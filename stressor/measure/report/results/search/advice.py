@@ -7,7 +7,7 @@ from dataclasses import replace
 from stressor.base.common.codes import Code
 from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import Finding, PhaseResult
-from stressor.base.common.run_options import RunOptions, parse_command_line
+from stressor.base.common.run_options import RunOptions
 from stressor.base.common.search_results import ApiLimit, SearchLimit, SearchSummary, TrialPurpose
 from stressor.base.common.units import format_amount, format_number
 from stressor.base.model.outcomes import Verdict
@@ -53,10 +53,9 @@ def advise_on_search(
     report: RunReport,
     journal: Journal,
     plan: Plan,
-    run_args: tuple[str, ...],
+    options: RunOptions | None,
 ) -> list[Finding]:
     """Advise on a search that a gate stopped, was inconclusive or reached its ceiling. It has `findings` already."""
-    options = parse_command_line(("stressor", *run_args))
     search = phase.search
     if search is None:
         return []
