@@ -6,6 +6,7 @@ from enum import StrEnum
 from itertools import pairwise
 
 from stressor.base import wire
+from stressor.base.common.need import NeedHold
 from stressor.base.common.request_results import RequestType, ServerRequests
 from stressor.base.model.outcomes import Verdict
 
@@ -50,19 +51,21 @@ class LoadAmounts:
     requests_per_s: float | None
 
 
-@wire.names()
+@wire.names(optional=["need"])
 @dataclass(frozen=True, slots=True)
 class SoakLoad:
     """The load of one step. `planned` is for each node, except for the requests, which are for the cluster.
 
     `held` has the cluster's totals as the loads reported them. It is None if they were stopped before they could.
-    `left_out` has the reason for each load that could not be planned, by its title.
+    `left_out` has the reason for each load that could not be planned, by its title. `need` is set if the step was
+    the hold of a need.
     """
 
     node_count: int
     planned: LoadAmounts
     held: LoadAmounts | None
     left_out: Mapping[str, str]
+    need: NeedHold | None = None
 
 
 @wire.names()

@@ -430,12 +430,14 @@ class PodRequirement:
     with_one_worker_lost: bool = False
 
 
-@wire.names(optional=["accept"])
+@wire.names(optional=["accept", "cpu_in_use", "memory_in_use"])
 @dataclass(frozen=True, slots=True)
 class Requirements:
     """The user's requirements. The published ones always apply, so `Requirements()` is the default.
 
     `accept` has the reason for each finding or published requirement that the team lives with, by its code.
+    Both rates are totals for the cluster. `cpu_in_use` and `memory_in_use` are for each worker: a share of what is
+    free, such as "50%", or a quantity. `common.need` has the default of each key that is None, and of `pods`.
     """
 
     pods: tuple[PodRequirement, ...] = ()
@@ -447,6 +449,8 @@ class Requirements:
     health_checks: tuple[str, ...] = ()
     needs_declared_hypervisors: bool = False
     accept: Mapping[str, str] = field(default_factory=dict)
+    cpu_in_use: str | None = None
+    memory_in_use: str | None = None
 
 
 class NextAction(StrEnum):

@@ -15,14 +15,20 @@ from stressor.access.config.yaml_loader import (
     read_yaml,
 )
 from stressor.base.common.codes import KINDS_BY_CODE, Trait, get_finding_kind
-from stressor.base.common.units import parse_plain_number, parse_quantity, try_parse_number, try_parse_size
+from stressor.base.common.units import (
+    parse_plain_number,
+    parse_quantity,
+    try_parse_number,
+    try_parse_percent,
+    try_parse_size,
+)
 from stressor.measure.report.model import PodRequirement, Requirements
 from stressor.measure.report.results.assessment.model import PUBLISHED_CODES
 
 MAX_AMOUNT = 1_000_000
 MAX_ENTRIES = 20
 MAX_ACCEPTED, MAX_REASON_LENGTH = 50, 300
-MAX_CORES = 1024
+MIN_CORES_IN_USE, MAX_CORES = 0.01, 1024
 MAX_CORES_WITHOUT_SUFFIX = 64
 """A larger number is nearly always millicores without the `m`."""
 MIN_MEMORY_BYTES, MAX_MEMORY_BYTES = 2**20, 2**44
@@ -100,6 +106,34 @@ def _parse_memory(value: object) -> int:
     return size_bytes
 
 
+def _parse_share(value: object) -> str | None:
+    """Return None if the value is no percentage."""
+    if not str(value).endswith("%"):
+        return None
+    percent = round(100 * (try_parse_percent(value) or 0.0), 6)
+    if not 1 <= percent <= 100:
+        raise ValueError(f"`{value}` is not a share from 1% to 100%")
+    return f"{percent:g}%"
+
+
+def _parse_cpu_in_use(value: object) -> str:
+    if share := _parse_share(value):
+        return share
+    cores = parse_quantity(value)
+    if cores is None or not MIN_CORES_IN_USE <= cores <= MAX_CORES:
+        raise ValueError(f"`{value}` is not a share, or an amount from 10m to {MAX_CORES} cores: write 50%, 500m or 2")
+    return f"{_parse_millicores(value)}m"
+
+
+def _parse_memory_in_use(value: object) -> str:
+    if share := _parse_share(value):
+        return share
+    size_bytes = try_parse_size(value)
+    if size_bytes is None or not MIN_MEMORY_BYTES <= size_bytes <= MAX_MEMORY_BYTES:
+        raise ValueError(f"`{value}` is not a share, or an amount from 1Mi to 16Ti: write 50% or 4Gi")
+    return f"{math.ceil(size_bytes / MIN_MEMORY_BYTES)}Mi"
+
+
 def _parse_list(value: object) -> list[object]:
     if not isinstance(value, list) or not 0 < len(value) <= MAX_ENTRIES:
         raise ValueError(f"must be a list of 1 to {MAX_ENTRIES} entries: start each with `- `")
@@ -137,6 +171,8 @@ _PARSERS: Mapping[str, ValueParser] = {
     "pods": _parse_list,
     "api_requests_per_s": _parse_amount,
     "pod_starts_per_s": _parse_amount,
+    "cpu_in_use": _parse_cpu_in_use,
+    "memory_in_use": _parse_memory_in_use,
     "burst_pods": _parse_count,
     "network_gbit_per_s": _parse_amount,
     "disk_iops": _parse_amount,

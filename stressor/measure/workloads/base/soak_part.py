@@ -11,6 +11,7 @@ from enum import StrEnum
 
 from stressor.access.kube.model import NodeFacts
 from stressor.base.common.codes import Code
+from stressor.base.common.need import Delivery
 from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import Finding, Measurement
 from stressor.base.model.hosts import Inventory, Role
@@ -105,6 +106,9 @@ class PartSpec:
     """Returns the amount of `resource` in one node's result, which has passed."""
     describe_shortfall: Callable[[StepPart, LoadResult], str] = lambda part, result: ""
     """Returns why such a result shows nothing about the level, or ""."""
+
+    measure_need: Callable[[PartEvidence], Delivery | None] = lambda evidence: None
+    """Returns what it delivered in the hold of a need. It is also asked if the part was left out or stopped."""
 
     # Its findings
     evaluate: Callable[[PartEvidence], PartResult] = lambda evidence: PartResult()

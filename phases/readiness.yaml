@@ -1,0 +1,18 @@
+# Does this cluster hold what production needs, all at once? See `stressor docs assessment`.
+#
+# With your own need:  stressor run readiness --requirements needs.yaml
+# Overnight:           stressor run readiness --for 8h
+#
+# The requirements set the pods, the API rate, the pod starts, and the CPU and memory in use. A required burst,
+# network throughput or disk rate gets a phase of its own afterwards.
+suite: readiness
+baseline: 10s
+phases:
+  - name: soak
+    kind: soak
+    placement: {role: worker, avoid_etcd: true, max_count: 200}
+    warm_up: 5s
+    hold: 5m                 # one window of Kubernetes' SLOs
+    cool_down: 20s           # long enough to see latency return to the baseline
+    deadline: 7m
+    params: {need: true}
