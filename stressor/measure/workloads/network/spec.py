@@ -31,6 +31,7 @@ from stressor.measure.workloads.base.tool_output import (
 KIND = "network"
 DEFAULTS: Params = {"path": "pod", "protocol": "tcp", "streams": 1, "datagram": "64B", "port": 5201}
 
+MAX_RATE_MBPS = 100_000
 OMIT_S = 1
 """TCP slow start is excluded from the measurement. UDP has none."""
 SERVER_IDLE_TIMEOUT_S = 30
@@ -61,7 +62,7 @@ _CHECKS: Mapping[str, ParamValidator] = {
     "streams": require_range(parse_int_param, "1", "16"),
     "datagram": require_range(parse_size_param, "16B", "1400B"),
     "rate_pps": require_range(parse_int_param, "1", "10000000"),
-    "rate_mbps": require_range(parse_int_param, "1", "100000"),
+    "rate_mbps": require_range(parse_int_param, "1", str(MAX_RATE_MBPS)),
     "port": require_range(parse_int_param, "1024", "65535"),
 }
 
