@@ -2,6 +2,8 @@
 
 from collections.abc import Iterable, Mapping
 
+from stressor.access.kube.job import LoadRequirements
+from stressor.base.common.need import holds_need
 from stressor.base.common.results import PhaseResult
 from stressor.base.model.hosts import Inventory
 from stressor.base.model.plans import Phase, Plan, Step
@@ -12,6 +14,8 @@ from stressor.measure.workloads.base.analysis import PhaseEvidence, evaluate_loa
 from stressor.measure.workloads.base.api_latency import add_api_recovery
 from stressor.measure.workloads.base.capacity import add_ramp_stop
 from stressor.measure.workloads.base.faults import add_faults
+from stressor.measure.workloads.base.need_params import apply_no_requests
+from stressor.measure.workloads.base.paced_pods import resize_idle_pod
 from stressor.measure.workloads.base.process_costs import CostPlan
 from stressor.measure.workloads.base.requests import add_requests, summarize_requests
 from stressor.measure.workloads.base.search_result import evaluate_search
@@ -76,6 +80,13 @@ def count_step_jobs(steps: Iterable[Step]) -> int:
     return jobs
 
 
+def size_pod(step: Step, requests: tuple[float, int] | None = None) -> LoadRequirements:
+    """Return what a pod of the step needs. `requests` are those of one pod in the layout of a need."""
+    if requests is not None:
+        return resize_idle_pod(*requests)
+    return apply_no_requests(get_workload(step.kind).get_requirements(step.params), step.params)
+
+
 def schedule_paced_pods(step: Step) -> PodSchedule | None:
     """Return the step's schedule, or None unless its pods are created one after another."""
     schedule_pods = get_workload(step.kind).traits.schedule_pods
@@ -98,7 +109,9 @@ def _evaluate_kind(phase: PhaseEvidence) -> PhaseResult:
     if phase.is_capacity_search and workload and workload.search:
         # The search checks the idle cluster itself, against the objective.
         return add_requests(phase, evaluate_search(phase, workload.search), summarize_requests(phase))
-    result = add_ramp_stop(phase, workload.analysis.evaluate(phase) if workload else evaluate_load_only_phase(phase))
+    result = workload.analysis.evaluate(phase) if workload else evaluate_load_only_phase(phase)
+    if not any(holds_need(step.params) for step in phase.steps):
+        result = add_ramp_stop(phase, result)
     if result.requests is None:
         result = add_requests(phase, result, summarize_requests(phase))
     return result if workload and workload.analysis.evaluates_api_recovery(phase) else add_api_recovery(phase, result)

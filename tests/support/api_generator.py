@@ -13,7 +13,7 @@ from stressor.measure.workloads.api_distributed import parse, spec
 from tests.support.certificates import write_certificate
 
 TOKEN = "t" * 1000
-PROGRAMS = ("cat", "date", "seq", "mktemp")
+PROGRAMS = ("cat", "date", "seq", "mktemp", "sh")
 
 
 class RecordingServer(ThreadingHTTPServer):
@@ -79,7 +79,7 @@ def run_generator(vegeta, folder, port, params, hold_s, **variables):
         (folder / program).symlink_to(shutil.which(program))
     _, option, script, *arguments = spec.build_command({"servers": f"https://127.0.0.1:{port}", **params}, hold_s)
     for path in ("/dev/shm", "/var/run/secrets/kubernetes.io/serviceaccount"):
-        script = script.replace(path, str(folder))
+        script, *arguments = (text.replace(path, str(folder)) for text in (script, *arguments))
     argv = (shutil.which("dash"), option, script, *arguments)
     env = {"PATH": str(folder), **variables}
     done = subprocess.run(argv, env=env, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)

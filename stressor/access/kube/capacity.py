@@ -2,6 +2,7 @@
 
 import ipaddress
 import math
+import sys
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
@@ -55,6 +56,8 @@ def _count_pods_by_resource(
 
 
 def _count_fitting(available: float | None, per_pod: float) -> int | None:
+    if not per_pod:
+        return sys.maxsize
     return None if available is None else max(0, math.floor(available / per_pod + _ROUNDING))
 
 

@@ -65,7 +65,7 @@ class RunOptions:
     accept_unknown_storage: str | None = _declare("--accept-unknown-storage", _RUN)
     accept: tuple[str, ...] = _declare("--accept", _RUN, ())
     notify: str | None = _declare("--notify", ("run", "nightly"))
-    requirements_file: str | None = _declare("--requirements", ("run", "preflight"))
+    requirements_file: str | None = _declare("--requirements", _LOAD)
     resume: str | None = _declare("--resume", _RUN)
     detach: bool = _declare("-d --detach", _RUN, False)
     plain: bool = _declare("--plain", _RUN, False)

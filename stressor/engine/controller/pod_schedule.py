@@ -4,6 +4,7 @@ The controller grants them by this schedule, the launcher builds them from it, a
 """
 
 import math
+from collections.abc import Mapping
 from dataclasses import dataclass
 
 _ROUNDING_DIGITS = 6
@@ -20,6 +21,7 @@ class PodSchedule:
     measures, and the drain follows at once. With `window_s`, it does not end before that time, and may end with fewer
     pods than `jobs`. Without `drain_jobs_per_s`, the drain has the limit of the fill. A fill that `is_timed` measures
     how many pods a node starts in a second.
+    With `requests_by_node`, a fill gives each node a pod for each of its entries: cores and bytes.
     """
 
     nodes: tuple[str, ...]
@@ -32,6 +34,7 @@ class PodSchedule:
     is_timed: bool = False
     window_s: float | None = None
     drain_jobs_per_s: float | None = None
+    requests_by_node: Mapping[str, tuple[tuple[float, int], ...]] | None = None
 
     @property
     def is_fill(self) -> bool:

@@ -13,6 +13,7 @@ from stressor.base.common.options import (
     exclude_node_option,
     output_option,
     overrides_option,
+    requirements_option,
     soak_for_option,
     stages_option,
     tolerate_silence_option,
@@ -42,6 +43,7 @@ election_timeout_option = click.option(
 @click.option("--image", help="Load image. Default: stressor_load_image in the inventory.")
 @election_timeout_option
 @load_options
+@requirements_option
 @click.option("--phases", metavar="NAME,NAME", help="Plan only these phases, in file order.")
 @click.option("--max-duration", metavar="DURATION", help="Refuse a plan whose worst case is longer than this, like 2h.")
 @click.option("--levels-from", multiple=True, metavar="RUN", help="Set the soak load from the results of RUN.")

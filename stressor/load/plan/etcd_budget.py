@@ -38,7 +38,7 @@ def budget_api_stages(phase: Phase, usage_by_host: Mapping[str, DbUsage], option
     quota_bytes = min(usage.quota or 0 for usage in usage_by_host.values())
     reason = (
         f"its writes need more than half of etcd's free quota ({(quota_bytes - size_bytes) / 2**20:,.0f} MiB):"
-        " lower --stages, or compact and defragment etcd"
+        " ask for less, or compact and defragment etcd"
     )
     return fit_to_etcd_space(phase, size_bytes, quota_bytes) or leave_out_api_load(phase, reason)
 

@@ -13,6 +13,7 @@ from stressor.base.common.run_options import RunOptions
 from stressor.base.model.hosts import Inventory, Role
 from stressor.base.model.plans import Phase, Plan, UnmeasuredPhase
 from stressor.load.plan.etcd_budget import find_write_ban, has_api_stages, has_unbudgeted_writes
+from stressor.load.plan.need import has_need
 from stressor.load.plan.node_choice import add_standby_hosts, describe_open_choices, list_standby_hosts
 from stressor.load.plan.obstacles import (
     Obstacle,
@@ -61,7 +62,11 @@ def needs_fitting(source: PlanSource) -> bool:
     if source.suite.unmeasured or any(has_api_stages(source.plan, phase) for phase in source.planned_phases):
         return True
     return any(
-        phase.is_optional or phase.node_choice or is_capacity_search(phase) or has_unbudgeted_writes(phase)
+        phase.is_optional
+        or has_need(phase)
+        or phase.node_choice
+        or is_capacity_search(phase)
+        or has_unbudgeted_writes(phase)
         for phase in source.planned_phases
     )
 

@@ -13,6 +13,7 @@ from stressor.load.plan.levels import (
     map_usable_amounts,
     resolve_levels,
 )
+from stressor.load.plan.need import has_need
 from stressor.load.plan.search_ranges import is_capacity_search
 from stressor.measure.registry import get_workload
 from stressor.measure.soak.stages import has_stages
@@ -39,7 +40,7 @@ def render_level_rows(phases: Sequence[Phase], usable: UsableByHost, *, verbose:
         if None in sizes:
             unresolved.append(phase.name)
         # A search's own row already has its levels as amounts, and so have the rows of stages.
-        elif sizes and not has_stages(phase) and (verbose or not is_capacity_search(phase)):
+        elif sizes and not has_stages(phase) and not has_need(phase) and (verbose or not is_capacity_search(phase)):
             if TOTAL_PARAM in phase.params:
                 pods = get_workload(phase.kind).get_requirements(planned.steps[-1]).pods * len(phase.nodes)
                 sizes.append(f"it holds {limit_total_pods(phase.params, pods)} pods in total")

@@ -8,7 +8,8 @@ import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from stressor.base.model.plans import DEFAULT_OBJECTIVE, Phase, Ramp, RampLevel, RampRange, SearchRules
+from stressor.access.kube.job import MIB
+from stressor.base.model.plans import DEFAULT_OBJECTIVE, ParamValue, Phase, Ramp, RampLevel, RampRange, SearchRules
 from stressor.engine.controller.capacity.duration import compute_time_budget_s
 from stressor.load.plan.search_ranges import (
     LEVELS_PER_RISE,
@@ -20,8 +21,9 @@ from stressor.load.plan.search_ranges import (
 )
 from stressor.load.plan.turns import build_turns
 from stressor.measure.registry import WORKLOADS, get_workload
+from stressor.measure.soak.parts import estimate_rise_s
 from stressor.measure.soak.stages import has_stages, has_unscaled_pods, limit_full_pods, scale_stage
-from stressor.measure.workloads.base import cpu_stress, memory_stress
+from stressor.measure.workloads.base import cpu_stress, memory_stress, need_params
 from stressor.measure.workloads.base.paced_pods import IDLE_POD
 from stressor.measure.workloads.base.scaling import LoadScale, UsableResources, is_relative
 from stressor.measure.workloads.base.soak_part import HELD_PODS
@@ -63,6 +65,8 @@ def has_relative_level(params: Params) -> bool:
 
 def list_sized_scales(phase: Phase) -> tuple[LoadScale, ...]:
     """Return the scales for which the phase needs the size of its nodes."""
+    if need_params.NEEDED_CPU in phase.params:
+        return _CPU, _MEMORY
     limited = get_workload(phase.kind).scale if phase.ramp_range else None
     if has_unscaled_pods(phase):
         limited = _PODS
@@ -92,6 +96,8 @@ def resolve_levels(phase: Phase, usable: UsableByHost) -> Phase:
     """Return the phase with absolute parameters and its ramp's levels, as far as `usable` allows."""
     if phase.ramp_range is not None:
         return _resolve_search(phase, phase.ramp_range, usable)
+    if need_params.NEEDED_CPU in phase.params:
+        return _resolve_need(phase, usable)
     if has_stages(phase):
         return _resolve_stages(phase, usable)
     if not has_planned_levels(phase):
@@ -128,6 +134,32 @@ def _resolve_stages(phase: Phase, usable: UsableByHost) -> Phase:
         steps.append(resolved)
     phase = _allow_time_for(phase, _MEMORY, _MEMORY.measure_params(steps[-1]))
     return replace(phase, params={}, steps=tuple(steps))
+
+
+def _resolve_need(phase: Phase, usable: UsableByHost) -> Phase:
+    """A share is of what is free on the smallest node. An amount that it does not have is lowered to what it has."""
+    params = dict(phase.params)
+    cores = find_smallest_amount(map_usable_amounts(phase, _CPU, usable))
+    size_bytes = find_smallest_amount(map_usable_amounts(phase, _MEMORY, usable))
+    if cores is not None and size_bytes is not None:
+        # What other pods request is not free, even while they leave it unused.
+        unrequested = [free.cpu_cores for node in phase.nodes if (free := usable[node].free)]
+        free_cores = min([cores, *(amount for amount in unrequested if amount is not None)])
+        # The idle pods need memory too, whatever they request.
+        pods = max(map(need_params.count_pods, need_params.read_layout(params).values()), default=0)
+        free_bytes = max(_MEMORY.minimum, size_bytes - pods * IDLE_POD.memory_request_bytes)
+        needed_cores = round(_resolve_amount(_CPU, params.pop("cpu"), free_cores), 2)
+        needed_bytes = int(_resolve_amount(_MEMORY, params["bytes"], free_bytes)) // MIB * MIB
+        params |= _CPU.build_params(min(needed_cores, cores)) | _MEMORY.build_params(min(needed_bytes, free_bytes))
+        params |= {need_params.NEEDED_CORES: needed_cores, need_params.NEEDED_BYTES: needed_bytes}
+    phase = _allow_time_for(phase, _MEMORY, _MEMORY.measure_params(params))
+    added_s = max(0.0, estimate_rise_s(params) - phase.warm_up_s)
+    phase = replace(phase, warm_up_s=phase.warm_up_s + added_s, deadline_s=phase.deadline_s + added_s)
+    return replace(phase, params={}, steps=(params,))
+
+
+def _resolve_amount(scale: LoadScale, value: ParamValue, free: float) -> float:
+    return max(scale.minimum, parse_ratio_param(value) * free if is_relative(value) else scale.parse_amount(value))
 
 
 def _has_amount(params: Params, scale: LoadScale) -> bool:

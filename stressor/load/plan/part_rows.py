@@ -2,10 +2,12 @@
 
 from collections.abc import Iterator
 
+from stressor.base.common.need import holds_need
 from stressor.base.common.text import format_name_list, format_row
 from stressor.base.common.units import format_number
 from stressor.base.model.hosts import Inventory
 from stressor.base.model.plans import Plan, Step
+from stressor.load.plan.need import render_needs
 from stressor.measure.registry import get_workload
 from stressor.measure.soak.parts import describe_part
 from stressor.measure.soak.stages import NO_CPU, NO_MEMORY
@@ -20,6 +22,7 @@ _FREE_RESOURCES = (
 
 def render_stages(plan: Plan) -> Iterator[str]:
     """Render each stage's load, and once for each soak what is left out."""
+    yield from render_needs(plan)
     notes = {}
     for step in plan.steps:
         if STAGE not in step.params:
@@ -56,7 +59,7 @@ def render_parts(plan: Plan, inventory: Inventory) -> Iterator[str]:
     rows = (
         (label, f"{step.phase}: {text}")
         for step in plan.steps
-        if step.parts
+        if step.parts and not holds_need(step.params)
         for label, text in _list_rows(step, inventory)
     )
     for label, text in dict.fromkeys(rows):

@@ -51,6 +51,7 @@ from stressor.engine.controller.traits import LoadOrigin
 from stressor.engine.signals.registry import SIGNALS
 from stressor.load.plan.includes import expand_includes
 from stressor.load.plan.levels import validate_level_params
+from stressor.load.plan.need import add_phases_after_hold, apply_requirements, has_need, is_need_entry, validate_need
 from stressor.load.plan.overrides import NO_OVERRIDES, SuiteOverrides, apply_overrides
 from stressor.load.plan.placement import (
     LOAD_ROLES,
@@ -71,6 +72,7 @@ from stressor.load.plan.stages import STAGES_KEY, add_stages, validate_stages
 from stressor.load.plan.turns import build_turns, validate_turn_limits
 from stressor.load.plan.workers_only import NO_CONTROL_PLANE, NO_RECOVERY, describe_unsupported_phase
 from stressor.measure.registry import WORKLOADS, WORKLOADS_BY_KIND, get_workload
+from stressor.measure.report.model import Requirements
 from stressor.measure.workloads.base.spec import IndivisibleLoad
 from stressor.measure.workloads.base.workload import Workload
 
@@ -83,6 +85,7 @@ def load_suite(
     inventory: Inventory | None,
     selected: Collection[str] = (),
     overrides: SuiteOverrides = NO_OVERRIDES,
+    requirements: Requirements | None = None,
     signals: Iterable[SignalSpec] = SIGNALS,
     workloads: Iterable[Workload] = WORKLOADS,
 ) -> Suite:
@@ -91,9 +94,12 @@ def load_suite(
     Without an inventory, node names are not checked, a `role` selects no nodes, and the result must not be planned.
     `selected` names the phases that will run (empty: all). The others are loaded without the inventory, and the caller
     must drop them before planning. An optional phase for which the inventory lacks the hosts becomes `unmeasured`,
-    still without a command.
+    still without a command. `requirements` set the load of a soak with `need: true`.
     """
-    document = apply_overrides(expand_includes(read_yaml(path)), overrides)
+    document, requirements = expand_includes(read_yaml(path)), requirements or Requirements()
+    if inventory is not None:
+        document = add_phases_after_hold(document, requirements, inventory)
+    document = apply_overrides(document, overrides)
     _require_step_limit(document)
     workloads_by_kind = {workload.kind: workload for workload in workloads}
     for phase_data in _list_mappings(document.data, "phases"):
@@ -124,7 +130,7 @@ def load_suite(
     phases = []
     for phase in suite.phases:
         pinned = dict.fromkeys((*overrides.list_param_names(phase.name), *phase.pinned_params))
-        phases.append(replace(phase, pinned_params=tuple(pinned)))
+        phases.append(apply_requirements(replace(phase, pinned_params=tuple(pinned)), requirements, inventory))
     return replace(suite, phases=tuple(phases), soak_for_s=overrides.soak_for_s)
 
 
@@ -191,7 +197,9 @@ def _build_suite(entry: SuiteEntry, inventory: Inventory | None, selected: Colle
     suite = Suite(entry.suite, entry.baseline, tuple(phases), path, guard, entry.recover, entry.probe, entry.follow_up)
     # The probe's own requests would be a large part of the cost that a phase measures.
     measures_costs = any(get_workload(phase.kind).analysis.plan_costs(phase.params) for phase in phases)
-    if "probe" not in entry.model_fields_set and (measures_costs or any(map(is_capacity_search, phases))):
+    # The same goes for a need, which may be no more than the probe's full rate.
+    shares_budget = measures_costs or any(is_capacity_search(phase) or has_need(phase) for phase in phases)
+    if "probe" not in entry.model_fields_set and shares_budget:
         suite = replace(suite, has_probe_budget=True)
     return replace(suite, unmeasured=tuple(unmeasured))
 
@@ -306,6 +314,8 @@ class _SuiteValidator:
             yield from self._validate_kind(location, phase)
             yield from self._validate_optional(location, phase)
             for path, message in validate_stages(phase) if STAGES_KEY in phase else ():
+                yield self._make_error((*location, *path), message)
+            for path, message in validate_need(phase) if is_need_entry(phase) else ():
                 yield self._make_error((*location, *path), message)
             needs_hosts = _is_selected(phase.get("name"), self.selected) and not self._is_left_out(phase)
             host_validator = self if needs_hosts else replace(self, inventory=None)

@@ -33,6 +33,7 @@ from stressor.engine.controller.schedule import validate_plan_duration
 from stressor.engine.journal.reader import read_journal
 from stressor.engine.signals.registry import list_suite_signals
 from stressor.load.plan.advised_options import FixableRefusal, PlacementError
+from stressor.load.plan.after_hold import describe_limits
 from stressor.load.plan.drift import (
     PlanDifference,
     PlanInputs,
@@ -50,6 +51,7 @@ from stressor.load.plan.excluded_nodes import (
     reject_excluded_placements,
 )
 from stressor.load.plan.levels import NO_NODES, UsableByHost, resolve_levels
+from stressor.load.plan.need import has_need, has_need_phase
 from stressor.load.plan.other_phases import list_other_phases
 from stressor.load.plan.outline import PlanOutline
 from stressor.load.plan.overrides import SuiteOverrides, parse_overrides
@@ -70,7 +72,8 @@ from stressor.measure.registry import (
     list_unmet_requirements,
 )
 from stressor.measure.report.builder import build_report
-from stressor.measure.report.model import RunReport
+from stressor.measure.report.model import Requirements, RunReport
+from stressor.measure.report.requirements_file import load_requirements
 from stressor.measure.report.results.phases import list_sustained_loads
 from stressor.measure.soak.inherited_levels import (
     apply_sustained_levels,
@@ -121,7 +124,9 @@ def make_plan(
     plan = add_probe(plan, suite.probe_rate_per_s, inventory, list_storage_kinds())
     if suite.has_probe_budget:
         # A stage is a share of the searches' answers. With a faster probe than theirs, it could exceed them.
-        shared = tuple(phase.name for phase in immediate if has_judged_objective(phase) or has_stages(phase))
+        shared = tuple(
+            phase.name for phase in immediate if has_judged_objective(phase) or has_stages(phase) or has_need(phase)
+        )
         plan = share_probe_budget(plan, inventory, shared)
     timeouts_s = map_member_timeouts_s(inventory.hosts, election_timeout_s)
     levels = {phase.name: tuple(level.explanation for level in phase.levels) for phase in immediate if phase.levels}
@@ -133,7 +138,8 @@ def make_plan(
         member_timeouts_s=timeouts_s,
         unmeasured=suite.unmeasured,
         # A failed search does not hold back such a soak, so a cluster that is unwell must.
-        ends_after_outage=len(suite.phases) > 1 and any(phase.optional_sources for phase in suite.phases),
+        ends_after_outage=len(suite.phases) > 1
+        and any(phase.optional_sources or has_need(phase) for phase in suite.phases),
         excluded_nodes=list_passed_over_nodes(inventory, {node for phase in suite.phases for node in phase.nodes}),
     )
 
@@ -347,6 +353,8 @@ class PlanSource:
     levels_from: tuple[str, ...] = ()
     overrides: tuple[str, ...] = ()
     written_suite: Suite | None = None
+    requirements: Requirements | None = None
+    requirements_file: str | None = None
 
     @property
     def soak_for_s(self) -> float | None:
@@ -378,15 +386,19 @@ def load_plan_source(
     *,
     unavailable_nodes: tuple[ExcludedNode, ...] = (),
     resolve: ResolveOptions = DEFAULT_RESOLVE_OPTIONS,
+    requirements: Requirements | None = None,
 ) -> PlanSource:
     """Load a phase file or plan file, detected by content.
 
     `on_inventory` is called as soon as the inventory is loaded, so that an invalid phase file cannot suppress it.
     `unavailable_nodes` get no load: the API reported them, or a resumed soak has stored them.
+    Without `requirements`, those of --requirements are read.
     Raises ConfigError for invalid input, and Refused for a plan whose inputs have drifted or if too few nodes remain.
     """
     if is_plan_file(path):
         return _load_saved_plan(path, options, on_inventory, resolve)
+    if requirements is None and options.requirements_file is not None:
+        requirements = load_requirements(Path(options.requirements_file))
     # Config files apply to phase files, never to saved plans.
     flags = {"inventory": options.inventory, "image": options.image, "election_timeout": options.election_timeout_s}
     config = load_settings(env, flags=flags)
@@ -394,12 +406,12 @@ def load_plan_source(
     on_inventory(inventory)
     inventory = exclude_nodes(inventory, options.exclude_nodes, unavailable_nodes)
     try:
-        source = _load_phase_file(path, options, config, inventory)
+        source = _load_phase_file(path, options, config, inventory, requirements)
     except ConfigError as error:
         if not inventory.excluded_nodes:
             raise
         # This raises if the file is invalid on any nodes.
-        on_all_nodes = _load_phase_file(path, options, config, replace(inventory, excluded_nodes=()))
+        on_all_nodes = _load_phase_file(path, options, config, replace(inventory, excluded_nodes=()), requirements)
         raise _build_too_few_nodes_refusal(on_all_nodes, options, config, inventory, error) from error
     reject_excluded_placements(source.suite, inventory)
     return source
@@ -411,7 +423,13 @@ def _build_too_few_nodes_refusal(
     refused = []
     for phase in on_all_nodes.suite.phases:
         try:
-            _load_phase_file(Path(on_all_nodes.path), replace(options, phases=phase.name), config, inventory)
+            _load_phase_file(
+                Path(on_all_nodes.path),
+                replace(options, phases=phase.name),
+                config,
+                inventory,
+                on_all_nodes.requirements,
+            )
         except ConfigError:
             refused.append(phase.name)
     lines = (
@@ -425,12 +443,15 @@ def _build_too_few_nodes_refusal(
     return refusal
 
 
-def _load_phase_file(path: Path, options: RunOptions, config: Settings, inventory: Inventory) -> PlanSource:
+def _load_phase_file(
+    path: Path, options: RunOptions, config: Settings, inventory: Inventory, requirements: Requirements | None
+) -> PlanSource:
     phase_names = parse_phase_names(options.phases)
     soak_settings = list_soak_settings(options.churn, options.stages, path)
     settings = (*(text for text in options.overrides if text not in soak_settings), *soak_settings)
     overrides = parse_overrides(options.soak_for, settings)
-    suite = select_phases(load_suite(path, inventory=inventory, selected=phase_names, overrides=overrides), phase_names)
+    suite = load_suite(path, inventory=inventory, selected=phase_names, overrides=overrides, requirements=requirements)
+    suite = select_phases(suite, phase_names)
     suite = replace(suite, tolerate_silence_s=parse_tolerated_silence(options.tolerate_silence))
     suite = apply_levels_from_runs(options.levels_from, suite, inventory.cluster)
     limit, timeout_s = parse_max_duration(options.max_duration), config.election_timeout_s
@@ -441,6 +462,9 @@ def _load_phase_file(path: Path, options: RunOptions, config: Settings, inventor
         command = advised.format_command("plan")
         raise ConfigError((*error.problems, f"choose the nodes A and B, then run: {command}")) from error
     notes = (*config.notes, *_describe_unused_overrides(overrides, suite), *source.notes)
+    if requirements is not None and has_need_phase(suite):
+        notes += tuple(describe_limits(requirements, inventory))
+    source = replace(source, requirements=requirements, requirements_file=options.requirements_file)
     return replace(source, notes=notes, levels_from=options.levels_from, overrides=settings)
 
 
@@ -653,7 +677,8 @@ def _reject_fixed_options(path: Path, options: RunOptions) -> None:
 def _describe_phase_file_changes(plan: PlanFile, inventory: Inventory) -> Iterable[str]:
     """Yield notes on how the phase file has changed. It may be absent, because the plan does not need it."""
     path = Path(plan.phasefile)
-    if not path.exists():
+    # A plan does not store the requirements from which its need came.
+    if not path.exists() or has_need_phase(plan.inputs.suite):
         return
     try:
         overrides = replace(parse_overrides(None, plan.overrides), soak_for_s=plan.inputs.suite.soak_for_s)
@@ -691,6 +716,7 @@ def build_plan_options(source: PlanSource) -> RunOptions:
         levels_from=source.levels_from,
         soak_for=None if source.soak_for_s is None else format_duration_literal(source.soak_for_s),
         overrides=source.overrides,
+        requirements_file=source.requirements_file,
         exclude_nodes=list_operator_exclusions(source.inventory.excluded_nodes),
         tolerate_silence=format_tolerated_silence(source.suite.tolerate_silence_s),
     )

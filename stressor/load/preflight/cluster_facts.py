@@ -125,6 +125,11 @@ def _list_versions(snapshot: ConfigSnapshot, topic: ConfigTopic) -> tuple[str, .
     return tuple(sorted(versions - {""}))
 
 
+def takes_ordinary_pods(node: NodeFacts) -> bool:
+    is_blocked = is_windows_node(node) or find_blocking_taints(node.taints, (), cordoned=node.unschedulable)
+    return node.ready is True and not is_blocked
+
+
 def _describe_node(node: NodeFacts, host: Host | None, readings: ClusterReadings) -> ClusterNodeFacts:
     free, movable = FreeResources(None, None, None), None
     if readings.node_requests is not None:
@@ -132,11 +137,10 @@ def _describe_node(node: NodeFacts, host: Host | None, readings: ClusterReadings
         free = compute_free_capacity(node, requests.without_load or requests)
         if requests.movable is not None:
             movable = tuple(PodGroup(pods.count, pods.cpu_cores, pods.memory_bytes) for pods in requests.movable)
-    is_blocked = is_windows_node(node) or find_blocking_taints(node.taints, (), cordoned=node.unschedulable)
     return ClusterNodeFacts(
         node.name,
         is_control_plane=node.is_control_plane_or_etcd,
-        is_schedulable=node.ready is True and not is_blocked,
+        is_schedulable=takes_ordinary_pods(node),
         cpu_cores=node.cpu_cores,
         memory_bytes=node.memory_bytes,
         pod_limit=node.pod_limit,

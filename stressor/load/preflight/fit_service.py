@@ -9,6 +9,7 @@ from contextlib import closing
 from dataclasses import replace
 from functools import partial
 
+from stressor.access.kube.capacity import are_pod_cidrs_unused, compute_free_capacity
 from stressor.access.kube.model import Kube, NodeFacts, NodeRequests
 from stressor.access.kube.nodes import match_nodes
 from stressor.access.ssh.base import Connect
@@ -18,6 +19,7 @@ from stressor.access.ssh.query import (
 )
 from stressor.access.state.known_clusters import read_stored_uid
 from stressor.access.state.lifeline import get_state_dir
+from stressor.base.common.need import holds_need
 from stressor.base.common.run_options import RunOptions
 from stressor.base.errors import ConfigError, KubeError, RemoteError
 from stressor.base.model.hosts import ExcludedNode, Host, Inventory
@@ -52,10 +54,13 @@ from stressor.load.plan.level_service import (
 )
 from stressor.load.plan.node_choice import choose_node, list_standby_hosts
 from stressor.load.plan.obstacles import Obstacle
+from stressor.load.plan.pod_layout import Worker, add_pod_layout
 from stressor.load.plan.service import API_DEADLINE_S, PlanSource
+from stressor.load.preflight.cluster_facts import takes_ordinary_pods
 from stressor.load.preflight.phase_obstacles import ObstacleFinder
 from stressor.load.preflight.readings import ClusterReadings
 from stressor.measure.registry import get_workload
+from stressor.measure.workloads.base.need_params import POD_LAYOUT
 from stressor.safety.cluster.api_servers import ApiServers
 from stressor.safety.cluster.connect import open_cluster
 from stressor.safety.etcd.model.readings import DbUsage, MemberCounters, get_db_usage
@@ -109,6 +114,7 @@ def _fit_with_api(
 ) -> FittedSuite:
     counters = _read_etcd_members(unfitted, connect)
     source, notes = _choose_nodes(unfitted, counters, nodes, read_node_requests(unfitted.planned_phases, kube))
+    source, layout_obstacles = _place_needed_pods(source, kube, nodes)
     source, address_obstacles = _choose_addresses(source, nodes)
     usage_by_host = {host: get_db_usage(member) for host, member in counters.items()}
     source, pace_notes = reduce_forbidden_writes(source, find_write_ban(source.inventory, options, usage_by_host))
@@ -123,7 +129,8 @@ def _fit_with_api(
             if phase in source.planned_phases:
                 too_small = _list_size_obstacles(source, phase, level_problems.get(phase.name, ()))
                 obstacles[phase.name] = (*too_small, *budget_obstacles.get(phase.name, ()), *obstacles[phase.name])
-                obstacles[phase.name] = (*address_obstacles.get(phase.name, ()), *obstacles[phase.name])
+                earlier = (*layout_obstacles.get(phase.name, ()), *address_obstacles.get(phase.name, ()))
+                obstacles[phase.name] = (*earlier, *obstacles[phase.name])
         return obstacles
 
     fitted = fit_phases(source, unfitted, options, find_obstacles)
@@ -171,6 +178,32 @@ def _choose_nodes(
         placed, notes[phase.name] = choose_node(phase, source.inventory, leaders, nodes, requests)
         phases.append(placed)
     return replace_phases(source, phases), notes
+
+
+def _place_needed_pods(
+    source: PlanSource, kube: Kube, nodes_by_host: Mapping[str, NodeFacts]
+) -> tuple[PlanSource, ObstaclesByPhase]:
+    """A saved plan and a resumed soak keep the layout that they have."""
+    phases = [phase for phase in source.planned_phases if holds_need(phase.params) and POD_LAYOUT not in phase.params]
+    if not phases:
+        return source, {}
+    try:
+        nodes = kube.list_nodes(deadline_s=API_DEADLINE_S)
+        requests = {entry.node: entry for entry in kube.list_node_requests(deadline_s=API_DEADLINE_S)}
+    except KubeError as error:
+        obstacle = Obstacle(f"its pods cannot be placed: {error}", refusal_code="pod-capacity-unknown")
+        return source, {phase.name: (obstacle,) for phase in phases}
+    hosts_by_node = {node.name: host for host, node in nodes_by_host.items()}
+    loaded = {node for phase in phases for node in phase.nodes}
+    has_own_addresses, workers = are_pod_cidrs_unused(nodes, requests), []
+    for node in nodes:
+        # An inventory name cannot have a slash, so the two kinds of name never meet.
+        name = hosts_by_node.get(node.name, f"node/{node.name}")
+        free = compute_free_capacity(node, requests.get(node.name))
+        if takes_ordinary_pods(node) or name in loaded:
+            free = replace(free, addresses=None) if has_own_addresses else free
+            workers.append(Worker(name, (node.cpu_cores or 0.0, node.memory_bytes or 0), free))
+    return replace_phases(source, [add_pod_layout(phase, workers) for phase in phases]), {}
 
 
 def _list_phases_needing_addresses(source: PlanSource) -> list[Phase]:

@@ -18,13 +18,16 @@ from typing import Protocol
 
 from stressor.access.kube.api import NO_DRY_RUN
 from stressor.access.kube.job import (
+    NEIGHBOURS,
     PEER,
+    SERVICE,
     LoadRequirements,
     Manifest,
     build_job_manifest,
     build_job_name,
     build_namespace_manifests,
     build_run_annotations,
+    build_service_manifest,
 )
 from stressor.access.kube.metadata import describe_rejection_remedy
 from stressor.access.kube.model import Kube, KubeRefused, PodFacts
@@ -43,13 +46,14 @@ from stressor.engine.controller.events import EventQueue
 from stressor.engine.controller.parts import expand_parts, find_fill_part, find_paced_part, list_part_steps
 from stressor.engine.controller.rate_limit import is_gateway_client
 from stressor.engine.controller.schedule import START_MARGIN_S, compute_load_bounds_unix_s
-from stressor.load.run.load_creation import CreationAttempts, PacedOrder, split_batches
+from stressor.load.run.load_creation import CreationAttempts, PacedOrder, format_neighbours, split_batches, split_waves
 from stressor.measure.registry import (
     TRAITS_BY_KIND,
     count_step_jobs,
     count_step_pods,
     get_workload,
     is_podless_step,
+    size_pod,
 )
 
 START_AGE_LIMIT_S = 2.0
@@ -60,6 +64,8 @@ THROTTLED_LIMIT_S = 40.0
 controller's limit for a start."""
 PEER_LIMIT_S = 30.0
 """Time for the server pod to run and get an address. A slow kubelet has taken this long."""
+NEIGHBOURS_LIMIT_S = 30.0
+"""From the start request: how long the launcher waits for a later wave's addresses. The other loads must still start."""
 PEER_PERIOD_S = 1.0
 PEER_DEADLINE_S = 2.0
 PART_BURST_LIMIT_S, PARTS_LIMIT_S = 20.0, 40.0
@@ -131,6 +137,7 @@ class LoadLauncher:
     pod_pacer: PacedLoadStarter | None = None
     idle: threading.Event = field(default_factory=threading.Event, init=False)
     _has_namespace: bool = field(default=False, init=False)
+    _service_address: str = field(default="", init=False)
     _namespace_lock: threading.Lock = field(default_factory=threading.Lock, init=False)
     _admission: PodAdmission = field(init=False)
 
@@ -169,6 +176,7 @@ class LoadLauncher:
             for load in loads:
                 self._repeat_while_throttled(effect, partial(self._dry_run_job, load))
             self._repeat_while_throttled(effect, partial(self._check_pod_priorities, steps))
+            self._repeat_while_throttled(effect, partial(self._ensure_service, steps))
             self.open_watch(effect.step, self.halted)
             for load in loads:
                 self._start_load(load, attempts)
@@ -180,7 +188,7 @@ class LoadLauncher:
 
     def _start_load(self, effect: fx.StartLoad, attempts: CreationAttempts) -> None:
         """Start the step's own load or a part. Each node on which load may then exist is added to `attempts`."""
-        step, peer = effect.step, ""
+        step = effect.step
         if get_workload(step.kind).pacing is not None:
             self._start_paced_pods(effect)
             return
@@ -188,10 +196,14 @@ class LoadLauncher:
         if step.part and is_podless:
             # It sends nothing until it is granted.
             attempts = CreationAttempts()
-        for nodes in ((node,) for node in step.nodes) if is_podless else split_batches(step.nodes):
-            self._raise_if_halted()
-            attempts.create_batch(nodes, partial(self._create_load, effect, peer=peer))
-            peer = peer or self._wait_for_server(step, nodes[0])
+        addresses: dict[str, str] = {}
+        waves = split_waves(step.nodes, get_workload(step.kind).get_requirements(step.params))
+        for number, wave in enumerate(waves):
+            if number:
+                addresses |= self._wait_for_addresses(effect, waves[number - 1])
+            for nodes in ((node,) for node in wave) if is_podless else split_batches(wave):
+                self._raise_if_halted()
+                attempts.create_batch(nodes, partial(self._create_load, effect, addresses=addresses))
         if step.part and _count_pods(step) > 1:
             # The other parts must not queue behind this burst.
             self._wait_for_pods((step,), effect.issued_at_s + PART_BURST_LIMIT_S)
@@ -295,6 +307,7 @@ class LoadLauncher:
             host_path=any(need.host_path for need in needs),
             host_network=any(need.host_network for need in needs),
             pods=count_step_pods(steps),
+            services=int(any(need.has_service for need in needs)),
             annotations=self._build_annotations(),
         )
         manifests += self._admission.build_bindings(self.plan.run, self.plan.namespace, needs)
@@ -303,6 +316,13 @@ class LoadLauncher:
         if secrets := self._admission.build_secrets(self.plan.run, self.plan.namespace):
             self.kube.apply_namespace(secrets, deadline_s=API_DEADLINE_S)
         self._has_namespace = True
+
+    def _ensure_service(self, loads: Sequence[Step]) -> None:
+        """Create the run's Service before the first load that calls it. Raises KubeError."""
+        is_needed = any(get_workload(load.kind).get_requirements(load.params).has_service for load in loads)
+        if is_needed and not self._service_address:
+            manifest = build_service_manifest(self.plan.run, self.plan.namespace)
+            self._service_address = self.kube.create_service(manifest, deadline_s=API_DEADLINE_S)
 
     def _build_annotations(self) -> Mapping[str, str]:
         end_unix_s = self.clock.unix_s() + self.plan.deadline_s - self.clock.now_s()
@@ -313,25 +333,30 @@ class LoadLauncher:
             abort_command=f"stressor abort --run {self.plan.run}",
         )
 
-    def _wait_for_server(self, step: Step, node: str) -> str:
-        """Return the address of the server pod on `node`, or "" if the load has no server.
+    def _wait_for_addresses(self, effect: fx.StartLoad, nodes: Sequence[str]) -> dict[str, str]:
+        """Return the addresses of the running pods on `nodes`. Only the server's is required: without a neighbour's,
+        one link goes untested.
 
-        Checks the guards again, because the real load starts with the next pod (I1). Raises StartAbandonedError.
+        Checks the guards again, because more load starts with the next pod (I1). Raises StartAbandonedError.
         """
-        if not get_workload(step.kind).get_requirements(step.params).server:
-            return ""
-        job = build_job_name(self.plan.run, step.index, self.hostname(node), step.part)
-        end_s = self.clock.now_s() + PEER_LIMIT_S
+        step, addresses = effect.step, dict[str, str]()
+        is_server = step.nodes[0] in nodes
+        nodes_by_job = {build_job_name(self.plan.run, step.index, self.hostname(n), step.part): n for n in nodes}
+        end_s = self.clock.now_s() + PEER_LIMIT_S if is_server else effect.issued_at_s + NEIGHBOURS_LIMIT_S
         while self.clock.now_s() < end_s:
             for pod in self._list_pods(end_s):
-                if pod.job == job and pod.has_load_ended:
-                    raise StartAbandonedError(f"the server pod on {node} has exited")
-                if pod.job == job and pod.container_state == "running" and pod.ip:
-                    self._verify_guards()
-                    return pod.ip
+                if pod.job in nodes_by_job and is_server and pod.has_load_ended:
+                    raise StartAbandonedError(f"the server pod on {nodes[0]} has exited")
+                if pod.job in nodes_by_job and pod.container_state == "running" and pod.ip:
+                    addresses[nodes_by_job[pod.job]] = pod.ip
+            if len(addresses) == len(nodes):
+                break
             self.halted.wait(PEER_PERIOD_S)
             self._raise_if_halted()
-        raise StartAbandonedError(f"the server pod on {node} had no address within {PEER_LIMIT_S:g} s")
+        if is_server and not addresses:
+            raise StartAbandonedError(f"the server pod on {nodes[0]} had no address within {PEER_LIMIT_S:g} s")
+        self._verify_guards()
+        return addresses
 
     def _list_pods(self, until_s: float) -> tuple[PodFacts, ...]:
         """Return no pods if the API fails; the caller retries until `until_s`."""
@@ -348,7 +373,7 @@ class LoadLauncher:
         """
         if is_podless_step(effect.step):
             return
-        first = self._build_manifest(effect, effect.step.nodes[0], "")
+        first = self._build_manifest(effect, effect.step.nodes[0], {})
         (dry_run,) = self.kube.dry_run((first,), deadline_s=API_DEADLINE_S)
         dry_run.raise_if_throttled()
         if dry_run.accepted is False and not dry_run.is_rewritten:
@@ -371,19 +396,19 @@ class LoadLauncher:
             if hostname in refusals:
                 raise StartAbandonedError(refusals[hostname])
 
-    def _create_load(self, effect: fx.StartLoad, node: str, peer: str) -> None:
+    def _create_load(self, effect: fx.StartLoad, node: str, addresses: Mapping[str, str]) -> None:
         if is_podless_step(effect.step):
             self._start_on_host(effect.step, node, self._get_requested_unix_s(effect))
         else:
-            job = self._build_manifest(effect, node, peer)
+            job = self._build_manifest(effect, node, addresses)
             self._repeat_while_throttled(effect, partial(self.kube.create_job, job, deadline_s=API_DEADLINE_S))
 
     def _get_requested_unix_s(self, effect: fx.StartLoad) -> float:
         return self.clock.unix_s() - self.clock.now_s() + effect.issued_at_s
 
-    def _build_manifest(self, effect: fx.StartLoad, node: str, peer: str) -> Manifest:
+    def _build_manifest(self, effect: fx.StartLoad, node: str, addresses: Mapping[str, str]) -> Manifest:
         step = effect.step
-        needs = get_workload(step.kind).get_requirements(step.params)
+        needs = size_pod(step)
         start_by, end_by = compute_load_bounds_unix_s(self._get_requested_unix_s(effect), step.deadline_s)
         job = build_job_manifest(
             run=self.plan.run,
@@ -391,12 +416,13 @@ class LoadLauncher:
             image=self.plan.image,
             step=step,
             node=self.hostname(node),
-            argv=_build_pod_command(step, peer),
+            argv=_build_pod_command(step, node, addresses, self._service_address),
             start_by_unix_s=start_by,
             end_by_unix_s=end_by,
             deadline_s=_compute_job_deadline_s(step, needs),
             needs=needs,
             tolerations=list_tolerations(step, node, self.taints.get(self.hostname(node))),
+            is_endpoint=needs.has_service and node == step.nodes[0],
         )
         return self._admission.adapt_job(job)
 
@@ -416,7 +442,7 @@ class LoadLauncher:
             start_by_unix_s=min(int(anchor_unix_s + order.start_by_s), end_by - 1),
             end_by_unix_s=end_by,
             deadline_s=max(1.0, end_by_s - self.clock.now_s()),
-            needs=replace(workload.get_requirements(step.params), pods=order.pods),
+            needs=replace(size_pod(step, order.requests), pods=order.pods),
             tolerations=list_tolerations(step, order.node, self.taints.get(self.hostname(order.node))),
             number=order.number,
         )
@@ -442,14 +468,15 @@ def _order_parts(step: Step) -> list[Step]:
     return sorted(list_part_steps(step), key=lambda part: (not is_podless_step(part), -_count_pods(part)))
 
 
-def _build_pod_command(step: Step, peer: str) -> tuple[str, ...]:
-    """Return the command of the step's next pod. `peer` is the server's address, or empty."""
+def _build_pod_command(step: Step, node: str, addresses: Mapping[str, str], service: str) -> tuple[str, ...]:
+    """Return the command of the step's pod on `node`. `addresses` are those of the pods that started earlier."""
     kind = get_workload(step.kind)
-    server = kind.get_requirements(step.params).server
+    server, peer = kind.get_requirements(step.params).server, addresses.get(step.nodes[0], "")
     if server and not peer:
         return server
+    values = {PEER: peer, SERVICE: service, NEIGHBOURS: format_neighbours(step.nodes, node, addresses)}
     argv = kind.build_command(step.params, step.warm_up_s + step.hold_s)
-    return tuple(peer if argument == PEER else argument for argument in argv)
+    return tuple(values.get(argument, argument) for argument in argv)
 
 
 def _compute_job_deadline_s(step: Step, needs: LoadRequirements) -> float:

@@ -1,10 +1,11 @@
 """Create one load on many nodes, several at a time, and track where it may exist."""
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from http import HTTPStatus
 
+from stressor.access.kube.job import LoadRequirements
 from stressor.access.kube.model import KubeRefused
 
 MAX_CONCURRENT_CREATES = 8
@@ -23,6 +24,8 @@ class PacedOrder:
     run_s: float
     start_by_s: float
     end_by_s: float
+    requests: tuple[float, int] | None = None
+    """Cores and bytes, if they are not those of the step's parameters."""
 
 
 @dataclass(slots=True)
@@ -52,6 +55,26 @@ class CreationAttempts:
             if is_final_refusal(error):
                 self._nodes.remove(node)
             raise
+
+
+def split_waves(nodes: Sequence[str], needs: LoadRequirements) -> list[Sequence[str]]:
+    """Split the nodes into groups whose pods need the addresses of earlier groups. The first node's pod is the server.
+
+    With a Service, the nodes also form a ring. No two neighbours are in one wave, so one always knows the other.
+    """
+    waves = [nodes]
+    if needs.has_service:
+        waves = [nodes[:1], nodes[1::2], nodes[2::2]]
+    elif needs.server:
+        waves = [nodes[:1], nodes[1:]]
+    return [wave for wave in waves if wave]
+
+
+def format_neighbours(nodes: Sequence[str], node: str, addresses: Mapping[str, str]) -> str:
+    """Return POSITION=ADDRESS for the nodes before and after `node` in the ring, if their pods have an address."""
+    own = nodes.index(node)
+    positions = sorted({(own - 1) % len(nodes), (own + 1) % len(nodes)})
+    return " ".join(f"{position}={addresses[nodes[position]]}" for position in positions if nodes[position] in addresses)
 
 
 def split_batches(nodes: Sequence[str]) -> Iterator[Sequence[str]]:

@@ -29,6 +29,7 @@ from stressor.engine.signals.health_reader import HealthReader, build_health_rea
 from stressor.load.plan.advised_options import FixableRefusal, render_advised_command
 from stressor.load.plan.level_service import refuse_unresolved_levels
 from stressor.load.plan.level_summary import render_level_rows
+from stressor.load.plan.need import has_need_phase
 from stressor.load.plan.obstacles import find_missing_ceiling
 from stressor.load.plan.overview import describe_total, render_phase_table, render_risks, render_unmeasured
 from stressor.load.plan.part_rows import render_stages
@@ -91,7 +92,6 @@ from stressor.safety.cluster.reservation import derive_follow_up_name
 from stressor.safety.storage import isolation
 
 API_DEADLINE_S, ACCESS_REVIEW_DEADLINE_S = 10.0, 5.0
-ASSESSED_SUITE = "staging-full"
 _PREFLIGHT_CHECKS = frozenset(ALL_CHECK_NAMES) - CHECKED_BY_RUN
 
 
@@ -166,6 +166,10 @@ def _load_suite(context: RunContext, log: Logger) -> _LoadedSuite:
     if soak is not None and not is_plan_file(context.phasefile):
         plan_options = inherit_options(plan_options, soak.latest.inputs)
         inherited_exclusions = list_inherited_exclusions(soak.latest.inputs)
+    requirements = context.requirements
+    if requirements is None and context.options.resume is not None:
+        path = find_journal(context.options.resume) if soak is None else soak.latest.path
+        requirements = read_requirements(read_journal(path))
     state_dir = get_state_dir(os.environ)
     source = load_plan_source(
         context.phasefile,
@@ -173,8 +177,9 @@ def _load_suite(context: RunContext, log: Logger) -> _LoadedSuite:
         os.environ,
         lambda inventory: _warn_about_lifeline_mode(get_lifeline_path(state_dir, inventory.cluster)),
         unavailable_nodes=inherited_exclusions,
+        requirements=requirements,
     )
-    source, resumed_from = _select_remaining_phases(context, source, soak)
+    source, resumed_from = _select_remaining_phases(context, replace(source, requirements=requirements), soak)
     inventory, suite = override_pull_secret(source.inventory, context.options.pull_secret), source.suite
     log.info("suite loaded", suite=suite.name, cluster=inventory.cluster, phases=[phase.name for phase in suite.phases])
     return _LoadedSuite(source, inventory, plan_options, soak, resumed_from, inherited_exclusions)
@@ -202,13 +207,10 @@ def _select_remaining_phases(
 
 def _choose_requirements(context: RunContext, loaded: _LoadedSuite) -> Requirements | None:
     """Return those of the option, else those of the resumed run, else the suite's. None: the run is not assessed."""
-    requirements = context.requirements
-    if requirements is None and context.options.resume is not None:
-        path = find_journal(context.options.resume) if loaded.soak is None else loaded.soak.latest.path
-        requirements = read_requirements(read_journal(path))
+    requirements = loaded.source.requirements
     if requirements is None:
         # The rerun of `stressor nightly` repeats a few phases, which cannot say whether the cluster is ready.
-        return Requirements() if loaded.source.suite.name == ASSESSED_SUITE and not context.follows else None
+        return Requirements() if has_need_phase(loaded.source.suite) and not context.follows else None
     declared = [check.name for check in loaded.inventory.health_checks]
     if missing := [name for name in requirements.health_checks if name not in declared]:
         problem = f"the requirements name health checks that the inventory lacks: {', '.join(missing)}"
@@ -238,7 +240,13 @@ def _reload_if_hosts_changed(context: RunContext, loaded: _LoadedSuite, discover
     if discovered == loaded.inventory and not unavailable:
         return loaded
     unavailable_nodes = (*loaded.inherited_exclusions, *unavailable)
-    source = load_plan_source(context.phasefile, loaded.plan_options, os.environ, unavailable_nodes=unavailable_nodes)
+    source = load_plan_source(
+        context.phasefile,
+        loaded.plan_options,
+        os.environ,
+        unavailable_nodes=unavailable_nodes,
+        requirements=loaded.source.requirements,
+    )
     source, resumed_from = _select_remaining_phases(context, source, soak)
     inventory = override_pull_secret(source.inventory, context.options.pull_secret)
     return replace(loaded, source=source, inventory=inventory, resumed_from=resumed_from)

@@ -21,6 +21,7 @@ from stressor.measure.soak.events_model import EVENT_TTL_S
 from stressor.measure.soak.events_signals import describe_election_times
 from stressor.measure.soak.gaps import drop_unanswered_in_gaps, report_gaps
 from stressor.measure.soak.light_load import evaluate_load_size
+from stressor.measure.soak.need import report_need_faults
 from stressor.measure.soak.objective import evaluate_objective, report_failing_services
 from stressor.measure.soak.resource_trends import evaluate_resource_trends, report_bystander
 from stressor.measure.workloads.base import api_latency, host_memory
@@ -115,6 +116,7 @@ def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
         phase, drifts, probed, recoveries, as_notes=objective.is_decided
     )
     findings = (
+        *report_need_faults(phase),
         *objective.findings,
         *report_failing_services(phase),
         *gap_findings,

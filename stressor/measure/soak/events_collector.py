@@ -30,6 +30,7 @@ from stressor.measure.soak.node_state import NodeRecorder, compute_poll_period_s
 from stressor.measure.soak.parts import get_spec
 from stressor.measure.workloads.base.collector_threads import start_collector
 from stressor.measure.workloads.base.driver import FactRecorder
+from stressor.measure.workloads.base.leftovers import MAX_SEARCHED_NODES
 
 MAX_EVENTS_PER_CAUSE = 50
 """Per step, cause, scope and tested host, so that a flood of harmless events never displaces one that counts."""
@@ -142,7 +143,8 @@ class SoakEventCollector:
         record(model.HOSTS_TOPIC, {"unloaded": sorted(set(guarded) - tested), "reads_node_programs": True})
         hosts_by_label = {label: name for name, label in self.hostnames.items()}
         api = ApiPoller(self.kube, self.clock, at_s, tested, hosts_by_label, record_sizes)
-        churn_nodes = {node for part in step.parts if get_spec(part).has_ending_pods for node in part.nodes}
+        ending = [part for part in step.parts if get_spec(part).has_ending_pods]
+        churn_nodes = {node for part in ending for node in part.nodes[:MAX_SEARCHED_NODES]}
         control_plane = frozenset(name for name, host in self.hosts.items() if Role.CONTROL_PLANE in host.roles)
         nodes = NodeRecorder(frozenset(step.nodes), frozenset(churn_nodes), control_plane, record, self._ended_uids)
         polled = [self.hosts[name] for name in guarded if name in tested]

@@ -4,6 +4,7 @@ import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
+from stressor.base.common.need import holds_need
 from stressor.base.common.units import try_parse_percent
 from stressor.base.model.plans import ParamValue, Phase, SoakLevel
 from stressor.engine.controller.dependencies import SustainedLoad
@@ -28,6 +29,8 @@ _UNITS: Mapping[str, str] = {CPU: " cores", PODS: " pods", API: " requests/s"}
 
 def apply_sustained_levels(phase: Phase, loads: Iterable[SustainedLoad]) -> Phase:
     """Set the soak's levels from `loads`. Where they give none, keep its earlier levels or those in the phase file."""
+    if holds_need(phase.params):
+        return phase
     relevant = select_level_sources(phase, loads)
     kinds = _list_level_kinds(phase)
     levels = [_derive_level(phase, kind, [source for source in relevant if source.kind == kind]) for kind in kinds]

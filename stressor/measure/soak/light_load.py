@@ -5,6 +5,7 @@ from dataclasses import dataclass
 
 from stressor.access.kube.model import NodeFacts
 from stressor.base.common.codes import Code
+from stressor.base.common.need import holds_need
 from stressor.base.common.results import Finding
 from stressor.base.common.units import format_number
 from stressor.base.model.outcomes import Verdict
@@ -60,7 +61,8 @@ def evaluate_load_size(phase: PhaseEvidence) -> LoadNote:
     """The load is light if every step stayed below LIGHT_SHARE of both CPU and memory. Older runs get no note."""
     steps = [step for step in phase.steps if step.held is not None and has_polls(step)]
     measured = [shares for shares in map(_measure_shares, steps) if shares is not None]
-    if not steps or any(shares.highest >= LIGHT_SHARE for shares in measured):
+    # The requirements chose the load of a need, and its verdict names it.
+    if not steps or holds_need(steps[0].params) or any(shares.highest >= LIGHT_SHARE for shares in measured):
         return LoadNote()
     if len(measured) < len(steps):
         text = "the nodes' sizes are unknown, so the load may have been a small share of them"

@@ -9,8 +9,9 @@ from stressor.base.common.units import format_duration_literal, format_number
 from stressor.base.model.hosts import Inventory
 from stressor.base.model.plans import Phase, Plan, Step, StepPart
 from stressor.measure.soak.stages import NO_CPU, NO_MEMORY, get_highest_params
+from stressor.measure.workloads.base.need_params import NO_REQUESTS
 from stressor.measure.workloads.base.soak_part import API_PER_S, NO_API, HasCertificate, PartSpec
-from stressor.measure.workloads.base.spec import ParamValidator
+from stressor.measure.workloads.base.spec import Params, ParamValidator
 from stressor.measure.workloads.catalog import LOADS
 
 _SPECS: Mapping[str, PartSpec] = {load.kind: load.soak_part for load in LOADS if load.soak_part}
@@ -31,7 +32,13 @@ def get_spec(part: StepPart) -> PartSpec:
 def plan_parts(step: Step, inventory: Inventory) -> tuple[StepPart, ...]:
     """Return the parts that the step asks for, including those that cannot run on this cluster. A fill is first."""
     parts = [part for spec in _SPECS.values() if (part := spec.plan(step, inventory))]
+    if step.params.get(NO_REQUESTS):
+        parts = [part if part.fill_s else replace(part, params={**part.params, NO_REQUESTS: True}) for part in parts]
     return tuple(sorted(parts, key=lambda part: not part.fill_s))
+
+
+def estimate_rise_s(params: Params) -> float:
+    return max(spec.estimate_rise_s(params) for spec in _SPECS.values())
 
 
 def describe_part(part: StepPart) -> str:

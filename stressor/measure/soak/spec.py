@@ -7,16 +7,22 @@ storage isolation is enforced by kind.
 from collections.abc import Mapping
 
 from stressor.access.kube.job import LoadRequirements
+from stressor.base.common.need import NEED
 from stressor.base.common.verdict import merge_verdicts
 from stressor.base.model.outcomes import LoadResult
 from stressor.measure.soak import parts
 from stressor.measure.workloads.base import cpu_stress, memory_stress, stress_ng
-from stressor.measure.workloads.base.spec import ParamError, Params, ParamValidator, find_param_errors
+from stressor.measure.workloads.base.spec import ParamError, Params, ParamValidator, find_param_errors, validate_bool
 
 KIND = "soak"
 DEFAULTS: Params = {**cpu_stress.DEFAULTS, **memory_stress.DEFAULTS}
 
-CHECKS: Mapping[str, ParamValidator] = {**cpu_stress.CHECKS, **memory_stress.CHECKS, **parts.CHECKS}
+CHECKS: Mapping[str, ParamValidator] = {
+    **cpu_stress.CHECKS,
+    **memory_stress.CHECKS,
+    **parts.CHECKS,
+    NEED: validate_bool,
+}
 
 
 def validate_params(params: Params) -> tuple[ParamError, ...]:

@@ -4,7 +4,9 @@ from dataclasses import replace
 
 from stressor.engine.controller.traits import KindTraits, LoadOrigin
 from stressor.measure.soak import analysis, disk_spec, parts, spec, stages, trends
+from stressor.measure.workloads.base import need_params
 from stressor.measure.workloads.base.drift import DRIFT, LAST_MEDIAN, LAST_TIME
+from stressor.measure.workloads.base.soak_part import API_PER_S
 from stressor.measure.workloads.base.workload import Analysis, Planning, Tracking, Workload
 
 WORKLOAD = Workload(
@@ -21,7 +23,7 @@ WORKLOAD = Workload(
         needs_node_memory=True,
         needs_addresses=parts.needs_addresses,
         choose_addresses=parts.choose_addresses,
-        planned_params=(*stages.PLANNED_PARAMS, *parts.PLANNED_PARAMS),
+        planned_params=(*stages.PLANNED_PARAMS, *parts.PLANNED_PARAMS, *need_params.PARAMS, API_PER_S),
         plan_parts=parts.plan_parts,
         validate_plan=parts.validate_parts,
         find_evidence_gaps=analysis.find_evidence_gaps,

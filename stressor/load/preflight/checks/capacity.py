@@ -26,9 +26,10 @@ from stressor.base.model.plans import Plan, Step
 from stressor.base.model.signals import ProbeVerb
 from stressor.engine.controller.parts import expand_parts, list_part_steps
 from stressor.engine.journal.records import STEADY_AFTER_S
-from stressor.measure.registry import count_step_jobs, count_step_pods, get_workload, is_podless_step
+from stressor.measure.registry import count_step_jobs, count_step_pods, get_workload, is_podless_step, size_pod
 from stressor.measure.workloads.base import disk_job
 from stressor.measure.workloads.base.analysis import READYZ_LATENCY_SIGNAL
+from stressor.measure.workloads.base.need_params import read_layout
 from stressor.measure.workloads.base.soak_part import STAGE
 from stressor.safety.kubelet.limits import compute_memory_reserve_bytes
 
@@ -73,6 +74,8 @@ class StepDemand:
     """A spare step equals an earlier one, so it only adds to the number of objects."""
     paced_param: str = ""
     is_stage: bool = False
+    is_placed: bool = False
+    """Planning has put these pods where they fit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -366,7 +369,7 @@ def _report_too_many_pods(step: StepDemand, host: str, text: str, max_pods: int)
 
 def _check_pod_count(capacity: NodeCapacity, step: StepDemand) -> Iterator[CheckFinding]:
     """Check that all pods of a multi-pod step fit on the node."""
-    if step.pods == 1 or capacity.free is None:
+    if step.pods == 1 or step.is_placed or capacity.free is None:
         return
     pod_capacity = compute_pod_capacity(capacity.free, step.pod.cpu_request_cores, step.pod.memory_request_bytes)
     # A soak's other pods start after its idle ones, and must still find a slot.
@@ -496,11 +499,22 @@ def get_step_requirements(step: Step) -> LoadRequirements:
 
 def list_step_demands(plan: Plan) -> tuple[StepDemand, ...]:
     """Return each step's demand on quotas and nodes. Steps without pods have none."""
-    return tuple(_build_step_demand(step, plan) for step in expand_parts(plan.steps) if not is_podless_step(step))
+    demands = []
+    for step in expand_parts(plan.steps):
+        layout = read_layout(step.params) if step.part else {}
+        for node, groups in layout.items():
+            for pods in groups:
+                pod = size_pod(step, (pods.cpu_millicores / 1000, pods.memory_bytes))
+                demands.append(
+                    replace(_build_step_demand(step, plan), nodes=(node,), pod=pod, pods=pods.count, is_placed=True)
+                )
+        if not layout and not is_podless_step(step):
+            demands.append(_build_step_demand(step, plan))
+    return tuple(demands)
 
 
 def _build_step_demand(step: Step, plan: Plan) -> StepDemand:
-    needs = get_step_requirements(step)
+    needs = size_pod(step)
     demand = StepDemand(step.index, step.nodes, needs, needs.pods, needs.may_wait, step.phase)
     workload = get_workload(step.kind)
     if workload.pacing is not None and workload.scale is not None:

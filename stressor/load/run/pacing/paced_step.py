@@ -210,8 +210,11 @@ class PacedStep:
         step, hostname = ledger.step, self.context.hostname(node)
         name = build_job_name(self.context.plan.run, step.index, hostname, step.part, number=number)
         job = PacedJob(name, node, size, at_s, end_by_s)
-        ledger.add_job(job)
         order = PacedOrder(number, node, size, run_s, start_by_s, end_by_s)
+        if ledger.schedule.requests_by_node is not None:
+            job.position = ledger.find_open_position(node)
+            order = replace(order, requests=ledger.schedule.requests_by_node[node][job.position])
+        ledger.add_job(job)
         if not self._send("create", partial(self._create_job, job, order, until_s)):
             self._forget_job(job, _GRANT_EXPIRED)
 
@@ -270,7 +273,9 @@ class PacedStep:
             return
         self._has_reported_no_pods = True
         step, nodes_with_jobs = self.ledger.step, {job.node for job in self.ledger.jobs.values()}
-        for node in step.nodes:
+        # The idle pods of a soak may be planned for only some of its nodes.
+        whole = next((other for other in self.context.plan.steps if other.index == step.index and step.part), step)
+        for node in whole.nodes:
             if node not in nodes_with_jobs:
                 self.context.events.put(
                     ev.PodsChecked(self.context.clock.now_s(), step.index, node, ev.PodFinding.NO_POD)

@@ -21,7 +21,8 @@ from stressor.load.run.pacing.churn_step import ChurnStep
 from stressor.load.run.pacing.paced_step import API_DEADLINE_S, HeldStep, PacedStep, PacerContext
 from stressor.load.run.pod_list_trigger import REOPEN_PAUSE_S
 from stressor.measure.registry import get_workload, schedule_paced_pods
-from stressor.measure.workloads.base.paced_pods import EARLIER_PODS_LIMIT_S, count_free_slots
+from stressor.measure.workloads.base.need_params import apply_no_requests
+from stressor.measure.workloads.base.paced_pods import EARLIER_PODS_LIMIT_S, IDLE_POD, count_free_slots
 from stressor.measure.workloads.base.pod_ledger import PodLedger
 
 ADVANCE_PERIOD_S = 0.05
@@ -144,7 +145,8 @@ class PodPacer:
         free_slots = {}
         for name in step.nodes:
             node = nodes.get(self.context.hostname(name))
-            slots = None if node is None else count_free_slots(compute_free_capacity(node, requests.get(node.name)))
+            free = None if node is None else compute_free_capacity(node, requests.get(node.name))
+            slots = count_free_slots(free, apply_no_requests(IDLE_POD, step.params))
             if slots is None:
                 raise UnmeasurableStepError(f"the free pod slots of {name} cannot be read")
             free_slots[name] = slots

@@ -121,6 +121,8 @@ class _EvidenceBuilder:
                 self._start_step(step, at_s)
             case fx.AddLoad():
                 self.is_filling = False
+                if self.current_step is not None:
+                    self.steps[self.current_step] = replace(self.steps[self.current_step], load_added_s=at_s)
             case ev.LoadSeen(host=host, processes=count):
                 self._add_scan(host, count, at_s)
             case ev.HostProven():
@@ -149,7 +151,7 @@ class _EvidenceBuilder:
                 self.steps[index] = replace(self.steps[index], results=(*step.results, result))
             case fx.EndStep():
                 self._end_step(index, at_s)
-                self.steps[index] = replace(self.steps[index], is_cut_short=True)
+                self.steps[index] = replace(self.steps[index], is_cut_short=True, cut_short_s=step.cut_short_s or at_s)
             case _:
                 pass
 
@@ -169,6 +171,7 @@ class _EvidenceBuilder:
             leader=step.leader,
             idle=baseline,
             parts=step.parts,
+            load_added_s=None if step.has_fill else at_s,
             is_repeat=step.is_spare,
             before=self.idle_before.get(step.index),
         )

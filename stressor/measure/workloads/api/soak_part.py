@@ -1,5 +1,8 @@
 """Requests from stressor itself to each API server, as a part of a soak."""
 
+from dataclasses import replace
+
+from stressor.base.common.need import MIN_API_SHARE, Delivery
 from stressor.base.common.results import Finding
 from stressor.base.common.soak_results import MIN_DELIVERED_RATIO
 from stressor.base.model.hosts import Inventory, Role
@@ -14,6 +17,7 @@ from stressor.measure.workloads.base.soak_part import (
     PartSpec,
     Resource,
     measure_served_per_s,
+    plan_api_delivery,
     report_failed_requests,
 )
 from stressor.measure.workloads.base.spec import parse_int_param, require_range
@@ -51,14 +55,30 @@ def _evaluate_requests(evidence: PartEvidence) -> PartResult:
     return PartResult(tuple(findings))
 
 
+def _read_rate(part: StepPart) -> float:
+    return (get_number(part.params, REQUESTS_PER_S) or 0.0) * len(part.nodes)
+
+
+def _measure_need(evidence: PartEvidence) -> Delivery:
+    """Failed requests have their own finding. Unsent ones may be the fault of this machine or of its network."""
+    delivery = plan_api_delivery(evidence, _read_rate(evidence.part))
+    rates_per_s = [measure_served_per_s(evidence.part, result) for _, result in evidence.list_results(Verdict.PASS)]
+    if not rates_per_s or len(rates_per_s) < len(evidence.part.nodes) or None in rates_per_s:
+        return delivery
+    served_per_s = round(sum(filter(None, rates_per_s)), 2)
+    reason = "no more of this machine's requests were served" if served_per_s < MIN_API_SHARE * delivery.planned else ""
+    return replace(delivery, delivered=served_per_s, reason=delivery.reason or reason)
+
+
 PART = PartSpec(
     title="API load",
     checks={REQUESTS_PER_S: require_range(parse_int_param, "1", str(MAX_REQUESTS_PER_S))},
     resource=Resource.API,
-    read_level=lambda part: (get_number(part.params, REQUESTS_PER_S) or 0.0) * len(part.nodes),
+    read_level=_read_rate,
     describe=lambda part: f"{part.params[REQUESTS_PER_S]} requests/s to each API server",
     plan=_plan_requests,
     measure_delivered=measure_served_per_s,
     describe_shortfall=_describe_shortfall,
+    measure_need=_measure_need,
     evaluate=_evaluate_requests,
 )

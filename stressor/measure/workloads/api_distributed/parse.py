@@ -64,8 +64,11 @@ def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: s
     """PASS if the pod sent its requests for the whole time, even if the servers failed some of them.
 
     The report of the reads comes first. That of the writes follows with their planned share, if the pod wrote.
+    The time of any rises comes last.
     """
     documents = list(iter_json_objects(stdout))
+    if documents and (rise_s := get_json_number(documents[-1], "rise_s")) and rise_s < requested_s:
+        documents, requested_s = documents[:-1], requested_s - rise_s
     problems = list(describe_exit_code("vegeta", exit_code, {}))
     reads = _parse_report(documents[0]) if documents else None
     writes = _parse_report(documents[1].get("writes")) if len(documents) > 1 else None

@@ -79,3 +79,18 @@ stream_reads resourcequotas | send_requests $read_options "$@"
 wait $!
 printf '{"percent":%s,"writes":%s}\n' "$write_percent" "$(cat "$folder/report")"
 """
+
+RISE_SCRIPT = r"""set -euf
+generator=$1 rise_s=$2 rises=$3 servers=$4 lists=$5 buckets=$6 cores=$7 read_options=$8 write_options=$9
+shift 9
+generate() { sh -c "$generator" "$0" "$servers" "$lists" "$buckets" "$cores" "$@"; }
+total_s=0 IFS=';'
+for rise in $rises; do
+    generate "${rise%,*}" "${rise#*,}" "$@" -duration="${rise_s}s" >/dev/null
+    total_s=$((total_s + rise_s))
+done
+generate "$read_options" "$write_options" "$@"
+printf '{"rise_s":%s}\n' "$total_s"
+"""
+"""Runs the generator at each of some lower rates first. Only the last rate is reported. vegeta takes the last of two
+durations."""

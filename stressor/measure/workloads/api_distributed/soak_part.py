@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from stressor.access.kube.model import NodeFacts
 from stressor.base.common.codes import Code
+from stressor.base.common.need import MIN_API_SHARE, Delivery, holds_need
 from stressor.base.common.results import Finding
 from stressor.base.common.soak_results import MIN_DELIVERED_RATIO
 from stressor.base.model.hosts import Inventory
@@ -13,8 +14,9 @@ from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.base.model.plans import DEFAULT_OBJECTIVE, Phase, Step, StepPart
 from stressor.engine.controller.capacity.backlog import MAX_IN_FLIGHT, MAX_OBJECTIVE_SHARE, is_backlog_full
 from stressor.measure.workloads.api_distributed import addresses, budget, planning, spec, targets
-from stressor.measure.workloads.api_distributed.parse import MEAN_LATENCY, OFFERED
+from stressor.measure.workloads.api_distributed.parse import MEAN_LATENCY, OFFERED, READ_P99
 from stressor.measure.workloads.base.analysis import get_number
+from stressor.measure.workloads.base.api_rate import ERROR_RATIO, WRITE_ERROR_RATIO, WRITE_P99
 from stressor.measure.workloads.base.soak_part import (
     API_PER_S,
     API_WRITES,
@@ -26,6 +28,7 @@ from stressor.measure.workloads.base.soak_part import (
     PartSpec,
     Resource,
     measure_served_per_s,
+    plan_api_delivery,
     report_failed_requests,
     select_workers,
 )
@@ -35,7 +38,7 @@ from stressor.safety.storage.isolation import check_bystanders_declared
 
 def _plan_generator(step: Step, inventory: Inventory) -> StepPart | None:
     """The API servers share the requests, as they do in a cluster in use."""
-    if STAGE not in step.params:
+    if STAGE not in step.params and API_PER_S not in step.params:
         return None
     duration_s, workers = step.warm_up_s + step.hold_s, select_workers(step, inventory)
     if reason := _find_obstacle(step, inventory, workers):
@@ -50,6 +53,8 @@ def _plan_generator(step: Step, inventory: Inventory) -> StepPart | None:
         # As in a search, an overload lowers the rate, and builds no queue that would fire the readiness gate.
         MAX_IN_FLIGHT: math.ceil(rate_per_s * MAX_OBJECTIVE_SHARE * DEFAULT_OBJECTIVE.within_s),
     }
+    if holds_need(step.params):
+        params[spec.RISES] = True
     params |= {name: step.params[name] for name in spec.ADDRESS_PARAMS if name in step.params}
     return StepPart(spec.KIND, workers[:1], planning.add_servers(params, inventory), duration_s)
 
@@ -102,20 +107,67 @@ def _evaluate_generator(evidence: PartEvidence) -> PartResult:
     findings: list[Finding] = []
     for _, result in evidence.list_results(Verdict.PASS):
         findings += (*report_failed_requests("the API", result), *_report_saturation(evidence.part, result))
+        if holds_need(evidence.step.params):
+            findings += _report_slow_requests(result)
     return PartResult(tuple(findings))
 
 
 def _report_saturation(part: StepPart, result: LoadResult) -> Iterator[Finding]:
     """With a bounded backlog, an API at its limit serves less, and need not miss the objective."""
-    bound, metrics = get_number(part.params, MAX_IN_FLIGHT), result.metrics
     shortfall = _describe_shortfall(part, result)
-    if bound and shortfall and is_backlog_full(metrics.get(OFFERED, 0.0), metrics.get(MEAN_LATENCY, 0.0), bound):
+    if shortfall and _is_saturated(part, result):
         text = (
             f"the API served {shortfall} with {part.params.get('writes')} writes "
             f"(limit {MIN_DELIVERED_RATIO:.0%}), and the others had to wait"
         )
-        advice = "check etcd's disk, the admission webhooks and the API servers' CPU, or lower the stages"
+        advice = "check etcd's disk, the admission webhooks and the API servers' CPU, or send fewer requests"
         yield Finding(Verdict.FAIL, text, advice, code=Code.SOAK_API_SATURATED)
+
+
+def _is_saturated(part: StepPart, result: LoadResult) -> bool:
+    bound, metrics = get_number(part.params, MAX_IN_FLIGHT), result.metrics
+    return bound is not None and is_backlog_full(metrics.get(OFFERED, 0.0), metrics.get(MEAN_LATENCY, 0.0), bound)
+
+
+def _report_slow_requests(result: LoadResult) -> Iterator[Finding]:
+    """Flow control may queue a service account's requests, and not the probe's."""
+    for name, metric, code in (("reads", READ_P99, Code.NEED_SLOW_READS), ("writes", WRITE_P99, Code.SLOW_WRITES)):
+        if result.metrics.get(metric, 0.0) > DEFAULT_OBJECTIVE.within_s:
+            text = f"over 1% of the {name} from pods failed or took over {DEFAULT_OBJECTIVE.within_s:g} s"
+            advice = "check the API servers' flow control and CPU, the admission webhooks and etcd's disk"
+            yield Finding(Verdict.FAIL, text, advice, code=code)
+
+
+def _list_part_rises(part: StepPart) -> list[int]:
+    return spec.list_rises(_read_rate(part) or 0.0) if part.params.get(spec.RISES) else []
+
+
+def _measure_served(part: StepPart, result: LoadResult) -> float | None:
+    rise_s = spec.RISE_S * len(_list_part_rises(part))
+    return measure_served_per_s(replace(part, duration_s=part.duration_s - rise_s), result)
+
+
+def _describe_rise(part: StepPart, elapsed_s: float) -> str:
+    """The pod starts some seconds after it was ordered, so the rate may still have been a lower one."""
+    rates_per_s = [*_list_part_rises(part), _read_rate(part) or 0.0]
+    rate_per_s = rates_per_s[int(min(max(0.0, elapsed_s) / spec.RISE_S, len(rates_per_s) - 1))]
+    return f"up to {rate_per_s:g} of {rates_per_s[-1]:g} requests/s"
+
+
+def _measure_need(evidence: PartEvidence) -> Delivery:
+    part, delivery = evidence.part, plan_api_delivery(evidence, _read_rate(evidence.part) or 0.0)
+    for _, result in evidence.list_results(Verdict.PASS):
+        metrics = result.metrics
+        # OFFERED is the lower of the shares of the reads and of the writes.
+        error_ratio = max(metrics.get(ERROR_RATIO, 0.0), metrics.get(WRITE_ERROR_RATIO, 0.0))
+        served_per_s = metrics.get(OFFERED, 0.0) * (1 - error_ratio)
+        delivery = replace(delivery, delivered=round(served_per_s, 2))
+        if served_per_s >= MIN_API_SHARE * delivery.planned:
+            continue
+        is_cluster_limit = error_ratio > 1 - MIN_API_SHARE or _is_saturated(part, result)
+        reason = "the API served no more" if is_cluster_limit else f"the generator on {part.nodes[0]} sent no more"
+        delivery = replace(delivery, reason=reason, is_cluster_limit=is_cluster_limit)
+    return delivery
 
 
 PART = PartSpec(
@@ -128,7 +180,10 @@ PART = PartSpec(
     needs_addresses=_has_requests,
     choose_addresses=_choose_addresses,
     fit_to_etcd_space=_fit_writes,
-    measure_delivered=measure_served_per_s,
+    estimate_rise_s=lambda params: spec.RISE_S * len(spec.list_rises(int(params.get(API_PER_S, 0)))),
+    describe_rise=_describe_rise,
+    measure_need=_measure_need,
+    measure_delivered=_measure_served,
     describe_shortfall=_describe_shortfall,
     evaluate=_evaluate_generator,
 )

@@ -8,8 +8,10 @@ from stressor.access.kube.job import MIB, LoadRequirements
 from stressor.base.model.plans import ParamValue
 from stressor.engine.controller.capacity.backlog import MAX_BACKLOG_S, MAX_IN_FLIGHT
 from stressor.measure.workloads.api_distributed.histogram import format_bucket_bounds
-from stressor.measure.workloads.api_distributed.script import GENERATOR_SCRIPT
+from stressor.measure.workloads.api_distributed.script import GENERATOR_SCRIPT, RISE_SCRIPT
+from stressor.measure.workloads.base.api_rate import START_PER_S
 from stressor.measure.workloads.base.scaling import LoadScale
+from stressor.measure.workloads.base.soak_part import GENERATOR_POD_PER_S, MAX_API_PER_S
 from stressor.measure.workloads.base.spec import (
     ParamError,
     Params,
@@ -30,15 +32,18 @@ MAX_HOLD_S = 2700.0
 GENERATOR_CORES = 2
 STARTUP_ALLOWANCE_S = 30.0
 DEFAULT_CEILING_PER_S = 2000
-MIN_RATE_PER_S, MAX_RATE_PER_S = 10, 5000
+MIN_RATE_PER_S, MAX_RATE_PER_S = 10, GENERATOR_POD_PER_S
 """Of one pod."""
-MAX_PODS = 20
+MAX_PODS = MAX_API_PER_S // MAX_RATE_PER_S
 MIN_WRITE_PERCENT, MAX_WRITE_PERCENT = 10, 90
 """At the lowest rate, reads and writes then each have one request a second."""
 OPEN_LOOP, SERVER_NAMES = "open_loop", "server_names"
 """Parameters that planning adds to the steps of a search. A phase file cannot set them."""
 RENEWS_TOKEN = "renews_token"
 """Set for the part of a soak, which may outlast MAX_HOLD_S. Its reads then cost the pod a little more CPU."""
+RISES = "rises"
+"""Set for the part of a need. Its rate starts as a search's does, and doubles every RISE_S until it is reached."""
+RISE_S = 10.0
 POD_SERVERS = "pod_servers"
 """The URLs at which pods reach `servers`, if those differ. Only planning sets it: no gate would cover another URL."""
 SERVICE_NAME = "kubernetes.default.svc"
@@ -151,25 +156,48 @@ def build_command(params: Params, hold_s: float) -> tuple[str, ...]:
     """A search uses HTTP/2, as Kubernetes' clients do. With HTTP/1.1, each request in flight needs its own connection,
     so a short stall would cause thousands of TLS handshakes."""
     write_percent = get_write_percent(params)
-    read_options = _format_rate_options(params, 100 - write_percent)
+    rises = list_rises(get_count(params, "requests_per_s")) if params.get(RISES) else []
     urls, connect_options = _route_requests(params)
     script_arguments = (
         " ".join(urls),
         str(get_list_percent(params)),
         format_bucket_bounds(),
         str(GENERATOR_CORES),
-        f"-lazy {read_options}" if params.get(RENEWS_TOKEN) else read_options,
-        _format_rate_options(params, write_percent) if write_percent else "",
+        *_format_both_rates(params),
         str(count_objects(params)),
         str(write_percent),
     )
     shared_options = (
-        f"-duration={round(hold_s * 1000)}ms",
+        f"-duration={round((hold_s - RISE_S * len(rises)) * 1000)}ms",
         f"-timeout={REQUEST_TIMEOUT_S}s",
         "-http2=true" if params.get(OPEN_LOOP) else "-http2=false",
         *("-workers=1", "-max-body=0", "-redirects=0"),
     )
-    return ("sh", "-c", GENERATOR_SCRIPT, KIND, *script_arguments, *shared_options, *connect_options)
+    arguments = (*script_arguments, *shared_options, *connect_options)
+    if not rises:
+        return ("sh", "-c", GENERATOR_SCRIPT, KIND, *arguments)
+    options = ";".join(",".join(_format_both_rates(_lower_rate(params, rate_per_s))) for rate_per_s in rises)
+    return ("sh", "-c", RISE_SCRIPT, KIND, GENERATOR_SCRIPT, f"{RISE_S:g}", options, *arguments)
+
+
+def list_rises(rate_per_s: float) -> list[int]:
+    """Return the lower rates that precede this one."""
+    return [START_PER_S << doublings for doublings in range(math.ceil(math.log2(max(1, rate_per_s / START_PER_S))))]
+
+
+def _lower_rate(params: Params, rate_per_s: int) -> Params:
+    """The bound on the requests in flight falls with the rate."""
+    share = rate_per_s / get_count(params, "requests_per_s")
+    return {**params, "requests_per_s": rate_per_s, MAX_IN_FLIGHT: math.ceil(share * count_connections(params))}
+
+
+def _format_both_rates(params: Params) -> tuple[str, str]:
+    write_percent = get_write_percent(params)
+    read_options = _format_rate_options(params, 100 - write_percent)
+    return (
+        f"-lazy {read_options}" if params.get(RENEWS_TOKEN) else read_options,
+        _format_rate_options(params, write_percent) if write_percent else "",
+    )
 
 
 def _route_requests(params: Params) -> tuple[list[str], list[str]]:

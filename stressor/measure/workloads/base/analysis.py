@@ -109,6 +109,9 @@ class StepEvidence:
     leader: str = ""
     idle: TimeWindow | None = None
     parts: tuple[StepPart, ...] = ()
+    load_added_s: float | None = None
+    """When the load that follows a fill was ordered. Without a fill, it is `ordered_s`."""
+    cut_short_s: float | None = None
     results_before_stop: tuple[LoadResult, ...] = ()
     measured_until_s: float | None = None
     is_cut_short: bool = False

@@ -17,6 +17,8 @@ from stressor.base.model.outcomes import Verdict
 from stressor.measure.workloads.base.analysis import StepEvidence
 
 LEFTOVERS_TOPIC = "soak_leftovers"
+MAX_SEARCHED_NODES = 3
+"""Of a churn's nodes, the first. A search takes a login, and a node needs many pods to show a trend."""
 MIN_AGE_S = 70.0
 """A kubelet collects ended containers and sandboxes once a minute."""
 MIN_HOLD_S = 180.0

@@ -5,12 +5,14 @@
 
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
+from statistics import median
 
 from stressor.access.kube import pod_causes
 from stressor.access.kube.capacity import FreeResources, compute_pod_capacity
 from stressor.access.kube.job import MIB, LoadRequirements
 from stressor.base import wire
 from stressor.base.common.codes import Code
+from stressor.base.common.need import START_LIMIT_S, PodStarts
 from stressor.base.common.results import Finding, PhaseResult
 from stressor.base.common.units import parse_quantity
 from stressor.base.model.outcomes import LoadResult, Verdict
@@ -172,7 +174,7 @@ def _parse_cores(value: ParamValue) -> float:
 
 
 REQUEST_CHECKS: Mapping[str, ParamValidator] = {
-    "cpu_request": require_range(_parse_cores, "1m", "64"),
+    "cpu_request": require_range(_parse_cores, "1m", "1024"),
     "memory_request": require_range(parse_size_param, "1MiB", "64GiB"),
 }
 
@@ -181,6 +183,10 @@ def size_idle_pod(params: Params) -> LoadRequirements:
     """Return an idle pod with the requests in `params`. Its actual usage is negligible."""
     cpu_cores = _parse_cores(params.get("cpu_request", IDLE_POD.cpu_request_cores))
     memory_bytes = parse_size_param(params.get("memory_request", f"{IDLE_POD.memory_request_bytes // MIB}MiB"))
+    return resize_idle_pod(cpu_cores, memory_bytes)
+
+
+def resize_idle_pod(cpu_cores: float, memory_bytes: int) -> LoadRequirements:
     return replace(
         IDLE_POD,
         cpu_limit_cores=max(cpu_cores, IDLE_POD.cpu_limit_cores),
@@ -230,6 +236,17 @@ def find_obstacle(ledger: PodLedger, job: PacedJob) -> PodObstacle:
 def list_outcomes(step: StepEvidence) -> list[NodeOutcome]:
     """Return the recorded outcomes. A damaged record is left out, so it gives no explanation and no pods."""
     return step.decode_facts(PACED_TOPIC, NodeOutcome)
+
+
+def count_pod_starts(step: StepEvidence) -> PodStarts | None:
+    """Count the pods of a soak's churn. Return None if none was recorded."""
+    records = step.decode_facts(CHURN_TOPIC, ChurnRecord)
+    durations_s = [took_s for record in records for _, took_s in record.starts]
+    failed = sum(record.failed for record in records)
+    if not durations_s and not failed:
+        return None
+    late = failed + sum(took_s > START_LIMIT_S for took_s in durations_s)
+    return PodStarts(len(durations_s) + failed, late, median(durations_s) if durations_s else None)
 
 
 def list_step_outcomes(phase: PhaseEvidence, index: int | None) -> list[NodeOutcome]:

@@ -58,6 +58,8 @@ def is_node_stuck(ledger: PodLedger, node: str) -> bool:
 
 
 def count_wanted_pods(ledger: PodLedger, node: str) -> int:
+    if ledger.schedule.requests_by_node is not None:
+        return len(ledger.schedule.requests_by_node[node])
     planned, remainder = divmod(ledger.schedule.jobs, len(ledger.step.nodes))
     if node in ledger.step.nodes[:remainder]:
         planned += 1

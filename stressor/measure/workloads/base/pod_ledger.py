@@ -42,6 +42,7 @@ class PacedJob:
     `deleted_s` is when the API confirmed that the Job does not exist. `late_pods` is set once the Job is given up,
     and has the last facts of the pods that had not started. Deleting the Job then overwrites their status.
     `released_s` is when a drain chose the Job for deletion. `is_preempted`: one of its pods gave way to another pod.
+    `position` is its index in the schedule's `requests_by_node`.
     """
 
     name: str
@@ -54,6 +55,7 @@ class PacedJob:
     late_pods: tuple[PodFacts, ...] | None = None
     released_s: float | None = None
     is_preempted: bool = False
+    position: int = 0
 
     @property
     def is_abandoned(self) -> bool:
@@ -126,6 +128,11 @@ class PodLedger:
     def remove_job(self, job: PacedJob) -> None:
         del self.jobs[job.name]
         self.open_jobs = [other for other in self.open_jobs if other is not job]
+
+    def find_open_position(self, node: str) -> int:
+        """Return the first of the node's planned pods that has no Job. One that was never created leaves a gap."""
+        taken = {job.position for job in self.iter_node_jobs(node)}
+        return min(set(range(len(taken) + 1)) - taken)
 
     def add_job(self, job: PacedJob) -> None:
         self.jobs[job.name] = job

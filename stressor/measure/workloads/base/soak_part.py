@@ -11,13 +11,14 @@ from enum import StrEnum
 
 from stressor.access.kube.model import NodeFacts
 from stressor.base.common.codes import Code
-from stressor.base.common.need import Delivery
+from stressor.base.common.need import Delivery, NeedLoad
 from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import Finding, Measurement
 from stressor.base.model.hosts import Inventory, Role
 from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.base.model.plans import Phase, Step, StepPart
-from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence
+from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence, get_number
+from stressor.measure.workloads.base.need_params import NEEDED_API
 from stressor.measure.workloads.base.spec import Params, ParamValidator
 
 HasCertificate = Callable[[str, str], bool]
@@ -28,13 +29,18 @@ STAGE = "stage"
 HELD_PODS = "held_pods"
 """A stage's pods on each node."""
 API_PER_S, API_WRITES = "api_per_s", "api_writes"
-"""A stage's requests to all API servers together, and the share of them that write."""
+"""The requests of a stage or a need to all API servers together, and the share of them that write."""
 CHURN_PER_S = "churn_per_s"
 """Short-lived pods a second, on all nodes together."""
 NO_PODS, NO_API = "no_pods", "no_api"
 """Planning sets these to the reason why that load is left out."""
 MAX_IDLE_PODS, MAX_REQUESTS_PER_S = 100, 100
 """Of a soak without stages: on each node, and to each API server."""
+GENERATOR_POD_PER_S, MAX_API_PER_S = 5000, 100_000
+"""The most that one pod of the API generator sends, and all of them together."""
+MIN_CHURN_PER_S, MAX_CHURN_PER_S = 0.01, 2.0
+"""Each pod has its own Job, and the Job controller's default rate limit allows no more."""
+GENERATOR_LIMIT = "stressor cannot generate more on this cluster"
 MAX_FAILED_RATIO = 0.01
 """Our own choice: hours of requests may meet a dropped connection."""
 
@@ -90,6 +96,9 @@ class PartSpec:
     find_timing_errors: Callable[[Step, StepPart, int], Iterable[tuple[str, PhaseChange]]] = lambda *_: ()
     """Returns why it cannot run for so short or so long, and the remedy. Also gets the number of the soak's steps."""
     advise_on_omission: Callable[[Step], PhaseChange | None] = lambda step: None
+    estimate_rise_s: Callable[[Params], float] = lambda params: 0.0
+    """Returns the warm-up that it needs to rise to the level of a need."""
+    describe_rise: Callable[[StepPart, float], str] = lambda part, elapsed_s: ""
     planned_params: tuple[str, ...] = ()
     """Parameters that `choose_addresses` may add to the soak."""
     needs_addresses: Callable[[Params], bool] = lambda params: False
@@ -132,6 +141,16 @@ def measure_served_per_s(part: StepPart, result: LoadResult) -> float | None:
         return None
     unserved = sum(metrics.get(name, 0.0) for name in _UNSERVED_METRICS)
     return (metrics["requests_made_count"] - unserved) / part.duration_s
+
+
+def plan_api_delivery(evidence: PartEvidence, planned_per_s: float) -> Delivery:
+    """Return the API rate of a need, before anything is known to be delivered."""
+    needed_per_s = get_number(evidence.step.params, NEEDED_API) or planned_per_s
+    if not evidence.part.nodes:
+        return Delivery(NeedLoad.API, needed_per_s, 0.0, None, evidence.part.omission_reason)
+    if planned_per_s >= needed_per_s:
+        return Delivery(NeedLoad.API, needed_per_s, planned_per_s, None)
+    return Delivery(NeedLoad.API, needed_per_s, planned_per_s, None, GENERATOR_LIMIT, is_generator_limit=True)
 
 
 def report_failed_requests(server: str, result: LoadResult) -> Iterator[Finding]:

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 from stressor.base.model.plans import LoadLimit
 from stressor.base.model.signals import Comparison
-from stressor.measure.workloads.base import memory_stress
+from stressor.measure.workloads.base import host_memory, memory_stress
 from stressor.measure.workloads.base.analysis import PhaseEvidence
 from stressor.measure.workloads.base.search_spec import Answer, AnswerDetails, SearchSpec
 from stressor.measure.workloads.base.spec import Params
@@ -38,7 +38,7 @@ def _estimate_fill_s(size_bytes: float) -> float:
 def find_details(phase: PhaseEvidence, _answer: Answer | None) -> AnswerDetails:
     """The steps' facts also show faults that the polls leave out, or that came just before a stop (I12)."""
     return AnswerDetails(
-        faults=tuple(analysis.report_node_failures(phase)), findings=tuple(analysis.report_notes(phase))
+        faults=tuple(host_memory.report_node_failures(phase)), findings=tuple(analysis.report_notes(phase))
     )
 
 

@@ -5,6 +5,7 @@ from dataclasses import replace
 from statistics import median
 
 from stressor.base.common.codes import Code
+from stressor.base.common.need import Delivery, NeedLoad, holds_need
 from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import Finding, Measurement
 from stressor.base.common.soak_results import MIN_DELIVERED_RATIO
@@ -24,10 +25,15 @@ from stressor.measure.workloads.base.drift import (
     get_outer_thirds,
     measure_drift,
 )
+from stressor.measure.workloads.base.leftovers import MAX_SEARCHED_NODES
+from stressor.measure.workloads.base.need_params import NEEDED_STARTS
 from stressor.measure.workloads.base.paced_pods import CHURN_TOPIC, ChurnRecord
 from stressor.measure.workloads.base.soak_part import (
     CHURN_PER_S,
+    GENERATOR_LIMIT,
+    MAX_CHURN_PER_S,
     MAX_FAILED_RATIO,
+    MIN_CHURN_PER_S,
     PartEvidence,
     PartResult,
     PartSpec,
@@ -36,7 +42,6 @@ from stressor.measure.workloads.base.soak_part import (
 from stressor.measure.workloads.pod_rate import spec
 from stressor.measure.workloads.pod_rate.start_rate import LIMIT_PARAM, START_LIMIT_S
 
-MIN_CHURN_PER_S, MAX_CHURN_PER_S, MAX_CHURN_NODES = 0.01, spec.MAX_JOBS_PER_S, 3
 CHURN_LEAD_S = 30.0
 """The churn ends this much before the step's own load, so that its last pods need no later deadline (I2)."""
 MIN_CHURN_HOLD_S = 2 * CHURN_LEAD_S
@@ -58,7 +63,8 @@ def _plan_churn(step: Step, inventory: Inventory) -> StepPart | None:
         return None
     duration_s = max(CHURN_LEAD_S, step.warm_up_s + step.hold_s - CHURN_LEAD_S)
     rate_per_s, workers = spec.parse_rate(step.params[CHURN_PER_S]), select_workers(step, inventory)
-    node_count = min(MAX_CHURN_NODES, max(1, int(rate_per_s * duration_s)))
+    most_nodes = len(workers) if holds_need(step.params) else MAX_SEARCHED_NODES
+    node_count = min(most_nodes, max(1, int(rate_per_s * duration_s)))
     params = {spec.PARAM: rate_per_s, LIMIT_PARAM: spec.MAX_START_LIMIT_S}
     reason = "" if workers else "it needs a worker, and the phase loads none: place it on a worker"
     return StepPart(spec.KIND, workers[:node_count], params, duration_s, reason)
@@ -81,8 +87,11 @@ def _evaluate_churn(evidence: PartEvidence) -> PartResult:
     measurements: list[Measurement] = []
     for node in part.nodes:
         on_node = [record for record in records if record.node == node]
+        findings += _report_failed_starts(node, on_node)
+        if node not in part.nodes[:MAX_SEARCHED_NODES]:
+            continue
         drift = _measure_start_drift(part, node, on_node, window)
-        findings += (*_report_failed_starts(node, on_node), *_report_drift(drift))
+        findings += _report_drift(drift)
         measurements += _list_measurements(drift, on_node)
         findings += leftovers.report_leftovers(step, node)
         measurements += leftovers.measure_leftovers(step, node)
@@ -109,20 +118,47 @@ def _report_shortfall(
     """Too little churn shows nothing about leaks (I12). Nothing is owed for a gap, or for the time after a stop."""
     if step.stopped or step.is_cut_short:
         return
+    planned = (get_number(part.params, spec.PARAM) or 0.0) * _compute_churn_s(phase, part)
+    ordered = sum(len(record.starts) + record.failed for record in records)
+    if ordered < int(MIN_DELIVERED_RATIO * planned) or not _list_starts(records):
+        cause = _find_cause(records)
+        text = f"the churn started only {len(_list_starts(records))} of {planned:.0f} pods"
+        advice = "remove the cause, or lower --churn"
+        yield Finding(Verdict.UNKNOWN, f"{text}: {cause}" if cause else text, advice, code="soak-churn-short")
+
+
+def _find_cause(records: Sequence[ChurnRecord]) -> str:
+    return next(filter(None, (record.problem or record.held_back for record in records)), "")
+
+
+def _compute_churn_s(phase: PhaseEvidence, part: StepPart) -> float:
     gaps_s, counted_until_s = 0.0, 0.0
     # One cut can silence every host, and counts once.
     hosts = {silence.host for silence in phase.silences}
     for from_s, to_s in sorted(span for host in hosts for span in phase.list_gap_spans(host)):
         gaps_s += max(0.0, to_s - max(from_s, counted_until_s))
         counted_until_s = max(counted_until_s, to_s)
-    planned = (get_number(part.params, spec.PARAM) or 0.0) * max(0.0, part.duration_s - gaps_s)
-    ordered = sum(len(record.starts) + record.failed for record in records)
-    if ordered < int(MIN_DELIVERED_RATIO * planned) or not _list_starts(records):
-        causes = (record.problem or record.held_back for record in records)
-        cause = next(filter(None, causes), "")
-        text = f"the churn started only {len(_list_starts(records))} of {planned:.0f} pods"
-        advice = "remove the cause, or lower --churn"
-        yield Finding(Verdict.UNKNOWN, f"{text}: {cause}" if cause else text, advice, code="soak-churn-short")
+    return max(0.0, part.duration_s - gaps_s)
+
+
+def _measure_need(evidence: PartEvidence) -> Delivery:
+    step, part = evidence.step, evidence.part
+    planned_per_s = (get_number(part.params, spec.PARAM) or 0.0) if part.nodes else 0.0
+    needed_per_s = get_number(step.params, NEEDED_STARTS) or planned_per_s
+    delivery = Delivery(NeedLoad.POD_STARTS, needed_per_s, planned_per_s, None, part.omission_reason)
+    if 0 < planned_per_s < needed_per_s:
+        delivery = replace(delivery, reason=GENERATOR_LIMIT, is_generator_limit=True)
+    churn_s = _compute_churn_s(evidence.phase, part)
+    if not part.nodes or step.held is None or step.stopped or step.is_cut_short or not churn_s:
+        return delivery
+    records = step.decode_facts(CHURN_TOPIC, ChurnRecord)
+    started, failed = len(_list_starts(records)), sum(record.failed for record in records)
+    delivery = replace(delivery, delivered=round(min(planned_per_s, started / churn_s), 4))
+    enough = MIN_DELIVERED_RATIO * planned_per_s * churn_s
+    if started >= enough:
+        return delivery
+    # A pod that was never ordered says nothing about the cluster.
+    return replace(delivery, reason=_find_cause(records), is_cluster_limit=started + failed >= enough)
 
 
 def _report_failed_starts(node: str, records: Sequence[ChurnRecord]) -> Iterator[Finding]:
@@ -169,5 +205,6 @@ PART = PartSpec(
     plan=_plan_churn,
     find_timing_errors=_find_timing_errors,
     has_ending_pods=True,
+    measure_need=_measure_need,
     evaluate=_evaluate_churn,
 )

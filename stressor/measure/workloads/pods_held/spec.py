@@ -10,6 +10,7 @@ from stressor.base.model.plans import LoadLimit, Objective, Plan, Step
 from stressor.base.model.signals import Comparison
 from stressor.engine.controller.pod_schedule import PodSchedule
 from stressor.measure.workloads.base.fill_rules import READY_METRIC
+from stressor.measure.workloads.base.need_params import read_layout
 from stressor.measure.workloads.base.paced_pods import (
     REQUEST_CHECKS,
     TOTAL_PARAM,
@@ -82,14 +83,20 @@ def compute_fill_rate(nodes: int) -> float:
 
 
 def build_schedule(step: Step) -> PodSchedule:
-    is_timed = is_self_paced(step.params)
+    is_timed, requests_by_node = is_self_paced(step.params), {}
+    for node, groups in read_layout(step.params).items():
+        requests_by_node[node] = tuple(
+            *[(pods.cpu_millicores / 1000, pods.memory_bytes)] * pods.count for pods in groups
+        )
+    pods = sum(map(len, requests_by_node.values())) or count_held_pods(step.params) * len(step.nodes)
     return PodSchedule(
         nodes=step.nodes,
-        jobs=limit_total_pods(step.params, count_held_pods(step.params) * len(step.nodes)),
+        jobs=limit_total_pods(step.params, pods),
         jobs_per_s=get_rate_limit(step.params) if is_timed else compute_fill_rate(len(step.nodes)),
         start_within_s=STUCK_AFTER_S,
         fill_s=step.warm_up_s - STUCK_AFTER_S,
         is_timed=is_timed,
+        requests_by_node=requests_by_node or None,
     )
 
 

@@ -39,6 +39,16 @@ def test_the_generator_of_a_soak_reads_its_token_again(tmp_path, writes):
     assert sum("got status 401" in problem for problem in result.problems) == (1 if writes == "0%" else 2)
 
 
+def test_the_rate_of_a_need_rises_first_and_only_its_last_level_is_reported(tmp_path, monkeypatch):
+    monkeypatch.setattr(spec, "RISE_S", 2.0)
+    params = {**spec.SCALE.build_params(120), "writes": "30%", "pods": 1, spec.RENEWS_TOKEN: True, spec.RISES: True}
+    params[spec.LOAD_BALANCER_REASON] = "the imitated server speaks only HTTP/1.1"
+    with serve_requests(tmp_path) as server:
+        result, totals = run_generator(find_vegeta(), tmp_path, server.server_port, params, 8.0)
+    assert (result.verdict, totals["requests_offered_per_s"]) == (Verdict.PASS, pytest.approx(120, rel=0.05))
+    assert len(server.reads) + len(server.writes) == pytest.approx(2 * 50 + 2 * 100 + 4 * 120, rel=0.05)
+
+
 def test_third_of_four_pods_sends_a_quarter_and_writes_its_own_objects(tmp_path):
     params = {**WRITING, **spec.SCALE.build_params(160), "pods": 4}
     with serve_requests(tmp_path) as server:

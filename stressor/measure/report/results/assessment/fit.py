@@ -5,11 +5,12 @@ fit, a bound under the best assumptions proves that they do not, and anything be
 """
 
 from bisect import bisect_left
-from collections import Counter, deque
-from collections.abc import Iterable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from stressor.access.kube.packing import Group, Size, count_slots, has_placement, pack_pods, sum_requests
 from stressor.base.common.codes import Code
 from stressor.base.common.results import PhaseResult
 from stressor.base.common.search_results import SearchLimit
@@ -27,11 +28,6 @@ _MAX_SPARE_WORKERS = 200
 _MAX_ADDED_WORKERS = 1 << 20
 _LISTED_WORKERS = 6
 _RESOURCE_NAMES = ("CPU requests", "memory requests")
-
-type Size = tuple[int, int, int]
-"""Millicores, bytes and pod slots: a pod's requests, or what a node has free."""
-type Group = tuple[Size, int]
-"""A size, and how many pods have it."""
 
 
 class _FillLimit(NamedTuple):
@@ -180,26 +176,8 @@ def _bound_moved_pods(node: ClusterNodeFacts) -> tuple[Group, ...]:
     return (((max(0, cpu), max(0, memory), _UNLIMITED if running is None else max(1, running)), 1),)
 
 
-def _count_slots(free: Size, size: Size) -> int:
-    slots = free[2] // size[2]
-    if size[0] and free[0] < slots * size[0]:
-        slots = free[0] // size[0]
-    if size[1] and free[1] < slots * size[1]:
-        slots = free[1] // size[1]
-    return slots
-
-
 def _is_within(size: Size, other: Size) -> bool:
     return size[0] <= other[0] and size[1] <= other[1] and size[2] <= other[2]
-
-
-def _sum_requests(groups: Iterable[Group]) -> Size:
-    cpu = memory = slots = 0
-    for size, count in groups:
-        cpu += count * size[0]
-        memory += count * size[1]
-        slots += count * size[2]
-    return cpu, memory, slots
 
 
 def _is_exact_work(workers: Sequence[_Worker], required: Sequence[Group]) -> bool:
@@ -219,11 +197,11 @@ class _Capacity:
     _slots_by_size: dict[Size, int] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
-        self.total = _sum_requests(self.workers_by_free.items())
+        self.total = sum_requests(self.workers_by_free.items())
 
     def count_slots(self, size: Size) -> int:
         if size not in self._slots_by_size:
-            counts = (count * _count_slots(free, size) for free, count in self.workers_by_free.items())
+            counts = (count * count_slots(free, size) for free, count in self.workers_by_free.items())
             self._slots_by_size[size] = sum(counts)
         return self._slots_by_size[size]
 
@@ -232,9 +210,9 @@ def _list_hardest_losses(workers: Sequence[_Worker], required: Sequence[Group]) 
     """Return every worker, or in a large cluster the one that takes the most of each resource with it."""
     if _is_exact_work(workers, required):
         return list(workers)
-    sizes = [_sum_requests(((worker.most_free, 1), *worker.least_moved)) for worker in workers]
+    sizes = [sum_requests(((worker.most_free, 1), *worker.least_moved)) for worker in workers]
     indexes = {max(range(len(workers)), key=lambda index: sizes[index][resource]) for resource in range(3)}
-    indexes.add(max(range(len(workers)), key=lambda index: _count_slots(workers[index].most_free, required[0][0])))
+    indexes.add(max(range(len(workers)), key=lambda index: count_slots(workers[index].most_free, required[0][0])))
     return [workers[index] for index in sorted(indexes)]
 
 
@@ -246,12 +224,12 @@ def _count_most_pods(
     if lost is not None:
         groups += lost.least_moved
         changes.append((lost.most_free, -1))
-    requested, changed = _sum_requests(groups), _sum_requests(changes)
+    requested, changed = sum_requests(groups), sum_requests(changes)
     spare = [capacity.total[resource] + changed[resource] - requested[resource] for resource in range(3)]
     # A pod that is at least as large takes at least one of the slots for a size.
     spare_slots = {}
     for size, _ in groups:
-        slots = capacity.count_slots(size) + sum(count * _count_slots(free, size) for free, count in changes)
+        slots = capacity.count_slots(size) + sum(count * count_slots(free, size) for free, count in changes)
         spare_slots[size] = slots - sum(count for other, count in groups if _is_within(size, other))
     counts = []
     for size, count in required:
@@ -322,7 +300,7 @@ def _merge_moved_pods(workers: Sequence[_Worker]) -> list[Group]:
 
 def _can_place(required: Sequence[Group], workers: Sequence[_Worker], *, has_loss: bool) -> bool:
     outages = _list_outages(workers, required, has_loss=has_loss)
-    return all(_has_placement(required, free, moved) for free, moved in outages)
+    return all(has_placement(required, free, moved) for free, moved in outages)
 
 
 def _count_placed_pods(entry: Group, most: int, workers: Sequence[_Worker], *, has_loss: bool) -> int:
@@ -330,67 +308,14 @@ def _count_placed_pods(entry: Group, most: int, workers: Sequence[_Worker], *, h
     size, needed = entry
     placed = most
     for free, moved in _list_outages(workers, [entry], has_loss=has_loss):
-        remaining = _pack(free, sorted(moved, reverse=True))
-        count = 0 if remaining is None else sum(_count_slots(node, size) for node in remaining)
+        after_move = pack_pods(free, sorted(moved, reverse=True))
+        count = 0 if after_move.pending else sum(count_slots(node, size) for node in after_move.free)
         # The moved pods may fit into the gaps that the required ones leave.
         for target in (placed, min(placed, needed)):
-            if moved and count < target and _has_placement([(size, target)], free, moved):
+            if moved and count < target and has_placement([(size, target)], free, moved):
                 count = target
         placed = min(placed, count)
     return placed
-
-
-def _has_placement(required: Sequence[Group], free: Sequence[Size], moved: Sequence[Group]) -> bool:
-    largest = (max((node[0] for node in free), default=0) or 1, max((node[1] for node in free), default=0) or 1)
-
-    def sort_by_size(groups: Iterable[Group]) -> list[Group]:
-        return sorted(groups, key=lambda group: -max(group[0][0] / largest[0], group[0][1] / largest[1]))
-
-    required, moved = sort_by_size(required), sort_by_size(moved)
-    remaining = _pack(free, moved)
-    if remaining is not None and _can_spread(remaining, required):
-        return True
-    orders = dict.fromkeys((tuple(sort_by_size((*required, *moved))), (*required, *moved)))
-    return any(_pack(free, order) is not None for order in orders)
-
-
-def _pack(free: Sequence[Size], groups: Iterable[Group]) -> list[Size] | None:
-    """Fill one node after the other. Return what remains free, or None if a pod found no node."""
-    nodes = deque(free)
-    for size, count in groups:
-        pending = count
-        for _ in range(len(nodes)):
-            if pods := min(pending, _count_slots(nodes[0], size)):
-                nodes[0] = _subtract_pods(nodes[0], size, pods)
-                pending -= pods
-            if not pending:
-                break
-            nodes.rotate(-1)
-        if pending:
-            return None
-    return list(nodes)
-
-
-def _can_spread(free: Sequence[Size], groups: Iterable[Group]) -> bool:
-    """Give each node its share of each group, so that pods that need CPU stand beside those that need memory."""
-    nodes = list(free)
-    for size, count in groups:
-        slots_by_node = [_count_slots(node, size) for node in nodes]
-        pending, open_slots = count, sum(slots_by_node)
-        if pending > open_slots:
-            return False
-        for index, slots in enumerate(slots_by_node):
-            if not pending:
-                break
-            pods = -(-pending * slots // open_slots)
-            nodes[index] = _subtract_pods(nodes[index], size, pods)
-            pending -= pods
-            open_slots -= slots
-    return True
-
-
-def _subtract_pods(free: Size, size: Size, pods: int) -> Size:
-    return free[0] - pods * size[0], free[1] - pods * size[1], free[2] - pods * size[2]
 
 
 # The answer's texts.
@@ -434,10 +359,10 @@ def _describe_shortage(
     _, pods, size, count = max(short)
     text = f"no more than {pods} of {count} pods of {_describe_size(size)} fit"
     if len(required) > 1:
-        text += f" beside the other required pods; all of them request {_describe_size(_sum_requests(required))}"
+        text += f" beside the other required pods; all of them request {_describe_size(sum_requests(required))}"
     yield text if lost is None else f"if {lost.node.name} is lost, {text}"
     if lost is not None and lost.least_moved:
-        moved = _sum_requests(lost.least_moved)
+        moved = sum_requests(lost.least_moved)
         yield f"its own {format_count(moved[2], 'pod')} ({_describe_size(moved)} in total) must move too"
     remaining = [worker for worker in workers if worker is not lost]
     if not remaining:
@@ -453,7 +378,7 @@ def _describe_shortage(
 
 
 def _describe_worker(worker: _Worker, size: Size) -> str:
-    free, slots = worker.most_free, _count_slots(worker.most_free, size)
+    free, slots = worker.most_free, count_slots(worker.most_free, size)
     names = [name for index, name in enumerate(_RESOURCE_NAMES) if free[index] < (slots + 1) * size[index]]
     if slots == worker.node.free.pods:
         names.append("the kubelet's pod limit")
@@ -467,7 +392,7 @@ def _advise_on_workers(
 ) -> str:
     """Count the further workers that are needed, each like the largest one but without the pods that can move."""
     model = max(workers, key=lambda worker: (worker.node.cpu_cores or 0, worker.node.memory_bytes or 0))
-    empty = _sum_requests(((model.most_free, 1), *model.least_moved))
+    empty = sum_requests(((model.most_free, 1), *model.least_moved))
 
     def is_enough(added: int) -> bool:
         shares = (

@@ -21,6 +21,7 @@ from stressor.measure.report.results.soak.end import EarlyEnd, add_late_misses, 
 from stressor.measure.report.results.soak.reboots import find_lost_boot_ids, read_boot_ids, report_reboots
 from stressor.measure.soak.join import join_parts
 from stressor.measure.soak.joined_drift import map_harmless_latencies_s, sample_latencies
+from stressor.measure.soak.need import measure_need
 from stressor.measure.soak.stage_results import get_share, measure_load, measure_stage, split_into_stages
 from stressor.measure.soak.trends import list_memory_floors
 from stressor.measure.workloads.base.analysis import PhaseEvidence
@@ -168,5 +169,6 @@ def _list_segments(journal: Journal, phase: PhaseEvidence, end: EarlyEnd | None)
             end_text = "completed"
         else:
             end_text = "the load did not run as planned"
-        segments.append(SoakSegment(run, from_unix_s, to_unix_s, end_text, get_share(step.params), measure_load(step)))
+        load = replace(measure_load(step), need=measure_need(phase, step))
+        segments.append(SoakSegment(run, from_unix_s, to_unix_s, end_text, get_share(step.params), load))
     return tuple(segments)

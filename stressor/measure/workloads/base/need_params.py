@@ -1,0 +1,75 @@
+"""The parameters with which planning tells the hold of a need what was asked for, and what it could make of that.
+
+A step's parameters are single values, so lists are JSON. They are read from journals too, and a damaged one is empty.
+"""
+
+import json
+from collections.abc import Iterable, Mapping
+from dataclasses import astuple, replace
+from functools import lru_cache
+
+from stressor.access.kube.job import LoadRequirements
+from stressor.base.common.need import RequiredPods
+
+NEEDED_API, NEEDED_STARTS = "needed_api_per_s", "needed_starts_per_s"
+NEEDED_CPU, NEEDED_MEMORY = "needed_cpu", "needed_memory"
+"""As the requirements give them."""
+NEEDED_CORES, NEEDED_BYTES = "needed_cores", "needed_bytes"
+"""The same as amounts, once the nodes' sizes are known."""
+REQUIRED_PODS, SURVIVES_LOSS = "required_pods", "survives_loss"
+
+POD_LAYOUT = "pod_layout"
+"""The pods that each node holds."""
+NEEDED_PODS, LOST_WORKER, CLUSTER_WORKERS = "needed_pods", "lost_worker", "cluster_workers"
+PODS_SAMPLED, PODS_LACK_SLOTS = "pods_sampled", "pods_lack_slots"
+"""Why the layout has fewer pods than are needed and fit. The second: stressor's other pods need those slots."""
+NO_REQUESTS = "no_requests"
+"""The required pods leave no room, so stressor's other pods request nothing."""
+
+PARAMS = (
+    *(NEEDED_API, NEEDED_STARTS, NEEDED_CPU, NEEDED_MEMORY, NEEDED_CORES, NEEDED_BYTES, REQUIRED_PODS, SURVIVES_LOSS),
+    *(POD_LAYOUT, NEEDED_PODS, LOST_WORKER, CLUSTER_WORKERS, PODS_SAMPLED, PODS_LACK_SLOTS, NO_REQUESTS),
+)
+
+type PodLayout = Mapping[str, tuple[RequiredPods, ...]]
+
+
+def format_pods(pods: Iterable[RequiredPods]) -> str:
+    return json.dumps([astuple(group) for group in pods], separators=(",", ":"))
+
+
+def format_layout(layout: PodLayout) -> str:
+    groups_by_node = {node: [astuple(group) for group in pods] for node, pods in layout.items()}
+    return json.dumps(groups_by_node, separators=(",", ":"))
+
+
+def read_required_pods(params: Mapping[str, object]) -> tuple[RequiredPods, ...]:
+    try:
+        return _decode_pods(json.loads(str(params.get(REQUIRED_PODS, "[]"))))
+    except ValueError, TypeError:
+        return ()
+
+
+def read_layout(params: Mapping[str, object]) -> PodLayout:
+    return _parse_layout(str(params.get(POD_LAYOUT, "{}")))
+
+
+@lru_cache(maxsize=8)
+def _parse_layout(text: str) -> PodLayout:
+    """The controller asks at every tick of a fill."""
+    try:
+        return frozendict({node: _decode_pods(groups) for node, groups in dict(json.loads(text)).items()})
+    except ValueError, TypeError:
+        return frozendict()
+
+
+def _decode_pods(groups: Iterable[Iterable[int]]) -> tuple[RequiredPods, ...]:
+    return tuple(RequiredPods(*map(int, group)) for group in groups)
+
+
+def count_pods(pods: Iterable[RequiredPods]) -> int:
+    return sum(group.count for group in pods)
+
+
+def apply_no_requests(needs: LoadRequirements, params: Mapping[str, object]) -> LoadRequirements:
+    return replace(needs, cpu_request_cores=0.0, memory_request_bytes=0) if params.get(NO_REQUESTS) else needs
