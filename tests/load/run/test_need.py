@@ -1,4 +1,4 @@
-"""The pods of a need under the real controller, launcher and pacer, in virtual time, and what the report makes of them."""
+"""The pods of a need under the real controller, launcher and pacer, in virtual time, and their report."""
 
 from dataclasses import replace
 
@@ -73,7 +73,9 @@ def test_one_pod_without_an_address_is_the_clusters_limit(addresses):
 
 
 def test_slow_starts_are_counted_against_the_slo():
-    hold, _ = NeedRun({"n1": (LARGE,)}, ClusterModel(start_s=6.0)).evaluate()
+    run = NeedRun({"n1": (LARGE,)}).run_to_stage(0, Stage.LOADING)
+    run.api.model.start_s = 6.0
+    hold, _ = run.evaluate()
     assert hold.starts.late == hold.starts.count == 10
 
 

@@ -484,10 +484,12 @@ class HeldStep(PacedStep):
     def _begin_hold(self, at_s: float) -> None:
         """A stage with too few pods could not pass (I12), so it gets no other load."""
         ledger = self.ledger
+        # A need has no pod to spare.
+        share = MIN_DELIVERED_RATIO if ledger.schedule.requests_by_node is None else 1.0
         for node in ledger.step.nodes:
             ready, planned = self.pacing.count_pods(ledger, node), pod_fill.count_wanted_pods(ledger, node)
-            if ready < MIN_DELIVERED_RATIO * planned:
-                detail = f"{node} started only {ready} of {planned} pods (limit {MIN_DELIVERED_RATIO:.0%})"
+            if ready < share * planned:
+                detail = f"{node} started only {ready} of {planned} pods (limit {share:.0%})"
                 # Without a stuck pod, the node may only be slow, or stressor may have been.
                 verdict = Verdict.FAIL if pod_fill.is_node_stuck(ledger, node) else Verdict.UNKNOWN
                 self._close(
