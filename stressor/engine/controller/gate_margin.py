@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from statistics import median
 
+from stressor.base.common.need import holds_need
 from stressor.base.common.signal_titles import SIGNAL_TITLES
 from stressor.base.common.text import format_signal_value
 from stressor.base.model.plans import Plan, Step
@@ -39,6 +40,7 @@ MIN_SLOW_SCRAPES = 3
 """In each slow scrape, over 1% of the fsyncs are slow. So three show a slow p99 over 200 fsyncs or more, without the
 wait for that many: a disk that takes 200 ms would need 40 s."""
 _FSYNC_SIGNAL, _FSYNC_MEAN_SIGNAL = "etcd_wal_fsync_p99_s", "etcd_wal_fsync_mean_s"
+_DB_SIZE_SIGNAL = "etcd_db_size_bytes"
 _FSYNC_BUCKET_EDGES_S = tuple(0.001 * 2**exponent for exponent in range(14))
 
 IdleValues = PersistentMap[tuple[str, str], tuple[float, ...]]
@@ -85,10 +87,12 @@ def build_margin_monitors(
 
     `controller.health_checks` has the margin of a health check.
     """
+    # The hold's gate on etcd's size is a search's margin already, and the plan allows its writes to come near it.
+    left_out = (HEALTH_SIGNAL, _DB_SIZE_SIGNAL) if holds_need(step.params) else (HEALTH_SIGNAL,)
     gates = (
         _build_margin_monitor(monitor, "the gate", step, idle)
         for monitor in monitors
-        if monitor.gate.action is GateAction.STOP and monitor.gate.signal != HEALTH_SIGNAL
+        if monitor.gate.action is GateAction.STOP and monitor.gate.signal not in left_out
     )
     trips = (_build_margin_monitor(monitor, "the guard", step, idle) for monitor in _list_trip_monitors(plan))
     margins: list[MarginMonitor] = []

@@ -18,7 +18,7 @@ def record_sample(state: RunState, sample: Sample) -> RunState:
 
 
 def record_margin(state: RunState, at_s: float) -> RunState:
-    """Record the first service that fails while a search's step is not yet judged. A capacity search then ends it."""
+    """Record the first service that fails during a watched step. A capacity search or a need's hold then ends it."""
     search = state.search
     if not search.is_pending or search.failed_service or HEALTH_SIGNAL not in state.plan.sources:
         return state
@@ -33,7 +33,7 @@ def record_margin(state: RunState, at_s: float) -> RunState:
     is_transient = rules is not None and not rules.has_final_margins and not has_failed_before
     if not search.near_gate or search.is_near_gate_transient:
         search = replace(search, near_gate=description, near_signal=HEALTH_SIGNAL, is_near_gate_transient=is_transient)
-    if rules is not None:
+    if rules is not None or state.is_need_hold:
         search = replace(search, recover_by_s=at_s + RECOVERY_LIMIT_S)
     return replace(state, search=search)
 

@@ -19,6 +19,7 @@ from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller import (
     health_checks,
+    need_hold,
     next_step,
     pod_coverage,
     pod_grants,
@@ -83,8 +84,11 @@ def handle_event(state: RunState, event: ev.Event) -> Decision:
     if state.stage in STOPPED_STAGES:
         return stop.handle_event_after_stop(state, event)
     state, effects = add_probe_effects(event, _dispatch_event(state, event))
-    if state.plan.is_adaptive or state.plan.ends_after_outage or isinstance(event, ev.MemoryChecked):
+    if state.needs_step_evidence or isinstance(event, ev.MemoryChecked):
         state = capacity_trial.record_event(search_evidence.record_event(state, event), event)
+    if state.is_need_hold:
+        state, decisions = need_hold.advance_watch(state, event.at_s)
+        effects += decisions
     return state, effects
 
 
@@ -229,7 +233,8 @@ def _advance_stage(state: RunState, at_s: float) -> Decision:
 
 def _find_early_end_reason(state: RunState) -> str:
     faults = state.search.memory.faults
-    reason = faults[0] if faults else state.fill_problem or capacity_trial.find_early_end_reason(state)
+    find_reason = need_hold.find_early_end_reason if state.is_need_hold else capacity_trial.find_early_end_reason
+    reason = faults[0] if faults else state.fill_problem or find_reason(state)
     # Paced pods that cannot start on one node must not go on piling up, so their miss does not wait for LOADING.
     return reason or (state.capacity.load_miss if state.is_paced else "")
 

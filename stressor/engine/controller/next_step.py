@@ -10,6 +10,7 @@ from dataclasses import replace
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import RampStop
 from stressor.engine.controller import effects as fx
+from stressor.engine.controller import need_hold
 from stressor.engine.controller.capacity import search as capacity_search
 from stressor.engine.controller.capacity.evidence import is_memory_check_due, is_probe_data_due, needs_memory_check
 from stressor.engine.controller.capacity.idle_check import advance_idle_check, is_idle_check_due
@@ -39,10 +40,10 @@ def begin_step(state: RunState) -> Decision:
 
 def watch_load(state: RunState) -> RunState:
     """Start collecting the evidence of the current step, if a decision depends on it."""
-    if not state.plan.is_adaptive and not state.plan.ends_after_outage:
+    if not state.needs_step_evidence:
         return replace(state, search=SearchState())
     step, old = state.step, state.search
-    is_pending = step.phase in state.plan.ramps or step.phase in state.plan.stall_repeat_phases
+    is_pending = step.phase in state.plan.ramps or step.phase in state.plan.stall_repeat_phases or state.is_need_hold
     margins = build_margin_monitors(state.plan, step, state.monitors, old.idle_values) if is_pending else MonitorSet()
     search = SearchState(
         outages=old.outages.begin_step(state.stage_since_s),
@@ -53,7 +54,8 @@ def watch_load(state: RunState) -> RunState:
         probe_until_s=old.probe_until_s,
         stalled_phase=old.stalled_phase,
     )
-    return replace(state, search=search)
+    state = replace(state, search=search)
+    return need_hold.begin_watch(state) if state.is_need_hold else state
 
 
 def advance_idle_period(state: RunState, at_s: float) -> tuple[RunState, tuple[fx.Effect, ...], bool]:
@@ -83,6 +85,8 @@ def _decide_next_step(state: RunState, at_s: float) -> Decision:
     ramp = state.plan.ramps.get(state.step.phase)
     if ramp is not None:
         return capacity_search.decide_next_step(state, ramp, at_s)
+    if state.is_need_hold:
+        return prepare_next_step(need_hold.end_watch(state), at_s)
     state, decision = _decide_repeat_after_stall(state)
     state = replace(state, search=replace(state.search, is_pending=False, hold=Hold(), windows=()))
     state, skipped = prepare_next_step(state, at_s)

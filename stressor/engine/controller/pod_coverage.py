@@ -11,6 +11,7 @@ from stressor.base.model.proof_order import has_survivors
 from stressor.engine.controller import events as ev
 from stressor.engine.controller import rate_limit
 from stressor.engine.controller.events import PodFinding
+from stressor.engine.controller.parts import find_fill_part
 from stressor.engine.controller.state import RunState, UnseenLoad
 from stressor.engine.controller.traits import LoadOrigin, TraitsByKind
 
@@ -30,6 +31,9 @@ def has_pods(step: Step, traits: TraitsByKind) -> bool:
 def expect_pods(state: RunState) -> RunState:
     """The state for a step that is starting: no guard has seen its load yet. Paced pods are expected once granted."""
     nodes = state.step.nodes if has_pods(state.step, state.traits) and not state.is_paced else ()
+    if fill := find_fill_part(state.step):
+        # The other nodes get no pod before `soak_stages.add_load`, so the API could show nothing about them.
+        nodes = fill.nodes
     return replace(state, unseen=frozenset(nodes), pod_checks={})
 
 

@@ -23,7 +23,10 @@ def add_load(state: RunState, at_s: float) -> Decision:
     remaining_s = (state.load_since_s or 0.0) + state.step.deadline_s - at_s
     step = replace(remove_fill_part(state.step), deadline_s=min(state.step.load_deadline_s, remaining_s))
     state = replace(state.enter_stage(Stage.STARTING, at_s), is_load_added=True, filled_s=None, last_scan_s=None)
-    return replace(state, arrivals_until_s=at_s + START_BY_S), (fx.AddLoad(step, at_s),)
+    fill = find_fill_part(state.step)
+    assert fill is not None
+    unseen = state.unseen | (set(step.nodes) - set(fill.nodes))
+    return replace(state, arrivals_until_s=at_s + START_BY_S, unseen=unseen), (fx.AddLoad(step, at_s),)
 
 
 def count_filled_nodes(state: RunState, event: ev.Event) -> ev.Event:

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import partial
 
+from stressor.base.common.need import holds_need
 from stressor.base.common.search_results import SearchTrial
 from stressor.base.model.outcomes import PROVEN, HostProof, LoadResult, PendingPod, StopReason, Verdict
 from stressor.base.model.plans import Plan, Step
@@ -158,6 +159,17 @@ class RunState:
     @property
     def is_paced(self) -> bool:
         return self.traits[self.step.kind].schedule_pods is not None
+
+    @property
+    def is_need_hold(self) -> bool:
+        return holds_need(self.step.params)
+
+    @property
+    def needs_step_evidence(self) -> bool:
+        """Whether a decision may depend on idle values, margins or outages."""
+        if self.plan.is_adaptive or self.plan.ends_after_outage:
+            return True
+        return any(holds_need(step.params) for step in (self.step, *self.upcoming_steps))
 
     @property
     def is_pod_fill(self) -> bool:

@@ -3,7 +3,7 @@
 import pytest
 
 from stressor.base.model.outcomes import LoadResult, Termination, Verdict
-from stressor.engine.controller.capacity.trial import _describe_margin, _is_margin_transient
+from stressor.engine.controller.capacity.trial import _is_margin_transient, describe_margin
 from stressor.engine.controller.state import RunState, Stage
 from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.measure.registry import TRAITS_BY_KIND
@@ -20,5 +20,5 @@ from stressor.measure.registry import TRAITS_BY_KIND
 def test_every_termination_bars_the_level_and_names_its_own_cause(termination: Termination, cause: str) -> None:
     result = LoadResult("n1", Verdict.UNKNOWN, {}, ("the kubelet's message",), termination)
     state = RunState(make_plan(make_step(nodes=("n1",))), Stage.COOLING, 0.0, TRAITS_BY_KIND, finished=(result,))
-    assert _describe_margin(state) == f"the load on n1 {cause}: the kubelet's message"
+    assert describe_margin(state) == f"the load on n1 {cause}: the kubelet's message"
     assert not _is_margin_transient(state)

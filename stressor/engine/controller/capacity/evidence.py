@@ -33,7 +33,9 @@ def record_event(state: RunState, event: ev.Event) -> RunState:
         case ev.LoadSeen() | ev.Tick() if search.is_pending and math.isinf(search.hold.from_s):
             search = _begin_hold(state, event.at_s)
         case ev.LoadFinished() if search.is_pending and state.finished and event.at_s < search.hold.to_s:
-            search = replace(search, hold=Hold(min(search.hold.from_s, event.at_s), event.at_s))
+            # The other loads of a need go on when one of them ends, so they must still be watched.
+            if not state.is_need_hold:
+                search = replace(search, hold=Hold(min(search.hold.from_s, event.at_s), event.at_s))
         case _:
             pass
     return state if search is state.search else state.with_changes(search=search)
@@ -42,7 +44,7 @@ def record_event(state: RunState, event: ev.Event) -> RunState:
 def _record_probe_windows(state: RunState, event: ev.ProbeMeasured) -> SearchState:
     search = state.search
     windows = search.windows
-    if search.is_pending and state.step.phase not in state.plan.ramps:
+    if search.is_pending and state.step.phase in state.plan.stall_repeat_phases:
         hold = search.hold
         windows += tuple(window for window in event.windows if hold.from_s <= window.from_s < hold.to_s)
     return replace(
@@ -61,7 +63,7 @@ def _record_sample(state: RunState, sample: Sample) -> SearchState:
         if not is_before_phase or state.capacity.passed_idle:
             return search
         return replace(search, idle_values=record_idle_value(search.idle_values, sample))
-    search = record_margins(search, sample)
+    search = record_margins(search, sample, ignores_transient=state.is_need_hold)
     if sample.signal == LEADER_CHANGES_SIGNAL and sample.value:
         return replace(search, has_leader_changed=True)
     if sample.signal == _IS_LEADER_SIGNAL and sample.value is not None:
@@ -70,11 +72,11 @@ def _record_sample(state: RunState, sample: Sample) -> SearchState:
     return search
 
 
-def record_margins(search: SearchState, sample: Sample) -> SearchState:
+def record_margins(search: SearchState, sample: Sample, *, ignores_transient: bool = False) -> SearchState:
     """Apply a sample to the step's margins, and keep the first one that is reached."""
     margins, reached = check_margins(search.margins, sample)
     search = replace(search, margins=margins)
-    if reached is None:
+    if reached is None or (reached.is_transient and ignores_transient):
         return search
     # A transient margin lets the level run again, so it must not hide a sustained one that follows.
     replaces_transient = search.is_near_gate_transient and not reached.is_transient

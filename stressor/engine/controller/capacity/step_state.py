@@ -39,6 +39,7 @@ class SearchState:
     `failed_service`: the health check that failed during the step. Its gate is excused until `recover_by_s`.
     `probe_until_s`: the end of the last probe window of each server.
     `stalled_phase` has already repeated a step after a stall.
+    `has_recorded_stop`: the hold of the need ends early, and the journal says why.
     """
 
     hold: Hold = Hold()
@@ -59,3 +60,4 @@ class SearchState:
     recover_by_s: float = -math.inf
     probe_until_s: Mapping[str, float] = field(default_factory=dict)
     stalled_phase: str = ""
+    has_recorded_stop: bool = False

@@ -31,7 +31,7 @@ from stressor.engine.controller.capacity.step_state import compute_probe_wait_s
 from stressor.engine.controller.capacity.trial_limits import STEERING_PURPOSES, compute_trial_s, count_allowed_misses
 from stressor.engine.controller.gate_margin import READY_SIGNAL, describe_unanswered_server
 from stressor.engine.controller.quorum import LEADER_CHANGES_SIGNAL
-from stressor.engine.controller.state import RunState, Stage
+from stressor.engine.controller.state import LOAD_STAGES, RunState, Stage
 
 MIN_HELD_SHARE, MIN_STEERING_HELD_SHARE = 0.8, 0.5
 """Of a trial's length, with the load on all nodes. They do not start together."""
@@ -92,10 +92,15 @@ def record_event(state: RunState, event: ev.Event) -> RunState:
     elif state.search.is_pending and math.isinf(capacity.requests.from_s) and state.seen:
         # Misses count from the first load on, so that a warm-up cannot hide them.
         capacity = replace(capacity, requests=open_request_log(state.plan, state.step.phase, event.at_s))
-    elif isinstance(event, ev.Tick) and state.stage is Stage.LOADING and not capacity.probe_silence:
+    elif isinstance(event, ev.Tick) and _has_load(state) and not capacity.probe_silence:
         silence = describe_probe_silence(state, event.at_s)
         capacity = replace(capacity, probe_silence=silence) if silence else capacity
     return state if capacity is state.capacity else replace(state, capacity=capacity)
+
+
+def _has_load(state: RunState) -> bool:
+    """The pods of a fill are load too, long before the step's own load is seen."""
+    return state.stage is Stage.LOADING or (state.step.has_fill and state.stage in LOAD_STAGES)
 
 
 def _record_unanswered_server(state: RunState, at_s: float) -> RunState:
@@ -143,7 +148,7 @@ def find_early_end_reason(state: RunState) -> str:
     running = state.capacity.running
     if running is None or not state.search.is_pending:
         return ""
-    margin = _describe_margin(state)
+    margin = describe_margin(state)
     # A miss is no emergency. Load that has not appeared everywhere could start late, which would delay the proof.
     if margin or state.stage is not Stage.LOADING:
         return margin
@@ -153,10 +158,10 @@ def find_early_end_reason(state: RunState) -> str:
 
 def is_kill_needed(state: RunState) -> bool:
     """Return whether load that ends early may not drain: it reached a margin, or nothing would show one (I4)."""
-    return bool(_describe_margin(state) or state.capacity.probe_silence)
+    return bool(describe_margin(state) or state.capacity.probe_silence)
 
 
-def _describe_margin(state: RunState) -> str:
+def describe_margin(state: RunState) -> str:
     requests = state.capacity.requests
     if state.search.has_leader_changed:
         # A second change within five minutes fires a gate.
@@ -220,7 +225,7 @@ def judge_step(state: RunState, ramp: Ramp, running: RunningTrial) -> SearchTria
     elif state.is_pod_fill:
         trial = _add_fill_requests(state, running, trial)
     trial = replace(trial, from_s=state.load_since_s or 0.0, achieved=_find_achieved(state, ramp.rules.achieved_metric))
-    if margin := _describe_margin(state):
+    if margin := describe_margin(state):
         signal = LEADER_CHANGES_SIGNAL if state.search.has_leader_changed else state.search.near_signal
         trial = replace(trial, outcome=TrialOutcome.MARGIN, detail=margin, margin_signal=signal)
         return replace(trial, is_transient=_is_margin_transient(state), failed_service=state.search.failed_service)
