@@ -54,7 +54,7 @@ def run_and_abort(bed: LabHarness, path: Path, step: int) -> Iterator[RunProcess
         run.clean_up()
 
 
-@pytest.mark.parametrize("kind", [entry.kind for entry in WORKLOADS])
+@pytest.mark.parametrize("kind", [entry.kind for entry in WORKLOADS if entry.kind != "service_traffic"])
 def test_aborted_run_keeps_results_leaves_nothing_and_can_rerun(bed: LabHarness, tmp_path: Path, kind: str) -> None:
     (path := tmp_path / "phases.yaml").write_text(build_suite(kind))
     before, last = _list_leftovers(bed), 0 if kind == "control_plane" else 1

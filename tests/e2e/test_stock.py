@@ -97,7 +97,8 @@ def user(tmp_path_factory):
 
 @pytest.mark.ci
 def test_the_tests_here_cover_every_workload_kind():
-    assert {*SMOKE_KINDS, *OTHER_KINDS} == {workload.kind for workload in WORKLOADS}
+    """`service_traffic` runs only as a part of a soak, which test_readiness.py covers."""
+    assert {*SMOKE_KINDS, *OTHER_KINDS, "service_traffic"} == {workload.kind for workload in WORKLOADS}
 
 
 @pytest.mark.ci

@@ -349,6 +349,8 @@ class MemoryApi:
         if obj["kind"] == "Namespace":
             account = {"kind": "ServiceAccount", "metadata": {"name": "default"}}
             self._store_object(f"{path}/{obj['metadata']['name']}/serviceaccounts", account)
+        elif obj["kind"] == "Service":
+            obj["spec"]["clusterIP"] = "10.96.0.80"
         elif obj["kind"] == "ResourceQuota":
             obj["status"] = {"hard": obj["spec"]["hard"]}
         elif obj["kind"] == "Job":

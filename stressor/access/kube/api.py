@@ -339,6 +339,13 @@ class ApiKube(ReadOnlyKube):
         request = self._build_create_request(build_priority_class(), {})
         self._request_json(request, RequestBudget("create priority class", deadline_s))
 
+    def create_service(self, manifest: Mapping[str, object], *, deadline_s: float) -> str:
+        stored = self._create_or_adopt(manifest, RequestBudget("create service", deadline_s))
+        address = (stored.get("spec") or {}).get("clusterIP")
+        if not isinstance(address, str) or address in ("", "None"):
+            raise KubeError("create service: it got no cluster IP: check the admission webhooks for Services")
+        return address
+
     def create_job(self, manifest: Mapping[str, object], *, deadline_s: float) -> JobFacts:
         budget = RequestBudget("create job", deadline_s)
         stored = self._create_or_adopt(manifest, budget)

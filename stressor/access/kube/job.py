@@ -21,9 +21,12 @@ from stressor.base.model.signals import Toleration
 MIB = 1024 * 1024
 PEER = "PEER"
 """Command-line placeholder for the server pod's address."""
+SERVICE, NEIGHBOURS = "SERVICE", "NEIGHBOURS"
+"""Placeholders for the Service's address, and for POSITION=ADDRESS of the pods on neighbouring nodes of the step."""
+SERVICE_NAME, SERVICE_PORT = "stressor", 8080
 
 
-@wire.names(optional=["reads_api", "writes_api"])
+@wire.names(optional=["reads_api", "writes_api", "has_service"])
 @dataclass(frozen=True, slots=True)
 class LoadRequirements:
     """Requests, limits and placement of one load container.
@@ -36,7 +39,8 @@ class LoadRequirements:
     unlimited). Kubernetes does not enforce these three limits.
 
     `server` is the command for the pod on the step's first node. The other pods start once it has an address, which
-    replaces PEER.
+    replaces PEER. With `has_service`, that first pod has the same command as the others, and is the only endpoint of
+    the run's Service.
 
     With `on_host` there is no pod: the load runs on the node in a transient scope, and the other fields do not apply.
     With `from_here`, stressor itself sends requests to the node's API server or etcd.
@@ -66,6 +70,7 @@ class LoadRequirements:
     may_wait: bool = False
     reads_api: bool = False
     writes_api: bool = False
+    has_service: bool = False
 
     @property
     def privileged_feature(self) -> str:
@@ -77,6 +82,7 @@ class LoadRequirements:
 
 RUN_LABEL = "stressor.dev/run"
 STEP_LABEL = "stressor.dev/step"
+ENDPOINT_LABEL = "stressor.dev/endpoint"
 PHASE_ANNOTATION = "stressor.dev/phase"
 NODE_ANNOTATION = "stressor.dev/node"
 ABORT_ANNOTATION = "stressor.dev/abort-command"
@@ -151,6 +157,7 @@ def build_job_manifest(
     needs: LoadRequirements,
     tolerations: Sequence[Toleration] = (),
     number: int | None = None,
+    is_endpoint: bool = False,
 ) -> Manifest:
     """Build the Job for one step on one node. The first pod that fails ends the Job; nothing is retried.
 
@@ -167,6 +174,8 @@ def build_job_manifest(
         pod["tolerations"] = [_render_toleration(toleration) for toleration in tolerations]
     pod["containers"] = [_build_container(run, image, argv, start_by_unix_s, end_by_unix_s, needs)]
     labels = _build_labels(run) | {STEP_LABEL: str(step.index)}
+    if is_endpoint:
+        labels[ENDPOINT_LABEL] = "true"
     annotations = {PHASE_ANNOTATION: step.phase, NODE_ANNOTATION: node}
     return {
         "apiVersion": "batch/v1",
@@ -210,6 +219,7 @@ def build_namespace_manifests(
     host_path: bool,
     host_network: bool = False,
     pods: int | None = None,
+    services: int = 0,
     annotations: Mapping[str, str] | None = None,
 ) -> tuple[Manifest, ...]:
     """Build the run's namespace and a quota that allows only `jobs` Jobs and `pods` pods (default: one per Job).
@@ -218,7 +228,7 @@ def build_namespace_manifests(
     """
     level = get_security_level(host_path=host_path, host_network=host_network)
     security = dict.fromkeys((ENFORCE_LABEL, WARN_LABEL), level)
-    hard = {"pods": str(jobs if pods is None else pods), "count/jobs.batch": str(jobs), "services": "0"}
+    hard = {"pods": str(jobs if pods is None else pods), "count/jobs.batch": str(jobs), "services": str(services)}
     return (
         {
             "apiVersion": "v1",
@@ -236,6 +246,20 @@ def build_namespace_manifests(
             "spec": {"hard": hard | dict.fromkeys(_RESTARTING_KINDS, "0")},
         },
     )
+
+
+def build_service_manifest(run: str, namespace: str) -> Manifest:
+    """Build the run's one Service. It is reachable only inside the cluster, and is deleted with the namespace."""
+    return {
+        "apiVersion": "v1",
+        "kind": "Service",
+        "metadata": {"name": SERVICE_NAME, "namespace": namespace, "labels": _build_labels(run)},
+        "spec": {
+            "type": "ClusterIP",
+            "selector": {RUN_LABEL: run, ENDPOINT_LABEL: "true"},
+            "ports": [{"name": "http", "port": SERVICE_PORT}],
+        },
+    }
 
 
 def build_run_annotations(*, run: str, owner: str, end: str, abort_command: str) -> Mapping[str, str]:

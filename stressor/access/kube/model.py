@@ -664,6 +664,10 @@ class Kube(Protocol):
         """Create the load's PriorityClass. Raises KubeRefused (409) if a class has its name."""
         ...
 
+    def create_service(self, manifest: Mapping[str, object], *, deadline_s: float) -> str:
+        """Create a Service and return its cluster IP; idempotent."""
+        ...
+
     def create_job(self, manifest: Mapping[str, object], *, deadline_s: float) -> JobFacts:
         """Create a Job; idempotent. Raises AdmissionChanged if admission changed its safety-relevant fields.
 

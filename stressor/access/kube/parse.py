@@ -562,6 +562,7 @@ def get_kind_path(kind: str, namespace: str) -> str:
         "Pod": f"{namespace_path}/pods",
         "ConfigMap": f"{namespace_path}/configmaps",
         "Secret": f"{namespace_path}/secrets",
+        "Service": f"{namespace_path}/services",
         "ResourceQuota": f"{namespace_path}/resourcequotas",
         "Job": f"/apis/batch/v1/namespaces/{namespace}/jobs",
         "Role": f"/apis/rbac.authorization.k8s.io/v1/namespaces/{namespace}/roles",

@@ -154,7 +154,7 @@ class PodAdmission:
 
         A policy engine may add them to every new namespace, so preflight cannot see them.
         """
-        if needs.host_network or not (needs.server or needs.reads_api):
+        if needs.host_network or not (needs.server or needs.has_service or needs.reads_api):
             return
         try:
             names = self.kube.list_network_policies(namespace, deadline_s=_POLICY_LIST_DEADLINE_S)

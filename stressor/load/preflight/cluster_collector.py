@@ -212,6 +212,8 @@ class ClusterChecker:
             calico=CALICO_GROUP in groups and network_spec.KIND in kinds,
             api_load=any(is_apiserver_load(load, TRAITS_BY_KIND) for load in loads),
             kubelet_metrics=any(cost.counts_kubelet_work for cost in costs),
+            service=any(need.has_service for need in needs),
+            network_policies=any(need.has_service for need in needs),
             api_pods=needs_reader_role(needs),
             api_pod_writes=needs_writer_role(needs),
             ceph=self.inventory.ceph_conf_path is not None,

@@ -60,6 +60,7 @@ from stressor.measure.workloads.control_plane.gateway_driver import EtcdGateway,
 from stressor.measure.workloads.density.collector import ImagePullCollector
 from stressor.measure.workloads.memory.collector import MemoryCollector
 from stressor.measure.workloads.network.collector import NetworkCollector
+from stressor.measure.workloads.service_traffic.collector import TrafficPolicyCollector
 from stressor.safety.abort.factory import create_ssh_killer
 from stressor.safety.abort.kill import SshKiller
 from stressor.safety.cluster.api_servers import ApiServers
@@ -310,4 +311,5 @@ def _build_node_observers(
     network = NetworkCollector(
         plan, hosts, hostname, kube, connect_with_fallback, record_fact, launcher.halted, request.hypervisors
     )
-    return memory.observe_event, images.observe_event, network.observe_event
+    policies = TrafficPolicyCollector(plan.namespace, kube, record_fact)
+    return memory.observe_event, images.observe_event, network.observe_event, policies.observe_event

@@ -74,7 +74,9 @@ def format_neighbours(nodes: Sequence[str], node: str, addresses: Mapping[str, s
     """Return POSITION=ADDRESS for the nodes before and after `node` in the ring, if their pods have an address."""
     own = nodes.index(node)
     positions = sorted({(own - 1) % len(nodes), (own + 1) % len(nodes)})
-    return " ".join(f"{position}={addresses[nodes[position]]}" for position in positions if nodes[position] in addresses)
+    return " ".join(
+        f"{position}={addresses[nodes[position]]}" for position in positions if nodes[position] in addresses
+    )
 
 
 def split_batches(nodes: Sequence[str]) -> Iterator[Sequence[str]]:

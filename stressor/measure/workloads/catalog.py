@@ -12,6 +12,7 @@ _PACKAGES = (
     "network",
     "control_plane",
     "api",
+    "service_traffic",
     "api_distributed",
     "density",
     "pods_held",

@@ -59,6 +59,7 @@ def list_permissions(profile: RbacProfile, extras: ExtraPermissions) -> tuple[Ac
         "",
         storage_class=True,
         api_load=True,
+        service=True,
         kubelet_metrics=True,
         api_pods=extras.api_pods,
         api_pod_writes=extras.api_pods,

@@ -8,7 +8,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
 from stressor.access.kube.api_reader_role import list_reader_role_permissions, list_writer_role_permissions
-from stressor.access.kube.job import LEASE_NAME
+from stressor.access.kube.job import LEASE_NAME, SERVICE_NAME
 from stressor.access.kube.model import (
     ADMISSION_GROUP,
     CALICO_GROUP,
@@ -44,6 +44,7 @@ def list_run_permissions(
     api_load: bool = False,
     api_pods: bool = False,
     api_pod_writes: bool = False,
+    service: bool = False,
     kubelet_metrics: bool = False,
     calico: bool = False,
     network_policies: bool = False,
@@ -57,6 +58,7 @@ def list_run_permissions(
 
     The flags add permissions for volumes, OpenShift cluster quotas, Ceph volume lookup, API load, Calico and Rancher.
     `api_pods` and `api_pod_writes` give generator pods their Roles.
+    `service` is for the one Service of a soak's `service_traffic`.
     `kubelet_metrics` lets a fill count the kubelet's work.
     `network_policies` lets a run name the policies that may block its pods.
     `webhooks` is for the check of that name, which reports a missing permission itself.
@@ -73,6 +75,7 @@ def list_run_permissions(
         *(_list_api_load_permissions(namespace) if api_load else ()),
         *(list_reader_role_permissions(namespace) if api_pods else ()),
         *(list_writer_role_permissions(namespace) if api_pod_writes else ()),
+        *(_list_service_permissions(namespace) if service else ()),
         *_list_lock_permissions(),
         *_list_monitoring_permissions(),
         *((AccessQuery("get", "nodes", subresource="metrics", is_optional=True),) if kubelet_metrics else ()),
@@ -147,6 +150,12 @@ def _list_api_load_permissions(namespace: str) -> Iterator[AccessQuery]:
         yield AccessQuery(verb, "configmaps", namespace=namespace)
 
 
+def _list_service_permissions(namespace: str) -> Iterator[AccessQuery]:
+    """The Service is deleted with its namespace."""
+    yield AccessQuery("create", "services", namespace=namespace)
+    yield AccessQuery("get", "services", namespace=namespace, name=SERVICE_NAME)
+
+
 def _list_lock_permissions() -> Iterator[AccessQuery]:
     group = "coordination.k8s.io"
     # RBAC cannot restrict `create` by name.
@@ -204,6 +213,11 @@ def _report_denied(results: Sequence[AccessResult]) -> Iterator[CheckFinding]:
 
 
 def _suggest_role(resource: str, verbs: Sequence[str], results: Sequence[AccessResult]) -> str:
+    if resource == "services":
+        return (
+            "the test of DNS and Services needs one Service, which the role of 0.5.0 does not allow: "
+            "apply the role from `stressor manifests rbac --profile run` again, with the same options"
+        )
     group = resource.partition(".")[2]
     is_for_roles = group == RBAC_GROUP or (resource == "configmaps" and "patch" in verbs)
     is_for_api_pods = is_for_roles and any(result.query.resource == "roles" for result in results)
