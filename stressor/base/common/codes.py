@@ -197,6 +197,13 @@ class Code:
         "pod-leftovers-growing", _FAULT, problem="Ended pods leave more and more behind on their nodes"
     )
     CONTROL_PLANE_NOT_WATCHED = _declare("control-plane-not-watched", _JUDGED, Trait.NOTE | Trait.CAVEAT)
+    INOTIFY_INSTANCES_HIGH = _declare(
+        "inotify-instances-high", _RISK, Trait.CLUSTER_ADVICE, "A full node has few inotify instances left"
+    )
+    CONNTRACK_TABLE_HIGH = _declare(
+        "conntrack-table-high", _RISK, Trait.CLUSTER_ADVICE, "A node's conntrack table is nearly full"
+    )
+    KERNEL_LIMITS_UNKNOWN = _declare("kernel-limits-unknown", _METHOD, Trait.NOTE)
     CPU_PRESSURE_JUMP = _declare("cpu-pressure-jump", _RESULT, Trait.NOTE | Trait.CAVEAT)
     PRESSURE_RISE_UNCONFIRMED = _declare("pressure-rise-unconfirmed", _METHOD, Trait.NOTE | Trait.LONGER_HOLD)
     SOAK_API_SATURATED = _declare(
@@ -218,6 +225,9 @@ class Code:
     SOAK_LOAD_UNKNOWN = _declare("soak-load-unknown", _METHOD, Trait.NOTE)
     SOAK_LEVEL_DERIVED = _declare("soak-level-derived", _RESULT, Trait.NOTE)
     SOAK_PART_LEFT_OUT = _declare("soak-part-left-out", _JUDGED, Trait.NOTE)
+    NEED_MARGIN = _declare("need-margin", _FAULT, problem="The cluster neared a safety limit under the needed load")
+    NEED_SLOW_READS = _declare("need-slow-reads", _FAULT, problem="Reads from the API fail or take too long")
+    NEED_POD_ADDRESSES = _declare("need-pod-addresses", _FAULT, problem="A node has too few addresses for its pods")
     SOAK_EVENTS_CONTEXT = _declare("soak-events-context", _RESULT, Trait.NOTE)
     SOAK_EVENTS_UNKNOWN = _declare("soak-events-unknown", _DOUBT)
     SOAK_CHURN = _declare("soak-churn", _RESULT, Trait.NOTE | Trait.HEADLINE)
@@ -267,6 +277,10 @@ _declare_all(
 )
 _declare_all(_FAULT, "soak-pods-lost", "Pods did not start, or did not stay Ready")
 _declare_all(_FAULT, "pod-network-unreachable", "Pods on different nodes cannot connect to each other")
+_declare_all(_FAULT, "pod-network-large-packets-lost", "Large packets are lost between pods on different nodes")
+_declare_all(_FAULT, "service-unreachable", "Pods cannot reach a Service")
+_declare_all(_FAULT, "dns-lookups-failed", "DNS lookups fail")
+_declare_all(_SLOWNESS, "dns-lookups-slow", "DNS lookups are too slow")
 _declare_all(_SLOWNESS, "soak-churn-failed", "New pods start too slowly beside a steady load")
 _declare_all(_SLOWNESS, "pressure-rising", "A node comes under more and more pressure at a steady load")
 _declare_all(_DOUBT, """api-latency-not-recovered fio-out-of-space""")

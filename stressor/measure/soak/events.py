@@ -18,6 +18,7 @@ from stressor.base.objective.render import format_time
 from stressor.measure.soak import events_model as model
 from stressor.measure.soak.events_model import Cause, CoverageGap, HostScope, Poll, PolledEvent
 from stressor.measure.soak.events_signals import list_leader_changes, list_readiness_flaps
+from stressor.measure.soak.kernel_limits import report_kernel_limits
 from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence
 from stressor.measure.workloads.base.host_memory import UNIDENTIFIED_OOM_KILL
 
@@ -141,6 +142,7 @@ def evaluate_events(phase: PhaseEvidence) -> SoakEvents:
     for template, events in _group_events(polls, phase.anchor_unix_s).items():
         findings.append(replace(template, text=f"{template.text}: {_describe_events(events)}"))
         timeline += events
+    findings += report_kernel_limits(phase.steps)
     shown = limit_timeline(timeline)
     omitted = len(timeline) - len(shown) + sum(poll.omitted for poll in polls)
     if omitted:

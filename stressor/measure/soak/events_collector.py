@@ -15,6 +15,7 @@ from stressor.access.kube.model import Kube, NodeFacts
 from stressor.access.ssh.base import Remote
 from stressor.base import wire
 from stressor.base.common.clock import Clock
+from stressor.base.common.need import holds_need
 from stressor.base.model.hosts import Host, Role
 from stressor.base.model.outcomes import StopReason
 from stressor.base.model.plans import Step
@@ -25,6 +26,7 @@ from stressor.engine.controller.state import LOAD_STAGES, RunState, Stage
 from stressor.measure.soak import events_model as model
 from stressor.measure.soak.events_api import ApiPoller
 from stressor.measure.soak.events_hosts import HostPoller, is_control_plane_or_etcd
+from stressor.measure.soak.kernel_limits import READS_KERNEL_LIMITS
 from stressor.measure.soak.light_load import sum_node_sizes
 from stressor.measure.soak.node_state import NodeRecorder, compute_poll_period_s
 from stressor.measure.soak.parts import get_spec
@@ -36,6 +38,8 @@ MAX_EVENTS_PER_CAUSE = 50
 """Per step, cause, scope and tested host, so that a flood of harmless events never displaces one that counts."""
 FINAL_ATTEMPTS, RETRY_DELAY_S = 3, 2.0
 """No later poll covers the last one, so it is retried."""
+FIRST_LIMITS_AFTER_S = 120.0
+"""Of the hold, or half of a shorter one. A closed connection stays in the conntrack table for this long."""
 
 
 @dataclass(slots=True)
@@ -79,6 +83,9 @@ class _PollRunner:
 class _StepPolls:
     api: _PollRunner
     hosts: _PollRunner
+    nodes: NodeRecorder
+    reads_limits: bool
+    limits_due_s: float | None = None
 
 
 @dataclass(slots=True)
@@ -101,6 +108,8 @@ class SoakEventCollector:
         self._ended_uids.setdefault(node, set()).add(uid)
 
     def observe_event(self, state: RunState, event: ev.Event, _effects: tuple[fx.Effect, ...]) -> None:
+        if self._polls is not None and self._polls.reads_limits:
+            _schedule_limits(self._polls, state, event.at_s)
         if state.stop is not None:
             # From here on, polls start no login or request that could compete with the kill.
             self._stopped.set()
@@ -140,7 +149,10 @@ class SoakEventCollector:
             record(model.SIZES_TOPIC, sum_node_sizes(nodes, step.nodes))
 
         tested = self._list_tested_hosts(step)
-        record(model.HOSTS_TOPIC, {"unloaded": sorted(set(guarded) - tested), "reads_node_programs": True})
+        unloaded, reads_limits = sorted(set(guarded) - tested), step.has_fill or holds_need(step.params)
+        record(
+            model.HOSTS_TOPIC, {"unloaded": unloaded, "reads_node_programs": True, READS_KERNEL_LIMITS: reads_limits}
+        )
         hosts_by_label = {label: name for name, label in self.hostnames.items()}
         api = ApiPoller(self.kube, self.clock, at_s, tested, hosts_by_label, record_sizes)
         ending = [part for part in step.parts if get_spec(part).has_ending_pods]
@@ -153,6 +165,8 @@ class SoakEventCollector:
         return _StepPolls(
             api=_PollRunner(api.poll, partial(record, model.API_POLL_TOPIC), model.POLL_PERIOD_S),
             hosts=_PollRunner(hosts.poll, partial(record, model.HOST_POLL_TOPIC), host_period_s),
+            nodes=nodes,
+            reads_limits=reads_limits,
         )
 
     def _list_tested_hosts(self, step: Step) -> frozenset[str]:
@@ -163,6 +177,20 @@ class SoakEventCollector:
             if is_control_plane_or_etcd(host):
                 names.add(host.name)
         return frozenset(names)
+
+
+def _schedule_limits(polls: _StepPolls, state: RunState, at_s: float) -> None:
+    """Have the kernel limits read while the pods are held, and at most every five minutes (I10)."""
+    if state.stop is not None or state.stage is not Stage.LOADING or state.is_draining:
+        # A node without its pods would seem to have room to spare.
+        polls.nodes.limits_due = set()
+    elif polls.limits_due_s is None:
+        polls.limits_due_s = at_s + state.step.warm_up_s + min(FIRST_LIMITS_AFTER_S, state.step.hold_s / 2)
+    elif at_s >= polls.limits_due_s and not polls.hosts.lock.locked():
+        polls.limits_due_s = at_s + model.POLL_PERIOD_S
+        polls.nodes.limits_due = set(state.step.nodes)
+        # The next regular poll may come after the hold.
+        polls.hosts.due_s = at_s
 
 
 def _is_waiting_for_host(state: RunState, at_s: float) -> bool:

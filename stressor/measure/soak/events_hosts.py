@@ -12,6 +12,7 @@ from stressor.base.common.clock import Clock
 from stressor.base.common.framing import ScriptFacts, build_script_query, parse_unsigned_int
 from stressor.base.model.hosts import Host, Role
 from stressor.measure.soak.events_model import Cause, CoverageGap, HostScope, Poll, PolledEvent, clamp_time
+from stressor.measure.soak.kernel_limits import KERNEL_LIMITS_SCRIPT, LimitUsage, parse_kernel_limits
 from stressor.measure.soak.node_state import NodeRecorder, list_restarts
 from stressor.measure.workloads.base import kernel_log
 from stressor.measure.workloads.base.driver import API_PROCESS_SCRIPT, PROCESS_QUERY_TIMEOUT_S
@@ -53,6 +54,7 @@ class _HostReading:
     """`kill_count` counts from `boot_s`. Each of the `api_servers` is a pid and a start time.
 
     Only a loaded or control-plane node has `counters`, and only one with churn has `leftovers`.
+    `limits` is None unless they were due.
     """
 
     at_s: float
@@ -62,6 +64,7 @@ class _HostReading:
     api_servers: tuple[str, ...]
     counters: HostCounters | None
     leftovers: set[Leftover] | None
+    limits: list[LimitUsage] | None
 
     def get_kill_time(self, kill: _OomKill) -> float | None:
         return None if kill.uptime_s is None else self.boot_s + kill.uptime_s
@@ -101,6 +104,8 @@ class HostPoller:
                 )
             self._readings[name] = reading
             self.nodes.add_reading(name, reading.at_s, reading.counters, reading.leftovers)
+            if reading.limits is not None:
+                self.nodes.record_limits(name, reading.limits)
         self.nodes.record_memory()
         self._has_polled = True
         server_count = sum(bool(reading.api_servers) for reading in self._readings.values())
@@ -128,18 +133,21 @@ class HostPoller:
 
     def _read_host(self, host: Host) -> _HostReading | str:
         """Return the reading, or why there is none."""
+        has_limits = host.name in self.nodes.limits_due
         scripts = {
             _SCRIPT: True,
             API_PROCESS_SCRIPT: host.apiserver_url is not None,
             PROCESSES_SCRIPT: bool(self.nodes.list_programs(host.name)),
             LEFTOVERS_SCRIPT: host.name in self.nodes.with_churn,
+            KERNEL_LIMITS_SCRIPT: has_limits,
         }
         body = "".join(script for script, is_needed in scripts.items() if is_needed)
-        query = build_script_query(SCRIPT_NAME, body, *PROCESSES_ARGS, parse=partial(self._parse_reading, host))
+        parse = partial(self._parse_reading, host, has_limits=has_limits)
+        query = build_script_query(SCRIPT_NAME, body, *PROCESSES_ARGS, parse=parse)
         reading = query_host(self.connect, host, query, PROCESS_QUERY_TIMEOUT_S)
         return "the host did not respond" if isinstance(reading, QueryFailure) else reading
 
-    def _parse_reading(self, host: Host, facts: ScriptFacts) -> _HostReading | str:
+    def _parse_reading(self, host: Host, facts: ScriptFacts, *, has_limits: bool) -> _HostReading | str:
         has_programs, has_churn = bool(self.nodes.list_programs(host.name)), host.name in self.nodes.with_churn
         uptime_s = parse_unsigned_int(facts.get_last("uptime") or "")
         kill_count = parse_unsigned_int(facts.get_last("kills") or "")
@@ -151,7 +159,8 @@ class HostPoller:
         now_s, kills = self.clock.now_s(), tuple(_parse_kills(host, facts.get_all(kernel_log.LOG_KEY)))
         api_servers = facts.get_all("apiserver")
         leftovers = self.nodes.find_leftovers(host.name, facts) if has_churn else None
-        return _HostReading(now_s, now_s - uptime_s, kill_count, kills, api_servers, counters, leftovers)
+        limits = parse_kernel_limits(host.name, facts) if has_limits else None
+        return _HostReading(now_s, now_s - uptime_s, kill_count, kills, api_servers, counters, leftovers, limits)
 
     def _explain_lost_kills(self, previous: _HostReading | None, reading: _HostReading) -> str:
         if previous is not None:

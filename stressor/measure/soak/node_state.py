@@ -1,12 +1,13 @@
-"""Record what a soak's polls read on its hosts: the memory of Kubernetes' own processes, and pods' leftovers."""
+"""Record what a soak's polls read on its hosts: the memory of Kubernetes' processes, leftovers and kernel limits."""
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from stressor.base import wire
 from stressor.base.common.framing import ScriptFacts
 from stressor.measure.soak import trends
 from stressor.measure.soak.events_model import POLL_PERIOD_S
+from stressor.measure.soak.kernel_limits import KERNEL_LIMITS_TOPIC, LimitUsage
 from stressor.measure.workloads.base.leftovers import (
     LEFTOVERS_TOPIC,
     Leftover,
@@ -58,7 +59,8 @@ def list_restarts(previous: HostCounters | None, current: HostCounters) -> Itera
 class NodeRecorder:
     """Takes the readings of one poll after another. `record` takes a fact's topic and data.
 
-    Another thread adds the churn's pods to `ended_uids`, by node.
+    Another thread adds the churn's pods to `ended_uids`, by node. It also sets `limits_due`: the hosts whose kernel
+    limits the next poll reads.
     """
 
     loaded: frozenset[str] = frozenset()
@@ -66,6 +68,7 @@ class NodeRecorder:
     control_plane: frozenset[str] = frozenset()
     record: Callable[[str, Mapping[str, object]], None] = lambda topic, data: None
     ended_uids: Mapping[str, set[str]] = field(default_factory=dict)
+    limits_due: set[str] = field(default_factory=set, init=False)
     _sizes_bytes: dict[tuple[str, str], float] = field(default_factory=dict, init=False)
     _trackers: dict[str, LeftoverTracker] = field(default_factory=dict, init=False)
 
@@ -95,6 +98,12 @@ class NodeRecorder:
         if found is not None:
             for count in self._trackers.setdefault(host, LeftoverTracker(host)).count_leftovers(at_s, found):
                 self.record(LEFTOVERS_TOPIC, wire.to_dict(count))
+
+    def record_limits(self, host: str, usages: Iterable[LimitUsage]) -> None:
+        """A host that did not answer stays due."""
+        self.limits_due.discard(host)
+        for usage in usages:
+            self.record(KERNEL_LIMITS_TOPIC, wire.to_dict(usage))
 
     def record_memory(self) -> None:
         """End a poll. One record has all nodes."""
