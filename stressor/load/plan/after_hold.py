@@ -76,8 +76,8 @@ def _build_disk_phase(iops: float) -> dict[str, object]:
         "cool_down": "5s",
         "deadline": "120s",
         "objective": {"within": "1s", "share": "99%"},
-        # The load and the path of the capacity search, so that the same proof of separate storage covers both (I11).
-        "params": {"profile": "sync", "host_path": "/var/lib/stressor-scratch", "rate_iops": math.ceil(iops)},
+        # An emptyDir is where pods write, and it needs no preparation. Its storage is still compared with etcd's.
+        "params": {"profile": "sync", "rate_iops": math.ceil(iops)},
     }
 
 

@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from math import comb
 from statistics import median
 
@@ -38,6 +38,7 @@ from stressor.measure.workloads.base.evidence_gaps import EvidenceGap, PlannedEv
 from stressor.measure.workloads.base.metric import HIGHER, LOWER, PERCENTILE, TIME, Metric
 from stressor.measure.workloads.base.requests import describe_first_outage
 from stressor.measure.workloads.base.spec import ETCD_FSYNC_P99_LIMIT_S, parse_int_param
+from stressor.measure.workloads.base.written_objective import apply_objective, check_objective
 
 FSYNC_LIMIT_TEXT = f"fsync p99 < {format_duration(ETCD_FSYNC_P99_LIMIT_S)}, >= {MIN_COMMITS_PER_S:g}/s"
 _SLOW_DISK_ADVICE = "give etcd a dedicated SSD; more CPU or memory will not help"
@@ -254,6 +255,11 @@ MIN_IOPS_RATIO = 0.9
 """Of the requested IOPS. Below this, the disk was the limit."""
 
 
+def is_paced_sync(params: Mapping[str, object]) -> bool:
+    """Return whether these are synced writes at a set rate. Only they must meet a written `objective`."""
+    return "rate_iops" in params and params.get("profile", disk_job.DEFAULTS["profile"]) == disk_job.DiskProfile.SYNC
+
+
 def evaluate_disk_phase(phase: PhaseEvidence) -> PhaseResult:
     """Evaluate each step on each node. FAIL if the fsync probe finds a disk too slow for etcd. UNKNOWN if a step is
     invalid or an etcd slowed down by a multiple."""
@@ -266,6 +272,10 @@ def evaluate_disk_phase(phase: PhaseEvidence) -> PhaseResult:
         if step.index not in invalid
     ]
     slowdowns = tuple(report_etcd_slowdowns(phase))
+    is_judged = phase.is_objective_written and not phase.ramp and all(is_paced_sync(s.params) for s in phase.steps)
+    if is_judged:
+        # The objective says whether the slowdown did harm. It remains a fix, as in a search.
+        slowdowns = tuple(replace(finding, severity=Verdict.PASS) for finding in slowdowns)
     findings = dict.fromkeys([*(finding for part in parts for finding in part.findings), *slowdowns])
     if phase.workers_only and not phase.get_series(FSYNC_MEAN_SIGNAL):
         # No baseline would help: there is no etcd to read.
@@ -277,7 +287,7 @@ def evaluate_disk_phase(phase: PhaseEvidence) -> PhaseResult:
             *(finding.severity for finding in slowdowns),
         ]
     )
-    return PhaseResult(
+    evaluated = PhaseResult(
         phase=phase.phase,
         kind=phase.kind,
         verdict=verdict,
@@ -292,6 +302,12 @@ def evaluate_disk_phase(phase: PhaseEvidence) -> PhaseResult:
         if verdict is Verdict.UNKNOWN or describe_first_outage(phase, phase.steps)
         else _find_capacity(tuple(_select_slowest(parts))),
     )
+    if not is_judged:
+        return evaluated
+    check = check_objective(phase, "disk load")
+    if check.failures or check.gaps:
+        evaluated = replace(evaluated, capacity=None)
+    return apply_objective(evaluated, check)
 
 
 def _find_capacity(slowest: Sequence[NodeStepResult]) -> Capacity | None:

@@ -20,6 +20,6 @@ WORKLOAD = Workload(
     search=search.SEARCH,
     soak_resource=Resource.DISK,
     planning=Planning(validate_plan=search.validate_plan, find_evidence_gaps=analysis.find_evidence_gaps),
-    analysis=Analysis(evaluate=analysis.evaluate_disk_phase),
+    analysis=Analysis(evaluate=analysis.evaluate_disk_phase, judges_written_objective=analysis.is_paced_sync),
     tracking=Tracking(metrics=analysis.METRICS, tools=("fio",), merges_steps=True),
 )

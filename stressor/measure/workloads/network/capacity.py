@@ -9,8 +9,15 @@ from itertools import pairwise
 
 from stressor.base.common.codes import Code
 from stressor.base.common.results import Capacity, Finding, Measurement, PhaseResult
+from stressor.base.common.soak_results import MIN_DELIVERED_RATIO
 from stressor.base.model.outcomes import Verdict
-from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence, find_invalid_reasons, sort_findings
+from stressor.measure.workloads.base.analysis import (
+    PhaseEvidence,
+    StepEvidence,
+    find_invalid_reasons,
+    get_number,
+    sort_findings,
+)
 from stressor.measure.workloads.base.metric import CAPACITY
 from stressor.measure.workloads.base.requests import describe_first_outage
 from stressor.measure.workloads.base.written_objective import apply_objective, check_objective
@@ -90,6 +97,11 @@ def _add_answer(result: PhaseResult, variants: Sequence[VariantResult], blocked:
     scope = "between pods" if best.share is None else f"between pods, {best.share.ratio:.0%} of host throughput"
     if blocked:
         scope += f", share of host throughput unknown ({host_port.format_ports(blocked)} closed)"
+    rate_mbps = get_number(best.variant.steps[0].step.params, "rate_mbps")
+    if rate_mbps and best_bps >= MIN_DELIVERED_RATIO * rate_mbps * 1e6:
+        # The network may carry far more, so this is not its capacity.
+        capacity = Capacity(RESOURCE, UNIT, scope, best_bps / 1e9, None, paced_at=rate_mbps / 1000)
+        return replace(result, measured=f"paced at {format_gbit(rate_mbps * 1e6)} {UNIT} {scope}", capacity=capacity)
     answer = Measurement(
         CAPACITY.name.format(unit="bps"), best_bps, "iperf3, receiver", len(best.variant.get_valid_steps("pod"))
     )
