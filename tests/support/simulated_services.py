@@ -12,7 +12,7 @@ from stressor.base.model.plans import Plan
 from stressor.base.model.signals import HEALTH_GATE, HEALTH_SIGNAL
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
-from stressor.engine.controller.parts import format_result_source
+from stressor.engine.controller.parts import find_paced_part, format_result_source
 from stressor.lab.simulation.capacity_cluster import CapacityCluster
 from stressor.lab.simulation.capacity_runs import make_cpu_search
 from stressor.lab.simulation.cluster import SimFault
@@ -109,7 +109,7 @@ class ChurningSoak(SilentSoak):
 
     def _apply_other_effect(self, effect: fx.Effect) -> None:
         if isinstance(effect, fx.GrantRequests) and effect.is_churn:
-            part = self.plan.steps[effect.step].parts[-1]
+            part = find_paced_part(self.plan.steps[effect.step], TRAITS_BY_KIND)
             start_by_s = effect.until_s + START_WITHIN_S
             for _ in range(effect.count):
                 after_s = self.rng.choice((1.0, self.rng.uniform(1.0, START_WITHIN_S + 6.0)))

@@ -8,7 +8,7 @@ from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.base.model.plans import Plan
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
-from stressor.engine.controller.parts import format_result_source
+from stressor.engine.controller.parts import find_fill_part, format_result_source
 from stressor.engine.controller.schedule import compute_run_deadline_s
 from stressor.lab.simulation.cluster import API_DOWN_FAULTS, SimFault
 from stressor.lab.simulation.invariants import SLACK_S, InvariantChecker
@@ -126,7 +126,7 @@ class StagedSoak(ChurningSoak):
         )
 
     def _create_held_pods(self, grant: fx.GrantRequests) -> None:
-        step = self.plan.steps[grant.step]
+        step = find_fill_part(self.plan.steps[grant.step])
         wanted = step.params["held_pods"] * len(step.nodes)
         for number in range(self._granted, min(wanted, self._granted + grant.count)):
             node, start_by_s = step.nodes[number % len(step.nodes)], grant.until_s + HELD_START_WITHIN_S
@@ -163,7 +163,7 @@ class StagedSoak(ChurningSoak):
     def _drain_pods(self, index: int) -> None:
         if self.stop_sent or self._list_active_faults() & API_DOWN_FAULTS or index != self._state.step.index:
             return
-        for name in self.plan.steps[index].nodes:
+        for name in find_fill_part(self.plan.steps[index]).nodes:
             host = self._hosts[name]
             if host.load_until_s == self._held_until_s and SimFault.LOAD_OVERRUNS not in self.faults:
                 host.load_until_s = self.at_s

@@ -22,6 +22,7 @@ from tests.support.seeded_clusters import (
     create_seeded_memory_search,
 )
 from tests.support.simulated_abort import simulate_abort
+from tests.support.simulated_need import create_need_soak
 from tests.support.simulated_services import create_churning_soak, create_service_search
 from tests.support.simulated_stages import create_staged_soak
 
@@ -30,6 +31,7 @@ MEMORY_SEARCH_EVERY = 16
 CAPACITY_EVERY = 16
 HEALTH_CHECK_EVERY = 16
 STAGES_EVERY = 16
+READINESS_EVERY = 16
 
 
 def run_seed(seed: int, sim: SimCluster | None = None) -> SimCluster:
@@ -55,6 +57,8 @@ def _create_simulation(seed: int) -> SimCluster:
         return create_churning_soak(seed)
     if seed % STAGES_EVERY == 12:
         return create_staged_soak(seed)
+    if seed % READINESS_EVERY == 4:
+        return create_need_soak(seed)
     if seed % HEALTH_CHECK_EVERY == 10:
         return create_service_search(seed)
     if seed % CAPACITY_EVERY in (7, 14):
