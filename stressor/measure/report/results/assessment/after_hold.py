@@ -191,8 +191,8 @@ def evaluate_burst(count: int, evidence: Evidence) -> Answer:
             return answer
     if met:
         return met[0][1]
-    if answer := _find_lack_of_room(count, evidence) or _find_left_out(_BURST_PHASE, evidence):
-        return answer
+    if obstacle := _find_lack_of_room(count, evidence) or _find_left_out(_BURST_PHASE, evidence):
+        return obstacle
     if undecided:
         return undecided[0]
     found = "not tested with today's versions and node sizes" if evidence.outdated else "not tested"
