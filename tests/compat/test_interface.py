@@ -64,10 +64,11 @@ def test_released_role_has_every_permission_that_a_run_needs(workspace):
     needed = list_granted_permissions(workspace.run("manifests", "rbac", "--profile", "run").stdout)
 
     assert needed
-    # Without these, the check `webhooks` only warns.
+    # Without the first two, the check `webhooks` only warns. Only `service_traffic` needs a Service.
     assert {resource for _, resource, _, _ in needed - granted} == {
         "mutatingwebhookconfigurations",
         "validatingwebhookconfigurations",
+        "services",
     }
 
 

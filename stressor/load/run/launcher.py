@@ -65,7 +65,7 @@ controller's limit for a start."""
 PEER_LIMIT_S = 30.0
 """Time for the server pod to run and get an address. A slow kubelet has taken this long."""
 NEIGHBOURS_LIMIT_S = 30.0
-"""From the start request: how long the launcher waits for a later wave's addresses. The other loads must still start."""
+"""From the start request: how long the launcher waits for the neighbours. The other loads must still start."""
 PEER_PERIOD_S = 1.0
 PEER_DEADLINE_S = 2.0
 PART_BURST_LIMIT_S, PARTS_LIMIT_S = 20.0, 40.0

@@ -257,7 +257,7 @@ def test_every_workload_makes_a_job_from_its_defaults(kind: str) -> None:
     )
     assert json.loads(json.dumps(job)) == job
     args = " ".join(get_container(job)["command"][1:]).split()
-    assert {"stress-ng", "fio", "iperf3", "vegeta", "sleep"} & set(args)
+    assert {"stress-ng", "fio", "iperf3", "vegeta", "sleep", "busybox"} & set(args)
 
 
 @pytest.mark.parametrize("kind", IN_PODS)

@@ -11,7 +11,12 @@ from typing import Any
 import pytest
 
 import stressor.access.kube
-from stressor.access.kube.job import LoadRequirements, build_job_manifest, build_namespace_manifests
+from stressor.access.kube.job import (
+    LoadRequirements,
+    build_job_manifest,
+    build_namespace_manifests,
+    build_service_manifest,
+)
 from stressor.access.kube.model import AccessQuery, AccessResult, Kube
 from stressor.access.kube.pod_admission import build_pod_manifest
 from stressor.access.kube.transport import KubeRequest
@@ -27,6 +32,7 @@ RUN, NAMESPACE = "r1", "stressor-r1"
 KUBE = Path(stressor.access.kube.__file__).parent
 ALL_PERMISSIONS = (
     *list_run_permissions(
+        service=True,
         NAMESPACE,
         storage_class=True,
         cluster_quotas=True,
@@ -125,6 +131,9 @@ CALLS: dict[str, Callable[[Kube, MemoryApi], object]] = {
     "list_cluster_quotas": lambda kube, _: kube.list_cluster_quotas({}, deadline_s=1.0),
     "list_limit_ranges": lambda kube, _: kube.list_limit_ranges(deadline_s=1.0),
     "apply_namespace": lambda kube, _: call_twice(lambda: kube.apply_namespace(make_namespace(), deadline_s=1.0)),
+    "create_service": lambda kube, _: call_twice(
+        lambda: kube.create_service(build_service_manifest(RUN, NAMESPACE), deadline_s=1.0)
+    ),
     "create_job": lambda kube, _: call_twice(lambda: kube.create_job(make_job(), deadline_s=1.0)),
     "delete_job": lambda kube, _: recreate_job(kube),
     "list_run_namespaces": lambda kube, _: kube.list_run_namespaces(deadline_s=1.0),
@@ -251,6 +260,7 @@ def test_optional_permissions_are_listed_only_when_needed(
     assert ("clusterresourcequotas" in resources) is cluster_quotas
     assert ("persistentvolumes" in resources) is (storage_class and ceph)
 
+        service=True,
 
 def test_api_load_adds_configmap_permissions() -> None:
     without = list_run_permissions(
