@@ -49,6 +49,8 @@ def _sort_assessment(document, announced):
     """0.6 announces another order, and other codes for some fixes. A row's `source` is a message."""
     assessment = document["assessment"]
     rows = [{**row, "source": bool(row["source"])} for row in assessment["requirements"]]
+    if "half-load" in announced:
+        rows = [{**row, "code": "hold"} if row["code"] == "half-load" else row for row in rows]
     fixes = [fix for fix in assessment["fixes"] if fix["code"] not in announced]
     rows, fixes = (sorted(items, key=lambda item: item["code"]) for items in (rows, fixes))
     return {**document, "assessment": {**assessment, "requirements": rows, "fixes": fixes}}

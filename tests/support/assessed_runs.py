@@ -1,12 +1,13 @@
-"""The two reports of `staging-full` on a healthy cluster, and functions that plant a fault in them."""
+"""The reports of `readiness`, and of `staging-full` in 0.5.0, on a healthy cluster, and faults to plant in them."""
 
 from dataclasses import MISSING, fields, replace
 
 from stressor.access.kube.capacity import FreeResources
-from stressor.base.common.request_results import RequestSummary, RequestType
+from stressor.base.common.need import Delivery, NeedHold, NeedLoad, PodStarts
+from stressor.base.common.request_results import RequestSummary, RequestType, ServerRequests
 from stressor.base.common.results import BurstStage, BurstStartup, Capacity, Finding, PhaseResult
 from stressor.base.common.search_results import SearchLimit, SearchSummary, StartTimes
-from stressor.base.common.soak_results import SoakSegment, SoakStage, SoakSummary
+from stressor.base.common.soak_results import LoadAmounts, SoakLoad, SoakSegment, SoakStage, SoakSummary
 from stressor.base.model.outcomes import HostState, Verdict
 from stressor.base.model.plans import DEFAULT_OBJECTIVE
 from stressor.engine.controller.dependencies import ResumedRun
@@ -108,6 +109,30 @@ def build_soak(*verdicts, code="", stage_s=300.0):
     )
     soak = SoakSummary(3 * stage_s, segments, stages=stages)
     return PhaseResult("soak", "soak", verdict, "", findings=tuple(findings), requests=requests, soak=soak)
+
+
+def build_hold(*deliveries, codes=(), length_s=300.0, **changes):
+    """A hold of the default need. `deliveries` replace those of their loads, and `codes` are its failures."""
+    amounts = dict(zip(NeedLoad, (60, 20.0, 0.2, 1.0, 2 * GIB, 2), strict=True))
+    by_load = {load: Delivery(load, amount, amount, amount) for load, amount in amounts.items()}
+    by_load |= {delivery.load: delivery for delivery in deliveries}
+    need = replace(NeedHold(2, tuple(by_load.values()), starts=PodStarts(60, 0, 2.0)), **changes)
+    load = SoakLoad(2, LoadAmounts(1.0, 2 * GIB, 30, by_load[NeedLoad.API].planned), None, {}, need)
+    soak = SoakSummary(max(300.0, length_s), (SoakSegment("", 0.0, length_s, "completed", load=load),))
+    servers = (ServerRequests("cp-a", 3000, 0, 0, 0, 0.01, 0.05),)
+    requests = RequestSummary(DEFAULT_OBJECTIVE, RequestType.WRITES, servers, (), ())
+    findings = tuple(Finding(FAIL, f"planted {code}", "repair it", code) for code in codes)
+    return PhaseResult("soak", "soak", FAIL if codes else PASS, "", findings=findings, requests=requests, soak=soak)
+
+
+def build_readiness_run(number, *phases, **changes):
+    """A run of a release that holds the need."""
+    run = build_run(number, **{"release": "0.6.0"} | changes)
+    own = []
+    for phase in phases:
+        segments = tuple(replace(segment, run=run.run) for segment in phase.soak.segments) if phase.soak else ()
+        own.append(replace(phase, soak=replace(phase.soak, segments=segments)) if segments else phase)
+    return replace(run, phases=tuple(own))
 
 
 def build_burst(verdict=PASS, pods_per_node=20, limit_s=5.0):

@@ -10,6 +10,7 @@ from dataclasses import replace
 
 from stressor.access.ssh.base import Remote
 from stressor.base.common.checks import CheckLevel
+from stressor.base.common.need import NeedLoad
 from stressor.base.common.run_options import RunOptions
 from stressor.base.common.text import NextStep, format_next_step, format_row
 from stressor.base.common.verdict import exit_code_to_verdict
@@ -26,9 +27,9 @@ from stressor.measure.report.formats.assessment_text import render_assessment_li
 from stressor.measure.report.model import ClusterFacts, IdleFsyncFact, Requirements
 from stressor.measure.report.results.assessment.commands import Commands
 from stressor.measure.report.results.assessment.etcd_disk import pool_fsyncs
+from stressor.measure.report.results.assessment.evidence import build_hold_command
 from stressor.measure.report.results.assessment.judge import assess_idle_cluster
-from stressor.measure.report.results.assessment.model import Assessment, Readiness, Status
-from stressor.measure.report.results.assessment.rules import ASSESS_COMMAND
+from stressor.measure.report.results.assessment.model import ASSESS_COMMAND, Assessment, Readiness, Status
 from stressor.measure.report.results.search.bottleneck import summarize_fsyncs
 from stressor.safety.cluster.checks import PIN_CHECK
 from stressor.safety.cluster.config_collector import ConfigCollector
@@ -141,10 +142,13 @@ def _choose_next_command(result: PreflightResult, assessment: Assessment, option
         return Commands((), options).add_options(ASSESS_COMMAND)
     if result.verdict is CheckLevel.FAIL:
         return options.format_check_command()
-    return Commands((), options).add_options("stressor run staging-full")
+    return Commands((), options).add_options(build_hold_command(is_managed=result.workers_only))
 
 
 def render_early_answer(assessment: Assessment) -> list[str]:
     """Say before a run's first load what is already known. The run goes on, so this has no exit code."""
     lines = render_assessment_lines(replace(assessment, remarks=()))[1:]
-    return [*format_row("SO FAR", f"{assessment.verdict}, before any load; the tests now start"), *lines, ""]
+    text = f"{assessment.verdict}, before any load; the tests now start"
+    if any(row.code in NeedLoad and row.status is Status.NOT_MET for row in assessment.requirements):
+        text = f"{assessment.verdict}, before any load: the need cannot fit; the tests now start, and hold what fits"
+    return [*format_row("SO FAR", text), *lines, ""]

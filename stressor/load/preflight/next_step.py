@@ -14,7 +14,7 @@ from stressor.load.preflight.checks import capacity, etcd, etcd_snapshot, selinu
 from stressor.load.preflight.summary import PREPARATION_FAILURE_CODES, Area, Problem, get_area
 from stressor.measure.registry import get_workload
 
-DEFAULT_SUITE = "capacity"
+DEFAULT_SUITE = "readiness"
 """The built-in suite to suggest if no phase file was given."""
 _COMMAND_BY_CODE = {"snapshot-required": ("etcd", "snapshot")}
 _AREAS_UNRELATED_TO_PREPARATION = (Area.WORKLOAD, Area.STORAGE, Area.IMAGE, Area.DRILL)

@@ -31,5 +31,6 @@ def build_report(journal: Journal) -> RunReport:
     if RecordKind.RESULTS not in note_data:
         report = add_advice(report, journal)
     report = replace(report, idle_fsyncs=measure_idle_fsyncs(journal), incidents=tuple(list_incidents(journal)))
+    report = replace(report, release=journal.header.version if journal.header else "")
     is_saved_plan = journal.header is not None and bool(journal.header.saved_plan_args)
     return replace(report, stop=report.stop and add_stop_evidence(report.stop, journal), is_saved_plan=is_saved_plan)

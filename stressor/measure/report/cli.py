@@ -35,7 +35,7 @@ def report_command(
 ) -> None:
     """Show the results of a run and what to do next.
 
-    A report of staging-full, of several runs or with requirements says whether the cluster is ready.
+    A report of readiness or staging-full, of several runs or with requirements says whether the cluster is ready.
 
     \b
     Example:

@@ -479,6 +479,7 @@ class NextAction(StrEnum):
         "health_checks",
         "cluster_facts",
         "incidents",
+        "release",
     ],
 )
 @dataclass(frozen=True, slots=True)
@@ -493,6 +494,7 @@ class RunReport:
     `verified_unix_s` is when `stressor cleanup` proved every host free of load, after a run that could not.
     `has_finished`: the controller ended the run. A run that crashed has an exit code, but has not finished.
     `cluster_facts` is None if the run did not record them. `incidents` belong to no one phase.
+    `release` is the version of stressor that made the run, if it recorded one.
     """
 
     run: str
@@ -533,6 +535,7 @@ class RunReport:
     health_checks: tuple[HealthFact, ...] = ()
     cluster_facts: ClusterFacts | None = None
     incidents: tuple[Finding, ...] = ()
+    release: str = ""
 
     @property
     def has_started_load(self) -> bool:

@@ -20,7 +20,7 @@ _FIX_INDENT = 10
 
 def render_assessment_lines(assessment: Assessment, *, verbose: bool = False) -> list[str]:
     """Render the verdict in the first line, then the rest. No requirement or fix is left out to fit a screen."""
-    lines = format_row("VERDICT", f"{assessment.verdict}  exit code {assessment.exit_code}")
+    lines = format_row("VERDICT", f"{assessment.title}  exit code {assessment.exit_code}")
     lines += wrap_hanging(assessment.sentence, 0)
     lines += _render_texts("ACCEPTED", assessment.accepted)
     lines += _render_texts("SCOPE", (assessment.scope,))

@@ -33,7 +33,7 @@ def render_json_assessment(runs: ReportedRuns) -> str:
         document["is_running"] = True
     if named.exit_code in COMPLETED_CODES:
         # The summary of a stopped run says why it stopped.
-        document["summary"] = f"{assessment.verdict}: {assessment.sentence}"
+        document["summary"] = f"{assessment.title}: {assessment.sentence}"
     document["assessment"] = encode_value(assessment)
     return _encode_document(document)
 

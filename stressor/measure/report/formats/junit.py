@@ -46,7 +46,7 @@ def render_junit_assessment(runs: ReportedRuns, *, verbose: bool = False) -> str
     """Render a case for the verdict and one for each requirement. A fix that is no requirement fails no case."""
     assessment = runs.assessment
     assert assessment is not None
-    opening = [f"{assessment.verdict}: {assessment.sentence}", RUNNING_TITLE if runs.live_runs else ""]
+    opening = [f"{assessment.title}: {assessment.sentence}", RUNNING_TITLE if runs.live_runs else ""]
     opening += [f"accepted: {text}" for text in assessment.accepted]
     message = "; ".join(filter(None, opening))
     details = [message, assessment.scope, *assessment.changes]

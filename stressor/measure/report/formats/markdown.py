@@ -34,7 +34,7 @@ def render_markdown_assessment(runs: ReportedRuns, *, verbose: bool) -> str:
     assessment = runs.assessment
     assert assessment is not None
     format_command = partial(_format_assessment_command, {report.user for report in runs.reports})
-    lines = [f"# {assessment.verdict}: {escape_markdown(assessment.cluster or '?')}"]
+    lines = [f"# {assessment.title}: {escape_markdown(assessment.cluster or '?')}"]
     lines += ["", f"{RUNNING_TITLE}."] if runs.live_runs else []
     lines += ["", escape_markdown(assessment.sentence)]
     lines += _render_list("Accepted", assessment.accepted)

@@ -152,9 +152,9 @@ FAULTS = {
     ),
     "slow writes at half": (
         build_staging_runs(build_soak(PASS, FAIL, code="objective-missed")),
-        *(DEFAULTS, "writes", "take too long, at 50%"),
+        *(DEFAULTS, "hold", "take too long, at 50%"),
     ),
-    "leak": (build_staging_runs(build_soak(FAIL, code="memory-leak")), DEFAULTS, "half-load", "keeps growing"),
+    "leak": (build_staging_runs(build_soak(FAIL, code="memory-leak")), DEFAULTS, "hold", "keeps growing"),
     "leak in the last stage": (build_staging_runs(LEAKING_NIGHT), DEFAULTS, "failures", "keeps growing"),
     "leftovers in the last stage": (
         build_staging_runs(build_soak(PASS, PASS, FAIL, code="pod-leftovers-growing")),
@@ -169,13 +169,13 @@ FAULTS = {
             *build_staging_runs(build_soak(FAIL, code="pod-leftovers-growing", stage_s=9600)),
             build_run(3, build_soak(PASS, PASS, PASS)),
         ],
-        *(DEFAULTS, "half-load", "Ended pods leave"),
+        *(DEFAULTS, "hold", "Ended pods leave"),
     ),
     "failed service at half": (
         build_staging_runs(build_soak(PASS, FAIL, code="health-check-missed")),
-        *(DEFAULTS, "half-load", "health check"),
+        *(DEFAULTS, "hold", "health check"),
     ),
-    "stage that fails without a finding": (build_staging_runs(build_soak(FAIL)), DEFAULTS, "half-load", "at 25%"),
+    "stage that fails without a finding": (build_staging_runs(build_soak(FAIL)), DEFAULTS, "hold", "at 25%"),
     "OOM kill": (with_newer(build_failure("m", "memory", "node-out-of-memory")), DEFAULTS, "failures", "out of memory"),
     "outage in the burst": (
         build_staging_runs(build_failure("density", "density", "api-outage")),
@@ -189,8 +189,8 @@ FAULTS = {
     "slow pod starts": (build_staging_runs(build_pod_starts(86)), DEFAULTS, "pod-startup", "start too slowly"),
     "too many pods": (HEALTHY, require_pods(21), "pods", "too little room"),
     "too many pods for one worker": (HEALTHY, require_pods(9, lost=True), "pods", "too little room"),
-    "API rate": (HEALTHY, Requirements(api_requests_per_s=301), "api", "API requests"),
-    "pod start rate": (HEALTHY, Requirements(pod_starts_per_s=2), "pod-starts", "Pod starts"),
+    "API rate": (HEALTHY, Requirements(api_requests_per_s=500), "api", "API requests"),
+    "pod start rate": (HEALTHY, Requirements(pod_starts_per_s=3), "pod-starts", "Pod starts"),
     "network": (HEALTHY, Requirements(network_gbit_per_s=11), "network", "Network speed"),
     "disk": (
         build_staging_runs(build_search("disk", "disk", "Disk", "IOPS", 50.0, 80.0)),
@@ -198,11 +198,16 @@ FAULTS = {
     ),
     "burst": (build_staging_runs(build_burst(FAIL)), Requirements(burst_pods=60), "burst", "burst of 60"),
     "service": (build_staging_runs(health_checks=SHOP_DOWN), Requirements(health_checks=("shop",)), "health", "shop"),
-    "newer worse rate": (with_newer(build_api(100.0)), Requirements(api_requests_per_s=200), "api", "API requests"),
+    "newer worse rate": (
+        with_newer(build_api(100.0, 200.0)),
+        Requirements(api_requests_per_s=200),
+        "api",
+        "API requests",
+    ),
     "newer slow disk": (with_newer(idle_fsyncs=build_fsyncs(0.064, count=30)), DEFAULTS, "etcd-disk", "etcd's disk"),
     "failure, then no answer": (
         [*build_staging_runs(build_soak(FAIL, code="memory-leak")), build_run(3, build_soak(UNKNOWN))],
-        *(DEFAULTS, "half-load", "keeps growing"),
+        *(DEFAULTS, "hold", "keeps growing"),
     ),
     "outage at 75%": (build_staging_runs(build_soak(PASS, PASS, FAIL, code="api-outage")), DEFAULTS, "writes", "75%"),
     "restart at 75%": (
@@ -228,7 +233,7 @@ FAULTS = {
     "undeclared check": (with_finding("of-a-later-version"), DEFAULTS, "idle-health", "found a fault"),
     "drift in eight hours, then five minutes": (
         [*build_staging_runs(build_soak(PASS, FAIL, code="latency-drift", stage_s=9600)), *LATER_SUITE],
-        *(DEFAULTS, "half-load", "slower and slower"),
+        *(DEFAULTS, "hold", "slower and slower"),
     ),
     "failure, then a search with a lower ceiling": (
         [*with_misses(build_api(trials=(TRIAL_AT_500,)), 12), build_run(3, build_api(100.0, None))],
@@ -266,20 +271,21 @@ GAPS = {
         [*build_staging_runs(UNDECIDED_NIGHT), build_run(3, build_soak(PASS, PASS, PASS))],
         *(DEFAULTS, "leaks"),
     ),
-    "no soak": (HEALTHY[:1], DEFAULTS, "half-load"),
-    "no answer at half": (build_staging_runs(build_soak(PASS, UNKNOWN)), DEFAULTS, "half-load"),
+    "no soak": (HEALTHY[:1], DEFAULTS, "hold"),
+    "no answer at half": (build_staging_runs(build_soak(PASS, UNKNOWN)), DEFAULTS, "hold"),
     "soak without measured levels": (
         build_staging_runs(replace(build_soak(PASS, PASS, PASS), findings=())),
-        *(DEFAULTS, "half-load"),
+        *(DEFAULTS, "hold"),
     ),
-    "search without an answer": (build_staging_runs(NO_ANSWER), DEFAULTS, "writes"),
-    "newer search without an answer": (with_newer(NO_ANSWER), DEFAULTS, "writes"),
+    "rate without an answer": (build_staging_runs(NO_ANSWER), Requirements(api_requests_per_s=100), "api"),
+    "need between two levels": (HEALTHY, Requirements(api_requests_per_s=301), "api"),
+    "more starts than one node's limit": (HEALTHY, Requirements(pod_starts_per_s=2), "pod-starts"),
     "newer soak without an answer": (
         [*HEALTHY, build_run(3, build_soak(UNKNOWN))],
         *(DEFAULTS, "failures"),
     ),
-    "reads only": (build_staging_runs(build_api(judged=RequestType.READS)), DEFAULTS, "writes"),
-    "looser objective": (build_staging_runs(build_api(objective=Objective(2.0))), DEFAULTS, "writes"),
+    "reads only": (build_staging_runs(build_api(judged=RequestType.READS)), EVERYTHING, "api"),
+    "looser objective": (build_staging_runs(build_api(objective=Objective(2.0))), EVERYTHING, "api"),
     "etcd not watched": ([replace(run, idle_fsyncs=()) for run in HEALTHY], DEFAULTS, "etcd-disk"),
     "mean fsync of 9 ms": (with_fsyncs(build_fsyncs(0.016, 0.009)), DEFAULTS, "etcd-disk"),
     "follow-up run alone": (HEALTHY[1:], DEFAULTS, "run-incomplete"),
@@ -294,7 +300,7 @@ GAPS = {
     "system pods not read": (with_finding("system-pods-unknown", FindingState.UNKNOWN), DEFAULTS, "idle-health"),
     "soak before an upgrade": (
         [*HEALTHY, build_run(3, *HEALTHY[0].phases, cluster_facts=UPGRADED)],
-        *(DEFAULTS, "half-load"),
+        *(DEFAULTS, "hold"),
     ),
     "one late pod of 88": (build_staging_runs(build_pod_starts(87)), DEFAULTS, "pod-startup"),
     "unread kubelet": (build_staging_runs(cluster_facts=build_facts(UNREAD)), DEFAULTS, "memory_eviction"),
@@ -319,6 +325,7 @@ CONTROLS = {
         DEFAULTS,
         None,
     ),
+    "search without an answer": (build_staging_runs(NO_ANSWER), DEFAULTS, None),
     "lighter soak afterwards": (with_newer(build_soak(PASS, stage_s=60)), DEFAULTS, None),
     "repaired setting": ([*with_finding("node-not-ready"), build_run(3)], DEFAULTS, None),
     "lost leader, then the whole suite again": (
@@ -407,7 +414,7 @@ def test_planted_gap_cannot_be_told_and_is_named_first(runs, requirements, code)
 @pytest.mark.parametrize(("stage_h", "advised_h"), [(2, 12), (6, 18)])
 def test_soak_that_is_advised_for_a_possible_leak_can_rule_it_out(stage_h, advised_h):
     runs = build_staging_runs(build_soak(PASS, PASS, UNKNOWN, code="memory-growth-undecided", stage_s=stage_h * 3600))
-    assert assess_runs(runs, DEFAULTS).requirements[0].command == f"stressor run staging-full --for {advised_h}h"
+    assert get_row(assess_runs(runs, DEFAULTS), "leaks").command == f"stressor run readiness --for {advised_h}h"
     runs.append(build_run(3, build_soak(PASS, PASS, PASS, stage_s=advised_h * 3600 / 3)))
     assert assess_runs(runs, DEFAULTS).verdict is READY
 
@@ -423,16 +430,16 @@ def test_i12_healthy_cluster_is_ready_and_lists_what_was_found(runs, requirement
 
 def test_i12_scope_names_what_is_not_required():
     runs = build_staging_runs(cluster_facts=build_facts(UNDECLARED))
-    assert assess_runs(runs, DEFAULTS).scope.startswith("Not required: disk load, a burst of pods, the loss of a host")
-    assert assess_runs(build_staging_runs(GOOD_NIGHT), EVERYTHING).scope == "Not required: disk load."
+    assert assess_runs(runs, DEFAULTS).scope.startswith("Not required: disk load, network throughput, a burst")
+    assert assess_runs(build_staging_runs(GOOD_NIGHT), EVERYTHING).scope.startswith("Not required: disk load. ")
 
 
 @pytest.mark.parametrize(
     ("stage_s", "code", "scope"),
     [
-        (300, "", "Memory leaks were not checked: to check them, run staging-full with --for 8h."),
-        (1200, "", "Memory leaks were not checked: to check them, run staging-full with --for 8h."),
-        (3600, "", "Slow memory leaks were not checked: to check them, run staging-full with --for 8h."),
+        (300, "", "Memory leaks were not checked: to check them, run readiness with --for 8h."),
+        (1200, "", "Memory leaks were not checked: to check them, run readiness with --for 8h."),
+        (3600, "", "Slow memory leaks were not checked: to check them, run readiness with --for 8h."),
         (9600, "memory-trend-unknown", "Some programs were not checked for memory leaks"),
         (9600, "control-plane-not-watched", "The provider's control plane was not checked for memory leaks."),
     ],
@@ -440,7 +447,7 @@ def test_i12_scope_names_what_is_not_required():
 def test_i12_scope_names_the_leaks_that_were_not_checked(stage_s, code, scope):
     assessment = assess_runs(build_staging_runs(build_soak(PASS, PASS, PASS, code=code, stage_s=stage_s)), EVERYTHING)
     assert assessment.verdict is READY
-    assert assessment.scope.startswith(f"Not required: disk load. {scope}")
+    assert scope in assessment.scope
 
 
 @pytest.mark.parametrize(
@@ -459,7 +466,7 @@ def test_stopped_run_is_never_ready_and_keeps_its_exit_code(stop, run_code, verd
     for reports in (runs, [*runs, build_run(3)]):
         assessment = assess_runs(reports, DEFAULTS)
         assert (assessment.verdict, assessment.exit_code) == (verdict, exit_code)
-        assert assessment.requirements[0].code == "completed"
+        assert get_worst_row(assessment).code == "completed"
         assert "In a burst" in assessment.fixes[-1].problem
         assert ("not proven dead" in assessment.sentence) == (run_code == 98)
 
@@ -474,7 +481,7 @@ def test_slow_etcd_disk_is_named_before_the_stop_that_it_explains():
 @pytest.mark.parametrize("component", ["scheduler", "kubelet"])
 def test_remedy_for_slow_starts_names_the_part_that_was_slow(component):
     runs = build_staging_runs(build_pod_starts(5, component=component))
-    fixes = assess_runs(runs, Requirements(pod_starts_per_s=2)).fixes
+    fixes = assess_runs(runs, Requirements(pod_starts_per_s=3)).fixes
     assert [component in fix.remedy for fix in fixes] == [True, True]
 
 
@@ -636,7 +643,7 @@ def test_capacity_run_alone_cannot_tell_about_a_required_burst():
     assert (assessment.verdict, assessment.exit_code) == (CANNOT_TELL, 6)
     assert [fix.code for fix in assessment.fixes if fix.is_blocking] == []
     row = get_row(assessment, "burst")
-    assert (row.status, row.command) == (Status.NOT_MEASURED, "stressor run density --set density.params.pods=30")
+    assert (row.status, row.command.startswith("stressor run readiness")) == (Status.NOT_MEASURED, True)
     assert get_row(assessment, "etcd-disk").status is Status.MET
     assert "Tests that the plan left out: Disk." in assessment.scope
     assert any("to search higher" in remark for remark in assessment.remarks)
@@ -674,7 +681,7 @@ def test_evaluated_soak_decides_the_load_at_half(tmp_path, options, status, foun
     (soak,) = build_report(write_staged_soak(tmp_path, **options)).phases
     soak = replace(soak, findings=(*soak.findings, Finding(PASS, "levels", code="soak-level-derived")))
     assessment = assess_runs(build_staging_runs(soak), DEFAULTS)
-    row = get_row(assessment, "half-load")
+    row = get_row(assessment, "hold")
     assert row.status is status
     assert found in row.found
     assert "Memory leaks were not checked" in assessment.scope

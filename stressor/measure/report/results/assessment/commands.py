@@ -6,8 +6,8 @@ from dataclasses import dataclass, replace
 
 from stressor.base.common.run_options import RunOptions, parse_command_line
 from stressor.measure.report.model import RunReport
+from stressor.measure.report.results.assessment.model import ASSESS_COMMAND
 from stressor.measure.report.results.assessment.observations import Observation
-from stressor.measure.report.results.assessment.rules import ASSESS_COMMAND
 
 _KEPT_OPTIONS = ("config", "inventory", "image", "pull_secret", "requirements_file", "accept", "accept_unknown_storage")
 
@@ -35,6 +35,9 @@ class Commands:
             if (advised := parse_command_line(words, name)) is None:
                 continue
             options = _copy_kept_options(self.options, advised)
+            # A check that the advice accepts stays, or the advised run would be refused again.
+            added = [text for text in advised.accept if text.partition("=")[0] not in options.accepted]
+            options = replace(options, accept=(*options.accept, *added))
             if options.prepare or options.only:
                 options = replace(options, requirements_file=None)  # Preflight refuses them together.
             return options.format_command(name)
@@ -56,7 +59,7 @@ class Commands:
             seen.add(report.run)
         options = parse_command_line(report.argv)
         if options is None or report.is_saved_plan:
-            return RunOptions(phasefile=report.suite or "staging-full").format_command("run")
+            return RunOptions(phasefile=report.suite or "readiness").format_command("run")
         has_started = any(step.phase == phase for step in report.steps)
         return replace(options, phases=phase if has_started else options.phases).format_rerun_command()
 

@@ -5,14 +5,19 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from stressor.base.common.codes import Code
-from stressor.base.common.request_results import RequestType
+from stressor.base.common.request_results import RequestSummary, RequestType
 from stressor.base.common.results import PhaseResult
+from stressor.base.common.search_results import SearchSummary
 from stressor.base.common.soak_results import SoakLoad, SoakStage, is_hold_complete
 from stressor.base.common.units import try_parse_percent
 from stressor.base.model.outcomes import Verdict
+from stressor.base.model.plans import DEFAULT_OBJECTIVE
 from stressor.measure.report.model import ClusterFacts, StepFact
+from stressor.measure.report.results.assessment.required import repeats_hold
 from stressor.measure.report.results.search.phases import get_resource_name
 
+OLD_NEED_SHARE = 0.5
+"""In a run of a release before 0.6, the stage at this share of the capacities stands for the default need."""
 _LARGEST_RISE = 2.0
 """A search at most doubles its load from one trial to the next."""
 Demand = Mapping[str, float]
@@ -21,11 +26,12 @@ Demand = Mapping[str, float]
 
 @dataclass(frozen=True, slots=True)
 class RunPhase:
-    """A phase's result. `steps` are unknown if its run's journal is gone."""
+    """A phase's result. `steps` are unknown if its run's journal is gone. `is_old`: it ran before release 0.6."""
 
     run: str
     result: PhaseResult
     steps: tuple[StepFact, ...] = ()
+    is_old: bool = False
 
     @property
     def has_run(self) -> bool:
@@ -37,6 +43,14 @@ class RunPhase:
 
 def get_share(stage: SoakStage) -> float:
     return try_parse_percent(stage.share) or 0.0
+
+
+def has_published_objective(requests: SearchSummary | RequestSummary | None) -> bool:
+    """Reads, or a looser objective, say nothing about writes within 1 s."""
+    if requests is None or requests.judged is not RequestType.WRITES:
+        return False
+    objective = requests.objective
+    return objective.within_s <= DEFAULT_OBJECTIVE.within_s and objective.share >= DEFAULT_OBJECTIVE.share
 
 
 def is_as_hard(newer: RunPhase, older: RunPhase, facts: ClusterFacts | None, *, has_passed: bool) -> bool:
@@ -123,6 +137,9 @@ def _is_soak_as_hard(new: PhaseResult, old: PhaseResult, *, has_passed: bool) ->
     is_as_long = is_hold_complete(sum(lengths_s), old.soak.loaded_s, len(segments))
     if not is_as_long or not is_hold_complete(max(lengths_s), old.soak.longest_s):
         return False
+    if old_holds := [segment.load.need for segment in old.soak.segments if segment.load and segment.load.need]:
+        holds = [segment.load.need for segment in segments if segment.load and segment.load.need]
+        return all(any(repeats_hold(hold, old_hold) for hold in holds) for old_hold in old_holds)
     if all(phase.stages and phase.has_finding(Code.SOAK_LEVEL_DERIVED) for phase in (new, old)):
         # The levels follow the capacities, which differ a little in every run. So the share decides.
         tried = [get_share(stage) for stage in old.stages if stage.verdict is not None]

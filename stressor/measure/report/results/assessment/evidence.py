@@ -5,6 +5,7 @@
 """
 
 import math
+import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
@@ -31,6 +32,10 @@ from stressor.measure.report.results.assessment.observations import (
     observe_run,
     observe_setting,
 )
+from stressor.measure.report.results.assessment.required import Need
+
+_FIRST_RELEASE_WITH_HOLD = (0, 6)
+_DEFAULTS = Requirements()
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +58,26 @@ class Evidence:
     stopped: tuple[RunReport, ...] = ()
     outdated: frozenset[str] = frozenset()
     changes: tuple[str, ...] = ()
+    requirements: Requirements = _DEFAULTS
+
+    @property
+    def need(self) -> Need:
+        return Need.from_facts(self.requirements, self.facts)
+
+    @property
+    def has_old_run(self) -> bool:
+        """Whether a run that still counts is of a release before 0.6."""
+        return any(_is_old(report) and report.run not in self.outdated for report in self.reports)
+
+    @property
+    def hold_command(self) -> str:
+        return build_hold_command(is_managed=self.is_managed)
+
+    @property
+    def untested_text(self) -> str:
+        if not self.reports:
+            return "only load can show it"
+        return "not tested with today's versions and node sizes" if self.outdated else "not tested"
 
     @property
     def newest_run(self) -> str:
@@ -64,23 +89,33 @@ class Evidence:
         ran = [phase for phase in self.phases if phase.has_run]
         return [phase for phase in ran if phase.run not in self.outdated or phase.result.verdict is Verdict.FAIL]
 
-    def list_observations(self, requirements: Requirements) -> list[Observation]:
+    def list_observations(self) -> list[Observation]:
         """Return those of preflight, then those of the phases and runs."""
         problems = [(run, finding) for run, finding in self.findings if finding.state is not FindingState.FINE]
         observations = [observe_setting(run, finding) for run, finding in problems]
         stopped_runs = {report.run for report in self.stopped}
         for phase in self.phases:
-            for observation in observe_phase(phase):
+            for observation in observe_phase(phase, self.need):
                 # The stop of a run is a requirement of its own.
                 is_stop = Trait.FINAL in get_finding_kind(observation.code).traits and phase.run in stopped_runs
                 if not is_stop:
                     observations.append(observation)
         for report in self.standing:
-            observations += observe_run(report, requirements)
+            observations += observe_run(report, self.requirements)
         return observations
 
 
-def select_evidence(reports: Sequence[RunReport]) -> Evidence:
+def build_hold_command(*, is_managed: bool) -> str:
+    """The hold writes to etcd. On a managed cluster nobody watches that, so the operator must give a reason."""
+    return "stressor run readiness" + (" --accept unwatched-etcd=REASON" if is_managed else "")
+
+
+def _is_old(report: RunReport) -> bool:
+    """The earliest releases did not record their version."""
+    return tuple(map(int, re.findall(r"\d+", report.release)[:2])) < _FIRST_RELEASE_WITH_HOLD
+
+
+def select_evidence(reports: Sequence[RunReport], requirements: Requirements = _DEFAULTS) -> Evidence:
     """Raises ConfigError if the runs are of different clusters."""
     runs = {report.run: report for report in reports}
     oldest_first = sorted(runs.values(), key=lambda report: report.started_unix_s or math.inf)
@@ -90,10 +125,12 @@ def select_evidence(reports: Sequence[RunReport]) -> Evidence:
     suites = {run: _find_first_run(run, runs) for run in runs}
     outdated = frozenset(report.run for report in reports if not _is_same_setup(report, newest, suites))
     changes = list(_describe_changes(oldest_first))
+    need = Need.from_facts(requirements, newest.cluster_facts)
     all_phases, phases = _list_phases(newest_first), list[RunPhase]()
     for index, phase in enumerate(all_phases):
         newer = (other for other in all_phases[:index] if other.run != phase.run)
-        successor = next((other for other in newer if _replaces(other, phase, newest.cluster_facts, suites)), None)
+        successors = (other for other in newer if _replaces(other, phase, newest.cluster_facts, suites, need))
+        successor = next(successors, None)
         if successor is None:
             phases.append(phase)
         elif phase.result.verdict is Verdict.FAIL and successor.result.verdict is Verdict.PASS:
@@ -115,6 +152,7 @@ def select_evidence(reports: Sequence[RunReport]) -> Evidence:
         tuple(report for report in newest_first if _does_stop_stand(report, phases, newest_first)),
         outdated,
         tuple(changes),
+        requirements,
     )
 
 
@@ -127,13 +165,14 @@ def _find_first_run(run: str, runs: dict[str, RunReport]) -> str:
     return run
 
 
-def _replaces(newer: RunPhase, older: RunPhase, facts: ClusterFacts | None, suites: dict[str, str]) -> bool:
+def _replaces(newer: RunPhase, older: RunPhase, facts: ClusterFacts | None, suites: dict[str, str], need: Need) -> bool:
     is_continued = suites.get(newer.run) == suites.get(older.run) and newer.result.phase == older.result.phase
     # A run that resumes a phase finishes the same test.
     if is_continued and older.result.verdict is Verdict.UNKNOWN and (older.result.was_stopped or not older.has_run):
         return True
     # A test with only fixes has passed. Otherwise a cluster with a slow burst could never show a repair.
-    has_passed = all(observation.status is Status.MET for observation in observe_phase(newer))
+    has_fault = any(observation.status is not Status.MET for observation in observe_phase(newer, need))
+    has_passed = not has_fault and newer.result.verdict is not Verdict.UNKNOWN
     return is_as_hard(newer, older, facts, has_passed=has_passed)
 
 
@@ -197,9 +236,10 @@ def _list_phases(reports: Sequence[RunReport]) -> list[RunPhase]:
             if result.is_pending and result.phase in left_out:
                 continue
             steps = tuple(step for step in report.steps if step.phase == result.phase)
-            phases.append(RunPhase(report.run, result, steps))
+            phases.append(RunPhase(report.run, result, steps, _is_old(report)))
         if report.continued and report.continued.run not in runs:
-            phases += [RunPhase(report.continued.run, result) for result in reversed(report.inherited_phases)]
+            for result in reversed(report.inherited_phases):
+                phases.append(RunPhase(report.continued.run, result, is_old=_is_old(report)))
     return phases
 
 

@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from stressor.base.common.codes import Code, Trait, get_finding_kind
+from stressor.base.common.need import NeedLoad
 from stressor.base.common.run_options import RunOptions
 from stressor.base.errors import COMPLETED_CODES, ExitCode
 from stressor.measure.report.model import ClusterFacts, ClusterTopic, IdleFsyncFact, Requirements, RunReport
@@ -15,15 +16,19 @@ from stressor.measure.report.results.assessment import rules
 from stressor.measure.report.results.assessment.commands import Commands
 from stressor.measure.report.results.assessment.etcd_disk import evaluate_disks
 from stressor.measure.report.results.assessment.evidence import Evidence, select_evidence
+from stressor.measure.report.results.assessment.hold import HOLD_CODE, TRAFFIC_FAULTS, Hold, choose_hold
 from stressor.measure.report.results.assessment.model import (
     PUBLISHED_CODES,
+    USER_SOURCE,
     Answer,
     Assessment,
     ClusterFix,
     Readiness,
     RequirementRow,
+    Rule,
     Status,
 )
+from stressor.measure.report.results.assessment.need_rules import NEED_CODES, describe_need
 from stressor.measure.report.results.assessment.observations import Observation
 from stressor.measure.report.results.assessment.scope import describe_scope
 from stressor.measure.report.results.headline import describe_cause
@@ -37,13 +42,17 @@ _VERDICTS = {
     Status.MET: (Readiness.READY, ExitCode.PASS),
 }
 _EXPLAINS: Mapping[str, Collection[str]] = {
-    "etcd-disk": ("api", "pod-starts", "burst"),
-    Code.NODE_NOT_READY: ("pods", "burst", "health"),
+    "etcd-disk": ("api", "pod-starts", "burst", HOLD_CODE),
+    Code.SLOW_WRITES: ("api", "pod-starts", HOLD_CODE),
+    Code.NEED_POD_ADDRESSES: ("pods", HOLD_CODE),
+    Code.NEED_SLOW_READS: ("api", HOLD_CODE),
+    Code.NEED_MARGIN: (HOLD_CODE,),
+    **dict.fromkeys(TRAFFIC_FAULTS, ("network", "health", HOLD_CODE)),
+    Code.NODE_NOT_READY: ("pods", "burst", "health", HOLD_CODE),
     "node-pressure": ("pods", "burst"),
-    "pod-addresses-exhausted": ("pods", "burst"),
-    "pod-network-unreachable": ("network", "health"),
+    "pod-addresses-exhausted": ("pods", "burst", HOLD_CODE),
 }
-"""A fault, and the user's requirements that it can make a cluster miss."""
+"""A fault, and the parts of the need that it can make a cluster miss."""
 
 
 def assess_runs(
@@ -58,12 +67,12 @@ def assess_runs(
 
     `damaged` says what is wrong with the journal of a run.
     """
-    evidence = select_evidence(reports)
+    evidence = select_evidence(reports, requirements)
     commands = Commands.from_runs(evidence.reports, requirements_file)
     ended = [report for report in evidence.stopped if report.run not in live_runs]
     run_rules = [_build_stop_rule(report, is_live=report.run in live_runs) for report in evidence.stopped]
     run_rules += _list_damage_rules(evidence, damaged, commands)
-    assessment = _judge(evidence, requirements, commands, run_rules)
+    assessment = _judge(evidence, commands, run_rules)
     if any(report.has_unproven_load and report.verified_unix_s is None for report in ended):
         assessment = replace(assessment, sentence="A test's load is not proven dead, and must be stopped first.")
     elif len(ended) < len(evidence.stopped):
@@ -83,41 +92,38 @@ def assess_idle_cluster(
 ) -> Assessment:
     """Say what is known before any load. That is never READY, whatever the requirements accept."""
     findings = tuple(("", finding) for finding in facts.findings)
-    evidence = Evidence(cluster, facts, findings, (("", fsyncs),), is_managed)
-    assessment = _judge(evidence, requirements, Commands((), options), ())
+    evidence = Evidence(cluster, facts, findings, (("", fsyncs),), is_managed, requirements=requirements)
+    assessment = _judge(evidence, Commands((), options), ())
     if assessment.verdict is Readiness.NOT_READY:
         return assessment
     sentence = "Nothing is known to be not met, and only load can show the rest."
     return replace(assessment, verdict=Readiness.CANNOT_TELL, exit_code=ExitCode.INCONCLUSIVE, sentence=sentence)
 
 
-def _judge(
-    evidence: Evidence, requirements: Requirements, commands: Commands, run_rules: Sequence[rules.Rule]
-) -> Assessment:
-    observations = [*evidence.list_observations(requirements), *_observe_marginal_disks(evidence)]
-    accept = {code: reason for code, reason in requirements.accept.items() if _can_accept(code)}
+def _judge(evidence: Evidence, commands: Commands, run_rules: Sequence[Rule]) -> Assessment:
+    observations = [*evidence.list_observations(), *_observe_marginal_disks(evidence)]
+    accept = {code: reason for code, reason in evidence.requirements.accept.items() if _can_accept(code)}
+    faults = [entry for entry in observations if entry.status is not Status.MET]
+    blocking = [entry for entry in faults if not _find_accept_reason(entry, accept)]
+    hold = choose_hold(evidence, blocking)
     rows, fixes = [], []
-    for rule in (*run_rules, *rules.list_rules(evidence, requirements, observations)):
-        answer = rule.evaluate(evidence)
-        is_accepted = _is_accepted(rule, answer, accept)
+    for rule in (*run_rules, *rules.list_rules(evidence, hold, observations, blocking)):
+        answer = rule.answer
+        code, is_accepted = str(rule.code), _is_accepted(rule, answer, accept)
         status = Status.ACCEPTED if is_accepted else answer.status
         command = commands.add_options(answer.command) if status is Status.NOT_MEASURED else ""
         rows.append(
-            RequirementRow(rule.code, rule.title, rule.needed, answer.found, status, rule.source, answer.run, command)
+            RequirementRow(code, rule.title, rule.needed, answer.found, status, rule.source, answer.run, command)
         )
         if answer.status is Status.NOT_MET and rule.problem:
             check = commands.add_options(answer.command or commands.build_rerun(answer.run))
-            fix = ClusterFix(rule.code, f"{rule.problem}.", answer.evidence, answer.remedy, True, answer.run, check)
+            fix = ClusterFix(code, f"{rule.problem}.", answer.evidence, answer.remedy, True, answer.run, check)
             fixes.append(replace(fix, is_blocking=False, accepted=accept[rule.code]) if is_accepted else fix)
-    blocking = []
     for observation in observations:
-        reason = _find_accept_reason(observation, accept)
-        if observation.status is not Status.MET and not reason:
-            blocking.append(observation)
         if not observation.is_remark:
-            fixes.append(_build_fix(observation, commands, reason))
+            fixes.append(_build_fix(observation, commands, _find_accept_reason(observation, accept)))
     rows += _list_observation_rows(evidence, blocking, commands)
-    rows.sort(key=lambda row: (row.source != rules.USER_SOURCE, list(Status).index(row.status)))
+    rows.sort(key=lambda row: (not _is_need(row), list(Status).index(row.status)))
     worst = min(rows, key=lambda row: list(Status).index(row.status))
     fixes = _sort_fixes(_merge_fixes(fixes), rows, blocking)
     applied = {row.code for row in rows if row.status is Status.ACCEPTED} | {entry.code for entry in observations}
@@ -125,8 +131,8 @@ def _judge(
     return Assessment(
         verdict,
         exit_code,
-        _describe_verdict(evidence, worst, rows, fixes),
-        " ".join(describe_scope(evidence, requirements, fixes)),
+        _describe_verdict(evidence, hold, worst, rows, fixes),
+        " ".join(describe_scope(evidence, hold, fixes)),
         evidence.cluster,
         tuple(report.run for report in reversed(evidence.reports)),
         tuple(rows),
@@ -134,14 +140,19 @@ def _judge(
         evidence.changes,
         tuple(dict.fromkeys(_list_remarks(evidence, observations))),
         tuple(f"{code}: {reason}" for code, reason in accept.items() if code in applied),
+        describe_need(evidence.need, hold) if verdict is Readiness.READY else "",
     )
+
+
+def _is_need(row: RequirementRow) -> bool:
+    return row.source == USER_SOURCE or row.code in NEED_CODES
 
 
 def _can_accept(code: str) -> bool:
     return Trait.FINAL not in get_finding_kind(code).traits
 
 
-def _is_accepted(rule: rules.Rule, answer: Answer, accept: Mapping[str, str]) -> bool:
+def _is_accepted(rule: Rule, answer: Answer, accept: Mapping[str, str]) -> bool:
     if answer.status is Status.MET or rule.code not in PUBLISHED_CODES:
         return False
     return rule.code in accept or (bool(answer.causes) and accept.keys() >= set(answer.causes))
@@ -186,8 +197,8 @@ def _merge_fixes(fixes: Sequence[ClusterFix]) -> list[ClusterFix]:
 def _sort_fixes(
     fixes: list[ClusterFix], rows: Sequence[RequirementRow], blocking: Sequence[Observation]
 ) -> list[ClusterFix]:
-    """The user's own requirements come first, after any fault that explains why one was missed."""
-    missed = {row.code for row in rows if row.source == rules.USER_SOURCE and row.status is Status.NOT_MET}
+    """The need comes first, after any fault that explains why a part of it was missed."""
+    missed = {row.code for row in rows if _is_need(row) and row.status is Status.NOT_MET}
     doubts = {entry.code for entry in blocking} - {entry.code for entry in blocking if entry.status is Status.NOT_MET}
     # A setting is a risk, and comes after what is broken now.
     settings = {entry.code for entry in blocking if entry.topic not in (None, ClusterTopic.OTHER)}
@@ -197,7 +208,15 @@ def _sort_fixes(
         order = (fix.is_blocking and fix.code not in doubts, explains, fix.is_blocking, fix.code in missed)
         # A disk that is too slow at rest also explains a stop, and a node that is down its unready pods.
         causes = (fix.code == "etcd-disk", fix.code == "completed", fix.code == Code.NODE_NOT_READY)
-        return (*order, *causes, fix.code != "pod-startup", fix.code not in settings, not fix.accepted)
+        # A margin says only where the load ended, so any fault beside it is the cause.
+        return (
+            *order,
+            *causes,
+            fix.code != Code.NEED_MARGIN,
+            fix.code != "pod-startup",
+            fix.code not in settings,
+            not fix.accepted,
+        )
 
     return sorted(fixes, key=rank_fix, reverse=True)
 
@@ -223,7 +242,7 @@ def _list_observation_rows(
             yield RequirementRow(code, title, "no fault", "none that blocks", Status.MET, "", evidence.newest_run)
 
 
-def _build_stop_rule(report: RunReport, *, is_live: bool) -> rules.Rule:
+def _build_stop_rule(report: RunReport, *, is_live: bool) -> Rule:
     """Only a breach shows a fault of the cluster. Any other stop leaves the question open."""
     breach, problem = report.breach, ""
     if breach is not None and not breach.stale:
@@ -234,10 +253,10 @@ def _build_stop_rule(report: RunReport, *, is_live: bool) -> rules.Rule:
         answer = Answer(Status.NOT_MEASURED, "a test is still running", report.run, f"stressor watch {report.run}")
     else:
         answer = Answer(Status.NOT_MEASURED, "a test was stopped, or has not finished", report.run, report.next_command)
-    return rules.Rule("completed", "The tests ran to their end", "all", "", problem, lambda _: answer)
+    return Rule("completed", "The tests ran to their end", "all", "", problem, answer)
 
 
-def _list_damage_rules(evidence: Evidence, damaged: Mapping[str, str], commands: Commands) -> Iterator[rules.Rule]:
+def _list_damage_rules(evidence: Evidence, damaged: Mapping[str, str], commands: Commands) -> Iterator[Rule]:
     """What a lost or damaged part of a run saw is unknown (I11)."""
     runs = {report.run for report in evidence.reports}
     earlier = [report.continued.run for report in evidence.reports if report.continued]
@@ -245,7 +264,7 @@ def _list_damage_rules(evidence: Evidence, damaged: Mapping[str, str], commands:
     if problems:
         run, problem = next(iter(problems.items()))
         answer = Answer(Status.NOT_MEASURED, f"a run is incomplete: {problem}", run, commands.build_rerun(run))
-        yield rules.Rule(Code.RUN_INCOMPLETE, "Every run's record is whole", "all", "", "", lambda _: answer)
+        yield Rule(Code.RUN_INCOMPLETE, "Every run's record is whole", "all", "", "", answer)
 
 
 def _find_stop_code(stopped: Sequence[RunReport]) -> int | None:
@@ -263,19 +282,27 @@ def _list_remarks(evidence: Evidence, observations: Sequence[Observation]) -> It
 
 
 def _describe_verdict(
-    evidence: Evidence, worst: RequirementRow, rows: Sequence[RequirementRow], fixes: Sequence[ClusterFix]
+    evidence: Evidence,
+    hold: Hold | None,
+    worst: RequirementRow,
+    rows: Sequence[RequirementRow],
+    fixes: Sequence[ClusterFix],
 ) -> str:
     met = sum(row.status is Status.MET for row in rows)
     if worst.status is Status.NOT_MET:
-        return fixes[0].problem if fixes and fixes[0].is_blocking else f"Not met: {worst.title} ({worst.found})."
+        cause = fixes[0].problem if fixes and fixes[0].is_blocking else f"Not met: {worst.title} ({worst.found})."
+        return f"{cause} The hold ended early: {hold.need.margin}." if hold and hold.need.margin else cause
     if worst.status is Status.NOT_MEASURED:
         found = worst.found.removesuffix(".")
         return f"'{worst.title}' was not measured ({found}); {met} of {len(rows)} requirements are met."
     count = f"All {met} requirements are met"
     if met < len(rows):
         count = f"{met} of {len(rows)} requirements are met, and the rest is accepted"
+    if hold is not None:
+        cpu, memory = evidence.need.get_in_use(NeedLoad.CPU), evidence.need.get_in_use(NeedLoad.MEMORY)
+        count += f", with {cpu} CPU and {memory} memory in use on each worker"
     limit = find_cluster_limit([phase.result for phase in evidence.answers], ())
     if limit is None:
-        return f"{count}; the tests did not show one part that limits the cluster."
+        return f"{count}."
     component = limit.component if limit.fsync_s is None else "etcd's disk"
     return f"{count}; at higher load, the cluster is limited by {component}."

@@ -9,13 +9,14 @@ PUBLISHED_CODES = (
     "etcd-disk",
     "quorum",
     "writes",
-    "half-load",
     "memory_eviction",
     "disk_eviction",
     "pod-startup",
     "leaks",
 )
 """The requirements that a team can accept."""
+ASSESS_COMMAND = "stressor preflight --assess"
+USER_SOURCE = "the requirements file"
 
 
 class Readiness(StrEnum):
@@ -67,7 +68,7 @@ class ClusterFix:
     accepted: str = ""
 
 
-@wire.names()
+@wire.names(optional=["load"])
 @dataclass(frozen=True, slots=True)
 class Assessment:
     """Whether a cluster is ready. `sentence` says what limits it, and `scope` what the verdict leaves out (I12).
@@ -75,6 +76,7 @@ class Assessment:
     The user's `requirements` come first, then the published ones, each worst first. `fixes` are sorted worst first, and
     `runs` oldest first. `changes` name the versions, sizes and results that differ between the runs. `remarks` concern
     the measurement, not the cluster. `accepted` has each accepted code that applied, with its reason.
+    `load` is what a READY cluster is ready for, and is otherwise empty.
     """
 
     verdict: Readiness
@@ -88,6 +90,11 @@ class Assessment:
     changes: tuple[str, ...] = ()
     remarks: tuple[str, ...] = ()
     accepted: tuple[str, ...] = ()
+    load: str = ""
+
+    @property
+    def title(self) -> str:
+        return f"{self.verdict} for {self.load}" if self.load else str(self.verdict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,3 +111,15 @@ class Answer:
     evidence: str = ""
     remedy: str = ""
     causes: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Rule:
+    """A requirement and its answer. `problem` is empty if the observations that it rests on are fixes of their own."""
+
+    code: str
+    title: str
+    needed: str
+    source: str
+    problem: str
+    answer: Answer

@@ -12,14 +12,14 @@ from stressor.base.objective.render import describe_misses
 from stressor.measure.registry import SOAK_KINDS, WORKLOADS_BY_KIND
 from stressor.measure.report.model import ClusterFinding, ClusterTopic, FindingState, Requirements, RunReport
 from stressor.measure.report.replay.health_checks import describe_health_checks
-from stressor.measure.report.results.assessment.demand import RunPhase, get_share
+from stressor.measure.report.results.assessment.demand import OLD_NEED_SHARE, RunPhase, get_share
 from stressor.measure.report.results.assessment.model import Status
+from stressor.measure.report.results.assessment.required import Need
 from stressor.measure.report.results.cluster_text import describe_finding
 from stressor.measure.report.results.search.phases import get_resource_name
 from stressor.measure.report.results.signal_text import describe_breach, describe_breached_component
 from stressor.measure.workloads.base.requests import build_log_advice
 
-HALF = 0.5
 _TEST_NAMES = {"Soak": "Sustained load", "Soak disk": "Sustained disk load", "Density": "Burst"}
 _TOPIC_PROBLEMS = {
     ClusterTopic.MEMORY_EVICTION: "No safe eviction threshold for memory: a full node kills programs without warning",
@@ -58,8 +58,8 @@ def get_test_name(kind: str) -> str:
     return _TEST_NAMES.get(name, name)
 
 
-def observe_phase(phase: RunPhase) -> list[Observation]:
-    return [_observe_finding(phase, finding) for finding in _list_phase_findings(phase)]
+def observe_phase(phase: RunPhase, need: Need) -> list[Observation]:
+    return [_observe_finding(phase, finding, need) for finding in _list_phase_findings(phase)]
 
 
 def observe_run(report: RunReport, requirements: Requirements) -> list[Observation]:
@@ -101,7 +101,7 @@ def observe_setting(run: str, finding: ClusterFinding) -> Observation:
     return replace(observation, topic=finding.topic)
 
 
-def _observe_finding(phase: RunPhase, finding: Finding) -> Observation:
+def _observe_finding(phase: RunPhase, finding: Finding, need: Need) -> Observation:
     result = phase.result
     test = "sustained load" if result.kind in SOAK_KINDS else f"the test '{get_test_name(result.kind)}'"
     is_doubt = finding.has_trait(Trait.DOUBT) or finding.severity is Verdict.UNKNOWN
@@ -121,7 +121,8 @@ def _observe_finding(phase: RunPhase, finding: Finding) -> Observation:
     if failed is None or finding.severity is not Verdict.FAIL:
         return observation
     observation = replace(observation, problem=f"{observation.problem}, at {failed.share} of capacity")
-    is_limit = finding.has_trait(Trait.SLOWNESS) and get_share(failed) > HALF
+    is_above_need = get_share(failed) > OLD_NEED_SHARE if phase.is_old else need.is_exceeded_by(failed.load)
+    is_limit = finding.has_trait(Trait.SLOWNESS) and is_above_need
     return replace(observation, status=Status.MET) if is_limit else observation
 
 
@@ -147,11 +148,14 @@ def _list_phase_findings(phase: RunPhase) -> list[Finding]:
     if result.verdict is Verdict.FAIL and all(cause.has_trait(Trait.REMARK) for cause in causes):
         advice = "read the phase in `stressor report --verbose`"
         findings.append(Finding(Verdict.FAIL, result.bottleneck or result.first_cause, advice, Code.PHASE_FAILED))
-    if result.verdict is Verdict.UNKNOWN and not any(finding.has_trait(Trait.DOUBT) for finding in findings):
+    # A search without an answer loses only its headroom figure.
+    code = Code.CAPACITY_NO_ANSWER if result.search else Code.NO_ANSWER
+    is_explained = any(finding.has_trait(Trait.DOUBT) or finding.code == code for finding in findings)
+    if result.verdict is Verdict.UNKNOWN and not is_explained:
         doubts = [finding for finding in findings if finding.severity is Verdict.UNKNOWN]
         text = "; ".join(result.reasons or [doubt.text for doubt in doubts]) or result.measured
         advised = next((doubt for doubt in doubts if doubt.advice), Finding(Verdict.UNKNOWN, ""))
-        findings.append(Finding(Verdict.UNKNOWN, text, advised.advice, Code.NO_ANSWER, command=advised.command))
+        findings.append(Finding(Verdict.UNKNOWN, text, advised.advice, code, command=advised.command))
     return findings
 
 

@@ -5,16 +5,19 @@ from collections.abc import Iterator, Sequence
 from stressor.base.common.codes import Code
 from stressor.base.common.soak_results import can_show_slow_leak
 from stressor.base.common.text import format_name_list
-from stressor.measure.report.model import Requirements
+from stressor.base.model.outcomes import Verdict
 from stressor.measure.report.results.assessment.evidence import Evidence
+from stressor.measure.report.results.assessment.hold import Hold
 from stressor.measure.report.results.assessment.model import ClusterFix
 from stressor.measure.report.results.assessment.observations import get_test_name
 from stressor.measure.report.results.assessment.rules import has_undeclared_hypervisors
 
 
-def describe_scope(evidence: Evidence, requirements: Requirements, fixes: Sequence[ClusterFix]) -> Iterator[str]:
+def describe_scope(evidence: Evidence, hold: Hold | None, fixes: Sequence[ClusterFix]) -> Iterator[str]:
+    requirements = evidence.requirements
     optional = {
         "disk load": requirements.disk_iops is None,
+        "network throughput": requirements.network_gbit_per_s is None,
         "a burst of pods": requirements.burst_pods is None,
         "the loss of a host (the nodes' hosts are not declared)": has_undeclared_hypervisors(evidence)
         and not requirements.needs_declared_hypervisors,
@@ -23,6 +26,18 @@ def describe_scope(evidence: Evidence, requirements: Requirements, fixes: Sequen
         yield "No load was applied."
     if names := [name for name, is_left_out in optional.items() if is_left_out]:
         yield f"Not required: {', '.join(names)}."
+    if evidence.reports:
+        yield "Not tested: ingress, persistent volumes, autoscaling, upgrades and a real loss of a node."
+    if hold is None and evidence.has_old_run:
+        yield (
+            "A release before 0.6 tested each rate alone, and a share of the capacities instead of the need."
+            " It ran no pods with the required requests, and did not test DNS or Services."
+        )
+    if hold and any(delivery.is_sample for delivery in hold.need.deliveries):
+        yield "A sample of the workers held the need at its density, and the rest is computed."
+    searches = [phase.result for phase in evidence.answers if phase.result.search]
+    if names := [get_test_name(search.kind) for search in searches if search.verdict is Verdict.UNKNOWN]:
+        yield f"No headroom is known where a search gave no answer: {format_name_list(dict.fromkeys(names))}."
     if evidence.is_managed:
         yield "The provider runs etcd and the API servers, so their disks and hosts were not checked."
     if evidence.facts is not None and not evidence.facts.checks:
@@ -50,4 +65,4 @@ def _describe_unchecked_leaks(evidence: Evidence) -> str:
             return "The provider's control plane was not checked for memory leaks."
         else:
             return ""
-    return f"{subject} were not checked: to check them, run staging-full with --for 8h."
+    return f"{subject} were not checked: to check them, run readiness with --for 8h."
