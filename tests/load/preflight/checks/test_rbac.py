@@ -32,13 +32,13 @@ RUN, NAMESPACE = "r1", "stressor-r1"
 KUBE = Path(stressor.access.kube.__file__).parent
 ALL_PERMISSIONS = (
     *list_run_permissions(
-        service=True,
         NAMESPACE,
         storage_class=True,
         cluster_quotas=True,
         ceph=True,
         api_load=True,
         calico=True,
+        service=True,
         network_policies=True,
         webhooks=True,
         pod_watch=True,
@@ -260,7 +260,6 @@ def test_optional_permissions_are_listed_only_when_needed(
     assert ("clusterresourcequotas" in resources) is cluster_quotas
     assert ("persistentvolumes" in resources) is (storage_class and ceph)
 
-        service=True,
 
 def test_api_load_adds_configmap_permissions() -> None:
     without = list_run_permissions(
@@ -269,6 +268,7 @@ def test_api_load_adds_configmap_permissions() -> None:
         cluster_quotas=True,
         ceph=True,
         calico=True,
+        service=True,
         network_policies=True,
         webhooks=True,
         pod_watch=True,
