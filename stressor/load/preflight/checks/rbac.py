@@ -213,11 +213,6 @@ def _report_denied(results: Sequence[AccessResult]) -> Iterator[CheckFinding]:
 
 
 def _suggest_role(resource: str, verbs: Sequence[str], results: Sequence[AccessResult]) -> str:
-    if resource == "services":
-        return (
-            "the test of DNS and Services needs one Service, which the role of 0.5.0 does not allow: "
-            "apply the role from `stressor manifests rbac --profile run` again, with the same options"
-        )
     group = resource.partition(".")[2]
     is_for_roles = group == RBAC_GROUP or (resource == "configmaps" and "patch" in verbs)
     is_for_api_pods = is_for_roles and any(result.query.resource == "roles" for result in results)
@@ -226,6 +221,11 @@ def _suggest_role(resource: str, verbs: Sequence[str], results: Sequence[AccessR
     name = resource.strip("/").replace("/", "-").split(".")[0]
     flag = "non-resource-url" if resource.startswith("/") else "resource"
     command = f"kubectl create clusterrole stressor-{name} --verb={','.join(verbs)} --{flag}={resource}"
+    if resource == "services":
+        return (
+            "the test of DNS and Services needs one Service, which the role of 0.5.0 does not allow: apply the role "
+            f"from `stressor manifests rbac --profile run` again, or run `{command}` and bind it to this user"
+        )
     return f"`{command}`, and bind it to this user"
 
 
