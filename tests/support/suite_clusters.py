@@ -1,7 +1,7 @@
 """Clusters with known limits, and the plan that a `stressor run` command gets on them."""
 
 import shlex
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import pytest
 import yaml
@@ -156,6 +156,7 @@ def fit_command(cluster, command, folder, earlier=None):
         fitting = install_cluster(cluster, folder, monkeypatch)
         params = run.make_context("run", args).params
         options = RunOptions("inventory.yaml", phases=params["phases"], overrides=params["overrides"])
+        options = replace(options, requirements_file=params["requirements_file"])
         source = load_plan_source(resolve_phase_file(str(params["phasefile"])), options, {})
         source, resumed = (source, None) if earlier is None else resume_from_report(earlier, source)
         fitted = fit_to_cluster(source, RunOptions(), fitting.connect)

@@ -217,13 +217,19 @@ class SuiteRun(PacedRun):
         self.slots, sent = [], 0.0
         for number in range(SLOTS_PER_S):
             at_s, utilization = now_s - 1.0 + number * SLOT_S, 0.0
+            stall_s = self._compute_stall_s(at_s)
             if self._is_loaded(at_s) and self.load.generator is not None:
-                utilization = self.load.generator.send_requests(self.api_model, self.queue_s, 0.0, 0.0)
+                utilization = self.load.generator.send_requests(self.api_model, self.queue_s, stall_s, 0.0)
             self.queue_s = self.api_model.advance_queue(self.queue_s, utilization, SLOT_S)
             cpu_wait_s = self.cluster.cpu_wait_s * self._compute_cpu_contention(at_s)
-            self.slots.append(RequestSlot(self.api_model.compute_median_s(utilization) + cpu_wait_s, self.queue_s))
+            median_s = self.api_model.compute_median_s(utilization) + cpu_wait_s
+            self.slots.append(RequestSlot(median_s, self.queue_s + stall_s))
             sent += utilization * self.cluster.api_limit_per_s * SLOT_S
         return sent
+
+    def _compute_stall_s(self, at_s):
+        """Return what remains of a stall of all API servers."""
+        return 0.0
 
     def _compute_fsync_s(self, deviations):
         sigma = self.cluster.fsync_sigma
