@@ -27,7 +27,7 @@ class Trait(Flag):
     DOUBT = 1 << 5
     """It blocks because it could hide a fault. The verdict is then CANNOT TELL, not NOT READY."""
     SLOWNESS = 1 << 6
-    """It blocks, except in a soak's stage above half of the capacity. There it shows the limit, and is a fix."""
+    """It blocks, except in a soak's stage above the need. There it shows the limit, and is a fix."""
     SLOW_WRITES = 1 << 7
     """An assessment lists it as `Code.SLOW_WRITES`."""
     LONGER_HOLD = 1 << 8
@@ -128,7 +128,7 @@ class Code:
     CAPACITY_BELOW_LOWEST_LEVEL = _declare("capacity-below-lowest-level", _FAULT)
     CAPACITY_HIGHER_RATE_BLOCKED = _declare("capacity-higher-rate-blocked", _METHOD, Trait.NOTE)
     CAPACITY_LOWER_CEILING = _declare("capacity-lower-ceiling", _FAULT, Trait.FINAL)
-    CAPACITY_NO_ANSWER = _declare("capacity-no-answer", _DOUBT)
+    CAPACITY_NO_ANSWER = _declare("capacity-no-answer", _JUDGED)
     CAPACITY_REQUESTS_FEW = _declare("capacity-requests-few", _METHOD, Trait.NOTE)
     CAPACITY_OUT_OF_MEMORY = _declare("capacity-out-of-memory", _FAULT, problem=_NO_MEMORY)
 

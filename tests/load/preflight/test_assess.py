@@ -60,8 +60,9 @@ def test_what_is_known_without_load_is_not_ready():
     assert {fix.command for fix in assessment.fixes} == {"stressor preflight --assess --requirements needs.yaml"}
     assert [(row.code, row.status) for row in assessment.requirements[:2]] == [
         ("pods", Status.NOT_MET),
-        ("api", Status.NOT_MEASURED),
+        ("hold", Status.NOT_MEASURED),
     ]
+    assert "cannot fit" in " ".join(assess.render_early_answer(assessment)[:2])
 
 
 @pytest.mark.parametrize("option", [("--prepare",), ("--only", "login"), ("-o", "junit")])

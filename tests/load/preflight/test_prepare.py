@@ -98,21 +98,21 @@ def run_prepare(*args):
 
 def test_everything_is_prepared_once_for_the_builtin_suites(cluster):
     first = run_prepare()
-    assert (first.exit_code, first.stdout.splitlines()[-1]) == (0, "NEXT      stressor run capacity")
-    assert cluster.actions == [("drill", list(HOSTS)), ("image", list(HOSTS))]
+    assert (first.exit_code, first.stdout.splitlines()[-1]) == (0, "NEXT      stressor run readiness")
+    assert [(name, set(hosts)) for name, hosts in cluster.actions] == [("drill", set(HOSTS)), ("image", set(HOSTS))]
     cluster.check_count = 0
     second = run_prepare()
     assert (second.exit_code, len(cluster.actions), cluster.check_count) == (0, 2, 1)
     assert "PREPARE   nothing is missing" in second.stdout
 
 
-def test_without_a_phase_file_a_large_cluster_gets_the_image_on_few_workers(cluster, tmp_path):
+def test_without_a_phase_file_every_worker_of_the_hold_gets_the_image(cluster, tmp_path):
     more = {f"x{number}": f"192.0.2.{number}" for number in range(10, 30)}
     entries = "".join(f"{name}: {{ansible_host: {address}}}, " for name, address in more.items())
     (tmp_path / "inventory.yaml").write_text(INVENTORY.replace("hosts: {w1", f"hosts: {{{entries}w1"))
     cluster.without_image |= set(more)
     assert run_prepare().exit_code == 0
-    assert len(cluster.actions[-1][1]) == 6
+    assert set(cluster.actions[-1][1]) == {*HOSTS, *more}
 
 
 def test_a_blocker_that_a_run_can_accept_names_the_way_on(cluster):

@@ -46,7 +46,7 @@ def test_areas_come_first_then_failures_then_warnings():
 
 
 def test_passing_preflight_suggests_the_run_command() -> None:
-    assert render_preflight_text(GOOD).splitlines()[-1] == "NEXT      stressor run capacity"
+    assert render_preflight_text(GOOD).splitlines()[-1] == "NEXT      stressor run readiness"
     assert (GOOD.exit_code, ALL.exit_code) == (0, 3)
 
 

@@ -156,7 +156,7 @@ FIX_CLOCK = "fix the failure above (clock)"
 @pytest.mark.parametrize(
     ("findings", "invocation", "expected"),
     [
-        ((), Invocation(), NextStep("stressor run capacity")),
+        ((), Invocation(), NextStep("stressor run readiness")),
         ((), GIVEN, NextStep("stressor run my.yaml --phases a --inventory i.yaml")),
         ((), Invocation(RunOptions(only=("login",))), NextStep("stressor preflight")),
         ((NO_DRILL,), GIVEN, NextStep("stressor preflight --prepare my.yaml --phases a --inventory i.yaml")),

@@ -84,7 +84,12 @@ def test_finding_of_any_phase_is_never_lost(code, place, severity, decides_phase
     phases[at] = replace(phases[at], findings=findings, verdict=severity if decides_phase else PASS)
     runs = [*HISTORY[:run], replace(HISTORY[run], phases=tuple(phases)), *HISTORY[run + 1 :]]
     assessment = assert_not_lost(runs, code)
-    if decides_phase and (severity is UNKNOWN or Trait.REMARK in get_finding_kind(code).traits):
+    is_lost_headroom = severity is UNKNOWN and phases[at].search is not None
+    if (
+        decides_phase
+        and not is_lost_headroom
+        and (severity is UNKNOWN or Trait.REMARK in get_finding_kind(code).traits)
+    ):
         assert assessment.verdict is not Readiness.READY or code.startswith("overlay-cause-")
 
 

@@ -101,10 +101,12 @@ def _evaluate_fit(evidence: Evidence) -> Answer:
 
 def _add_fit(held: Answer, fit: Answer) -> Answer:
     """A hold runs without one worker at most. Only the computed fit covers the loss of any, and that one's pods."""
-    worst = min((fit, held), key=lambda answer: list(Status).index(answer.status))
-    if held.status is fit.status is not Status.NOT_MET:
-        worst = held
-    return replace(worst, found=f"room for {fit.found}; {held.found}" if fit.status is Status.MET else fit.found)
+    found = f"room: {fit.found}; running: {held.found}"
+    if fit.status is Status.NOT_MET:
+        return replace(fit, found=found)
+    if fit.status is Status.NOT_MEASURED and held.status is Status.MET:
+        return replace(fit, found=found, command="")  # Another run would compute the same.
+    return replace(held, found=found)
 
 
 def _name_pods(need: Need) -> str:
