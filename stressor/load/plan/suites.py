@@ -16,7 +16,7 @@ _SUFFIX = ".yaml"
 SUITE_GROUPS = {
     "Main suites": (
         ("smoke", 2, "Does load start and stop on this cluster?"),
-        ("readiness", 8, "Does the cluster hold what production needs?"),
+        ("readiness", 7, "Does the cluster hold what production needs?"),
         ("capacity", 28, "How much load can each resource carry?"),
         ("soak", 6, "Does the cluster stay healthy under steady load?"),
         ("regression", 6, "Did the kubelet, the runtime or the API get slower?"),
@@ -33,7 +33,7 @@ SUITE_GROUPS = {
         ("isolation", 4, "Does disk load on a worker slow any etcd?"),
         ("network", 4, "Is the pod network slower than the node network?"),
         ("soak-full", 7, "Does a soak pass with all kinds of load at once?"),
-        ("staging-full", 54, "Is it ready, and how much headroom does it have?"),
+        ("staging-full", 39, "Is it ready, and how much headroom does it have?"),
     ),
 }
 """The name, usual minutes and question of each suite. Those for demos and experiments are left out, but still run."""

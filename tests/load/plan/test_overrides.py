@@ -23,6 +23,7 @@ from stressor.measure.registry import list_unmet_requirements
 from stressor.measure.soak.inherited_levels import apply_sustained_levels
 from stressor.measure.soak.parts import plan_parts, validate_parts
 from stressor.track.nightly import rerun
+from tests.support.paths import STAGED_CHAIN
 
 OPTIONS = RunOptions("inventories/example.yaml", "load:1")
 LOAD, CHURN = "soak.params.load=50%", "soak.params.churn_per_s=0.2"
@@ -201,7 +202,7 @@ def test_plan_shows_the_objective_and_the_cost_of_long_writing(render, suite, re
 
 
 def test_follow_up_and_resume_command_carry_both_options():
-    source = load("staging-full", CHURN, soak_for="9h")
+    source = load(STAGED_CHAIN, CHURN, soak_for="9h")
     (plan,) = list_follow_up_plans(source)
     assert (plan.soak_for_s, plan.steps[0].params["churn_per_s"]) == (32400, 0.2)
     assert [(step.phase, step.hold_s) for step in plan.steps] == [*[("soak", 10800)] * 3, ("density", 20)]

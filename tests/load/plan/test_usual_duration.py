@@ -12,6 +12,7 @@ from stressor.load.plan.suites import SUITE_GROUPS, resolve_phase_file
 from stressor.load.plan.usual_duration import USUAL_NODE, add_follow_up_time, build_plan_for_estimate
 from stressor.measure.report.live.duration import estimate_run_s
 from tests.load.plan.test_overview import INVENTORY
+from tests.support.paths import STAGED_CHAIN
 
 HELP_MINUTES = {name: minutes for suites in SUITE_GROUPS.values() for name, minutes, _ in suites}
 
@@ -40,7 +41,7 @@ def test_node_that_was_read_replaces_the_usual_one(load_source):
 
 
 def test_follow_up_counts_only_if_it_starts_automatically(load_source):
-    source = load_source("staging-full", soak_for="8h")
+    source = load_source(STAGED_CHAIN, soak_for="8h")
     assert add_follow_up_time(source.plan, source).follow_up_s > 8 * 3600
     assert add_follow_up_time(source.plan, replace(source, is_saved_plan=True)).follow_up_s == 0
     assert build_plan_for_estimate(source, has_follow_up=False).follow_up_s == 0

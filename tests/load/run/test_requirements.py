@@ -13,6 +13,7 @@ from stressor.base.common.text import RULE
 from stressor.base.errors import ConfigError
 from stressor.engine.journal.reader import read_journal
 from stressor.engine.journal.records import RecordKind
+from stressor.load.plan.suites import resolve_phase_file
 from stressor.load.run import early_verdict, execution, preparation, service
 from stressor.load.run.context import RunContext
 from stressor.load.run.factory import RunRequest
@@ -22,6 +23,7 @@ from stressor.measure.report.model import Requirements
 from stressor.measure.report.runs import read_requirements
 from stressor.track.history.ingest import build_stored_run
 from tests.support import journals
+from tests.support.fitting_cluster import FittingCluster
 
 BURST = Requirements(burst_pods=60)
 
@@ -45,29 +47,35 @@ def write_run(tmp_path, monkeypatch):
     return write
 
 
-def choose_requirements(suite="capacity", health_checks=(), **options):
-    checks = [SimpleNamespace(name=name) for name in health_checks]
-    source = SimpleNamespace(suite=SimpleNamespace(name=suite))
-    loaded = SimpleNamespace(source=source, soak=None, inventory=SimpleNamespace(health_checks=checks))
-    context = RunContext(None, RunOptions(resume=options.pop("resume", None)), **options)
-    return preparation._choose_requirements(context, loaded)
+@pytest.fixture
+def choose_requirements(tmp_path, monkeypatch):
+    FittingCluster(tmp_path).install(monkeypatch)
+    monkeypatch.setattr(preparation, "_select_remaining_phases", lambda _context, source, _soak: (source, None))
+
+    def choose(suite="capacity", health_checks=(), resume=None, **fields):
+        context = RunContext(resolve_phase_file(suite), RunOptions(resume=resume), **fields)
+        loaded = preparation._load_suite(context, SimpleNamespace(info=lambda *_, **__: None))
+        inventory = SimpleNamespace(health_checks=[SimpleNamespace(name=name) for name in health_checks])
+        return preparation._choose_requirements(context, replace(loaded, inventory=inventory))
+
+    return choose
 
 
-def test_only_staging_full_is_assessed_without_a_file():
+def test_only_a_suite_that_holds_the_need_is_assessed_without_a_file(choose_requirements):
     assert choose_requirements() is None
     assert choose_requirements(requirements=BURST) == BURST
-    assert choose_requirements("staging-full") == Requirements()
+    assert choose_requirements("staging-full") == choose_requirements("readiness") == Requirements()
     assert choose_requirements("staging-full", follows="the run of a night") is None
 
 
-def test_resumed_run_and_follow_up_inherit_the_requirements(write_run):
+def test_resumed_run_and_follow_up_inherit_the_requirements(write_run, choose_requirements):
     assert read_requirements(read_journal(write_run(journals.build_aborted_run(), BURST))) == BURST
     run = journals.PLAN.run
     assert choose_requirements(resume=run) == choose_requirements("staging-full", resume=run, follows=run) == BURST
     assert choose_requirements(resume=run, requirements=Requirements()) == Requirements()
 
 
-def test_health_check_that_the_inventory_lacks_is_refused():
+def test_health_check_that_the_inventory_lacks_is_refused(choose_requirements):
     required = Requirements(health_checks=("shop",))
     assert choose_requirements(health_checks=["shop"], requirements=required) == required
     with pytest.raises(ConfigError, match="the inventory lacks: shop"):

@@ -8,7 +8,7 @@ import pytest
 from stressor.base.errors import ConfigError
 from stressor.load.plan.phase_file import load_suite
 from stressor.track.nightly.rerun import build_rerun_phase_file
-from tests.support.paths import ROOT
+from tests.support.paths import ROOT, STAGED_CHAIN
 
 PHASES = ROOT / "phases"
 
@@ -29,7 +29,7 @@ def test_each_shipped_phase_can_be_extracted_unchanged(tmp_path: Path, name: str
 
 def test_stages_are_not_rerun_without_the_searches_that_size_them() -> None:
     with pytest.raises(ConfigError, match="the stages of soak cannot run without"):
-        build_rerun_phase_file(PHASES / "staging-full.yaml", ("soak",))
+        build_rerun_phase_file(Path(STAGED_CHAIN), ("soak",))
 
 
 def test_ambiguous_yaml_scalars_survive_extraction(tmp_path: Path) -> None:
