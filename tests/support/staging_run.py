@@ -37,7 +37,7 @@ from tests.support.suite_run import SuiteRun
 class Faults:
     """Each function gets the run once a second. `is_slow`: some requests time out. `is_down`: all of them do.
 
-    The API stalls every `stall_period_s`, as etcd's compaction makes it. With `has_random_stalls`, that is the mean.
+    The API stalls every `stall_period_s`, as etcd's compaction makes it, and for as long as in a simulated search.
     """
 
     is_slow: Callable[[StagingRun], bool] = lambda _run: False
@@ -45,7 +45,6 @@ class Faults:
     is_stop_due: Callable[[StagingRun], bool] = lambda _run: False
     is_disk_slow: Callable[[StagingRun], bool] = lambda _run: False
     stall_period_s: float = math.inf
-    has_random_stalls: bool = False
 
 
 NO_FAULTS = Faults()
@@ -61,7 +60,7 @@ class StagingRun(SuiteRun):
         self.faults, self.fill, self.full_s, self.churn_count = faults, None, None, 0
         super().__init__(cluster, plan, seed)
         self.stall = Interruption()
-        if math.isfinite(faults.stall_period_s) and not faults.has_random_stalls:
+        if math.isfinite(faults.stall_period_s):
             self.stall = Interruption(-self.rng.uniform(0.0, faults.stall_period_s))
 
     def has_load(self, phase):
@@ -144,9 +143,7 @@ class StagingRun(SuiteRun):
 
     def _compute_stall_s(self, at_s):
         period_s = self.faults.stall_period_s
-        if self.faults.has_random_stalls:
-            self.stall = self.stall.draw_next(at_s, period_s, STALL_RANGE_S, self.rng)
-        elif at_s >= self.stall.from_s + period_s:
+        if at_s >= self.stall.from_s + period_s:
             self.stall = Interruption(self.stall.from_s + period_s, self.rng.uniform(*STALL_RANGE_S))
         return self.stall.compute_wait_s(at_s)
 
