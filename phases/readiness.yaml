@@ -6,7 +6,7 @@
 # The requirements set the pods, the API rate, the pod starts, and the CPU and memory in use. A required burst,
 # network throughput or disk rate gets a phase of its own afterwards.
 suite: readiness
-baseline: 10s
+baseline: 30s                # long enough for the hundred fsyncs that judge etcd's disk at rest
 phases:
   - name: soak
     kind: soak

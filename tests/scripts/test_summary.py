@@ -127,7 +127,7 @@ def make_transcript(*last_exit_codes):
         ("Runs on a healthy lab", [{"disk": {"exit_codes": [7], "causes": [SLOW_FSYNC, RESTART]}}], Status.MISSED),
         ("The suite staging-full", make_suite("disk_eviction"), Status.MET),
         ("The suite staging-full", make_suite("disk_eviction", took_s=3001), Status.MISSED),
-        ("The suite staging-full", make_suite("disk_eviction", "half-load"), Status.MISSED),
+        ("The suite staging-full", make_suite("disk_eviction", "hold"), Status.MISSED),
         ("The suite staging-full", make_suite("disk_eviction", repaired="CANNOT TELL"), Status.MISSED),
         ("Fault simulation", [{"seeds": 1000, "mutants": {"a": "seed 0"}}], Status.UNDECIDED),
         ("Quick start", make_attempts(UNFINISHED, PASSED, STOLEN, STOLEN, PASSED), Status.MET),

@@ -150,7 +150,8 @@ def _resolve_need(phase: Phase, usable: UsableByHost) -> Phase:
         free_bytes = max(_MEMORY.minimum, size_bytes - pods * IDLE_POD.memory_request_bytes)
         needed_cores = round(_resolve_amount(_CPU, params.pop("cpu"), free_cores), 2)
         needed_bytes = int(_resolve_amount(_MEMORY, params["bytes"], free_bytes)) // MIB * MIB
-        params |= _CPU.build_params(min(needed_cores, cores)) | _MEMORY.build_params(min(needed_bytes, free_bytes))
+        params |= _CPU.build_params(min(needed_cores, cores))
+        params |= _MEMORY.build_params(min(needed_bytes, free_bytes))
         params |= {need_params.NEEDED_CORES: needed_cores, need_params.NEEDED_BYTES: needed_bytes}
     phase = _allow_time_for(phase, _MEMORY, _MEMORY.measure_params(params))
     added_s = max(0.0, estimate_rise_s(params) - phase.warm_up_s)

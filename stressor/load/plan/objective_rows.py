@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 
+from stressor.base.common.need import holds_need
 from stressor.base.common.text import format_row
 from stressor.base.common.units import format_duration
 from stressor.base.model.hosts import Inventory
@@ -50,7 +51,7 @@ def _describe_objective(plan: Plan, phase: str) -> str:
     if not (workload.is_soak or workload.analysis.judges_written_objective(first.params) or phase in plan.ramps):
         return f"{requests} count as slow after {within}; only a soak is judged by their share"
     servers = "the API endpoint" if plan.workers_only else "each API server"
-    if plan.has_probe_budget(phase) and not plan.workers_only and not workload.is_soak:
+    if plan.has_probe_budget(phase) and not plan.workers_only and (holds_need(first.params) or not workload.is_soak):
         servers = "all API servers together"
     return f"{objective.share * 100:g}% of {requests} succeed within {within}, on {servers}"
 

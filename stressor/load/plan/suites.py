@@ -16,7 +16,7 @@ _SUFFIX = ".yaml"
 SUITE_GROUPS = {
     "Main suites": (
         ("smoke", 2, "Does load start and stop on this cluster?"),
-        ("readiness", 7, "Does the cluster hold what production needs?"),
+        ("readiness", 8, "Does the cluster hold what production needs?"),
         ("capacity", 28, "How much load can each resource carry?"),
         ("soak", 6, "Does the cluster stay healthy under steady load?"),
         ("regression", 6, "Did the kubelet, the runtime or the API get slower?"),

@@ -1,6 +1,7 @@
 """What the hold of a need delivered, and the faults that only it judges."""
 
 import math
+from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
@@ -13,14 +14,15 @@ from stressor.base.common.text import format_name_list
 from stressor.base.common.units import format_amount, format_duration
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import DEFAULT_OBJECTIVE, RampStopReason, Step
-from stressor.base.objective.windows import count_requests, evaluate_server, split_hold
+from stressor.base.model.signals import ProbeWindow
+from stressor.base.objective.windows import count_requests, pool_requests, split_hold
 from stressor.measure.soak.part_results import map_part_results
 from stressor.measure.soak.parts import get_spec
 from stressor.measure.soak.step_levels import read_step_levels
 from stressor.measure.workloads.base import need_params
 from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence, get_number
 from stressor.measure.workloads.base.paced_pods import count_pod_starts
-from stressor.measure.workloads.base.requests import build_log_advice
+from stressor.measure.workloads.base.requests import build_log_advice, evaluate_soak_window
 from stressor.measure.workloads.base.soak_part import PartEvidence
 from stressor.measure.workloads.base.stress_ng import compute_busy_cores
 
@@ -122,13 +124,18 @@ def _report_slow_reads(phase: PhaseEvidence, step: StepEvidence) -> Iterator[Fin
     """The objective covers writes. Kubernetes' SLO gives reads of one object the same limit."""
     if step.held is None or step.is_cut_short or step.stopped:
         return
-    for server in sorted({window.server for window in phase.probe}):
-        windows = [window for window in phase.probe if window.server == server]
-        for span in split_hold(step.held.from_s, step.held.to_s):
-            gaps = phase.list_gap_spans(server)
-            reads = count_requests(server, windows, [span], RequestType.READS, DEFAULT_OBJECTIVE, gaps)
-            if evaluate_server(reads, DEFAULT_OBJECTIVE) is Verdict.FAIL:
-                text = f"{reads.missed} of {reads.sent} reads from {server} failed or took over 1 s (limit 1%)"
-                advice = build_log_advice(phase.anchor_unix_s + span[0])
-                yield Finding(Verdict.FAIL, text, advice, code=Code.NEED_SLOW_READS)
-                break
+    windows_by_server = defaultdict[str, list[ProbeWindow]](list)
+    for window in phase.probe:
+        windows_by_server[window.server].append(window)
+    for span in split_hold(step.held.from_s, step.held.to_s):
+        servers = []
+        for name, windows in sorted(windows_by_server.items()):
+            gaps = phase.list_gap_spans(name)
+            servers.append(count_requests(name, windows, [span], RequestType.READS, DEFAULT_OBJECTIVE, gaps))
+        verdict, slow = evaluate_soak_window(phase, servers, span, DEFAULT_OBJECTIVE)
+        if verdict is Verdict.FAIL:
+            reads, names = pool_requests(slow), format_name_list([requests.server for requests in slow])
+            text = f"{reads.missed} of {reads.sent} reads from {names} failed or took over 1 s (limit 1%)"
+            advice = build_log_advice(phase.anchor_unix_s + span[0])
+            yield Finding(Verdict.FAIL, text, advice, code=Code.NEED_SLOW_READS)
+            return

@@ -67,7 +67,7 @@ def _evaluate_without_probe(phase: PhaseEvidence) -> ObjectiveResult:
 def _select_servers(phase: PhaseEvidence, window: ObjectiveWindow) -> list[ServerRequests]:
     """Return the servers that gave the window its verdict."""
     span = (window.from_unix_s, window.to_unix_s)
-    return [server for server in window.servers if evaluate_soak_window(phase, server, span) is window.verdict]
+    return evaluate_soak_window(phase, window.servers, span, phase.objective)[1]
 
 
 def _report_missed_window(phase: PhaseEvidence, requests: RequestSummary, window: ObjectiveWindow) -> Finding:

@@ -5,11 +5,13 @@ from dataclasses import replace
 import pytest
 
 from stressor.base.common.need import NeedLoad
+from stressor.base.common.request_results import ServerRequests
 from stressor.base.model.outcomes import LoadResult, Verdict
-from stressor.base.model.plans import RampStop, RampStopReason, StepPart
+from stressor.base.model.plans import DEFAULT_OBJECTIVE, RampStop, RampStopReason, StepPart
 from stressor.measure.registry import evaluate_phase
 from stressor.measure.soak.need import measure_need
 from stressor.measure.workloads.base import need_params
+from stressor.measure.workloads.base.requests import evaluate_soak_window
 from stressor.measure.workloads.base.stress_ng import compute_busy_cores
 from tests.measure.soak.test_analysis import NODES, build_soak, replace_step
 
@@ -83,3 +85,13 @@ def test_a_margin_fails_the_hold_and_says_how_far_the_rate_had_risen():
     phase = replace_step(phase, held=None, is_cut_short=True, load_added_s=30.0, cut_short_s=47.0, results=())
     assert list_failures(phase) == ["need-margin"]
     assert "100 of 400" in measure_need(phase, phase.steps[0]).margin
+
+
+@pytest.mark.parametrize(
+    ("missed", "verdict"),
+    [((0, 0, 0), Verdict.PASS), ((8, 3, 2), Verdict.PASS), ((6, 6, 6), Verdict.FAIL), ((13, 0, 0), Verdict.FAIL)],
+)
+def test_servers_are_judged_together_and_one_alone_only_beyond_chance(missed, verdict):
+    servers = [ServerRequests(f"cp{number}", 550, 0, slow, 0, None, None) for number, slow in enumerate(missed)]
+    found, deciding = evaluate_soak_window(build_hold(), servers, (0.0, 300.0), DEFAULT_OBJECTIVE)
+    assert (found, bool(deciding)) == (verdict, True)

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from stressor.base.common.codes import Code
+from stressor.base.common.need import holds_need
 from stressor.base.common.request_results import (
     LatencyPoint,
     MissPeriod,
@@ -18,7 +19,7 @@ from stressor.base.common.series_names import format_step_reason
 from stressor.base.common.text import format_name_list
 from stressor.base.common.verdict import merge_verdicts
 from stressor.base.model.outcomes import Verdict
-from stressor.base.model.plans import MAX_PROBED_SERVERS
+from stressor.base.model.plans import MAX_PROBED_SERVERS, Objective
 from stressor.base.model.signals import API_ENDPOINT_SOURCE, ProbeVerb, ProbeWindow
 from stressor.base.objective.misses import OUTAGE_S, find_miss_periods, get_request_type, select_outages
 from stressor.base.objective.render import format_length, format_time, list_servers
@@ -27,6 +28,7 @@ from stressor.base.objective.windows import (
     count_requests,
     evaluate_server,
     list_pauses_s,
+    pool_requests,
     select_started_in,
     split_hold,
 )
@@ -39,6 +41,8 @@ POINTS_PER_HOLD = 120
 WIDE_MARGIN_FACTOR = 2.0
 """An objective is met by a wide margin if it would still be met with every request taking this many times as long.
 That leaves room for another rise of 1.5 times, and matches the half of a gate's headroom at which a ramp stops."""
+CHANCE_DEVIATIONS = 3.0
+"""Standard deviations of a count of rare events, each of which is its square root."""
 _WRITE_SWITCH_S = 2.0
 """After a phase with writes, the first seconds of a read-only phase may still have some."""
 
@@ -105,16 +109,31 @@ def _add_soak_windows(
                 for part in _split_into_points(span, point_s, windows):
                     counted = servers[-1] if part == span else count_requests(name, windows, [part], judged, objective)
                     points.append(LatencyPoint(name, *to_unix(part), counted.p50_s, counted.p99_s))
-            verdict = merge_verdicts(evaluate_soak_window(phase, server, to_unix(span)) for server in servers)
+            verdict, _ = evaluate_soak_window(phase, servers, to_unix(span), objective)
             results.append(ObjectiveWindow(*to_unix(span), verdict, tuple(servers)))
     return replace(summary, windows=tuple(results), latency=tuple(points))
 
 
-def evaluate_soak_window(phase: PhaseEvidence, requests: ServerRequests, span: Span) -> Verdict:
-    """Evaluate one server in one window. A window that a stop has shortened allows as many misses as a full one."""
-    length_s = max(1.0, span[1] - span[0])
-    allowance_factor = max(1.0, phase.full_window_s / length_s)
-    return evaluate_server(requests, phase.objective, allowance_factor)
+def evaluate_soak_window(
+    phase: PhaseEvidence, servers: Sequence[ServerRequests], span: Span, objective: Objective
+) -> tuple[Verdict, list[ServerRequests]]:
+    """Return a window's verdict, and the servers that gave it. One that a stop has shortened allows as many misses as
+    a full one.
+
+    In the hold of a need, the servers share the probe's rate. One stall could then exceed one server's few allowed
+    misses by chance. So they are judged together, and one alone fails only by more than chance explains.
+    """
+    factor = max(1.0, phase.full_window_s / max(1.0, span[1] - span[0]))
+    is_pooled = any(holds_need(step.params) for step in phase.steps)
+    verdicts = []
+    for requests in servers:
+        allowed = (1 - objective.share) * (requests.sent + requests.unknown) * factor
+        chance = CHANCE_DEVIATIONS / math.sqrt(allowed) if is_pooled and allowed else 0.0
+        verdicts.append(evaluate_server(requests, objective, factor * (1 + chance)))
+    together = evaluate_server(pool_requests(servers), objective, factor) if is_pooled else Verdict.PASS
+    verdict = merge_verdicts((*verdicts, together))
+    deciding = [requests for requests, own in zip(servers, verdicts, strict=True) if own is verdict]
+    return verdict, deciding or sorted(servers, key=lambda requests: -requests.unknown)
 
 
 def _split_into_points(span: Span, point_s: float, windows: Sequence[ProbeWindow]) -> Iterator[Span]:
