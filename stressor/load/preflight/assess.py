@@ -147,7 +147,8 @@ def _choose_next_command(result: PreflightResult, assessment: Assessment, option
 
 def render_early_answer(assessment: Assessment) -> list[str]:
     """Say before a run's first load what is already known. The run goes on, so this has no exit code."""
-    lines = render_assessment_lines(replace(assessment, remarks=()))[1:]
+    unmet = tuple(row for row in assessment.requirements if row.status is Status.NOT_MET)
+    lines = render_assessment_lines(replace(assessment, requirements=unmet, scope="", remarks=()))[1:]
     text = f"{assessment.verdict}, before any load; the tests now start"
     if any(row.code in NeedLoad and row.status is Status.NOT_MET for row in assessment.requirements):
         text = f"{assessment.verdict}, before any load: the need cannot fit; the tests now start, and hold what fits"

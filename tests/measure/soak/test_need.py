@@ -4,13 +4,14 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.base.common.need import NeedLoad
+from stressor.base.common.need import NeedLoad, PodStarts
 from stressor.base.common.request_results import ServerRequests
 from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.base.model.plans import DEFAULT_OBJECTIVE, RampStop, RampStopReason, StepPart
 from stressor.measure.registry import evaluate_phase
 from stressor.measure.soak.need import measure_need
 from stressor.measure.workloads.base import need_params
+from stressor.measure.workloads.base.analysis import StepFact
 from stressor.measure.workloads.base.requests import evaluate_soak_window
 from stressor.measure.workloads.base.stress_ng import compute_busy_cores
 from tests.measure.soak.test_analysis import NODES, build_soak, replace_step
@@ -95,3 +96,11 @@ def test_servers_are_judged_together_and_one_alone_only_beyond_chance(missed, ve
     servers = [ServerRequests(f"cp{number}", 550, 0, slow, 0, None, None) for number, slow in enumerate(missed)]
     found, deciding = evaluate_soak_window(build_hold(), servers, (0.0, 300.0), DEFAULT_OBJECTIVE)
     assert (found, bool(deciding)) == (verdict, True)
+
+
+def test_only_pods_that_were_created_during_the_hold_are_timed():
+    phase = build_hold()
+    from_s = phase.steps[0].held.from_s
+    starts = [[from_s + 1, 6.0], [from_s + 7, 6.0], [from_s + 9, 2.0]]
+    phase = replace_step(phase, facts=(StepFact(from_s, "churn", {"node": NODES[0], "starts": starts, "failed": 1}),))
+    assert measure_need(phase, phase.steps[0]).starts == PodStarts(count=3, late=2, median_s=4.0)

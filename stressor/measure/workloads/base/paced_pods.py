@@ -3,6 +3,7 @@
 `run.pacing.pod_pacer` creates, observes and deletes the pods. The kind's pure functions judge them.
 """
 
+import math
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from statistics import median
@@ -239,9 +240,13 @@ def list_outcomes(step: StepEvidence) -> list[NodeOutcome]:
 
 
 def count_pod_starts(step: StepEvidence) -> PodStarts | None:
-    """Count the pods of a soak's churn. Return None if none was recorded."""
+    """Count the pods of a soak's churn that were created during its hold, and all that failed. None: there are none.
+
+    In the warm-up, the other loads are starting too, and the memory load fills the node as fast as it can.
+    """
     records = step.decode_facts(CHURN_TOPIC, ChurnRecord)
-    durations_s = [took_s for record in records for _, took_s in record.starts]
+    from_s = math.inf if step.held is None else step.held.from_s
+    durations_s = [took_s for record in records for at_s, took_s in record.starts if at_s - took_s >= from_s]
     failed = sum(record.failed for record in records)
     if not durations_s and not failed:
         return None
